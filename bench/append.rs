@@ -14,14 +14,14 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 use criterion::{BatchSize, Criterion, Throughput, criterion_group, criterion_main};
+use vltava_log::append::PendingAppend;
+use vltava_log::encryption::{KeyFile, MasterKeys};
+use vltava_log::files::disk::Disk;
+use vltava_log::producers::Origin;
+use vltava_log::settings::LogSettings;
+use vltava_log::{Log, OpenOptions};
 use vltava_protocol::types::{Offset, TopicPartition};
 use vltava_protocol::wire::records::BatchBuilder;
-use vltava_storage::encryption::{KeyFile, MasterKeys};
-use vltava_storage::log::append::PendingAppend;
-use vltava_storage::log::files::disk::Disk;
-use vltava_storage::log::producers::Origin;
-use vltava_storage::log::settings::LogSettings;
-use vltava_storage::log::{Log, OpenOptions};
 
 use scratch::scratch;
 

@@ -5,8 +5,8 @@
 use criterion::{Criterion, criterion_group, criterion_main};
 use std::hint::black_box;
 
-use vltava_cluster::metadata::snapshot::{self, Contents, SnapshotId};
-use vltava_cluster::metadata::{Delta, Image, MetadataVersion, Provenance};
+use vltava_metadata::snapshot::{self, Contents, SnapshotId};
+use vltava_metadata::{Delta, Image, MetadataVersion, Provenance};
 use vltava_protocol::types::Uuid;
 use vltava_protocol::wire::stored::metadata::{
     FeatureLevelRecord, MetadataRecord, PartitionChangeRecord, PartitionRecord, TopicRecord,

@@ -4,17 +4,6 @@ mod cli;
 
 use std::process::ExitCode;
 
-use vltava_cluster::{metadata, security};
-use vltava_network::{client, http, tls};
-use vltava_protocol::{clock, error, java, types, wire};
-#[cfg(feature = "otel")]
-use vltava_requests::traces;
-use vltava_runtime::{config, container, faults, host_name, logging};
-use vltava_server::node;
-use vltava_simulator::sim;
-use vltava_storage::log;
-use vltava_web::console;
-
 fn main() -> ExitCode {
     // As Java does, what is not UTF-8 is replaced by U+FFFD.
     let text = |argument: std::ffi::OsString| argument.to_string_lossy().into_owned();

@@ -1,4 +1,4 @@
-//! `vltava container`: runs a node from the variables and files of a container. `crate::container` has the rules.
+//! `vltava container`: runs a node from the variables and files of a container. `vltava_config::container` has the rules.
 
 use std::io::Write;
 use std::net::{TcpListener, ToSocketAddrs};
@@ -9,14 +9,14 @@ use rustix::fs::{Access, Mode};
 
 use super::argparse::{Parsed, Program, Stop};
 use super::{complain, server};
-use crate::clock::Clock;
-use crate::config::{Config, resolve_references};
-use crate::container::{self, Image, Map, Start};
-use crate::error::Error;
-use crate::log::files::disk::Disk;
-use crate::logging;
-use crate::node::format::{Request, format_with_users, parse_voters, stored_cluster};
-use crate::types::Uuid;
+use vltava_config::container::{self, Image, Map, Start};
+use vltava_config::{Config, resolve_references};
+use vltava_log::files::disk::Disk;
+use vltava_node::format::{Request, format_with_users, parse_voters, stored_cluster};
+use vltava_protocol::clock::Clock;
+use vltava_protocol::error::Error;
+use vltava_protocol::types::Uuid;
+use vltava_runtime::logging;
 
 const CONTAINER: Program =
     Program { name: "vltava container", help: include_str!("usage/container.txt"), commands: &[] };

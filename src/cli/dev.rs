@@ -10,12 +10,11 @@ use std::path::{Path, PathBuf};
 use super::argparse::{Parsed, Program, Stop};
 use super::client_config::{Client, ClientConfig};
 use super::{complain, dev_cluster, dev_secure, hello, say, server, status, tool};
-use crate::clock::Clock;
-use crate::config::{Config, Sources};
-use crate::console::gate;
-use crate::error::Error;
-use crate::node;
-use crate::types::Address;
+use vltava_config::{Config, Sources};
+use vltava_protocol::clock::Clock;
+use vltava_protocol::error::Error;
+use vltava_protocol::types::Address;
+use vltava_web::console::gate;
 
 const DEV: Program =
     Program { name: "vltava dev", help: include_str!("usage/dev.txt"), commands: &[] };
@@ -56,7 +55,7 @@ pub(super) fn run(arguments: &[String]) -> i32 {
     match prepare(&options) {
         Ok((config, client)) => {
             let ready =
-                move |running: &node::Running| welcome(running, &options, client.as_deref());
+                move |running: &vltava_node::Running| welcome(running, &options, client.as_deref());
             server::serve_with_advice(config, log, ready, advice)
         }
         Err(error) => {
@@ -144,12 +143,13 @@ fn prepare(options: &Options) -> Result<(Config, Option<PathBuf>), Error> {
         sources.overrides.push("console.listener=".to_owned());
         config = sources.load()?;
     }
-    if node::check_logins(&config).is_err() {
+    if vltava_node::check_logins(&config).is_err() {
         // Nobody could log in to a schema registry here.
         sources.overrides.push("schema.registry.listener=".to_owned());
         config = sources.load()?;
     }
-    let formatted = node::format::format_with_users(&config, None, users, Clock::System.now());
+    let formatted =
+        vltava_node::format::format_with_users(&config, None, users, Clock::System.now());
     formatted.map_err(|failure| Error::Config(failure.to_string()))?;
     Ok((config, client))
 }
@@ -196,7 +196,7 @@ pub(super) fn advice(error: &str) -> &'static str {
 }
 
 /// Prints how to go on, after a first round through the node if that is asked for.
-fn welcome(running: &node::Running, options: &Options, client: Option<&Path>) {
+fn welcome(running: &vltava_node::Running, options: &Options, client: Option<&Path>) {
     let address = running.broker_address();
     let status = running.metrics_address().map(|address| address.to_string()).unwrap_or_default();
     let dir = options.dir.display();

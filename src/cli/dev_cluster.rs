@@ -17,13 +17,13 @@ use tokio::sync::mpsc;
 use tokio::time::Instant;
 
 use super::{complain, dev, say, tool};
-use crate::client::{self, Cluster};
-use crate::clock::Clock;
-use crate::config::Sources;
-use crate::console::gate;
-use crate::error::Error;
-use crate::node::format::format_if_new;
-use crate::types::{Address, host_port};
+use vltava_client::Cluster;
+use vltava_config::Sources;
+use vltava_node::format::format_if_new;
+use vltava_protocol::clock::Clock;
+use vltava_protocol::error::Error;
+use vltava_protocol::types::{Address, host_port};
+use vltava_web::console::gate;
 
 /// The most nodes of a development cluster.
 pub(super) const NODES_MAX: u16 = 9;
@@ -183,7 +183,7 @@ fn prepare(plan: &Plan) -> Result<Vec<Member>, Error> {
             // No password lets anybody in here, so there can be no console.
             text.push_str("console.listener=\n");
         }
-        if id == 1 && crate::node::check_logins(&config).is_err() {
+        if id == 1 && vltava_node::check_logins(&config).is_err() {
             text.push_str("schema.registry.listener=\n");
         }
         std::fs::write(&file, &text)?;
@@ -285,7 +285,8 @@ async fn attend(members: &mut [Member], plan: &Plan) -> Result<(), Error> {
 async fn await_serving(members: &mut [Member]) -> Result<(), Error> {
     let bootstrap = addresses(members);
     let deadline = Instant::now() + START_MAX;
-    let mut cluster = Cluster::new(&bootstrap, client::Settings::default(), Duration::from_secs(5));
+    let mut cluster =
+        Cluster::new(&bootstrap, vltava_client::Settings::default(), Duration::from_secs(5));
     loop {
         for member in members.iter_mut() {
             if let Some(ended) = member.ended() {

@@ -14,9 +14,9 @@ use rcgen::{
     KeyUsagePurpose,
 };
 
-use crate::config::parse_properties;
-use crate::error::Error;
-use crate::types::Uuid;
+use vltava_config::parse_properties;
+use vltava_protocol::error::Error;
+use vltava_protocol::types::Uuid;
 
 /// The only user.
 const USER: &str = "developer";

@@ -3,10 +3,12 @@
 use std::time::Duration;
 
 use super::{say, tool};
-use crate::client::{ClientError, Cluster};
-use crate::wire::messages::fetch::{FetchPartition, FetchRequest, FetchTopic};
-use crate::wire::messages::produce::{PartitionProduceData, ProduceRequest, TopicProduceData};
-use crate::wire::records::{self, BatchBuilder};
+use vltava_client::{ClientError, Cluster};
+use vltava_protocol::wire::messages::fetch::{FetchPartition, FetchRequest, FetchTopic};
+use vltava_protocol::wire::messages::produce::{
+    PartitionProduceData, ProduceRequest, TopicProduceData,
+};
+use vltava_protocol::wire::records::{self, BatchBuilder};
 
 const TOPIC: &str = "hello";
 const WORDS: [&str; 3] = ["from", "the", "Vltava"];
@@ -30,7 +32,7 @@ pub(super) async fn greet(mut cluster: Cluster) -> Result<(), ClientError> {
 
 async fn produce(cluster: &mut Cluster) -> Result<i64, ClientError> {
     let mut batch = BatchBuilder::new();
-    let now = crate::clock::Clock::System.now();
+    let now = vltava_protocol::clock::Clock::System.now();
     for word in WORDS {
         batch.append(now, None, Some(word.as_bytes()));
     }

@@ -1,7 +1,4 @@
 //! Writes the log of a node to standard error, as text or as JSON.
-//!
-//! Users name a module `vltava::raft`, in `RUST_LOG` and in the lines, whatever crate it is in. The compiler names it
-//! `vltava_quorum::raft`. This file translates in both directions.
 
 use std::io::{self, IsTerminal, Write};
 
@@ -11,29 +8,8 @@ use tracing_subscriber::layer::SubscriberExt as _;
 use tracing_subscriber::util::SubscriberInitExt as _;
 use tracing_subscriber::{EnvFilter, fmt, reload};
 
-use crate::logging;
-
-/// The crates whose modules may log, besides the program's own.
-const CRATES: [&str; 18] = [
-    "formats",
-    "registry",
-    "protocol",
-    "runtime",
-    "network",
-    "storage",
-    "objects",
-    "cluster",
-    "replicas",
-    "tiered",
-    "groups",
-    "delivery",
-    "quorum",
-    "requests",
-    "web",
-    "server",
-    "tools",
-    "simulator",
-];
+use super::log_names;
+use vltava_runtime::logging;
 
 /// Logs to standard error what `RUST_LOG` asks for, else what `log` does. `as_json` makes an object of each line.
 pub(super) fn start_logging(log: &str, as_json: bool) {
@@ -58,49 +34,37 @@ pub(super) fn start_logging(log: &str, as_json: bool) {
 }
 
 fn filter_of(directives: &str) -> EnvFilter {
-    EnvFilter::new(for_all_crates(directives))
-}
-
-/// The directives, and behind each one for a module the same for that module in every crate.
-fn for_all_crates(directives: &str) -> String {
-    let mut all = Vec::new();
-    for directive in directives.split(',') {
-        all.push(directive.to_owned());
-        if let Some(rest) = directive.trim_start().strip_prefix("vltava::") {
-            all.extend(CRATES.iter().map(|name| format!("vltava_{name}::{rest}")));
-        }
-    }
-    all.join(",")
+    EnvFilter::new(log_names::for_targets(directives))
 }
 
 /// Makes the writer of each line.
 struct StandardError;
 
-/// Writes one line, without the name of the crate in its target.
+/// Writes one line, with the module's name for users.
 struct LineWriter {
-    /// The crate of the event, if it is one of [`CRATES`].
-    crate_name: Option<&'static str>,
+    /// The target of the event, and the name that replaces it.
+    renamed: Option<(String, String)>,
 }
 
 impl MakeWriter<'_> for StandardError {
     type Writer = LineWriter;
 
     fn make_writer(&self) -> LineWriter {
-        LineWriter { crate_name: None }
+        LineWriter { renamed: None }
     }
 
     fn make_writer_for(&self, event: &Metadata<'_>) -> LineWriter {
-        let name = event.target().strip_prefix("vltava_").and_then(|rest| rest.split("::").next());
-        LineWriter { crate_name: CRATES.into_iter().find(|known| Some(*known) == name) }
+        let target = event.target();
+        LineWriter { renamed: log_names::shown(target).map(|name| (target.to_owned(), name)) }
     }
 }
 
 impl Write for LineWriter {
     /// The formatter hands over a whole line at once.
     fn write(&mut self, line: &[u8]) -> io::Result<usize> {
-        match self.crate_name {
-            Some(name) => io::stderr()
-                .write_all(without_crate(&String::from_utf8_lossy(line), name).as_bytes())?,
+        match &self.renamed {
+            Some((target, name)) => io::stderr()
+                .write_all(String::from_utf8_lossy(line).replacen(target, name, 1).as_bytes())?,
             None => io::stderr().write_all(line)?,
         }
         Ok(line.len())
@@ -108,34 +72,5 @@ impl Write for LineWriter {
 
     fn flush(&mut self) -> io::Result<()> {
         io::stderr().flush()
-    }
-}
-
-fn without_crate(line: &str, name: &str) -> String {
-    line.replace(&format!("vltava_{name}::"), "vltava::")
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn a_module_has_one_name_in_every_crate() {
-        let directives = for_all_crates("info,sled=warn,vltava::raft::actor=debug");
-        assert!(
-            directives.starts_with("info,sled=warn,vltava::raft::actor=debug,"),
-            "{directives}"
-        );
-        assert!(directives.contains(",vltava_quorum::raft::actor=debug,"), "{directives}");
-        let line = without_crate("INFO vltava_quorum::raft::actor: leading", "quorum");
-        assert_eq!(line, "INFO vltava::raft::actor: leading");
-    }
-
-    #[test]
-    fn every_crate_is_listed() {
-        let members = include_str!("../../Cargo.toml").lines();
-        let members =
-            members.filter_map(|line| line.strip_prefix("    \"src/")?.strip_suffix("\","));
-        assert_eq!(members.filter(|name| *name != "testing").collect::<Vec<_>>(), CRATES);
     }
 }

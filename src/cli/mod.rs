@@ -10,6 +10,7 @@ mod dev;
 mod dev_cluster;
 mod dev_secure;
 mod hello;
+mod log_names;
 mod log_writer;
 mod man;
 mod plans;
@@ -19,8 +20,8 @@ mod sim;
 mod status;
 mod storage;
 
-use vltava_tools::cli::clients::client_config;
-use vltava_tools::cli::{Command, TOOLS, argparse, complain, releases, say, tool};
+use vltava_tools::clients::client_config;
+use vltava_tools::{Command, TOOLS, argparse, complain, releases, say, tool};
 
 const USAGE: &str = "\
 usage: vltava COMMAND [OPTIONS]

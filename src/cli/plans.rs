@@ -2,9 +2,9 @@
 
 use std::time::Instant;
 
-use vltava_cluster::healer::example::{impatient, large_cluster};
-use vltava_cluster::healer::machine::Healer;
-use vltava_cluster::planner::{Wish, plan};
+use vltava_healer::example::{impatient, large_cluster};
+use vltava_healer::machine::Healer;
+use vltava_planner::{Wish, plan};
 
 use super::say;
 

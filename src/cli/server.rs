@@ -7,9 +7,8 @@ use std::path::Path;
 use super::argparse::{Parsed, Program, Stop};
 use super::log_writer::start_logging;
 use super::{complain, say};
-use crate::config::{Config, Sources};
-use crate::error::Error;
-use crate::node;
+use vltava_config::{Config, Sources};
+use vltava_protocol::error::Error;
 
 const SERVER: Program =
     Program { name: "vltava server", help: include_str!("usage/server.txt"), commands: &[] };
@@ -29,7 +28,7 @@ pub(super) fn run(arguments: &[String]) -> i32 {
     };
     match load(&parsed) {
         Ok(config) if parsed.has("print-tree") => {
-            say(&node::tree::describe(&config));
+            say(&vltava_node::tree::describe(&config));
             0
         }
         Ok(config) => serve(config, LOG, |_| {}),
@@ -44,7 +43,7 @@ pub(super) fn run(arguments: &[String]) -> i32 {
 pub(super) fn serve(
     config: Config,
     log: &str,
-    ready: impl FnOnce(&node::Running) + 'static,
+    ready: impl FnOnce(&vltava_node::Running) + 'static,
 ) -> i32 {
     serve_with_advice(config, log, ready, |_| "")
 }
@@ -53,7 +52,7 @@ pub(super) fn serve(
 pub(super) fn serve_with_advice(
     config: Config,
     log: &str,
-    ready: impl FnOnce(&node::Running) + 'static,
+    ready: impl FnOnce(&vltava_node::Running) + 'static,
     advice: fn(&str) -> &'static str,
 ) -> i32 {
     start_logging(log, config.logging_format() == "json");
@@ -68,9 +67,9 @@ pub(super) fn serve_with_advice(
         // Such variables are often set for all programs of a machine, and a node works without traces.
         tracing::warn!("requests are not traced: {error}");
     }
-    let outcome = node::run(config, ready);
+    let outcome = vltava_node::run(config, ready);
     #[cfg(feature = "otel")]
-    crate::traces::stop();
+    vltava_requests::traces::stop();
     match outcome {
         Ok(()) => 0,
         Err(error) => {
@@ -82,7 +81,7 @@ pub(super) fn serve_with_advice(
 
 #[cfg(feature = "otel")]
 fn start_traces() -> Result<(), Error> {
-    if let Some(collector) = crate::traces::start(&variables()?).map_err(Error::Config)? {
+    if let Some(collector) = vltava_requests::traces::start(&variables()?).map_err(Error::Config)? {
         tracing::info!(collector, "requests are traced");
     }
     Ok(())

@@ -6,8 +6,8 @@ use std::thread;
 use tracing_subscriber::EnvFilter;
 
 use super::{complain, say};
-use crate::faults::PLANTED;
-use crate::sim::{Counts, Finding, Plan, find_planted, run as simulate, run_mirrors};
+use vltava_runtime::faults::PLANTED;
+use vltava_simulator::{Counts, Finding, Plan, find_planted, run as simulate, run_mirrors};
 
 pub(super) const USAGE: &str = "\
 usage: vltava sim [--seed N] [--seeds N] [--steps N] [--jobs N] [--verbose] [--mirrors] [--plant NAME] [--plans]

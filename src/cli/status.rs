@@ -5,9 +5,9 @@ use std::path::PathBuf;
 use std::time::Duration;
 
 use super::{complain, say};
-use crate::config::Sources;
-use crate::http::{Endpoint, Message, Response, Url};
-use crate::types::{Address, host_port};
+use vltava_config::Sources;
+use vltava_network::http::{Endpoint, Message, Response, Url};
+use vltava_protocol::types::{Address, host_port};
 
 pub(super) const USAGE: &str = "\
 usage: vltava status [--address HOST:PORT | --config FILE] [--json]

@@ -1,13 +1,99 @@
-//! The group coordinator's machine. Pure.
+//! Groups and their offsets: the state machine behind one partition of `__consumer_offsets`.
+//!
+//! [`machine::GroupMachine`] finds the group of a request. A classic group ([`classic`]) runs the protocol of
+//! JoinGroup, SyncGroup, Heartbeat and LeaveGroup ([`join`], [`rebalance`], [`sync`], [`heartbeat`]). [`offsets`] keeps
+//! committed offsets. A classic group lives in memory. It writes a snapshot of itself only when it is stable with
+//! assignments, or empty, and a new shard starts from those snapshots.
+//!
+//! Never reads a clock, never waits, never does input or output.
+//!
+//! # Reading order
+//!
+//! 1. [`request`]: all requests to a shard, and their replies.
+//! 2. [`machine`] dispatches requests to groups. `replay` loads records. `step` collects the results of one decision.
+//! 3. Classic groups: [`classic`] (members and states) and `member`, then the transitions in `join`, `rebalance`,
+//!    `sync` and `heartbeat`.
+//! 4. [`offsets`]; `commit` and `transactional` write them, and `expiry` removes them.
+//! 5. [`modern`]: the skeleton of all protocols in which the coordinator assigns. [`consumer`]: groups of KIP-848.
+//!    [`share`]: share groups. [`streams`]: groups of KIP-1071.
+//! 6. `records`: the format of all of them in `__consumer_offsets`.
+//!
+//! # The states of a classic group
+//!
+//! ```text
+//!            a member joins               all have joined or timed out
+//!   ┌───────┐ ───────────▶ ┌────────────────────┐ ───────────▶ ┌─────────────────────┐
+//!   │ Empty │              │ PreparingRebalance │              │ CompletingRebalance │
+//!   └───────┘ ◀─────────── └────────────────────┘ ◀─────────── └─────────────────────┘
+//!       nobody has joined        ▲     ▲ a member joins, leaves, or times out │ the leader's SyncGroup
+//!                                │     ╰──────────────────────────────────┐   ▼
+//!                                │  a member joins, leaves, changes     ┌────────┐
+//!                                ╰───────────────────────────────────── │ Stable │
+//!                                                                       └────────┘
+//! ```
+//!
+//! Members wait for each other in two places: in JoinGroup during PreparingRebalance, and in SyncGroup during
+//! CompletingRebalance (all but the leader). All of them are answered together. Three timers limit the waits: `Join`
+//! (the longest rebalance timeout of a member; for the first generation `group.initial.rebalance.delay.ms`, extended
+//! while more members arrive), `Sync` (the same timeout), and `Session` for each member.
+//!
+//! # Invariants
+//!
+//! * The ticket of a waiting member is stored in one place, and answered once: with the response, or with the error
+//!   that makes the client rejoin.
+//! * The generation only grows. A request with another generation gets `ILLEGAL_GENERATION` and changes nothing.
+//! * Assignments are sent when their record is committed, so that a new shard knows every assignment that a member has
+//!   seen.
+//! * Offsets change only by their records, in the order of the log, so that memory and log never differ.
+//! * Each member has exactly one `Session` timer, except while it waits for the others.
 
-use vltava_cluster::metadata;
+// The membership and the states of a classic group.
+pub(crate) mod classic;
+// OffsetCommit, OffsetFetch and OffsetDelete.
+mod commit;
+// The common form of OffsetCommit and TxnOffsetCommit.
+pub mod commit_messages;
+// Consumer groups (KIP-848).
+pub mod consumer;
+// The number of members on this node.
+pub mod member_count;
+// ListGroups, DescribeGroups, DeleteGroups.
+pub mod describe;
+// Expiry of offsets and groups.
+mod expiry;
+// Heartbeats of classic members.
+mod heartbeat;
+// The protocols.
+pub(crate) mod kind;
+// JoinGroup.
+mod join;
+// One shard of the group coordinator.
+pub mod machine;
+// One member of a classic group.
+mod member;
+// The skeleton of all protocols in which the coordinator assigns.
+pub(crate) mod modern;
+// Committed offsets, and those of open transactions.
+pub(crate) mod offsets;
+// Rebalances of classic groups.
+mod rebalance;
+// Keys and values of `__consumer_offsets`.
+mod records;
+// Loads records.
+mod replay;
+// Requests to a shard, and their replies.
+pub mod request;
+// The settings for groups.
+pub mod settings;
+// Share groups (KIP-932).
+pub mod share;
+// The results of one decision.
+mod step;
+// Streams groups (KIP-1071).
+pub mod streams;
+// SyncGroup, LeaveGroup, and the end of sessions.
+mod sync;
 #[cfg(test)]
-use vltava_protocol::random;
-use vltava_protocol::{error, java, re2, types, wire};
-use vltava_replicas::{coordinator, partition};
-use vltava_runtime::{config, metrics};
-#[cfg(test)]
-use vltava_testing as testing;
-
-// Consumer groups and their offsets.
-pub mod group;
+mod tests;
+// TxnOffsetCommit.
+mod transactional;

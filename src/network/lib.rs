@@ -1,8 +1,5 @@
 //! Connections to other processes: TLS, logins, HTTP, and the client of Kafka's protocol.
 
-use vltava_protocol::{clock, der, encoding, error, java, random, re2, types, wire};
-use vltava_runtime::{blocking, config, host_name, logging};
-
 // Certificates, keys and settings of TLS.
 pub mod tls;
 
@@ -20,6 +17,3 @@ pub mod sasl;
 
 // The network of a node: TCP, or one in memory.
 pub mod transport;
-
-// Outbound connections, to other nodes and from the tools to a cluster.
-pub mod client;

@@ -1,6 +1,43 @@
-//! The schema registry without its sockets and its log. It needs only the formats, so it compiles beside the others.
+//! The schema registry as a pure machine: Confluent's REST interface over the records of Confluent's topic.
+//!
+//! ```text
+//! records of the topic ─► State::apply ─► State ─┬─► answer(request) ─► an answer, and the records to write first
+//!                                                └─► Validator ─► may a producer's record use this schema id?
+//! ```
+//!
+//! Read `content` and `records`, then `state`. `routes` has the table of requests, and a file for each kind. They share
+//! `names` (contexts), `settings` (levels and modes), `contract` (metadata and rules), `parsing` (references),
+//! `scope` (rights and budget) and `compatibility`. The broker's side is `api::schemas`.
+//!
+//! # Invariants
+//!
+//! - A state changes only by records. A request changes nothing: its answer counts when its records are committed.
+//! - Applying records parses no schema.
+//! - An id is never given twice in a context, not even after a hard deletion, a compaction and a restart.
+//! - Compaction compares the bytes of keys. So a deletion writes a tombstone for each spelling of its key.
+//! - A permission is checked before an answer tells whether a subject exists.
+//! - An answer that is made of a schema needs the permission for all of its references, at every depth.
+//! - A request asks before each step of long work. One that is cut short has no records.
 
-use vltava_formats::schema;
+mod compatibility;
+mod content;
+mod contract;
+mod fault;
+mod json;
+mod names;
+mod parsing;
+mod records;
+mod request;
+mod routes;
+mod scope;
+mod settings;
+mod state;
+#[cfg(test)]
+mod tests;
+mod validator;
 
-// The state of the schema registry, its records, and the answers to its requests.
-pub mod registry;
+pub use records::Record;
+pub use request::{Answer, Request};
+pub use routes::{Need, Outcome, Rights, Setup, answer};
+pub use state::State;
+pub use validator::{Strategy, Unparsed, Validator};

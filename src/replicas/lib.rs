@@ -1,16 +1,5 @@
 //! The replicas of a broker, and the runtime of the coordinators that live in them.
 
-use vltava_cluster::{healer, metadata};
-use vltava_network::{client, transport};
-use vltava_objects::archive;
-#[cfg(test)]
-use vltava_protocol::random;
-use vltava_protocol::{clock, error, java, types, wire};
-use vltava_runtime::{blocking, config, device, faults, metrics, supervision, together};
-use vltava_storage::log;
-#[cfg(test)]
-use vltava_testing as testing;
-
 // Diskless topics: collects batches into shared objects, and resolves the references to them.
 pub mod diskless;
 
@@ -27,4 +16,4 @@ pub mod remote_read;
 pub mod replication;
 
 // The runtime of all coordinators.
-pub mod coordinator;
+pub mod coordinator_runtime;

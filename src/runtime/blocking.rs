@@ -8,7 +8,7 @@ use std::time::Duration;
 
 use tokio::task::JoinHandle;
 
-use crate::random::{self, Random};
+use vltava_protocol::random::{self, Random};
 
 thread_local! {
     static IS_SERVING: Cell<bool> = const { Cell::new(false) };

@@ -17,8 +17,8 @@ use tokio::sync::Semaphore;
 use tokio::time::{Instant, sleep, timeout};
 
 use crate::blocking::{is_serving, spawn_blocking};
-use crate::error::ErrorCode;
-use crate::random;
+use vltava_protocol::error::ErrorCode;
+use vltava_protocol::random;
 
 /// The reads of old records that run at once. More would only lengthen the queue that writes share.
 const READS_MAX: usize = 4;

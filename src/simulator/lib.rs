@@ -1,13 +1,115 @@
-//! Whole clusters in one thread, with faults that follow from a seed.
+//! Whole clusters in one thread, from a seed: the real actors and logs, on simulated disks, clocks and a simulated
+//! network. Clients work while faults happen, and invariants are checked all along.
+//!
+//! # One run
+//!
+//! 1. [`run`] makes a thread in which time, randomness and blocking work follow from the seed. So does the kind of the
+//!    cluster: whether its voters are fixed, its batches synced, and eligible leader replicas known. And so does the
+//!    `course`: the steps, and whether there are a share group, two log directories, a compacted topic, tiered
+//!    storage, and the tasks of an `operator`.
+//! 2. [`world`] starts three nodes and the clients, and takes the steps: `faults` breaks things and brings them back,
+//!    and `aimed`, `directories` and `compaction` wait for the moments at which that hurts most.
+//! 3. After each step `replicas` and `metadata` look into the nodes, and `tiering` into the store. `known`, `ledger`
+//!    and `deliveries` have what clients were told.
+//! 4. `healing` ends all faults. The cluster must serve every client again within bounded time.
+//! 5. `verdict` reads everything back and compares it with what is known. `counts` says what has really happened.
+//! 6. The operator takes a last backup, and restores one into a new cluster.
+//!
+//! # What must stay true in a cluster
+//!
+//! * An acknowledged record is there once, at its offset, for ever. No consumer sees a record that later differs. The
+//!   records of a producer keep their order.
+//! * Replicas agree below the high watermark, and each one in sync has everything that was ever below it.
+//! * Each leader epoch, of a partition or of the quorum, has one leader, and no node forgets an epoch of the quorum.
+//!   Committed metadata never changes, and a topic whose creation was acknowledged is there.
+//! * The offsets that a coordinator gives never go back, unless it is cut off and does not know of its successor. A
+//!   transaction takes effect once, or not at all, and nobody sees its records before it ends.
+//! * A compacted topic has the last committed value of each key, on every replica, and shows no aborted one.
+//! * A share group gets each committed record until it is accepted, rejected or at the delivery limit, and no aborted
+//!   one. Once an acceptance is confirmed, only a leader that does not know of its successor delivers the record again.
+//! * A record of a tiered topic leaves a disk only if a whole copy in the store has it, and leaves the log only by
+//!   request. After all faults every closed segment is copied.
+//! * Every record that nobody has ordered away can be read at the end, also after old copies of the disks have run
+//!   against the store. If the store loses an object, only the records in it are excused, and retention goes on.
+//! * A backup that reports success has every record that it claims, and a restore brings them back.
+//! * No move of the healer raises the largest number of a partition's replicas in one rack.
+//! * A setting whose change was acknowledged keeps its value.
+//! * No process gives itself up while its disks work.
+//!
+//! [`run_mirrors`] is a second kind of run, with two such clusters: see `regions`.
+//!
+//! # How far a seed repeats a run
+//!
+//! Time, randomness and the order of tasks follow from the seed. The order of the standard library's hash maps does
+//! not, nor does the order in which tokio wakes the tasks that wait for one value. Where a run depends on them, a seed
+//! may need several attempts.
 
-use vltava_cluster::metadata;
-use vltava_network::{client, transport};
-use vltava_objects::object_store;
-use vltava_protocol::{clock, error, random, types, wire};
-use vltava_runtime::{config, device, faults, together};
-use vltava_server::node;
-use vltava_storage::log;
-use vltava_tools::cli;
+// Faults at chosen moments.
+mod aimed;
 
-// Runs clusters with a simulated network, disks and clocks, and looks for violated invariants.
-pub mod sim;
+// The clients.
+mod clients;
+
+// Power failures at compaction, and the look at the compacted replicas.
+mod compaction;
+
+// How often things have happened.
+mod counts;
+
+// The features and the steps of a seed.
+mod course;
+
+// Invariants of the share group.
+mod deliveries;
+
+// The steps and findings of a run.
+mod diary;
+
+// Moves between log directories, and dead disks.
+mod directories;
+
+// Faults, and which of them are fair.
+mod faults;
+
+// The end of all faults.
+mod healing;
+
+// One node's machine.
+mod home;
+
+// The records that clients know of.
+mod known;
+
+// Invariants of the compacted topic.
+mod ledger;
+
+// Invariants of the metadata.
+mod metadata;
+
+// Backups, old disks, the healer, and lost objects.
+mod operator;
+
+// Runs with two clusters that mirror a topic.
+mod regions;
+
+// Invariants of the replicas.
+mod replicas;
+
+// The thread of a run.
+mod run;
+
+// The store of tiered storage, with its faults and invariants.
+mod sick_disks;
+mod tiering;
+
+// Everything that is read back at the end.
+mod verdict;
+
+// The state of a run.
+mod world;
+
+#[cfg(test)]
+mod tests;
+
+pub use counts::Counts;
+pub use run::{Finding, Plan, find_planted, run, run_mirrors};

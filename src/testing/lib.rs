@@ -36,7 +36,7 @@ pub fn repository_file(path: &str) -> String {
 pub type Outcome<T> = Result<T, Box<dyn Error>>;
 
 /// A test for each of the scripts in a folder of the test's crate, by the file's name:
-/// `scripts!("raft/scripts", Node::default(); observer strangers);`
+/// `scripts!("scripts", Node::default(); observer strangers);`
 #[macro_export]
 macro_rules! scripts {
     ($folder:literal, $runner:expr; $($name:ident)*) => {

@@ -1,15 +1,94 @@
-//! The commands that talk to a cluster or read its files. They need no node, and compile beside it.
+//! Kafka's tools, and our own tools for clusters. A tool prints what Kafka's tool prints and ends with its exit code.
 
 // The futures of the consumer are nested deeply.
 #![recursion_limit = "256"]
 
-use vltava_cluster::{metadata, planner, quota, security};
-use vltava_formats::{catalog, schema};
-use vltava_network::{client, http, sasl, tls, transport};
-use vltava_objects::{archive, object_store};
-use vltava_protocol::{clock, encoding, error, java, re2, types, wire};
-use vltava_runtime::{config, faults, host_name, together};
-use vltava_storage::{encryption, log};
+pub mod argparse;
+pub mod clients;
+mod group_types;
+mod hash_order;
+mod help;
+mod json;
+mod kafka;
+mod options;
+mod own;
+mod pace;
+pub mod releases;
+mod separator;
+mod settings;
+mod time;
+pub mod tool;
+mod user_file;
 
-// Kafka's tools, and our own tools for clusters.
-pub mod cli;
+pub use help::HELP;
+pub use own::backup::in_store as backups;
+use vltava_schemas::Format;
+
+/// The name of a command, and the function that runs it: from the arguments behind the name to the exit code.
+pub type Command = (&'static str, fn(&[String]) -> i32);
+
+/// Every tool.
+pub static TOOLS: &[Command] = &[
+    ("dump-log", kafka::dump_log::run),
+    ("backup", own::backup::run_backup),
+    ("restore", own::backup::run_restore),
+    ("topics", kafka::topics::run),
+    ("acls", kafka::acls::run),
+    ("configs", kafka::configs::run),
+    ("console-consumer", kafka::console_consumer::run),
+    ("consumer-groups", kafka::consumer_groups::run),
+    ("groups", kafka::groups::run),
+    ("console-producer", kafka::console_producer::run),
+    ("get-offsets", kafka::get_offsets::run),
+    ("delete-records", kafka::delete_records::run),
+    ("log-dirs", kafka::log_dirs::run),
+    ("broker-api-versions", kafka::broker_api_versions::run),
+    ("leader-election", kafka::leader_election::run),
+    ("reassign-partitions", kafka::reassign_partitions::run),
+    ("producer-perf-test", kafka::producer_perf_test::run),
+    ("consumer-perf-test", kafka::consumer_perf_test::run),
+    ("e2e-latency", kafka::e2e_latency::run),
+    ("verifiable-producer", kafka::verifiable_producer::run),
+    ("verifiable-consumer", kafka::verifiable_consumer::run),
+    ("cluster", kafka::cluster::run),
+    ("client-metrics", kafka::client_metrics::run),
+    ("console-share-consumer", kafka::console_consumer::run_share),
+    ("share-consumer-perf-test", kafka::share_consumer_perf_test::run),
+    ("verifiable-share-consumer", kafka::verifiable_share_consumer::run),
+    ("share-groups", kafka::share_groups::run),
+    ("streams-groups", kafka::streams_groups::run),
+    ("client-compatibility-test", kafka::client_compatibility_test::run),
+    ("replica-verification", kafka::replica_verification::run),
+    ("delegation-tokens", kafka::delegation_tokens::run),
+    ("transactions", kafka::transactions::run),
+    ("features", kafka::features::run),
+    ("metadata-quorum", kafka::metadata_quorum::run),
+    ("metadata-shell", kafka::metadata_shell::run),
+    ("drain", own::drain::run),
+    ("rebalance", own::rebalance::run),
+    ("roll", own::roll::run),
+    ("takeover", own::takeover::run),
+    ("cluster-mirrors", own::mirrors::run),
+    ("link", own::link::run),
+    ("why", own::why::run),
+    ("schemas", own::schemas::run),
+    ("avro-console-producer", |args| kafka::console_producer::run_with(Format::Avro, args)),
+    ("avro-console-consumer", |args| kafka::console_consumer::run_with(Format::Avro, args)),
+    ("protobuf-console-producer", |args| kafka::console_producer::run_with(Format::Protobuf, args)),
+    ("protobuf-console-consumer", |args| kafka::console_consumer::run_with(Format::Protobuf, args)),
+    ("json-schema-console-producer", |args| kafka::console_producer::run_with(Format::Json, args)),
+    ("json-schema-console-consumer", |args| kafka::console_consumer::run_with(Format::Json, args)),
+];
+
+/// Writes to standard output. Errors are ignored: the reader may be gone.
+pub fn say(text: &str) {
+    use std::io::Write;
+    let mut out = std::io::stdout().lock();
+    let _ = out.write_all(text.as_bytes()).and_then(|()| out.flush());
+}
+
+/// Writes to standard error.
+pub fn complain(text: &str) {
+    use std::io::Write;
+    let _ = std::io::stderr().lock().write_all(text.as_bytes());
+}

@@ -10,15 +10,15 @@ use std::time::Duration;
 
 use tokio::time::Instant;
 
-use crate::api::schemas::Caller;
 use crate::door::logins::{Login, Refusal, credentials_in, is_secured};
 use crate::door::ticket::{Ticket, cost};
 use crate::door::{Door, DoorSpec};
-use crate::http::{Body, Head, Reply, Service, Unread, Upload, Visit};
-use crate::metrics::Page;
-use crate::principal::Principal;
-use crate::registry::{Answer, Request};
 use crate::rest::Rest;
+use vltava_metrics::Page;
+use vltava_network::http::{Body, Head, Reply, Service, Unread, Upload, Visit};
+use vltava_protocol::principal::Principal;
+use vltava_registry::{Answer, Request};
+use vltava_requests::api::schemas::Caller;
 
 /// How many connections there may be.
 const CONNECTIONS_MAX: usize = 4_096;

@@ -5,11 +5,11 @@ use std::sync::LazyLock;
 use serde::de::DeserializeOwned;
 use serde_json::Value;
 
-use crate::api::schemas::{Caller, Registry};
-use crate::catalog::{self, Cache, Catalog, Part, Refusal, Source};
-use crate::http::Job;
-use crate::registry::Request;
-use crate::wire::records::Record;
+use vltava_network::http::Job;
+use vltava_protocol::wire::records::Record;
+use vltava_registry::Request;
+use vltava_requests::api::schemas::{Caller, Registry};
+use vltava_schemas::catalog::{self, Cache, Catalog, Part, Refusal, Source};
 
 /// The registry, and the user whose rights count.
 pub(crate) struct Local {

@@ -2,14 +2,16 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use crate::client::{ClientError, Cluster};
-use crate::error::ErrorCode;
-use crate::types::{NodeId, PartitionId, TopicPartition};
-use crate::wire::message::Message;
-use crate::wire::messages::consumer_group_describe::ConsumerGroupDescribeRequest;
-use crate::wire::messages::describe_groups::{DescribeGroupsRequest, DescribedGroupMember};
-use crate::wire::messages::list_groups::{ListGroupsRequest, ListedGroup};
-use crate::wire::stored::consumer_protocol::ConsumerProtocolAssignment;
+use vltava_client::{ClientError, Cluster};
+use vltava_protocol::error::ErrorCode;
+use vltava_protocol::types::{NodeId, PartitionId, TopicPartition};
+use vltava_protocol::wire::message::Message;
+use vltava_protocol::wire::messages::consumer_group_describe::ConsumerGroupDescribeRequest;
+use vltava_protocol::wire::messages::describe_groups::{
+    DescribeGroupsRequest, DescribedGroupMember,
+};
+use vltava_protocol::wire::messages::list_groups::{ListGroupsRequest, ListedGroup};
+use vltava_protocol::wire::stored::consumer_protocol::ConsumerProtocolAssignment;
 
 /// The groups of each broker, which is their coordinator.
 pub(crate) async fn listed(

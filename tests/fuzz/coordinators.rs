@@ -4,20 +4,18 @@
 use std::sync::Arc;
 
 use bytes::Bytes;
-use vltava_cluster::metadata::Image;
-use vltava_cluster::metadata::configs::ConfigsImage;
-use vltava_delivery::transaction;
-use vltava_delivery::transaction::machine::{self as transactions, TransactionMachine};
-use vltava_groups::group;
-use vltava_groups::group::consumer::heartbeat::ConsumerHeartbeat;
-use vltava_groups::group::machine::{self, GroupMachine};
-use vltava_groups::group::request::{GroupRequest, RequestContext};
+use vltava_coordinator::{Decision, Machine, StoredRecord, Ticket};
+use vltava_groups::consumer::heartbeat::ConsumerHeartbeat;
+use vltava_groups::machine::{self, GroupMachine};
+use vltava_groups::request::{GroupRequest, RequestContext};
+use vltava_metadata::Image;
+use vltava_metadata::configs::ConfigsImage;
 use vltava_protocol::types::Uuid;
 use vltava_protocol::wire::compression::{Codec, compress};
 use vltava_protocol::wire::messages::consumer_group_heartbeat::ConsumerGroupHeartbeatRequest;
 use vltava_protocol::wire::messages::heartbeat::HeartbeatRequest;
-use vltava_replicas::coordinator::machine::{Decision, Machine, StoredRecord, Ticket};
 use vltava_requests::telemetry::{Client, Push, Telemetry};
+use vltava_transactions::machine::{self as transactions, TransactionMachine};
 
 use crate::messages::unhex;
 use crate::table::ALL;
@@ -119,7 +117,7 @@ fn groups(how: u8, records: &[StoredRecord]) {
     let image = Arc::new(Image::default());
     let new = || {
         GroupMachine::new(
-            group::settings::GroupSettings::default(),
+            vltava_groups::settings::GroupSettings::default(),
             image.clone(),
             Box::new(|| [7; 16]),
         )
@@ -181,7 +179,8 @@ fn groups(how: u8, records: &[StoredRecord]) {
 
 fn ids(records: &[StoredRecord]) {
     let image = Image::default();
-    let mut machine = TransactionMachine::new(transaction::settings::Settings::default(), &image);
+    let mut machine =
+        TransactionMachine::new(vltava_transactions::settings::Settings::default(), &image);
     for (offset, record) in (0..).zip(records) {
         machine.apply(offset, NOW, record);
     }

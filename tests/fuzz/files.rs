@@ -4,23 +4,23 @@
 use std::path::{Path, PathBuf};
 use std::sync::{Arc, OnceLock};
 
-use vltava_cluster::metadata::bootstrap;
-use vltava_cluster::metadata::snapshot::{self, SnapshotId};
+use vltava_config::Config;
+use vltava_log::Owner;
+use vltava_log::append::PendingAppend;
+use vltava_log::cache::Limits;
+use vltava_log::files::Files;
+use vltava_log::files::memory::MemoryFiles;
+use vltava_log::manager::LogManager;
+use vltava_log::producers::Origin;
+use vltava_log::settings::LogSettings;
+use vltava_log::view::PartitionView;
+use vltava_metadata::bootstrap;
+use vltava_metadata::snapshot::{self, SnapshotId};
+use vltava_node::format;
 use vltava_protocol::types::{TopicPartition, Uuid};
 use vltava_protocol::wire::compression::Codec;
 use vltava_protocol::wire::records::BatchBuilder;
-use vltava_quorum::raft::store::{Store, StoreSettings};
-use vltava_runtime::config::Config;
-use vltava_server::node::format;
-use vltava_storage::log::Owner;
-use vltava_storage::log::append::PendingAppend;
-use vltava_storage::log::cache::Limits;
-use vltava_storage::log::files::Files;
-use vltava_storage::log::files::memory::MemoryFiles;
-use vltava_storage::log::manager::LogManager;
-use vltava_storage::log::producers::Origin;
-use vltava_storage::log::settings::LogSettings;
-use vltava_storage::log::view::PartitionView;
+use vltava_raft::store::{Store, StoreSettings};
 
 const NOW: i64 = 1_700_000_000_000;
 const DATA: &str = "/data";
@@ -102,8 +102,8 @@ fn manager(files: &MemoryFiles) -> Result<LogManager, vltava_protocol::error::Er
 
 fn store(
     files: &MemoryFiles,
-) -> Result<(Store, vltava_quorum::raft::store::Opened), vltava_protocol::error::Error> {
-    let cache = vltava_storage::log::cache::Cache::new(Limits::default());
+) -> Result<(Store, vltava_raft::store::Opened), vltava_protocol::error::Error> {
+    let cache = vltava_log::cache::Cache::new(Limits::default());
     let settings = StoreSettings {
         segment_bytes: 1 << 20,
         segment_ms: i64::MAX,

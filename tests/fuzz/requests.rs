@@ -10,6 +10,8 @@ use std::sync::{Mutex, OnceLock, mpsc};
 use std::time::Duration;
 
 use bytes::Bytes;
+use vltava_config::Config;
+use vltava_node::format::format_if_new;
 use vltava_protocol::wire::api_key::ApiKey;
 use vltava_protocol::wire::codec::Writer;
 use vltava_protocol::wire::compression::Codec;
@@ -38,9 +40,6 @@ use vltava_protocol::wire::messages::offset_commit::{
 use vltava_protocol::wire::messages::produce::{
     PartitionProduceData, ProduceRequest, TopicProduceData,
 };
-use vltava_runtime::config::Config;
-use vltava_server::node;
-use vltava_server::node::format::format_if_new;
 
 use crate::messages::unhex;
 use crate::targets::{some_batch, vectors};
@@ -96,8 +95,9 @@ fn node() -> &'static Node {
         let config = config.expect("the settings are right");
         format_if_new(&config, None, NOW).expect("the directory can be formatted");
         let (tell, told) = mpsc::channel();
-        let serve =
-            move || node::run(config, move |running| drop(tell.send(running.broker_address())));
+        let serve = move || {
+            vltava_node::run(config, move |running| drop(tell.send(running.broker_address())))
+        };
         std::thread::Builder::new().name("node".into()).spawn(serve).expect("a thread");
         let address = told.recv_timeout(START_TIME).expect("the node serves");
         let address = address.parse().expect("an address");

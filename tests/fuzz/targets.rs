@@ -1,12 +1,12 @@
 //! The fuzzed functions, their valid inputs, and the properties of everything that they accept.
 
 use bytes::Bytes;
-use vltava_cluster::metadata::snapshot::{self, SnapshotId};
+use vltava_metadata::snapshot::{self, SnapshotId};
 use vltava_protocol::wire::compression::{Codec, compress, decompress};
 use vltava_protocol::wire::records::{
     BatchBuilder, Depth, Options, Target as To, check, checksum, split,
 };
-use vltava_quorum::raft::quorum_state::ElectionState;
+use vltava_raft::quorum_state::ElectionState;
 
 use crate::messages::unhex;
 use crate::table::{self, ALL};

@@ -10,6 +10,10 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 use serde_json::{Map, Value, json};
+use vltava_log::append::PendingAppend;
+use vltava_log::files::memory::MemoryFiles;
+use vltava_log::settings::LogSettings;
+use vltava_log::{Log, OpenOptions, producers};
 use vltava_protocol::error::ErrorCode;
 use vltava_protocol::types::TopicPartition;
 use vltava_protocol::wire::compression::{Codec, Compression};
@@ -17,10 +21,6 @@ use vltava_protocol::wire::records::{
     Batch, ControlType, Depth, EndTxnMarker, Options, Origin, Record, Rejected, Target,
     TimestampType, check, check_request, split,
 };
-use vltava_storage::log::append::PendingAppend;
-use vltava_storage::log::files::memory::MemoryFiles;
-use vltava_storage::log::settings::LogSettings;
-use vltava_storage::log::{Log, OpenOptions, producers};
 
 use crate::messages::unhex;
 

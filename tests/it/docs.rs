@@ -3,7 +3,7 @@
 use std::fs;
 use std::path::{Path, PathBuf};
 
-use crate::tidy::{crates, modules};
+use crate::tidy::crates;
 
 const PAGES: [&str; 24] = [
     "README.md",
@@ -78,8 +78,9 @@ fn is_item_below(mut place: PathBuf, text: &str) -> bool {
         place = next;
         parts.next();
     }
-    let file =
-        [place.with_extension("rs"), place.join("mod.rs")].into_iter().find(|one| one.is_file());
+    let file = [place.with_extension("rs"), place.join("mod.rs"), place.join("lib.rs")]
+        .into_iter()
+        .find(|one| one.is_file());
     let Some(file) = file else { return false };
     let source = read(file);
     parts.all(|name| source.contains(&format!(" {name}")))
@@ -135,16 +136,16 @@ fn links_between_pages_lead_somewhere() {
 }
 
 #[test]
-fn every_module_is_in_the_map() {
+fn every_crate_is_in_the_map() {
     let architecture = read("ARCHITECTURE.md");
-    let bullets: Vec<&str> = architecture.lines().filter(|line| line.starts_with("* `")).collect();
-    let missing: Vec<String> = modules()
-        .into_iter()
-        .filter(|module| {
-            !bullets.iter().any(|line| {
-                line.split(": ").next().is_some_and(|names| names.contains(&format!("`{module}`")))
-            })
-        })
-        .collect();
-    assert!(missing.is_empty(), "modules without an entry: {missing:?}");
+    let mut missing = crates();
+    missing.retain(|name| !architecture.contains(&format!("\n| `{name}` |")));
+    assert!(missing.is_empty(), "crates without a row: {missing:?}");
+}
+
+#[test]
+fn the_architecture_is_short() {
+    let text = read("ARCHITECTURE.md");
+    let words = text.split_whitespace().count();
+    assert!(words <= 4_000, "{words} words: details belong in the header of their folder");
 }

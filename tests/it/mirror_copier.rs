@@ -4,12 +4,12 @@
 use std::collections::BTreeMap;
 use std::time::Duration;
 
-use vltava_network::client::mirrors::copier::Part;
-use vltava_network::client::mirrors::link::Link;
-use vltava_network::client::mirrors::state::Phase;
-use vltava_network::client::mirrors::{self, Action, Start, many};
-use vltava_network::client::offsets::{self, Committer};
-use vltava_network::client::{self, ClientError};
+use vltava_client::ClientError;
+use vltava_client::mirrors::copier::Part;
+use vltava_client::mirrors::link::Link;
+use vltava_client::mirrors::state::Phase;
+use vltava_client::mirrors::{self, Action, Start, many};
+use vltava_client::offsets::{self, Committer};
 use vltava_protocol::types::TopicPartition;
 
 use super::cluster::Cluster;
@@ -17,11 +17,11 @@ use super::live::until;
 
 fn ask<T>(
     cluster: &Cluster,
-    work: impl AsyncFnOnce(&mut client::Cluster) -> Result<T, ClientError>,
+    work: impl AsyncFnOnce(&mut vltava_client::Cluster) -> Result<T, ClientError>,
 ) -> Result<T, ClientError> {
     actix_rt::System::new().block_on(async {
-        let (settings, deadline) = (client::Settings::default(), Duration::from_secs(30));
-        let mut admin = client::Cluster::new(&cluster.bootstrap(), settings, deadline);
+        let (settings, deadline) = (vltava_client::Settings::default(), Duration::from_secs(30));
+        let mut admin = vltava_client::Cluster::new(&cluster.bootstrap(), settings, deadline);
         work(&mut admin).await
     })
 }

@@ -3,8 +3,7 @@
 use std::time::Duration;
 
 use serde_json::Value;
-use vltava_network::client;
-use vltava_network::client::mirrors::{TOPIC, resource_with};
+use vltava_client::mirrors::{TOPIC, resource_with};
 use vltava_protocol::wire::messages::incremental_alter_configs::IncrementalAlterConfigsRequest;
 
 use super::cluster::{Cluster, text};
@@ -95,7 +94,8 @@ fn the_tools_check_fail_over_and_go_back() {
 
 #[test]
 fn a_link_that_cannot_reach_its_source_says_so_before_any_start() {
-    let (west, (_socket, address)) = (Cluster::combined(1, &[]), client::testing::refusing());
+    let (west, (_socket, address)) =
+        (Cluster::combined(1, &[]), vltava_client::testing::refusing());
     let file = west.dir(1).join("mirror.properties");
     std::fs::write(&file, format!("bootstrap.servers={address}\n")).expect("a file");
     mirrors(&west, &["--create", "--mirror-config", file.to_str().expect("a plain path")]);
@@ -108,8 +108,8 @@ fn start_blindly(cluster: &Cluster) -> bool {
     let resources = vec![resource_with((TOPIC, "orders"), "start", link)];
     let request = IncrementalAlterConfigsRequest { resources, ..Default::default() };
     actix_rt::System::new().block_on(async {
-        let (settings, deadline) = (client::Settings::default(), Duration::from_secs(30));
-        let mut admin = client::Cluster::new(&cluster.bootstrap(), settings, deadline);
+        let (settings, deadline) = (vltava_client::Settings::default(), Duration::from_secs(30));
+        let mut admin = vltava_client::Cluster::new(&cluster.bootstrap(), settings, deadline);
         admin.ask(&request).await.is_ok_and(|answer| answer.responses[0].error_code == 0)
     })
 }

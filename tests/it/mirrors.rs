@@ -3,11 +3,11 @@
 use std::collections::BTreeMap;
 use std::time::Duration;
 
-use vltava_network::client::cluster::CoordinatorKind;
-use vltava_network::client::mirrors::link::Link;
-use vltava_network::client::mirrors::state::{Described, Loss, Phase, State};
-use vltava_network::client::mirrors::{self, Action, Start};
-use vltava_network::client::{self, ClientError, requests};
+use vltava_client::cluster::CoordinatorKind;
+use vltava_client::mirrors::link::Link;
+use vltava_client::mirrors::state::{Described, Loss, Phase, State};
+use vltava_client::mirrors::{self, Action, Start};
+use vltava_client::{ClientError, requests};
 use vltava_protocol::error::ErrorCode;
 use vltava_protocol::wire::messages::init_producer_id::InitProducerIdRequest;
 use vltava_protocol::wire::records::BatchBuilder;
@@ -19,11 +19,11 @@ mod losses;
 
 fn ask<T>(
     cluster: &Cluster,
-    work: impl AsyncFnOnce(&mut client::Cluster) -> Result<T, ClientError>,
+    work: impl AsyncFnOnce(&mut vltava_client::Cluster) -> Result<T, ClientError>,
 ) -> Result<T, ClientError> {
     actix_rt::System::new().block_on(async {
-        let (settings, deadline) = (client::Settings::default(), Duration::from_secs(30));
-        let mut admin = client::Cluster::new(&cluster.bootstrap(), settings, deadline);
+        let (settings, deadline) = (vltava_client::Settings::default(), Duration::from_secs(30));
+        let mut admin = vltava_client::Cluster::new(&cluster.bootstrap(), settings, deadline);
         work(&mut admin).await
     })
 }
@@ -37,8 +37,9 @@ fn link(cluster: &Cluster, source: &Cluster) {
         until("the link is known", || {
             let links = ask(cluster, async |_| {
                 let (address, settings) =
-                    (cluster.bootstrap_without(id), client::Settings::default());
-                mirrors::list(&mut client::Cluster::new(&address, settings, Duration::ZERO)).await
+                    (cluster.bootstrap_without(id), vltava_client::Settings::default());
+                mirrors::list(&mut vltava_client::Cluster::new(&address, settings, Duration::ZERO))
+                    .await
             });
             links.is_ok_and(|links| links.contains(&link))
         });

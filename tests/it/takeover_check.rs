@@ -10,8 +10,8 @@ use std::path::{Path, PathBuf};
 use std::process::{Child, Command, Stdio};
 
 use serde_json::Value;
-use vltava_cluster::metadata::MetadataVersion;
-use vltava_cluster::metadata::snapshot::{Contents, SnapshotId, SnapshotWriter};
+use vltava_metadata::MetadataVersion;
+use vltava_metadata::snapshot::{Contents, SnapshotId, SnapshotWriter};
 use vltava_protocol::wire::records::BatchBuilder;
 use vltava_protocol::wire::stored::metadata::{
     ConfigRecord, FeatureLevelRecord, MetadataRecord, ZkMigrationStateRecord,

@@ -28,7 +28,7 @@ fn sources_in(roots: &[&str]) -> Vec<(PathBuf, String)> {
         }
     }
     found.sort();
-    assert!(found.len() > 50, "the test does not see the source");
+    assert!(found.len() > 5, "the test does not see the source");
     found
 }
 
@@ -40,22 +40,13 @@ pub(crate) fn crates() -> Vec<String> {
     names.map(str::to_owned).collect()
 }
 
-/// The modules of all crates, lowest first.
-pub(crate) fn modules() -> Vec<String> {
-    let mut found = Vec::new();
-    for name in crates() {
-        let lib = fs::read_to_string(format!("src/{name}/lib.rs")).expect("a crate has a root");
-        let names = lib.lines().filter_map(|line| line.strip_prefix("pub mod ")?.strip_suffix(';'));
-        found.extend(names.map(str::to_owned));
-    }
-    found
-}
+/// The crates that hold several subjects. Their roots declare the modules lowest first.
+const LAYERED: [&str; 7] =
+    ["protocol", "runtime", "network", "objects", "replicas", "share", "requests"];
 
-/// The module of a file: `log` for `src/storage/log/open.rs`, `cli` for `src/cli/dev.rs`.
-fn layer_of(path: &Path) -> Option<String> {
-    let depth = if path.starts_with("src/cli") { 1 } else { 2 };
-    let name = path.components().nth(depth)?.as_os_str().to_str()?;
-    Some(name.trim_end_matches(".rs").to_owned())
+/// Whether a file is in one of these modules, which are written as paths below `src`.
+fn is_in(path: &Path, modules: &[&str]) -> bool {
+    modules.iter().any(|module| path.with_extension("").starts_with(Path::new("src").join(module)))
 }
 
 fn report(kind: &str, complaints: &[String]) {
@@ -63,32 +54,52 @@ fn report(kind: &str, complaints: &[String]) {
 }
 
 #[test]
+fn crates_use_only_crates_below() {
+    let crates = crates();
+    for (at, name) in crates.iter().enumerate() {
+        let manifest = fs::read_to_string(format!("src/{name}/Cargo.toml")).expect("a manifest");
+        let above = crates[at..].iter().find(|one| manifest.contains(&format!("\nvltava-{one}.")));
+        assert_eq!(above, None, "{name} uses a later member of the workspace");
+    }
+}
+
+#[test]
 fn modules_use_only_modules_below() {
-    let layers = modules();
-    let rank = |name: &str| layers.iter().position(|layer| layer == name);
     let mut complaints = Vec::new();
-    for (path, text) in sources() {
-        // The package is above all crates.
-        let layer = layer_of(&path).filter(|_| !path.starts_with("src/cli"));
-        let Some(own) = layer.and_then(|layer| rank(&layer)) else { continue };
-        for (number, line) in text.lines().enumerate() {
-            if line.trim_start().starts_with("//") {
-                continue;
-            }
-            for used in line.split("crate::").skip(1) {
-                let name: String =
-                    used.chars().take_while(|c| c.is_alphanumeric() || *c == '_').collect();
-                if rank(&name).is_some_and(|used| used > own) {
-                    complaints.push(format!(
-                        "{}:{}: uses {name}, which is above it",
-                        path.display(),
-                        number + 1
-                    ));
-                }
+    for name in LAYERED {
+        let root = fs::read_to_string(format!("src/{name}/lib.rs")).expect("a crate has a root");
+        let declared = code_lines(&root).filter_map(|(_, line)| line.split_once("mod "));
+        let layers: Vec<&str> = declared.filter_map(|(_, rest)| rest.strip_suffix(';')).collect();
+        let rank = |module: &str| layers.iter().position(|layer| *layer == module);
+        for (path, text) in sources_in(&[&format!("src/{name}")]) {
+            let module = path.iter().nth(2).and_then(|part| part.to_str()).unwrap_or_default();
+            let Some(own) = rank(module.trim_end_matches(".rs")) else { continue };
+            for (number, line) in code_lines(&text) {
+                let paths = line.split("crate::").skip(1);
+                let used = paths.filter_map(|path| path.split([':', ';']).next());
+                let above = used.filter(|used| rank(used).is_some_and(|used| used > own));
+                complaints.extend(above.map(|used| format!("{}:{number}: {used}", path.display())));
             }
         }
     }
-    report("layering", &complaints);
+    report("modules that use one above them", &complaints);
+}
+
+/// `crate::` must lead into the crate itself.
+#[test]
+fn no_crate_imports_the_modules_of_another_as_its_own() {
+    let mut complaints = Vec::new();
+    for (path, text) in sources() {
+        for (number, line) in code_lines(&text) {
+            let path_of = |start| line.strip_prefix(start).and_then(|rest| rest.strip_suffix(';'));
+            let is_renamed = path_of("use vltava_").is_some_and(|rest| !rest.contains("::"));
+            let is_handed_on = path.ends_with("lib.rs") && path_of("pub use vltava_").is_some();
+            if is_renamed || is_handed_on {
+                complaints.push(format!("{}:{number}: {line}", path.display()));
+            }
+        }
+    }
+    report("imports", &complaints);
 }
 
 /// Whether a file has only tests, or helpers for them.
@@ -107,20 +118,18 @@ fn code_lines(text: &str) -> impl Iterator<Item = (usize, &str)> {
 
 /// Whether a file must be pure: it is in one of the pure modules, or in a folder `machine`, or is called so.
 fn must_be_pure(path: &Path) -> bool {
-    const PURE: [&str; 9] = [
-        "wire",
+    const PURE: [&str; 8] = [
+        "protocol/wire",
         "config",
-        "container",
-        "encryption",
         "log",
         "metadata",
         "security",
-        "quota",
-        "group",
+        "quotas",
+        "coordinator",
+        "groups",
     ];
     let is_machine = path.iter().any(|part| part == "machine" || part == "machine.rs");
-    let is_pure_module = layer_of(path).is_some_and(|module| PURE.contains(&module.as_str()));
-    (is_machine || is_pure_module) && !is_test(path) && !path.starts_with("src/cli")
+    (is_machine || is_in(path, &PURE)) && !is_test(path)
 }
 
 #[test]
@@ -145,14 +154,11 @@ fn pure_folders_name_no_runtime_and_no_clock() {
 #[test]
 fn only_the_clock_reads_real_time() {
     // They never run in a simulation, or only measure and limit rates that it does not set.
-    let outside = ["clock", "logging", "cli", "traces"];
-    let rates = ["client/traffic.rs", "net/listener_actor.rs"];
+    let outside = ["protocol/clock", "runtime/logging", "cli", "tools", "requests/traces"];
+    let rates = ["client/traffic", "requests/net/listener_actor"];
     let mut complaints = Vec::new();
     for (path, text) in sources() {
-        if is_test(&path)
-            || rates.iter().any(|file| path.ends_with(file))
-            || layer_of(&path).is_some_and(|module| outside.contains(&module.as_str()))
-        {
+        if is_test(&path) || is_in(&path, &outside) || is_in(&path, &rates) {
             continue;
         }
         let imports = |(_, line): (usize, &str)| {
@@ -231,7 +237,7 @@ fn files_are_headed_and_short() {
         let lines = text.lines().count();
         let is_table = path.starts_with("src/protocol/wire/messages")
             || path.starts_with("src/protocol/wire/stored")
-            || path.starts_with("src/runtime/config/keys");
+            || path.starts_with("src/config/keys");
         if lines > FILE_LINES_MAX && !is_table {
             complaints.push(format!("{}: {lines} lines", path.display()));
         }

@@ -1,8 +1,8 @@
 //! `--print-tree` for each value of `process.roles`, kept as files under `tests/tree`. With `UPDATE=1` they are
 //! written.
 
-use vltava_runtime::config::Config;
-use vltava_server::node::tree::describe;
+use vltava_config::Config;
+use vltava_node::tree::describe;
 
 fn check(roles: &str, listeners: &str) {
     let settings = [

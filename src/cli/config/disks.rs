@@ -4,14 +4,14 @@ use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
 
 use super::Findings;
-use super::machine::{FileSystem, Machine, Volume};
-use crate::config::Config;
-use crate::log::files::Files;
-use crate::log::files::disk::Disk;
-use crate::log::log_dir::LOCK;
-use crate::log::meta_properties::{META_PROPERTIES, MetaProperties};
-use crate::node::format::misread;
-use crate::types::Millis;
+use super::host::{FileSystem, Host, Volume};
+use vltava_config::Config;
+use vltava_log::files::Files;
+use vltava_log::files::disk::Disk;
+use vltava_log::log_dir::LOCK;
+use vltava_log::meta_properties::{META_PROPERTIES, MetaProperties};
+use vltava_node::format::misread;
+use vltava_protocol::types::Millis;
 
 /// Less free space than this is a matter of hours on a busy node.
 const FREE_BYTES_MIN: u64 = 1 << 30;
@@ -24,7 +24,7 @@ const CLOCK_MARGIN_MS: Millis = 60_000;
 pub(super) fn check(
     config: &Config,
     file: &str,
-    machine: &dyn Machine,
+    machine: &dyn Host,
     findings: &mut Findings,
 ) -> bool {
     let mut directories = config.log_dirs();
@@ -126,7 +126,7 @@ fn existing(directory: &Path) -> &Path {
     directory.ancestors().find(|path| path.exists()).unwrap_or(Path::new("."))
 }
 
-fn volumes(directories: &[PathBuf], machine: &dyn Machine, findings: &mut Findings) {
+fn volumes(directories: &[PathBuf], machine: &dyn Host, findings: &mut Findings) {
     let mut devices: BTreeMap<u64, &PathBuf> = BTreeMap::new();
     for directory in directories {
         let (shown, place) = (directory.display(), existing(directory));
@@ -181,7 +181,7 @@ fn volume_itself(directory: &Path, volume: &Volume, findings: &mut Findings) {
 }
 
 /// A clock that is behind its own files was ahead before, or has stopped.
-fn clock(formatted: &[(&PathBuf, MetaProperties)], machine: &dyn Machine, findings: &mut Findings) {
+fn clock(formatted: &[(&PathBuf, MetaProperties)], machine: &dyn Host, findings: &mut Findings) {
     const NEXT: &str = "let the system set its clock (chrony, systemd-timesyncd): retention, sessions and \
                         certificates depend on it";
     let now = machine.now();

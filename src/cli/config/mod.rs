@@ -1,10 +1,10 @@
 //! `vltava config`: checks a node's configuration on its machine before the start, and prints the reference of all
 //! settings.
 //!
-//! `machine` is all that is asked of the system. The other files judge: `network`, `disks`, `protection`.
+//! `host` is all that is asked of the system. The other files judge: `network`, `disks`, `protection`.
 
 mod disks;
-mod machine;
+mod host;
 mod network;
 mod protection;
 #[cfg(test)]
@@ -16,9 +16,9 @@ use serde_json::json;
 
 use super::argparse::{Parsed, Program};
 use super::{say, server};
-use crate::config::{Config, Sources, reference_page};
-use crate::node::rehearse;
-use machine::{Machine, System};
+use host::{Host, System};
+use vltava_config::{Config, Sources, reference_page};
+use vltava_node::rehearse;
 
 const CONFIG: Program = Program {
     name: "vltava config",
@@ -127,7 +127,7 @@ fn check(parsed: &Parsed) -> i32 {
 }
 
 /// Looks at everything that a valid configuration needs of the machine.
-fn examine(config: &Config, file: &str, machine: &dyn Machine, findings: &mut Findings) {
+fn examine(config: &Config, file: &str, machine: &dyn Host, findings: &mut Findings) {
     for warning in config.warnings() {
         findings.warning(
             warning,
@@ -147,7 +147,7 @@ fn examine(config: &Config, file: &str, machine: &dyn Machine, findings: &mut Fi
 }
 
 /// The console, the schema registry, master keys and remote storage, by the node's own checks.
-fn parts(config: &Config, machine: &dyn Machine, findings: &mut Findings) {
+fn parts(config: &Config, machine: &dyn Host, findings: &mut Findings) {
     let found = rehearse(config, &|host| machine.addresses(host).first().copied());
     for error in found.errors {
         findings.error(error, "correct it: the node does not start");
@@ -160,7 +160,7 @@ fn parts(config: &Config, machine: &dyn Machine, findings: &mut Findings) {
 /// The number of open files that leaves room for a few thousand connections and logs.
 const OPEN_FILES_MIN: u64 = 10_000;
 
-fn limits(machine: &dyn Machine, findings: &mut Findings) {
+fn limits(machine: &dyn Host, findings: &mut Findings) {
     let files = machine.open_files_max();
     if files < OPEN_FILES_MIN {
         findings.warning(

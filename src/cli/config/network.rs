@@ -5,12 +5,12 @@ use std::io::ErrorKind;
 use std::net::{IpAddr, Ipv4Addr, Ipv6Addr};
 
 use super::Findings;
-use super::machine::Machine;
-use crate::config::Config;
-use crate::types::{host_port, without_brackets};
+use super::host::Host;
+use vltava_config::Config;
+use vltava_protocol::types::{host_port, without_brackets};
 
 /// Tries every port that the node will listen on.
-pub(super) fn ports(config: &Config, machine: &dyn Machine, findings: &mut Findings) {
+pub(super) fn ports(config: &Config, machine: &dyn Host, findings: &mut Findings) {
     let listeners = config.listeners().iter();
     let mut wanted: Vec<_> =
         listeners.map(|one| (format!("listeners: {one}"), &*one.host, one.port)).collect();
@@ -44,7 +44,7 @@ fn overlap(one: &str, other: &str) -> bool {
 }
 
 /// Why a port cannot be taken, and the next step.
-fn refusal(machine: &dyn Machine, host: &str, port: u16) -> Option<(String, String)> {
+fn refusal(machine: &dyn Host, host: &str, port: u16) -> Option<(String, String)> {
     let everywhere = [IpAddr::V6(Ipv6Addr::UNSPECIFIED), IpAddr::V4(Ipv4Addr::UNSPECIFIED)];
     let mut addresses = match host {
         "" | "0.0.0.0" => everywhere.to_vec(),
@@ -106,7 +106,7 @@ fn is_alone(config: &Config) -> bool {
 }
 
 /// Checks the addresses that others are told.
-pub(super) fn addresses(config: &Config, machine: &dyn Machine, findings: &mut Findings) {
+pub(super) fn addresses(config: &Config, machine: &dyn Host, findings: &mut Findings) {
     let is_spread = controllers(config).iter().any(|host| !is_loopback(host));
     let is_alone = is_alone(config);
     let brokers: Vec<_> = if config.is_broker() {
@@ -144,7 +144,7 @@ pub(super) fn addresses(config: &Config, machine: &dyn Machine, findings: &mut F
 }
 
 /// Checks the voters that the configuration names.
-pub(super) fn quorum(config: &Config, machine: &dyn Machine, findings: &mut Findings) {
+pub(super) fn quorum(config: &Config, machine: &dyn Host, findings: &mut Findings) {
     let voters = config.controller_quorum_voters();
     let key = if voters.is_empty() {
         "controller.quorum.bootstrap.servers"
@@ -160,7 +160,7 @@ pub(super) fn quorum(config: &Config, machine: &dyn Machine, findings: &mut Find
     }
     for (at, voter) in voters.iter().enumerate() {
         let same =
-            |other: &&crate::config::Voter| (&other.host, other.port) == (&voter.host, voter.port);
+            |other: &&vltava_config::Voter| (&other.host, other.port) == (&voter.host, voter.port);
         if let Some(other) = voters.iter().take(at).find(same) {
             findings.error(
                 format!("{key}: {} and {} have the same address", other.id, voter.id),

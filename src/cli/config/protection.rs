@@ -1,19 +1,19 @@
 //! Certificates, keys and logins: whether each listener can be protected as the configuration says, and for how long.
 
 use super::Findings;
-use super::machine::Machine;
-use crate::config::Config;
-use crate::security::listener::ListenerSecurity;
-use crate::security::outbound::Outbound;
-use crate::tls;
-use crate::types::Millis;
+use super::host::Host;
+use vltava_config::Config;
+use vltava_network::tls;
+use vltava_protocol::types::Millis;
+use vltava_security::listener::ListenerSecurity;
+use vltava_security::outbound::Outbound;
 
 const DAY_MS: Millis = 86_400_000;
 /// A certificate that ends sooner is due for renewal.
 const SOON_DAYS: Millis = 30;
 
 /// Reads everything that protects the listeners, and looks at the certificates.
-pub(super) fn check(config: &Config, machine: &dyn Machine, findings: &mut Findings) {
+pub(super) fn check(config: &Config, machine: &dyn Host, findings: &mut Findings) {
     let mut is_whole = true;
     for listener in config.listeners() {
         match ListenerSecurity::load(config, &listener.name) {
@@ -44,7 +44,7 @@ fn certificates(
     config: &Config,
     listener: &str,
     server: &tls::Server,
-    machine: &dyn Machine,
+    machine: &dyn Host,
     findings: &mut Findings,
 ) {
     if let Some(first) = server.first_to_end() {

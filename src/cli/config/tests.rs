@@ -4,13 +4,13 @@ use std::io;
 use std::net::{IpAddr, SocketAddr};
 use std::path::Path;
 
-use super::machine::{FileSystem, Machine, Volume};
+use super::host::{FileSystem, Host, Volume};
 use super::*;
-use crate::clock::Clock;
-use crate::log::files::disk::Disk;
-use crate::log::meta_properties::MetaProperties;
-use crate::node::format::format_if_new;
-use crate::types::{Millis, Uuid};
+use vltava_log::files::disk::Disk;
+use vltava_log::meta_properties::MetaProperties;
+use vltava_node::format::format_if_new;
+use vltava_protocol::clock::Clock;
+use vltava_protocol::types::{Millis, Uuid};
 
 struct Fake {
     hosts: &'static [&'static str],
@@ -36,7 +36,7 @@ impl Default for Fake {
     }
 }
 
-impl Machine for Fake {
+impl Host for Fake {
     fn addresses(&self, host: &str) -> Vec<IpAddr> {
         let known = self.hosts.contains(&host).then_some(IpAddr::from([10, 0, 0, 1]));
         host.parse().ok().or(known).into_iter().collect()

@@ -1,7 +1,7 @@
 //! `vltava.properties(5)`: every setting of a node and of a topic, from the tables that the program itself uses.
 
 use super::page::Page;
-use crate::config::keys::{BROKER, Fallback, Key, OWN, TOPIC, UpdateMode, Validator};
+use vltava_config::keys::{BROKER, Fallback, Key, OWN, TOPIC, UpdateMode, Validator};
 
 const SYNTAX: &str = "The file that `vltava server` reads has a line for each setting: its name, an equals sign and the value. Lines that \
      begin with # are comments. If a setting is there twice, the last one counts.";
@@ -80,7 +80,7 @@ mod tests {
 
     #[test]
     fn the_facts_of_a_key() {
-        let of = |name: &str| facts(crate::config::keys::find_setting(name).expect("a key"));
+        let of = |name: &str| facts(vltava_config::keys::find_setting(name).expect("a key"));
         assert_eq!(of("node.id"), "(int; at least 0; required)");
         assert_eq!(
             of("num.network.threads"),

@@ -8,15 +8,15 @@ use std::path::{Path, PathBuf};
 use super::argparse::{Parsed, Program, Stop};
 use super::releases::{release, requirements, version_mapping};
 use super::server::variables;
-use crate::clock::Clock;
-use crate::config::{Config, Sources};
-use crate::error::Error;
-use crate::java;
-use crate::log::files::disk::Disk;
-use crate::log::meta_properties::MetaProperties;
-use crate::metadata::features::{Feature, METADATA_VERSION, MetadataVersion};
-use crate::node::format::{Failure, Request, misread, parse_voters, standalone};
-use crate::types::Uuid;
+use vltava_config::{Config, Sources};
+use vltava_log::files::disk::Disk;
+use vltava_log::meta_properties::MetaProperties;
+use vltava_metadata::features::{Feature, METADATA_VERSION, MetadataVersion};
+use vltava_node::format::{Failure, Request, misread, parse_voters, standalone};
+use vltava_protocol::clock::Clock;
+use vltava_protocol::error::Error;
+use vltava_protocol::java;
+use vltava_protocol::types::Uuid;
 
 const STORAGE: Program = Program {
     name: "kafka-storage",

@@ -16,10 +16,10 @@ use tokio_rustls::TlsConnector;
 use super::kept::Kept;
 use super::proxy::{Proxies, Proxy};
 use super::{Stream, Url, explain};
-use crate::config::java_switch;
 use crate::dial::{self, Buffers};
 use crate::tls;
-use crate::types::host_port;
+use vltava_config::java_switch;
+use vltava_protocol::types::host_port;
 
 /// The time to connect, and that for the answer, where no setting says otherwise.
 pub const TIMEOUT: Duration = Duration::from_secs(10);

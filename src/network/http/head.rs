@@ -1,6 +1,6 @@
 //! The head of a request that a server has received, and the name by which it was asked. Pure.
 
-use crate::types::split_authority;
+use vltava_protocol::types::split_authority;
 
 /// The head of a request.
 #[derive(Debug, PartialEq, Eq)]

@@ -17,7 +17,8 @@ use super::pool::Pool;
 use super::server::serve_within;
 use super::visits::{Certified, Visit, Visits};
 use super::{Head, Limits, Reply, Stream, Upload};
-use crate::{blocking, tls};
+use crate::tls;
+use vltava_runtime::blocking;
 
 /// How long a client may take for the handshake of TLS.
 const HANDSHAKE_MAX: Duration = Duration::from_secs(10);

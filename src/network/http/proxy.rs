@@ -8,7 +8,7 @@ use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
 
 use super::url::{Url, unescaped};
-use crate::types::{host_port, without_brackets};
+use vltava_protocol::types::{host_port, without_brackets};
 
 const SWITCHES: [&str; 7] = [
     "http.proxyHost",

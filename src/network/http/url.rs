@@ -2,7 +2,7 @@
 
 use std::fmt;
 
-use crate::types::split_authority;
+use vltava_protocol::types::split_authority;
 
 /// An address. It never contains a password.
 #[derive(Clone, PartialEq, Eq, Debug)]
@@ -17,7 +17,12 @@ pub struct Url {
 impl fmt::Display for Url {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         let protocol = if self.is_secure { "https" } else { "http" };
-        write!(f, "{protocol}://{}{}", crate::types::host_port(&self.host, self.port), self.path)
+        write!(
+            f,
+            "{protocol}://{}{}",
+            vltava_protocol::types::host_port(&self.host, self.port),
+            self.path
+        )
     }
 }
 
@@ -43,7 +48,7 @@ impl Url {
 
     /// The header `Host`.
     pub fn host(&self) -> String {
-        let host = crate::types::host_port(&self.host, self.port);
+        let host = vltava_protocol::types::host_port(&self.host, self.port);
         let is_default = self.port == if self.is_secure { 443 } else { 80 };
         match host.rsplit_once(':') {
             Some((host, _)) if is_default => host.to_owned(),

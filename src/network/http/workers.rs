@@ -11,7 +11,8 @@ use parking_lot::Mutex;
 use tokio::sync::oneshot;
 use tokio::time::Instant;
 
-use crate::{blocking, random};
+use vltava_protocol::random;
+use vltava_runtime::blocking;
 
 type Task = Box<dyn FnOnce() + Send>;
 

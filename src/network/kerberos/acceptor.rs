@@ -21,8 +21,8 @@ use super::names::ShortNamer;
 use super::principal::Principal;
 use super::replays::{Refusal, Replays};
 use super::{Lookup, Options, is_on};
-use crate::random;
-use crate::types::Millis;
+use vltava_protocol::random;
+use vltava_protocol::types::Millis;
 
 /// A service that clients log in to.
 #[derive(Clone)]

@@ -5,7 +5,7 @@ use std::path::Path;
 
 use super::crypto::{Encryption, Key};
 use super::principal::Principal;
-use crate::types::Millis;
+use vltava_protocol::types::Millis;
 
 /// More bytes are no ticket cache.
 const FILE_BYTES_MAX: u64 = 64 << 20;

@@ -142,7 +142,8 @@ impl Key {
 
     /// A new key that nobody can guess.
     pub(super) fn random(encryption: Encryption) -> Self {
-        let mut bytes = [crate::random::entropy(), crate::random::entropy()].concat();
+        let mut bytes =
+            [vltava_protocol::random::entropy(), vltava_protocol::random::entropy()].concat();
         bytes.truncate(encryption.key_length());
         Self { encryption, bytes }
     }
@@ -184,7 +185,7 @@ impl Key {
 
     /// Encrypts `plain` together with its checksum.
     pub(super) fn encrypt(&self, usage: u32, plain: &[u8]) -> Vec<u8> {
-        self.encrypt_with(usage, plain, crate::random::entropy())
+        self.encrypt_with(usage, plain, vltava_protocol::random::entropy())
     }
 
     fn encrypt_with(&self, usage: u32, plain: &[u8], confounder: [u8; BLOCK]) -> Vec<u8> {

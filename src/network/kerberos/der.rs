@@ -1,13 +1,13 @@
-//! The values of Kerberos: numbers, flags, texts and times, within the elements that [`crate::der`] reads and writes.
+//! The values of Kerberos: numbers, flags, texts and times, within the elements that [`vltava_protocol::der`] reads and writes.
 //!
 //! Reading borrows from the message and allocates nothing but texts. A [`Reader`] goes one level deep, so nested values
 //! of strangers never recurse.
 
-pub(super) use crate::der::application;
-use crate::der::{
+pub(super) use vltava_protocol::der::application;
+use vltava_protocol::der::{
     self, BIT_STRING, Element, GENERAL_STRING, GENERALIZED_TIME, INTEGER, OCTET_STRING, SEQUENCE,
 };
-use crate::types::Millis;
+use vltava_protocol::types::Millis;
 
 /// The bytes are not what they must be.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]

@@ -6,8 +6,8 @@ use super::crypto::Key;
 use super::gss::{self, Kind, NO_LAYER, Sender};
 use super::kdc_messages::{Refusal, microseconds};
 use super::messages::{ApRep, ApReq, Authenticator, seal, usage};
-use crate::random;
-use crate::types::Millis;
+use vltava_protocol::random;
+use vltava_protocol::types::Millis;
 
 /// One attempt to authenticate to a service.
 pub struct InitiatorExchange {

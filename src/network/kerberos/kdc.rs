@@ -10,7 +10,7 @@ use tokio::time::timeout;
 
 use super::kdc_messages::Refusal;
 use crate::dial;
-use crate::types::split_authority;
+use vltava_protocol::types::split_authority;
 
 const PORT: u16 = 88;
 /// Longer requests go by TCP: a datagram of this length passes every network in one piece.

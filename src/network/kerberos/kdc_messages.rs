@@ -5,8 +5,8 @@ use super::crypto::{Encryption, Key};
 use super::der::{self, Malformed, Reader, application};
 use super::messages::{ApReq, Authenticator, RawKey, Sealed, VERSION, open, open_typed, seal};
 use super::principal::Principal;
-use crate::random;
-use crate::types::Millis;
+use vltava_protocol::random;
+use vltava_protocol::types::Millis;
 
 const TIMESTAMP: u32 = 1;
 const LOGIN_REPLY: u32 = 3;

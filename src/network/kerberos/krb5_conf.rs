@@ -5,9 +5,9 @@ use std::fs;
 use std::path::Path;
 
 use super::Lookup;
-use crate::config::java_switch;
-use crate::encoding;
-use crate::types::Millis;
+use vltava_config::java_switch;
+use vltava_protocol::encoding;
+use vltava_protocol::types::Millis;
 
 /// Files that include each other any deeper do so in a circle.
 const INCLUDES_MAX: usize = 8;

@@ -20,9 +20,10 @@ use super::keytab::Keytab;
 use super::krb5_conf::Krb5Conf;
 use super::principal::Principal;
 use super::{Lookup, Options, is_on, keytab_path, service_name};
-use crate::logging::Seldom;
-use crate::types::Millis;
-use crate::{blocking, host_name};
+use vltava_protocol::types::Millis;
+use vltava_runtime::blocking;
+use vltava_runtime::host_name;
+use vltava_runtime::logging::Seldom;
 
 /// The KDC shortens this to what it allows.
 const LIFETIME_MS: Millis = 24 * 3_600_000;

@@ -3,7 +3,7 @@
 use super::crypto::{Encryption, Key};
 use super::der::{self, Malformed, Reader, Result, application};
 use super::principal::Principal;
-use crate::types::Millis;
+use vltava_protocol::types::Millis;
 
 /// The version of the protocol, which most messages begin with.
 pub(super) const VERSION: i64 = 5;

@@ -6,7 +6,7 @@ use std::sync::LazyLock;
 use regex::{Captures, Regex};
 
 use super::principal::Principal;
-use crate::java::Pattern;
+use vltava_protocol::java::Pattern;
 
 #[derive(Debug)]
 pub(super) struct ShortNamer {

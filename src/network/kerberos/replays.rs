@@ -7,7 +7,7 @@ use std::collections::{BTreeSet, HashMap, HashSet};
 
 use sha2::{Digest, Sha256};
 
-use crate::types::Millis;
+use vltava_protocol::types::Millis;
 
 /// The requests of all clients that are remembered.
 const REQUESTS_MAX: usize = 500_000;

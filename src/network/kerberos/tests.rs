@@ -7,9 +7,9 @@ mod sites;
 use std::io::Write;
 
 use super::{Acceptor, AcceptorExchange, Options, Rejection, Step};
-use crate::random;
+use vltava_protocol::random;
 
-use crate::types::Millis;
+use vltava_protocol::types::Millis;
 
 const PRINCIPAL: &str = "kafka/localhost@TEST.VLTAVA";
 

@@ -14,8 +14,8 @@ use super::{
     JAAS_FILE, KERBEROS_MODULE, LISTENER, Lookup, Mechanism, OAUTHBEARER_MODULE, PLAIN_MODULE,
     SCRAM_MODULE,
 };
-use crate::config::java_switch;
-use crate::encoding;
+use vltava_config::java_switch;
+use vltava_protocol::encoding;
 
 /// The login modules that there are.
 const MODULES: [&str; 4] = [PLAIN_MODULE, SCRAM_MODULE, OAUTHBEARER_MODULE, KERBEROS_MODULE];

@@ -9,8 +9,8 @@ use super::jaas::{self, Module, Side};
 use super::oauth::UNDERSTOOD;
 use super::oauth::client::Tokens;
 use super::{KERBEROS_MODULE, LISTENER, Lookup, Mechanism, PLAIN_MODULE, SCRAM_MODULE, scram};
-use crate::clock::Clock;
 use crate::kerberos;
+use vltava_protocol::clock::Clock;
 
 /// The settings of a client for one mechanism.
 pub struct Login {

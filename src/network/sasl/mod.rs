@@ -30,9 +30,9 @@ pub use login::{ClientExchange, Login};
 pub use oauth::KeyWait;
 pub use scram::ScramCredential;
 
-pub use crate::config::JAAS_FILE;
 use crate::kerberos;
-use crate::types::Millis;
+pub use vltava_config::JAAS_FILE;
+use vltava_protocol::types::Millis;
 
 const PLAIN_MODULE: &str = "org.apache.kafka.common.security.plain.PlainLoginModule";
 const SCRAM_MODULE: &str = "org.apache.kafka.common.security.scram.ScramLoginModule";

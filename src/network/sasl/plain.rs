@@ -27,7 +27,7 @@ fn digest(key: &[u8], password: &str) -> Hmac<Sha256> {
 
 impl Accounts {
     pub(super) fn new(modules: &[Module]) -> Self {
-        let key = crate::random::entropy();
+        let key = vltava_protocol::random::entropy();
         let mut digests = HashMap::new();
         // The first module that names a user counts, as in Kafka.
         for module in modules.iter().rev().filter(|module| module.class == PLAIN_MODULE) {

@@ -367,7 +367,7 @@ fn damaged(message: &[u8], at: usize) -> [Vec<u8>; 4] {
 #[tokio::test]
 async fn damaged_messages_let_nobody_in() {
     // The server draws the same numbers in each run, so that the client's messages can be said again.
-    let seed = || crate::random::seed_thread(7);
+    let seed = || vltava_protocol::random::seed_thread(7);
     let server = plain_server();
     for mechanism in MECHANISMS {
         let login = login(mechanism, "username=\"alice\" password=\"wonder,land=\"");

@@ -3,7 +3,7 @@
 use std::collections::BTreeSet;
 
 use super::name::{self, Name};
-use crate::der::{self, Element, Reader, time};
+use vltava_protocol::der::{self, Element, Reader, time};
 
 /// The identifiers of the extensions that this module reads.
 pub(super) mod extension {

@@ -12,7 +12,7 @@ use super::server::{Time, trust};
 use super::settings::{Files, Settings};
 use super::verifier::ServerCheck;
 use super::{Lookup, store, suites};
-use crate::clock::Clock;
+use vltava_protocol::clock::Clock;
 
 /// Trusted authorities, and the certificate that this side may show.
 pub struct Client {
@@ -68,7 +68,7 @@ impl Client {
     }
 
     /// The name that rustls expects for a connection to `host`.
-    pub(crate) fn server_name(&self, host: &str) -> Result<ServerName<'static>, String> {
+    pub fn server_name(&self, host: &str) -> Result<ServerName<'static>, String> {
         let bare = host.trim_start_matches('[').trim_end_matches(']');
         // An address may name a network interface: `fe80::1%eth0`.
         let bare = bare.split_once('%').map_or(bare, |(address, _)| address).trim_end_matches('.');

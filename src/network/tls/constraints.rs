@@ -4,7 +4,7 @@
 
 use super::certificate::{AlternativeName, Certificate, DIRECTORY, DNS, EMAIL, IP, URI, extension};
 use super::name::{self, Name};
-use crate::der::{self, Element, Reader};
+use vltava_protocol::der::{self, Element, Reader};
 
 /// Comparisons of a name with a limit, for one authority and one certificate.
 const COMPARISONS_MAX: usize = 100_000;

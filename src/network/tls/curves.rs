@@ -15,7 +15,7 @@ use rustls::pki_types::{
 use rustls::sign::{Signer, SigningKey, public_key_to_spki};
 use rustls::{SignatureAlgorithm, SignatureScheme};
 
-use crate::der::{self, Reader};
+use vltava_protocol::der::{self, Reader};
 
 /// The bytes of a number of P-521.
 const P521_BYTES: usize = 66;

@@ -13,7 +13,7 @@ use super::certificate::Certificate;
 use super::curves::P521Key;
 use super::name::{self, Name, numbers};
 use super::store::KeyEntry;
-use crate::der::{self, Element, Reader};
+use vltava_protocol::der::{self, Element, Reader};
 
 const RSA: &[u8] = &[0x2a, 0x86, 0x48, 0x86, 0xf7, 0x0d, 1, 1, 1];
 const ELLIPTIC_CURVE: &[u8] = &[0x2a, 0x86, 0x48, 0xce, 0x3d, 2, 1];

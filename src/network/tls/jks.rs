@@ -4,7 +4,7 @@ use ring::digest::{Context, SHA1_FOR_LEGACY_USE_ONLY, digest};
 use rustls::pki_types::{CertificateDer, PrivatePkcs8KeyDer};
 
 use super::store::{KeyEntry, Keys, Store};
-use crate::der::{self, Reader};
+use vltava_protocol::der::{self, Reader};
 
 pub(super) const MAGIC: [u8; 4] = [0xfe, 0xed, 0xfe, 0xed];
 

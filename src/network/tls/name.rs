@@ -3,7 +3,7 @@
 
 use std::fmt::Write;
 
-use crate::der::{self, Element};
+use vltava_protocol::der::{self, Element};
 
 const COMMON_NAME: &[u8] = &[0x55, 4, 3];
 const MAIL_ADDRESS: &[u8] = &[0x2a, 0x86, 0x48, 0x86, 0xf7, 0x0d, 1, 9, 1];

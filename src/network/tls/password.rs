@@ -7,7 +7,7 @@ use md5::{Digest, Md5};
 use ring::{digest, pbkdf2};
 
 use super::name::numbers;
-use crate::der::{self, Element, Reader};
+use vltava_protocol::der::{self, Element, Reader};
 
 /// More rounds than any program writes; Java has the same limit. Tests do not wait for the numbers in damaged files.
 const ITERATIONS_MAX: u32 = if cfg!(test) { 200_000 } else { 5_000_000 };

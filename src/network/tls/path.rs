@@ -7,7 +7,7 @@
 use super::cause::{Cause, Refusal};
 use super::certificate::Certificate;
 use super::{constraints, policies};
-use crate::der::time;
+use vltava_protocol::der::time;
 
 /// The purposes that a certificate may be limited to.
 const FOR_SERVERS: &[u8] = &[0x2b, 6, 1, 5, 5, 7, 3, 1];

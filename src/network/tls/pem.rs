@@ -8,7 +8,7 @@ use rustls::pki_types::{
 };
 
 use super::password;
-use crate::der::{self, Reader};
+use vltava_protocol::der::{self, Reader};
 
 const BEGIN: &str = "-----BEGIN ";
 const DASHES: &str = "-----";

@@ -6,7 +6,7 @@
 use std::collections::BTreeSet;
 
 use super::certificate::{Certificate, extension};
-use crate::der::{self, Element, Reader};
+use vltava_protocol::der::{self, Element, Reader};
 
 const ANY_POLICY: &[u8] = &[0x55, 0x1d, 32, 0];
 

@@ -10,7 +10,7 @@ use super::certificate::{Certificate, Signed};
 use super::name::Name;
 use super::pem;
 use super::settings::{Files, Settings};
-use crate::der::{self, Element, Reader, significant, time};
+use vltava_protocol::der::{self, Element, Reader, significant, time};
 
 const KEY: &str = "ssl.crl.location";
 const DELTA: &[u8] = &[0x55, 0x1d, 27];

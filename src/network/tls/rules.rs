@@ -7,7 +7,7 @@
 
 use std::fmt;
 
-use crate::java::Pattern;
+use vltava_protocol::java::Pattern;
 
 /// The rules of a listener.
 pub(super) struct Rules(Vec<Rule>);

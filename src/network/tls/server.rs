@@ -18,9 +18,9 @@ use super::settings::{Files, Settings};
 use super::trust::Trust;
 use super::verifier::ClientCheck;
 use super::{Client, Lookup, PeerChain, host, name, store, suites, trial};
-use crate::clock::Clock;
-use crate::der::time;
-use crate::types::Millis;
+use vltava_protocol::clock::Clock;
+use vltava_protocol::der::time;
+use vltava_protocol::types::Millis;
 
 /// The principal of a client without a certificate.
 const ANONYMOUS: &str = "User:ANONYMOUS";
@@ -261,7 +261,7 @@ pub(super) fn trust(
     clock: &Clock,
 ) -> Result<Trust, String> {
     let named = match store::trusted(settings, files)? {
-        None => super::java_trust::trusted(&crate::config::java_switch, files)?,
+        None => super::java_trust::trusted(&vltava_config::java_switch, files)?,
         named => named,
     };
     let certificates = match named {

@@ -8,7 +8,7 @@ use std::path::PathBuf;
 use ring::digest::{SHA256, digest};
 
 use super::Lookup;
-use crate::types::list_items;
+use vltava_protocol::types::list_items;
 
 /// Every setting that this module reads.
 const KEYS: [&str; 19] = [

@@ -8,7 +8,7 @@ use rustls::pki_types::{SignatureVerificationAlgorithm, alg_id};
 
 use super::certificate::Signed;
 use super::curves::{P256_SHA512, P384_SHA512, P521_SHA256, P521_SHA384, P521_SHA512};
-use crate::der::{self, Reader};
+use vltava_protocol::der::{self, Reader};
 
 type Algorithm = &'static dyn SignatureVerificationAlgorithm;
 

@@ -6,7 +6,7 @@ use rustls::pki_types::{CertificateDer, PrivateKeyDer};
 
 use super::settings::{Files, Settings};
 use super::{jks, pem, pkcs12};
-use crate::encoding;
+use vltava_protocol::encoding;
 
 /// The contents of a store.
 #[derive(Default)]
@@ -167,7 +167,7 @@ fn read(kind: &str, bytes: &[u8], password: Option<&str>, keys: Keys<'_>) -> Res
     }
     if bytes.starts_with(&jks::MAGIC) {
         jks::read(bytes, password, keys)
-    } else if bytes.first() == Some(&crate::der::SEQUENCE) {
+    } else if bytes.first() == Some(&vltava_protocol::der::SEQUENCE) {
         pkcs12::read(bytes, password, keys)
     } else if text(bytes).contains("-----BEGIN ") {
         Err(format!("this is a PEM file, but the store's type is {kind}: set it to PEM"))

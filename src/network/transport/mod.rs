@@ -73,7 +73,7 @@ pub struct Handle(Option<Socket>);
 impl Handle {
     /// Lets nothing more arrive once the connection is closed. Otherwise the system goes on sending for minutes what
     /// the peer has not received, even if that comes after the bytes of a later connection.
-    pub(crate) fn discard_unsent(&self) {
+    pub fn discard_unsent(&self) {
         if let Some(socket) = &self.0 {
             // It fails if the peer has closed the connection.
             let _ = socket.set_linger(Some(Duration::ZERO));
@@ -93,7 +93,7 @@ impl Stream {
     }
 
     /// The two sides, each for a task of its own.
-    pub(crate) fn into_split(self) -> (ReadHalf, WriteHalf) {
+    pub fn into_split(self) -> (ReadHalf, WriteHalf) {
         match self {
             Self::Tcp(stream) => {
                 let (read, write) = stream.into_split();

@@ -28,7 +28,7 @@ impl Stream {
     }
 
     /// Makes the handshake of the side that has connected, to a peer whose certificate must be for `name`.
-    pub(crate) async fn connect_tls(
+    pub async fn connect_tls(
         self,
         config: Arc<ClientConfig>,
         name: ServerName<'static>,

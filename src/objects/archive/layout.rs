@@ -8,8 +8,8 @@
 use bytes::Bytes;
 
 use super::{Error, IndexKind, SegmentKey, damaged};
-use crate::types::{Offset, PartitionId, TopicId, Uuid};
-use crate::wire::codec::{Reader, Writer};
+use vltava_protocol::types::{Offset, PartitionId, TopicId, Uuid};
+use vltava_protocol::wire::codec::{Reader, Writer};
 
 pub(super) const LOG: &str = ".log";
 pub(super) const INDEXES: &str = ".indexes";

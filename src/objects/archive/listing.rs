@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 
 use super::layout::{Layout, ending_of, partition_in, split_file, split_id};
 use super::{Archive, Error, IndexKind, Listed, SegmentKey, Shared};
-use crate::types::{PartitionId, TopicId};
+use vltava_protocol::types::{PartitionId, TopicId};
 
 impl Archive {
     /// Deletes copies, and returns the outcome for each. One that is not there counts as deleted.

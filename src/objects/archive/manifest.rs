@@ -7,8 +7,8 @@ use serde_json::{Map, Value, json};
 use super::chunks::{Chunks, decode_sizes, encode_sizes};
 use super::sealing::{DataKey, KeyRing, SEAL_BYTES, Wrapped};
 use super::{Error, NewCopy, damaged};
-use crate::encryption::MasterKeys;
-use crate::types::Offset;
+use vltava_log::encryption::MasterKeys;
+use vltava_protocol::types::Offset;
 
 /// The largest manifest. That of a segment with a million compressed chunks has some 3 MB.
 pub(super) const BYTES_MAX: usize = 16 << 20;

@@ -36,18 +36,18 @@ use bytes::Bytes;
 use parking_lot::Mutex;
 use tokio::time::Instant;
 
-use crate::clock::Clock;
-use crate::encryption::MasterKeys;
-use crate::log::files::{File, Files};
 pub use crate::object_store::Error;
 use crate::object_store::Store;
-use crate::types::{LeaderEpoch, Millis, NodeId, Offset, PartitionId, TopicId, Uuid};
 use cache::Cache;
 pub use layout::{masters_in, with_masters};
 use sealing::KeyRing;
 use settings::Place;
 pub use settings::Settings;
 pub use shared::Names;
+use vltava_log::encryption::MasterKeys;
+use vltava_log::files::{File, Files};
+use vltava_protocol::clock::Clock;
+use vltava_protocol::types::{LeaderEpoch, Millis, NodeId, Offset, PartitionId, TopicId, Uuid};
 use worker::Worker;
 pub use writing::Feed;
 

@@ -11,7 +11,7 @@ use super::layout::{INDEXES, LOG, Layout, MANIFEST, ending_of};
 use super::manifest::{self, INDEX_BYTES_MAX, Manifest};
 use super::{Archive, Error, IndexKind, SegmentKey, Shared};
 use crate::object_store::aside;
-use crate::types::Offset;
+use vltava_protocol::types::Offset;
 
 /// The most pieces ahead of a reader.
 const AHEAD_MAX: u64 = 64;

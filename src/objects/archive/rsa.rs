@@ -8,7 +8,7 @@ use crypto_bigint::modular::runtime_mod::{DynResidue, DynResidueParams};
 use sha3::{Digest as _, Sha3_512};
 use subtle::ConstantTimeEq as _;
 
-use crate::der::{self, Reader, significant};
+use vltava_protocol::der::{self, Reader, significant};
 
 const HASH_BYTES: usize = 64;
 const MESSAGE_BYTES: usize = 32;

@@ -13,9 +13,9 @@ use ring::aead::{AES_256_GCM, Aad, LessSafeKey, NONCE_LEN, Nonce, UnboundKey};
 
 use super::rsa::KeyPair;
 use super::{Error, damaged};
-use crate::encoding;
-use crate::encryption::MasterKeys;
-use crate::random::entropy;
+use vltava_log::encryption::MasterKeys;
+use vltava_protocol::encoding;
+use vltava_protocol::random::entropy;
 
 /// The bytes by which sealing makes a chunk longer.
 pub(super) const SEAL_BYTES: usize = NONCE_LEN + 16;

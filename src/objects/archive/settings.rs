@@ -9,9 +9,9 @@ use super::cache::Limits;
 use super::chunks::CHUNK_BYTES_MAX;
 use super::layout::{FIELDS, Layout};
 use super::sealing::KeyFiles;
-use crate::http::Url;
 use crate::object_store::Patience;
 use crate::object_store::s3::{self, Keys, Origin, Source};
+use vltava_network::http::Url;
 
 const AIVEN: &str = "io.aiven.kafka.tieredstorage.RemoteStorageManager";
 const KAFKA: &str = "org.apache.kafka.server.log.remote.storage.LocalTieredStorage";
@@ -119,7 +119,7 @@ impl Unread<'_> {
 
     fn list(&mut self, key: &str) -> Vec<String> {
         let text = self.text(key).unwrap_or_default();
-        crate::types::list_items(&text).map(str::to_owned).collect()
+        vltava_protocol::types::list_items(&text).map(str::to_owned).collect()
     }
 }
 

@@ -14,10 +14,10 @@ use super::manifest::{self, INDEX_BYTES_MAX, Written};
 use super::sealing::DataKey;
 use super::settings::Compression;
 use super::{Archive, Copied, Error, IndexKind, NewCopy, SegmentKey, Shared};
-use crate::log::files::{File, read_exact_at};
 use crate::object_store::{Upload, aside};
-use crate::wire::compression::Codec;
-use crate::wire::records::BatchHeader;
+use vltava_log::files::{File, read_exact_at};
+use vltava_protocol::wire::compression::Codec;
+use vltava_protocol::wire::records::BatchHeader;
 
 /// The time for removing the objects of a copy that has failed. The store is probably away.
 const TIDYING_MAX: Duration = Duration::from_secs(5);

@@ -8,7 +8,7 @@ use bytes::Bytes;
 
 use super::Error;
 use super::receipt::Receipt;
-use crate::types::Millis;
+use vltava_protocol::types::Millis;
 
 /// One attempt at a request.
 pub(super) type Attempt<'a, T> = Pin<Box<dyn Future<Output = Result<T, Failure>> + Send + 'a>>;

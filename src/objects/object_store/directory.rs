@@ -15,7 +15,7 @@ use bytes::Bytes;
 use super::backend::{Attempt, Backend, Begun, Found, Object, Page};
 use super::receipt::Receipt;
 use super::{Error, aside};
-use crate::types::Uuid;
+use vltava_protocol::types::Uuid;
 
 const UNFINISHED: &str = ".part";
 

@@ -13,9 +13,9 @@ use parking_lot::Mutex;
 use super::backend::{Attempt, Backend, Begun, Found, Object, Page};
 use super::receipt::{Receipt, sha256};
 use super::{Error, Patience, Store};
-use crate::clock::Clock;
-use crate::random::{Random, entropy};
-use crate::types::Millis;
+use vltava_protocol::clock::Clock;
+use vltava_protocol::random::{Random, entropy};
+use vltava_protocol::types::Millis;
 
 /// Small, so that tests meet lists of several pages.
 const PAGE_ENTRIES: usize = 20;

@@ -30,7 +30,7 @@ pub use s3::Variables;
 pub use store::Store;
 pub(crate) use upload::Upload;
 
-use crate::blocking::spawn_blocking;
+use vltava_runtime::blocking::spawn_blocking;
 
 /// The reason why a request has failed.
 #[derive(Clone, Debug, PartialEq, Eq)]

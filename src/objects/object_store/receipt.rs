@@ -11,7 +11,7 @@ use ring::digest::{SHA256, digest};
 
 use super::backend::{Attempt, Backend, Failure, Found};
 use super::{Error, aside};
-use crate::faults;
+use vltava_runtime::faults;
 
 /// The largest body whose checksums are computed on the caller's thread.
 pub(super) const HASHED_HERE_MAX: usize = 64 << 10;

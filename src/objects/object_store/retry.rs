@@ -7,7 +7,7 @@ use tokio::time::{Instant, sleep, timeout_at};
 
 use super::Error;
 use super::backend::{Attempt, Backend, Failure};
-use crate::random::entropy;
+use vltava_protocol::random::entropy;
 
 /// The slowest transfer that still counts as one, in bytes a second.
 const RATE_MIN: u64 = 256 << 10;

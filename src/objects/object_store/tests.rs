@@ -6,8 +6,8 @@ use bytes::Bytes;
 use tokio::time::Instant;
 
 use super::*;
-use crate::clock::Clock;
-use crate::random::seed_thread;
+use vltava_protocol::clock::Clock;
+use vltava_protocol::random::seed_thread;
 
 async fn upload(store: &Store, key: &str, bytes: &[u8]) -> Result<u64, Error> {
     let mut upload = Upload::new(store, key, 4);
@@ -106,7 +106,7 @@ async fn an_upload_that_is_dropped_leaves_no_parts() {
 async fn a_write_that_is_not_kept_fails() {
     let forgetful = Faults { forgetful_percent: 100, ..Faults::default() };
     for planted in [None, Some("upload-without-receipt")] {
-        crate::faults::plant_here(planted);
+        vltava_runtime::faults::plant_here(planted);
         let memory = Memory::new(Clock::manual(0));
         let mut begun = Upload::new(&memory.store(), "b", 4);
         begun.write(b"01234").await.expect("a part is written");
@@ -114,5 +114,5 @@ async fn a_write_that_is_not_kept_fails() {
         assert_eq!(memory.store().put("a", "abc".into()).await.is_ok(), planted.is_some());
         assert!(begun.finish().await.is_err() && memory.keys().is_empty());
     }
-    crate::faults::plant_here(None);
+    vltava_runtime::faults::plant_here(None);
 }

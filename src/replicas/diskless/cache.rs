@@ -9,8 +9,8 @@ use std::time::Duration;
 use bytes::Bytes;
 use tokio::time::Instant;
 
-use crate::archive::Error;
-use crate::log::reference::ObjectId;
+use vltava_log::reference::ObjectId;
+use vltava_objects::archive::Error;
 
 /// The most downloads at a time.
 const DOWNLOADS_MAX: usize = 32;

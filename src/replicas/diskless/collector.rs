@@ -16,11 +16,11 @@ use tokio::time::{Instant, sleep, timeout};
 
 use super::gaps::Gaps;
 use super::{Diskless, count};
-use crate::error::ErrorCode;
-use crate::faults;
-use crate::log::reference::{ObjectId, Reference};
-use crate::types::{LeaderEpoch, TopicIdPartition};
-use crate::wire::records::BatchHeader;
+use vltava_log::reference::{ObjectId, Reference};
+use vltava_protocol::error::ErrorCode;
+use vltava_protocol::types::{LeaderEpoch, TopicIdPartition};
+use vltava_protocol::wire::records::BatchHeader;
+use vltava_runtime::faults;
 
 /// The memory of a waiting batch besides its records, roughly.
 const BATCH_COST: usize = 512;

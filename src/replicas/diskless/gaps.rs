@@ -8,8 +8,8 @@ use std::time::Duration;
 
 use tokio::time::Instant;
 
-use crate::types::{LeaderEpoch, TopicIdPartition};
-use crate::wire::records::BatchHeader;
+use vltava_protocol::types::{LeaderEpoch, TopicIdPartition};
+use vltava_protocol::wire::records::BatchHeader;
 
 /// The most gaps that are remembered. The oldest is forgotten first.
 const GAPS_MAX: usize = 65_536;

@@ -33,13 +33,13 @@ use tokio::time::Instant;
 pub(crate) use collector::{IsLanding, PendingBatch};
 pub use resolving::Resolved;
 
-pub use crate::archive::Error as StoreError;
+pub use vltava_objects::archive::Error as StoreError;
 
-use crate::archive::Archive;
-use crate::config::Config;
-use crate::log::reference::ObjectId;
-use crate::metrics::Family;
-use crate::types::{NodeId, Uuid};
+use vltava_config::Config;
+use vltava_log::reference::ObjectId;
+use vltava_metrics::Family;
+use vltava_objects::archive::Archive;
+use vltava_protocol::types::{NodeId, Uuid};
 
 /// The shared objects of a broker.
 pub struct Diskless {

@@ -13,17 +13,17 @@ use tokio::time::Instant;
 use super::cache::Looked;
 use super::collector::TROUBLE_LASTS;
 use super::{Diskless, count};
-use crate::archive::{self, Feed};
-use crate::blocking::spawn_blocking;
-use crate::error::{ApiError, Error, ErrorCode};
-use crate::log::copy::first_since_in;
-use crate::log::lookup::TimedOffset;
-use crate::log::original::References;
-use crate::log::reference::{ObjectId, Reference};
-use crate::log::view::PartitionView;
-use crate::together::together;
-use crate::types::{Millis, Offset};
-use crate::wire::records::{Batch, split};
+use vltava_log::copy::first_since_in;
+use vltava_log::lookup::TimedOffset;
+use vltava_log::original::References;
+use vltava_log::reference::{ObjectId, Reference};
+use vltava_log::view::PartitionView;
+use vltava_objects::archive::{self, Feed};
+use vltava_protocol::error::{ApiError, Error, ErrorCode};
+use vltava_protocol::types::{Millis, Offset};
+use vltava_protocol::wire::records::{Batch, split};
+use vltava_runtime::blocking::spawn_blocking;
+use vltava_runtime::together::together;
 
 /// So many objects are downloaded ahead of one partition's reader.
 const AHEAD_MAX: usize = 8;

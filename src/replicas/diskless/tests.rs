@@ -7,10 +7,10 @@ use tokio::time::Instant;
 
 use super::cache::{Cache, Looked};
 use super::gaps::Gaps;
-use crate::archive;
-use crate::log::reference::ObjectId;
-use crate::types::{TopicIdPartition, Uuid};
-use crate::wire::records::{BatchBuilder, BatchHeader};
+use vltava_log::reference::ObjectId;
+use vltava_objects::archive;
+use vltava_protocol::types::{TopicIdPartition, Uuid};
+use vltava_protocol::wire::records::{BatchBuilder, BatchHeader};
 
 fn header(sequence: i32) -> BatchHeader {
     let mut builder = BatchBuilder::new().producer(7, 0, sequence);

@@ -10,11 +10,11 @@ use std::pin::Pin;
 use bytes::Bytes;
 use tokio::sync::oneshot;
 
-use crate::error::{ApiError, ErrorCode};
-pub use crate::log::append::Appended;
-pub use crate::log::producers::{Beginning, Origin, Voucher};
-use crate::types::{LeaderEpoch, NONE, Offset};
-use crate::wire::records::split;
+pub use vltava_log::append::Appended;
+pub use vltava_log::producers::{Beginning, Origin, Voucher};
+use vltava_protocol::error::{ApiError, ErrorCode};
+use vltava_protocol::types::{LeaderEpoch, NONE, Offset};
+use vltava_protocol::wire::records::split;
 
 /// The reason why a mirrored topic refuses a change of its log.
 pub const MIRRORED: &str =

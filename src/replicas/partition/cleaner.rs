@@ -5,8 +5,8 @@
 
 use std::collections::{HashMap, HashSet};
 
-use crate::log::cleaner::Candidate;
-use crate::types::{Millis, TopicIdPartition};
+use vltava_log::cleaner::Candidate;
+use vltava_protocol::types::{Millis, TopicIdPartition};
 
 /// The time before the first repetition of a failed compaction. It doubles with each failure.
 const RETRY_MS: Millis = 60_000;
@@ -119,7 +119,7 @@ impl Throttle {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::types::Uuid;
+    use vltava_protocol::types::Uuid;
 
     #[test]
     fn failed_compactions_are_retried_with_growing_pauses() {

@@ -29,13 +29,13 @@ use super::cleaner::{Registry, Throttle, in_order};
 use super::compaction::Compaction;
 use super::replica::Replica;
 use super::table::PartitionTable;
-use crate::clock::Clock;
-use crate::config::Config;
-use crate::log::cleaner::{Candidate, candidate};
-use crate::log::manager::LogManager;
-use crate::metrics::Metrics;
-use crate::supervision::{DeathWatch, Stop};
-use crate::types::{Millis, TopicIdPartition};
+use vltava_config::Config;
+use vltava_log::cleaner::{Candidate, candidate};
+use vltava_log::manager::LogManager;
+use vltava_metrics::Metrics;
+use vltava_protocol::clock::Clock;
+use vltava_protocol::types::{Millis, TopicIdPartition};
+use vltava_runtime::supervision::{DeathWatch, Stop};
 
 /// The longest pause of the cleaner, in ms.
 const BACKOFF_MAX_MS: Millis = 24 * 60 * 60_000;
@@ -192,7 +192,7 @@ impl Look {
             }
         }
         let spec = self.spec.clone();
-        let found = crate::blocking::spawn_blocking(move || find(&spec, open, now)).await;
+        let found = vltava_runtime::blocking::spawn_blocking(move || find(&spec, open, now)).await;
         (found.unwrap_or_default(), self.rested)
     }
 

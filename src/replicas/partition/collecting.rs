@@ -8,9 +8,9 @@ use tokio::sync::oneshot::{self, error::TryRecvError};
 use super::append::Append;
 use super::replica::Replica;
 use crate::diskless::{Diskless, IsLanding, PendingBatch};
-use crate::error::ErrorCode;
-use crate::types::{LeaderEpoch, TopicIdPartition};
-use crate::wire::records::BatchHeader;
+use vltava_protocol::error::ErrorCode;
+use vltava_protocol::types::{LeaderEpoch, TopicIdPartition};
+use vltava_protocol::wire::records::BatchHeader;
 
 struct Pending {
     replica: Arc<Replica>,

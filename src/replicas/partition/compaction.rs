@@ -9,14 +9,14 @@ use std::time::Duration;
 
 use super::cleaner_actor::{CleanerSpec, Taken, give_up};
 use super::replica::Replica;
-use crate::error::{Error, ErrorCode};
-use crate::log::Log;
-use crate::log::checkpoint::{CLEANER_OFFSETS, RECOVERY_POINTS};
-use crate::log::cleaner::{
+use vltava_log::Log;
+use vltava_log::checkpoint::{CLEANER_OFFSETS, RECOVERY_POINTS};
+use vltava_log::cleaner::{
     Basis, Candidate, Inlining, Limits, Replacement, Stats, Work, is_stopped,
 };
-use crate::metrics::Cleaned;
-use crate::types::{Millis, TopicIdPartition};
+use vltava_metrics::Cleaned;
+use vltava_protocol::error::{Error, ErrorCode};
+use vltava_protocol::types::{Millis, TopicIdPartition};
 
 /// The number of bytes between two checks of the rate.
 const STRIDE: u64 = 256 << 10;
@@ -119,8 +119,9 @@ impl Compaction {
         self.note_synced().await?;
         loop {
             let (log, settings) = (view.clone(), self.replica.settings().log.clone());
-            let begun =
-                crate::blocking::spawn_blocking(move || Inlining::begin(&log, &settings, below));
+            let begun = vltava_runtime::blocking::spawn_blocking(move || {
+                Inlining::begin(&log, &settings, below)
+            });
             let Some(mut inlining) = begun.await?? else { return Ok(()) };
             while let Some(offsets) = inlining.rest() {
                 let real = match diskless.read_real(&view, offsets, INLINING_BYTES).await {
@@ -130,12 +131,13 @@ impl Compaction {
                     Err(error) => return Err(error.into()),
                 };
                 let mut pace = self.pace();
-                let pushing = crate::blocking::spawn_blocking(move || {
+                let pushing = vltava_runtime::blocking::spawn_blocking(move || {
                     inlining.push(&real).map(|()| pace.take(real.len() as u64).then_some(inlining))
                 });
                 inlining = pushing.await??.ok_or(ErrorCode::None)?;
             }
-            let replacement = crate::blocking::spawn_blocking(move || inlining.finish()).await??;
+            let replacement =
+                vltava_runtime::blocking::spawn_blocking(move || inlining.finish()).await??;
             self.replace(Arc::new(replacement)).await?;
         }
     }
@@ -151,13 +153,13 @@ impl Compaction {
         };
         drop(config);
         let (candidate, mut pace) = (self.candidate, self.pace());
-        let mut work = crate::blocking::spawn_blocking(move || {
+        let mut work = vltava_runtime::blocking::spawn_blocking(move || {
             Work::begin(basis, &candidate, limits, now, &mut |bytes| pace.take(bytes))
         })
         .await??;
         loop {
             let mut pace = self.pace();
-            let (back, made) = crate::blocking::spawn_blocking(move || {
+            let (back, made) = vltava_runtime::blocking::spawn_blocking(move || {
                 let made = work.next(&mut |bytes| pace.take(bytes));
                 (work, made)
             })
@@ -194,7 +196,8 @@ impl Compaction {
 
     async fn write_checkpoint(&self, name: &'static str) -> Result<(), Early> {
         let (logs, log_dir) = (self.spec.logs.clone(), self.replica.log_dir());
-        Ok(crate::blocking::spawn_blocking(move || logs.write_checkpoint(log_dir, name)).await?)
+        Ok(vltava_runtime::blocking::spawn_blocking(move || logs.write_checkpoint(log_dir, name))
+            .await?)
     }
 
     /// Puts a finished segment in place of the old ones. The names are synced on the blocking pool.
@@ -241,12 +244,12 @@ impl Compaction {
 }
 
 async fn sync_names(replacement: Arc<Replacement>) -> Result<(), Early> {
-    Ok(crate::blocking::spawn_blocking(move || replacement.sync_names()).await??)
+    Ok(vltava_runtime::blocking::spawn_blocking(move || replacement.sync_names()).await??)
 }
 
 async fn discard(replacement: Arc<Replacement>) {
     // Files that cannot be removed are removed by the next compaction or the next start.
-    let _ = crate::blocking::spawn_blocking(move || replacement.discard()).await;
+    let _ = vltava_runtime::blocking::spawn_blocking(move || replacement.discard()).await;
 }
 
 /// Limits the rate of a thread, and ends its work if that is not wanted any more.

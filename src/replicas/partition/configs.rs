@@ -6,9 +6,9 @@ use std::sync::Arc;
 use super::manager_actor::PartitionManager;
 use super::replica::Replica;
 use super::settings::ReplicaSettings;
-use crate::config::Config;
-use crate::healer::journal;
-use crate::metadata::{Image, mirrors, own_settings};
+use vltava_config::Config;
+use vltava_healer::journal;
+use vltava_metadata::{Image, mirrors, own_settings};
 
 impl PartitionManager {
     /// The settings of the topic `topic`.

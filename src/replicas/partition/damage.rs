@@ -23,10 +23,10 @@ use tokio::time::Instant;
 use super::actor::PartitionActor;
 use super::replica::Replica;
 use super::reports::Placed;
-use crate::error::{Error, ErrorCode};
-use crate::log::lookup::SearchError;
-use crate::metadata::topics::{DIRECTORY_LOST, DIRECTORY_MIGRATING, PartitionRegistration};
-use crate::types::{LeaderEpoch, Millis, NodeId, Offset};
+use vltava_log::lookup::SearchError;
+use vltava_metadata::topics::{DIRECTORY_LOST, DIRECTORY_MIGRATING, PartitionRegistration};
+use vltava_protocol::error::{Error, ErrorCode};
+use vltava_protocol::types::{LeaderEpoch, Millis, NodeId, Offset};
 
 /// How long a replica that resigns sends readers to the leader or the next one. After that they get the damage as an
 /// error: the controller knows no directories (before metadata version 3.7), or has refused.
@@ -257,9 +257,9 @@ mod tests {
     use super::super::settings::ReplicaSettings;
     use super::super::testing::{replica, running};
     use super::*;
-    use crate::clock::Clock;
-    use crate::config::{Config, LogConfig};
-    use crate::metadata::topics::DIRECTORY_UNASSIGNED;
+    use vltava_config::{Config, LogConfig};
+    use vltava_metadata::topics::DIRECTORY_UNASSIGNED;
+    use vltava_protocol::clock::Clock;
 
     /// Tells the replica of node 1 who leads, and which replicas are in sync.
     fn lead(replica: &Replica, leader: NodeId, leader_epoch: LeaderEpoch, isr: &[NodeId]) {

@@ -9,9 +9,9 @@ use tokio::time::{Instant, sleep};
 
 use super::leadership_check::Running;
 use super::replica::Replica;
-use crate::error::ErrorCode;
-use crate::log::waiters::Watch;
-use crate::types::{NONE, NodeId, Offset};
+use vltava_log::waiters::Watch;
+use vltava_protocol::error::ErrorCode;
+use vltava_protocol::types::{NONE, NodeId, Offset};
 
 /// The first pause between two looks at the followers, and the longest.
 const PAUSES: [Duration; 2] = [Duration::from_millis(1), Duration::from_millis(250)];

@@ -12,11 +12,11 @@ use tokio::task::JoinHandle;
 use super::name_queue::Ticket;
 use super::opening::Opening;
 use super::replica::Replica;
-use crate::error::{Error, ErrorCode};
-use crate::log::manager::LogManager;
-use crate::log::names;
-use crate::supervision::{AddChild, Child, RemoveChild, Supervisor};
-use crate::types::{Millis, TopicPartition, Uuid};
+use vltava_log::manager::LogManager;
+use vltava_log::names;
+use vltava_protocol::error::{Error, ErrorCode};
+use vltava_protocol::types::{Millis, TopicPartition, Uuid};
+use vltava_runtime::supervision::{AddChild, Child, RemoveChild, Supervisor};
 
 /// How often files that wait for their removal look whether their room is needed.
 const ROOM_CHECK: Duration = Duration::from_secs(1);

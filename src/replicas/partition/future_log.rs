@@ -24,13 +24,13 @@ use parking_lot::Mutex;
 use tokio::sync::Notify;
 
 use super::replica::Replica;
-use crate::error::{ApiError, Error, ErrorCode};
-use crate::log::manager::LogManager;
-use crate::log::names;
-use crate::log::view::PartitionView;
-use crate::log::{Log, OpenOptions, Owner};
-use crate::types::{Millis, NONE, Offset, Uuid};
-use crate::wire::records::split;
+use vltava_log::manager::LogManager;
+use vltava_log::names;
+use vltava_log::view::PartitionView;
+use vltava_log::{Log, OpenOptions, Owner};
+use vltava_protocol::error::{ApiError, Error, ErrorCode};
+use vltava_protocol::types::{Millis, NONE, Offset, Uuid};
+use vltava_protocol::wire::records::split;
 
 /// The size of one step in bytes, that of `replica.fetch.max.bytes`.
 const CHUNK: usize = 1 << 20;
@@ -364,7 +364,7 @@ fn finish(
     source.flush(end, now)?;
     future.log.close(now)?;
     #[cfg(debug_assertions)]
-    crate::faults::pass("swap", &moving.replica.name.topic);
+    vltava_runtime::faults::pass("swap", &moving.replica.name.topic);
     // Syncing may have taken long.
     Ok(!moving.is_cancelled())
 }

@@ -6,14 +6,14 @@
 
 use super::manager_actor::PartitionManager;
 use super::replica::Replica;
-use crate::log::log_dir::LogDir;
-use crate::log::manager::LogManager;
-use crate::log::partition_metadata;
-use crate::metadata::Image;
-use crate::metadata::topics::{
+use vltava_log::log_dir::LogDir;
+use vltava_log::manager::LogManager;
+use vltava_log::partition_metadata;
+use vltava_metadata::Image;
+use vltava_metadata::topics::{
     DIRECTORY_LOST, DIRECTORY_MIGRATING, PartitionRegistration, is_reserved,
 };
-use crate::types::{TopicIdPartition, TopicPartition, Uuid};
+use vltava_protocol::types::{TopicIdPartition, TopicPartition, Uuid};
 
 /// The log directory in which a replica starts.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]

@@ -9,8 +9,8 @@ use std::time::Duration;
 use tokio::time::{Instant, sleep};
 
 use super::replica::Replica;
-use crate::log::waiters::Watch;
-use crate::types::NodeId;
+use vltava_log::waiters::Watch;
+use vltava_protocol::types::NodeId;
 
 /// How long a leader waits for its followers. A client that is refused then looks for the leader, and comes back if it
 /// is still this one.

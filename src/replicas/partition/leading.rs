@@ -8,11 +8,11 @@ use std::sync::atomic::Ordering;
 use super::actor::committing::Commit;
 use super::machine::{Altered, Progress, Proposal};
 use super::replica::Replica;
-use crate::error::ErrorCode;
-use crate::log::Log;
-use crate::log::waiters::Watch;
-use crate::metadata::topics::PartitionRegistration;
-use crate::types::{LeaderEpoch, Millis, NodeId, Offset};
+use vltava_log::Log;
+use vltava_log::waiters::Watch;
+use vltava_metadata::topics::PartitionRegistration;
+use vltava_protocol::error::ErrorCode;
+use vltava_protocol::types::{LeaderEpoch, Millis, NodeId, Offset};
 
 impl Replica {
     /// Takes over the state of the partition in newer metadata. `now` is monotonic, as all times here.
@@ -198,7 +198,7 @@ impl Replica {
             isr: vec![1],
             leader: 1,
             leader_epoch,
-            leader_recovery_state: crate::metadata::topics::LeaderRecoveryState::Recovering,
+            leader_recovery_state: vltava_metadata::topics::LeaderRecoveryState::Recovering,
             ..Default::default()
         };
         self.update(1, 0, &partition);

@@ -18,10 +18,10 @@ mod leadership_check;
 use leadership_check::RoundTrips;
 pub use leadership_check::SessionPlace;
 
-use crate::error::ErrorCode;
-use crate::faults;
-use crate::metadata::topics::{LeaderRecoveryState, PartitionRegistration};
-use crate::types::{LeaderEpoch, Millis, NONE, NodeId, Offset};
+use vltava_metadata::topics::{LeaderRecoveryState, PartitionRegistration};
+use vltava_protocol::error::ErrorCode;
+use vltava_protocol::types::{LeaderEpoch, Millis, NONE, NodeId, Offset};
+use vltava_runtime::faults;
 
 /// The log end of a follower that has not fetched from this leader yet.
 const UNKNOWN: Offset = -1;

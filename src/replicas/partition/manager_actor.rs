@@ -42,15 +42,17 @@ use super::reports::Placed;
 use super::settings::TopicSettings;
 use super::table::PartitionTable;
 use super::writers::Writers;
-use crate::clock::Clock;
-use crate::config::Config;
-use crate::error::Error;
-use crate::log::manager::LogManager;
-use crate::metadata::Image;
-use crate::metadata::topics::{PartitionRegistration, TopicImage};
-use crate::metrics::Metrics;
-use crate::supervision::{DeathWatch, Handle, Port, Settle, Stop};
-use crate::types::{METADATA_TOPIC, NodeId, Offset, TopicIdPartition, TopicPartition, Uuid};
+use vltava_config::Config;
+use vltava_log::manager::LogManager;
+use vltava_metadata::Image;
+use vltava_metadata::topics::{PartitionRegistration, TopicImage};
+use vltava_metrics::Metrics;
+use vltava_protocol::clock::Clock;
+use vltava_protocol::error::Error;
+use vltava_protocol::types::{
+    METADATA_TOPIC, NodeId, Offset, TopicIdPartition, TopicPartition, Uuid,
+};
+use vltava_runtime::supervision::{DeathWatch, Handle, Port, Settle, Stop};
 
 /// How long a replica may delay the publication of the metadata, if it waits for a deleted one of the same name.
 const LATE_MAX: Duration = Duration::from_millis(500);
@@ -155,7 +157,7 @@ impl PartitionManager {
             return;
         }
         let logs = self.spec.logs.clone();
-        drop(crate::blocking::spawn_blocking(move || {
+        drop(vltava_runtime::blocking::spawn_blocking(move || {
             paths.iter().for_each(|path| remove_deleted(&logs, path));
         }));
     }
@@ -258,9 +260,9 @@ impl PartitionManager {
             for (mut ticket, name, log_dir) in strays {
                 ticket.comes().await;
                 let logs = logs.clone();
-                let aside = crate::blocking::spawn_blocking(move || {
+                let aside = vltava_runtime::blocking::spawn_blocking(move || {
                     #[cfg(debug_assertions)]
-                    crate::faults::pass("stray", &name.topic);
+                    vltava_runtime::faults::pass("stray", &name.topic);
                     set_aside(&logs, log_dir, &name);
                 });
                 // An error means that the node is stopping.
@@ -378,7 +380,7 @@ impl PartitionManager {
 
     fn topic_gone(&mut self, topic: &TopicImage) {
         #[cfg(debug_assertions)]
-        crate::faults::pass("gone", &topic.name);
+        vltava_runtime::faults::pass("gone", &topic.name);
         for (id, _) in topic.registrations() {
             if let Some(replica) = self.spec.table.get(&id) {
                 self.remove_unassigned(&replica);

@@ -28,14 +28,14 @@ use super::replica::Replica;
 use super::reports::{Announce, Placed, directory_to_report};
 use super::table::PartitionTable;
 use super::throttle::Throttle;
-use crate::clock::Clock;
-use crate::config::Config;
-use crate::error::{Error, ErrorCode};
-use crate::log::manager::LogManager;
-use crate::log::names;
-use crate::log::view::PartitionView;
-use crate::supervision::{DeathWatch, Port, Stop};
-use crate::types::{Millis, TopicPartition, Uuid};
+use vltava_config::Config;
+use vltava_log::manager::LogManager;
+use vltava_log::names;
+use vltava_log::view::PartitionView;
+use vltava_protocol::clock::Clock;
+use vltava_protocol::error::{Error, ErrorCode};
+use vltava_protocol::types::{Millis, TopicPartition, Uuid};
+use vltava_runtime::supervision::{DeathWatch, Port, Stop};
 
 /// The time before a failed move is repeated.
 const BACKOFF: Duration = Duration::from_secs(10);
@@ -455,7 +455,7 @@ async fn remove(logs: Arc<LogManager>, path: PathBuf) {
 async fn aside<T: Send + 'static>(
     work: impl FnOnce() -> Result<T, Error> + Send + 'static,
 ) -> Result<T, Error> {
-    let done = crate::blocking::spawn_blocking(work).await;
+    let done = vltava_runtime::blocking::spawn_blocking(work).await;
     done.unwrap_or_else(|_| Err(ErrorCode::UnknownServerError.into()))
 }
 

@@ -13,7 +13,7 @@ use std::collections::HashMap;
 
 use tokio::sync::oneshot::{self, error::TryRecvError};
 
-use crate::types::TopicPartition;
+use vltava_protocol::types::TopicPartition;
 
 /// For each name, a channel that closes when the last ticket is dropped.
 #[derive(Debug, Default)]

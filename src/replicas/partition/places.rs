@@ -7,9 +7,9 @@
 use std::collections::HashMap;
 use std::path::{Path, PathBuf};
 
-use crate::log::manager::Discovered;
-use crate::log::names::Directory;
-use crate::types::TopicPartition;
+use vltava_log::manager::Discovered;
+use vltava_log::names::Directory;
+use vltava_protocol::types::TopicPartition;
 
 /// The log directories of the node's replicas.
 pub(super) struct Places {

@@ -21,14 +21,14 @@ use super::append::Append;
 use super::damage::Damage;
 use super::machine::Machine;
 use super::settings::ReplicaSettings;
-use crate::device::Device;
-use crate::error::{Error, ErrorCode};
-use crate::log::view::{FetchData, PartitionView, ReadRange};
-use crate::log::waiters::Waiters;
-use crate::log::{Log, Owner};
-use crate::metrics::{PartitionCounts, TopicCounts};
-use crate::supervision::{Handle, Refused};
-use crate::types::{LeaderEpoch, NONE, NodeId, Offset, TopicIdPartition, TopicPartition};
+use vltava_log::view::{FetchData, PartitionView, ReadRange};
+use vltava_log::waiters::Waiters;
+use vltava_log::{Log, Owner};
+use vltava_metrics::{PartitionCounts, TopicCounts};
+use vltava_protocol::error::{Error, ErrorCode};
+use vltava_protocol::types::{LeaderEpoch, NONE, NodeId, Offset, TopicIdPartition, TopicPartition};
+use vltava_runtime::device::Device;
+use vltava_runtime::supervision::{Handle, Refused};
 
 /// One replica of one partition on this node.
 #[derive(Debug)]

@@ -11,10 +11,10 @@ use super::home::{is_unknown_directory, unknown_directory};
 use super::manager_actor::PartitionManager;
 use super::replica::Replica;
 use super::table::PartitionTable;
-use crate::log::manager::LogManager;
-use crate::metadata::Image;
-use crate::metadata::topics::{DIRECTORY_LOST, PartitionRegistration, is_reserved};
-use crate::types::{TopicIdPartition, Uuid};
+use vltava_log::manager::LogManager;
+use vltava_metadata::Image;
+use vltava_metadata::topics::{DIRECTORY_LOST, PartitionRegistration, is_reserved};
+use vltava_protocol::types::{TopicIdPartition, Uuid};
 
 /// The log directory of a replica, for the controller.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]

@@ -7,13 +7,13 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::{Arc, Once};
 
 use super::machine::Limits;
-use crate::config::{Compression, Config, LogConfig, TimestampType};
-use crate::log::settings::{LogSettings, TierSettings};
-use crate::metadata::own_settings::NO_MASTER_KEY;
 use crate::remote_log::{REMOTE_LOG_TOPIC, SYSTEM_IS_OFF};
-use crate::types::{Millis, Offset, PartitionId, is_internal_topic};
-use crate::wire::compression::{self, Codec};
-use crate::wire::records;
+use vltava_config::{Compression, Config, LogConfig, TimestampType};
+use vltava_log::settings::{LogSettings, TierSettings};
+use vltava_metadata::own_settings::NO_MASTER_KEY;
+use vltava_protocol::types::{Millis, Offset, PartitionId, is_internal_topic};
+use vltava_protocol::wire::compression::{self, Codec};
+use vltava_protocol::wire::records;
 
 /// The settings of one replica.
 #[derive(Clone, Debug)]

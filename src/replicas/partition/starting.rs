@@ -9,8 +9,8 @@ use super::manager_actor::PartitionManager;
 use super::mover_actor::Resume;
 use super::replica::Replica;
 use super::writers::Writers;
-use crate::error::{Error, ErrorCode};
-use crate::supervision::{AddChild, Child, Intensity};
+use vltava_protocol::error::{Error, ErrorCode};
+use vltava_runtime::supervision::{AddChild, Child, Intensity};
 
 /// How long closing a log may take, including the wait for its permit. Kafka has no limit; a disk that takes longer
 /// does not respond.

@@ -18,7 +18,7 @@ use super::future_log::Move;
 use super::replica::Replica;
 use crate::diskless::Diskless;
 use crate::remote_log::Tier;
-use crate::types::{Offset, TopicIdPartition, TopicPartition};
+use vltava_protocol::types::{Offset, TopicIdPartition, TopicPartition};
 
 /// A fast hash for topic ids. These are random, and come from the controller, so no client can produce collisions.
 #[derive(Default)]

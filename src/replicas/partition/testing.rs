@@ -15,16 +15,18 @@ use super::replica::Replica;
 use super::settings::ReplicaSettings;
 use super::starting::child;
 use super::writers::Writers;
-use crate::clock::Clock;
-use crate::config::{Config, LogConfig};
-use crate::log::Log;
-use crate::log::cache::Limits;
-use crate::log::files::memory::MemoryFiles;
-use crate::log::manager::LogManager;
-use crate::metadata::topics::PartitionRegistration;
-use crate::metrics::Metrics;
-use crate::supervision::{Intensity, Port, Supervisor};
-use crate::types::{LeaderEpoch, NodeId, PartitionId, TopicIdPartition, TopicPartition, Uuid};
+use vltava_config::{Config, LogConfig};
+use vltava_log::Log;
+use vltava_log::cache::Limits;
+use vltava_log::files::memory::MemoryFiles;
+use vltava_log::manager::LogManager;
+use vltava_metadata::topics::PartitionRegistration;
+use vltava_metrics::Metrics;
+use vltava_protocol::clock::Clock;
+use vltava_protocol::types::{
+    LeaderEpoch, NodeId, PartitionId, TopicIdPartition, TopicPartition, Uuid,
+};
+use vltava_runtime::supervision::{Intensity, Port, Supervisor};
 
 pub(crate) fn config() -> Config {
     Config::combined([("log.dirs", "/one,/two"), ("log.segment.bytes", "1048576")])
@@ -131,7 +133,7 @@ pub fn lead_with_follower(replica: &Replica, leader_epoch: LeaderEpoch) {
 
 /// The follower has all records below `log_end`.
 #[cfg(test)]
-pub(crate) fn follower_has(replica: &Replica, log_end: crate::types::Offset) {
+pub(crate) fn follower_has(replica: &Replica, log_end: vltava_protocol::types::Offset) {
     let progress = Progress {
         follower: 2,
         broker_epoch: -1,

@@ -1,7 +1,7 @@
 //! Limits the rate of copying, between log directories and from leaders: copied bytes are a debt that the rate pays
 //! off. The caller sleeps.
 
-use crate::types::Millis;
+use vltava_protocol::types::Millis;
 
 /// The budget that all copies of one kind share. The debt is counted in bytes, so that it is paid sooner if the rate is
 /// raised.

@@ -6,8 +6,8 @@
 
 use std::collections::BTreeMap;
 
-use crate::config::Config;
-use crate::types::Millis;
+use vltava_config::Config;
+use vltava_protocol::types::Millis;
 
 /// How often closed segments are synced.
 const SEALED_INTERVAL_MS: Millis = 5_000;

@@ -25,22 +25,22 @@ use super::directories::remove_deleted;
 use super::replica::Replica;
 use super::table::PartitionTable;
 use super::upkeep::{Schedule, Task};
-use crate::clock::Clock;
-use crate::config::Config;
-use crate::error::{Error, ErrorCode};
-use crate::log::Log;
-use crate::log::checkpoint::{
+use vltava_config::Config;
+use vltava_log::Log;
+use vltava_log::checkpoint::{
     CLEANER_OFFSETS, HIGH_WATERMARKS, LOG_START_OFFSETS, RECOVERY_POINTS,
 };
-use crate::log::data_keys::KeysTask;
-use crate::log::flush::FlushTask;
-use crate::log::manager::LogManager;
-use crate::log::names::Directory;
-use crate::log::retention::Retained;
-use crate::metrics::Metrics;
-use crate::supervision::{DeathWatch, Stop};
-use crate::together::together;
-use crate::types::{Millis, TopicIdPartition};
+use vltava_log::data_keys::KeysTask;
+use vltava_log::flush::FlushTask;
+use vltava_log::manager::LogManager;
+use vltava_log::names::Directory;
+use vltava_log::retention::Retained;
+use vltava_metrics::Metrics;
+use vltava_protocol::clock::Clock;
+use vltava_protocol::error::{Error, ErrorCode};
+use vltava_protocol::types::{Millis, TopicIdPartition};
+use vltava_runtime::supervision::{DeathWatch, Stop};
+use vltava_runtime::together::together;
 
 /// How long a round waits for one partition.
 const PATIENCE: Duration = Duration::from_secs(30);
@@ -107,7 +107,7 @@ impl Upkeep {
                 Task::HighWatermarks => self.checkpoint(HIGH_WATERMARKS),
                 Task::MasterKeys => {
                     let keys = self.spec.logs.master_keys().clone();
-                    drop(crate::blocking::spawn_blocking(move || keys.look()));
+                    drop(vltava_runtime::blocking::spawn_blocking(move || keys.look()));
                 }
                 other => drop(self.pending.insert(other)),
             }
@@ -328,10 +328,13 @@ impl Round {
         if !turn.remove.is_empty() {
             let logs = self.spec.logs.clone();
             // One removal at a time.
-            let _ = crate::blocking::spawn_blocking(move || logs.remove_files(&turn.remove)).await;
+            let _ =
+                vltava_runtime::blocking::spawn_blocking(move || logs.remove_files(&turn.remove))
+                    .await;
         }
         if let Some(task) = turn.keys.transpose() {
-            let done = crate::blocking::spawn_blocking(move || task.and_then(|task| task.run()));
+            let done =
+                vltava_runtime::blocking::spawn_blocking(move || task.and_then(|task| task.run()));
             if let Ok(Err(error)) = done.await {
                 tracing::warn!(partition = %replica.name, %error, "the data keys are kept in order later");
             }
@@ -359,7 +362,7 @@ async fn flush(
     clock: Clock,
 ) -> Result<(), ErrorCode> {
     let timer = clock.clone();
-    let synced = crate::blocking::spawn_blocking(move || {
+    let synced = vltava_runtime::blocking::spawn_blocking(move || {
         let begun = timer.now();
         let synced = task.run();
         metrics.logs.flushed(timer.now() - begun);
@@ -393,7 +396,7 @@ async fn measure_segments(replica: &Replica) -> Result<(), ErrorCode> {
         return Ok(());
     }
     let segments = replica.view().await?.segments();
-    let measuring = crate::blocking::spawn_blocking(move || {
+    let measuring = vltava_runtime::blocking::spawn_blocking(move || {
         for segment in segments.iter() {
             settings.counted_size(segment);
         }

@@ -6,7 +6,7 @@ use std::sync::Arc;
 use actix_rt::ArbiterHandle;
 
 use super::replica::Replica;
-use crate::supervision::Host;
+use vltava_runtime::supervision::Host;
 
 /// The threads of each log directory, by its index.
 #[derive(Clone, Debug)]

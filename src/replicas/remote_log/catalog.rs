@@ -8,9 +8,9 @@ use std::sync::Arc;
 
 use super::copies::Copies;
 use super::copy::{CopyState, SegmentCopy};
-use crate::client::partitioner::partition_of;
-use crate::types::{Offset, PartitionId, TopicIdPartition};
-use crate::wire::stored::remote_log::{
+use vltava_client::partitioner::partition_of;
+use vltava_protocol::types::{Offset, PartitionId, TopicIdPartition};
+use vltava_protocol::wire::stored::remote_log::{
     RemoteLogRecord, RemoteLogSegmentMetadataRecord, TopicIdPartitionEntry,
 };
 

@@ -8,9 +8,9 @@ use std::ops::Range;
 use std::sync::Arc;
 
 use super::copy::{CopyState, SegmentCopy};
-use crate::archive::SegmentKey;
-use crate::log::epochs::{EpochEntry, Epochs};
-use crate::types::{LeaderEpoch, Offset, TopicIdPartition, Uuid};
+use vltava_log::epochs::{EpochEntry, Epochs};
+use vltava_objects::archive::SegmentKey;
+use vltava_protocol::types::{LeaderEpoch, Offset, TopicIdPartition, Uuid};
 
 /// The copies of one partition, in every state but the last.
 #[derive(Clone, Debug)]

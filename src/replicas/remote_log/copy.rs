@@ -8,9 +8,9 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 
-use crate::log::epochs::{EpochEntry, Epochs};
-use crate::types::{LeaderEpoch, Millis, NodeId, Offset, TopicIdPartition, Uuid};
-use crate::wire::stored::remote_log::{
+use vltava_log::epochs::{EpochEntry, Epochs};
+use vltava_protocol::types::{LeaderEpoch, Millis, NodeId, Offset, TopicIdPartition, Uuid};
+use vltava_protocol::wire::stored::remote_log::{
     RemoteLogSegmentIdEntry, RemoteLogSegmentMetadataRecord, RemoteLogSegmentMetadataUpdateRecord,
     SegmentLeaderEpochEntry, TopicIdPartitionEntry,
 };

@@ -32,7 +32,7 @@ pub use copies::Copies;
 pub use copy::{CopyState, SegmentCopy};
 pub use tier::Tier;
 
-pub use crate::types::REMOTE_LOG_TOPIC;
+pub use vltava_protocol::types::REMOTE_LOG_TOPIC;
 
 /// The warning of a broker that has tiered topics, and no tiered storage.
 pub const SYSTEM_IS_OFF: &str = "remote.log.storage.system.enable is off here, so tiered topics are not copied, their \

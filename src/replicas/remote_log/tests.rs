@@ -4,9 +4,9 @@ use std::ops::Range;
 
 use super::catalog::metadata_partition;
 use super::*;
-use crate::log::epochs::{EpochEntry, Epochs};
-use crate::types::{LeaderEpoch, Offset, TopicIdPartition, Uuid};
-use crate::wire::stored::remote_log::RemoteLogRecord;
+use vltava_log::epochs::{EpochEntry, Epochs};
+use vltava_protocol::types::{LeaderEpoch, Offset, TopicIdPartition, Uuid};
+use vltava_protocol::wire::stored::remote_log::RemoteLogRecord;
 
 fn id(partition: i32) -> TopicIdPartition {
     TopicIdPartition { topic_id: Uuid::from_bytes((1u128 << 64 | 2).to_be_bytes()), partition }

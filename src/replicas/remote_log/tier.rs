@@ -12,12 +12,12 @@ use tokio::sync::watch;
 
 use super::catalog::{Catalog, metadata_partition};
 use super::copies::Copies;
-use crate::archive::Archive;
-use crate::clock::Clock;
-use crate::config::Config;
 use crate::diskless::Diskless;
-use crate::metrics::Metrics;
-use crate::types::{Offset, PartitionId, TopicIdPartition};
+use vltava_config::Config;
+use vltava_metrics::Metrics;
+use vltava_objects::archive::Archive;
+use vltava_protocol::clock::Clock;
+use vltava_protocol::types::{Offset, PartitionId, TopicIdPartition};
 
 /// The tiered storage of a node.
 pub struct Tier {

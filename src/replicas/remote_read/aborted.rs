@@ -7,13 +7,13 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use super::{Piece, Remote, aside, not_ready};
-use crate::archive::IndexKind;
-use crate::error::Error;
-use crate::log::copy::aborted_in_index;
-use crate::log::producers::marker;
-use crate::log::txn_index::AbortedTxn;
-use crate::types::Offset;
-use crate::wire::records::split;
+use vltava_log::copy::aborted_in_index;
+use vltava_log::producers::marker;
+use vltava_log::txn_index::AbortedTxn;
+use vltava_objects::archive::IndexKind;
+use vltava_protocol::error::Error;
+use vltava_protocol::types::Offset;
+use vltava_protocol::wire::records::split;
 
 /// The offsets of batches with transactions.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -164,7 +164,9 @@ impl Remote {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::wire::records::{BatchBuilder, BatchHeader, ControlType, EndTxnMarker, NO_SEQUENCE};
+    use vltava_protocol::wire::records::{
+        BatchBuilder, BatchHeader, ControlType, EndTxnMarker, NO_SEQUENCE,
+    };
 
     /// Batches of one record from offset 10 on: the producer, and whether it is a marker.
     fn wanted(batches: &[(i64, bool)]) -> Option<Wanted> {

@@ -10,15 +10,7 @@ use bytes::Bytes;
 use tokio::sync::oneshot;
 use vltava_objects::object_store::{Faults, Memory};
 
-use crate::archive::{Archive, NewCopy, Settings, Surroundings};
-use crate::clock::Clock;
-use crate::config::{Config, LogConfig};
 use crate::diskless::Diskless;
-use crate::error::ErrorCode;
-use crate::log::epochs::EpochEntry;
-use crate::log::files::Files as _;
-use crate::log::files::memory::MemoryFiles;
-use crate::metrics::Metrics;
 use crate::partition::append::{Append, AppendResult};
 use crate::partition::replica::Replica;
 use crate::partition::settings::ReplicaSettings;
@@ -26,8 +18,16 @@ use crate::partition::table::PartitionTable;
 use crate::partition::testing::{config, elect, running};
 use crate::remote_log::{Copies, CopyState, SegmentCopy, Tier};
 use crate::remote_read::Remote;
-use crate::types::{NONE, Uuid};
-use crate::wire::records::{BatchBuilder, BatchHeader, split};
+use vltava_config::{Config, LogConfig};
+use vltava_log::epochs::EpochEntry;
+use vltava_log::files::Files as _;
+use vltava_log::files::memory::MemoryFiles;
+use vltava_metrics::Metrics;
+use vltava_objects::archive::{Archive, NewCopy, Settings, Surroundings};
+use vltava_protocol::clock::Clock;
+use vltava_protocol::error::ErrorCode;
+use vltava_protocol::types::{NONE, Uuid};
+use vltava_protocol::wire::records::{BatchBuilder, BatchHeader, split};
 
 /// A broker that closes an object after each batch, and gives a request to the store up after `patience`.
 fn broker(memory: &Memory, patience: Duration) -> Arc<Diskless> {

@@ -11,9 +11,9 @@ use bytes::Bytes;
 
 use super::readers::Readers;
 use super::{Remote, aside};
-use crate::error::{Error, ErrorCode};
-use crate::log::Log;
-use crate::types::{Millis, Offset, TopicIdPartition};
+use vltava_log::Log;
+use vltava_protocol::error::{Error, ErrorCode};
+use vltava_protocol::types::{Millis, Offset, TopicIdPartition};
 
 /// Bytes that are taken from a copy for each damaged place.
 const STEP_BYTES: usize = 1 << 20;

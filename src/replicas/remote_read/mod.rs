@@ -36,13 +36,13 @@ use bytes::Bytes;
 pub use records::Records;
 pub use search::first_since;
 
-use crate::archive::{self, IndexKind, SegmentKey};
-use crate::error::{ApiError, Error, ErrorCode};
-use crate::log::view::PartitionView;
 use crate::partition::replica::Replica;
 use crate::partition::table::PartitionTable;
 use crate::remote_log::{Copies, SegmentCopy, Tier};
-use crate::types::Offset;
+use vltava_log::view::PartitionView;
+use vltava_objects::archive::{self, IndexKind, SegmentKey};
+use vltava_protocol::error::{ApiError, Error, ErrorCode};
+use vltava_protocol::types::Offset;
 
 /// One partition with its copies.
 #[derive(Clone)]
@@ -152,7 +152,7 @@ pub(crate) fn store_error(error: archive::Error) -> Error {
 async fn aside<T: Send + 'static>(
     work: impl FnOnce() -> Result<T, Error> + Send + 'static,
 ) -> Result<T, Error> {
-    let done = crate::blocking::spawn_blocking(work).await;
+    let done = vltava_runtime::blocking::spawn_blocking(work).await;
     done.unwrap_or_else(|_| Err(ErrorCode::UnknownServerError.into()))
 }
 

@@ -15,11 +15,11 @@ use tokio::time::{Instant, timeout};
 
 use super::mending::Repairs;
 use super::{Records, Remote};
-use crate::error::ErrorCode;
-use crate::metrics::RemoteEvent;
 use crate::partition::throttle::Throttle;
 use crate::remote_log::Tier;
-use crate::types::{LeaderEpoch, Millis, Offset, TopicIdPartition};
+use vltava_metrics::RemoteEvent;
+use vltava_protocol::error::ErrorCode;
+use vltava_protocol::types::{LeaderEpoch, Millis, Offset, TopicIdPartition};
 
 /// How long a result waits for a request.
 const KEPT: Duration = Duration::from_secs(5);
@@ -304,7 +304,7 @@ impl Task {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::types::Uuid;
+    use vltava_protocol::types::Uuid;
 
     #[test]
     fn a_result_counts_with_its_real_size_until_its_task_ends() {

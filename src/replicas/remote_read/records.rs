@@ -6,12 +6,12 @@
 use bytes::Bytes;
 
 use super::{Piece, Remote, aside, store_error};
-use crate::archive::IndexKind;
-use crate::error::{Error, ErrorCode};
-use crate::log::copy::{check_batches, entry_before};
-use crate::log::txn_index::AbortedTxn;
-use crate::types::Offset;
-use crate::wire::records::{BatchHeader, split};
+use vltava_log::copy::{check_batches, entry_before};
+use vltava_log::txn_index::AbortedTxn;
+use vltava_objects::archive::IndexKind;
+use vltava_protocol::error::{Error, ErrorCode};
+use vltava_protocol::types::Offset;
+use vltava_protocol::wire::records::{BatchHeader, split};
 
 /// Bytes that are read at once in search of a header: an index has an entry for every 4 KiB.
 const HEADERS_BYTES: usize = 16 << 10;
@@ -282,7 +282,7 @@ impl Records {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::wire::records::BatchBuilder;
+    use vltava_protocol::wire::records::BatchBuilder;
 
     /// Whether a reader gets past batches of one record at these offsets, to the end of a copy from 0 to 9.
     fn is_passed(bases: &[Offset]) -> bool {

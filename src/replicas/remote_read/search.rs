@@ -5,15 +5,15 @@
 use std::sync::Arc;
 
 use super::{Piece, Remote, aside, not_ready};
-use crate::archive::IndexKind;
-use crate::error::{Error, ErrorCode};
-use crate::log::copy::{first_since_in, offset_before_time};
-use crate::log::lookup::{SearchError, TimedOffset};
-use crate::log::view::PartitionView;
 use crate::partition::replica::Replica;
 use crate::partition::table::PartitionTable;
-use crate::types::{Millis, Offset};
-use crate::wire::records::split;
+use vltava_log::copy::{first_since_in, offset_before_time};
+use vltava_log::lookup::{SearchError, TimedOffset};
+use vltava_log::view::PartitionView;
+use vltava_objects::archive::IndexKind;
+use vltava_protocol::error::{Error, ErrorCode};
+use vltava_protocol::types::{Millis, Offset};
+use vltava_protocol::wire::records::split;
 
 /// Bytes of batches that are searched at once.
 const STEP_BYTES: usize = 1 << 20;

@@ -5,12 +5,12 @@ use std::sync::Arc;
 
 use super::follower_log;
 use super::position::{Failure, Position};
-use crate::clock::Clock;
-use crate::error::{Error, ErrorCode};
-use crate::log::Log;
 use crate::partition::damage::Cure;
 use crate::partition::replica::Replica;
-use crate::types::{LeaderEpoch, Millis, Offset};
+use vltava_log::Log;
+use vltava_protocol::clock::Clock;
+use vltava_protocol::error::{Error, ErrorCode};
+use vltava_protocol::types::{LeaderEpoch, Millis, Offset};
 
 /// How long a replica looks for more damage, at most. Meanwhile it copies no new records, and others may fail.
 const SEARCH_MAX_MS: Millis = 60_000;
@@ -34,7 +34,7 @@ pub(super) async fn find_damage(
             break;
         }
         let (base_offset, segment) = (segment.base_offset(), segment.clone());
-        let checked = crate::blocking::spawn_blocking(move || segment.is_damaged()).await;
+        let checked = vltava_runtime::blocking::spawn_blocking(move || segment.is_damaged()).await;
         damaged.extend(checked.unwrap_or(false).then_some(base_offset));
     }
     damaged

@@ -2,9 +2,9 @@
 
 use tokio::sync::Semaphore;
 
-use crate::config::Config;
-use crate::log::Log;
 use crate::partition::replica::Replica;
+use vltava_config::Config;
+use vltava_log::Log;
 
 /// The evictions that may run at once. One that finds no room is left out: the next one of its log covers its bytes.
 static RUNNING: Semaphore = Semaphore::const_new(16);

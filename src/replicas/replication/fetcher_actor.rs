@@ -28,19 +28,19 @@ use super::position::{Failure, Followed, Job, LeaderRange, Moved, Position, Task
 use super::quota::{self, ReplicationQuota};
 use super::targets::{FetcherId, Target};
 use super::{evicting, follower_log, tiered};
-use crate::client::{ClientError, Connection, Route};
-use crate::clock::Clock;
-use crate::config::Config;
-use crate::error::{Error, ErrorCode};
-use crate::healer::journal;
-use crate::log::Log;
-use crate::log::manager::LogManager;
-use crate::log::settings::LogSettings;
-use crate::metrics::{FetcherCounts, Lag, Metrics};
 use crate::partition::replica::Replica;
 use crate::partition::table::PartitionTable;
-use crate::supervision::{DeathWatch, Stop};
-use crate::types::{LeaderEpoch, Millis, TopicIdPartition};
+use vltava_client::{ClientError, Connection, Route};
+use vltava_config::Config;
+use vltava_healer::journal;
+use vltava_log::Log;
+use vltava_log::manager::LogManager;
+use vltava_log::settings::LogSettings;
+use vltava_metrics::{FetcherCounts, Lag, Metrics};
+use vltava_protocol::clock::Clock;
+use vltava_protocol::error::{Error, ErrorCode};
+use vltava_protocol::types::{LeaderEpoch, Millis, TopicIdPartition};
+use vltava_runtime::supervision::{DeathWatch, Stop};
 
 /// How often the metrics of the partitions are updated, at most.
 const REPORT_MS: Millis = 1_000;

@@ -6,12 +6,12 @@
 use bytes::Bytes;
 
 use super::position::{Beginning, EpochEnd, LeaderOffsets, LeaderRange, Position, Task};
-use crate::error::{ApiError, Error, ErrorCode};
-use crate::faults;
-use crate::log::Log;
-use crate::log::epochs::Epochs;
-use crate::types::{LeaderEpoch, Millis, NONE, Offset};
-use crate::wire::records::split;
+use vltava_log::Log;
+use vltava_log::epochs::Epochs;
+use vltava_protocol::error::{ApiError, Error, ErrorCode};
+use vltava_protocol::types::{LeaderEpoch, Millis, NONE, Offset};
+use vltava_protocol::wire::records::split;
+use vltava_runtime::faults;
 
 /// The position of a log. The leader learns from it that this replica has all records before its end. After a crash
 /// some may be missing, so the end is before them. During a repair it is before the next damaged record.
@@ -317,12 +317,12 @@ mod tests {
     use std::sync::Arc;
 
     use super::*;
-    use crate::log::OpenOptions;
-    use crate::log::files::Files as _;
-    use crate::log::files::memory::MemoryFiles;
-    use crate::log::settings::LogSettings;
-    use crate::types::TopicPartition;
-    use crate::wire::records::BatchBuilder;
+    use vltava_log::OpenOptions;
+    use vltava_log::files::Files as _;
+    use vltava_log::files::memory::MemoryFiles;
+    use vltava_log::settings::LogSettings;
+    use vltava_protocol::types::TopicPartition;
+    use vltava_protocol::wire::records::BatchBuilder;
 
     fn open(files: &MemoryFiles) -> Log {
         let settings = LogSettings { segment_bytes: 100, ..LogSettings::default() };

@@ -10,20 +10,22 @@ use super::follower_log::{carry_out, position};
 use super::machine::{Assignment, Machine};
 use super::position::{Failure, Followed, LeaderRange};
 use super::session::Asked;
-use crate::error::ErrorCode;
-use crate::log::append::pending;
-use crate::log::files::Files as _;
-use crate::log::files::memory::MemoryFiles;
-use crate::log::producers::Origin;
-use crate::log::settings::LogSettings;
-use crate::log::view::PartitionView;
-use crate::log::{Log, OpenOptions};
-use crate::random::Random;
-use crate::types::{LeaderEpoch, Millis, NONE, Offset, TopicIdPartition, TopicPartition, Uuid};
-use crate::wire::messages::fetch::{
+use vltava_log::append::pending;
+use vltava_log::files::Files as _;
+use vltava_log::files::memory::MemoryFiles;
+use vltava_log::producers::Origin;
+use vltava_log::settings::LogSettings;
+use vltava_log::view::PartitionView;
+use vltava_log::{Log, OpenOptions};
+use vltava_protocol::error::ErrorCode;
+use vltava_protocol::random::Random;
+use vltava_protocol::types::{
+    LeaderEpoch, Millis, NONE, Offset, TopicIdPartition, TopicPartition, Uuid,
+};
+use vltava_protocol::wire::messages::fetch::{
     EpochEndOffset, FetchResponse, FetchableTopicResponse, PartitionData,
 };
-use crate::wire::records::{BatchBuilder, split};
+use vltava_protocol::wire::records::{BatchBuilder, split};
 
 const ID: TopicIdPartition = TopicIdPartition { topic_id: Uuid::ONE, partition: 0 };
 

@@ -10,11 +10,11 @@ use arc_swap::ArcSwap;
 use super::machine::Machine;
 use super::messages::{FETCH_VERSION_MAX, Follower};
 use super::targets::FetcherId;
-use crate::client::{self, ClientError, Connection, Route};
-use crate::config::Config;
-use crate::transport::Buffers;
-use crate::types::Millis;
-use crate::wire::messages::fetch::{FetchRequest, FetchResponse};
+use vltava_client::{ClientError, Connection, Route};
+use vltava_config::Config;
+use vltava_network::transport::Buffers;
+use vltava_protocol::types::Millis;
+use vltava_protocol::wire::messages::fetch::{FetchRequest, FetchResponse};
 
 /// How long a leader may take to accept a connection, in ms.
 const CONNECT_MS: u64 = 2_000;
@@ -149,10 +149,10 @@ impl Link {
             Some(Box::pin(async move { Step::Answered(connection.send(&request, version).await) }));
     }
 
-    fn settings(&self) -> client::Settings {
+    fn settings(&self) -> vltava_client::Settings {
         let config = self.config.load();
         let timeout_ms = config.replica_socket_timeout_ms();
-        client::Settings {
+        vltava_client::Settings {
             client_id: format!("broker-{}-fetcher-{}", config.node_id(), self.id.1),
             connect_timeout_ms: CONNECT_MS,
             request_timeout_ms: u64::try_from(timeout_ms).unwrap_or(30_000),
@@ -164,7 +164,7 @@ impl Link {
                 ..Buffers::default()
             },
             route: self.route.clone(),
-            ..client::Settings::default()
+            ..vltava_client::Settings::default()
         }
     }
 

@@ -29,9 +29,11 @@ use super::position::{
     EpochEnd, Failure, Followed, Job, LeaderOffsets, LeaderRange, Moved, Position, Task,
 };
 use super::session::{Asked, Outline, Session};
-use crate::error::ErrorCode;
-use crate::types::{LeaderEpoch, Millis, Offset, TopicIdPartition};
-use crate::wire::messages::fetch::{FetchResponse, FetchableTopicResponse, PartitionData};
+use vltava_protocol::error::ErrorCode;
+use vltava_protocol::types::{LeaderEpoch, Millis, Offset, TopicIdPartition};
+use vltava_protocol::wire::messages::fetch::{
+    FetchResponse, FetchableTopicResponse, PartitionData,
+};
 
 /// The partitions of one fetcher.
 pub type Assignment = OrdMap<TopicIdPartition, Followed>;

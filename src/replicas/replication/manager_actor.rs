@@ -17,17 +17,17 @@ use tokio::sync::watch;
 use super::fetcher_actor::{Fetcher, FetcherSpec};
 use super::quota::ReplicationQuota;
 use super::targets::{FetcherId, Plan, Target};
-use crate::client::Route;
-use crate::clock::Clock;
-use crate::config::Config;
-use crate::log::manager::LogManager;
-use crate::metadata::Image;
-use crate::metrics::Metrics;
 use crate::partition::table::PartitionTable;
-use crate::supervision::{
+use vltava_client::Route;
+use vltava_config::Config;
+use vltava_log::manager::LogManager;
+use vltava_metadata::Image;
+use vltava_metrics::Metrics;
+use vltava_protocol::clock::Clock;
+use vltava_protocol::types::NodeId;
+use vltava_runtime::supervision::{
     AddChild, Child, DeathWatch, Handle, Intensity, NotAdded, RemoveChild, Stop,
 };
-use crate::types::NodeId;
 
 /// The pause before a fetcher that kept failing is started again.
 const GIVEN_UP_PAUSE: Duration = Duration::from_secs(60);

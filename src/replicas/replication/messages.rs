@@ -4,14 +4,14 @@ use std::collections::BTreeMap;
 
 use super::position::{Followed, LeaderRange};
 use super::session::Outline;
-use crate::config::Config;
-use crate::error::ErrorCode;
-use crate::log::epochs::EpochEntry;
-use crate::types::{Millis, NodeId, TopicIdPartition};
-use crate::wire::messages::fetch::{
+use vltava_config::Config;
+use vltava_log::epochs::EpochEntry;
+use vltava_protocol::error::ErrorCode;
+use vltava_protocol::types::{Millis, NodeId, TopicIdPartition};
+use vltava_protocol::wire::messages::fetch::{
     FetchPartition, FetchRequest, FetchTopic, ForgottenTopic, ReplicaState,
 };
-use crate::wire::messages::list_offsets::{
+use vltava_protocol::wire::messages::list_offsets::{
     ListOffsetsPartition, ListOffsetsRequest, ListOffsetsResponse, ListOffsetsTopic,
 };
 

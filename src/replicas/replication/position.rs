@@ -4,9 +4,9 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 
-use crate::error::ErrorCode;
-use crate::log::epochs::Epochs;
-use crate::types::{LeaderEpoch, NONE, Offset, TopicIdPartition};
+use vltava_log::epochs::Epochs;
+use vltava_protocol::error::ErrorCode;
+use vltava_protocol::types::{LeaderEpoch, NONE, Offset, TopicIdPartition};
 
 /// A partition that another broker leads.
 #[derive(Clone, Debug, PartialEq, Eq)]

@@ -5,7 +5,7 @@
 use parking_lot::Mutex;
 
 use crate::partition::throttle::Throttle;
-use crate::types::{Millis, NodeId, PartitionId};
+use vltava_protocol::types::{Millis, NodeId, PartitionId};
 
 /// The bytes of the throttled replicas on one side, which the rate pays off.
 #[derive(Debug, Default)]

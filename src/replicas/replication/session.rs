@@ -11,8 +11,8 @@
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
-use crate::error::ErrorCode;
-use crate::types::{LeaderEpoch, Offset, TopicIdPartition};
+use vltava_protocol::error::ErrorCode;
+use vltava_protocol::types::{LeaderEpoch, Offset, TopicIdPartition};
 
 /// One partition of a request.
 #[derive(Clone, Debug, PartialEq, Eq)]

@@ -8,10 +8,10 @@ use std::sync::Arc;
 
 use super::machine::Assignment;
 use super::position::Followed;
-use crate::java;
-use crate::metadata::Image;
-use crate::metadata::topics::{PartitionRegistration, TopicImage};
-use crate::types::{NodeId, PartitionId, host_port};
+use vltava_metadata::Image;
+use vltava_metadata::topics::{PartitionRegistration, TopicImage};
+use vltava_protocol::java;
+use vltava_protocol::types::{NodeId, PartitionId, host_port};
 
 /// A fetcher: the leader that it asks, and its number.
 pub type FetcherId = (NodeId, usize);

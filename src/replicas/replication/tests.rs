@@ -12,16 +12,16 @@ use goldenscript::Command;
 use super::machine::{Assignment, Machine};
 use super::position::{Failure, Followed, Job, LeaderRange, Position, Task};
 use super::targets::{Plan, Target};
-use crate::error::ErrorCode;
-use crate::metadata::Image;
-use crate::metadata::cluster::{BrokerRegistration, Endpoint};
-use crate::metadata::topics::{PartitionRegistration, TopicImage};
-use crate::random::Random;
-use crate::testing::{Outcome, named, number, scripts, word};
-use crate::types::{LeaderEpoch, Millis, NodeId, TopicIdPartition, Uuid};
-use crate::wire::messages::fetch::{
+use vltava_metadata::Image;
+use vltava_metadata::cluster::{BrokerRegistration, Endpoint};
+use vltava_metadata::topics::{PartitionRegistration, TopicImage};
+use vltava_protocol::error::ErrorCode;
+use vltava_protocol::random::Random;
+use vltava_protocol::types::{LeaderEpoch, Millis, NodeId, TopicIdPartition, Uuid};
+use vltava_protocol::wire::messages::fetch::{
     EpochEndOffset, FetchResponse, FetchableTopicResponse, PartitionData,
 };
+use vltava_testing::{Outcome, named, number, scripts, word};
 
 /// One machine, its time, and the leader's next answer.
 struct Fetcher {

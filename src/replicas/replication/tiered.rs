@@ -9,17 +9,17 @@ use std::sync::Arc;
 use super::fetcher_actor::FetcherSpec;
 use super::messages::{EARLIEST, Follower, found_in};
 use super::position::{Beginning, Followed, LeaderOffsets, Moved, Task};
-use crate::archive::IndexKind;
-use crate::client::Connection;
-use crate::error::{ApiError, Error, ErrorCode};
-use crate::log::epochs::{self, EpochEntry};
-use crate::log::producers::snapshot;
-use crate::metrics::RemoteEvent;
 use crate::remote_log::Tier;
 use crate::remote_read::{Remote, store_error};
-use crate::types::{LeaderEpoch, Offset, TopicIdPartition};
-use crate::wire::messages::list_offsets::ListOffsetsResponse;
-use crate::wire::messages::offset_for_leader_epoch::{
+use vltava_client::Connection;
+use vltava_log::epochs::{self, EpochEntry};
+use vltava_log::producers::snapshot;
+use vltava_metrics::RemoteEvent;
+use vltava_objects::archive::IndexKind;
+use vltava_protocol::error::{ApiError, Error, ErrorCode};
+use vltava_protocol::types::{LeaderEpoch, Offset, TopicIdPartition};
+use vltava_protocol::wire::messages::list_offsets::ListOffsetsResponse;
+use vltava_protocol::wire::messages::offset_for_leader_epoch::{
     OffsetForLeaderEpochRequest, OffsetForLeaderEpochResponse, OffsetForLeaderPartition,
     OffsetForLeaderTopic,
 };

@@ -9,8 +9,8 @@ use std::sync::Arc;
 
 use bytes::{Bytes, BytesMut};
 
-use crate::log::files::File;
-use crate::wire::codec::ErrorCounts;
+use vltava_log::files::File;
+use vltava_protocol::wire::codec::ErrorCounts;
 
 /// An answer that may not be ready yet.
 pub type Pending = Pin<Box<dyn Future<Output = Answer>>>;

@@ -6,9 +6,9 @@ use std::net::IpAddr;
 use super::context::Call;
 use super::permissions::{AuditLevel, Permission};
 use crate::audit::Event;
-use crate::error::{ApiError, ErrorCode};
-use crate::security::authorizer::{Action, Authorizer, Rule, Subject};
-use crate::security::vocabulary::{CLUSTER_NAME, OnOneLine, Operation, ResourceType, bits};
+use vltava_protocol::error::{ApiError, ErrorCode};
+use vltava_security::authorizer::{Action, Authorizer, Rule, Subject};
+use vltava_security::vocabulary::{CLUSTER_NAME, OnOneLine, Operation, ResourceType, bits};
 
 /// The log target of decisions, named like Kafka's logger: denials at info, grants at debug, probes at trace.
 pub(crate) const AUDIT: &str = "kafka.authorizer.logger";
@@ -167,7 +167,7 @@ impl std::fmt::Display for Line<'_> {
 }
 
 /// The authorizer of this configuration.
-pub fn authorizer(config: &crate::config::Config) -> Option<Authorizer> {
+pub fn authorizer(config: &vltava_config::Config) -> Option<Authorizer> {
     config.has_authorizer().then(|| {
         let users = config.super_users().map(str::to_owned);
         Authorizer::new(users, config.allow_everyone_if_no_acl_found())

@@ -11,12 +11,12 @@ use std::time::Duration;
 
 use super::context::{Call, Context};
 use super::forward;
-use crate::controller::internal_topics::new_topic;
-use crate::controller::requests::RequestContext;
-use crate::error::ErrorCode;
-use crate::logging::Seldom;
-use crate::quota::Mutations;
-use crate::wire::messages::create_topics::{CreateTopicsRequest, CreateTopicsResponse};
+use vltava_controller::internal_topics::new_topic;
+use vltava_controller::requests::RequestContext;
+use vltava_protocol::error::ErrorCode;
+use vltava_protocol::wire::messages::create_topics::{CreateTopicsRequest, CreateTopicsResponse};
+use vltava_quotas::Mutations;
+use vltava_runtime::logging::Seldom;
 
 /// The time limit for the controller, and for this node's metadata to include the topic.
 const CREATE_TIMEOUT_MS: i64 = 5_000;
@@ -60,7 +60,7 @@ async fn create_by(
     ) -> Result<CreateTopicsResponse, ErrorCode>,
 ) -> HashMap<String, ErrorCode> {
     let (valid, invalid): (Vec<_>, Vec<_>) =
-        names.into_iter().partition(|name| crate::controller::names::validate(name).is_ok());
+        names.into_iter().partition(|name| vltava_controller::names::validate(name).is_ok());
     let mut errors: HashMap<_, _> =
         invalid.into_iter().map(|name| (name, ErrorCode::InvalidTopicException)).collect();
     let config = context.config.load_full();
@@ -114,7 +114,8 @@ pub(crate) async fn wait_until_known(
         names.clone().all(|name| {
             image.topics.by_name(name).is_some_and(|topic| {
                 topic.partitions.iter().all(|(partition, registration)| {
-                    let id = crate::types::TopicIdPartition { topic_id: topic.id, partition };
+                    let id =
+                        vltava_protocol::types::TopicIdPartition { topic_id: topic.id, partition };
                     registration.leader != context.node_id || context.partitions.get(&id).is_some()
                 })
             })

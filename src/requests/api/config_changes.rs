@@ -17,14 +17,14 @@ use std::sync::Arc;
 use super::context::{Call, Context, ListenerKind};
 use super::permissions::Permission;
 use crate::broker::settings;
-use crate::config::Config;
-use crate::config::dynamic::{self, Operation, Settings};
-use crate::error::{ApiError, ErrorCode};
-use crate::logging;
-use crate::metadata::Image;
-use crate::metadata::configs::ResourceType;
-use crate::security::changes;
-use crate::types::NodeId;
+use vltava_config::Config;
+use vltava_config::dynamic::{self, Operation, Settings};
+use vltava_metadata::Image;
+use vltava_metadata::configs::ResourceType;
+use vltava_protocol::error::{ApiError, ErrorCode};
+use vltava_protocol::types::NodeId;
+use vltava_runtime::logging;
+use vltava_security::changes;
 
 /// This node's configuration with all settings in the current metadata, even if they are not applied yet.
 pub(super) fn current_config(context: &Context, image: &Image) -> Arc<Config> {
@@ -229,7 +229,7 @@ fn check_list(key: &str, operation: Operation) -> Result<(), ApiError> {
     if dynamic::is_list(dynamic::Owner::Broker, key) {
         return Ok(());
     }
-    let why = match crate::config::keys::find(crate::config::keys::BROKER, key) {
+    let why = match vltava_config::keys::find(vltava_config::keys::BROKER, key) {
         None => format!("Unknown config name: {key}"),
         Some(_) => {
             format!(

@@ -25,40 +25,40 @@ use super::throttle::Meter;
 use super::verification::PartitionOfTransaction;
 use crate::audit::Audit;
 use crate::broker::in_sync_actor::InSync;
-use crate::clock::Clock;
-use crate::config::Config;
-use crate::controller::client::ControllerClient;
-use crate::controller::requests::RequestContext;
-use crate::coordinator::broker_batches::BrokerBatches;
-use crate::coordinator::peers::Peers;
-use crate::coordinator::shards::Shards;
-use crate::error::ErrorCode;
-use crate::group::machine::GroupMachine;
-use crate::healer::shared::Shared;
-use crate::log::manager::LogManager;
-use crate::metadata::Image;
-use crate::metadata::features::{GROUP_VERSION, SHARE_VERSION, STREAMS_VERSION};
-use crate::metrics::Metrics;
-use crate::partition::mover_actor::Mover;
-use crate::partition::replica::Replica;
-use crate::partition::table::PartitionTable;
-use crate::principal::Principal;
-use crate::quota::Quotas;
-use crate::raft::Quorum;
-use crate::remote_read::readers::Readers;
-use crate::replication::quota::ReplicationQuota;
-use crate::security::authorizer::Authorizer;
-use crate::share_coordinator::persister::Persister;
-use crate::share_coordinator::service::ShareCoordinator;
-use crate::share_partition::registry::SharePartitions;
-use crate::supervision::Handle;
 use crate::telemetry::Telemetry;
-use crate::transaction::machine::TransactionMachine;
-use crate::types::{Millis, NodeId, Offset, TopicIdPartition};
-use crate::wire::codec::{DecodeError, replace_invalid_utf8};
-use crate::wire::messages::write_txn_markers::WritableTxnMarker;
+use vltava_config::Config;
+use vltava_controller::client::ControllerClient;
+use vltava_controller::requests::RequestContext;
+use vltava_groups::machine::GroupMachine;
+use vltava_healer::shared::Shared;
+use vltava_log::manager::LogManager;
+use vltava_metadata::Image;
+use vltava_metadata::features::{GROUP_VERSION, SHARE_VERSION, STREAMS_VERSION};
+use vltava_metrics::Metrics;
+use vltava_protocol::clock::Clock;
+use vltava_protocol::error::ErrorCode;
+use vltava_protocol::principal::Principal;
+use vltava_protocol::types::{Millis, NodeId, Offset, TopicIdPartition};
+use vltava_protocol::wire::codec::{DecodeError, replace_invalid_utf8};
+use vltava_protocol::wire::messages::write_txn_markers::WritableTxnMarker;
+use vltava_quotas::Quotas;
+use vltava_raft::Quorum;
+use vltava_replicas::coordinator_runtime::broker_batches::BrokerBatches;
+use vltava_replicas::coordinator_runtime::peers::Peers;
+use vltava_replicas::coordinator_runtime::shards::Shards;
+use vltava_replicas::partition::mover_actor::Mover;
+use vltava_replicas::partition::replica::Replica;
+use vltava_replicas::partition::table::PartitionTable;
+use vltava_replicas::remote_read::readers::Readers;
+use vltava_replicas::replication::quota::ReplicationQuota;
+use vltava_runtime::supervision::Handle;
+use vltava_security::authorizer::Authorizer;
+use vltava_share::coordinator::persister::Persister;
+use vltava_share::coordinator::service::ShareCoordinator;
+use vltava_share::partition::registry::SharePartitions;
+use vltava_transactions::machine::TransactionMachine;
 
-pub use crate::wire::api_key::ListenerKind;
+pub use vltava_protocol::wire::api_key::ListenerKind;
 
 /// One connection.
 #[derive(Debug)]
@@ -342,7 +342,11 @@ impl Context {
         if image.cluster.is_alive(self.node_id) {
             return self.node_id;
         }
-        image.cluster.alive_brokers().next().map_or(crate::types::NONE, |broker| broker.id)
+        image
+            .cluster
+            .alive_brokers()
+            .next()
+            .map_or(vltava_protocol::types::NONE, |broker| broker.id)
     }
 
     /// This node's replica of a partition.

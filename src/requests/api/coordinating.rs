@@ -9,8 +9,8 @@ use std::time::Duration;
 
 use super::context::Context;
 use crate::broker::in_sync_actor::{request, result_of};
-use crate::partition::machine::Proposal;
-use crate::types::{PartitionId, TopicIdPartition};
+use vltava_protocol::types::{PartitionId, TopicIdPartition};
+use vltava_replicas::partition::machine::Proposal;
 
 /// How long the controller may take. A client that is refused then looks for the coordinator again.
 const ANSWER_MAX: Duration = Duration::from_secs(3);

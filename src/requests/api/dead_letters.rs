@@ -14,24 +14,26 @@ use bytes::Bytes;
 
 use super::auto_create::wait_until_known;
 use super::context::Context;
-use crate::config::{Config, LogConfig, master_key};
-use crate::controller::internal_topics::new_topic;
-use crate::coordinator::peers::Peers;
-use crate::error::ErrorCode;
-use crate::log::view::RecordsSlice;
-use crate::logging::Seldom;
-use crate::metadata::Image;
-use crate::metadata::configs::ResourceType;
-use crate::metadata::own_settings::{ENCRYPTION_KEY, former_master_key};
-use crate::partition::replica::Replica;
-use crate::remote_read::Remote;
-use crate::share_partition::registry::{
+use vltava_config::{Config, LogConfig, master_key};
+use vltava_controller::internal_topics::new_topic;
+use vltava_log::view::RecordsSlice;
+use vltava_metadata::Image;
+use vltava_metadata::configs::ResourceType;
+use vltava_metadata::own_settings::{ENCRYPTION_KEY, former_master_key};
+use vltava_protocol::error::ErrorCode;
+use vltava_protocol::types::{NodeId, Offset, TopicIdPartition};
+use vltava_protocol::wire::messages::create_topics::{CreatableTopicConfig, CreateTopicsRequest};
+use vltava_protocol::wire::messages::produce::{
+    PartitionProduceData, ProduceRequest, TopicProduceData,
+};
+use vltava_protocol::wire::records::{BatchHeader, split};
+use vltava_replicas::coordinator_runtime::peers::Peers;
+use vltava_replicas::partition::replica::Replica;
+use vltava_replicas::remote_read::Remote;
+use vltava_runtime::logging::Seldom;
+use vltava_share::partition::registry::{
     DEAD_LETTER_TOPIC, DeadLetters, GivenUp, Original, WriteLetters,
 };
-use crate::types::{NodeId, Offset, TopicIdPartition};
-use crate::wire::messages::create_topics::{CreatableTopicConfig, CreateTopicsRequest};
-use crate::wire::messages::produce::{PartitionProduceData, ProduceRequest, TopicProduceData};
-use crate::wire::records::{BatchHeader, split};
 
 /// The topic's setting that allows groups to use it as a queue.
 const ALLOWED: &str = "errors.deadletterqueue.group.enable";
@@ -280,7 +282,7 @@ async fn read(
         _ => None,
     };
     let log = replica.settings().log.clone();
-    let reading = crate::blocking::spawn_blocking(move || {
+    let reading = vltava_runtime::blocking::spawn_blocking(move || {
         let mut are_encrypted = log.encryption_key.is_some();
         let batches = match copied {
             Some(batches) => batches,

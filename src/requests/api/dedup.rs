@@ -4,7 +4,7 @@
 use std::collections::{HashMap, HashSet};
 use std::hash::Hash;
 
-use crate::types::PartitionId;
+use vltava_protocol::types::PartitionId;
 
 /// Removes elements with the same `key` as an earlier one.
 pub(super) fn keep_first<T, K: Eq + Hash>(named: &mut Vec<T>, key: impl Fn(&T) -> K) {

@@ -1,5 +1,5 @@
 //! Answers a request by the active controller: turns a [`Call`] into a request of the
-//! [`ControllerClient`](crate::controller::client::ControllerClient), which finds the controller.
+//! [`ControllerClient`](vltava_controller::client::ControllerClient), which finds the controller.
 //!
 //! While this node is the active controller, its broker's clients get their response only when the broker's own
 //! metadata shows the change: a client reads back from the same node what it has written. Apache Kafka responds at the
@@ -9,13 +9,13 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use super::context::{Call, ListenerKind};
-use crate::controller::client::Origin;
-use crate::controller::handle::ControllerHandle;
-use crate::controller::requests::{Exchange, RequestContext};
-use crate::error::ErrorCode;
-use crate::quota::Mutations;
-use crate::types::Millis;
-use crate::wire::message::Request;
+use vltava_controller::client::Origin;
+use vltava_controller::handle::ControllerHandle;
+use vltava_controller::requests::{Exchange, RequestContext};
+use vltava_protocol::error::ErrorCode;
+use vltava_protocol::types::Millis;
+use vltava_protocol::wire::message::Request;
+use vltava_quotas::Mutations;
 
 /// The time limit of a request that names none.
 const TIMEOUT_MS: i32 = 30_000;

@@ -1,6 +1,6 @@
 //! The isolation level of Fetch and ListOffsets.
 
-use crate::error::ErrorCode;
+use vltava_protocol::error::ErrorCode;
 
 /// Whether the client reads only committed records.
 ///

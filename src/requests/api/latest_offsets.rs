@@ -3,9 +3,9 @@
 use std::collections::BTreeMap;
 
 use super::context::Call;
-use crate::error::ErrorCode;
-use crate::types::{NodeId, Offset, PartitionId, TopicIdPartition};
-use crate::wire::messages::list_offsets::{
+use vltava_protocol::error::ErrorCode;
+use vltava_protocol::types::{NodeId, Offset, PartitionId, TopicIdPartition};
+use vltava_protocol::wire::messages::list_offsets::{
     ListOffsetsPartition, ListOffsetsRequest, ListOffsetsTopic,
 };
 

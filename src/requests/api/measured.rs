@@ -13,7 +13,7 @@ use tokio::time::Instant;
 
 use super::answer::{Answer, Pending};
 use super::throttle::Meter;
-use crate::metrics::{ApiSlot, Metrics, Took};
+use vltava_metrics::{ApiSlot, Metrics, Took};
 
 /// The time of events that happen together: read once, when it is first needed.
 #[derive(Clone, Copy, Debug, Default)]

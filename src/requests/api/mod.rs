@@ -85,16 +85,16 @@ use std::sync::atomic::Ordering;
 use bytes::{Bytes, BytesMut};
 use tokio::time::Instant;
 
-use crate::metrics::ApiSlot;
-use crate::quota::Kind;
-use crate::wire::api_key::ApiKey;
-use crate::wire::codec::{DecodeError, EncodeError, Reader, Writer};
-use crate::wire::header::{RequestHeader, ResponseHeader};
-use crate::wire::message::{Message, Request};
 use answer::{Answer, Outgoing};
 use context::{Call, Context, Head, ListenerKind, Session};
 use measured::Measured;
 use throttle::Meter;
+use vltava_metrics::ApiSlot;
+use vltava_protocol::wire::api_key::ApiKey;
+use vltava_protocol::wire::codec::{DecodeError, EncodeError, Reader, Writer};
+use vltava_protocol::wire::header::{RequestHeader, ResponseHeader};
+use vltava_protocol::wire::message::{Message, Request};
+use vltava_quotas::Kind;
 
 /// The reason why a frame cannot be answered. The connection is closed, as in Kafka.
 #[derive(Debug)]
@@ -184,7 +184,7 @@ pub fn dispatch(
     let known_as = |client_id: &[u8]| session.known_as(client_id);
     let (correlation_id, client_id) = RequestHeader::open(&mut reader, header_version, known_as)?;
     #[cfg(debug_assertions)]
-    crate::faults::pass("request", client_id.as_deref().unwrap_or_default());
+    vltava_runtime::faults::pass("request", client_id.as_deref().unwrap_or_default());
     // Measuring reads the clock for each poll, so it is done only if there is a quota on request time.
     let meter = context.quotas.enabled(Kind::Request).then(Arc::<Meter>::default);
     #[cfg(feature = "otel")]

@@ -6,13 +6,13 @@ use std::time::Duration;
 use tokio::time::timeout;
 
 use super::context::{Call, ListenerKind};
-use crate::client::identity;
-use crate::config::{DISKLESS_ENABLE, is_true};
-use crate::error::ErrorCode;
-use crate::together::together;
-use crate::wire::messages::create_topics::{
+use vltava_client::identity;
+use vltava_config::{DISKLESS_ENABLE, is_true};
+use vltava_protocol::error::ErrorCode;
+use vltava_protocol::wire::messages::create_topics::{
     CreatableTopic, CreatableTopicResult, CreateTopicsRequest,
 };
+use vltava_runtime::together::together;
 
 /// How long a broker may take to say which software it runs.
 const ANSWER_MAX: Duration = Duration::from_secs(5);

@@ -6,8 +6,8 @@
 
 use super::answer::{Answer, Pending};
 use super::context::{Call, ListenerKind};
-use crate::client::identity;
-use crate::device::Health;
+use vltava_client::identity;
+use vltava_runtime::device::Health;
 
 /// The end of the connection, if a client with this `software` must ask another broker.
 pub(super) fn send_away(call: &Call, software: Option<&str>) -> Option<Pending> {

@@ -4,14 +4,14 @@
 //! permissions: the first is then a `Probe`, because a denial decides nothing yet. With the error `Hidden` the resource
 //! is left out of the response. The permissions are the ones in Kafka's KafkaApis and ControllerApis.
 
-use crate::error::ErrorCode::{
+use vltava_protocol::error::ErrorCode::{
     self, ClusterAuthorizationFailed as ClusterDenied,
     DelegationTokenAuthorizationFailed as TokenDenied, GroupAuthorizationFailed as GroupDenied,
     None as Hidden, TopicAuthorizationFailed as TopicDenied,
     TransactionalIdAuthorizationFailed as TransactionDenied,
 };
-use crate::security::vocabulary::{Operation, ResourceType};
-use crate::wire::api_key::ApiKey;
+use vltava_protocol::wire::api_key::ApiKey;
+use vltava_security::vocabulary::{Operation, ResourceType};
 
 /// The log level of a denial.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]

@@ -7,8 +7,8 @@
 use tokio::sync::Mutex;
 
 use super::context::Context;
-use crate::error::ErrorCode;
-use crate::wire::messages::allocate_producer_ids::AllocateProducerIdsRequest;
+use vltava_protocol::error::ErrorCode;
+use vltava_protocol::wire::messages::allocate_producer_ids::AllocateProducerIdsRequest;
 
 /// The time limit for the controller.
 const ALLOCATE_TIMEOUT_MS: i64 = 30_000;

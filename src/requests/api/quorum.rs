@@ -8,12 +8,12 @@
 use super::context::{Call, Context, ListenerKind};
 use super::forward;
 use super::permissions::Permission;
-use crate::controller::handle::ControllerHandle;
-use crate::error::{ApiError, ErrorCode};
-use crate::raft::machine::LeaderAndEpoch;
-use crate::raft::machine::step::{ElectionAnswer, ElectionRequest, VoterChange};
-use crate::types::{METADATA_TOPIC, NONE, NodeId};
-use crate::wire::message::Request;
+use vltava_controller::handle::ControllerHandle;
+use vltava_protocol::error::{ApiError, ErrorCode};
+use vltava_protocol::types::{METADATA_TOPIC, NONE, NodeId};
+use vltava_protocol::wire::message::Request;
+use vltava_raft::machine::LeaderAndEpoch;
+use vltava_raft::machine::step::{ElectionAnswer, ElectionRequest, VoterChange};
 
 /// How long a broker looks for the leader that can change the voters.
 const TIMEOUT_MS: i32 = 30_000;
@@ -96,7 +96,7 @@ pub(super) struct Verdict {
 /// Converts a verdict to a response. The three responses have equal types in different modules.
 macro_rules! verdict_response {
     ($module:ident :: $response:ident, $verdict:expr) => {{
-        use $crate::wire::messages::$module::{
+        use vltava_protocol::wire::messages::$module::{
             NodeEndpoint, PartitionDataResponse, TopicDataResponse,
         };
         let Verdict { error_code, leader_id, leader_epoch, endpoint, .. } = $verdict;
@@ -106,7 +106,7 @@ macro_rules! verdict_response {
             |(node_id, host, port)| NodeEndpoint { node_id, host, port, ..Default::default() };
         $response {
             topics: vec![TopicDataResponse {
-                topic_name: $crate::types::METADATA_TOPIC.to_owned(),
+                topic_name: vltava_protocol::types::METADATA_TOPIC.to_owned(),
                 partitions: vec![partition],
                 ..Default::default()
             }],

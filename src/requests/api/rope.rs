@@ -11,9 +11,9 @@ use bytes::{Bytes, BytesMut};
 use super::answer::{FilePiece, Outgoing, Part};
 use super::context::Head;
 use super::{begin_frame, end_frame};
-use crate::log::view::RecordsSlice;
-use crate::wire::codec::{EncodeError, Writer};
-use crate::wire::message::{Message, Request};
+use vltava_log::view::RecordsSlice;
+use vltava_protocol::wire::codec::{EncodeError, Writer};
+use vltava_protocol::wire::message::{Message, Request};
 
 /// Pieces smaller than this are read into the frame: a copy is cheaper than a system call.
 pub(super) const COPY_BYTES_MAX: usize = 16 * 1024;

@@ -5,10 +5,10 @@ use std::collections::HashMap;
 use super::context::Call;
 use super::permissions::Permission;
 use super::share_session::Member;
-use crate::error::ErrorCode;
-use crate::group::share::settings::ShareSettings;
-use crate::metadata::features::SHARE_VERSION;
-use crate::types::{TopicId, TopicIdPartition};
+use vltava_groups::share::settings::ShareSettings;
+use vltava_metadata::features::SHARE_VERSION;
+use vltava_protocol::error::ErrorCode;
+use vltava_protocol::types::{TopicId, TopicIdPartition};
 
 /// The longest member id: a uuid in its long form.
 const MEMBER_ID_MAX: usize = 36;

@@ -2,7 +2,7 @@
 
 use super::context::{Context, Session};
 use super::share_session::Member;
-use crate::types::TopicIdPartition;
+use vltava_protocol::types::TopicIdPartition;
 
 /// Ends a member's session, if there is one.
 pub(super) fn end(context: &Context, member: &Member) {

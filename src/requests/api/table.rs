@@ -9,14 +9,14 @@ use super::answer::Pending;
 use super::context::{Call, ListenerKind};
 use super::throttle::TimeCharge;
 use super::{Refusal, frame, handlers};
-use crate::wire::api_key::ApiKey;
-use crate::wire::codec::Reader;
-use crate::wire::message::Request;
-use crate::wire::messages::delete_share_group_state::DeleteShareGroupStateRequest;
-use crate::wire::messages::initialize_share_group_state::InitializeShareGroupStateRequest;
-use crate::wire::messages::read_share_group_state::ReadShareGroupStateRequest;
-use crate::wire::messages::read_share_group_state_summary::ReadShareGroupStateSummaryRequest;
-use crate::wire::messages::write_share_group_state::WriteShareGroupStateRequest;
+use vltava_protocol::wire::api_key::ApiKey;
+use vltava_protocol::wire::codec::Reader;
+use vltava_protocol::wire::message::Request;
+use vltava_protocol::wire::messages::delete_share_group_state::DeleteShareGroupStateRequest;
+use vltava_protocol::wire::messages::initialize_share_group_state::InitializeShareGroupStateRequest;
+use vltava_protocol::wire::messages::read_share_group_state::ReadShareGroupStateRequest;
+use vltava_protocol::wire::messages::read_share_group_state_summary::ReadShareGroupStateSummaryRequest;
+use vltava_protocol::wire::messages::write_share_group_state::WriteShareGroupStateRequest;
 
 /// One API: its key and its handler.
 pub(crate) struct Row {

@@ -23,9 +23,9 @@ use parking_lot::Mutex;
 use tokio::time::Instant;
 
 use super::context::{Call, Context, ListenerKind, Session};
-use crate::quota::{Client, Kind, Mutations};
-use crate::types::Millis;
-use crate::wire::message::{Message, Request};
+use vltava_protocol::types::Millis;
+use vltava_protocol::wire::message::{Message, Request};
+use vltava_quotas::{Client, Kind, Mutations};
 
 /// The thread time of one request.
 #[derive(Debug)]

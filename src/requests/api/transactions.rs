@@ -9,11 +9,13 @@
 
 use super::context::{Call, Context};
 use super::handlers::write_txn_markers;
-use crate::error::ErrorCode;
-use crate::together::together;
-use crate::transaction::request::{TransactionReply, TransactionRequest};
-use crate::types::{NodeId, TRANSACTION_TOPIC};
-use crate::wire::messages::write_txn_markers::{WriteTxnMarkersRequest, WriteTxnMarkersResponse};
+use vltava_protocol::error::ErrorCode;
+use vltava_protocol::types::{NodeId, TRANSACTION_TOPIC};
+use vltava_protocol::wire::messages::write_txn_markers::{
+    WriteTxnMarkersRequest, WriteTxnMarkersResponse,
+};
+use vltava_runtime::together::together;
+use vltava_transactions::request::{TransactionReply, TransactionRequest};
 
 /// Sends a request to the shard of `transactional_id`, with a new producer id if the shard needs one.
 pub(crate) async fn ask(

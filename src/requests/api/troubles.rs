@@ -1,17 +1,17 @@
 //! The reasons why a node does not serve as it should, which the metadata does not show. `/readyz` lists them, and
-//! tools get them with DescribeLogDirs and DescribeQuorum ([`crate::client::troubles`]).
+//! tools get them with DescribeLogDirs and DescribeQuorum ([`vltava_client::troubles`]).
 
 use std::collections::BTreeSet;
 use std::time::Duration;
 
 use super::context::Context;
-use crate::client::troubles::{does_not_answer, has_failed, no_room};
-use crate::device::Health;
-use crate::group::request::GroupRequest;
-use crate::log::log_dir::LogDir;
-use crate::remote_log::SYSTEM_IS_OFF;
-use crate::together::together;
-use crate::types::{OFFSETS_TOPIC, SHARE_TOPIC, TRANSACTION_TOPIC};
+use vltava_client::troubles::{does_not_answer, has_failed, no_room};
+use vltava_groups::request::GroupRequest;
+use vltava_log::log_dir::LogDir;
+use vltava_protocol::types::{OFFSETS_TOPIC, SHARE_TOPIC, TRANSACTION_TOPIC};
+use vltava_replicas::remote_log::SYSTEM_IS_OFF;
+use vltava_runtime::device::Health;
+use vltava_runtime::together::together;
 
 /// How many partitions a trouble names.
 const NAMED_MAX: usize = 3;

@@ -31,16 +31,16 @@ use tokio::time::Instant;
 
 use super::context::Context;
 use super::transactions::ask_here;
-use crate::coordinator::broker_batches::BatchItem;
-use crate::error::{ApiError, ErrorCode};
-use crate::log::producers::Beginning;
-use crate::metadata::topics::PartitionRegistration;
-use crate::transaction::request::{Producer, TransactionReply, TransactionRequest};
-use crate::types::{LeaderEpoch, NONE, NodeId, TRANSACTION_TOPIC, TopicPartition};
-use crate::wire::messages::add_partitions_to_txn::{
+use vltava_log::producers::Beginning;
+use vltava_metadata::topics::PartitionRegistration;
+use vltava_protocol::error::{ApiError, ErrorCode};
+use vltava_protocol::types::{LeaderEpoch, NONE, NodeId, TRANSACTION_TOPIC, TopicPartition};
+use vltava_protocol::wire::messages::add_partitions_to_txn::{
     AddPartitionsToTxnRequest, AddPartitionsToTxnResponse, AddPartitionsToTxnTopic,
     AddPartitionsToTxnTransaction,
 };
+use vltava_replicas::coordinator_runtime::broker_batches::BatchItem;
+use vltava_transactions::request::{Producer, TransactionReply, TransactionRequest};
 
 /// The features of the client, by the version of its request.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]

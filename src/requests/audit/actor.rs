@@ -10,16 +10,16 @@ use actix::{Actor, ActorContext, AsyncContext, Context, Handler};
 use arc_swap::ArcSwap;
 
 use super::{Audit, Event};
-use crate::client::requests::{self, PRODUCE};
-use crate::client::{ClientError, Cluster, Route, Settings};
-use crate::config::Config;
-use crate::error::ErrorCode;
-use crate::metadata::Image;
-use crate::supervision::{DeathWatch, Stop};
-use crate::types::{Millis, host_port};
-use crate::wire::messages::create_topics::{CreatableTopic, CreateTopicsRequest};
-use crate::wire::messages::produce::ProduceRequest;
-use crate::wire::records::BatchBuilder;
+use vltava_client::requests::{self, PRODUCE};
+use vltava_client::{ClientError, Cluster, Route, Settings};
+use vltava_config::Config;
+use vltava_metadata::Image;
+use vltava_protocol::error::ErrorCode;
+use vltava_protocol::types::{Millis, host_port};
+use vltava_protocol::wire::messages::create_topics::{CreatableTopic, CreateTopicsRequest};
+use vltava_protocol::wire::messages::produce::ProduceRequest;
+use vltava_protocol::wire::records::BatchBuilder;
+use vltava_runtime::supervision::{DeathWatch, Stop};
 
 /// How often events are written.
 const EVERY: Duration = Duration::from_secs(1);

@@ -12,8 +12,8 @@ use std::sync::atomic::{AtomicU64, Ordering};
 use parking_lot::Mutex;
 use serde::Serialize;
 
-use crate::config::Config;
-use crate::types::Millis;
+use vltava_config::Config;
+use vltava_protocol::types::Millis;
 
 /// How many events wait at most.
 const WAITING_MAX: usize = 10_000;

@@ -14,17 +14,17 @@ use arc_swap::ArcSwap;
 use tokio::sync::{oneshot, watch};
 
 use super::lifecycle::State;
-use crate::controller::client::ControllerClient;
-use crate::error::ErrorCode;
-use crate::metadata::Image;
-use crate::metadata::topics::DIRECTORY_LOST;
-use crate::partition::reports::{Announce, Placed};
-use crate::supervision::{DeathWatch, Stop};
-use crate::types::{NodeId, TopicIdPartition, Uuid};
-use crate::wire::messages::assign_replicas_to_dirs::{
+use vltava_controller::client::ControllerClient;
+use vltava_metadata::Image;
+use vltava_metadata::topics::DIRECTORY_LOST;
+use vltava_protocol::error::ErrorCode;
+use vltava_protocol::types::{NodeId, TopicIdPartition, Uuid};
+use vltava_protocol::wire::messages::assign_replicas_to_dirs::{
     AssignReplicasToDirsRequest, AssignReplicasToDirsResponse, DirectoryData, PartitionData,
     TopicData,
 };
+use vltava_replicas::partition::reports::{Announce, Placed};
+use vltava_runtime::supervision::{DeathWatch, Stop};
 
 /// The time to collect replicas for one request.
 const GATHER: Duration = Duration::from_millis(100);

@@ -12,19 +12,19 @@ use arc_swap::ArcSwap;
 use tokio::sync::watch;
 
 use super::lifecycle::State;
-use crate::clock::Clock;
-use crate::config::Config;
-use crate::controller::client::ControllerClient;
-use crate::error::ErrorCode;
-use crate::metrics::Metrics;
-use crate::partition::machine::{Altered, Proposal};
-use crate::partition::replica::Replica;
-use crate::partition::table::PartitionTable;
-use crate::supervision::{DeathWatch, Stop};
-use crate::types::{NodeId, TopicIdPartition, Uuid};
-use crate::wire::messages::alter_partition::{
+use vltava_config::Config;
+use vltava_controller::client::ControllerClient;
+use vltava_metrics::Metrics;
+use vltava_protocol::clock::Clock;
+use vltava_protocol::error::ErrorCode;
+use vltava_protocol::types::{NodeId, TopicIdPartition, Uuid};
+use vltava_protocol::wire::messages::alter_partition::{
     AlterPartitionRequest, AlterPartitionResponse, BrokerState, PartitionData, TopicData,
 };
+use vltava_replicas::partition::machine::{Altered, Proposal};
+use vltava_replicas::partition::replica::Replica;
+use vltava_replicas::partition::table::PartitionTable;
+use vltava_runtime::supervision::{DeathWatch, Stop};
 
 /// The pause after a request that the controller has not answered.
 const BACKOFF: Duration = Duration::from_millis(50);

@@ -1,10 +1,10 @@
 //! Counts the in-sync sets that have changed from one image to the next, and the elections that fell on eligible leader
 //! replicas, for the metrics. Only a partition's leader counts in-sync sets, so that sums over all brokers are right.
 
-use crate::metadata::Image;
-use crate::metadata::changes::Changes;
-use crate::metadata::topics::PartitionRegistration;
-use crate::types::NodeId;
+use vltava_metadata::Image;
+use vltava_metadata::changes::Changes;
+use vltava_metadata::topics::PartitionRegistration;
+use vltava_protocol::types::NodeId;
 
 /// The changes of partitions.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
@@ -44,8 +44,8 @@ fn has_shrunk(old: &PartitionRegistration, new: &PartitionRegistration) -> bool 
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::metadata::topics::TopicImage;
-    use crate::types::{NONE, Uuid};
+    use vltava_metadata::topics::TopicImage;
+    use vltava_protocol::types::{NONE, Uuid};
 
     #[test]
     fn a_removed_replica_is_no_loss() {

@@ -6,8 +6,8 @@
 //! something: the metadata shows the registration, the partitions are ready, a directory has failed, or the broker
 //! wants to stop.
 
-use crate::error::ErrorCode;
-use crate::types::{Millis, Offset, Uuid};
+use vltava_protocol::error::ErrorCode;
+use vltava_protocol::types::{Millis, Offset, Uuid};
 
 /// The pause after the first refusal. It doubles with every further failure, for heartbeats up to their interval.
 const BACKOFF_MS: Millis = 100;

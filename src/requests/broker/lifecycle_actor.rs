@@ -14,16 +14,16 @@ use tokio::sync::watch;
 
 use super::lifecycle::{Effect, Event, Lifecycle, Settings, Standing, State};
 use super::publisher_actor::Published;
-use crate::clock::Clock;
-use crate::controller::client::ControllerClient;
-use crate::error::ErrorCode;
-use crate::healer::shared::Shared;
-use crate::metadata::Image;
-use crate::supervision::{DeathWatch, Stop};
-use crate::transport::Admission;
-use crate::types::{Millis, NodeId, Offset, Uuid};
-use crate::wire::messages::broker_heartbeat::BrokerHeartbeatRequest;
-use crate::wire::messages::broker_registration::{BrokerRegistrationRequest, Listener};
+use vltava_controller::client::ControllerClient;
+use vltava_healer::shared::Shared;
+use vltava_metadata::Image;
+use vltava_network::transport::Admission;
+use vltava_protocol::clock::Clock;
+use vltava_protocol::error::ErrorCode;
+use vltava_protocol::types::{Millis, NodeId, Offset, Uuid};
+use vltava_protocol::wire::messages::broker_heartbeat::BrokerHeartbeatRequest;
+use vltava_protocol::wire::messages::broker_registration::{BrokerRegistrationRequest, Listener};
+use vltava_runtime::supervision::{DeathWatch, Stop};
 
 /// How long registrations may fail without a warning. The session of an earlier process usually ends before.
 const QUIET_MS: Millis = 15_000;

@@ -10,7 +10,7 @@
 //!    the log directories of its replicas.
 //! 4. [`registrar`], which is pure, and [`registrar_actor`]: the registration of a controller.
 //!
-//! Requests to the controller go through [`ControllerClient`](crate::controller::client::ControllerClient).
+//! Requests to the controller go through [`ControllerClient`](vltava_controller::client::ControllerClient).
 //!
 //! # How a broker starts and stops
 //!

@@ -18,21 +18,21 @@ use tokio::time::Instant;
 use crate::broker::settings::{self, Reconfigured};
 use crate::broker::snapshots::SnapshotSchedule;
 use crate::broker::{in_sync_changes, report};
-use crate::clock::Clock;
-use crate::config::Config;
-use crate::error::Error;
-use crate::metadata::changes::Changes;
-use crate::metadata::loader::Loader;
-use crate::metadata::topics::LeaderRecoveryState;
-use crate::metadata::{Image, Provenance};
-use crate::metrics::Metrics;
-use crate::partition::table::PartitionTable;
-use crate::quota::Quotas;
-use crate::raft::events::{CommittedBatch, QuorumEvent};
-use crate::raft::handle::Quorum;
-use crate::supervision::{DeathWatch, Port, Refused, Stop};
-use crate::types::{Millis, Offset};
-use crate::wire::stored::metadata::MetadataRecord;
+use vltava_config::Config;
+use vltava_metadata::changes::Changes;
+use vltava_metadata::loader::Loader;
+use vltava_metadata::topics::LeaderRecoveryState;
+use vltava_metadata::{Image, Provenance};
+use vltava_metrics::Metrics;
+use vltava_protocol::clock::Clock;
+use vltava_protocol::error::Error;
+use vltava_protocol::types::{Millis, Offset};
+use vltava_protocol::wire::stored::metadata::MetadataRecord;
+use vltava_quotas::Quotas;
+use vltava_raft::events::{CommittedBatch, QuorumEvent};
+use vltava_raft::handle::Quorum;
+use vltava_replicas::partition::table::PartitionTable;
+use vltava_runtime::supervision::{DeathWatch, Port, Refused, Stop};
 
 /// The capacity of the mailbox.
 pub const MAILBOX: usize = 4096;
@@ -194,7 +194,7 @@ impl Publisher {
         #[cfg(debug_assertions)]
         for record in &batch.records {
             if let MetadataRecord::Topic(topic) = record {
-                crate::faults::pass("replay", &topic.name);
+                vltava_runtime::faults::pass("replay", &topic.name);
             }
         }
         batch.records.iter().try_for_each(|record| self.loader.replay(record))?;

@@ -6,8 +6,8 @@
 //!                                     ╰──▶ refused or unanswered: again after 100 ms, 200 ms … 60 s
 //! ```
 
-use crate::metadata::Image;
-use crate::types::{Millis, NodeId, Uuid};
+use vltava_metadata::Image;
+use vltava_protocol::types::{Millis, NodeId, Uuid};
 
 /// The pause after the first failure. It doubles with every further one.
 const BACKOFF_MS: Millis = 100;

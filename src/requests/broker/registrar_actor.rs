@@ -8,10 +8,10 @@ use actix::{
 
 use crate::broker::publisher_actor::Published;
 use crate::broker::registrar::{Effect, Event, Registrar};
-use crate::clock::Clock;
-use crate::controller::client::ControllerClient;
-use crate::supervision::{DeathWatch, Stop};
-use crate::wire::messages::controller_registration::ControllerRegistrationRequest;
+use vltava_controller::client::ControllerClient;
+use vltava_protocol::clock::Clock;
+use vltava_protocol::wire::messages::controller_registration::ControllerRegistrationRequest;
+use vltava_runtime::supervision::{DeathWatch, Stop};
 
 /// After so many registrations without an answer the operator is warned. A few are usual during an election.
 const UNANSWERED_MAX: u64 = 8;

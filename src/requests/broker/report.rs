@@ -1,7 +1,7 @@
 //! Logs the changes that administrators make: the names of topics and settings, but never values, which may be secret.
 
-use crate::metadata::Image;
-use crate::metadata::changes::Changes;
+use vltava_metadata::Image;
+use vltava_metadata::changes::Changes;
 
 /// The most names in one line.
 const NAMED_MAX: usize = 10;

@@ -9,8 +9,8 @@ use std::sync::Arc;
 
 use arc_swap::ArcSwap;
 
-use crate::config::{Config, Overlay};
-use crate::metadata::configs::{ConfigsImage, ResourceType};
+use vltava_config::{Config, Overlay};
+use vltava_metadata::configs::{ConfigsImage, ResourceType};
 
 /// Called with each configuration that has taken effect.
 pub type Reconfigured = Arc<dyn Fn(&Config) + Send + Sync>;

@@ -1,6 +1,6 @@
 //! Decides when a snapshot of the metadata is due: after a number of bytes of log, or after a time.
 
-use crate::types::Millis;
+use vltava_protocol::types::Millis;
 
 /// The progress towards the next snapshot.
 #[derive(Clone, Debug)]

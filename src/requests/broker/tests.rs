@@ -12,21 +12,23 @@ use tokio::sync::watch;
 use super::lifecycle::{Event, Lifecycle, Settings, Standing, State};
 use super::lifecycle_actor::{LifecycleActor, LifecycleSpec};
 use super::publisher_actor::Published;
-use crate::client::testing::{Asked, serve};
-use crate::clock::Clock;
-use crate::controller::testing::{TestQuorum, client};
-use crate::error::ErrorCode;
-use crate::metadata::Image;
-use crate::metadata::cluster::BrokerRegistration;
-use crate::supervision::DeathWatch;
-use crate::testing::{Outcome, scripts, until};
-use crate::transport::Admission;
-use crate::types::{Millis, Uuid};
-use crate::wire::api_key::ApiKey;
-use crate::wire::messages::broker_heartbeat::{BrokerHeartbeatRequest, BrokerHeartbeatResponse};
-use crate::wire::messages::broker_registration::{
+use vltava_client::testing::{Asked, serve};
+use vltava_controller::testing::{TestQuorum, client};
+use vltava_metadata::Image;
+use vltava_metadata::cluster::BrokerRegistration;
+use vltava_network::transport::Admission;
+use vltava_protocol::clock::Clock;
+use vltava_protocol::error::ErrorCode;
+use vltava_protocol::types::{Millis, Uuid};
+use vltava_protocol::wire::api_key::ApiKey;
+use vltava_protocol::wire::messages::broker_heartbeat::{
+    BrokerHeartbeatRequest, BrokerHeartbeatResponse,
+};
+use vltava_protocol::wire::messages::broker_registration::{
     BrokerRegistrationRequest, BrokerRegistrationResponse,
 };
+use vltava_runtime::supervision::DeathWatch;
+use vltava_testing::{Outcome, scripts, until};
 
 #[derive(Default)]
 struct Broker {

@@ -8,7 +8,7 @@ use std::time::Duration;
 
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 
-use crate::transport::Stream;
+use vltava_network::transport::Stream;
 
 /// How long the peer of a refused request has to close its side. Clients do so as soon as they see the end.
 pub(super) const DRAIN_MAX: Duration = Duration::from_secs(1);

@@ -36,8 +36,8 @@ use crate::api::measured::{Measured, Moment};
 use crate::api::share_end;
 use crate::api::time_slice::TIME_SLICE_MAX;
 use crate::api::{self, Refusal};
-use crate::metrics::ApiSlot;
-use crate::transport::Stream;
+use vltava_metrics::ApiSlot;
+use vltava_network::transport::Stream;
 
 /// The most requests in flight on one connection. Kafka's clients have five.
 const IN_FLIGHT_MAX: usize = 64;

@@ -18,10 +18,10 @@ use tokio::sync::{AcquireError, OwnedSemaphorePermit, Semaphore};
 use super::closing;
 use super::listener_actor::ListenerSpec;
 use crate::api::authentication::Authentication;
-use crate::principal::Principal;
-use crate::security::listener::ListenerSecurity;
-use crate::tls;
-use crate::transport::Stream;
+use vltava_network::tls;
+use vltava_network::transport::Stream;
+use vltava_protocol::principal::Principal;
+use vltava_security::listener::ListenerSecurity;
 
 /// How long a peer has for its handshake.
 const HANDSHAKE_MAX: Duration = Duration::from_secs(30);

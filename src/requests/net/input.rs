@@ -13,7 +13,7 @@ use tokio::io::{AsyncRead, AsyncReadExt, ReadBuf};
 
 use super::frame::{self, FrameError};
 use super::memory::{Buffer, Share};
-use crate::wire::exchange::LENGTH_BYTES;
+use vltava_protocol::wire::exchange::LENGTH_BYTES;
 
 /// The size of the first read, and the least of all.
 const READ_BYTES_MIN: usize = 16 * 1024;
@@ -129,7 +129,7 @@ mod tests {
 
     use super::*;
     use crate::net::memory::RequestMemory;
-    use crate::random::Random;
+    use vltava_protocol::random::Random;
 
     /// A stream that is read in random pieces.
     struct Trickle<'a> {

@@ -25,10 +25,10 @@ use super::limits::{ConnectionLimits, Counted};
 use crate::api::authorize;
 use crate::api::context::{Context as ApiContext, ListenerKind, Mute, Session};
 use crate::api::share_end;
-use crate::supervision::{DeathWatch, Stop};
-use crate::tls::PeerChain;
-use crate::transport::{Admission, Detached, Listener, Stream};
-use crate::types::Millis;
+use vltava_network::tls::PeerChain;
+use vltava_network::transport::{Admission, Detached, Listener, Stream};
+use vltava_protocol::types::Millis;
+use vltava_runtime::supervision::{DeathWatch, Stop};
 
 /// The pause before accepting again if there is no free file descriptor.
 const PAUSE: Duration = Duration::from_millis(100);
@@ -146,7 +146,7 @@ async fn accept(
                 // On a socket for IPv6 and IPv4, clients of IPv4 keep their own address.
                 let peer = SocketAddr::new(peer.ip().to_canonical(), peer.port());
                 #[cfg(debug_assertions)]
-                crate::faults::pass("accept", &spec.name);
+                vltava_runtime::faults::pass("accept", &spec.name);
                 let Some(counted) = spec.limits.admit(&spec.name, peer.ip()) else {
                     tracing::info!(listener = %spec.name, %peer, "refused: too many connections from this address");
                     continue;

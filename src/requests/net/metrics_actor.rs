@@ -19,10 +19,10 @@ use serde_json::json;
 use tokio::sync::Semaphore;
 use tokio::time::{Instant, timeout_at};
 
-use crate::clock::Clock;
-use crate::http::{Body, Head, Limits, Listener, Reply, Service, Upload, Visit};
-use crate::metrics::Metrics;
-use crate::supervision::{DeathWatch, StatusTree, Stop};
+use vltava_metrics::Metrics;
+use vltava_network::http::{Body, Head, Limits, Listener, Reply, Service, Upload, Visit};
+use vltava_protocol::clock::Clock;
+use vltava_runtime::supervision::{DeathWatch, StatusTree, Stop};
 
 /// A scraper may take nothing of the response for longer if it says that it waits longer.
 const LIMITS: Limits = Limits {
@@ -260,7 +260,7 @@ async fn health(check: &Check, is_text: bool) -> Answer {
 async fn status(tree: &StatusTree, is_text: bool) -> Answer {
     let tree = tree.clone();
     // A node may have tens of thousands of partitions, and the thread has others to serve.
-    let rendering = crate::blocking::spawn_blocking(move || match is_text {
+    let rendering = vltava_runtime::blocking::spawn_blocking(move || match is_text {
         true => tree.snapshot().to_string(),
         false => format!("{}\n", tree.snapshot().to_json()),
     });
@@ -277,7 +277,7 @@ mod tests {
     use tokio::time::timeout;
 
     use super::*;
-    use crate::metrics::{Found, Page, Table};
+    use vltava_metrics::{Found, Page, Table};
 
     fn spec() -> MetricsSpec {
         let socket = std::net::TcpListener::bind("127.0.0.1:0").expect("a port");

@@ -16,8 +16,8 @@ use tokio::io::AsyncWrite;
 
 use super::sendfile::{self, Residence, SendFile, Sent};
 use crate::api::answer::{FilePiece, Outgoing, Part};
-use crate::log::files::File;
-use crate::transport::Stream;
+use vltava_log::files::File;
+use vltava_network::transport::Stream;
 
 enum Chunk {
     Bytes(BytesMut),
@@ -168,8 +168,8 @@ mod tests {
     use std::sync::atomic::{AtomicUsize, Ordering};
 
     use super::*;
-    use crate::log::files::Files;
-    use crate::log::files::disk::Disk;
+    use vltava_log::files::Files;
+    use vltava_log::files::disk::Disk;
 
     /// Sends an answer of bytes and pieces of files, and returns what the peer receives.
     async fn received(sendfile: SendFile) -> String {

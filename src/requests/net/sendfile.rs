@@ -22,7 +22,7 @@ use tokio::net::TcpStream;
 use tokio::task::JoinHandle;
 use tokio::time::Instant;
 
-use crate::log::files::{self, page_cache};
+use vltava_log::files::{self, page_cache};
 
 /// The most that one `sendfile` is asked to move, so that one connection does not hold the thread.
 const SENDFILE_BYTES_MAX: usize = 1 << 20;
@@ -78,7 +78,9 @@ impl Residence {
         }
         let loading = self.loading.get_or_insert_with(|| {
             let file = file.clone();
-            crate::blocking::spawn_blocking(move || page_cache::load(&*file, position, len))
+            vltava_runtime::blocking::spawn_blocking(move || {
+                page_cache::load(&*file, position, len)
+            })
         });
         let loaded = ready!(Pin::new(loading).poll(cx));
         self.loading = None;

@@ -9,7 +9,7 @@ use smallvec::SmallVec;
 use tokio::time::Instant;
 
 use crate::api::measured::Moment;
-use crate::metrics::{ApiSlot, Metrics};
+use vltava_metrics::{ApiSlot, Metrics};
 
 struct Response {
     slot: ApiSlot,

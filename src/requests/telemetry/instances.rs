@@ -3,7 +3,7 @@
 use std::collections::HashMap;
 
 use super::Subscription;
-use crate::types::{Millis, Uuid};
+use vltava_protocol::types::{Millis, Uuid};
 
 /// The most clients that are remembered, as in Kafka.
 const INSTANCES_MAX: usize = 16_384;

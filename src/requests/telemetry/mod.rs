@@ -24,15 +24,15 @@ mod subscriptions;
 use bytes::Bytes;
 use parking_lot::Mutex;
 
-use crate::error::ErrorCode;
-use crate::metadata::configs::ConfigsImage;
-use crate::metrics::Family;
-use crate::types::{Millis, Uuid};
-use crate::wire::compression::{Codec, decompress};
 use instances::{Instance, Instances};
 use series::Series;
 pub use subscriptions::Client;
 use subscriptions::Subscriptions;
+use vltava_metadata::configs::ConfigsImage;
+use vltava_metrics::Family;
+use vltava_protocol::error::ErrorCode;
+use vltava_protocol::types::{Millis, Uuid};
+use vltava_protocol::wire::compression::{Codec, decompress};
 
 /// The subscription of a client.
 #[derive(Clone, Debug, PartialEq, Eq)]

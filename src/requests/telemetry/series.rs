@@ -4,8 +4,8 @@ use std::collections::BTreeMap;
 
 use super::otlp::{Point, TEXT_BYTES_MAX};
 use super::subscriptions::Client;
-use crate::metrics::{Family, Sample};
-use crate::types::{Millis, Uuid};
+use vltava_metrics::{Family, Sample};
+use vltava_protocol::types::{Millis, Uuid};
 
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
 struct Key {

@@ -7,10 +7,10 @@ use std::sync::Arc;
 use crc_fast::{CrcAlgorithm, checksum};
 
 use super::Subscription;
-use crate::config::parse_list;
-use crate::java::Pattern;
-use crate::metadata::configs::{ConfigMap, ConfigsImage, ResourceType};
-use crate::types::Uuid;
+use vltava_config::parse_list;
+use vltava_metadata::configs::{ConfigMap, ConfigsImage, ResourceType};
+use vltava_protocol::java::Pattern;
+use vltava_protocol::types::Uuid;
 
 /// The default interval between two pushes.
 const INTERVAL_MS: i32 = 300_000;

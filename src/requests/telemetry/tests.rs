@@ -1,7 +1,7 @@
 //! Requests of a client, with a manual clock.
 
 use super::*;
-use crate::metadata::configs::ResourceType;
+use vltava_metadata::configs::ResourceType;
 
 fn subscribed(resources: &[(&str, &str, &str)]) -> ConfigsImage {
     let mut configs = ConfigsImage::default();

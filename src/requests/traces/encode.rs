@@ -7,8 +7,8 @@ use serde_json::{Value, json};
 use tokio::time::Instant;
 
 use super::Span;
-use crate::random::Random;
-use crate::types::Millis;
+use vltava_protocol::random::Random;
+use vltava_protocol::types::Millis;
 
 /// OTLP's numbers for the side of a server, and for a part of its work.
 const SERVER: u8 = 2;

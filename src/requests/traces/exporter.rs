@@ -15,9 +15,9 @@ use super::Span;
 use super::encode::{Now, encode};
 use super::protobuf;
 use super::settings::Settings;
-use crate::clock::Clock;
-use crate::http::{Endpoint, Request, Response};
-use crate::random::{Random, entropy};
+use vltava_network::http::{Endpoint, Request, Response};
+use vltava_protocol::clock::Clock;
+use vltava_protocol::random::{Random, entropy};
 
 /// The pauses before a batch is sent again.
 const PAUSES: [Duration; 2] = [Duration::from_secs(1), Duration::from_secs(4)];

@@ -17,11 +17,11 @@ use std::sync::{Arc, OnceLock};
 
 use tokio::time::Instant;
 
-use crate::error::ErrorCode;
-use crate::metrics::Took;
-use crate::principal::Principal;
 use exporter::Exporter;
 use settings::Settings;
+use vltava_metrics::Took;
+use vltava_protocol::error::ErrorCode;
+use vltava_protocol::principal::Principal;
 
 /// That of the process, as its environment is.
 static EXPORTER: OnceLock<Exporter> = OnceLock::new();

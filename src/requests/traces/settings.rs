@@ -4,8 +4,8 @@ use std::collections::BTreeMap;
 use std::str::FromStr;
 use std::time::Duration;
 
-use crate::http::{Url, unescaped};
-use crate::types::list_items;
+use vltava_network::http::{Url, unescaped};
+use vltava_protocol::types::list_items;
 
 type Map = BTreeMap<String, String>;
 

@@ -9,7 +9,7 @@ use arc_swap::ArcSwapOption;
 
 use super::status::StatusTree;
 use super::supervisor::{ChildDown, Supervisor};
-use crate::clock::Clock;
+use vltava_protocol::clock::Clock;
 
 /// A message that could not be delivered, handed back.
 #[derive(Debug, PartialEq, Eq)]

@@ -7,8 +7,8 @@ use std::sync::Arc;
 use parking_lot::Mutex;
 use serde_json::{Value, json};
 
-use crate::clock::Clock;
-use crate::types::Millis;
+use vltava_protocol::clock::Clock;
+use vltava_protocol::types::Millis;
 
 /// The widest column of names; longer names push the rest of their line to the right.
 const NAME_CHARS_MAX: usize = 50;

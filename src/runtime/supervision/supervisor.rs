@@ -16,8 +16,8 @@ use tokio::sync::oneshot;
 use super::child::{Child, Intensity, Life, Restart, Stop};
 use super::handle::DeathWatch;
 use super::status::{State, StatusTree};
-use crate::clock::Clock;
-use crate::types::Millis;
+use vltava_protocol::clock::Clock;
+use vltava_protocol::types::Millis;
 
 /// How many of the children that may stop together are asked to stop at a time.
 const TOGETHER_MAX: usize = 64;

@@ -11,8 +11,8 @@ use parking_lot::Mutex;
 use tokio::sync::{Barrier, oneshot};
 
 use super::*;
-use crate::clock::Clock;
-use crate::testing::until;
+use vltava_protocol::clock::Clock;
+use vltava_testing::until;
 
 /// Counts what it is told; dies on demand.
 struct Counter {

@@ -10,14 +10,15 @@ use std::time::Duration;
 use tokio::time::timeout;
 
 use super::service::Node;
-use crate::api::schemas::Caller;
-use crate::client::{Cluster, Connection, Protection, Route, Security, Settings, identity};
 use crate::door::logins::Login;
 use crate::door::rights_differ_by_host;
-use crate::together::together;
-use crate::transport::Transport;
-use crate::types::{Millis, NodeId, host_port};
-use crate::{sasl, tls};
+use vltava_client::{Cluster, Connection, Protection, Route, Security, Settings, identity};
+use vltava_network::sasl;
+use vltava_network::tls;
+use vltava_network::transport::Transport;
+use vltava_protocol::types::{Millis, NodeId, host_port};
+use vltava_requests::api::schemas::Caller;
+use vltava_runtime::together::together;
 
 /// How long requests that may succeed later are repeated.
 const RETRY_MAX: Duration = Duration::from_secs(8);

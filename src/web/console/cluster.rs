@@ -6,14 +6,18 @@ use serde_json::{Value, json};
 
 use super::fault::{Fault, check};
 use super::service::Node;
-use crate::client::healer::{self, Line};
-use crate::client::{Cluster, troubles};
-use crate::security::vocabulary::Operation;
-use crate::types::METADATA_TOPIC;
-use crate::wire::codec::Wire;
-use crate::wire::messages::describe_cluster::DescribeClusterRequest;
-use crate::wire::messages::describe_log_dirs::{DescribeLogDirsRequest, DescribeLogDirsResult};
-use crate::wire::messages::describe_quorum::{DescribeQuorumRequest, PartitionData, TopicData};
+use vltava_client::healer::{self, Line};
+use vltava_client::{Cluster, troubles};
+use vltava_protocol::types::METADATA_TOPIC;
+use vltava_protocol::wire::codec::Wire;
+use vltava_protocol::wire::messages::describe_cluster::DescribeClusterRequest;
+use vltava_protocol::wire::messages::describe_log_dirs::{
+    DescribeLogDirsRequest, DescribeLogDirsResult,
+};
+use vltava_protocol::wire::messages::describe_quorum::{
+    DescribeQuorumRequest, PartitionData, TopicData,
+};
+use vltava_security::vocabulary::Operation;
 
 pub(super) async fn describe(cluster: &mut Cluster, node: &Node) -> Result<Value, Fault> {
     let described = cluster.describe(false, true).await?;

@@ -7,11 +7,11 @@ use serde_json::{Value, json};
 use super::fault::Fault;
 use super::groups::named;
 use super::topics::offsets;
-use crate::client::Cluster;
-use crate::client::offsets::LATEST;
 use crate::members::listed;
-use crate::types::{Offset, TopicPartition};
-use crate::wire::messages::offset_fetch::{OffsetFetchRequest, OffsetFetchRequestGroup};
+use vltava_client::Cluster;
+use vltava_client::offsets::LATEST;
+use vltava_protocol::types::{Offset, TopicPartition};
+use vltava_protocol::wire::messages::offset_fetch::{OffsetFetchRequest, OffsetFetchRequestGroup};
 
 /// The first version of OffsetFetch with several groups in a request, and the last that names topics.
 const VERSIONS: (i16, i16) = (8, 9);

@@ -2,9 +2,9 @@
 
 use serde_json::{Value, json};
 
-use crate::client::ClientError;
 use crate::door::logins::Refusal;
-use crate::error::ErrorCode;
+use vltava_client::ClientError;
+use vltava_protocol::error::ErrorCode;
 
 /// See the module.
 #[derive(Clone, Debug, PartialEq, Eq)]

@@ -2,10 +2,10 @@
 //!
 //! Where any listener of the broker asks who its clients are, so does the console.
 
-use crate::api::authentication::direct::WITH_PASSWORDS;
-use crate::config::{Config, Listener};
 use crate::door::logins::{asks, is_secured, mechanisms};
-use crate::sasl::Mechanism;
+use vltava_config::{Config, Listener};
+use vltava_network::sasl::Mechanism;
+use vltava_requests::api::authentication::direct::WITH_PASSWORDS;
 
 /// See the module.
 #[derive(Clone)]

@@ -7,12 +7,12 @@ use serde_json::{Value, json};
 
 use super::fault::{Fault, check};
 use super::topics::offsets;
-use crate::client::Cluster;
-use crate::client::offsets::{LATEST, committed};
 use crate::members::{self, Member, listed};
-use crate::types::by_topic;
-use crate::wire::messages::delete_groups::DeleteGroupsRequest;
-use crate::wire::messages::metadata::MetadataResponseTopic;
+use vltava_client::Cluster;
+use vltava_client::offsets::{LATEST, committed};
+use vltava_protocol::types::by_topic;
+use vltava_protocol::wire::messages::delete_groups::DeleteGroupsRequest;
+use vltava_protocol::wire::messages::metadata::MetadataResponseTopic;
 
 #[derive(Deserialize)]
 pub(super) struct Named {

@@ -5,7 +5,7 @@
 //! session's token in a header, which a foreign page can neither know nor set.
 
 use super::fault::Fault;
-use crate::http::Head;
+use vltava_network::http::Head;
 
 /// The header that has the session's token.
 pub(super) const TOKEN: &str = "X-Console-Token";

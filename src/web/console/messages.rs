@@ -14,13 +14,15 @@ use super::records::{Filter, Within, shown, shown_framed};
 use super::schemas::decode;
 use super::stretch::{Direction, Stretch, read};
 use super::topics::{found, offsets};
-use crate::client::Cluster;
-use crate::client::offsets::{EARLIEST, LATEST};
-use crate::client::partitioner::partition_of;
 use crate::local_registry::Schemas;
-use crate::types::{Millis, Offset, PartitionId, TopicPartition};
-use crate::wire::messages::produce::{PartitionProduceData, ProduceRequest, TopicProduceData};
-use crate::wire::records::{BatchBuilder, Record, RecordHeader};
+use vltava_client::Cluster;
+use vltava_client::offsets::{EARLIEST, LATEST};
+use vltava_client::partitioner::partition_of;
+use vltava_protocol::types::{Millis, Offset, PartitionId, TopicPartition};
+use vltava_protocol::wire::messages::produce::{
+    PartitionProduceData, ProduceRequest, TopicProduceData,
+};
+use vltava_protocol::wire::records::{BatchBuilder, Record, RecordHeader};
 
 const RECORDS_MAX: usize = 50;
 /// A search reads no more bytes than this.
@@ -213,7 +215,7 @@ pub(super) async fn send(cluster: &mut Cluster, asked: Sent, now: Millis) -> Res
     let count = found(cluster, &asked.topic).await?.partitions.len();
     let partition = asked.partition.unwrap_or_else(|| {
         let count = u32::try_from(count).unwrap_or(1).max(1);
-        let any = crate::random::entropy();
+        let any = vltava_protocol::random::entropy();
         let key = asked.key.as_deref().map_or(&any[..], str::as_bytes);
         partition_of(key, count).cast_signed()
     });

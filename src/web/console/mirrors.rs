@@ -4,10 +4,10 @@ use serde::Deserialize;
 use serde_json::{Value, json};
 
 use super::fault::Fault;
-use crate::client::Cluster;
-use crate::client::mirrors::link::BOOTSTRAP;
-use crate::client::mirrors::state::{Described, Status};
-use crate::client::mirrors::{self, Action};
+use vltava_client::Cluster;
+use vltava_client::mirrors::link::BOOTSTRAP;
+use vltava_client::mirrors::state::{Described, Status};
+use vltava_client::mirrors::{self, Action};
 
 /// A change of one mirrored topic.
 #[derive(Deserialize)]

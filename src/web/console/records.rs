@@ -10,12 +10,12 @@ use serde::Deserialize;
 use serde_json::{Value, json};
 
 use super::fault::Fault;
-use crate::catalog::Part;
 use crate::local_registry::framed;
-use crate::schema::framing::Frame;
-use crate::types::{OFFSETS_TOPIC, PartitionId, SHARE_TOPIC, TRANSACTION_TOPIC};
-use crate::wire::records::Record;
-use crate::wire::stored::readable;
+use vltava_protocol::types::{OFFSETS_TOPIC, PartitionId, SHARE_TOPIC, TRANSACTION_TOPIC};
+use vltava_protocol::wire::records::Record;
+use vltava_protocol::wire::stored::readable;
+use vltava_schemas::catalog::Part;
+use vltava_schemas::framing::Frame;
 
 /// How many headers of a record are shown.
 const HEADERS_MAX: usize = 200;
@@ -162,7 +162,7 @@ fn decoded(topic: &str, record: &Record<'_>) -> Option<Value> {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::wire::records::{BatchBuilder, RecordHeader, split};
+    use vltava_protocol::wire::records::{BatchBuilder, RecordHeader, split};
 
     fn with_record(see: impl FnOnce(&Record<'_>)) {
         let headers = [RecordHeader { key: b"trace", value: Some(b"T-1") }];

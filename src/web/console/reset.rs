@@ -7,9 +7,9 @@ use serde_json::{Value, json};
 
 use super::fault::Fault;
 use super::topics::{found, offsets};
-use crate::client::Cluster;
-use crate::client::offsets::{Committer, EARLIEST, LATEST, commit, committed};
-use crate::types::{Offset, PartitionId, TopicPartition};
+use vltava_client::Cluster;
+use vltava_client::offsets::{Committer, EARLIEST, LATEST, commit, committed};
+use vltava_protocol::types::{Offset, PartitionId, TopicPartition};
 
 #[derive(Clone, Copy, Debug, Deserialize, PartialEq, Eq)]
 #[serde(rename_all = "lowercase")]

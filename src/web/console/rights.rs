@@ -4,18 +4,18 @@ use serde::Deserialize;
 use serde_json::{Value, json};
 
 use super::fault::{Fault, check};
-use crate::client::Cluster;
-use crate::error::ErrorCode;
-use crate::security::scram::Mechanism;
-use crate::security::vocabulary::{Operation, PatternType, PermissionType, ResourceType};
-use crate::types::Uuid;
-use crate::wire::messages::alter_user_scram_credentials::{
+use vltava_client::Cluster;
+use vltava_protocol::error::ErrorCode;
+use vltava_protocol::types::Uuid;
+use vltava_protocol::wire::messages::alter_user_scram_credentials::{
     AlterUserScramCredentialsRequest, ScramCredentialDeletion, ScramCredentialUpsertion,
 };
-use crate::wire::messages::create_acls::{AclCreation, CreateAclsRequest};
-use crate::wire::messages::delete_acls::{DeleteAclsFilter, DeleteAclsRequest};
-use crate::wire::messages::describe_acls::DescribeAclsRequest;
-use crate::wire::messages::describe_user_scram_credentials::DescribeUserScramCredentialsRequest;
+use vltava_protocol::wire::messages::create_acls::{AclCreation, CreateAclsRequest};
+use vltava_protocol::wire::messages::delete_acls::{DeleteAclsFilter, DeleteAclsRequest};
+use vltava_protocol::wire::messages::describe_acls::DescribeAclsRequest;
+use vltava_protocol::wire::messages::describe_user_scram_credentials::DescribeUserScramCredentialsRequest;
+use vltava_security::scram::Mechanism;
+use vltava_security::vocabulary::{Operation, PatternType, PermissionType, ResourceType};
 
 /// The number of iterations for hashing a password.
 const ITERATIONS: u32 = 8192;

@@ -9,8 +9,8 @@ use super::{
     cluster as brokers, configs, counters, groups, messages, mirrors, reset, rights, schemas,
     topics, transactions,
 };
-use crate::client::Cluster;
 use crate::local_registry::Schemas;
+use vltava_client::Cluster;
 
 /// Answers a call with the rights of the user that `cluster` acts for. `known` has that user's schemas, if the
 /// cluster has a registry.

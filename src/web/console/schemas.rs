@@ -10,12 +10,12 @@ use serde_json::{Value, json};
 
 use super::fault::Fault;
 use super::records::piece;
-use crate::catalog::{
+use crate::local_registry::Schemas;
+use vltava_network::http::Job;
+use vltava_schemas::catalog::{
     Part, Readers, Refusal, Source as _, Style, diff, escaped, id_text, referred_subject,
 };
-use crate::http::Job;
-use crate::local_registry::Schemas;
-use crate::schema::framing::Frame;
+use vltava_schemas::framing::Frame;
 
 /// How many entries of a list are asked for at once, and the most that a page gets.
 const PAGE: usize = 1_000;

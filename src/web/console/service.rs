@@ -16,17 +16,17 @@ use super::gate::Gate;
 use super::reply::Reply;
 use super::sessions::{Session, Sessions};
 use super::{files, guard, routes};
-use crate::api::authentication::direct::Credentials;
-use crate::api::schemas::{Caller, Registry};
-use crate::clock::Clock;
 use crate::door::logins::{Refusal, credentials_in, is_secured};
 use crate::door::ticket::{Ticket, cost};
 use crate::door::{Door, DoorSpec};
-use crate::http::{self, Body, Head, Unread, Upload, Visit};
 use crate::local_registry;
-use crate::schema::values_in;
-use crate::supervision::StatusTree;
-use crate::types::NodeId;
+use vltava_network::http::{self, Body, Head, Unread, Upload, Visit};
+use vltava_protocol::clock::Clock;
+use vltava_protocol::types::NodeId;
+use vltava_requests::api::authentication::direct::Credentials;
+use vltava_requests::api::schemas::{Caller, Registry};
+use vltava_runtime::supervision::StatusTree;
+use vltava_schemas::values_in;
 
 /// How many browsers' connections there may be.
 const CONNECTIONS_MAX: usize = 256;

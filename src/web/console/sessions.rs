@@ -15,13 +15,13 @@ use tokio::sync::{Mutex, Semaphore};
 use tokio::time::timeout;
 
 use super::fault::Fault;
-use crate::api::schemas::{Caller, Registry};
-use crate::client::Cluster;
-use crate::clock::Clock;
 use crate::door::logins::Login;
-use crate::metadata::acls::AclsImage;
-use crate::principal::Principal;
-use crate::types::{Millis, Uuid};
+use vltava_client::Cluster;
+use vltava_metadata::acls::AclsImage;
+use vltava_protocol::clock::Clock;
+use vltava_protocol::principal::Principal;
+use vltava_protocol::types::{Millis, Uuid};
+use vltava_requests::api::schemas::{Caller, Registry};
 
 const SESSIONS_MAX: usize = 256;
 const IDLE_MS: Millis = 60 * 60 * 1000;

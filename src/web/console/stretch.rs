@@ -7,12 +7,12 @@ use std::time::Duration;
 use serde_json::{Value, json};
 
 use super::fault::{Fault, check};
-use crate::client::Cluster;
-use crate::client::consumer::gap;
-use crate::error::ErrorCode;
-use crate::types::{NodeId, Offset, PartitionId, TopicPartition};
-use crate::wire::messages::fetch::{FetchPartition, FetchRequest, FetchTopic};
-use crate::wire::records::{Batch, Record, split};
+use vltava_client::Cluster;
+use vltava_client::consumer::gap;
+use vltava_protocol::error::ErrorCode;
+use vltava_protocol::types::{NodeId, Offset, PartitionId, TopicPartition};
+use vltava_protocol::wire::messages::fetch::{FetchPartition, FetchRequest, FetchTopic};
+use vltava_protocol::wire::records::{Batch, Record, split};
 
 /// The last version of Fetch that names topics.
 const NAMED_VERSION_MAX: i16 = 12;
@@ -260,7 +260,7 @@ async fn fetch(
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::wire::records::BatchBuilder;
+    use vltava_protocol::wire::records::BatchBuilder;
 
     /// Reads `range` of a partition with the offsets 0 to 9, five in each batch. The shown offsets, and the edge.
     async fn read(range: Range<Offset>, direction: Direction, most: usize) -> (Vec<Value>, Offset) {

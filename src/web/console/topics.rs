@@ -6,15 +6,17 @@ use serde::Deserialize;
 use serde_json::{Value, json};
 
 use super::fault::{Fault, check};
-use crate::client::Cluster;
-use crate::client::offsets::{EARLIEST, LATEST, list_offsets};
-use crate::types::{Millis, Offset, TopicPartition};
-use crate::wire::messages::create_partitions::{CreatePartitionsRequest, CreatePartitionsTopic};
-use crate::wire::messages::create_topics::{
+use vltava_client::Cluster;
+use vltava_client::offsets::{EARLIEST, LATEST, list_offsets};
+use vltava_protocol::types::{Millis, Offset, TopicPartition};
+use vltava_protocol::wire::messages::create_partitions::{
+    CreatePartitionsRequest, CreatePartitionsTopic,
+};
+use vltava_protocol::wire::messages::create_topics::{
     CreatableTopic, CreatableTopicConfig, CreateTopicsRequest,
 };
-use crate::wire::messages::delete_topics::{DeleteTopicState, DeleteTopicsRequest};
-use crate::wire::messages::metadata::{MetadataResponsePartition, MetadataResponseTopic};
+use vltava_protocol::wire::messages::delete_topics::{DeleteTopicState, DeleteTopicsRequest};
+use vltava_protocol::wire::messages::metadata::{MetadataResponsePartition, MetadataResponseTopic};
 
 /// How long a change may take, in ms.
 const CHANGE_MS: i32 = 10_000;

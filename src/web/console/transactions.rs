@@ -10,12 +10,14 @@ use serde_json::{Value, json};
 use super::fault::{Fault, check};
 use super::groups::named;
 use super::topics::found;
-use crate::client::Cluster;
-use crate::types::{Millis, NodeId, Offset, PartitionId, TRANSACTION_TIMEOUT_MAX_MS};
-use crate::wire::messages::describe_producers::{DescribeProducersRequest, TopicRequest};
-use crate::wire::messages::describe_transactions::{DescribeTransactionsRequest, TransactionState};
-use crate::wire::messages::list_transactions::ListTransactionsRequest;
-use crate::wire::messages::write_txn_markers::{
+use vltava_client::Cluster;
+use vltava_protocol::types::{Millis, NodeId, Offset, PartitionId, TRANSACTION_TIMEOUT_MAX_MS};
+use vltava_protocol::wire::messages::describe_producers::{DescribeProducersRequest, TopicRequest};
+use vltava_protocol::wire::messages::describe_transactions::{
+    DescribeTransactionsRequest, TransactionState,
+};
+use vltava_protocol::wire::messages::list_transactions::ListTransactionsRequest;
+use vltava_protocol::wire::messages::write_txn_markers::{
     WritableTxnMarker, WritableTxnMarkerTopic, WriteTxnMarkersRequest,
 };
 
@@ -172,7 +174,7 @@ pub(super) async fn abort(
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::wire::messages::describe_transactions::TopicData;
+    use vltava_protocol::wire::messages::describe_transactions::TopicData;
 
     #[test]
     fn a_transaction_whose_coordinator_moves_does_not_hang() {

@@ -8,7 +8,7 @@ use actix_rt::Arbiter;
 use tokio::sync::oneshot;
 
 use super::DoorSpec;
-use crate::supervision::{DeathWatch, Stop};
+use vltava_runtime::supervision::{DeathWatch, Stop};
 
 /// See the module.
 pub struct DoorActor {

@@ -14,14 +14,14 @@ use base64::engine::general_purpose::STANDARD;
 use ring::digest::{self, SHA256};
 use tokio::sync::Semaphore;
 
-use crate::api::authentication::direct::{Credentials, Grant, report_login};
-use crate::api::context::Context;
-use crate::config::{Config, Listener};
-use crate::http::{Certified, PerKey};
-use crate::principal::Principal;
-use crate::sasl::Mechanism;
-use crate::security::listener::{FAILURE_DELAY_DEFAULT, ListenerSecurity};
-use crate::types::{Millis, Uuid, list_items};
+use vltava_config::{Config, Listener};
+use vltava_network::http::{Certified, PerKey};
+use vltava_network::sasl::Mechanism;
+use vltava_protocol::principal::Principal;
+use vltava_protocol::types::{Millis, Uuid, list_items};
+use vltava_requests::api::authentication::direct::{Credentials, Grant, report_login};
+use vltava_requests::api::context::Context;
+use vltava_security::listener::{FAILURE_DELAY_DEFAULT, ListenerSecurity};
 
 /// After this time a request counts as another login for the audit log, and its token is checked again.
 const KEPT_MS: Millis = 5_000;

@@ -28,12 +28,12 @@ use std::time::Duration;
 use tokio::sync::watch;
 use tokio::time::{sleep, timeout};
 
-use crate::api::authentication::direct::Credentials;
-use crate::api::schemas::{Caller, Registry};
-use crate::http::{Limits, Listener, Turns};
-use crate::tls;
-use crate::transport::Admission;
 use logins::{Login, Logins, Refusal, Users};
+use vltava_network::http::{Limits, Listener, Turns};
+use vltava_network::tls;
+use vltava_network::transport::Admission;
+use vltava_requests::api::authentication::direct::Credentials;
+use vltava_requests::api::schemas::{Caller, Registry};
 
 const LIMITS: Limits = Limits {
     // Tokens with many claims are long.

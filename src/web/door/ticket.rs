@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use tokio::time::{sleep, timeout};
 
-use crate::http::{Body, Held, Peer, Share, Unread, Upload};
+use vltava_network::http::{Body, Held, Peer, Share, Unread, Upload};
 
 /// How long a request waits behind the others of its user, for each part.
 const WAIT_MAX: Duration = Duration::from_secs(30);

@@ -13,10 +13,10 @@ use super::Shared;
 use super::clients::Lease;
 use super::failure::Failure;
 use super::room::BODY_MAX;
-use crate::api::schemas::Caller;
 use crate::door::logins::Login;
 use crate::door::ticket::Ticket;
-use crate::http::{Body, Head, Reply, unescaped};
+use vltava_network::http::{Body, Head, Reply, unescaped};
+use vltava_requests::api::schemas::Caller;
 
 /// The media types of version 3 and of version 2.
 const JSON: &str = "application/json";

@@ -14,8 +14,8 @@ use tokio::time::{Instant, sleep, timeout};
 
 use super::failure::Failure;
 use super::producer::Producer;
-use crate::api::schemas::{Caller, Registry};
-use crate::client::Cluster;
+use vltava_client::Cluster;
+use vltava_requests::api::schemas::{Caller, Registry};
 
 /// The client id of all requests, for quotas and logs.
 pub(super) const CLIENT_ID: &str = "rest";

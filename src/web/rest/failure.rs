@@ -2,11 +2,11 @@
 
 use serde_json::{Value, json};
 
-use crate::catalog::Refusal;
-use crate::client::ClientError;
-use crate::client::consumer::ConsumerError;
 use crate::door::logins;
-use crate::error::ErrorCode;
+use vltava_client::ClientError;
+use vltava_client::consumer::ConsumerError;
+use vltava_protocol::error::ErrorCode;
+use vltava_schemas::catalog::Refusal;
 
 /// Longer messages are cut: they may quote the request.
 const MESSAGE_BYTES_MAX: usize = 1_000;

@@ -10,13 +10,13 @@ use serde_json::value::RawValue;
 
 use super::failure::Failure;
 use super::payload::{BASE64, Embedded};
-use crate::catalog::{Part, Readers, Refusal, Source as _, Style};
-use crate::client::consumer::Chunk;
-use crate::http::Job;
 use crate::local_registry::{Schemas, framed};
-use crate::schema::framing::{Frame, SchemaId};
-use crate::types::Offset;
-use crate::wire::records::Record;
+use vltava_client::consumer::Chunk;
+use vltava_network::http::Job;
+use vltava_protocol::types::Offset;
+use vltava_protocol::wire::records::Record;
+use vltava_schemas::catalog::{Part, Readers, Refusal, Source as _, Style};
+use vltava_schemas::framing::{Frame, SchemaId};
 
 /// The most that a batch may unpack to: on a node of 512 MiB, and on any.
 const UNPACKED_BYTES: usize = 16 << 20;
@@ -203,8 +203,8 @@ mod tests {
     use std::time::Duration;
 
     use super::*;
-    use crate::types::TopicPartition;
-    use crate::wire::records::BatchBuilder;
+    use vltava_protocol::types::TopicPartition;
+    use vltava_protocol::wire::records::BatchBuilder;
 
     fn chunk(position: Offset, values: &[&str]) -> Chunk {
         let mut batch = BatchBuilder::new();

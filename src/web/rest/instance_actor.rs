@@ -15,12 +15,12 @@ use super::failure::Failure;
 use super::handout;
 use super::payload::Embedded;
 use super::room::BODY_MAX;
-use crate::client::consumer::{Chunk, Consumer, ConsumerError, Settings, Start, Subject};
-use crate::client::offsets::{Committer, commit_with_metadata, committed};
-use crate::client::{ClientError, Cluster};
-use crate::error::ErrorCode;
 use crate::local_registry::{Local, Schemas};
-use crate::types::{Offset, TopicPartition};
+use vltava_client::consumer::{Chunk, Consumer, ConsumerError, Settings, Start, Subject};
+use vltava_client::offsets::{Committer, commit_with_metadata, committed};
+use vltava_client::{ClientError, Cluster};
+use vltava_protocol::error::ErrorCode;
+use vltava_protocol::types::{Offset, TopicPartition};
 
 /// How long an order waits for the consumer to join its group.
 const JOIN_MAX: Duration = Duration::from_secs(20);

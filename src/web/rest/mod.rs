@@ -31,20 +31,20 @@ use std::time::Duration;
 
 use tokio::time::timeout;
 
-use crate::api::schemas::{Caller, Registry};
-use crate::clock::Clock;
-use crate::config::Config;
 use crate::door::Door;
 use crate::door::logins::Login;
 use crate::door::ticket::{Ticket, cost};
-use crate::http::{Head, Reply, Upload};
 use crate::local_registry::{self, Schemas};
-use crate::schema::values_in;
 use call::{Answer, Call};
 use clients::Clients;
 use failure::Failure;
 use room::{BODY_BYTES_MAX, BODY_MAX};
 use v2::consumers::Instances;
+use vltava_config::Config;
+use vltava_network::http::{Head, Reply, Upload};
+use vltava_protocol::clock::Clock;
+use vltava_requests::api::schemas::{Caller, Registry};
+use vltava_schemas::values_in;
 
 /// How long a call may take after its body has come.
 const CALL_MAX: Duration = Duration::from_secs(90);

@@ -8,9 +8,9 @@ use base64::engine::{DecodePaddingMode, GeneralPurpose, GeneralPurposeConfig};
 use serde_json::value::RawValue;
 
 use super::failure::Failure;
-use crate::catalog::{Part, Writer};
-use crate::http::{Held, Job};
-use crate::schema::{Format, Quoting, values_in};
+use vltava_network::http::{Held, Job};
+use vltava_schemas::catalog::{Part, Writer};
+use vltava_schemas::{Format, Quoting, values_in};
 
 /// Base64 that is read with its padding or without.
 pub(super) const BASE64: GeneralPurpose = GeneralPurpose::new(
@@ -194,7 +194,7 @@ mod tests {
     use std::time::Duration;
 
     use super::*;
-    use crate::http::Budget;
+    use vltava_network::http::Budget;
 
     fn effort() -> Effort {
         Effort::begin(Budget::new(0).share("a").answers())

@@ -7,19 +7,19 @@ use std::collections::{BTreeMap, HashMap, VecDeque};
 use std::time::Duration;
 
 use super::failure::{Failure, check};
-use crate::client::cluster::Pause;
-use crate::client::consumer::is_transient;
-use crate::client::partitioner::partition_of;
-use crate::client::{ClientError, Cluster};
-use crate::error::ErrorCode;
-use crate::random;
-use crate::types::{Millis, NodeId, Offset, PartitionId, TopicPartition};
-use crate::wire::messages::init_producer_id::InitProducerIdRequest;
-use crate::wire::messages::produce::{
+use vltava_client::cluster::Pause;
+use vltava_client::consumer::is_transient;
+use vltava_client::partitioner::partition_of;
+use vltava_client::{ClientError, Cluster};
+use vltava_protocol::error::ErrorCode;
+use vltava_protocol::random;
+use vltava_protocol::types::{Millis, NodeId, Offset, PartitionId, TopicPartition};
+use vltava_protocol::wire::messages::init_producer_id::InitProducerIdRequest;
+use vltava_protocol::wire::messages::produce::{
     BatchIndexAndErrorMessage, PartitionProduceData, PartitionProduceResponse, ProduceRequest,
     TopicProduceData,
 };
-use crate::wire::records::{BatchBuilder, RecordHeader};
+use vltava_protocol::wire::records::{BatchBuilder, RecordHeader};
 
 /// The last version of Produce that names topics.
 const NAMED_VERSION_MAX: i16 = 12;

@@ -9,7 +9,7 @@ use serde::{Deserialize, Deserializer};
 use tokio::time::{Instant, timeout_at};
 
 use super::failure::Failure;
-use crate::http::{Unread, Upload};
+use vltava_network::http::{Unread, Upload};
 
 /// The longest body of a request, and the longest record in a stream.
 pub(super) const BODY_BYTES_MAX: usize = 8 << 20;

@@ -6,8 +6,8 @@ use regex::Regex;
 use serde::de::{Error, Unexpected};
 use serde::{Deserialize, Deserializer};
 
-use crate::der::time::{days, parts};
-use crate::types::Millis;
+use vltava_protocol::der::time::{days, parts};
+use vltava_protocol::types::Millis;
 
 /// A time since 1970 in a request: a text, or a number of milliseconds.
 #[derive(Clone, Copy)]

@@ -1,8 +1,8 @@
 //! Topics that accept only records with registered schemas.
 
 use bytes::Bytes;
-use vltava_network::client::requests::{FETCH, PRODUCE, fetch, fetched, produce, produced};
-use vltava_network::client::{Connection, Settings};
+use vltava_client::requests::{FETCH, PRODUCE, fetch, fetched, produce, produced};
+use vltava_client::{Connection, Settings};
 use vltava_protocol::error::ErrorCode;
 use vltava_protocol::wire::compression::Codec;
 use vltava_protocol::wire::records::{BatchBuilder, RecordHeader};

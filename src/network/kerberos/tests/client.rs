@@ -12,9 +12,9 @@ use crate::kerberos::crypto::Encryption;
 use crate::kerberos::kdc_messages::Wish;
 use crate::kerberos::principal::Principal;
 use crate::kerberos::{Login, Options, Step, credential, keytab};
-use crate::random;
+use vltava_protocol::random;
 
-use crate::types::Millis;
+use vltava_protocol::types::Millis;
 
 /// A recorded way to a ticket.
 #[derive(Default)]

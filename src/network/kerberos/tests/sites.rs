@@ -10,7 +10,7 @@ use crate::kerberos::der::{self, Reader, Result, application};
 use crate::kerberos::messages::{Sealed, open_typed, seal, write_key};
 use crate::kerberos::principal::Principal;
 use crate::kerberos::{Login, Options};
-use crate::types::Millis;
+use vltava_protocol::types::Millis;
 
 const NOW: Millis = 1_800_000_000_000;
 

@@ -18,7 +18,7 @@ use super::jwt::{BASE64, Jwt};
 use super::source::{Watched, allowed_file, is_on, number, setting};
 use crate::sasl::Lookup;
 use crate::tls;
-use crate::types::{Millis, Uuid};
+use vltava_protocol::types::{Millis, Uuid};
 
 /// The file with an assertion.
 pub(super) const FILE: &str = "sasl.oauthbearer.assertion.file";

@@ -20,12 +20,12 @@ use super::assertion::{self, Assertions};
 use super::jwt::Jwt;
 use super::source::{Address, Watched, is_on, number, setting};
 use super::{PACKAGE, is_extension, is_token, unsecured};
-use crate::clock::Clock;
 use crate::http::{self, Request, Url};
-use crate::logging::Seldom;
 use crate::sasl::jaas::Module;
 use crate::sasl::{Lookup, Mechanism};
-use crate::types::Millis;
+use vltava_protocol::clock::Clock;
+use vltava_protocol::types::Millis;
+use vltava_runtime::logging::Seldom;
 
 /// The setting with the address of tokens.
 const TOKEN_URL: &str = "sasl.oauthbearer.token.endpoint.url";

@@ -26,7 +26,7 @@ pub use fetched::KeyWait;
 
 use super::jaas::Module;
 use super::{Identity, Lookup, Mechanism, Refusal};
-use crate::types::Millis;
+use vltava_protocol::types::Millis;
 
 const SEPARATOR: char = '\u{1}';
 /// The client's answer to an error.

@@ -17,7 +17,7 @@ use super::source::{Address, Watched, is_on, number, setting};
 use crate::http::Endpoint;
 use crate::sasl::Lookup;
 use crate::sasl::jaas::Module;
-use crate::types::{Millis, list_items};
+use vltava_protocol::types::{Millis, list_items};
 
 /// The setting with the address of the issuer's keys.
 pub(super) const KEYS_URL: &str = "sasl.oauthbearer.jwks.endpoint.url";

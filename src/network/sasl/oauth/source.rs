@@ -9,7 +9,7 @@ use parking_lot::Mutex;
 
 use crate::http::Url;
 use crate::sasl::{ALLOWED_URLS, JAVA_ALLOWED_FILES, JAVA_ALLOWED_URLS, Lookup, Mechanism};
-use crate::types::list_items;
+use vltava_protocol::types::list_items;
 
 /// The value of a setting that is an address.
 pub(super) enum Address {

@@ -15,9 +15,9 @@ use tokio::net::TcpListener;
 use super::jwt::{BASE64, Jwt};
 use super::keys::{Keys, NoProof};
 use super::*;
-use crate::clock::Clock;
 use crate::sasl::tests::{End, Known, run};
 use crate::sasl::{ALLOWED_URLS, Login, OAUTHBEARER_MODULE, Server, Step};
+use vltava_protocol::clock::Clock;
 
 // Assertions by which clients prove their names.
 mod assertions;

@@ -10,7 +10,7 @@ use serde_json::{Map, Value};
 
 use super::BadToken;
 use super::jwt::{BASE64, Jwt};
-use crate::types::Millis;
+use vltava_protocol::types::Millis;
 
 type Options = BTreeMap<String, String>;
 

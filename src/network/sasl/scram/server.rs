@@ -13,7 +13,7 @@ use parking_lot::Mutex;
 
 use super::{Mechanism, RunningHmac, ScramCredential, TOKEN_AUTH, secret_of_token};
 use crate::sasl::{Identity, OTHER_AUTHORIZATION_ID, Refusal, Users};
-use crate::types::Millis;
+use vltava_protocol::types::Millis;
 
 /// How many tokens' keys are kept. To derive them costs a millisecond.
 const TOKENS_MAX: usize = 1_000;
@@ -51,7 +51,7 @@ pub(in crate::sasl) struct Begun {
 
 impl Keys {
     pub(in crate::sasl) fn new(token_key: Option<String>) -> Self {
-        Self { unknown: crate::random::entropy(), token_key, tokens: Mutex::default() }
+        Self { unknown: vltava_protocol::random::entropy(), token_key, tokens: Mutex::default() }
     }
 
     /// The credential of a delegation token: its password is the token's secret in base64. It has the salt of `nobody`,
@@ -155,7 +155,7 @@ impl Keys {
             return Err(Refusal::told(OTHER_AUTHORIZATION_ID));
         }
         let (credential, outcome) = self.find(mechanism, &first, users, now_ms);
-        let own_nonce = URL_SAFE_NO_PAD.encode(crate::random::entropy());
+        let own_nonce = URL_SAFE_NO_PAD.encode(vltava_protocol::random::entropy());
         let nonce = format!("{}{own_nonce}", first.nonce);
         let salt = STANDARD.encode(&credential.salt);
         let answer = format!("r={nonce},s={salt},i={}", credential.iterations);

@@ -1,7 +1,7 @@
 //! Peers that may connect and peers that may not, and the cause of each failure.
 
 use super::*;
-use crate::der;
+use vltava_protocol::der;
 
 const REQUIRED: Setting<'_> = ("ssl.client.auth", "required");
 const REQUESTED: Setting<'_> = ("ssl.client.auth", "requested");

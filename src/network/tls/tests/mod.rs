@@ -7,9 +7,9 @@ use rustls::pki_types::CertificateDer;
 
 use super::certificate::Certificate;
 use super::{Cause, Client, Server, cause, explain, name, pem, trial};
-use crate::clock::Clock;
-use crate::der::Reader;
-use crate::types::Millis;
+use vltava_protocol::clock::Clock;
+use vltava_protocol::der::Reader;
+use vltava_protocol::types::Millis;
 
 mod authorities;
 mod checks;

@@ -3,12 +3,12 @@
 use std::fs;
 
 use super::*;
-use crate::der::{self, Element};
 use crate::tls::path::Peer;
 use crate::tls::revocation::Revocations;
 use crate::tls::store::Keys;
 use crate::tls::trust::Trust;
 use crate::tls::{jks, pkcs12};
+use vltava_protocol::der::{self, Element};
 
 const P12: &str = "ssl.keystore.type";
 

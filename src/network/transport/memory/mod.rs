@@ -22,8 +22,8 @@ use std::time::Duration;
 use parking_lot::Mutex;
 use tokio::time::Instant;
 
-use crate::random::Random;
 use pipe::Pipe;
+use vltava_protocol::random::Random;
 
 pub use ends::Stream;
 

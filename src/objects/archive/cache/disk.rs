@@ -14,9 +14,9 @@ use bytes::Bytes;
 use parking_lot::Mutex;
 use rustix::fs::{Advice, fadvise};
 
-use crate::log::files::{File, Files, read_exact_at};
-use crate::types::Uuid;
-use crate::wire::records::checksum;
+use vltava_log::files::{File, Files, read_exact_at};
+use vltava_protocol::types::Uuid;
+use vltava_protocol::wire::records::checksum;
 
 /// The name of a file is `chunk-….tmp`. Kafka removes such files from its own directory of cached indexes.
 const NAME: [&str; 2] = ["chunk-", ".tmp"];

@@ -28,10 +28,10 @@ use tokio::time::timeout;
 use super::manifest::Manifest;
 use super::worker::Worker;
 use super::{Error, IndexKind, SegmentKey, Statistics, Surroundings};
-use crate::clock::Clock;
-use crate::types::{Millis, Offset, PartitionId, TopicId, Uuid};
 use disk::{Disk, Stored};
 use shelf::Shelf;
+use vltava_protocol::clock::Clock;
+use vltava_protocol::types::{Millis, Offset, PartitionId, TopicId, Uuid};
 
 /// The mebibytes that downloads of pieces may take at a time, and those of manifests and indexes. They have lanes of
 /// their own, so that small downloads never wait for large ones.

@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 use std::ops::RangeInclusive;
 
 use super::Key;
-use crate::types::Millis;
+use vltava_protocol::types::Millis;
 
 struct Entry<V> {
     value: V,

@@ -13,7 +13,7 @@ use tokio::time::{sleep, timeout};
 use super::disk::{Disk, Stored};
 use super::{Cache, ENTRY_BYTES_MIN, Key, State, Value};
 use crate::object_store::aside;
-use crate::types::Millis;
+use vltava_protocol::types::Millis;
 
 /// The most bytes that wait for the disk. Further downloads are not written.
 const WRITING_BYTES_MAX: u64 = 64 << 20;

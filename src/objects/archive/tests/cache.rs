@@ -6,7 +6,7 @@ use tokio::time::{sleep, timeout};
 
 use super::*;
 use crate::object_store::Faults;
-use crate::random::seed_thread;
+use vltava_protocol::random::seed_thread;
 
 const PIECE: usize = 8_192;
 const PIECES: usize = 40;

@@ -5,9 +5,9 @@ use base64::engine::general_purpose::STANDARD;
 
 use super::*;
 use crate::object_store::Faults;
-use crate::random::seed_thread;
-use crate::wire::compression::Codec;
-use crate::wire::records::BatchBuilder;
+use vltava_protocol::random::seed_thread;
+use vltava_protocol::wire::compression::Codec;
+use vltava_protocol::wire::records::BatchBuilder;
 
 fn text(rig: &Rig, ending: &str) -> String {
     let object = rig.memory.object(&format!("{STEM}{ending}")).expect("it is there");

@@ -8,9 +8,9 @@ use std::collections::BTreeMap;
 use std::path::Path;
 
 use super::*;
-use crate::log::files::memory::MemoryFiles;
 use crate::object_store::Memory;
-use crate::random::Random;
+use vltava_log::files::memory::MemoryFiles;
+use vltava_protocol::random::Random;
 
 const AIVEN: &str = "io.aiven.kafka.tieredstorage.RemoteStorageManager";
 const KAFKA: &str = "org.apache.kafka.server.log.remote.storage.LocalTieredStorage";

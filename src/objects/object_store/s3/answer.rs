@@ -8,11 +8,11 @@ use base64::engine::general_purpose::STANDARD;
 use bytes::Bytes;
 
 use super::xml;
-use crate::http::Response;
 use crate::object_store::Error;
 use crate::object_store::backend::{Object, Page};
 use crate::object_store::receipt::Receipt;
-use crate::types::Millis;
+use vltava_network::http::Response;
+use vltava_protocol::types::Millis;
 
 /// The codes of errors after which the same request may succeed.
 const BUSY: [&str; 6] = [

@@ -12,8 +12,8 @@ use tokio::time::Instant;
 
 use super::account::{Account, Variables};
 use super::web_identity::Role;
-use crate::config::parse_properties;
 use crate::object_store::{Error, aside};
+use vltava_config::parse_properties;
 
 /// The time after which files with keys are read again, and a renewal that has failed is repeated.
 const REREAD: Duration = Duration::from_secs(10);

@@ -21,11 +21,11 @@ use super::account::{Account, Variables, amazon};
 use super::answer::{self, has_code, is_busy, is_missing, refusal, region, time_of_store};
 use super::credentials::{Credentials, Keys, Source};
 use super::signature::{Headers, Unsigned, encoded, query, signed};
-use crate::clock::Clock;
-use crate::http::{Endpoint, Message, Response, Url};
 use crate::object_store::backend::Failure;
 use crate::object_store::receipt::HASHED_HERE_MAX;
 use crate::object_store::{Error, aside};
+use vltava_network::http::{Endpoint, Message, Response, Url};
+use vltava_protocol::clock::Clock;
 
 /// The times to connect and to answer. The deadline of the attempt comes before the second.
 const TIMES: [Duration; 2] = [Duration::from_secs(5), Duration::from_secs(24 * 3_600)];
@@ -331,7 +331,7 @@ impl Link {
         let message =
             Message { method, path, headers: &headers, body, answer_max: call.answer_max };
         route.endpoint.call(&message, TIMES).await.map_err(|why| {
-            match why.starts_with(crate::http::TOO_LONG) {
+            match why.starts_with(vltava_network::http::TOO_LONG) {
                 true => Error::too_large(call.answer_max),
                 false => Error::Unavailable(format!("{}: {why}", url.origin())),
             }

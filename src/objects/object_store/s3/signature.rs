@@ -6,8 +6,8 @@ use ring::digest::{SHA256, digest};
 use ring::hmac;
 
 use super::Keys;
-use crate::der;
-use crate::types::Millis;
+use vltava_protocol::der;
+use vltava_protocol::types::Millis;
 
 /// Names in lower case, and values.
 pub(super) type Headers = Vec<(&'static str, String)>;

@@ -9,8 +9,8 @@ use tokio::net::TcpListener;
 use tokio::time::Instant;
 
 use super::*;
-use crate::http::{self, Body, Head, Limits, Reply};
 use crate::object_store::{Patience, Store, Upload};
+use vltava_network::http::{self, Body, Head, Limits, Reply};
 
 const LONG: Duration = Duration::from_secs(60);
 const QUICK: Patience =

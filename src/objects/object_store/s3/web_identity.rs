@@ -7,10 +7,10 @@ use super::answer::{is_busy, refusal};
 use super::link::endpoint;
 use super::signature::query;
 use super::{Keys, xml};
-use crate::clock::Clock;
-use crate::encoding;
-use crate::http::{Endpoint, Message, Url};
 use crate::object_store::Error;
+use vltava_network::http::{Endpoint, Message, Url};
+use vltava_protocol::clock::Clock;
+use vltava_protocol::encoding;
 
 /// The times to connect and to answer. They leave the request that renews the keys some of its own time.
 const TIMES: [Duration; 2] = [Duration::from_secs(3), Duration::from_secs(5)];

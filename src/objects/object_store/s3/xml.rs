@@ -1,7 +1,7 @@
 //! The little XML that S3 speaks: elements without attributes, which never contain others of their name. Pure.
 
-use crate::der::{self, Element};
-use crate::types::Millis;
+use vltava_protocol::der::{self, Element};
+use vltava_protocol::types::Millis;
 
 /// The contents of all elements of a name, as they are written.
 pub(super) fn elements<'a>(

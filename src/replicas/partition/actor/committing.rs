@@ -12,10 +12,10 @@ use actix::{Context, Handler, Message};
 use tokio::sync::oneshot;
 
 use super::{Answer, PartitionActor, State, Written};
-use crate::error::ErrorCode;
-use crate::faults;
 use crate::partition::append::{Acks, AppendResult, Appended};
-use crate::types::{LeaderEpoch, NONE, Offset};
+use vltava_protocol::error::ErrorCode;
+use vltava_protocol::types::{LeaderEpoch, NONE, Offset};
+use vltava_runtime::faults;
 
 /// An append that is written, and waits for other replicas.
 struct Waiting {
@@ -197,11 +197,11 @@ mod tests {
     use actix_rt::System;
 
     use super::*;
-    use crate::metadata::topics::PartitionRegistration;
     use crate::partition::append::Append;
     use crate::partition::testing::{lead_with_follower, running};
-    use crate::testing::until;
-    use crate::wire::records::BatchBuilder;
+    use vltava_metadata::topics::PartitionRegistration;
+    use vltava_protocol::wire::records::BatchBuilder;
+    use vltava_testing::until;
 
     #[test]
     fn a_producer_is_answered_when_the_replica_that_it_waits_for_has_left_the_in_sync_set() {

@@ -11,9 +11,9 @@ use std::sync::Arc;
 
 use parking_lot::Mutex;
 
-use crate::log::producers::Origin;
 use crate::partition::append::Append;
 use crate::partition::replica::Replica;
+use vltava_log::producers::Origin;
 
 /// The most appends in the queue. Each connection also limits its own.
 const APPENDS_MAX: usize = 8192;

@@ -6,10 +6,10 @@ use actix::{ActorContext, AsyncContext, Context, Handler, Message};
 use tokio::sync::oneshot;
 
 use super::{PartitionActor, PartitionSpec, SHORTAGE_RETRY, State};
-use crate::error::{Error, ErrorCode};
-use crate::log::Log;
-use crate::supervision::Stop;
-use crate::types::Offset;
+use vltava_log::Log;
+use vltava_protocol::error::{Error, ErrorCode};
+use vltava_protocol::types::Offset;
+use vltava_runtime::supervision::Stop;
 
 impl PartitionActor {
     /// True if the log is open, or could not be opened. Otherwise begins to open it; the mailbox waits meanwhile.
@@ -31,7 +31,7 @@ impl PartitionActor {
                 let _permit = permit;
                 open(&spec)
             };
-            crate::blocking::spawn_blocking(work).await
+            vltava_runtime::blocking::spawn_blocking(work).await
         };
         ctx.wait(wrap_future::<_, Self>(opening).map(move |opened, actor, ctx| match opened {
             Ok(Ok(log)) => {
@@ -169,7 +169,7 @@ impl PartitionActor {
         let spec = self.spec.clone();
         let closing = async move {
             let permit = spec.closing.permit(spec.replica.log_dir()).await;
-            let aside = crate::blocking::spawn_blocking(move || {
+            let aside = vltava_runtime::blocking::spawn_blocking(move || {
                 let _permit = permit;
                 close(&spec, *log);
             });

@@ -31,17 +31,17 @@ use super::opening::Opening;
 use super::replica::Replica;
 use super::reports::Placed;
 use super::table::PartitionTable;
-use crate::clock::Clock;
-use crate::error::{Error, ErrorCode};
-use crate::log::Log;
-use crate::log::append::PendingAppend;
-use crate::metadata::topics::DIRECTORY_LOST;
-use crate::metrics::Metrics;
-use crate::supervision::{DeathWatch, Port};
-use crate::types::{Millis, Offset};
 use committing::Uncommitted;
 use inbox::Notice;
 use verifying::{Admission, Question, Verifying};
+use vltava_log::Log;
+use vltava_log::append::PendingAppend;
+use vltava_metadata::topics::DIRECTORY_LOST;
+use vltava_metrics::Metrics;
+use vltava_protocol::clock::Clock;
+use vltava_protocol::error::{Error, ErrorCode};
+use vltava_protocol::types::{Millis, Offset};
+use vltava_runtime::supervision::{DeathWatch, Port};
 
 /// The size of the mailbox. Appends wait in the `inbox` instead.
 pub(super) const MAILBOX: usize = 8192;
@@ -220,7 +220,7 @@ impl PartitionActor {
                 append.refuse(code);
                 continue;
             }
-            if is_mirrored && !crate::faults::is_planted("mirror-takes-writes") {
+            if is_mirrored && !vltava_runtime::faults::is_planted("mirror-takes-writes") {
                 append.turn_away(log.log_end_offset(), log.log_start_offset());
                 continue;
             }
@@ -244,7 +244,7 @@ impl PartitionActor {
         // again.
         self.verifying.written();
         #[cfg(debug_assertions)]
-        crate::faults::pass("append", &self.spec.replica.name.topic);
+        vltava_runtime::faults::pass("append", &self.spec.replica.name.topic);
         // Without appends the log must not note an epoch that this node may not lead.
         if !group.is_empty() {
             let written = log.append_as_leader(&mut group, epoch, now);
@@ -413,7 +413,7 @@ impl PartitionActor {
                 return;
             }
         };
-        let working = crate::blocking::spawn_blocking(move || work(log));
+        let working = vltava_runtime::blocking::spawn_blocking(move || work(log));
         ctx.wait(wrap_future::<_, Self>(working).map(move |done, actor, ctx| match done {
             Ok(Ok(log)) => {
                 actor.state = State::Open(log);

@@ -10,7 +10,7 @@ use actix::{ActorContext, Context};
 
 use super::committing::Uncommitted;
 use super::{PartitionActor, State};
-use crate::log::Log;
+use vltava_log::Log;
 
 /// The state that the next actor goes on with.
 pub(in crate::partition) struct Handover {

@@ -14,10 +14,10 @@ use actix::fut::{ActorFutureExt, wrap_future};
 use actix::{AsyncContext, Context};
 
 use super::{Answer, ExchangeWork, PartitionActor, SHORTAGE_RETRY, State, Written};
-use crate::error::{Error, ErrorCode};
-use crate::log::Log;
-use crate::log::flush::FlushTask;
-use crate::types::Millis;
+use vltava_log::Log;
+use vltava_log::flush::FlushTask;
+use vltava_protocol::error::{Error, ErrorCode};
+use vltava_protocol::types::Millis;
 
 /// How long the timer for `flush.ms` sleeps at most, because the setting may change.
 const FLUSH_LOOK_MS: Millis = 10_000;
@@ -97,7 +97,7 @@ impl PartitionActor {
         };
         self.syncing = true;
         let (metrics, clock) = (self.spec.metrics.clone(), self.spec.clock.clone());
-        let syncing = crate::blocking::spawn_blocking(move || {
+        let syncing = vltava_runtime::blocking::spawn_blocking(move || {
             let begun = clock.now();
             let synced = task.run();
             metrics.logs.flushed(clock.now() - begun);

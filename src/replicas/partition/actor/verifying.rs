@@ -13,11 +13,11 @@
 
 use std::collections::BTreeMap;
 
-use crate::error::ApiError;
-use crate::log::Log;
-use crate::log::producers::{Guard, Voucher};
 use crate::partition::append::{Append, Verify};
-use crate::types::{LeaderEpoch, Millis};
+use vltava_log::Log;
+use vltava_log::producers::{Guard, Voucher};
+use vltava_protocol::error::ApiError;
+use vltava_protocol::types::{LeaderEpoch, Millis};
 
 /// A producer id and epoch.
 pub(in crate::partition) type Key = (i64, i16);

@@ -9,18 +9,18 @@ use actix::{Actor, ActorContext, AsyncContext, Context, Handler};
 use arc_swap::ArcSwap;
 
 use super::machine::{LOOK_EVERY, Machine};
-use crate::clock::Clock;
-use crate::config::Config;
-use crate::device::{Call, Health};
-use crate::error::ErrorCode;
-use crate::log::manager::LogManager;
-use crate::metadata::Image;
-use crate::metadata::topics::{DIRECTORY_LOST, DIRECTORY_MIGRATING};
 use crate::partition::replica::Replica;
 use crate::partition::reports::Placed;
 use crate::partition::table::PartitionTable;
-use crate::supervision::{DeathWatch, Port, Stop};
-use crate::types::{Millis, TopicIdPartition};
+use vltava_config::Config;
+use vltava_log::manager::LogManager;
+use vltava_metadata::Image;
+use vltava_metadata::topics::{DIRECTORY_LOST, DIRECTORY_MIGRATING};
+use vltava_protocol::clock::Clock;
+use vltava_protocol::error::ErrorCode;
+use vltava_protocol::types::{Millis, TopicIdPartition};
+use vltava_runtime::device::{Call, Health};
+use vltava_runtime::supervision::{DeathWatch, Port, Stop};
 
 /// The time in which followers on a hung disk stop fetching, here and on nodes that share the disk. Before that, their
 /// leaders would take them back at once, or hand over to them.
@@ -156,7 +156,7 @@ impl DiskWatch {
 async fn probe(logs: Arc<LogManager>, log_dir: usize) {
     logs.devices()[log_dir].delay(Call::Long).await;
     let probing = move || logs.dirs()[log_dir].probe(&**logs.files());
-    drop(crate::blocking::spawn_blocking(probing).await);
+    drop(vltava_runtime::blocking::spawn_blocking(probing).await);
 }
 
 impl Actor for DiskWatch {

@@ -6,7 +6,7 @@
 
 use std::time::Duration;
 
-use crate::device::{Health, Waits};
+use vltava_runtime::device::{Health, Waits};
 
 /// The time between two looks.
 pub(super) const LOOK_EVERY: Duration = Duration::from_millis(500);

@@ -19,7 +19,7 @@ mod machine;
 use std::sync::atomic::Ordering;
 
 use super::replica::Replica;
-use crate::device::Health;
+use vltava_runtime::device::Health;
 
 impl Replica {
     /// Whether a follower must not fetch because of its disk: its leader would take it back into the in-sync set. One

@@ -6,7 +6,7 @@
 //! long. The next one in the same fetch session does.
 
 use super::Machine;
-use crate::types::{LeaderEpoch, NodeId};
+use vltava_protocol::types::{LeaderEpoch, NodeId};
 
 /// The fetches that a check needs from each follower: one that arrives after the check has begun, so that its answer is
 /// sent after that moment, and the next one.

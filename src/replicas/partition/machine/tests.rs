@@ -3,7 +3,7 @@
 
 use super::leadership_check::LeadershipCheck;
 use super::*;
-use crate::random::Random;
+use vltava_protocol::random::Random;
 
 const LIMITS: Limits = Limits { isr_min: 2, lag_max_ms: 100 };
 

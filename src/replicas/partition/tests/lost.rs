@@ -2,11 +2,11 @@
 
 use super::super::manager_actor::{ImageChanged, ManagerSpec, PartitionManager};
 use super::*;
-use crate::metadata::Image;
-use crate::metadata::cluster::BrokerRegistration;
-use crate::metadata::configs::ResourceType;
-use crate::metadata::topics::{DIRECTORY_LOST, DIRECTORY_UNASSIGNED, TopicImage};
-use crate::supervision::{Child, Handle};
+use vltava_metadata::Image;
+use vltava_metadata::cluster::BrokerRegistration;
+use vltava_metadata::configs::ResourceType;
+use vltava_metadata::topics::{DIRECTORY_LOST, DIRECTORY_UNASSIGNED, TopicImage};
+use vltava_runtime::supervision::{Child, Handle};
 
 /// Partition 0 of `t`, which node 1 lacks by the metadata.
 pub(super) fn image(replica: &Replica) -> Image {

@@ -8,9 +8,9 @@ use super::super::manager_actor::PartitionManager;
 use super::super::reports::Placed;
 use super::lost::{image, manager_spec, started, started_by};
 use super::*;
-use crate::log::files::{Durability, replace};
-use crate::metadata::Image;
-use crate::metadata::topics::{DIRECTORY_LOST, DIRECTORY_UNASSIGNED};
+use vltava_log::files::{Durability, replace};
+use vltava_metadata::Image;
+use vltava_metadata::topics::{DIRECTORY_LOST, DIRECTORY_UNASSIGNED};
 
 /// Metadata in which node 1 has all records, in a directory that does not count as failed.
 fn complete(replica: &Replica) -> Image {

@@ -2,7 +2,7 @@
 
 use super::super::mover_actor::{AlterLogDir, Mover, MoverSpec, Resume};
 use super::*;
-use crate::metadata::topics::DIRECTORY_UNASSIGNED;
+use vltava_metadata::topics::DIRECTORY_UNASSIGNED;
 
 /// A mover for one replica at a time.
 fn mover(logs: &Arc<LogManager>, table: &Arc<PartitionTable>) -> actix::Addr<Mover> {

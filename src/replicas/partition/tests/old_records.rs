@@ -1,7 +1,7 @@
 //! Records that no replica can read, although they are whole.
 
 use super::*;
-use crate::error::Error;
+use vltava_protocol::error::Error;
 
 #[test]
 fn a_leader_does_not_resign_because_of_an_old_format() {

@@ -9,15 +9,15 @@ use std::sync::{Arc, Weak};
 use super::{Attempt, session_of};
 use crate::api::authorize::host_of;
 use crate::api::context::Context;
-use crate::blocking::spawn_blocking;
-use crate::principal::Principal;
-use crate::sasl::{
+use vltava_network::sasl::{
     ClientExchange, Exchange, Failure, Identity, Login, Mechanism, ScramCredential, Step,
     Users as _,
 };
-use crate::security::listener::{ListenerSecurity, Logins};
-use crate::security::users::UsersOf;
-use crate::types::Millis;
+use vltava_protocol::principal::Principal;
+use vltava_protocol::types::Millis;
+use vltava_runtime::blocking::spawn_blocking;
+use vltava_security::listener::{ListenerSecurity, Logins};
+use vltava_security::users::UsersOf;
 
 /// The mechanisms with passwords, in the order in which they are tried.
 pub const WITH_PASSWORDS: [Mechanism; 3] =

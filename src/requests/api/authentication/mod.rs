@@ -18,13 +18,13 @@ use arc_swap::ArcSwap;
 use parking_lot::Mutex;
 use tokio::time::Instant;
 
-use crate::error::ErrorCode;
-use crate::principal::Principal;
-use crate::sasl::{Exchange, Failure, Identity, KeyWait, Mechanism, Step, Users};
-use crate::security::listener::{ListenerSecurity, Logins};
-use crate::types::Millis;
-use crate::wire::api_key::ApiKey;
 pub(super) use report::Attempt;
+use vltava_network::sasl::{Exchange, Failure, Identity, KeyWait, Mechanism, Step, Users};
+use vltava_protocol::error::ErrorCode;
+use vltava_protocol::principal::Principal;
+use vltava_protocol::types::Millis;
+use vltava_protocol::wire::api_key::ApiKey;
+use vltava_security::listener::{ListenerSecurity, Logins};
 
 /// A session that does not end.
 const ENDLESS: u64 = u64::MAX;

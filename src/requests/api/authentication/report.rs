@@ -5,9 +5,9 @@ use std::sync::Arc;
 
 use crate::api::context::Context;
 use crate::audit::Event;
-use crate::principal::Principal;
-use crate::sasl::Failure;
-use crate::security::vocabulary::OnOneLine;
+use vltava_network::sasl::Failure;
+use vltava_protocol::principal::Principal;
+use vltava_security::vocabulary::OnOneLine;
 
 /// The facts of one login.
 pub(in crate::api) struct Attempt<'a> {

@@ -52,10 +52,10 @@ use std::sync::{Arc, OnceLock, Weak};
 use tokio::task::AbortHandle;
 
 use self::session::{OVERHEAD, Remembered, Session, next_epoch};
-use crate::error::ErrorCode;
-use crate::log::news::{Level, News, Slot, Subscription};
-use crate::types::{LeaderEpoch, Millis, NONE, Offset, PartitionId, TopicId};
-use crate::wire::codec::Text;
+use vltava_log::news::{Level, News, Slot, Subscription};
+use vltava_protocol::error::ErrorCode;
+use vltava_protocol::types::{LeaderEpoch, Millis, NONE, Offset, PartitionId, TopicId};
+use vltava_protocol::wire::codec::Text;
 
 /// The id of requests without a session.
 const INVALID_SESSION_ID: i32 = 0;

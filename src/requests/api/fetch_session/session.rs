@@ -5,8 +5,8 @@ use std::collections::HashMap;
 use std::sync::{Arc, Weak};
 
 use super::{INITIAL_EPOCH, Interest, Outcome, Plan, SessionRequest, TopicRef, Wanted};
-use crate::log::news::{Level, News, Slot};
-use crate::types::{Millis, Offset, PartitionId};
+use vltava_log::news::{Level, News, Slot};
+use vltava_protocol::types::{Millis, Offset, PartitionId};
 
 /// The memory of a partition beside [`Remembered`], in bytes: its key, and its subscription.
 pub(super) const OVERHEAD: usize = 128;

@@ -3,7 +3,7 @@
 use std::sync::atomic::{AtomicI32, Ordering};
 
 use super::*;
-use crate::log::waiters::{Waiters, Watch};
+use vltava_log::waiters::{Waiters, Watch};
 
 /// Ids in order instead of random ones.
 fn next_id() -> i32 {

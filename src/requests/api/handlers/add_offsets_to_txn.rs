@@ -8,11 +8,13 @@ use super::find_coordinator::ensure_topic;
 use crate::api::context::Call;
 use crate::api::permissions;
 use crate::api::transactions::{ask, fenced_before};
-use crate::error::ErrorCode;
-use crate::java::partition_for;
-use crate::transaction::request::{TransactionReply, TransactionRequest};
-use crate::types::{OFFSETS_TOPIC, TopicPartition};
-use crate::wire::messages::add_offsets_to_txn::{AddOffsetsToTxnRequest, AddOffsetsToTxnResponse};
+use vltava_protocol::error::ErrorCode;
+use vltava_protocol::java::partition_for;
+use vltava_protocol::types::{OFFSETS_TOPIC, TopicPartition};
+use vltava_protocol::wire::messages::add_offsets_to_txn::{
+    AddOffsetsToTxnRequest, AddOffsetsToTxnResponse,
+};
+use vltava_transactions::request::{TransactionReply, TransactionRequest};
 
 pub(crate) async fn handle(call: Call, request: AddOffsetsToTxnRequest) -> AddOffsetsToTxnResponse {
     let code = add(&call, request).await.err().unwrap_or(ErrorCode::None);

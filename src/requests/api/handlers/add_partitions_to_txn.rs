@@ -17,15 +17,15 @@ use tokio::time::timeout;
 use crate::api::context::Call;
 use crate::api::permissions;
 use crate::api::transactions::{ask, fenced_before};
-use crate::error::ErrorCode;
-use crate::together::together;
-use crate::transaction::request::{TransactionReply, TransactionRequest};
-use crate::types::{PartitionId, TopicPartition, is_internal_topic};
-use crate::wire::messages::add_partitions_to_txn::{
+use vltava_protocol::error::ErrorCode;
+use vltava_protocol::types::{PartitionId, TopicPartition, is_internal_topic};
+use vltava_protocol::wire::messages::add_partitions_to_txn::{
     AddPartitionsToTxnPartitionResult, AddPartitionsToTxnRequest, AddPartitionsToTxnResponse,
     AddPartitionsToTxnResult, AddPartitionsToTxnTopic, AddPartitionsToTxnTopicResult,
     AddPartitionsToTxnTransaction,
 };
+use vltava_runtime::together::together;
+use vltava_transactions::request::{TransactionReply, TransactionRequest};
 
 /// The first version for brokers.
 const BROKERS_FROM: i16 = 4;

@@ -10,10 +10,10 @@
 use crate::api::context::Call;
 use crate::api::permissions;
 use crate::api::quorum::{change_voters, check_cluster_id};
-use crate::error::{ApiError, ErrorCode};
-use crate::raft::machine::step::VoterChange;
-use crate::raft::voters::{Endpoint, ReplicaKey, Voter};
-use crate::wire::messages::add_raft_voter::{AddRaftVoterRequest, AddRaftVoterResponse};
+use vltava_protocol::error::{ApiError, ErrorCode};
+use vltava_protocol::wire::messages::add_raft_voter::{AddRaftVoterRequest, AddRaftVoterResponse};
+use vltava_raft::machine::step::VoterChange;
+use vltava_raft::voters::{Endpoint, ReplicaKey, Voter};
 
 pub(crate) async fn handle(call: Call, request: AddRaftVoterRequest) -> AddRaftVoterResponse {
     let change = match asked(&call, &request) {

@@ -5,7 +5,7 @@
 use crate::api::context::Call;
 use crate::api::forward;
 use crate::api::permissions;
-use crate::wire::messages::allocate_producer_ids::{
+use vltava_protocol::wire::messages::allocate_producer_ids::{
     AllocateProducerIdsRequest, AllocateProducerIdsResponse,
 };
 

@@ -5,8 +5,8 @@
 
 use crate::api::context::Call;
 use crate::api::{forward, permissions};
-use crate::error::ApiError;
-use crate::wire::messages::alter_client_quotas::{
+use vltava_protocol::error::ApiError;
+use vltava_protocol::wire::messages::alter_client_quotas::{
     AlterClientQuotasRequest, AlterClientQuotasResponse, EntryData, EntryDataResponse,
 };
 

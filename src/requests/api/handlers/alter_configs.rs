@@ -9,11 +9,11 @@ use crate::api::context::Call;
 use crate::api::forward;
 use crate::api::permissions;
 use crate::api::schemas::topic::check_policy;
-use crate::config::Config;
-use crate::config::dynamic::Settings;
-use crate::error::ApiError;
-use crate::metadata::configs::ResourceType;
-use crate::wire::messages::alter_configs::{
+use vltava_config::Config;
+use vltava_config::dynamic::Settings;
+use vltava_metadata::configs::ResourceType;
+use vltava_protocol::error::ApiError;
+use vltava_protocol::wire::messages::alter_configs::{
     AlterConfigsRequest, AlterConfigsResource, AlterConfigsResourceResponse, AlterConfigsResponse,
 };
 

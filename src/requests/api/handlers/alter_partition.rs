@@ -6,7 +6,9 @@
 use crate::api::context::Call;
 use crate::api::forward;
 use crate::api::permissions;
-use crate::wire::messages::alter_partition::{AlterPartitionRequest, AlterPartitionResponse};
+use vltava_protocol::wire::messages::alter_partition::{
+    AlterPartitionRequest, AlterPartitionResponse,
+};
 
 pub(crate) async fn handle(call: Call, request: AlterPartitionRequest) -> AlterPartitionResponse {
     let answer = match call.check_cluster(&permissions::ALTER_PARTITION) {

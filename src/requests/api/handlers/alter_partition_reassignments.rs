@@ -4,8 +4,8 @@
 
 use crate::api::context::Call;
 use crate::api::{forward, permissions};
-use crate::error::ApiError;
-use crate::wire::messages::alter_partition_reassignments::{
+use vltava_protocol::error::ApiError;
+use vltava_protocol::wire::messages::alter_partition_reassignments::{
     AlterPartitionReassignmentsRequest, AlterPartitionReassignmentsResponse, ReassignablePartition,
     ReassignablePartitionResponse, ReassignableTopic, ReassignableTopicResponse,
 };

@@ -12,13 +12,13 @@ use std::path::PathBuf;
 
 use crate::api::context::Call;
 use crate::api::permissions;
-use crate::error::ErrorCode;
-use crate::partition::mover_actor::AlterLogDir;
-use crate::types::TopicPartition;
-use crate::wire::messages::alter_replica_log_dirs::{
+use vltava_protocol::error::ErrorCode;
+use vltava_protocol::types::TopicPartition;
+use vltava_protocol::wire::messages::alter_replica_log_dirs::{
     AlterReplicaLogDir, AlterReplicaLogDirPartitionResult, AlterReplicaLogDirTopicResult,
     AlterReplicaLogDirsRequest, AlterReplicaLogDirsResponse,
 };
+use vltava_replicas::partition::mover_actor::AlterLogDir;
 
 pub(crate) async fn handle(
     call: Call,

@@ -6,14 +6,14 @@
 use super::share_group_heartbeat::{Unit, ask, initialize};
 use crate::api::context::{Call, Context};
 use crate::api::permissions;
-use crate::error::ErrorCode;
-use crate::group::share::request::{ShareReply, ShareRequest};
-use crate::wire::messages::alter_share_group_offsets::{
+use vltava_groups::share::request::{ShareReply, ShareRequest};
+use vltava_protocol::error::ErrorCode;
+use vltava_protocol::wire::messages::alter_share_group_offsets::{
     AlterShareGroupOffsetsRequest, AlterShareGroupOffsetsRequestTopic,
     AlterShareGroupOffsetsResponse, AlterShareGroupOffsetsResponsePartition,
     AlterShareGroupOffsetsResponseTopic,
 };
-use crate::wire::messages::initialize_share_group_state::InitializeShareGroupStateResponse;
+use vltava_protocol::wire::messages::initialize_share_group_state::InitializeShareGroupStateResponse;
 
 pub(crate) async fn handle(
     call: Call,

@@ -16,13 +16,13 @@ use crate::api::outdated;
 use crate::api::quorum::has_dynamic_voters;
 use crate::api::table::{decode, served};
 use crate::api::{Refusal, frame};
-use crate::client::identity;
-use crate::error::ErrorCode;
-use crate::metadata::features;
-use crate::types::NONE;
-use crate::wire::api_key::ApiKey;
-use crate::wire::codec::Reader;
-use crate::wire::messages::api_versions::{
+use vltava_client::identity;
+use vltava_metadata::features;
+use vltava_protocol::error::ErrorCode;
+use vltava_protocol::types::NONE;
+use vltava_protocol::wire::api_key::ApiKey;
+use vltava_protocol::wire::codec::Reader;
+use vltava_protocol::wire::messages::api_versions::{
     ApiVersion, ApiVersionsRequest, ApiVersionsResponse, FinalizedFeatureKey, SupportedFeatureKey,
 };
 

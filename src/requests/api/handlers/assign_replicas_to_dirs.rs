@@ -3,7 +3,7 @@
 use crate::api::context::Call;
 use crate::api::forward;
 use crate::api::permissions;
-use crate::wire::messages::assign_replicas_to_dirs::{
+use vltava_protocol::wire::messages::assign_replicas_to_dirs::{
     AssignReplicasToDirsRequest, AssignReplicasToDirsResponse,
 };
 

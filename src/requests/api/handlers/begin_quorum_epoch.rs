@@ -10,12 +10,12 @@
 use crate::api::context::Call;
 use crate::api::permissions;
 use crate::api::quorum::{Verdict, check_cluster, check_sender, elect, only, verdict_response};
-use crate::error::ErrorCode;
-use crate::raft::machine::step::ElectionRequest;
-use crate::raft::voters::ReplicaKey;
-use crate::wire::messages::begin_quorum_epoch::{
+use vltava_protocol::error::ErrorCode;
+use vltava_protocol::wire::messages::begin_quorum_epoch::{
     BeginQuorumEpochRequest, BeginQuorumEpochResponse, PartitionData,
 };
+use vltava_raft::machine::step::ElectionRequest;
+use vltava_raft::voters::ReplicaKey;
 
 pub(crate) async fn handle(
     call: Call,

@@ -11,7 +11,9 @@
 use crate::api::context::Call;
 use crate::api::forward;
 use crate::api::permissions;
-use crate::wire::messages::broker_heartbeat::{BrokerHeartbeatRequest, BrokerHeartbeatResponse};
+use vltava_protocol::wire::messages::broker_heartbeat::{
+    BrokerHeartbeatRequest, BrokerHeartbeatResponse,
+};
 
 pub(crate) async fn handle(call: Call, request: BrokerHeartbeatRequest) -> BrokerHeartbeatResponse {
     let answer = match call.check_cluster(&permissions::BROKER_HEARTBEAT) {

@@ -8,7 +8,7 @@
 use crate::api::context::Call;
 use crate::api::forward;
 use crate::api::permissions;
-use crate::wire::messages::broker_registration::{
+use vltava_protocol::wire::messages::broker_registration::{
     BrokerRegistrationRequest, BrokerRegistrationResponse,
 };
 

@@ -8,12 +8,12 @@
 
 use crate::api::context::Call;
 use crate::api::{dedup, permissions};
-use crate::error::ErrorCode;
-use crate::group::request::{GroupReply, GroupRequest};
-use crate::security::vocabulary::ResourceType;
-use crate::wire::messages::consumer_group_describe::{
+use vltava_groups::request::{GroupReply, GroupRequest};
+use vltava_protocol::error::ErrorCode;
+use vltava_protocol::wire::messages::consumer_group_describe::{
     ConsumerGroupDescribeRequest, ConsumerGroupDescribeResponse, DescribedGroup,
 };
+use vltava_security::vocabulary::ResourceType;
 
 pub(crate) async fn handle(
     call: Call,

@@ -13,10 +13,10 @@ use std::time::Duration;
 use super::join_group::request_context;
 use crate::api::context::Call;
 use crate::api::permissions;
-use crate::error::ErrorCode;
-use crate::group::consumer::heartbeat::ConsumerHeartbeat;
-use crate::group::request::{GroupReply, GroupRequest};
-use crate::wire::messages::consumer_group_heartbeat::{
+use vltava_groups::consumer::heartbeat::ConsumerHeartbeat;
+use vltava_groups::request::{GroupReply, GroupRequest};
+use vltava_protocol::error::ErrorCode;
+use vltava_protocol::wire::messages::consumer_group_heartbeat::{
     ConsumerGroupHeartbeatRequest, ConsumerGroupHeartbeatResponse,
 };
 

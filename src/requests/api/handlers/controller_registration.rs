@@ -3,7 +3,7 @@
 use crate::api::context::Call;
 use crate::api::forward;
 use crate::api::permissions;
-use crate::wire::messages::controller_registration::{
+use vltava_protocol::wire::messages::controller_registration::{
     ControllerRegistrationRequest, ControllerRegistrationResponse,
 };
 

@@ -7,12 +7,12 @@ use crate::api::answer::Pending;
 use crate::api::context::Call;
 use crate::api::table::{decode, run};
 use crate::api::{Refusal, forward, permissions};
-use crate::error::ErrorCode;
-use crate::security::vocabulary::{Operation, PatternType, PermissionType, ResourceType};
-use crate::wire::codec::Reader;
-use crate::wire::messages::create_acls::{
+use vltava_protocol::error::ErrorCode;
+use vltava_protocol::wire::codec::Reader;
+use vltava_protocol::wire::messages::create_acls::{
     AclCreation, AclCreationResult, CreateAclsRequest, CreateAclsResponse,
 };
+use vltava_security::vocabulary::{Operation, PatternType, PermissionType, ResourceType};
 
 /// Starts the request. An undefined code for a type or an operation ends the connection.
 pub(crate) fn handle(call: Call, reader: Reader) -> Result<Pending, Refusal> {

@@ -9,8 +9,8 @@ use crate::api::context::Call;
 use crate::api::forward;
 use crate::api::permissions;
 use crate::api::schemas;
-use crate::error::ErrorCode;
-use crate::wire::messages::create_partitions::{
+use vltava_protocol::error::ErrorCode;
+use vltava_protocol::wire::messages::create_partitions::{
     CreatePartitionsRequest, CreatePartitionsResponse, CreatePartitionsTopic,
     CreatePartitionsTopicResult,
 };

@@ -14,9 +14,9 @@ use crate::api::context::Call;
 use crate::api::forward;
 use crate::api::only_vltava::refuse_diskless;
 use crate::api::permissions;
-use crate::error::ErrorCode;
-use crate::types::METADATA_TOPIC;
-use crate::wire::messages::create_topics::{
+use vltava_protocol::error::ErrorCode;
+use vltava_protocol::types::METADATA_TOPIC;
+use vltava_protocol::wire::messages::create_topics::{
     CreatableTopic, CreatableTopicResult, CreateTopicsRequest, CreateTopicsResponse,
 };
 

@@ -9,23 +9,23 @@
 
 use crate::api::context::Call;
 use crate::api::{forward, permissions};
-use crate::config::SecurityProtocol;
-use crate::controller::delegation_tokens::owner;
-use crate::error::ErrorCode;
-use crate::metadata::access::DelegationToken;
-use crate::principal::Principal;
-use crate::sasl::scram::secret_of_token;
-use crate::wire::messages::create_delegation_token::{
+use vltava_config::SecurityProtocol;
+use vltava_controller::delegation_tokens::owner;
+use vltava_metadata::access::DelegationToken;
+use vltava_network::sasl::scram::secret_of_token;
+use vltava_protocol::error::ErrorCode;
+use vltava_protocol::principal::Principal;
+use vltava_protocol::wire::messages::create_delegation_token::{
     CreateDelegationTokenRequest, CreateDelegationTokenResponse,
 };
-use crate::wire::messages::describe_delegation_token::{
+use vltava_protocol::wire::messages::describe_delegation_token::{
     DescribeDelegationTokenRequest, DescribeDelegationTokenResponse, DescribedDelegationToken,
     DescribedDelegationTokenRenewer,
 };
-use crate::wire::messages::expire_delegation_token::{
+use vltava_protocol::wire::messages::expire_delegation_token::{
     ExpireDelegationTokenRequest, ExpireDelegationTokenResponse,
 };
-use crate::wire::messages::renew_delegation_token::{
+use vltava_protocol::wire::messages::renew_delegation_token::{
     RenewDelegationTokenRequest, RenewDelegationTokenResponse,
 };
 

@@ -6,9 +6,9 @@ use crate::api::answer::Pending;
 use crate::api::context::Call;
 use crate::api::table::{decode, run};
 use crate::api::{Refusal, forward, permissions};
-use crate::error::ErrorCode;
-use crate::wire::codec::Reader;
-use crate::wire::messages::delete_acls::{
+use vltava_protocol::error::ErrorCode;
+use vltava_protocol::wire::codec::Reader;
+use vltava_protocol::wire::messages::delete_acls::{
     DeleteAclsFilter, DeleteAclsFilterResult, DeleteAclsRequest, DeleteAclsResponse,
 };
 

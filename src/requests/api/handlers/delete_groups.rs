@@ -13,11 +13,11 @@ use super::delete_share_group_offsets::{delete_states, is_gone, tell};
 use super::share_group_heartbeat::ask;
 use crate::api::context::{Call, Context};
 use crate::api::permissions;
-use crate::error::ErrorCode;
-use crate::group::request::{GroupReply, GroupRequest};
-use crate::group::share::request::{ShareReply, ShareRequest};
-use crate::types::TopicId;
-use crate::wire::messages::delete_groups::{
+use vltava_groups::request::{GroupReply, GroupRequest};
+use vltava_groups::share::request::{ShareReply, ShareRequest};
+use vltava_protocol::error::ErrorCode;
+use vltava_protocol::types::TopicId;
+use vltava_protocol::wire::messages::delete_groups::{
     DeletableGroupResult, DeleteGroupsRequest, DeleteGroupsResponse,
 };
 

@@ -15,13 +15,15 @@ use tokio::time::Instant;
 
 use crate::api::context::Call;
 use crate::api::permissions;
-use crate::error::ErrorCode;
-use crate::partition::replica::Replica;
-use crate::types::{NONE, Offset, PartitionId, TopicIdPartition, Uuid, is_internal_topic};
-use crate::wire::messages::delete_records::{
+use vltava_protocol::error::ErrorCode;
+use vltava_protocol::types::{
+    NONE, Offset, PartitionId, TopicIdPartition, Uuid, is_internal_topic,
+};
+use vltava_protocol::wire::messages::delete_records::{
     DeleteRecordsPartitionResult, DeleteRecordsRequest, DeleteRecordsResponse, DeleteRecordsTopic,
     DeleteRecordsTopicResult,
 };
+use vltava_replicas::partition::replica::Replica;
 
 /// A partition whose leader has deleted the records before this offset.
 type Deleted = (Arc<Replica>, Offset);

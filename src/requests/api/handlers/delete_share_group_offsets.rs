@@ -6,14 +6,14 @@
 use super::share_group_heartbeat::ask;
 use crate::api::context::{Call, Context};
 use crate::api::permissions;
-use crate::error::ErrorCode;
-use crate::group::share::request::{ShareReply, ShareRequest};
-use crate::types::TopicId;
-use crate::wire::messages::delete_share_group_offsets::{
+use vltava_groups::share::request::{ShareReply, ShareRequest};
+use vltava_protocol::error::ErrorCode;
+use vltava_protocol::types::TopicId;
+use vltava_protocol::wire::messages::delete_share_group_offsets::{
     DeleteShareGroupOffsetsRequest, DeleteShareGroupOffsetsResponse,
     DeleteShareGroupOffsetsResponseTopic,
 };
-use crate::wire::messages::delete_share_group_state::{
+use vltava_protocol::wire::messages::delete_share_group_state::{
     DeleteShareGroupStateRequest, DeleteStateResult,
 };
 

@@ -11,10 +11,10 @@ use crate::api::context::Call;
 use crate::api::forward;
 use crate::api::permissions;
 use crate::api::schemas::topic;
-use crate::error::ErrorCode;
-use crate::metadata::Image;
-use crate::types::Uuid;
-use crate::wire::messages::delete_topics::{
+use vltava_metadata::Image;
+use vltava_protocol::error::ErrorCode;
+use vltava_protocol::types::Uuid;
+use vltava_protocol::wire::messages::delete_topics::{
     DeletableTopicResult, DeleteTopicsRequest, DeleteTopicsResponse,
 };
 

@@ -9,14 +9,14 @@ use crate::api::answer::Pending;
 use crate::api::context::Call;
 use crate::api::table::{decode, run};
 use crate::api::{Refusal, permissions};
-use crate::error::ErrorCode;
-use crate::metadata::acls::{Acl, AclsImage};
-use crate::security::filter::AclFilter;
-use crate::security::vocabulary::{Operation, PatternType, PermissionType, ResourceType};
-use crate::wire::codec::Reader;
-use crate::wire::messages::describe_acls::{
+use vltava_metadata::acls::{Acl, AclsImage};
+use vltava_protocol::error::ErrorCode;
+use vltava_protocol::wire::codec::Reader;
+use vltava_protocol::wire::messages::describe_acls::{
     AclDescription, DescribeAclsRequest, DescribeAclsResource, DescribeAclsResponse,
 };
+use vltava_security::filter::AclFilter;
+use vltava_security::vocabulary::{Operation, PatternType, PermissionType, ResourceType};
 
 /// Starts the request. An undefined code for a type or an operation ends the connection.
 pub(crate) fn handle(call: Call, reader: Reader) -> Result<Pending, Refusal> {

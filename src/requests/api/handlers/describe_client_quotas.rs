@@ -7,13 +7,13 @@ use std::collections::BTreeMap;
 
 use crate::api::context::Call;
 use crate::api::permissions;
-use crate::error::{ApiError, ErrorCode};
-use crate::metadata::quotas::{ClientQuotasImage, QuotaEntity, QuotaMap};
-use crate::quota::keys;
-use crate::wire::messages::describe_client_quotas::{
+use vltava_metadata::quotas::{ClientQuotasImage, QuotaEntity, QuotaMap};
+use vltava_protocol::error::{ApiError, ErrorCode};
+use vltava_protocol::wire::messages::describe_client_quotas::{
     ComponentData, DescribeClientQuotasRequest, DescribeClientQuotasResponse, EntityData,
     EntryData, ValueData,
 };
+use vltava_quotas::keys;
 
 /// Matches one name.
 const EXACT: i8 = 0;

@@ -7,10 +7,10 @@
 
 use crate::api::context::{Call, ListenerKind};
 use crate::api::permissions;
-use crate::error::ErrorCode;
-use crate::metadata::Image;
-use crate::types::NONE;
-use crate::wire::messages::describe_cluster::{
+use vltava_metadata::Image;
+use vltava_protocol::error::ErrorCode;
+use vltava_protocol::types::NONE;
+use vltava_protocol::wire::messages::describe_cluster::{
     DescribeClusterBroker, DescribeClusterRequest, DescribeClusterResponse,
 };
 
@@ -84,7 +84,7 @@ pub(crate) async fn handle(call: Call, request: DescribeClusterRequest) -> Descr
 
 fn brokers(image: &Image, listener: &str, fenced_too: bool) -> Vec<DescribeClusterBroker> {
     let shown = image.cluster.brokers.values().filter(|broker| fenced_too || !broker.fenced);
-    let row = |broker: &std::sync::Arc<crate::metadata::cluster::BrokerRegistration>| {
+    let row = |broker: &std::sync::Arc<vltava_metadata::cluster::BrokerRegistration>| {
         let endpoint = broker.endpoint(listener)?;
         Some(DescribeClusterBroker {
             broker_id: broker.id,
@@ -99,7 +99,7 @@ fn brokers(image: &Image, listener: &str, fenced_too: bool) -> Vec<DescribeClust
 }
 
 fn controllers(image: &Image, listener: &str) -> Vec<DescribeClusterBroker> {
-    let row = |controller: &std::sync::Arc<crate::metadata::cluster::ControllerRegistration>| {
+    let row = |controller: &std::sync::Arc<vltava_metadata::cluster::ControllerRegistration>| {
         let endpoint = controller.endpoint(listener)?;
         Some(DescribeClusterBroker {
             broker_id: controller.id,

@@ -13,22 +13,22 @@ use std::collections::HashSet;
 use crate::api::config_changes::{check_granted, current_config, meant};
 use crate::api::context::Call;
 use crate::api::{dedup, permissions};
-use crate::client::mirrors::is_of_mirrors;
-use crate::config::describe::{self, ConfigSource, Entry};
-use crate::config::dynamic::Settings;
-use crate::config::keys::Kind;
-use crate::config::{Config, master_key};
-use crate::controller::names;
-use crate::error::{ApiError, ErrorCode};
-use crate::logging;
-use crate::metadata::Image;
-use crate::metadata::configs::ResourceType;
-use crate::metadata::own_settings::{ENCRYPTION_KEY, former_master_key};
-use crate::types::NodeId;
-use crate::wire::messages::describe_configs::{
+use vltava_client::mirrors::is_of_mirrors;
+use vltava_config::describe::{self, ConfigSource, Entry};
+use vltava_config::dynamic::Settings;
+use vltava_config::keys::Kind;
+use vltava_config::{Config, master_key};
+use vltava_controller::names;
+use vltava_metadata::Image;
+use vltava_metadata::configs::ResourceType;
+use vltava_metadata::own_settings::{ENCRYPTION_KEY, former_master_key};
+use vltava_protocol::error::{ApiError, ErrorCode};
+use vltava_protocol::types::NodeId;
+use vltava_protocol::wire::messages::describe_configs::{
     DescribeConfigsRequest, DescribeConfigsResource, DescribeConfigsResourceResult,
     DescribeConfigsResponse, DescribeConfigsResult, DescribeConfigsSynonym,
 };
+use vltava_runtime::logging;
 
 /// The most groups and client metrics subscriptions without settings that one request describes. Any name will do for
 /// them, and the description of each takes kilobytes.

@@ -11,17 +11,17 @@ use std::sync::Arc;
 
 use crate::api::context::Call;
 use crate::api::{permissions, troubles};
-use crate::client::troubles::attach;
-use crate::error::ErrorCode;
-use crate::log::log_dir::LogDir;
-use crate::log::manager::LogManager;
-use crate::partition::future_log::Move;
-use crate::partition::replica::Replica;
-use crate::types::PartitionId;
-use crate::wire::messages::describe_log_dirs::{
+use vltava_client::troubles::attach;
+use vltava_log::log_dir::LogDir;
+use vltava_log::manager::LogManager;
+use vltava_protocol::error::ErrorCode;
+use vltava_protocol::types::PartitionId;
+use vltava_protocol::wire::messages::describe_log_dirs::{
     DescribableLogDirTopic, DescribeLogDirsPartition, DescribeLogDirsRequest,
     DescribeLogDirsResponse, DescribeLogDirsResult, DescribeLogDirsTopic,
 };
+use vltava_replicas::partition::future_log::Move;
+use vltava_replicas::partition::replica::Replica;
 
 pub(crate) async fn handle(call: Call, request: DescribeLogDirsRequest) -> DescribeLogDirsResponse {
     if let Err(code) = call.check_cluster(&permissions::DESCRIBE_LOG_DIRS) {

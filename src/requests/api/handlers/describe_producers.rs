@@ -8,11 +8,11 @@
 
 use crate::api::context::Call;
 use crate::api::{dedup, permissions};
-use crate::controller::names;
-use crate::error::{ApiError, ErrorCode};
-use crate::log::producers::ProducerEntry;
-use crate::types::{NONE, TopicIdPartition, Uuid};
-use crate::wire::messages::describe_producers::{
+use vltava_controller::names;
+use vltava_log::producers::ProducerEntry;
+use vltava_protocol::error::{ApiError, ErrorCode};
+use vltava_protocol::types::{NONE, TopicIdPartition, Uuid};
+use vltava_protocol::wire::messages::describe_producers::{
     DescribeProducersRequest, DescribeProducersResponse, PartitionResponse, ProducerState,
     TopicResponse,
 };

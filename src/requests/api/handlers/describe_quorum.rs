@@ -7,18 +7,18 @@
 
 use crate::api::context::{Call, ListenerKind};
 use crate::api::{forward, permissions, troubles};
-use crate::client::healer::{self, Kind, Line};
-use crate::client::troubles::attach;
-use crate::controller::handle::ControllerHandle;
-use crate::error::ErrorCode;
-use crate::raft::handle::Description;
-use crate::raft::machine::leader::Progress;
-use crate::raft::voters::ReplicaKey;
-use crate::types::{METADATA_TOPIC, NONE};
-use crate::wire::messages::describe_quorum::{
+use vltava_client::healer::{self, Kind, Line};
+use vltava_client::troubles::attach;
+use vltava_controller::handle::ControllerHandle;
+use vltava_protocol::error::ErrorCode;
+use vltava_protocol::types::{METADATA_TOPIC, NONE};
+use vltava_protocol::wire::messages::describe_quorum::{
     DescribeQuorumRequest, DescribeQuorumResponse, Listener, Node, PartitionDataResponse,
     ReplicaState, TopicDataResponse,
 };
+use vltava_raft::handle::Description;
+use vltava_raft::machine::leader::Progress;
+use vltava_raft::voters::ReplicaKey;
 
 /// The longest wait for a leader.
 const TIMEOUT_MS: i32 = 30_000;
@@ -121,8 +121,8 @@ fn describe(description: &Description, call: &Call) -> DescribeQuorumResponse {
     if !call.context.config.load().is_broker() {
         attach(&mut partition.unknown_tags, &troubles::all(&call.context));
     }
-    let listeners = |voter: &crate::raft::voters::Voter| {
-        let listener = |endpoint: &crate::raft::voters::Endpoint| Listener {
+    let listeners = |voter: &vltava_raft::voters::Voter| {
+        let listener = |endpoint: &vltava_raft::voters::Endpoint| Listener {
             name: endpoint.name.clone(),
             host: endpoint.host.clone(),
             port: endpoint.port,

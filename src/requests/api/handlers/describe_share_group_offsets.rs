@@ -9,16 +9,16 @@ use super::share_group_heartbeat::ask;
 use crate::api::context::Call;
 use crate::api::latest_offsets::latest_offsets;
 use crate::api::permissions;
-use crate::error::ErrorCode;
-use crate::group::share::request::{ShareReply, ShareRequest};
-use crate::types::{Offset, PartitionId, TopicId, TopicIdPartition};
-use crate::wire::messages::describe_share_group_offsets::{
+use vltava_groups::share::request::{ShareReply, ShareRequest};
+use vltava_protocol::error::ErrorCode;
+use vltava_protocol::types::{Offset, PartitionId, TopicId, TopicIdPartition};
+use vltava_protocol::wire::messages::describe_share_group_offsets::{
     DescribeShareGroupOffsetsRequest, DescribeShareGroupOffsetsRequestGroup,
     DescribeShareGroupOffsetsRequestTopic, DescribeShareGroupOffsetsResponse,
     DescribeShareGroupOffsetsResponseGroup, DescribeShareGroupOffsetsResponsePartition,
     DescribeShareGroupOffsetsResponseTopic,
 };
-use crate::wire::messages::read_share_group_state_summary::{
+use vltava_protocol::wire::messages::read_share_group_state_summary::{
     PartitionData, PartitionResult, ReadShareGroupStateSummaryRequest,
     ReadShareGroupStateSummaryResponse, ReadStateSummaryData,
 };

@@ -8,17 +8,17 @@ use super::metadata::offline_replicas;
 use crate::api::context::Call;
 use crate::api::permissions;
 use crate::api::time_slice::TimeSlice;
-use crate::controller::names;
-use crate::error::ErrorCode;
-use crate::metadata::Image;
-use crate::metadata::topics::{PartitionRegistration, TopicImage};
-use crate::security::vocabulary::ResourceType;
-use crate::types::is_internal_topic;
-use crate::wire::messages::describe_topic_partitions::{
+use vltava_controller::names;
+use vltava_metadata::Image;
+use vltava_metadata::topics::{PartitionRegistration, TopicImage};
+use vltava_protocol::error::ErrorCode;
+use vltava_protocol::types::is_internal_topic;
+use vltava_protocol::wire::messages::describe_topic_partitions::{
     Cursor, DescribeTopicPartitionsRequest, DescribeTopicPartitionsResponse,
     DescribeTopicPartitionsResponsePartition as ResponsePartition,
     DescribeTopicPartitionsResponseTopic as ResponseTopic, TopicRequest,
 };
+use vltava_security::vocabulary::ResourceType;
 
 pub(crate) async fn handle(
     call: Call,

@@ -5,11 +5,11 @@
 
 use crate::api::context::Call;
 use crate::api::{dedup, permissions};
-use crate::error::ErrorCode;
-use crate::transaction::request::{TransactionReply, TransactionRequest};
-use crate::wire::messages::describe_transactions::{
+use vltava_protocol::error::ErrorCode;
+use vltava_protocol::wire::messages::describe_transactions::{
     DescribeTransactionsRequest, DescribeTransactionsResponse, TransactionState,
 };
+use vltava_transactions::request::{TransactionReply, TransactionRequest};
 
 pub(crate) async fn handle(
     call: Call,

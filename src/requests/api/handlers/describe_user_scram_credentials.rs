@@ -4,10 +4,10 @@ use std::collections::BTreeMap;
 
 use crate::api::context::Call;
 use crate::api::permissions;
-use crate::error::ErrorCode;
-use crate::metadata::Image;
-use crate::metadata::access::{SCRAM_SHA_256, SCRAM_SHA_512};
-use crate::wire::messages::describe_user_scram_credentials::{
+use vltava_metadata::Image;
+use vltava_metadata::access::{SCRAM_SHA_256, SCRAM_SHA_512};
+use vltava_protocol::error::ErrorCode;
+use vltava_protocol::wire::messages::describe_user_scram_credentials::{
     CredentialInfo, DescribeUserScramCredentialsRequest, DescribeUserScramCredentialsResponse,
     DescribeUserScramCredentialsResult, UserName,
 };
@@ -91,8 +91,8 @@ fn describe(image: &Image, user: &str, again: bool) -> DescribeUserScramCredenti
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::metadata::Delta;
-    use crate::wire::stored::metadata::{MetadataRecord, UserScramCredentialRecord};
+    use vltava_metadata::Delta;
+    use vltava_protocol::wire::stored::metadata::{MetadataRecord, UserScramCredentialRecord};
 
     #[test]
     fn users_are_listed_with_their_mechanisms() {

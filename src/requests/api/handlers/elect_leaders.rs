@@ -6,8 +6,8 @@
 
 use crate::api::context::Call;
 use crate::api::{dedup, forward, permissions};
-use crate::error::{ApiError, ErrorCode};
-use crate::wire::messages::elect_leaders::{
+use vltava_protocol::error::{ApiError, ErrorCode};
+use vltava_protocol::wire::messages::elect_leaders::{
     ElectLeadersRequest, ElectLeadersResponse, PartitionResult, ReplicaElectionResult,
 };
 

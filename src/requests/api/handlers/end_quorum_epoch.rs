@@ -8,13 +8,13 @@
 use crate::api::context::Call;
 use crate::api::permissions;
 use crate::api::quorum::{Verdict, check_cluster, check_sender, elect, only, verdict_response};
-use crate::error::ErrorCode;
-use crate::raft::machine::step::ElectionRequest;
-use crate::raft::voters::ReplicaKey;
-use crate::types::Uuid;
-use crate::wire::messages::end_quorum_epoch::{
+use vltava_protocol::error::ErrorCode;
+use vltava_protocol::types::Uuid;
+use vltava_protocol::wire::messages::end_quorum_epoch::{
     EndQuorumEpochRequest, EndQuorumEpochResponse, PartitionData,
 };
+use vltava_raft::machine::step::ElectionRequest;
+use vltava_raft::voters::ReplicaKey;
 
 pub(crate) async fn handle(call: Call, request: EndQuorumEpochRequest) -> EndQuorumEpochResponse {
     match asked(&call, &request) {

@@ -8,10 +8,10 @@
 use crate::api::context::Call;
 use crate::api::permissions;
 use crate::api::transactions::{ask, fenced_before};
-use crate::error::ErrorCode;
-use crate::transaction::request::{Producer, TransactionReply, TransactionRequest};
-use crate::transaction::state::{NO_PRODUCER_EPOCH, NO_PRODUCER_ID};
-use crate::wire::messages::end_txn::{EndTxnRequest, EndTxnResponse};
+use vltava_protocol::error::ErrorCode;
+use vltava_protocol::wire::messages::end_txn::{EndTxnRequest, EndTxnResponse};
+use vltava_transactions::request::{Producer, TransactionReply, TransactionRequest};
+use vltava_transactions::state::{NO_PRODUCER_EPOCH, NO_PRODUCER_ID};
 
 /// The first version for clients whose epoch rises with each end.
 const EPOCH_RISES_FROM: i16 = 5;

@@ -22,13 +22,13 @@ use crate::api::authentication::Authentication;
 use crate::api::context::{Call, Session};
 use crate::api::table::decode;
 use crate::api::{Refusal, authorize, dispatch, frame, permissions};
-use crate::error::ErrorCode;
-use crate::principal::Principal;
-use crate::wire::api_key::ApiKey;
-use crate::wire::codec::Reader;
-use crate::wire::message::Message;
-use crate::wire::messages::envelope::{EnvelopeRequest, EnvelopeResponse};
-use crate::wire::stored::principal::DefaultPrincipalData;
+use vltava_protocol::error::ErrorCode;
+use vltava_protocol::principal::Principal;
+use vltava_protocol::wire::api_key::ApiKey;
+use vltava_protocol::wire::codec::Reader;
+use vltava_protocol::wire::message::Message;
+use vltava_protocol::wire::messages::envelope::{EnvelopeRequest, EnvelopeResponse};
+use vltava_protocol::wire::stored::principal::DefaultPrincipalData;
 
 pub(crate) fn handle(call: Call, reader: Reader) -> Result<Pending, Refusal> {
     let request: EnvelopeRequest = decode(&call, reader)?;

@@ -42,15 +42,15 @@ use crate::api::context::Call;
 use crate::api::fetch_session::{Plan, SessionRequest, TopicRef, Wanted};
 use crate::api::table::decode;
 use crate::api::{Refusal, frame, isolation};
-use crate::client::consumer::gap;
-use crate::config::Config;
-use crate::error::ErrorCode;
-use crate::quota::Kind;
-use crate::types::{Millis, NONE, Offset};
-use crate::wire::codec::Reader;
-use crate::wire::messages::fetch::{
+use vltava_client::consumer::gap;
+use vltava_config::Config;
+use vltava_protocol::error::ErrorCode;
+use vltava_protocol::types::{Millis, NONE, Offset};
+use vltava_protocol::wire::codec::Reader;
+use vltava_protocol::wire::messages::fetch::{
     FetchPartition, FetchRequest, FetchResponse, FetchTopic, FetchableTopicResponse, PartitionData,
 };
+use vltava_quotas::Kind;
 
 /// The high watermark of a partition that was not read.
 const NO_OFFSET: Offset = -1;
@@ -270,6 +270,6 @@ fn forgotten(call: &Call, request: &FetchRequest) -> Vec<(TopicRef, i32)> {
     forgotten
 }
 
-fn topic_ref(call: &Call, id: &crate::types::Uuid, name: &str) -> TopicRef {
+fn topic_ref(call: &Call, id: &vltava_protocol::types::Uuid, name: &str) -> TopicRef {
     if call.version >= 13 { TopicRef::Id(*id) } else { TopicRef::Name(name.into()) }
 }

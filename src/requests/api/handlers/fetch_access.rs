@@ -6,10 +6,10 @@ use std::sync::Arc;
 use crate::api::context::Call;
 use crate::api::fetch_session::{TopicRef, Wanted};
 use crate::api::permissions;
-use crate::error::ErrorCode;
-use crate::metadata::Image;
-use crate::partition::replica::Replica;
-use crate::types::{TopicIdPartition, Uuid};
+use vltava_metadata::Image;
+use vltava_protocol::error::ErrorCode;
+use vltava_protocol::types::{TopicIdPartition, Uuid};
+use vltava_replicas::partition::replica::Replica;
 
 /// The partitions that the caller may not read; empty without an authorizer. Checked once for each topic, however long
 /// the request waits.

@@ -20,10 +20,12 @@ use crate::api::answer::{Answer, Outgoing};
 use crate::api::context::{Call, Head};
 use crate::api::fetch_session::{TopicRef, Wanted};
 use crate::api::rope::Rope;
-use crate::error::ErrorCode;
-use crate::types::{NONE, NodeId};
-use crate::wire::codec::{EncodeError, Wire};
-use crate::wire::messages::fetch::{FetchRequest, LeaderIdAndEpoch, NodeEndpoint, PartitionData};
+use vltava_protocol::error::ErrorCode;
+use vltava_protocol::types::{NONE, NodeId};
+use vltava_protocol::wire::codec::{EncodeError, Wire};
+use vltava_protocol::wire::messages::fetch::{
+    FetchRequest, LeaderIdAndEpoch, NodeEndpoint, PartitionData,
+};
 
 /// Encodes the partitions that are marked in `included`.
 pub(in crate::api) fn build(
@@ -178,12 +180,14 @@ mod tests {
     use crate::api::answer::{FilePiece, Part};
     use crate::api::frame;
     use crate::api::rope::COPY_BYTES_MAX;
-    use crate::log::files::{File, Files, disk::Disk};
-    use crate::log::view::RecordsSlice;
-    use crate::types::Uuid;
-    use crate::wire::exchange::{self, LENGTH_BYTES};
-    use crate::wire::message::Message;
-    use crate::wire::messages::fetch::{EpochEndOffset, FetchResponse, FetchableTopicResponse};
+    use vltava_log::files::{File, Files, disk::Disk};
+    use vltava_log::view::RecordsSlice;
+    use vltava_protocol::types::Uuid;
+    use vltava_protocol::wire::exchange::{self, LENGTH_BYTES};
+    use vltava_protocol::wire::message::Message;
+    use vltava_protocol::wire::messages::fetch::{
+        EpochEndOffset, FetchResponse, FetchableTopicResponse,
+    };
 
     /// Stands for the records of all partitions, one after the other in a file.
     struct Records {

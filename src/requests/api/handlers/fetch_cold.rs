@@ -7,11 +7,11 @@
 use std::sync::{Arc, OnceLock};
 
 use crate::api::fetch_session::Load;
-use crate::error::{Error, ErrorCode};
-use crate::log::news::{News, Slot};
-use crate::log::view::{FetchData, PartitionView, ReadRange};
-use crate::partition::replica::Replica;
-use crate::types::Offset;
+use vltava_log::news::{News, Slot};
+use vltava_log::view::{FetchData, PartitionView, ReadRange};
+use vltava_protocol::error::{Error, ErrorCode};
+use vltava_protocol::types::Offset;
+use vltava_replicas::partition::replica::Replica;
 
 /// Stands for the offset in a load that only opens the log.
 const OPENING: Offset = -1;

@@ -14,10 +14,10 @@ use super::fetch_read::Read;
 use super::fetch_remote::{Source, failed};
 use crate::api::context::Call;
 use crate::api::fetch_session::Wanted;
-use crate::diskless::{Resolved, StoreError};
-use crate::error::ErrorCode;
-use crate::log::view::RecordsSlice;
-use crate::partition::replica::Replica;
+use vltava_log::view::RecordsSlice;
+use vltava_protocol::error::ErrorCode;
+use vltava_replicas::diskless::{Resolved, StoreError};
+use vltava_replicas::partition::replica::Replica;
 
 /// One response has at most so many bytes from shared objects: they wait in memory for the client.
 pub(super) const RESOLVED_BYTES_MAX: usize = 16 << 20;

@@ -7,11 +7,11 @@ use super::fetch_read::Read;
 use crate::api::context::Call;
 use crate::api::fetch_session::Wanted;
 use crate::broker::in_sync_actor::Propose;
-use crate::error::ErrorCode;
-use crate::partition::machine::{Progress, SessionPlace};
-use crate::partition::replica::Replica;
-use crate::replication::quota;
-use crate::types::{Millis, NONE, NodeId};
+use vltava_protocol::error::ErrorCode;
+use vltava_protocol::types::{Millis, NONE, NodeId};
+use vltava_replicas::partition::machine::{Progress, SessionPlace};
+use vltava_replicas::partition::replica::Replica;
+use vltava_replicas::replication::quota;
 
 /// So much of the rate may be used in advance: else a response would have records of one partition only, and a distant
 /// follower would never reach the rate.
@@ -141,11 +141,11 @@ mod tests {
     use super::super::fetch_read::{Limits, Room, read};
     use super::*;
     use crate::api::fetch_session::TopicRef;
-    use crate::log::Log;
-    use crate::log::append::pending;
-    use crate::log::producers::Origin;
-    use crate::partition::testing::{elect, running};
-    use crate::wire::records::BatchBuilder;
+    use vltava_log::Log;
+    use vltava_log::append::pending;
+    use vltava_log::producers::Origin;
+    use vltava_protocol::wire::records::BatchBuilder;
+    use vltava_replicas::partition::testing::{elect, running};
 
     #[test]
     fn a_follower_whose_log_has_diverged_makes_no_progress() {

@@ -4,9 +4,9 @@
 use std::sync::Arc;
 
 use crate::api::context::Call;
-use crate::partition::replica::Replica;
-use crate::types::{NodeId, Offset};
-use crate::wire::messages::fetch::FetchRequest;
+use vltava_protocol::types::{NodeId, Offset};
+use vltava_protocol::wire::messages::fetch::FetchRequest;
+use vltava_replicas::partition::replica::Replica;
 
 /// The consumer's rack, if leaders look for a replica there.
 pub(in crate::api) fn rack(call: &Call, request: &FetchRequest) -> Option<Arc<str>> {

@@ -14,15 +14,15 @@ use bytes::Bytes;
 use crate::api::context::Call;
 use crate::api::permissions;
 use crate::api::quorum::{check_cluster, check_sender, leader, leader_endpoint};
-use crate::error::ErrorCode;
-use crate::raft::handle::{FetchOutcome, LogAnswer, LogQuery};
-use crate::raft::machine::shape::OffsetAndEpoch;
-use crate::raft::voters::ReplicaKey;
-use crate::types::{METADATA_TOPIC, Millis, Uuid};
-use crate::wire::messages::fetch::{
+use vltava_protocol::error::ErrorCode;
+use vltava_protocol::types::{METADATA_TOPIC, Millis, Uuid};
+use vltava_protocol::wire::messages::fetch::{
     EpochEndOffset, FetchPartition, FetchRequest, FetchResponse, FetchTopic,
     FetchableTopicResponse, LeaderIdAndEpoch, NodeEndpoint, PartitionData, SnapshotId,
 };
+use vltava_raft::handle::{FetchOutcome, LogAnswer, LogQuery};
+use vltava_raft::machine::shape::OffsetAndEpoch;
+use vltava_raft::voters::ReplicaKey;
 
 /// The largest response in bytes, whatever the request says.
 const BYTES_MAX: usize = 8 << 20;

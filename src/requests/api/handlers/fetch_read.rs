@@ -27,16 +27,16 @@ use super::fetch_remote::Source;
 use crate::api::context::Call;
 use crate::api::fetch_session::{Outcome, Wanted};
 use crate::api::rope::{COPIED_BYTES_MAX, COPY_BYTES_MAX};
-use crate::error::{Error, ErrorCode};
-use crate::log::files::page_cache::cached_only;
-use crate::log::view::{FetchData, PartitionView, ReadRange, RecordsSlice, decrypt};
-use crate::log::waiters::Watch;
-use crate::metrics::{PartitionCounts, ReplicationMetrics};
-use crate::partition::replica::Replica;
-use crate::types::{LeaderEpoch, NONE, Offset};
-use crate::wire::messages::fetch::{
+use vltava_log::files::page_cache::cached_only;
+use vltava_log::view::{FetchData, PartitionView, ReadRange, RecordsSlice, decrypt};
+use vltava_log::waiters::Watch;
+use vltava_metrics::{PartitionCounts, ReplicationMetrics};
+use vltava_protocol::error::{Error, ErrorCode};
+use vltava_protocol::types::{LeaderEpoch, NONE, Offset};
+use vltava_protocol::wire::messages::fetch::{
     AbortedTransaction, EpochEndOffset, LeaderIdAndEpoch, PartitionData,
 };
+use vltava_replicas::partition::replica::Replica;
 
 /// One response has at most so many bytes of decrypted records, and the last partition's batches: they wait in memory
 /// for the client.
@@ -279,7 +279,7 @@ pub(in crate::api) async fn decrypted(mut reads: Vec<Read>) -> Vec<Read> {
         let here = (bytes <= DECRYPTED_HERE_MAX).then(|| cached_only(|| decrypt(slices.clone())));
         let decrypted = match here.flatten() {
             Some(decrypted) => Ok(decrypted),
-            None => crate::blocking::spawn_blocking(|| decrypt(slices)).await,
+            None => vltava_runtime::blocking::spawn_blocking(|| decrypt(slices)).await,
         };
         match decrypted.unwrap_or_else(|_| Err(ErrorCode::UnknownServerError.into())) {
             Ok(slices) => read.slices = slices,
@@ -437,7 +437,7 @@ async fn aborted(
 }
 
 pub(super) fn aborted_transaction(
-    aborted: &crate::log::txn_index::AbortedTxn,
+    aborted: &vltava_log::txn_index::AbortedTxn,
 ) -> AbortedTransaction {
     AbortedTransaction {
         producer_id: aborted.producer_id,

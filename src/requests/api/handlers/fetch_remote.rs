@@ -25,13 +25,13 @@ use super::fetch_diskless::{self, RESOLVED_BYTES_MAX};
 use super::fetch_read::{Limits, Read, aborted_transaction};
 use crate::api::context::Call;
 use crate::api::fetch_session::Wanted;
-use crate::error::{Error, ErrorCode};
-use crate::log::view::RecordsSlice;
-use crate::metrics::Metrics;
-use crate::partition::replica::Replica;
-use crate::remote_read::readers::{Order, RemoteRead};
-use crate::remote_read::{Records, Remote};
-use crate::types::{Offset, TopicIdPartition};
+use vltava_log::view::RecordsSlice;
+use vltava_metrics::Metrics;
+use vltava_protocol::error::{Error, ErrorCode};
+use vltava_protocol::types::{Offset, TopicIdPartition};
+use vltava_replicas::partition::replica::Replica;
+use vltava_replicas::remote_read::readers::{Order, RemoteRead};
+use vltava_replicas::remote_read::{Records, Remote};
 
 /// One response has at most so many bytes of remote records, and one partition in it half as many: they wait in memory
 /// for the client.

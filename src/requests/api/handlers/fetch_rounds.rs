@@ -19,8 +19,8 @@ use super::fetch_remote::RemoteReads;
 use crate::api::context::Call;
 use crate::api::fetch_session::{Interest, Plan, Wanted};
 use crate::api::{deadline, permissions};
-use crate::log::news::{News, Slot, Subscription};
-use crate::partition::replica::Replica;
+use vltava_log::news::{News, Slot, Subscription};
+use vltava_replicas::partition::replica::Replica;
 
 /// How long a response without records waits for those on their way from the disk, whatever `max_wait_ms` says.
 const LOAD_WAIT_MAX: Duration = Duration::from_secs(2);

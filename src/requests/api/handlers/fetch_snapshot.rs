@@ -8,15 +8,15 @@
 use crate::api::context::Call;
 use crate::api::permissions;
 use crate::api::quorum::{check_cluster, check_sender, leader, leader_endpoint};
-use crate::error::ErrorCode;
-use crate::raft::handle::{SnapshotPart, SnapshotQuery};
-use crate::raft::machine::shape::OffsetAndEpoch;
-use crate::raft::voters::ReplicaKey;
-use crate::types::METADATA_TOPIC;
-use crate::wire::messages::fetch_snapshot::{
+use vltava_protocol::error::ErrorCode;
+use vltava_protocol::types::METADATA_TOPIC;
+use vltava_protocol::wire::messages::fetch_snapshot::{
     FetchSnapshotRequest, FetchSnapshotResponse, LeaderIdAndEpoch, NodeEndpoint, PartitionSnapshot,
     PartitionSnapshotResponse, TopicSnapshotResponse,
 };
+use vltava_raft::handle::{SnapshotPart, SnapshotQuery};
+use vltava_raft::machine::shape::OffsetAndEpoch;
+use vltava_raft::voters::ReplicaKey;
 
 pub(crate) async fn handle(call: Call, request: FetchSnapshotRequest) -> FetchSnapshotResponse {
     let whole =

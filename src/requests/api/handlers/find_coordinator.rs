@@ -15,14 +15,14 @@ use crate::api::auto_create;
 use crate::api::context::Call;
 use crate::api::time_slice::TimeSlice;
 use crate::api::{dedup, permissions};
-use crate::error::ErrorCode;
-use crate::java::partition_for;
-use crate::metadata::topics::{PartitionRegistration, TopicImage};
-use crate::share_coordinator::state::SharePartition;
-use crate::types::{NONE, OFFSETS_TOPIC, SHARE_TOPIC, TRANSACTION_TOPIC};
-use crate::wire::messages::find_coordinator::{
+use vltava_metadata::topics::{PartitionRegistration, TopicImage};
+use vltava_protocol::error::ErrorCode;
+use vltava_protocol::java::partition_for;
+use vltava_protocol::types::{NONE, OFFSETS_TOPIC, SHARE_TOPIC, TRANSACTION_TOPIC};
+use vltava_protocol::wire::messages::find_coordinator::{
     Coordinator, FindCoordinatorRequest, FindCoordinatorResponse,
 };
+use vltava_share::coordinator::state::SharePartition;
 
 const GROUP: i8 = 0;
 const TRANSACTION: i8 = 1;

@@ -5,11 +5,11 @@
 //! client asks more often than it should push.
 
 use crate::api::context::Call;
-use crate::error::ErrorCode;
 use crate::telemetry::Client;
-use crate::types::Uuid;
-use crate::wire::compression::Codec;
-use crate::wire::messages::get_telemetry_subscriptions::{
+use vltava_protocol::error::ErrorCode;
+use vltava_protocol::types::Uuid;
+use vltava_protocol::wire::compression::Codec;
+use vltava_protocol::wire::messages::get_telemetry_subscriptions::{
     GetTelemetrySubscriptionsRequest, GetTelemetrySubscriptionsResponse,
 };
 

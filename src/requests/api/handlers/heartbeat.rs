@@ -11,9 +11,9 @@
 
 use crate::api::context::Call;
 use crate::api::permissions;
-use crate::error::ErrorCode;
-use crate::group::request::{GroupReply, GroupRequest};
-use crate::wire::messages::heartbeat::{HeartbeatRequest, HeartbeatResponse};
+use vltava_groups::request::{GroupReply, GroupRequest};
+use vltava_protocol::error::ErrorCode;
+use vltava_protocol::wire::messages::heartbeat::{HeartbeatRequest, HeartbeatResponse};
 
 pub(crate) async fn handle(call: Call, request: HeartbeatRequest) -> HeartbeatResponse {
     let group_id = request.group_id.clone();

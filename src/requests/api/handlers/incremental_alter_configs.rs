@@ -11,17 +11,17 @@ use crate::api::context::Call;
 use crate::api::forward;
 use crate::api::permissions;
 use crate::api::schemas::topic::check_policy;
-use crate::client::mirrors::is_of_mirrors;
-use crate::config::Config;
-use crate::config::dynamic::Operation;
-use crate::error::ApiError;
-use crate::logging;
-use crate::metadata::Image;
-use crate::metadata::configs::ResourceType;
-use crate::wire::messages::incremental_alter_configs::{
+use vltava_client::mirrors::is_of_mirrors;
+use vltava_config::Config;
+use vltava_config::dynamic::Operation;
+use vltava_metadata::Image;
+use vltava_metadata::configs::ResourceType;
+use vltava_protocol::error::ApiError;
+use vltava_protocol::wire::messages::incremental_alter_configs::{
     AlterConfigsResource, AlterConfigsResourceResponse, AlterableConfig,
     IncrementalAlterConfigsRequest, IncrementalAlterConfigsResponse,
 };
+use vltava_runtime::logging;
 
 /// The permissions for settings of the cluster, of a topic, and of a group.
 const ROWS: [&permissions::Permission; 3] = [

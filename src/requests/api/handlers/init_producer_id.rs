@@ -12,10 +12,12 @@
 use crate::api::context::Call;
 use crate::api::permissions;
 use crate::api::transactions::{ask, fenced_before};
-use crate::error::ErrorCode;
-use crate::transaction::request::{Producer, TransactionReply, TransactionRequest};
-use crate::transaction::state::{NO_PRODUCER_EPOCH, NO_PRODUCER_ID};
-use crate::wire::messages::init_producer_id::{InitProducerIdRequest, InitProducerIdResponse};
+use vltava_protocol::error::ErrorCode;
+use vltava_protocol::wire::messages::init_producer_id::{
+    InitProducerIdRequest, InitProducerIdResponse,
+};
+use vltava_transactions::request::{Producer, TransactionReply, TransactionRequest};
+use vltava_transactions::state::{NO_PRODUCER_EPOCH, NO_PRODUCER_ID};
 
 pub(crate) async fn handle(call: Call, request: InitProducerIdRequest) -> InitProducerIdResponse {
     match initialise(&call, &request).await {

@@ -10,9 +10,9 @@ use crate::api::answer::{Answer, Outgoing, Part, Pending};
 use crate::api::context::{Call, Head};
 use crate::api::throttle::TimeCharge;
 use crate::api::{Refusal, begin_frame, end_frame, frame, table};
-use crate::wire::codec::{EncodeError, Reader, Wire, Writer};
-use crate::wire::message::Message;
-use crate::wire::messages::join_group::{JoinGroupRequest, JoinGroupResponse};
+use vltava_protocol::wire::codec::{EncodeError, Reader, Wire, Writer};
+use vltava_protocol::wire::message::Message;
+use vltava_protocol::wire::messages::join_group::{JoinGroupRequest, JoinGroupResponse};
 
 /// Metadata of this size or more is a piece of its own. Smaller metadata is cheaper to copy.
 const PIECE_BYTES_MIN: usize = 16 << 10;
@@ -105,7 +105,7 @@ fn joined(pieces: Vec<Part>) -> Outgoing {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::wire::messages::join_group::JoinGroupResponseMember;
+    use vltava_protocol::wire::messages::join_group::JoinGroupResponseMember;
 
     fn bytes(answer: Answer) -> (Vec<u8>, usize) {
         let Answer::Frame(outgoing) = answer else { panic!("no frame") };

@@ -13,10 +13,10 @@ use std::sync::Arc;
 
 use crate::api::context::Call;
 use crate::api::permissions;
-use crate::error::ErrorCode;
-use crate::group::consumer::regex::TopicFilter;
-use crate::group::request::{GroupReply, GroupRequest, RequestContext};
-use crate::wire::messages::join_group::{JoinGroupRequest, JoinGroupResponse};
+use vltava_groups::consumer::regex::TopicFilter;
+use vltava_groups::request::{GroupReply, GroupRequest, RequestContext};
+use vltava_protocol::error::ErrorCode;
+use vltava_protocol::wire::messages::join_group::{JoinGroupRequest, JoinGroupResponse};
 
 pub(crate) async fn handle(call: Call, request: JoinGroupRequest) -> JoinGroupResponse {
     let (version, group_id) = (call.version, request.group_id.clone());

@@ -7,9 +7,11 @@
 
 use crate::api::context::Call;
 use crate::api::permissions;
-use crate::error::ErrorCode;
-use crate::group::request::{GroupReply, GroupRequest};
-use crate::wire::messages::leave_group::{LeaveGroupRequest, LeaveGroupResponse, MemberIdentity};
+use vltava_groups::request::{GroupReply, GroupRequest};
+use vltava_protocol::error::ErrorCode;
+use vltava_protocol::wire::messages::leave_group::{
+    LeaveGroupRequest, LeaveGroupResponse, MemberIdentity,
+};
 
 pub(crate) async fn handle(call: Call, mut request: LeaveGroupRequest) -> LeaveGroupResponse {
     if call.version < 3 {

@@ -3,10 +3,10 @@
 
 use crate::api::context::Call;
 use crate::api::permissions;
-use crate::error::ErrorCode;
-use crate::metadata::Image;
-use crate::metadata::configs::ResourceType;
-use crate::wire::messages::list_config_resources::{
+use vltava_metadata::Image;
+use vltava_metadata::configs::ResourceType;
+use vltava_protocol::error::ErrorCode;
+use vltava_protocol::wire::messages::list_config_resources::{
     ConfigResource, ListConfigResourcesRequest, ListConfigResourcesResponse,
 };
 
@@ -69,9 +69,9 @@ fn names(image: &Image, kind: ResourceType) -> Vec<String> {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::metadata::Delta;
-    use crate::types::Uuid;
-    use crate::wire::stored::metadata::{
+    use vltava_metadata::Delta;
+    use vltava_protocol::types::Uuid;
+    use vltava_protocol::wire::stored::metadata::{
         ConfigRecord, MetadataRecord, RegisterBrokerRecord, TopicRecord,
     };
 

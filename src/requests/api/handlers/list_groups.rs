@@ -8,10 +8,12 @@ use std::sync::Arc;
 
 use crate::api::context::Call;
 use crate::api::permissions;
-use crate::error::ErrorCode;
-use crate::group::describe::Filters;
-use crate::group::request::{GroupReply, GroupRequest};
-use crate::wire::messages::list_groups::{ListGroupsRequest, ListGroupsResponse, ListedGroup};
+use vltava_groups::describe::Filters;
+use vltava_groups::request::{GroupReply, GroupRequest};
+use vltava_protocol::error::ErrorCode;
+use vltava_protocol::wire::messages::list_groups::{
+    ListGroupsRequest, ListGroupsResponse, ListedGroup,
+};
 
 pub(crate) async fn handle(call: Call, request: ListGroupsRequest) -> ListGroupsResponse {
     let sees_all = call.may_cluster(&permissions::LIST_ALL_GROUPS);

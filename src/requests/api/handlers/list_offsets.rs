@@ -25,19 +25,19 @@ use tokio::time::Instant;
 use crate::api::context::Call;
 use crate::api::schemas::topic::CLIENT_PREFIX;
 use crate::api::{deadline, isolation, permissions};
-use crate::error::ErrorCode;
-use crate::log::lookup::{SearchError, TimedOffset};
-use crate::log::view::PartitionView;
-use crate::partition::replica::Replica;
-use crate::partition::table::PartitionTable;
-use crate::remote_read::readers::Readers;
-use crate::remote_read::{Remote, first_since};
-use crate::together::together;
-use crate::types::{Offset, TopicIdPartition, Uuid};
-use crate::wire::messages::list_offsets::{
+use vltava_log::lookup::{SearchError, TimedOffset};
+use vltava_log::view::PartitionView;
+use vltava_protocol::error::ErrorCode;
+use vltava_protocol::types::{Offset, TopicIdPartition, Uuid};
+use vltava_protocol::wire::messages::list_offsets::{
     ListOffsetsPartition, ListOffsetsPartitionResponse, ListOffsetsRequest, ListOffsetsResponse,
     ListOffsetsTopicResponse,
 };
+use vltava_replicas::partition::replica::Replica;
+use vltava_replicas::partition::table::PartitionTable;
+use vltava_replicas::remote_read::readers::Readers;
+use vltava_replicas::remote_read::{Remote, first_since};
+use vltava_runtime::together::together;
 
 const LATEST: i64 = -1;
 const EARLIEST: i64 = -2;
@@ -327,13 +327,13 @@ fn below(found: Option<TimedOffset>, last: i64) -> Found {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::log::Log;
-    use crate::log::append::pending;
-    use crate::log::producers::Origin;
-    use crate::partition::testing::{elect, lead_with_follower, running};
-    use crate::wire::codec::Writer;
-    use crate::wire::message::Message;
-    use crate::wire::records::BatchBuilder;
+    use vltava_log::Log;
+    use vltava_log::append::pending;
+    use vltava_log::producers::Origin;
+    use vltava_protocol::wire::codec::Writer;
+    use vltava_protocol::wire::message::Message;
+    use vltava_protocol::wire::records::BatchBuilder;
+    use vltava_replicas::partition::testing::{elect, lead_with_follower, running};
 
     fn append(log: &mut Log) {
         let mut batch = BatchBuilder::new();

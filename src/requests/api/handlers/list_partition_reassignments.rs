@@ -3,10 +3,10 @@
 
 use crate::api::context::Call;
 use crate::api::{dedup, permissions};
-use crate::metadata::Image;
-use crate::metadata::topics::{PartitionRegistration, TopicImage};
-use crate::types::PartitionId;
-use crate::wire::messages::list_partition_reassignments::{
+use vltava_metadata::Image;
+use vltava_metadata::topics::{PartitionRegistration, TopicImage};
+use vltava_protocol::types::PartitionId;
+use vltava_protocol::wire::messages::list_partition_reassignments::{
     ListPartitionReassignmentsRequest, ListPartitionReassignmentsResponse,
     ListPartitionReassignmentsTopics as Wanted, OngoingPartitionReassignment,
     OngoingTopicReassignment,
@@ -70,7 +70,7 @@ fn ongoing<'a>(
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::types::Uuid;
+    use vltava_protocol::types::Uuid;
 
     #[test]
     fn a_partition_named_many_times_is_listed_once() {

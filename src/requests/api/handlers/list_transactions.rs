@@ -10,12 +10,12 @@ use std::sync::Arc;
 
 use crate::api::context::Call;
 use crate::api::permissions;
-use crate::error::ErrorCode;
-use crate::transaction::list::Filters;
-use crate::transaction::request::{TransactionReply, TransactionRequest};
-use crate::wire::messages::list_transactions::{
+use vltava_protocol::error::ErrorCode;
+use vltava_protocol::wire::messages::list_transactions::{
     ListTransactionsRequest, ListTransactionsResponse, TransactionState,
 };
+use vltava_transactions::list::Filters;
+use vltava_transactions::request::{TransactionReply, TransactionRequest};
 
 pub(crate) async fn handle(
     call: Call,

@@ -17,17 +17,17 @@ use crate::api::auto_create;
 use crate::api::context::Call;
 use crate::api::permissions;
 use crate::api::time_slice::TimeSlice;
-use crate::controller::names;
-use crate::error::ErrorCode;
-use crate::metadata::Image;
-use crate::metadata::cluster::ClusterImage;
-use crate::metadata::topics::{PartitionRegistration, TopicImage};
-use crate::security::vocabulary::ResourceType;
-use crate::types::{NodeId, Uuid, is_internal_topic};
-use crate::wire::messages::metadata::{
+use vltava_controller::names;
+use vltava_metadata::Image;
+use vltava_metadata::cluster::ClusterImage;
+use vltava_metadata::topics::{PartitionRegistration, TopicImage};
+use vltava_protocol::error::ErrorCode;
+use vltava_protocol::types::{NodeId, Uuid, is_internal_topic};
+use vltava_protocol::wire::messages::metadata::{
     MetadataRequest, MetadataRequestTopic, MetadataResponse, MetadataResponseBroker,
     MetadataResponsePartition, MetadataResponseTopic,
 };
+use vltava_security::vocabulary::ResourceType;
 
 /// The first version that can name topics by id. Versions 10 and 11 have the field and ignore it.
 const BY_ID_SINCE: i16 = 12;
@@ -85,7 +85,7 @@ fn invalid(topics: &[MetadataRequestTopic]) -> MetadataResponse {
 }
 
 fn brokers(image: &Image, listener: &str) -> Vec<MetadataResponseBroker> {
-    let row = |broker: &std::sync::Arc<crate::metadata::cluster::BrokerRegistration>| {
+    let row = |broker: &std::sync::Arc<vltava_metadata::cluster::BrokerRegistration>| {
         let endpoint = broker.endpoint(listener)?;
         Some(MetadataResponseBroker {
             node_id: broker.id,
@@ -280,7 +280,7 @@ fn leader_code(
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::metadata::cluster::{BrokerRegistration, Endpoint};
+    use vltava_metadata::cluster::{BrokerRegistration, Endpoint};
 
     #[test]
     fn a_replica_is_offline_with_its_broker_or_its_log_directory() {

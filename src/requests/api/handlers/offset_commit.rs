@@ -11,10 +11,10 @@
 
 use crate::api::context::Call;
 use crate::api::permissions::{self, Permission};
-use crate::error::ErrorCode;
-use crate::group::commit_messages::{CommitRequest, CommitResponse};
-use crate::group::request::{GroupReply, GroupRequest};
-use crate::wire::messages::offset_commit::{OffsetCommitRequest, OffsetCommitResponse};
+use vltava_groups::commit_messages::{CommitRequest, CommitResponse};
+use vltava_groups::request::{GroupReply, GroupRequest};
+use vltava_protocol::error::ErrorCode;
+use vltava_protocol::wire::messages::offset_commit::{OffsetCommitRequest, OffsetCommitResponse};
 
 pub(crate) async fn handle(call: Call, mut request: OffsetCommitRequest) -> OffsetCommitResponse {
     if let Err(code) = call.check(&permissions::OFFSET_COMMIT, &request.group_id) {

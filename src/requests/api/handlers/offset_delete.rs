@@ -7,10 +7,10 @@ use std::collections::HashMap;
 
 use crate::api::context::Call;
 use crate::api::permissions;
-use crate::error::ErrorCode;
-use crate::group::request::{GroupReply, GroupRequest};
-use crate::metadata::Image;
-use crate::wire::messages::offset_delete::{
+use vltava_groups::request::{GroupReply, GroupRequest};
+use vltava_metadata::Image;
+use vltava_protocol::error::ErrorCode;
+use vltava_protocol::wire::messages::offset_delete::{
     OffsetDeleteRequest, OffsetDeleteRequestTopic, OffsetDeleteResponse,
     OffsetDeleteResponsePartition, OffsetDeleteResponseTopic,
 };

@@ -12,11 +12,11 @@
 
 use crate::api::context::Call;
 use crate::api::{dedup, permissions};
-use crate::error::ErrorCode;
-use crate::group::request::{GroupReply, GroupRequest};
-use crate::metadata::Image;
-use crate::types::OFFSETS_TOPIC;
-use crate::wire::messages::offset_fetch::{
+use vltava_groups::request::{GroupReply, GroupRequest};
+use vltava_metadata::Image;
+use vltava_protocol::error::ErrorCode;
+use vltava_protocol::types::OFFSETS_TOPIC;
+use vltava_protocol::wire::messages::offset_fetch::{
     OffsetFetchRequest, OffsetFetchRequestGroup, OffsetFetchRequestTopics, OffsetFetchResponse,
     OffsetFetchResponseGroup, OffsetFetchResponsePartition, OffsetFetchResponsePartitions,
     OffsetFetchResponseTopic, OffsetFetchResponseTopics,
@@ -39,13 +39,14 @@ pub(crate) async fn handle(call: Call, mut request: OffsetFetchRequest) -> Offse
 /// The only group of a request before version 8.
 fn single(request: OffsetFetchRequest) -> OffsetFetchRequestGroup {
     let topics = request.topics.map(|topics| {
-        let rename = |topic: crate::wire::messages::offset_fetch::OffsetFetchRequestTopic| {
-            OffsetFetchRequestTopics {
-                name: topic.name,
-                partition_indexes: topic.partition_indexes,
-                ..OffsetFetchRequestTopics::default()
-            }
-        };
+        let rename =
+            |topic: vltava_protocol::wire::messages::offset_fetch::OffsetFetchRequestTopic| {
+                OffsetFetchRequestTopics {
+                    name: topic.name,
+                    partition_indexes: topic.partition_indexes,
+                    ..OffsetFetchRequestTopics::default()
+                }
+            };
         topics.into_iter().map(rename).collect()
     });
     OffsetFetchRequestGroup {

@@ -8,9 +8,9 @@
 
 use crate::api::context::Call;
 use crate::api::permissions;
-use crate::error::ErrorCode;
-use crate::types::{LeaderEpoch, Offset, TopicIdPartition, Uuid};
-use crate::wire::messages::offset_for_leader_epoch::{
+use vltava_protocol::error::ErrorCode;
+use vltava_protocol::types::{LeaderEpoch, Offset, TopicIdPartition, Uuid};
+use vltava_protocol::wire::messages::offset_for_leader_epoch::{
     EpochEndOffset, OffsetForLeaderEpochRequest, OffsetForLeaderEpochResponse,
     OffsetForLeaderTopicResult,
 };

@@ -50,20 +50,22 @@ use crate::api::table::decode;
 use crate::api::time_slice::TimeSlice;
 use crate::api::verification::{Supports, add_or_verify_with_retries};
 use crate::api::{Refusal, frame, framed, permissions};
-use crate::device::{CHECK_EVERY, Health};
-use crate::error::ErrorCode;
-use crate::log::producers::{Beginning, Voucher};
-use crate::metadata::Image;
-use crate::partition::append::{Acks, Append, AppendResult, Appended, Transactional, Verified};
-use crate::partition::replica::Replica;
-use crate::quota::Kind;
-use crate::types::{METADATA_TOPIC, NONE, TopicIdPartition, Uuid, is_internal_topic};
-use crate::wire::codec::{Reader, Text};
-use crate::wire::messages::produce::{
+use vltava_log::producers::{Beginning, Voucher};
+use vltava_metadata::Image;
+use vltava_protocol::error::ErrorCode;
+use vltava_protocol::types::{METADATA_TOPIC, NONE, TopicIdPartition, Uuid, is_internal_topic};
+use vltava_protocol::wire::codec::{Reader, Text};
+use vltava_protocol::wire::messages::produce::{
     PartitionProduceData, PartitionProduceResponse, ProduceRequest, ProduceResponse,
     TopicProduceData, TopicProduceResponse,
 };
-use crate::wire::records::{self, BatchHeader, Rejected, Validated};
+use vltava_protocol::wire::records::{self, BatchHeader, Rejected, Validated};
+use vltava_quotas::Kind;
+use vltava_replicas::partition::append::{
+    Acks, Append, AppendResult, Appended, Transactional, Verified,
+};
+use vltava_replicas::partition::replica::Replica;
+use vltava_runtime::device::{CHECK_EVERY, Health};
 
 /// The state of one partition's part of the request.
 enum Started {
@@ -386,9 +388,10 @@ fn admit(
         return Err(refused(None, ErrorCode::InvalidTopicException));
     }
     replica.check_leader(NONE).map_err(|code| refused(Some(&replica), code))?;
-    if replica.settings().is_mirrored && !crate::faults::is_planted("mirror-takes-writes") {
+    if replica.settings().is_mirrored && !vltava_runtime::faults::is_planted("mirror-takes-writes")
+    {
         let (_, rejected) = refused(None, ErrorCode::PolicyViolation);
-        let message = crate::partition::append::MIRRORED.to_owned();
+        let message = vltava_replicas::partition::append::MIRRORED.to_owned();
         return Err((None, Rejected { message, ..rejected }));
     }
     if terms.acks == -1 && !replica.has_enough_in_sync() {
@@ -516,7 +519,7 @@ fn response(topics: SmallVec<[StartedTopic; 1]>, throttle_time_ms: i32) -> Produ
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::partition::testing::{lead_with_follower, replica};
+    use vltava_replicas::partition::testing::{lead_with_follower, replica};
 
     #[tokio::test(start_paused = true)]
     async fn a_request_waits_for_silent_followers_only_once() {

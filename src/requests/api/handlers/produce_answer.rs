@@ -7,11 +7,11 @@ use bytes::BytesMut;
 
 use crate::api::context::Head;
 use crate::api::{begin_frame, end_frame};
-use crate::log::append::Appended;
-use crate::types::Uuid;
-use crate::wire::codec::{EncodeError, Text, Wire, Writer};
-use crate::wire::message::Message;
-use crate::wire::messages::produce::{ProduceRequest, ProduceResponse};
+use vltava_log::append::Appended;
+use vltava_protocol::types::Uuid;
+use vltava_protocol::wire::codec::{EncodeError, Text, Wire, Writer};
+use vltava_protocol::wire::message::Message;
+use vltava_protocol::wire::messages::produce::{ProduceRequest, ProduceResponse};
 
 /// A frame that is being written: topics with their partitions, in the order of the request.
 pub(in crate::api) struct ProduceAnswer {
@@ -102,7 +102,9 @@ mod tests {
     use super::*;
     use crate::api::answer::Answer;
     use crate::api::frame;
-    use crate::wire::messages::produce::{PartitionProduceResponse, TopicProduceResponse};
+    use vltava_protocol::wire::messages::produce::{
+        PartitionProduceResponse, TopicProduceResponse,
+    };
 
     fn by_schema(head: Head, topics: &[TopicProduceResponse], throttle_time_ms: i32) -> BytesMut {
         let responses = topics.to_vec();

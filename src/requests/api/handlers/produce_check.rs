@@ -11,10 +11,10 @@ use tokio::time::Instant;
 
 use crate::api::context::{Call, Context};
 use crate::api::schemas::validation::{self, Lack};
-use crate::error::ErrorCode;
-use crate::partition::replica::Replica;
-use crate::wire::compression::Codec;
-use crate::wire::records::{self, BatchHeader, Options, Rejected, Target, Validated};
+use vltava_protocol::error::ErrorCode;
+use vltava_protocol::wire::compression::Codec;
+use vltava_protocol::wire::records::{self, BatchHeader, Options, Rejected, Target, Validated};
+use vltava_replicas::partition::replica::Replica;
 
 /// The largest batch that is unpacked or packed on the connection's thread, in bytes.
 const PACKED_HERE_MAX: usize = 32 << 10;
@@ -68,7 +68,7 @@ pub(super) async fn aside(
     has_latest_schemas: bool,
 ) -> Check {
     let (context, _permit) = (call.context.clone(), ASIDE.acquire().await);
-    let checking = crate::blocking::spawn_blocking(move || {
+    let checking = vltava_runtime::blocking::spawn_blocking(move || {
         let (begun, options) = (Instant::now(), options(&context, &replica));
         (check(&context, &replica, records, &options, has_latest_schemas), begun.elapsed())
     });

@@ -2,15 +2,15 @@
 
 use crate::api::context::Call;
 use crate::api::verification::sends_message;
-use crate::error::{ApiError, ErrorCode};
-use crate::metadata::Image;
-use crate::partition::replica::Replica;
-use crate::types::NONE;
-use crate::wire::messages::produce::{
+use vltava_metadata::Image;
+use vltava_protocol::error::{ApiError, ErrorCode};
+use vltava_protocol::types::NONE;
+use vltava_protocol::wire::messages::produce::{
     BatchIndexAndErrorMessage, LeaderIdAndEpoch, NodeEndpoint, PartitionProduceResponse,
     ProduceResponse,
 };
-use crate::wire::records::{self, Rejected};
+use vltava_protocol::wire::records::{self, Rejected};
+use vltava_replicas::partition::replica::Replica;
 
 pub(super) fn failure(index: i32, replica: &Replica, error: ApiError) -> PartitionProduceResponse {
     PartitionProduceResponse {

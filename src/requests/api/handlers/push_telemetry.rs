@@ -6,10 +6,12 @@
 
 use super::get_telemetry_subscriptions::client;
 use crate::api::context::Call;
-use crate::error::ErrorCode;
 use crate::telemetry::Push;
-use crate::types::Uuid;
-use crate::wire::messages::push_telemetry::{PushTelemetryRequest, PushTelemetryResponse};
+use vltava_protocol::error::ErrorCode;
+use vltava_protocol::types::Uuid;
+use vltava_protocol::wire::messages::push_telemetry::{
+    PushTelemetryRequest, PushTelemetryResponse,
+};
 
 pub(crate) async fn handle(call: Call, request: PushTelemetryRequest) -> PushTelemetryResponse {
     let pushed = push(&call, request);

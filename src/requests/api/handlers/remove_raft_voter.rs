@@ -9,10 +9,12 @@
 use crate::api::context::Call;
 use crate::api::permissions;
 use crate::api::quorum::{change_voters, check_cluster_id};
-use crate::error::{ApiError, ErrorCode};
-use crate::raft::machine::step::VoterChange;
-use crate::raft::voters::ReplicaKey;
-use crate::wire::messages::remove_raft_voter::{RemoveRaftVoterRequest, RemoveRaftVoterResponse};
+use vltava_protocol::error::{ApiError, ErrorCode};
+use vltava_protocol::wire::messages::remove_raft_voter::{
+    RemoveRaftVoterRequest, RemoveRaftVoterResponse,
+};
+use vltava_raft::machine::step::VoterChange;
+use vltava_raft::voters::ReplicaKey;
 
 pub(crate) async fn handle(call: Call, request: RemoveRaftVoterRequest) -> RemoveRaftVoterResponse {
     let change = match asked(&call, &request) {

@@ -20,14 +20,18 @@ use crate::api::context::{Call, Context, Session};
 use crate::api::measured::Measured;
 use crate::api::table::decode;
 use crate::api::{Refusal, frame};
-use crate::error::ErrorCode;
-use crate::metrics::ApiSlot;
-use crate::security::listener::FAILURE_DELAY_DEFAULT;
-use crate::security::users::UsersOf;
-use crate::wire::api_key::ApiKey;
-use crate::wire::codec::Reader;
-use crate::wire::messages::sasl_authenticate::{SaslAuthenticateRequest, SaslAuthenticateResponse};
-use crate::wire::messages::sasl_handshake::{SaslHandshakeRequest, SaslHandshakeResponse};
+use vltava_metrics::ApiSlot;
+use vltava_protocol::error::ErrorCode;
+use vltava_protocol::wire::api_key::ApiKey;
+use vltava_protocol::wire::codec::Reader;
+use vltava_protocol::wire::messages::sasl_authenticate::{
+    SaslAuthenticateRequest, SaslAuthenticateResponse,
+};
+use vltava_protocol::wire::messages::sasl_handshake::{
+    SaslHandshakeRequest, SaslHandshakeResponse,
+};
+use vltava_security::listener::FAILURE_DELAY_DEFAULT;
+use vltava_security::users::UsersOf;
 
 /// Chooses a mechanism.
 pub(crate) fn handshake(call: Call, reader: Reader) -> Result<Pending, Refusal> {

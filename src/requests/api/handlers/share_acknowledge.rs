@@ -14,15 +14,15 @@ use crate::api::permissions;
 use crate::api::share_access::{self, Topics};
 use crate::api::share_end;
 use crate::api::share_session::Member;
-use crate::error::ErrorCode;
-use crate::share_partition::partition::AcknowledgementBatch;
-use crate::together::together;
-use crate::types::TopicIdPartition;
-use crate::wire::messages::share_acknowledge::{
+use vltava_protocol::error::ErrorCode;
+use vltava_protocol::types::TopicIdPartition;
+use vltava_protocol::wire::messages::share_acknowledge::{
     AcknowledgeTopic, LeaderIdAndEpoch, NodeEndpoint, PartitionData, ShareAcknowledgeRequest,
     ShareAcknowledgeResponse, ShareAcknowledgeTopicResponse,
 };
-use crate::wire::messages::share_fetch;
+use vltava_protocol::wire::messages::share_fetch;
+use vltava_runtime::together::together;
+use vltava_share::partition::partition::AcknowledgementBatch;
 
 /// The epoch of the last request of a session.
 const FINAL_EPOCH: i32 = -1;

@@ -9,11 +9,11 @@ use super::share_read::Taken;
 use crate::api::answer::{Answer, Outgoing};
 use crate::api::context::{Call, Head};
 use crate::api::rope::Rope;
-use crate::error::ErrorCode;
-use crate::log::view::RecordsSlice;
-use crate::types::{NONE, NodeId, TopicId, TopicIdPartition};
-use crate::wire::codec::{EncodeError, Wire};
-use crate::wire::messages::share_fetch::{
+use vltava_log::view::RecordsSlice;
+use vltava_protocol::error::ErrorCode;
+use vltava_protocol::types::{NONE, NodeId, TopicId, TopicIdPartition};
+use vltava_protocol::wire::codec::{EncodeError, Wire};
+use vltava_protocol::wire::messages::share_fetch::{
     LeaderIdAndEpoch, NodeEndpoint, PartitionData, ShareFetchRequest,
 };
 
@@ -163,10 +163,10 @@ mod tests {
 
     use super::*;
     use crate::api::answer::Part;
-    use crate::log::files::{Files, disk::Disk};
-    use crate::types::Uuid;
-    use crate::wire::exchange::{self, LENGTH_BYTES};
-    use crate::wire::messages::share_fetch::AcquiredRecords;
+    use vltava_log::files::{Files, disk::Disk};
+    use vltava_protocol::types::Uuid;
+    use vltava_protocol::wire::exchange::{self, LENGTH_BYTES};
+    use vltava_protocol::wire::messages::share_fetch::AcquiredRecords;
 
     #[test]
     fn the_schema_reads_it() {
@@ -174,7 +174,7 @@ mod tests {
         let file = Disk.create(&dir.path().join("records")).unwrap();
         let stored: Vec<u8> = (0..9_000_u32).map(|at| (at % 251) as u8).collect();
         file.pwritev(&mut [std::io::IoSlice::new(&stored)], 0).unwrap();
-        let file: Arc<dyn crate::log::files::File> = file;
+        let file: Arc<dyn vltava_log::files::File> = file;
         let acquired = AcquiredRecords {
             first_offset: 3,
             last_offset: 9,

@@ -34,13 +34,13 @@ use crate::api::share_end;
 use crate::api::share_session::{Member, Outcome, Plan, Request};
 use crate::api::table::decode;
 use crate::api::{Refusal, deadline, frame};
-use crate::error::ErrorCode;
-use crate::log::news::{News, Slot, Subscription};
-use crate::log::waiters::Watch;
-use crate::quota::Kind;
-use crate::types::TopicIdPartition;
-use crate::wire::codec::Reader;
-use crate::wire::messages::share_fetch::{ShareFetchRequest, ShareFetchResponse};
+use vltava_log::news::{News, Slot, Subscription};
+use vltava_log::waiters::Watch;
+use vltava_protocol::error::ErrorCode;
+use vltava_protocol::types::TopicIdPartition;
+use vltava_protocol::wire::codec::Reader;
+use vltava_protocol::wire::messages::share_fetch::{ShareFetchRequest, ShareFetchResponse};
+use vltava_quotas::Kind;
 
 /// Starts a request.
 pub(crate) fn handle(call: Call, reader: Reader) -> Result<Pending, Refusal> {

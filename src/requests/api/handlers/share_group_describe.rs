@@ -7,12 +7,12 @@
 use super::share_group_heartbeat::ask;
 use crate::api::context::Call;
 use crate::api::{dedup, permissions};
-use crate::error::ErrorCode;
-use crate::group::share::request::{ShareReply, ShareRequest};
-use crate::security::vocabulary::ResourceType;
-use crate::wire::messages::share_group_describe::{
+use vltava_groups::share::request::{ShareReply, ShareRequest};
+use vltava_protocol::error::ErrorCode;
+use vltava_protocol::wire::messages::share_group_describe::{
     DescribedGroup, ShareGroupDescribeRequest, ShareGroupDescribeResponse,
 };
+use vltava_security::vocabulary::ResourceType;
 
 pub(crate) async fn handle(
     call: Call,

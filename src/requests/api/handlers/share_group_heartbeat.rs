@@ -10,18 +10,18 @@
 use super::join_group::request_context;
 use crate::api::context::{Call, Context};
 use crate::api::permissions;
-use crate::error::ErrorCode;
-use crate::group::request::{GroupReply, GroupRequest};
-use crate::group::share::initialize::Outcome;
-use crate::group::share::request::{ShareHeartbeat, ShareReply, ShareRequest};
-use crate::wire::messages::initialize_share_group_state::{
+use vltava_groups::request::{GroupReply, GroupRequest};
+use vltava_groups::share::initialize::Outcome;
+use vltava_groups::share::request::{ShareHeartbeat, ShareReply, ShareRequest};
+use vltava_protocol::error::ErrorCode;
+use vltava_protocol::wire::messages::initialize_share_group_state::{
     InitializeShareGroupStateRequest, InitializeShareGroupStateResponse, InitializeStateResult,
     PartitionResult,
 };
-use crate::wire::messages::read_share_group_state_summary::{
+use vltava_protocol::wire::messages::read_share_group_state_summary::{
     PartitionData, ReadShareGroupStateSummaryRequest, ReadStateSummaryData,
 };
-use crate::wire::messages::share_group_heartbeat::{
+use vltava_protocol::wire::messages::share_group_heartbeat::{
     ShareGroupHeartbeatRequest, ShareGroupHeartbeatResponse,
 };
 
@@ -177,7 +177,7 @@ fn refused(code: ErrorCode) -> ShareGroupHeartbeatResponse {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::types::TopicId;
+    use vltava_protocol::types::TopicId;
 
     /// A share coordinator that cannot be reached must hold up no more than it has to.
     #[test]

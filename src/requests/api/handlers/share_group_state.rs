@@ -10,8 +10,8 @@
 
 use crate::api::context::Call;
 use crate::api::permissions::{self, Permission};
-use crate::share_coordinator::by_partition::{ByPartition, refuse};
-use crate::wire::api_key::ApiKey;
+use vltava_protocol::wire::api_key::ApiKey;
+use vltava_share::coordinator::by_partition::{ByPartition, refuse};
 
 pub(crate) async fn handle<R: ByPartition>(call: Call, request: R) -> R::Response {
     match call.check_cluster(permission(R::KEY)) {

@@ -5,14 +5,14 @@ use std::sync::Arc;
 
 use super::fetch_read::Read;
 use crate::api::share_session::Member;
-use crate::clock::Clock;
-use crate::error::{Error, ErrorCode};
-use crate::log::view::{BatchWalk, PlacedBatch, RecordsSlice, slices_of};
-use crate::share_partition::partition::{AcquireOrder, FetchedBatch, SharePartition};
-use crate::share_partition::selection::{BatchFacts, Selection};
-use crate::wire::messages::fetch::AbortedTransaction;
-use crate::wire::messages::share_fetch::AcquiredRecords;
-use crate::wire::records::{Batch, BatchHeader, RecordsError};
+use vltava_log::view::{BatchWalk, PlacedBatch, RecordsSlice, slices_of};
+use vltava_protocol::clock::Clock;
+use vltava_protocol::error::{Error, ErrorCode};
+use vltava_protocol::wire::messages::fetch::AbortedTransaction;
+use vltava_protocol::wire::messages::share_fetch::AcquiredRecords;
+use vltava_protocol::wire::records::{Batch, BatchHeader, RecordsError};
+use vltava_share::partition::partition::{AcquireOrder, FetchedBatch, SharePartition};
+use vltava_share::partition::selection::{BatchFacts, Selection};
 
 /// Batches with fewer bytes are unpacked on the connection's thread.
 const UNPACKED_HERE_MAX: usize = 64 << 10;
@@ -107,7 +107,7 @@ pub(in crate::api) async fn select(
     let (slices, clock) = (read.slices().to_vec(), share.clock().clone());
     let look = move || look_at(&slices, &unknown, &selection, &clock);
     let facts = if bytes > UNPACKED_HERE_MAX {
-        let looking = crate::blocking::spawn_blocking(look).await;
+        let looking = vltava_runtime::blocking::spawn_blocking(look).await;
         looking.map_err(|_| Error::from(ErrorCode::UnknownServerError))??
     } else {
         look()?
@@ -171,7 +171,7 @@ impl Withheld {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::types::Offset;
+    use vltava_protocol::types::Offset;
 
     fn batch(base_offset: Offset, producer_id: i64, is_control: bool) -> BatchHeader {
         let mut header =

@@ -25,14 +25,14 @@ use crate::api::deadline;
 use crate::api::fetch_session::{TopicRef, Wanted};
 use crate::api::share_access::Topics;
 use crate::api::share_session::{Member, Outcome};
-use crate::error::ErrorCode;
-use crate::log::news::News;
-use crate::log::view::RecordsSlice;
-use crate::log::waiters::Watch;
-use crate::share_partition::partition::{AcquireOrder, SharePartition};
-use crate::together::together;
-use crate::types::{NONE, Offset, TopicIdPartition};
-use crate::wire::messages::share_fetch::AcquiredRecords;
+use vltava_log::news::News;
+use vltava_log::view::RecordsSlice;
+use vltava_log::waiters::Watch;
+use vltava_protocol::error::ErrorCode;
+use vltava_protocol::types::{NONE, Offset, TopicIdPartition};
+use vltava_protocol::wire::messages::share_fetch::AcquiredRecords;
+use vltava_runtime::together::together;
+use vltava_share::partition::partition::{AcquireOrder, SharePartition};
 
 /// So many share partitions are opened at once.
 const AT_ONCE: usize = 64;
@@ -430,7 +430,7 @@ impl<'a> Changes<'a> {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::types::Uuid;
+    use vltava_protocol::types::Uuid;
 
     #[test]
     fn members_wait_for_share_partitions_that_cannot_be_opened_yet() {

@@ -6,12 +6,12 @@
 
 use crate::api::context::Call;
 use crate::api::{dedup, permissions};
-use crate::error::ErrorCode;
-use crate::group::request::{GroupReply, GroupRequest};
-use crate::security::vocabulary::ResourceType;
-use crate::wire::messages::streams_group_describe::{
+use vltava_groups::request::{GroupReply, GroupRequest};
+use vltava_protocol::error::ErrorCode;
+use vltava_protocol::wire::messages::streams_group_describe::{
     DescribedGroup, StreamsGroupDescribeRequest, StreamsGroupDescribeResponse,
 };
+use vltava_security::vocabulary::ResourceType;
 
 /// The status of a group without a description: only a plug-in could store one (KIP-1331).
 const NOT_STORED: i8 = 1;

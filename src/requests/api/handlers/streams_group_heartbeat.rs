@@ -15,15 +15,15 @@ use crate::api::auto_create;
 use crate::api::context::Call;
 use crate::api::forward;
 use crate::api::permissions;
-use crate::controller::names;
-use crate::controller::requests::RequestContext;
-use crate::error::{ApiError, ErrorCode};
-use crate::group::request::{GroupReply, GroupRequest};
-use crate::group::streams::configure::Status;
-use crate::group::streams::heartbeat::{StreamsAnswer, StreamsHeartbeat};
-use crate::types::is_internal_topic;
-use crate::wire::messages::create_topics::{CreatableTopic, CreateTopicsRequest};
-use crate::wire::messages::streams_group_heartbeat::{
+use vltava_controller::names;
+use vltava_controller::requests::RequestContext;
+use vltava_groups::request::{GroupReply, GroupRequest};
+use vltava_groups::streams::configure::Status;
+use vltava_groups::streams::heartbeat::{StreamsAnswer, StreamsHeartbeat};
+use vltava_protocol::error::{ApiError, ErrorCode};
+use vltava_protocol::types::is_internal_topic;
+use vltava_protocol::wire::messages::create_topics::{CreatableTopic, CreateTopicsRequest};
+use vltava_protocol::wire::messages::streams_group_heartbeat::{
     StreamsGroupHeartbeatRequest, StreamsGroupHeartbeatResponse, Topology,
 };
 

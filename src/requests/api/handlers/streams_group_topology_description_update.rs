@@ -6,8 +6,8 @@
 
 use crate::api::context::Call;
 use crate::api::permissions;
-use crate::error::ErrorCode;
-use crate::wire::messages::streams_group_topology_description_update::{
+use vltava_protocol::error::ErrorCode;
+use vltava_protocol::wire::messages::streams_group_topology_description_update::{
     StreamsGroupTopologyDescriptionUpdateRequest, StreamsGroupTopologyDescriptionUpdateResponse,
 };
 

@@ -9,9 +9,9 @@
 
 use crate::api::context::Call;
 use crate::api::permissions;
-use crate::error::ErrorCode;
-use crate::group::request::{GroupReply, GroupRequest};
-use crate::wire::messages::sync_group::{SyncGroupRequest, SyncGroupResponse};
+use vltava_groups::request::{GroupReply, GroupRequest};
+use vltava_protocol::error::ErrorCode;
+use vltava_protocol::wire::messages::sync_group::{SyncGroupRequest, SyncGroupResponse};
 
 pub(crate) async fn handle(call: Call, request: SyncGroupRequest) -> SyncGroupResponse {
     if call.version >= 5 && (request.protocol_type.is_none() || request.protocol_name.is_none()) {

@@ -12,13 +12,15 @@ use super::offset_commit::remove_refused;
 use crate::api::context::Call;
 use crate::api::permissions;
 use crate::api::verification::{Supports, add_or_verify};
-use crate::error::ErrorCode;
-use crate::group::commit_messages::{CommitRequest, CommitResponse};
-use crate::group::request::{GroupReply, GroupRequest};
-use crate::log::producers::{Beginning, Voucher};
-use crate::types::{NONE, OFFSETS_TOPIC, TopicIdPartition, TopicPartition};
-use crate::wire::messages::txn_offset_commit::{TxnOffsetCommitRequest, TxnOffsetCommitResponse};
-use crate::wire::records::NO_SEQUENCE;
+use vltava_groups::commit_messages::{CommitRequest, CommitResponse};
+use vltava_groups::request::{GroupReply, GroupRequest};
+use vltava_log::producers::{Beginning, Voucher};
+use vltava_protocol::error::ErrorCode;
+use vltava_protocol::types::{NONE, OFFSETS_TOPIC, TopicIdPartition, TopicPartition};
+use vltava_protocol::wire::messages::txn_offset_commit::{
+    TxnOffsetCommitRequest, TxnOffsetCommitResponse,
+};
+use vltava_protocol::wire::records::NO_SEQUENCE;
 
 pub(crate) async fn handle(
     call: Call,

@@ -5,8 +5,8 @@
 use crate::api::context::Call;
 use crate::api::forward;
 use crate::api::permissions;
-use crate::error::ApiError;
-use crate::wire::messages::unregister_controller::{
+use vltava_protocol::error::ApiError;
+use vltava_protocol::wire::messages::unregister_controller::{
     UnregisterControllerRequest, UnregisterControllerResponse,
 };
 

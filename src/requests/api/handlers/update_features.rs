@@ -7,8 +7,10 @@
 use crate::api::context::Call;
 use crate::api::forward;
 use crate::api::permissions;
-use crate::error::ApiError;
-use crate::wire::messages::update_features::{UpdateFeaturesRequest, UpdateFeaturesResponse};
+use vltava_protocol::error::ApiError;
+use vltava_protocol::wire::messages::update_features::{
+    UpdateFeaturesRequest, UpdateFeaturesResponse,
+};
 
 pub(crate) async fn handle(call: Call, request: UpdateFeaturesRequest) -> UpdateFeaturesResponse {
     let timeout_ms = Some(request.timeout_ms);

@@ -10,12 +10,12 @@
 use crate::api::context::Call;
 use crate::api::permissions;
 use crate::api::quorum::{check_cluster, check_sender, leader, leader_endpoint};
-use crate::error::ErrorCode;
-use crate::raft::machine::step::VoterChange;
-use crate::raft::voters::{Endpoint, ReplicaKey, Voter};
-use crate::wire::messages::update_raft_voter::{
+use vltava_protocol::error::ErrorCode;
+use vltava_protocol::wire::messages::update_raft_voter::{
     CurrentLeader, UpdateRaftVoterRequest, UpdateRaftVoterResponse,
 };
+use vltava_raft::machine::step::VoterChange;
+use vltava_raft::voters::{Endpoint, ReplicaKey, Voter};
 
 pub(crate) async fn handle(call: Call, request: UpdateRaftVoterRequest) -> UpdateRaftVoterResponse {
     let outcome = match asked(&call, &request) {

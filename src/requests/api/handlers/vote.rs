@@ -12,11 +12,11 @@
 use crate::api::context::Call;
 use crate::api::permissions;
 use crate::api::quorum::{Verdict, check_cluster, check_sender, elect, only, verdict_response};
-use crate::error::ErrorCode;
-use crate::raft::machine::shape::OffsetAndEpoch;
-use crate::raft::machine::step::ElectionRequest;
-use crate::raft::voters::ReplicaKey;
-use crate::wire::messages::vote::{PartitionData, VoteRequest, VoteResponse};
+use vltava_protocol::error::ErrorCode;
+use vltava_protocol::wire::messages::vote::{PartitionData, VoteRequest, VoteResponse};
+use vltava_raft::machine::shape::OffsetAndEpoch;
+use vltava_raft::machine::step::ElectionRequest;
+use vltava_raft::voters::ReplicaKey;
 
 pub(crate) async fn handle(call: Call, request: VoteRequest) -> VoteResponse {
     match asked(&call, &request) {

@@ -20,15 +20,15 @@ use tokio::time::{Instant, timeout_at};
 
 use crate::api::context::{Call, Context};
 use crate::api::permissions;
-use crate::coordinator::transactional::End;
-use crate::error::ErrorCode;
-use crate::metadata::Image;
-use crate::partition::append::AppendResult;
-use crate::types::{NONE, OFFSETS_TOPIC, PartitionId, TopicIdPartition};
-use crate::wire::messages::write_txn_markers::{
+use vltava_metadata::Image;
+use vltava_protocol::error::ErrorCode;
+use vltava_protocol::types::{NONE, OFFSETS_TOPIC, PartitionId, TopicIdPartition};
+use vltava_protocol::wire::messages::write_txn_markers::{
     WritableTxnMarker, WritableTxnMarkerPartitionResult, WritableTxnMarkerResult,
     WritableTxnMarkerTopicResult, WriteTxnMarkersRequest, WriteTxnMarkersResponse,
 };
+use vltava_replicas::coordinator_runtime::transactional::End;
+use vltava_replicas::partition::append::AppendResult;
 
 /// How long a response waits for markers to be committed.
 const COMMIT_WAIT: Duration = Duration::from_secs(5);

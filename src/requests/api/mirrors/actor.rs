@@ -9,9 +9,9 @@ use tokio::task::{AbortHandle, JoinSet};
 
 use super::{cutting, dispatching, settling, steward};
 use crate::api::context::Context;
-use crate::client::mirrors::link::Link;
-use crate::metadata::mirrors;
-use crate::supervision::{DeathWatch, Stop};
+use vltava_client::mirrors::link::Link;
+use vltava_metadata::mirrors;
+use vltava_runtime::supervision::{DeathWatch, Stop};
 
 /// See the module.
 pub struct MirrorsActor {

@@ -8,14 +8,14 @@ use super::checking::OFFSETS;
 use super::fetching::Job;
 use super::leading::Halt;
 use super::retention::Retention;
-use crate::client::{ClientError, Connection};
-use crate::error::ErrorCode;
-use crate::types::{Millis, Offset};
-use crate::wire::messages::fetch::{FetchPartition, FetchRequest, FetchTopic};
-use crate::wire::messages::list_offsets::{
+use vltava_client::{ClientError, Connection};
+use vltava_protocol::error::ErrorCode;
+use vltava_protocol::types::{Millis, Offset};
+use vltava_protocol::wire::messages::fetch::{FetchPartition, FetchRequest, FetchTopic};
+use vltava_protocol::wire::messages::list_offsets::{
     ListOffsetsPartition, ListOffsetsRequest, ListOffsetsTopic,
 };
-use crate::wire::records::{Batch, split};
+use vltava_protocol::wire::records::{Batch, split};
 
 const WAIT_MS: i32 = 100;
 const RESPONSE_BYTES_MAX: i32 = 16 << 20;

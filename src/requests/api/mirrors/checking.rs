@@ -7,9 +7,9 @@ use std::collections::BTreeMap;
 use std::hash::{DefaultHasher, Hash, Hasher};
 use std::ops::Range;
 
-use crate::client::mirrors::state::Point;
-use crate::types::Offset;
-use crate::wire::records::{Batch, BatchHeader, RecordsError, split};
+use vltava_client::mirrors::state::Point;
+use vltava_protocol::types::Offset;
+use vltava_protocol::wire::records::{Batch, BatchHeader, RecordsError, split};
 
 /// The offsets that a source may name. No sum of them overflows.
 pub(super) const OFFSETS: Range<Offset> = 0..Offset::MAX / 2;
@@ -154,8 +154,8 @@ fn digests(batch: &Batch<'_>) -> Result<BTreeMap<Offset, u64>, RecordsError> {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::types::LeaderEpoch;
-    use crate::wire::records::BatchBuilder;
+    use vltava_protocol::types::LeaderEpoch;
+    use vltava_protocol::wire::records::BatchBuilder;
 
     const AT: Point = Point { offset: 10, epoch: 5 };
 

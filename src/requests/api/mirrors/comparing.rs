@@ -13,18 +13,18 @@ use super::leading::Halt;
 use super::machine;
 use super::source::{self, Missing};
 use crate::api::context::Context;
-use crate::client::mirrors::link::FOLLOW_LOSSES;
-use crate::client::mirrors::state::Point;
-use crate::client::offsets::{EARLIEST, LATEST};
-use crate::client::{ClientError, Connection};
-use crate::error::ErrorCode;
-use crate::faults::is_planted;
-use crate::types::{LeaderEpoch, Millis, NONE, Offset, PartitionId, TopicIdPartition};
-use crate::wire::messages::metadata::{MetadataRequest, MetadataRequestTopic};
-use crate::wire::messages::offset_for_leader_epoch::{
+use vltava_client::mirrors::link::FOLLOW_LOSSES;
+use vltava_client::mirrors::state::Point;
+use vltava_client::offsets::{EARLIEST, LATEST};
+use vltava_client::{ClientError, Connection};
+use vltava_protocol::error::ErrorCode;
+use vltava_protocol::types::{LeaderEpoch, Millis, NONE, Offset, PartitionId, TopicIdPartition};
+use vltava_protocol::wire::messages::metadata::{MetadataRequest, MetadataRequestTopic};
+use vltava_protocol::wire::messages::offset_for_leader_epoch::{
     EpochEndOffset, OffsetForLeaderEpochRequest, OffsetForLeaderPartition, OffsetForLeaderTopic,
 };
-use crate::wire::records::BatchHeader;
+use vltava_protocol::wire::records::BatchHeader;
+use vltava_runtime::faults::is_planted;
 
 /// How long a leader with an epoch below that of the mirrored records counts as a former one, which is cut off from its
 /// controller. After that the source counts as restored.

@@ -5,9 +5,9 @@ use bytes::Bytes;
 use super::checking::{Flaw, sound_part};
 use super::fetching::Job;
 use super::leading::{Halt, Led};
-use crate::client::mirrors::state::Point;
-use crate::log::Log;
-use crate::types::{LeaderEpoch, Millis, NONE, Offset};
+use vltava_client::mirrors::state::Point;
+use vltava_log::Log;
+use vltava_protocol::types::{LeaderEpoch, Millis, NONE, Offset};
 
 /// How far the leader epoch is raised above the source's, so that not each election there needs a report.
 const EPOCH_LEAD: LeaderEpoch = 10;

@@ -6,11 +6,11 @@ use std::time::Duration;
 use super::leading::{Halt, Led};
 use super::machine;
 use crate::api::context::Context;
-use crate::client::mirrors::state::{Aside, Loss, Point};
-use crate::log::Log;
-use crate::log::aside::KEPT_MS;
-use crate::metadata::{Image, mirrors};
-use crate::types::{Millis, Offset, TopicIdPartition};
+use vltava_client::mirrors::state::{Aside, Loss, Point};
+use vltava_log::Log;
+use vltava_log::aside::KEPT_MS;
+use vltava_metadata::{Image, mirrors};
+use vltava_protocol::types::{Millis, Offset, TopicIdPartition};
 
 /// The least and the longest time between two looks for records that have been aside for long enough.
 const LOOKS_MS: [Millis; 2] = [1_000, 3_600_000];
@@ -99,7 +99,7 @@ pub(super) async fn remove_expired(context: Arc<Context>) {
         if replicas.is_empty() {
             continue;
         }
-        let removing = crate::blocking::spawn_blocking(move || {
+        let removing = vltava_runtime::blocking::spawn_blocking(move || {
             for replica in replicas.iter().filter(|replica| !replica.is_offline()) {
                 if let Err(error) = logs.remove_expired_cuts(replica.log_dir(), &replica.name, now)
                 {
@@ -116,11 +116,11 @@ mod tests {
     use std::path::Path;
 
     use super::*;
-    use crate::log::OpenOptions;
-    use crate::log::files::memory::MemoryFiles;
-    use crate::log::settings::LogSettings;
-    use crate::types::TopicPartition;
-    use crate::wire::records::BatchBuilder;
+    use vltava_log::OpenOptions;
+    use vltava_log::files::memory::MemoryFiles;
+    use vltava_log::settings::LogSettings;
+    use vltava_protocol::types::TopicPartition;
+    use vltava_protocol::wire::records::BatchBuilder;
 
     /// The loss of a log with the offsets 0 to 9, two in each segment.
     fn loss(

@@ -15,12 +15,12 @@ use super::leading::{self, Halt, Led};
 use super::source::{self, Missing};
 use super::stale_epochs;
 use crate::api::context::Context;
-use crate::client::mirrors::link::{Link, REFRESH_MS, THROTTLE};
-use crate::client::mirrors::state::Phase;
-use crate::client::{self, Cluster, Security};
-use crate::replication::quota::ReplicationQuota;
-use crate::types::{TopicId, host_port};
-use crate::wire::messages::metadata::MetadataResponse;
+use vltava_client::mirrors::link::{Link, REFRESH_MS, THROTTLE};
+use vltava_client::mirrors::state::Phase;
+use vltava_client::{Cluster, Security};
+use vltava_protocol::types::{TopicId, host_port};
+use vltava_protocol::wire::messages::metadata::MetadataResponse;
+use vltava_replicas::replication::quota::ReplicationQuota;
 
 /// The least time between two questions for the source's leaders, and the time after a failed one.
 const ASKING_PAUSES: [Duration; 2] = [Duration::from_millis(100), Duration::from_secs(1)];
@@ -45,7 +45,7 @@ pub(super) fn refresh_interval(link: &Link) -> Duration {
     Duration::from_millis(link.number(REFRESH_MS).min(REFRESH_MS_MAX).unsigned_abs())
 }
 
-async fn load_settings(context: &Context, link: &Link) -> client::Settings {
+async fn load_settings(context: &Context, link: &Link) -> vltava_client::Settings {
     loop {
         match source::settings(context, link).await {
             Ok(settings) => return settings,
@@ -69,7 +69,7 @@ async fn watch_files(link: &Link, security: Security) -> Infallible {
     loop {
         sleep(SETTINGS_PAUSE).await;
         let shared = security.clone();
-        let read = crate::blocking::spawn_blocking(move || shared.reload()).await;
+        let read = vltava_runtime::blocking::spawn_blocking(move || shared.reload()).await;
         let failure = read.ok().and_then(Result::err);
         if let Some(why) = failure.as_ref().filter(|_| failure != known) {
             tracing::warn!(link = %link.name, %why, "a mirror keeps its former certificates");
@@ -175,7 +175,7 @@ pub(super) async fn run(context: Arc<Context>, link: Link) {
     }
 }
 
-async fn dispatch(context: Arc<Context>, link: &Link, settings: client::Settings) {
+async fn dispatch(context: Arc<Context>, link: &Link, settings: vltava_client::Settings) {
     let (mut shown, interval) = (context.shown.subscribe(), refresh_interval(link));
     let (source, now) = (source::cluster(link, settings.clone()), Instant::now());
     let (metadata, topics) = (MetadataResponse::default(), BTreeSet::new());

@@ -20,19 +20,19 @@ use super::leading::{self, Halt, Led};
 use super::starts::{Policies, Start};
 use super::tombstones::Guard;
 use crate::api::context::Context;
-use crate::client::mirrors::state::{Phase, Stored};
-use crate::client::{self, ClientError, Connection};
-use crate::error::ErrorCode;
-use crate::log::Log;
-use crate::replication::quota::ReplicationQuota;
-use crate::replication::session::{Asked, Outline, Session};
-use crate::together::together;
-use crate::types::{LeaderEpoch, Millis, NONE, Offset, TopicId, TopicIdPartition};
-use crate::wire::messages::fetch::{
+use vltava_client::mirrors::state::{Phase, Stored};
+use vltava_client::{ClientError, Connection};
+use vltava_log::Log;
+use vltava_protocol::error::ErrorCode;
+use vltava_protocol::types::{LeaderEpoch, Millis, NONE, Offset, TopicId, TopicIdPartition};
+use vltava_protocol::wire::messages::fetch::{
     FetchPartition, FetchRequest, FetchTopic, ForgottenTopic, PartitionData,
 };
-use crate::wire::messages::incremental_alter_configs::AlterConfigsResource;
-use crate::wire::messages::metadata::MetadataRequest;
+use vltava_protocol::wire::messages::incremental_alter_configs::AlterConfigsResource;
+use vltava_protocol::wire::messages::metadata::MetadataRequest;
+use vltava_replicas::replication::quota::ReplicationQuota;
+use vltava_replicas::replication::session::{Asked, Outline, Session};
+use vltava_runtime::together::together;
 
 /// How long a fetch waits for records.
 const WAIT_MS: i32 = 500;
@@ -57,7 +57,7 @@ const APPENDS_MAX: usize = 64;
 /// The parts that all fetchers of a link share.
 pub(super) struct Shared {
     pub(super) context: Arc<Context>,
-    pub(super) settings: client::Settings,
+    pub(super) settings: vltava_client::Settings,
     /// Says that the source's leaders may have changed.
     pub(super) doubt: Notify,
     pub(super) quota: ReplicationQuota,
@@ -147,7 +147,7 @@ pub(super) async fn run(shared: Arc<Shared>, address: String, mut jobs: watch::R
         if is_refusal {
             // Certificates may have been renewed. If not, the next attempt says so.
             let security = shared.settings.route.security.clone();
-            let _ = crate::blocking::spawn_blocking(move || security.reload()).await;
+            let _ = vltava_runtime::blocking::spawn_blocking(move || security.reload()).await;
         }
     }
 }
@@ -535,11 +535,11 @@ mod tests {
     use std::path::Path;
 
     use super::*;
-    use crate::log::OpenOptions;
-    use crate::log::files::memory::MemoryFiles;
-    use crate::log::settings::LogSettings;
-    use crate::types::TopicPartition;
-    use crate::wire::records::BatchBuilder;
+    use vltava_log::OpenOptions;
+    use vltava_log::files::memory::MemoryFiles;
+    use vltava_log::settings::LogSettings;
+    use vltava_protocol::types::TopicPartition;
+    use vltava_protocol::wire::records::BatchBuilder;
 
     #[test]
     fn a_stop_in_order_waits_until_the_records_are_committed() {

@@ -7,19 +7,19 @@ use parking_lot::Mutex;
 
 use super::Progress;
 use crate::api::context::Context;
-use crate::client::mirrors::link::Link;
-use crate::client::mirrors::state::{
+use vltava_client::mirrors::link::Link;
+use vltava_client::mirrors::state::{
     ABORTED_LISTED_MAX, Mirror, Phase, Point, Stop, Stored, plain_reason,
 };
-use crate::client::mirrors::{REPORT, resource_with};
-use crate::error::{Error, ErrorCode};
-use crate::log::Log;
-use crate::metadata::{Image, mirrors};
-use crate::partition::replica::Replica;
-use crate::types::{LeaderEpoch, Millis, Offset};
-use crate::wire::messages::incremental_alter_configs::{
+use vltava_client::mirrors::{REPORT, resource_with};
+use vltava_log::Log;
+use vltava_metadata::{Image, mirrors};
+use vltava_protocol::error::{Error, ErrorCode};
+use vltava_protocol::types::{LeaderEpoch, Millis, Offset};
+use vltava_protocol::wire::messages::incremental_alter_configs::{
     AlterConfigsResource, IncrementalAlterConfigsRequest,
 };
+use vltava_replicas::partition::replica::Replica;
 
 /// The time limit for the controller.
 const REPORT_MAX: Duration = Duration::from_secs(5);

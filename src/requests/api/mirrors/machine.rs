@@ -2,11 +2,11 @@
 
 use bytes::Bytes;
 
-use crate::client::mirrors::state::{Point, Stored};
-use crate::log::epochs::Epochs;
-use crate::log::producers::ProducerEntry;
-use crate::types::{LeaderEpoch, Millis, NONE, Offset};
-use crate::wire::records::{BatchBuilder, ControlType, EndTxnMarker, NO_SEQUENCE};
+use vltava_client::mirrors::state::{Point, Stored};
+use vltava_log::epochs::Epochs;
+use vltava_log::producers::ProducerEntry;
+use vltava_protocol::types::{LeaderEpoch, Millis, NONE, Offset};
+use vltava_protocol::wire::records::{BatchBuilder, ControlType, EndTxnMarker, NO_SEQUENCE};
 
 /// The end of the records with epochs up to `epoch`, in a log that ends at `end`.
 fn end_of(epochs: &Epochs, end: Offset, epoch: LeaderEpoch) -> Offset {
@@ -17,7 +17,7 @@ fn end_of(epochs: &Epochs, end: Offset, epoch: LeaderEpoch) -> Offset {
 /// The offset at which a log is cut so that it has only the part `keep` of another one. Both limits count: this log
 /// may have gone on in the same epoch, or in later ones, whose numbers the other cluster may have used too.
 pub(super) fn cut_point(epochs: &Epochs, end: Offset, keep: Point) -> Offset {
-    if crate::faults::is_planted("mirror-keeps-tail") {
+    if vltava_runtime::faults::is_planted("mirror-keeps-tail") {
         return end_of(epochs, end, keep.epoch);
     }
     end_of(epochs, end, keep.epoch).min(keep.offset)
@@ -45,9 +45,10 @@ pub(super) fn shared(stored: &Stored) -> Point {
 /// drops the last batches. So after a marker of epoch 0 and of no coordinator, nothing is a duplicate and nobody is
 /// fenced. Every replica and every recovery comes to that state, and so does a broker of Kafka.
 pub(super) fn forgetting(entry: &ProducerEntry) -> Vec<i16> {
-    if entry.txn_first_offset.is_none() && crate::faults::is_planted("mirror-remembers-producers")
+    if entry.txn_first_offset.is_none()
+        && vltava_runtime::faults::is_planted("mirror-remembers-producers")
         || entry.txn_first_offset.is_some()
-            && crate::faults::is_planted("mirror-leaves-transactions")
+            && vltava_runtime::faults::is_planted("mirror-leaves-transactions")
     {
         return Vec::new();
     }
@@ -72,8 +73,8 @@ pub(super) fn abort_marker(producer_id: i64, producer_epoch: i16, now: Millis) -
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::log::producers::{Candidate, Origin, Producers, Staged, Voucher, marker};
-    use crate::wire::records::split;
+    use vltava_log::producers::{Candidate, Origin, Producers, Staged, Voucher, marker};
+    use vltava_protocol::wire::records::split;
 
     fn epochs(entries: &[(LeaderEpoch, Offset)]) -> Epochs {
         let mut epochs = Epochs::default();

@@ -51,11 +51,11 @@ use std::sync::Arc;
 use parking_lot::Mutex;
 
 use super::context::Context;
-use crate::client::mirrors::state::{Aside, Described, Mirror, Phase, Status};
-use crate::metadata::topics::TopicImage;
-use crate::metadata::{Image, mirrors};
-use crate::transport::Transport;
-use crate::types::{LeaderEpoch, Millis, Offset, TopicIdPartition};
+use vltava_client::mirrors::state::{Aside, Described, Mirror, Phase, Status};
+use vltava_metadata::topics::TopicImage;
+use vltava_metadata::{Image, mirrors};
+use vltava_network::transport::Transport;
+use vltava_protocol::types::{LeaderEpoch, Millis, Offset, TopicIdPartition};
 
 /// The leader's knowledge of one partition that is in no metadata. Times are of the wall clock.
 #[derive(Debug, Default)]

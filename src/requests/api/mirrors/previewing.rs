@@ -4,10 +4,10 @@ use super::cutting::{self, Cut};
 use super::requests::{Entries, invalid};
 use super::source::Opened;
 use crate::api::context::Context;
-use crate::client::mirrors::state::Stored;
-use crate::error::ApiError;
-use crate::metadata::topics::TopicImage;
-use crate::metadata::{Image, mirrors};
+use vltava_client::mirrors::state::Stored;
+use vltava_metadata::topics::TopicImage;
+use vltava_metadata::{Image, mirrors};
+use vltava_protocol::error::ApiError;
 
 /// The entries for each of `resources`, which are named `link:topic`, and all have the same link.
 pub(super) async fn all(

@@ -12,21 +12,21 @@ use std::time::Duration;
 use super::{copier, previewing, source, starting};
 use crate::api::context::{Call, Context, ListenerKind};
 use crate::api::{forward, permissions};
-use crate::client::identity;
-use crate::client::mirrors::link::{OWNER, is_secret};
-use crate::client::mirrors::many::{ASK_ALONE, SEND_ALONE, TOPICS_MAX};
-use crate::client::mirrors::state::Stored;
-use crate::client::mirrors::{
+use vltava_client::identity;
+use vltava_client::mirrors::link::{OWNER, is_secret};
+use vltava_client::mirrors::many::{ASK_ALONE, SEND_ALONE, TOPICS_MAX};
+use vltava_client::mirrors::state::Stored;
+use vltava_client::mirrors::{
     ACTION, LINK, PREVIEW, REPORT, TOPIC, TRUNCATE, entry_of, resource_with,
 };
-use crate::error::{ApiError, ErrorCode};
-use crate::metadata::{Image, mirrors};
-use crate::types::host_port;
-use crate::wire::messages::describe_configs::{
+use vltava_metadata::{Image, mirrors};
+use vltava_protocol::error::{ApiError, ErrorCode};
+use vltava_protocol::types::host_port;
+use vltava_protocol::wire::messages::describe_configs::{
     DescribeConfigsRequest, DescribeConfigsResource, DescribeConfigsResourceResult,
     DescribeConfigsResponse, DescribeConfigsResult,
 };
-use crate::wire::messages::incremental_alter_configs::{
+use vltava_protocol::wire::messages::incremental_alter_configs::{
     AlterConfigsResource, AlterConfigsResourceResponse, IncrementalAlterConfigsRequest,
     IncrementalAlterConfigsResponse,
 };

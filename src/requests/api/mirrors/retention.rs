@@ -1,10 +1,10 @@
 //! The settings by which a topic deletes records, here or at the source, and their comparison. Pure.
 
-use crate::client::mirrors::link::Link;
-use crate::config::LogConfig;
-use crate::metadata::configs::ResourceType;
-use crate::types::Millis;
-use crate::wire::messages::describe_configs::{
+use vltava_client::mirrors::link::Link;
+use vltava_config::LogConfig;
+use vltava_metadata::configs::ResourceType;
+use vltava_protocol::types::Millis;
+use vltava_protocol::wire::messages::describe_configs::{
     DescribeConfigsRequest, DescribeConfigsResource, DescribeConfigsResponse,
 };
 

@@ -10,12 +10,12 @@ use super::leading::{self, Halt, Led};
 use super::machine;
 use super::tombstones::CaughtUp;
 use crate::api::context::Context;
-use crate::client::mirrors::state::{Phase, Point, Stop, Stored};
-use crate::log::Log;
-use crate::log::append::PendingAppend;
-use crate::log::producers::Origin;
-use crate::together::together;
-use crate::types::Millis;
+use vltava_client::mirrors::state::{Phase, Point, Stop, Stored};
+use vltava_log::Log;
+use vltava_log::append::PendingAppend;
+use vltava_log::producers::Origin;
+use vltava_protocol::types::Millis;
+use vltava_runtime::together::together;
 
 /// The pause between two rounds while a partition is not settled.
 const PAUSE: Duration = Duration::from_millis(50);

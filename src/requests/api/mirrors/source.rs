@@ -9,17 +9,17 @@ use tokio::task::JoinSet;
 use super::machine;
 use super::topic_settings::Changes;
 use crate::api::context::Context;
-use crate::client::mirrors::link::{BOOTSTRAP, Link};
-use crate::client::mirrors::state::{Described, Mirror, Phase, Point, Stored, plain_reason};
-use crate::client::{self, ClientError, Cluster, Protection, Route, Security};
-use crate::config::{Config, java_switch};
-use crate::error::{ApiError, ErrorCode};
-use crate::metadata::topics::TopicImage;
-use crate::metadata::{Image, mirrors};
-use crate::sasl::{self, Login, Mechanism};
-use crate::tls;
-use crate::types::list_items;
-use crate::wire::messages::metadata::{MetadataResponse, MetadataResponseTopic};
+use vltava_client::mirrors::link::{BOOTSTRAP, Link};
+use vltava_client::mirrors::state::{Described, Mirror, Phase, Point, Stored, plain_reason};
+use vltava_client::{ClientError, Cluster, Protection, Route, Security};
+use vltava_config::{Config, java_switch};
+use vltava_metadata::topics::TopicImage;
+use vltava_metadata::{Image, mirrors};
+use vltava_network::sasl::{self, Login, Mechanism};
+use vltava_network::tls;
+use vltava_protocol::error::{ApiError, ErrorCode};
+use vltava_protocol::types::list_items;
+use vltava_protocol::wire::messages::metadata::{MetadataResponse, MetadataResponseTopic};
 
 /// How long the source may take to accept a connection, or to name its leaders.
 const PATIENCE: Duration = Duration::from_secs(3);
@@ -61,33 +61,36 @@ pub(super) fn user(link: &Link) -> Option<String> {
 }
 
 /// The settings of connections over `link`.
-pub(super) async fn settings(context: &Context, link: &Link) -> Result<client::Settings, String> {
+pub(super) async fn settings(
+    context: &Context,
+    link: &Link,
+) -> Result<vltava_client::Settings, String> {
     let (owned, config) = (link.clone(), context.config.load_full());
-    let loading = crate::blocking::spawn_blocking(move || security(&owned, &config));
+    let loading = vltava_runtime::blocking::spawn_blocking(move || security(&owned, &config));
     let security = loading.await.map_err(|_| "The settings cannot be read.".to_owned())??;
-    Ok(client::Settings {
+    Ok(vltava_client::Settings {
         client_id: format!("mirror-{}-{}", link.name, context.node_id),
         connect_timeout_ms: 3_000,
         request_timeout_ms: 30_000,
         route: Route { transport: context.mirrors.transport.clone(), security },
-        ..client::Settings::default()
+        ..vltava_client::Settings::default()
     })
 }
 
 /// The source as a client sees it. Nothing is connected yet.
-pub(super) fn cluster(link: &Link, settings: client::Settings) -> Cluster {
+pub(super) fn cluster(link: &Link, settings: vltava_client::Settings) -> Cluster {
     cluster_at(link.get(BOOTSTRAP).unwrap_or_default(), settings)
 }
 
-fn cluster_at(bootstrap: &str, settings: client::Settings) -> Cluster {
-    let settings = client::Settings { request_timeout_ms: 5_000, ..settings };
+fn cluster_at(bootstrap: &str, settings: vltava_client::Settings) -> Cluster {
+    let settings = vltava_client::Settings { request_timeout_ms: 5_000, ..settings };
     Cluster::new(bootstrap, settings, PATIENCE)
 }
 
 /// The source, connected at the first of its addresses that answers. All are tried at once, and only once.
 pub(super) async fn greeted(
     link: &Link,
-    settings: client::Settings,
+    settings: vltava_client::Settings,
 ) -> Result<Cluster, ClientError> {
     let mut attempts = JoinSet::new();
     for address in list_items(link.get(BOOTSTRAP).unwrap_or_default()).take(GREETED_MAX) {
@@ -216,7 +219,7 @@ impl Opened {
             let topics = &self.metadata.topics;
             let only =
                 topics.first().filter(|_| topics.len() == 1).and_then(|it| it.name.as_deref());
-            let all = match client::mirrors::stored(&mut self.source, only).await {
+            let all = match vltava_client::mirrors::stored(&mut self.source, only).await {
                 Err(ClientError::Unsupported(_)) => Vec::new(),
                 found => found?,
             };

@@ -5,11 +5,11 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use crate::client::{ClientError, Cluster, Connection};
-use crate::error::ErrorCode;
-use crate::types::{LeaderEpoch, NodeId, PartitionId};
-use crate::wire::messages::metadata::{MetadataRequest, MetadataResponse};
-use crate::wire::messages::offset_for_leader_epoch::{
+use vltava_client::{ClientError, Cluster, Connection};
+use vltava_protocol::error::ErrorCode;
+use vltava_protocol::types::{LeaderEpoch, NodeId, PartitionId};
+use vltava_protocol::wire::messages::metadata::{MetadataRequest, MetadataResponse};
+use vltava_protocol::wire::messages::offset_for_leader_epoch::{
     OffsetForLeaderEpochRequest, OffsetForLeaderPartition, OffsetForLeaderTopic,
 };
 
@@ -85,12 +85,12 @@ mod tests {
     use std::time::Duration;
 
     use super::*;
-    use crate::client::{Settings, testing};
-    use crate::wire::api_key::ApiKey;
-    use crate::wire::messages::metadata::{
+    use vltava_client::{Settings, testing};
+    use vltava_protocol::wire::api_key::ApiKey;
+    use vltava_protocol::wire::messages::metadata::{
         MetadataResponseBroker, MetadataResponsePartition, MetadataResponseTopic,
     };
-    use crate::wire::messages::offset_for_leader_epoch::{
+    use vltava_protocol::wire::messages::offset_for_leader_epoch::{
         EpochEndOffset, OffsetForLeaderEpochResponse, OffsetForLeaderTopicResult,
     };
 

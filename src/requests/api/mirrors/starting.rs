@@ -3,14 +3,16 @@
 use super::source::{Opened, Plan, refused, unanswered};
 use super::topic_settings::{self, Extent, Rules, Theirs};
 use crate::api::context::Context;
-use crate::client::mirrors::link::{Link, REMOTE_TOPICS, remote_kind};
-use crate::client::{ClientError, Cluster, identity};
-use crate::config::master_key;
-use crate::error::ApiError;
-use crate::metadata::Image;
-use crate::metadata::configs::ResourceType;
-use crate::metadata::own_settings::ENCRYPTION_KEY;
-use crate::wire::messages::describe_configs::{DescribeConfigsRequest, DescribeConfigsResource};
+use vltava_client::mirrors::link::{Link, REMOTE_TOPICS, remote_kind};
+use vltava_client::{ClientError, Cluster, identity};
+use vltava_config::master_key;
+use vltava_metadata::Image;
+use vltava_metadata::configs::ResourceType;
+use vltava_metadata::own_settings::ENCRYPTION_KEY;
+use vltava_protocol::error::ApiError;
+use vltava_protocol::wire::messages::describe_configs::{
+    DescribeConfigsRequest, DescribeConfigsResource,
+};
 
 /// The plan of each of `names`, in their order.
 pub(super) async fn plan_all(

@@ -15,15 +15,15 @@ use super::leading::{Halt, Led};
 use super::retention::{self, Retention};
 use super::source::Plan;
 use crate::api::context::Context;
-use crate::client::mirrors::link::FOLLOW_LOSSES;
-use crate::client::mirrors::state::Point;
-use crate::client::offsets::{self, EARLIEST, LATEST};
-use crate::client::{ClientError, Cluster, Connection};
-use crate::config::LogConfig;
-use crate::error::ErrorCode;
-use crate::faults::is_planted;
-use crate::metadata::{Image, mirrors};
-use crate::types::{Offset, TopicId, TopicPartition};
+use vltava_client::mirrors::link::FOLLOW_LOSSES;
+use vltava_client::mirrors::state::Point;
+use vltava_client::offsets::{self, EARLIEST, LATEST};
+use vltava_client::{ClientError, Cluster, Connection};
+use vltava_config::LogConfig;
+use vltava_metadata::{Image, mirrors};
+use vltava_protocol::error::ErrorCode;
+use vltava_protocol::types::{Offset, TopicId, TopicPartition};
+use vltava_runtime::faults::is_planted;
 
 /// Whether topics follow the deletions of their source, as far as one round has asked.
 #[derive(Default)]

@@ -13,16 +13,16 @@ use super::dispatching::refresh_interval;
 use super::leading;
 use super::source::{self, Missing};
 use crate::api::context::Context;
-use crate::client::mirrors::link::Link;
-use crate::client::mirrors::state::{Mirror, Phase, Stop, plain_reason};
-use crate::client::mirrors::{ACTION, REPORT, entry_of, resource_with};
-use crate::client::offsets::{self, LATEST};
-use crate::client::{ClientError, Cluster};
-use crate::metadata::topics::TopicImage;
-use crate::metadata::{Image, mirrors};
-use crate::types::{Offset, TopicPartition};
-use crate::wire::messages::incremental_alter_configs::AlterConfigsResource;
-use crate::wire::messages::metadata::MetadataResponse;
+use vltava_client::mirrors::link::Link;
+use vltava_client::mirrors::state::{Mirror, Phase, Stop, plain_reason};
+use vltava_client::mirrors::{ACTION, REPORT, entry_of, resource_with};
+use vltava_client::offsets::{self, LATEST};
+use vltava_client::{ClientError, Cluster};
+use vltava_metadata::topics::TopicImage;
+use vltava_metadata::{Image, mirrors};
+use vltava_protocol::types::{Offset, TopicPartition};
+use vltava_protocol::wire::messages::incremental_alter_configs::AlterConfigsResource;
+use vltava_protocol::wire::messages::metadata::MetadataResponse;
 
 /// The least and the longest time between two rounds.
 const PAUSES: [Duration; 2] = [Duration::from_millis(50), Duration::from_secs(1)];
@@ -222,7 +222,7 @@ fn next_step(
         None => Err(format!("The source names no end of {place}.")),
     };
     let ends: Vec<_> = topic.places().map(end).collect::<Result<_, _>>()?;
-    let ends = match crate::faults::is_planted("mirror-ends-not-compared") {
+    let ends = match vltava_runtime::faults::is_planted("mirror-ends-not-compared") {
         true => stops.iter().map(|stop| stop.at.offset).collect(),
         false => ends,
     };

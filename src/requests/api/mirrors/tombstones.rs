@@ -11,10 +11,10 @@ use super::checking::has_gaps;
 use super::leading::{Halt, Led};
 use super::retention::Retention;
 use crate::api::context::Context;
-use crate::client::Connection;
-use crate::client::mirrors::link::FOLLOW_LOSSES;
-use crate::client::mirrors::state::Point;
-use crate::types::{Millis, Offset};
+use vltava_client::Connection;
+use vltava_client::mirrors::link::FOLLOW_LOSSES;
+use vltava_client::mirrors::state::Point;
+use vltava_protocol::types::{Millis, Offset};
 
 /// The least time between two reports of [`CaughtUp`]. Each raises the partition's leader epoch.
 const REPORT_MIN_MS: Millis = 300_000;
@@ -111,7 +111,9 @@ impl Guard {
             let is_due = must_report(led, &led.progress.lock().caught_up);
             return if is_due { Err(led.raise(0)) } else { Ok(()) };
         }
-        if !has_gaps(records, end) || crate::faults::is_planted("mirror-outlasts-tombstones") {
+        if !has_gaps(records, end)
+            || vltava_runtime::faults::is_planted("mirror-outlasts-tombstones")
+        {
             return Ok(());
         }
         let ours = Retention::of(&led.replica.settings().config);

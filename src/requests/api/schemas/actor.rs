@@ -17,10 +17,10 @@ use super::topic::{self, Place};
 use super::writer::{Failure, Step, Writer, Written};
 use super::{Asked, CATCH_UP_MAX, JOBS_MAX, envelope, reader};
 use crate::api::context::Context;
-use crate::client::{Connection, Pool, identity};
-use crate::error::{ApiError, ErrorCode};
-use crate::supervision::{DeathWatch, Stop};
-use crate::transport::Admission;
+use vltava_client::{Connection, Pool, identity};
+use vltava_network::transport::Admission;
+use vltava_protocol::error::{ApiError, ErrorCode};
+use vltava_runtime::supervision::{DeathWatch, Stop};
 
 /// How long a change may take. This is longer than the controller needs to replace a leader that has died.
 const CHANGE_MAX: Duration = Duration::from_secs(15);

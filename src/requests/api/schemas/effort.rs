@@ -7,10 +7,10 @@ use tokio::time::{Instant, sleep};
 
 use super::{Asked, Caller, Loaded, broken};
 use crate::api::context::Context;
-use crate::http::{Job, Share};
-use crate::principal::Principal;
-use crate::quota::{Client, Kind};
-use crate::registry::{Answer, Outcome};
+use vltava_network::http::{Job, Share};
+use vltava_protocol::principal::Principal;
+use vltava_quotas::{Client, Kind};
+use vltava_registry::{Answer, Outcome};
 
 /// The memory of one schema with its references, on a node of 512 MiB. Each text within the limit of size fits.
 pub(super) const WEIGHT_MAX: usize = 80 << 20;

@@ -39,15 +39,15 @@ use tokio::sync::{Mutex, Notify, mpsc, oneshot, watch};
 use tokio::time::timeout;
 
 use super::context::Context;
-use crate::client::{Cluster, Route, Settings};
-use crate::http::{self, Budget, Pool, Share, Workers};
-use crate::metrics::Family;
-use crate::principal::Principal;
-use crate::registry::{self, Answer, Outcome, Request, Setup, State};
-use crate::types::{Offset, TopicId};
 use actor::Job;
 use effort::Effort;
 use rights::Acls;
+use vltava_client::{Cluster, Route, Settings};
+use vltava_metrics::Family;
+use vltava_network::http::{self, Budget, Pool, Share, Workers};
+use vltava_protocol::principal::Principal;
+use vltava_protocol::types::{Offset, TopicId};
+use vltava_registry::{Answer, Outcome, Request, Setup, State};
 
 /// The memory of the state from which on changes that add to it are refused, unless an eighth of the node's is less.
 const STATE_BYTES_MAX: usize = 512 << 20;
@@ -218,7 +218,7 @@ impl Asked {
         let level = config.schema_registry_compatibility_level();
         let bytes_max = STATE_BYTES_MAX.min(context.schemas.budget.memory() / 8);
         let setup = Setup { cluster_id: &context.cluster_id, level, bytes_max };
-        registry::answer(state, setup, &Acls::new(context, self, effort), &self.request)
+        vltava_registry::answer(state, setup, &Acls::new(context, self, effort), &self.request)
     }
 }
 

@@ -12,17 +12,17 @@ use tokio::time::{Instant, sleep, sleep_until, timeout};
 use super::Loaded;
 use super::topic::{self, Place};
 use crate::api::context::Context;
-use crate::blocking::spawn_blocking;
-use crate::client::offsets::{EARLIEST, LATEST};
-use crate::client::{Connection, Pool};
-use crate::error::{ApiError, ErrorCode};
-use crate::logging::Seldom;
-use crate::types::{Millis, Offset};
-use crate::wire::messages::fetch::{FetchPartition, FetchRequest, FetchTopic};
-use crate::wire::messages::list_offsets::{
+use vltava_client::offsets::{EARLIEST, LATEST};
+use vltava_client::{Connection, Pool};
+use vltava_protocol::error::{ApiError, ErrorCode};
+use vltava_protocol::types::{Millis, Offset};
+use vltava_protocol::wire::messages::fetch::{FetchPartition, FetchRequest, FetchTopic};
+use vltava_protocol::wire::messages::list_offsets::{
     ListOffsetsPartition, ListOffsetsRequest, ListOffsetsTopic,
 };
-use crate::wire::records::{RecordsError, split};
+use vltava_protocol::wire::records::{RecordsError, split};
+use vltava_runtime::blocking::spawn_blocking;
+use vltava_runtime::logging::Seldom;
 
 /// The most bytes of one read.
 const READ_BYTES: i32 = 4 << 20;

@@ -13,12 +13,12 @@ use super::{Asked, Caller};
 use crate::api::authorize::{AUDIT, host_of};
 use crate::api::context::Context;
 use crate::audit::Event;
-use crate::controller::names;
-use crate::http::Job;
-use crate::metadata::Image;
-use crate::registry::{Need, Rights};
-use crate::security::authorizer::{Action, Authorizer, Rule, Subject};
-use crate::security::vocabulary::{CLUSTER_NAME, OnOneLine, Operation, ResourceType};
+use vltava_controller::names;
+use vltava_metadata::Image;
+use vltava_network::http::Job;
+use vltava_registry::{Need, Rights};
+use vltava_security::authorizer::{Action, Authorizer, Rule, Subject};
+use vltava_security::vocabulary::{CLUSTER_NAME, OnOneLine, Operation, ResourceType};
 
 /// The rights of one request's sender.
 pub(super) struct Acls<'a> {

@@ -5,13 +5,13 @@ use std::sync::Arc;
 
 use crate::api::auto_create::wait_until_known;
 use crate::api::context::Context;
-use crate::client::{ClientError, Connection, Pool, Settings};
-use crate::controller::internal_topics::schemas_topic;
-use crate::error::{ApiError, ErrorCode};
-use crate::metadata::configs::ResourceType;
-use crate::metadata::topics::TopicImage;
-use crate::types::{LeaderEpoch, NodeId, TopicIdPartition, host_port};
-use crate::wire::messages::create_topics::CreateTopicsRequest;
+use vltava_client::{ClientError, Connection, Pool, Settings};
+use vltava_controller::internal_topics::schemas_topic;
+use vltava_metadata::configs::ResourceType;
+use vltava_metadata::topics::TopicImage;
+use vltava_protocol::error::{ApiError, ErrorCode};
+use vltava_protocol::types::{LeaderEpoch, NodeId, TopicIdPartition, host_port};
+use vltava_protocol::wire::messages::create_topics::CreateTopicsRequest;
 
 /// The start of the client ids with which brokers ask the leader of the topic.
 pub(in crate::api) const CLIENT_PREFIX: &str = "vltava-schemas-";

@@ -9,11 +9,11 @@ use bytes::Bytes;
 
 use super::Store;
 use crate::api::context::Context;
-use crate::config::NameStrategy;
-use crate::error::ErrorCode;
-use crate::http::Job;
-use crate::registry::{Strategy, Unparsed, Validator};
-use crate::wire::records::{self, Options, Record, Rejected, Validated};
+use vltava_config::NameStrategy;
+use vltava_network::http::Job;
+use vltava_protocol::error::ErrorCode;
+use vltava_protocol::wire::records::{self, Options, Record, Rejected, Validated};
+use vltava_registry::{Strategy, Unparsed, Validator};
 
 /// The things that a final check needs.
 pub(in crate::api) enum Lack {

@@ -14,13 +14,13 @@ use super::effort::{Effort, LIGHT_TIME_MAX, LIGHT_WEIGHT_MAX};
 use super::topic::Place;
 use super::{Asked, Loaded, broken};
 use crate::api::context::Context;
-use crate::error::{ApiError, ErrorCode};
-use crate::http::Job;
-use crate::partition::append::Append;
-use crate::partition::replica::Replica;
-use crate::registry::{Answer, Outcome, Record};
-use crate::types::Offset;
-use crate::wire::records::{BatchBuilder, check};
+use vltava_network::http::Job;
+use vltava_protocol::error::{ApiError, ErrorCode};
+use vltava_protocol::types::Offset;
+use vltava_protocol::wire::records::{BatchBuilder, check};
+use vltava_registry::{Answer, Outcome, Record};
+use vltava_replicas::partition::append::Append;
+use vltava_replicas::partition::replica::Replica;
 
 /// The answer to a change, with the offset behind its records.
 pub(super) type Written = Result<(Answer, Offset), Failure>;

@@ -26,9 +26,9 @@ use std::collections::{HashMap, HashSet};
 use std::sync::Arc;
 
 use self::sleepers::Sleepers;
-use crate::error::ErrorCode;
-use crate::log::news::{News, Slot, Subscription};
-use crate::types::TopicIdPartition;
+use vltava_log::news::{News, Slot, Subscription};
+use vltava_protocol::error::ErrorCode;
+use vltava_protocol::types::TopicIdPartition;
 
 /// The epoch of a request that starts a session.
 const INITIAL_EPOCH: i32 = 0;

@@ -3,8 +3,8 @@
 use std::collections::{BTreeSet, HashMap};
 use std::sync::Arc;
 
-use crate::log::news::{Level, News, Slot, Subscription};
-use crate::types::TopicIdPartition;
+use vltava_log::news::{Level, News, Slot, Subscription};
+use vltava_protocol::types::TopicIdPartition;
 
 /// See the module.
 #[derive(Debug, Default)]

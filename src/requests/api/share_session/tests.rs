@@ -1,8 +1,8 @@
 //! Share sessions over several requests.
 
 use super::*;
-use crate::log::waiters::{Waiters, Watch};
-use crate::types::Uuid;
+use vltava_log::waiters::{Waiters, Watch};
+use vltava_protocol::types::Uuid;
 
 const MANY: usize = 10;
 

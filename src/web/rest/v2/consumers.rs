@@ -13,16 +13,9 @@ use serde_json::value::RawValue;
 use tokio::sync::{OwnedSemaphorePermit, Semaphore, mpsc, oneshot, watch};
 use tokio::time::{Instant, sleep, timeout};
 
-use crate::catalog::escaped;
-use crate::client::cluster::CoordinatorKind;
-use crate::client::consumer::{Reset, Settings, Start, Subject};
-use crate::client::offsets::{EARLIEST, LATEST};
-use crate::config::Config;
 use crate::door::Door;
 use crate::door::logins::Login;
 use crate::door::rights_differ_by_host;
-use crate::java::Pattern;
-use crate::principal::Principal;
 use crate::rest::call::{Answer, Call, number};
 use crate::rest::clients::CLIENT_ID;
 use crate::rest::failure::Failure;
@@ -30,7 +23,14 @@ use crate::rest::instance_actor::{Instance, Order, Reply, no_records};
 use crate::rest::payload::Embedded;
 use crate::rest::room::Few;
 use crate::rest::time::Time;
-use crate::types::{Offset, PartitionId, TopicPartition, Uuid};
+use vltava_client::cluster::CoordinatorKind;
+use vltava_client::consumer::{Reset, Settings, Start, Subject};
+use vltava_client::offsets::{EARLIEST, LATEST};
+use vltava_config::Config;
+use vltava_protocol::java::Pattern;
+use vltava_protocol::principal::Principal;
+use vltava_protocol::types::{Offset, PartitionId, TopicPartition, Uuid};
+use vltava_schemas::catalog::escaped;
 
 /// A user with so many instances gets none of the last quarter of the places.
 const FEW_INSTANCES: usize = 8;

@@ -7,15 +7,15 @@ use serde::Deserialize;
 use serde_json::json;
 use serde_json::value::RawValue;
 
-use crate::catalog::{Choice, Naming, Part};
-use crate::http::Job;
 use crate::local_registry::Schemas;
 use crate::rest::call::{Answer, Call};
 use crate::rest::failure::Failure;
 use crate::rest::payload::{Effort, Embedded, Encoder};
 use crate::rest::producer::{Outgoing, Target, Written};
 use crate::rest::room::Few;
-use crate::types::{Millis, PartitionId};
+use vltava_network::http::Job;
+use vltava_protocol::types::{Millis, PartitionId};
+use vltava_schemas::catalog::{Choice, Naming, Part};
 
 #[derive(Deserialize)]
 #[serde(deny_unknown_fields)]

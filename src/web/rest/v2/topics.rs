@@ -6,8 +6,8 @@ use crate::rest::call::{Answer, Call};
 use crate::rest::failure::Failure;
 use crate::rest::v3::configs::{self, Owner};
 use crate::rest::v3::topics::{all, bounds, found, partition_of};
-use crate::types::PartitionId;
-use crate::wire::messages::metadata::{MetadataResponsePartition, MetadataResponseTopic};
+use vltava_protocol::types::PartitionId;
+use vltava_protocol::wire::messages::metadata::{MetadataResponsePartition, MetadataResponseTopic};
 
 pub(super) async fn brokers(call: &Call<'_>) -> Result<Answer, Failure> {
     Ok(json!({"brokers": call.client().await?.cluster().node_ids().await?}).into())

@@ -4,14 +4,14 @@ use serde::Deserialize;
 use serde_json::{Value, json};
 
 use super::links::Links;
-use crate::catalog::escaped;
 use crate::rest::call::{Answer, Call};
 use crate::rest::failure::{Failure, check};
 use crate::rest::room::Few;
-use crate::security::vocabulary::{Operation, PatternType, PermissionType, ResourceType};
-use crate::wire::messages::create_acls::{AclCreation, CreateAclsRequest};
-use crate::wire::messages::delete_acls::{DeleteAclsFilter, DeleteAclsRequest};
-use crate::wire::messages::describe_acls::DescribeAclsRequest;
+use vltava_protocol::wire::messages::create_acls::{AclCreation, CreateAclsRequest};
+use vltava_protocol::wire::messages::delete_acls::{DeleteAclsFilter, DeleteAclsRequest};
+use vltava_protocol::wire::messages::describe_acls::DescribeAclsRequest;
+use vltava_schemas::catalog::escaped;
+use vltava_security::vocabulary::{Operation, PatternType, PermissionType, ResourceType};
 
 /// The fields of an ACL, which are also the parameters of a filter.
 const FIELDS: [&str; 7] = [

@@ -7,15 +7,15 @@ use serde_json::{Value, json};
 
 use super::links::{Links, Place};
 use super::topics;
-use crate::client::{Cluster, Connection};
 use crate::rest::call::{Answer, Call};
 use crate::rest::failure::{Failure, check};
 use crate::rest::room::Few;
-use crate::types::NodeId;
-use crate::wire::messages::describe_configs::{
+use vltava_client::{Cluster, Connection};
+use vltava_protocol::types::NodeId;
+use vltava_protocol::wire::messages::describe_configs::{
     DescribeConfigsRequest, DescribeConfigsResource, DescribeConfigsResourceResult as Config,
 };
-use crate::wire::messages::incremental_alter_configs::{
+use vltava_protocol::wire::messages::incremental_alter_configs::{
     AlterConfigsResource, AlterableConfig, IncrementalAlterConfigsRequest,
 };
 

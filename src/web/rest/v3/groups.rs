@@ -5,13 +5,13 @@ use std::collections::{BTreeMap, BTreeSet};
 use serde_json::{Value, json};
 
 use super::links::{Links, Place};
-use crate::client::Cluster;
-use crate::client::offsets::{LATEST, committed, list_offsets};
 use crate::members::{self, Member};
 use crate::rest::call::{Answer, Call, number};
 use crate::rest::failure::Failure;
-use crate::types::{NodeId, Offset, TopicPartition};
-use crate::wire::messages::list_groups::ListedGroup;
+use vltava_client::Cluster;
+use vltava_client::offsets::{LATEST, committed, list_offsets};
+use vltava_protocol::types::{NodeId, Offset, TopicPartition};
+use vltava_protocol::wire::messages::list_groups::ListedGroup;
 
 struct Group {
     listed: ListedGroup,

@@ -4,11 +4,11 @@ use std::fmt::Display;
 
 use serde_json::{Value, json};
 
-use crate::catalog::escaped;
-use crate::http::{Held, Share};
 use crate::rest::call::{Answer, Call};
 use crate::rest::failure::Failure;
-use crate::types::{NodeId, PartitionId};
+use vltava_network::http::{Held, Share};
+use vltava_protocol::types::{NodeId, PartitionId};
+use vltava_schemas::catalog::escaped;
 
 /// The longest list, in bytes, unless a user's share is less.
 const LIST_BYTES_MAX: usize = 64 << 20;

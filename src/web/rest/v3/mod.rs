@@ -12,10 +12,10 @@ use serde_json::{Value, json};
 
 use super::call::{Answer, Call, number};
 use super::failure::Failure;
-use crate::types::NodeId;
-use crate::wire::messages::describe_cluster::DescribeClusterBroker;
 use configs::Owner;
 use links::{Links, Place};
+use vltava_protocol::types::NodeId;
+use vltava_protocol::wire::messages::describe_cluster::DescribeClusterBroker;
 
 pub(super) fn check_cluster(call: &Call<'_>, id: &str) -> Result<(), Failure> {
     match id == call.shared.registry.cluster_id() {

@@ -17,11 +17,8 @@ use tokio::sync::mpsc;
 use tokio::time::{Instant, timeout};
 
 use super::splitter::Splitter;
-use crate::api::schemas::Caller;
-use crate::catalog::{Choice, HELD_BYTES_MAX, Naming, Part};
 use crate::door::logins::Login;
 use crate::door::ticket::{cost, wait_for};
-use crate::http::{Held, Job, Share, Upload, check_start, make_room};
 use crate::local_registry::Schemas;
 use crate::rest::call::{Answer, Call, STREAM_MAX, from_json, no_body};
 use crate::rest::failure::Failure;
@@ -30,7 +27,10 @@ use crate::rest::producer::{Outgoing, Target, Written};
 use crate::rest::room::{self, BODY_MAX, Few};
 use crate::rest::time::{self, Time};
 use crate::rest::{CALL_MAX, Shared};
-use crate::types::{Millis, PartitionId};
+use vltava_network::http::{Held, Job, Share, Upload, check_start, make_room};
+use vltava_protocol::types::{Millis, PartitionId};
+use vltava_requests::api::schemas::Caller;
+use vltava_schemas::catalog::{Choice, HELD_BYTES_MAX, Naming, Part};
 
 /// The most records and bytes of a stream that are written together, and how long the first waits for more.
 const GROUP_RECORDS: usize = 1_000;

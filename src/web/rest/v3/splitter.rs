@@ -3,7 +3,7 @@
 use crate::rest::call::BOM;
 use crate::rest::failure::Failure;
 use crate::rest::room::{BODY_BYTES_MAX, too_long};
-use crate::schema::Quoting;
+use vltava_schemas::Quoting;
 
 /// See the module.
 #[derive(Default)]

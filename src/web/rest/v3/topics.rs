@@ -7,23 +7,25 @@ use serde::Deserialize;
 use serde_json::{Value, json};
 
 use super::links::{Links, Place};
-use crate::client::Cluster;
-use crate::client::cluster::Pause;
-use crate::client::offsets::{EARLIEST, LATEST, list_offsets};
 use crate::rest::call::{Answer, Call, number};
 use crate::rest::failure::{Failure, check};
 use crate::rest::room::Few;
-use crate::security::vocabulary::Operation;
-use crate::types::{NodeId, Offset, PartitionId, TopicPartition};
-use crate::wire::messages::create_partitions::{CreatePartitionsRequest, CreatePartitionsTopic};
-use crate::wire::messages::create_topics::{
+use vltava_client::Cluster;
+use vltava_client::cluster::Pause;
+use vltava_client::offsets::{EARLIEST, LATEST, list_offsets};
+use vltava_protocol::types::{NodeId, Offset, PartitionId, TopicPartition};
+use vltava_protocol::wire::messages::create_partitions::{
+    CreatePartitionsRequest, CreatePartitionsTopic,
+};
+use vltava_protocol::wire::messages::create_topics::{
     CreatableReplicaAssignment, CreatableTopic, CreatableTopicConfig, CreateTopicsRequest,
 };
-use crate::wire::messages::delete_topics::{DeleteTopicState, DeleteTopicsRequest};
-use crate::wire::messages::list_partition_reassignments::ListPartitionReassignmentsRequest;
-use crate::wire::messages::metadata::{
+use vltava_protocol::wire::messages::delete_topics::{DeleteTopicState, DeleteTopicsRequest};
+use vltava_protocol::wire::messages::list_partition_reassignments::ListPartitionReassignmentsRequest;
+use vltava_protocol::wire::messages::metadata::{
     MetadataRequest, MetadataRequestTopic, MetadataResponsePartition, MetadataResponseTopic,
 };
+use vltava_security::vocabulary::Operation;
 
 /// How long a change may take, in ms.
 const CHANGE_MS: i32 = 10_000;

@@ -1,15 +1,15 @@
 //! Copies ACLs and quotas. None is removed: an entry does not tell whether an operator has made it here.
 
 use super::{BATCH, Ended, Round, at_home, at_source, machine};
-use crate::client::ClientError;
-use crate::metadata::acls::Acl;
-use crate::metadata::quotas::QuotaEntity;
-use crate::wire::messages::alter_client_quotas::{
+use vltava_client::ClientError;
+use vltava_metadata::acls::Acl;
+use vltava_metadata::quotas::QuotaEntity;
+use vltava_protocol::wire::messages::alter_client_quotas::{
     AlterClientQuotasRequest, EntityData, EntryData, OpData,
 };
-use crate::wire::messages::create_acls::{AclCreation, CreateAclsRequest};
-use crate::wire::messages::describe_acls::DescribeAclsRequest;
-use crate::wire::messages::describe_client_quotas::DescribeClientQuotasRequest;
+use vltava_protocol::wire::messages::create_acls::{AclCreation, CreateAclsRequest};
+use vltava_protocol::wire::messages::describe_acls::DescribeAclsRequest;
+use vltava_protocol::wire::messages::describe_client_quotas::DescribeClientQuotasRequest;
 
 /// The value of a filter's field that matches all ACLs.
 const ANY: i8 = 1;

@@ -2,23 +2,23 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use crate::client::cluster::{CoordinatorKind, Pause};
-use crate::client::mirrors::link::Filter;
-use crate::client::offsets::{self, Committed, Committer, Positions};
-use crate::client::{ClientError, Cluster};
-use crate::error::ErrorCode;
-use crate::types::{NONE, OFFSETS_TOPIC, TopicPartition, by_topic, host_port};
-use crate::wire::messages::alter_share_group_offsets::{
+use vltava_client::cluster::{CoordinatorKind, Pause};
+use vltava_client::mirrors::link::Filter;
+use vltava_client::offsets::{self, Committed, Committer, Positions};
+use vltava_client::{ClientError, Cluster};
+use vltava_protocol::error::ErrorCode;
+use vltava_protocol::types::{NONE, OFFSETS_TOPIC, TopicPartition, by_topic, host_port};
+use vltava_protocol::wire::messages::alter_share_group_offsets::{
     AlterShareGroupOffsetsRequest, AlterShareGroupOffsetsRequestPartition,
     AlterShareGroupOffsetsRequestTopic,
 };
-use crate::wire::messages::describe_share_group_offsets::{
+use vltava_protocol::wire::messages::describe_share_group_offsets::{
     DescribeShareGroupOffsetsRequest, DescribeShareGroupOffsetsRequestGroup,
     DescribeShareGroupOffsetsResponse,
 };
-use crate::wire::messages::find_coordinator::FindCoordinatorRequest;
-use crate::wire::messages::list_groups::ListGroupsRequest;
-use crate::wire::messages::offset_fetch::{
+use vltava_protocol::wire::messages::find_coordinator::FindCoordinatorRequest;
+use vltava_protocol::wire::messages::list_groups::ListGroupsRequest;
+use vltava_protocol::wire::messages::offset_fetch::{
     OffsetFetchRequest, OffsetFetchRequestGroup, OffsetFetchResponseGroup,
 };
 

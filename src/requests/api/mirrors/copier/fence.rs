@@ -10,10 +10,10 @@ use tokio::time::{Instant, timeout};
 
 use super::{BATCH, Ended, Mirrored};
 use crate::api::context::Context;
-use crate::client::mirrors::{REPORT, resource_with};
-use crate::metadata::mirrors;
-use crate::types::TopicId;
-use crate::wire::messages::incremental_alter_configs::IncrementalAlterConfigsRequest;
+use vltava_client::mirrors::{REPORT, resource_with};
+use vltava_metadata::mirrors;
+use vltava_protocol::types::TopicId;
+use vltava_protocol::wire::messages::incremental_alter_configs::IncrementalAlterConfigsRequest;
 
 /// How long a confirmation counts. It is far less than the time until another broker is the steward.
 const LEASE: Duration = Duration::from_millis(500);

@@ -11,13 +11,13 @@ use super::machine::{self, Arrived, Ceiling, Written};
 use super::{BATCH, Ended, Mirrored, Occasion, Round, at_home, at_source};
 use crate::api::context::Context;
 use crate::api::mirrors::leading;
-use crate::client::mirrors::link::Link;
-use crate::client::mirrors::state::{Phase, Stored};
-use crate::client::mirrors::{REPORT, resource_with};
-use crate::client::{Cluster, offsets};
-use crate::metadata::topics::TopicImage;
-use crate::metadata::{Image, mirrors};
-use crate::types::{Offset, TopicPartition};
+use vltava_client::mirrors::link::Link;
+use vltava_client::mirrors::state::{Phase, Stored};
+use vltava_client::mirrors::{REPORT, resource_with};
+use vltava_client::{Cluster, offsets};
+use vltava_metadata::topics::TopicImage;
+use vltava_metadata::{Image, mirrors};
+use vltava_protocol::types::{Offset, TopicPartition};
 
 const READ_COMMITTED: i8 = 1;
 

@@ -2,7 +2,7 @@
 
 use std::collections::BTreeMap;
 
-use crate::types::TopicId;
+use vltava_protocol::types::TopicId;
 
 /// The number of partitions that each such topic had, and the controller's reason.
 #[derive(Default)]

@@ -3,11 +3,11 @@
 use std::collections::BTreeMap;
 use std::hash::{DefaultHasher, Hash, Hasher};
 
-use crate::client::mirrors::link::Filter;
-use crate::client::offsets::Committed;
-use crate::metadata::acls::Acl;
-use crate::metadata::quotas::QuotaMap;
-use crate::types::{LeaderEpoch, NONE, Offset, TopicPartition};
+use vltava_client::mirrors::link::Filter;
+use vltava_client::offsets::Committed;
+use vltava_metadata::acls::Acl;
+use vltava_metadata::quotas::QuotaMap;
+use vltava_protocol::types::{LeaderEpoch, NONE, Offset, TopicPartition};
 
 /// The resource types of topics, groups and transactional ids. Rights on a cluster are not for another one.
 const ACL_TYPES: [i8; 3] = [2, 3, 5];
@@ -123,7 +123,7 @@ pub(super) fn quota_changes(mut theirs: QuotaMap, ours: Option<&QuotaMap>) -> Qu
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::client::mirrors::link::Link;
+    use vltava_client::mirrors::link::Link;
 
     fn at(offset: Offset, leader_epoch: LeaderEpoch) -> Committed {
         Committed { offset, leader_epoch, metadata: "m".to_owned() }

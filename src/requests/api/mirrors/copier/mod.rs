@@ -34,14 +34,14 @@ use self::fence::Fence;
 use super::source::{self, Missing};
 use crate::api::context::Context;
 use crate::api::schemas::Registry;
-use crate::client::mirrors::SOURCE_USER;
-use crate::client::mirrors::copier::{Outcome, Part};
-use crate::client::mirrors::link::{Link, QUOTAS, SCHEMAS, SYNC_MS};
-use crate::client::mirrors::state::{Mirror, Phase, plain_reason};
-use crate::client::{ClientError, Cluster};
-use crate::metadata::mirrors;
-use crate::metadata::topics::TopicImage;
-use crate::types::Millis;
+use vltava_client::mirrors::SOURCE_USER;
+use vltava_client::mirrors::copier::{Outcome, Part};
+use vltava_client::mirrors::link::{Link, QUOTAS, SCHEMAS, SYNC_MS};
+use vltava_client::mirrors::state::{Mirror, Phase, plain_reason};
+use vltava_client::{ClientError, Cluster};
+use vltava_metadata::mirrors;
+use vltava_metadata::topics::TopicImage;
+use vltava_protocol::types::Millis;
 
 /// The time limit of a part. The next round goes on with the rest.
 const PART_MAX: Duration = Duration::from_secs(120);

@@ -4,10 +4,12 @@ use std::net::{IpAddr, Ipv4Addr};
 
 use crate::api::context::Call;
 use crate::api::schemas::Caller;
-use crate::client::mirrors::link::{Link, OWNER, REFRESH_MS, SYNC_MS, THROTTLE};
-use crate::client::mirrors::{ACTION, LINK};
-use crate::principal::Principal;
-use crate::wire::messages::incremental_alter_configs::{AlterConfigsResource, AlterableConfig};
+use vltava_client::mirrors::link::{Link, OWNER, REFRESH_MS, SYNC_MS, THROTTLE};
+use vltava_client::mirrors::{ACTION, LINK};
+use vltava_protocol::principal::Principal;
+use vltava_protocol::wire::messages::incremental_alter_configs::{
+    AlterConfigsResource, AlterableConfig,
+};
 
 /// Makes the sender of a change the link's owner. An operator who only slows a link down does not lend it his rights.
 pub(in crate::api::mirrors) fn stamp(call: &Call, resource: &mut AlterConfigsResource) {

@@ -7,14 +7,14 @@ use tokio::time::Instant;
 
 use super::{Ended, Round, at_source, owner};
 use crate::api::schemas::Registry;
-use crate::client::consumer::Chunk;
-use crate::client::mirrors::link::SCHEMAS_TOPIC;
-use crate::client::offsets::{EARLIEST, list_offsets};
-use crate::client::{ClientError, Cluster, requests};
-use crate::error::ErrorCode;
-use crate::registry::State;
-use crate::types::{Offset, TopicId, TopicPartition};
-use crate::wire::messages::fetch::FetchRequest;
+use vltava_client::consumer::Chunk;
+use vltava_client::mirrors::link::SCHEMAS_TOPIC;
+use vltava_client::offsets::{EARLIEST, list_offsets};
+use vltava_client::{ClientError, Cluster, requests};
+use vltava_protocol::error::ErrorCode;
+use vltava_protocol::types::{Offset, TopicId, TopicPartition};
+use vltava_protocol::wire::messages::fetch::FetchRequest;
+use vltava_registry::State;
 
 /// The most memory for the source's schemas, and for one unpacked batch of them.
 const STATE_BYTES_MAX: usize = 256 << 20;

@@ -3,11 +3,11 @@
 use super::fence::is_current;
 use super::{BATCH, Ended, Mirrored, Occasion, Round, at_home, at_source};
 use crate::api::mirrors::topic_settings::{self, Changes, Extent, Rules};
-use crate::client::mirrors::state::Phase;
-use crate::client::mirrors::{Start, many};
-use crate::metadata::configs::ResourceType;
-use crate::metadata::{Image, mirrors};
-use crate::wire::messages::incremental_alter_configs::{
+use vltava_client::mirrors::state::Phase;
+use vltava_client::mirrors::{Start, many};
+use vltava_metadata::configs::ResourceType;
+use vltava_metadata::{Image, mirrors};
+use vltava_protocol::wire::messages::incremental_alter_configs::{
     AlterConfigsResource, AlterableConfig, IncrementalAlterConfigsRequest,
 };
 

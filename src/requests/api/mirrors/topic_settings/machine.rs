@@ -6,11 +6,11 @@
 
 use std::collections::BTreeMap;
 
-use crate::client::mirrors::link::{Filter, Link};
-use crate::config::describe::{ConfigSource, describe_topic};
-use crate::config::{Config, validate_topic_values};
-use crate::metadata::configs::ConfigMap;
-use crate::types::list_items;
+use vltava_client::mirrors::link::{Filter, Link};
+use vltava_config::describe::{ConfigSource, describe_topic};
+use vltava_config::{Config, validate_topic_values};
+use vltava_metadata::configs::ConfigMap;
+use vltava_protocol::types::list_items;
 
 /// The settings that decide which records stay.
 pub(super) const RETAINING: [&str; 6] = [
@@ -173,7 +173,7 @@ impl Rules {
 }
 
 fn is_taken_for_unset(setting: &Setting) -> bool {
-    crate::faults::is_planted("mirror-default-is-unset")
+    vltava_runtime::faults::is_planted("mirror-default-is-unset")
         && setting.origin == ConfigSource::Default.code()
 }
 
@@ -226,9 +226,9 @@ mod tests {
         let ours = [("compression.type", "zstd"), ("retention.ms", "-1")];
         assert_eq!(changes(&source, &ours, Extent::All), "-compression.type");
 
-        crate::faults::plant_here(Some("mirror-default-is-unset"));
+        vltava_runtime::faults::plant_here(Some("mirror-default-is-unset"));
         let mistaken = changes(&month, &month, Extent::All);
-        crate::faults::plant_here(None);
+        vltava_runtime::faults::plant_here(None);
         assert!(mistaken == "-retention.ms" || !cfg!(debug_assertions));
     }
 

@@ -9,11 +9,11 @@ use tokio::time::timeout;
 
 pub(super) use self::machine::{Changes, Extent, Rules, Theirs};
 use self::machine::{PORTABLE, RETAINING, Setting, TIMESTAMP_DIFFERENCE, widest};
-use crate::client::mirrors::link::REMOTE_SWITCHES;
-use crate::client::{ClientError, Cluster};
-use crate::metadata::configs::{ConfigMap, ResourceType};
-use crate::metadata::own_settings::ENCRYPTION_KEY;
-use crate::wire::messages::describe_configs::{
+use vltava_client::mirrors::link::REMOTE_SWITCHES;
+use vltava_client::{ClientError, Cluster};
+use vltava_metadata::configs::{ConfigMap, ResourceType};
+use vltava_metadata::own_settings::ENCRYPTION_KEY;
+use vltava_protocol::wire::messages::describe_configs::{
     DescribeConfigsRequest, DescribeConfigsResource, DescribeConfigsResult,
 };
 

@@ -1,0 +1,121 @@
+//! The facts about a machine that the checks ask for. Changes nothing, and connects to nobody.
+
+use std::io;
+use std::net::{IpAddr, SocketAddr, ToSocketAddrs};
+use std::os::unix::fs::MetadataExt;
+use std::path::Path;
+
+use rustix::fs::{Access, access, statfs, statvfs};
+use rustix::process::{Resource, getrlimit};
+use socket2::{Domain, Protocol, Socket, Type};
+
+use vltava_log::files::Files;
+use vltava_log::files::disk::Disk;
+use vltava_protocol::clock::Clock;
+use vltava_protocol::types::Millis;
+
+/// The kinds of file systems that matter to a log.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) enum FileSystem {
+    /// Memory: gone with the machine's power.
+    Memory,
+    /// The writable layer of a container: gone with the container.
+    Container,
+    /// Another machine's disk.
+    Network,
+    /// Anything else.
+    Disk,
+}
+
+/// The file system under a directory.
+#[derive(Clone, Copy, Debug)]
+pub(super) struct Volume {
+    pub(super) kind: FileSystem,
+    /// Tells one from another.
+    pub(super) device: u64,
+    pub(super) bytes: u64,
+    pub(super) free_bytes: u64,
+}
+
+/// A machine on which a node is about to start.
+pub(super) trait Host {
+    /// The addresses of a host; none if its name is unknown here.
+    fn addresses(&self, host: &str) -> Vec<IpAddr>;
+    /// The name that a node advertises where its configuration has none.
+    fn own_name(&self) -> String;
+    /// Takes a port as a node does, and gives it back at once.
+    fn try_port(&self, address: SocketAddr) -> io::Result<()>;
+    /// The most files that a process may open.
+    fn open_files_max(&self) -> u64;
+    /// The wall clock.
+    fn now(&self) -> Millis;
+    /// Whether the system has set its clock by others; none if it does not say.
+    fn is_clock_set(&self) -> Option<bool>;
+    /// The file system of an existing directory.
+    fn volume(&self, directory: &Path) -> io::Result<Volume>;
+    /// Whether this user may write to an existing directory.
+    fn may_write(&self, directory: &Path) -> bool;
+    /// Whether a process holds the lock file `path`.
+    fn is_locked(&self, path: &Path) -> bool;
+}
+
+/// The machine that this process runs on.
+pub(super) struct System;
+
+impl Host for System {
+    fn addresses(&self, host: &str) -> Vec<IpAddr> {
+        let found = (host, 0).to_socket_addrs();
+        found.map(|all| all.map(|address| address.ip()).collect()).unwrap_or_default()
+    }
+
+    fn own_name(&self) -> String {
+        vltava_runtime::host_name::host_name().to_owned()
+    }
+
+    fn try_port(&self, address: SocketAddr) -> io::Result<()> {
+        let socket = Socket::new(Domain::for_address(address), Type::STREAM, Some(Protocol::TCP))?;
+        socket.set_reuse_address(true)?;
+        if address.is_ipv6() {
+            socket.set_only_v6(false)?;
+        }
+        socket.bind(&address.into())
+    }
+
+    fn open_files_max(&self) -> u64 {
+        // A node raises its own limit up to this one.
+        getrlimit(Resource::Nofile).maximum.unwrap_or(u64::MAX)
+    }
+
+    fn now(&self) -> Millis {
+        Clock::System.now()
+    }
+
+    fn is_clock_set(&self) -> Option<bool> {
+        let folder = Path::new("/run/systemd/timesync");
+        folder.exists().then(|| folder.join("synchronized").exists())
+    }
+
+    fn volume(&self, directory: &Path) -> io::Result<Volume> {
+        let space = statvfs(directory)?;
+        let kind = match statfs(directory)?.f_type {
+            0x0102_1994 => FileSystem::Memory,
+            0x794c_7630 => FileSystem::Container,
+            0x6969 => FileSystem::Network,
+            _ => FileSystem::Disk,
+        };
+        Ok(Volume {
+            kind,
+            device: directory.metadata()?.dev(),
+            bytes: space.f_blocks.saturating_mul(space.f_frsize),
+            free_bytes: space.f_bavail.saturating_mul(space.f_frsize),
+        })
+    }
+
+    fn may_write(&self, directory: &Path) -> bool {
+        access(directory, Access::WRITE_OK | Access::EXEC_OK).is_ok()
+    }
+
+    fn is_locked(&self, path: &Path) -> bool {
+        path.exists() && matches!(Disk.lock(path), Ok(None))
+    }
+}

@@ -1,0 +1,95 @@
+//! The names of modules in `RUST_LOG` and in the lines of the log. Pure.
+//!
+//! Users write `vltava::raft`, where the compiler writes `vltava_raft`. A module keeps its name when it moves in the
+//! source, because names stand in the settings and the searches of operators.
+
+/// The crates whose modules are named without the crate: `vltava::partition` is `vltava_replicas::partition`.
+const UNNAMED_CRATES: [&str; 7] =
+    ["protocol", "runtime", "network", "objects", "replicas", "requests", "web"];
+
+/// The modules whose name does not follow from their path: the name behind `vltava::`, and the path behind `vltava_`.
+const MOVED: &[(&str, &str)] = &[
+    ("cli", "tools"),
+    ("container", "config::container"),
+    ("coordinator", "replicas::coordinator_runtime"),
+    ("encryption", "log::encryption"),
+    ("group", "groups"),
+    ("quota", "quotas"),
+    ("share_coordinator", "share::coordinator"),
+    ("share_partition", "share::partition"),
+    ("sim", "simulator"),
+    ("transaction", "transactions"),
+];
+
+/// The rest of `path` if it is `module` or lies below it.
+fn below<'a>(path: &'a str, module: &str) -> Option<&'a str> {
+    path.strip_prefix(module).filter(|rest| rest.is_empty() || rest.starts_with("::"))
+}
+
+/// The name that the log shows for the target of an event. None if that is no module of Vltava's crates.
+pub(super) fn shown(target: &str) -> Option<String> {
+    let path = target.strip_prefix("vltava_")?;
+    let moved = MOVED.iter().filter_map(|(name, module)| Some((name, below(path, module)?)));
+    if let Some((name, rest)) = moved.min_by_key(|(_, rest)| rest.len()) {
+        return Some(format!("vltava::{name}{rest}"));
+    }
+    let inner = UNNAMED_CRATES.iter().find_map(|name| below(path, name)?.strip_prefix("::"));
+    Some(format!("vltava::{}", inner.unwrap_or(path)))
+}
+
+/// The directives of `RUST_LOG`, and the same for each target that their names stand for.
+pub(super) fn for_targets(directives: &str) -> String {
+    let mut named: Vec<(&str, &str)> = directives
+        .split(',')
+        .filter_map(|directive| directive.trim_start().strip_prefix("vltava::"))
+        .map(|rest| rest.split_at(rest.find(['=', '[']).unwrap_or(rest.len())))
+        .collect();
+    // Of two directives for one target the later one counts, so the more specific name comes last.
+    named.sort_by_key(|(name, _)| name.len());
+    let mut all = vec![directives.to_owned()];
+    for (name, level) in named {
+        all.extend(paths_of(name).map(|path| format!("vltava_{path}{level}")));
+    }
+    all.join(",")
+}
+
+/// The paths that a name may stand for. Those that do not exist match nothing.
+fn paths_of(name: &str) -> impl Iterator<Item = String> {
+    let moved = MOVED.iter().filter_map(move |(known, path)| match below(name, known) {
+        Some(rest) => Some(format!("{path}{rest}")),
+        None => known.starts_with(name).then(|| (*path).to_owned()),
+    });
+    let inner = UNNAMED_CRATES.iter().map(move |unnamed| format!("{unnamed}::{name}"));
+    moved.chain(inner).chain([name.to_owned()])
+}
+
+#[cfg(test)]
+mod tests {
+    use std::path::Path;
+
+    use super::*;
+
+    #[test]
+    fn the_name_in_a_line_selects_its_target() {
+        for (target, name) in [
+            ("vltava_node", "vltava::node"),
+            ("vltava_raft::actor", "vltava::raft::actor"),
+            ("vltava_replicas::partition::actor", "vltava::partition::actor"),
+            ("vltava_groups::join", "vltava::group::join"),
+            ("vltava_log::encryption::batch", "vltava::encryption::batch"),
+        ] {
+            assert_eq!(shown(target).as_deref(), Some(name));
+            let directives = for_targets(&format!("info,{name}=debug"));
+            assert!(directives.split(',').any(|one| one == format!("{target}=debug")), "{name}");
+        }
+        assert_eq!(shown("sled::pagecache"), None);
+    }
+
+    #[test]
+    fn every_listed_module_exists() {
+        for path in MOVED.iter().map(|(_, path)| path).chain(&UNNAMED_CRATES) {
+            let place = Path::new("src").join(path.replace("::", "/"));
+            assert!(place.is_dir() || place.with_extension("rs").is_file(), "{path}");
+        }
+    }
+}

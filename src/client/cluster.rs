@@ -1,0 +1,536 @@
+//! A cluster as its clients see it: finds the leaders of partitions and the coordinators of groups, beginning with a
+//! list of addresses.
+//!
+//! Serves one caller at a time. Retries errors that may pass, with growing pauses, until a deadline.
+
+use std::collections::{BTreeMap, HashMap, HashSet};
+use std::future::poll_fn;
+use std::sync::Arc;
+use std::task::Poll;
+use std::time::Duration;
+
+use tokio::time::{Instant, timeout};
+
+use crate::connection::{Connection, Settings};
+use crate::controllers;
+use crate::failure::ClientError;
+use vltava_protocol::error::ErrorCode;
+use vltava_protocol::types::{
+    Address, LeaderEpoch, NodeId, PartitionId, TopicPartition, Uuid, host_port, list_items,
+};
+use vltava_protocol::wire::message::{Message, Request};
+use vltava_protocol::wire::messages::describe_cluster::{
+    DescribeClusterRequest, DescribeClusterResponse,
+};
+use vltava_protocol::wire::messages::find_coordinator::FindCoordinatorRequest;
+use vltava_protocol::wire::messages::metadata::{
+    MetadataRequest, MetadataRequestTopic, MetadataResponse,
+};
+
+const BACKOFF_MS: u64 = 100;
+const BACKOFF_MS_MAX: u64 = 1_000;
+/// How long an attempt to connect to any node runs alone. That is enough for most logins, so a wrong password is
+/// seldom tried twice.
+const LEAD: Duration = Duration::from_secs(1);
+
+/// The kinds of coordinators, with their numbers in FindCoordinator.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum CoordinatorKind {
+    /// A group.
+    Group = 0,
+    /// A transactional id.
+    Transaction = 1,
+    /// A partition of a share group.
+    Share = 2,
+}
+
+/// A node's address.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct Node {
+    /// Its id.
+    pub id: NodeId,
+    /// Its host name or address.
+    pub host: String,
+    /// Its port.
+    pub port: i32,
+}
+
+impl Node {
+    /// `host:port`.
+    pub fn address(&self) -> String {
+        host_port(&self.host, self.port)
+    }
+}
+
+/// Receives the id, the address and the error of a node that cannot be reached. Bootstrap servers, whose ids are not
+/// known yet, count down from −1.
+pub type ReportUnreachable = Arc<dyn Fn(NodeId, &str, &ClientError) + Send + Sync>;
+
+/// See the module.
+pub struct Cluster {
+    /// The first addresses, also used when no known node answers.
+    bootstrap: Vec<String>,
+    settings: Settings,
+    deadline: Duration,
+    /// The nodes of the latest metadata.
+    nodes: BTreeMap<NodeId, Node>,
+    /// By address, since a bootstrap server is also a node.
+    connections: HashMap<String, Arc<Connection>>,
+    /// The leaders in the latest metadata of each partition; −1 without a leader.
+    leaders: HashMap<TopicPartition, NodeId>,
+    /// The highest leader epoch that metadata has named for each partition.
+    leader_epochs: HashMap<TopicPartition, LeaderEpoch>,
+    /// The topic ids, for requests without names.
+    topic_ids: HashMap<String, Uuid>,
+    /// The addresses whose last attempt failed: each is reported once until it is reached again.
+    unreachable: HashSet<String>,
+    /// The address and the error of the latest attempt to connect, if that has failed.
+    last_failure: Option<String>,
+    report_unreachable: Option<ReportUnreachable>,
+    /// Whether the nodes are controllers instead of brokers.
+    is_of_controllers: bool,
+    /// The connection to the controller that was last taken for the active one.
+    active_controller: Option<Arc<Connection>>,
+}
+
+impl Cluster {
+    /// The cluster behind `bootstrap`, a list of `host:port` with commas. Nothing is connected yet. Retries end after
+    /// `deadline`.
+    pub fn new(bootstrap: &str, settings: Settings, deadline: Duration) -> Self {
+        let parts = list_items(bootstrap);
+        // The attempt to connect reports an item that is not an address.
+        let plain = |part: &str| Address::parse(part).map_or(part.to_owned(), |it| it.to_string());
+        Self {
+            bootstrap: parts.map(plain).collect(),
+            settings,
+            deadline,
+            nodes: BTreeMap::new(),
+            connections: HashMap::new(),
+            leaders: HashMap::new(),
+            leader_epochs: HashMap::new(),
+            topic_ids: HashMap::new(),
+            unreachable: HashSet::new(),
+            last_failure: None,
+            report_unreachable: None,
+            is_of_controllers: false,
+            active_controller: None,
+        }
+    }
+
+    /// The same for addresses of controllers. [`Cluster::ask`] then asks the active one.
+    pub fn of_controllers(self) -> Self {
+        Self { is_of_controllers: true, ..self }
+    }
+
+    /// Whether the nodes are controllers instead of brokers.
+    pub fn is_of_controllers(&self) -> bool {
+        self.is_of_controllers
+    }
+
+    /// The same, which tells `report` of nodes that cannot be reached.
+    pub fn reporting_unreachable(self, report: ReportUnreachable) -> Self {
+        Self { report_unreachable: Some(report), ..self }
+    }
+
+    /// The same with another deadline. Without time nothing is retried.
+    pub fn within(self, deadline: Duration) -> Self {
+        Self { deadline, ..self }
+    }
+
+    /// The time limit of retries.
+    pub fn deadline(&self) -> Duration {
+        self.deadline
+    }
+
+    /// The open connection to `address`, if there is one. After a response that did not come in time it is not used
+    /// again, as in Kafka's clients.
+    fn connected(&self, address: &str) -> Option<&Arc<Connection>> {
+        self.connections.get(address).filter(|known| known.is_open() && !known.is_late())
+    }
+
+    /// A connection to `address`, which need not be known from metadata.
+    pub async fn connect(&mut self, address: &str) -> Result<Arc<Connection>, ClientError> {
+        if let Some(connection) = self.connected(address) {
+            return Ok(Arc::clone(connection));
+        }
+        self.connections.remove(address);
+        let opened = Connection::open(address, self.settings.clone()).await;
+        self.note_attempt(address, opened)
+    }
+
+    /// Keeps a new connection, or reports that there is none.
+    fn note_attempt(
+        &mut self,
+        address: &str,
+        opened: Result<Connection, ClientError>,
+    ) -> Result<Arc<Connection>, ClientError> {
+        self.last_failure = opened.as_ref().err().map(|error| format!("{address}: {error}"));
+        match opened {
+            Ok(connection) => {
+                self.unreachable.remove(address);
+                let connection = Arc::new(connection);
+                self.connections.insert(address.to_owned(), Arc::clone(&connection));
+                Ok(connection)
+            }
+            Err(error) => {
+                if self.unreachable.insert(address.to_owned())
+                    && let Some(report) = &self.report_unreachable
+                {
+                    report(self.id_of(address), address, &error);
+                }
+                Err(error)
+            }
+        }
+    }
+
+    /// The same error, with the reason why no node could be reached: a timeout does not have it.
+    pub fn with_cause(&self, error: ClientError) -> ClientError {
+        match (error, &self.last_failure) {
+            (ClientError::Timeout(text), Some(cause)) => {
+                ClientError::Timeout(format!("{text} The last attempt was {cause}"))
+            }
+            (error, _) => error,
+        }
+    }
+
+    /// The id of the node at `address`; a bootstrap server that no metadata has named yet has one below zero.
+    fn id_of(&self, address: &str) -> NodeId {
+        let known = self.nodes.values().find(|node| node.address() == address);
+        let bootstrap = || (1..).zip(&self.bootstrap).find(|(_, known)| *known == address);
+        known.map(|node| node.id).or_else(|| Some(-bootstrap()?.0)).unwrap_or(-1)
+    }
+
+    /// A connection to any node. Retries until the deadline.
+    pub async fn any(&mut self) -> Result<Arc<Connection>, ClientError> {
+        let mut pause = Pause::until(self.deadline);
+        loop {
+            let known = self.nodes.values().map(Node::address);
+            let mut addresses: Vec<_> = known.chain(self.bootstrap.iter().cloned()).collect();
+            if let Some(open) = addresses.iter().find_map(|address| self.connected(address)) {
+                return Ok(Arc::clone(open));
+            }
+            let mut seen = HashSet::new();
+            addresses.retain(|address| seen.insert(address.clone()));
+            match self.connect_first(addresses).await {
+                Err(error) if !is_final(&error) => tracing::warn!(%error, "no node answers"),
+                outcome => return outcome,
+            }
+            if !pause.again().await {
+                return Err(ClientError::Timeout(
+                    "Timed out waiting for a node assignment.".to_owned(),
+                ));
+            }
+        }
+    }
+
+    /// A new connection to the first of the addresses that answers, or the last error. The next attempt begins when one
+    /// fails, or beside it after [`LEAD`].
+    async fn connect_first(
+        &mut self,
+        addresses: Vec<String>,
+    ) -> Result<Arc<Connection>, ClientError> {
+        let (mut waiting, mut running) = (addresses.iter(), Vec::new());
+        let mut last = ClientError::Timeout("no address of any node is known".to_owned());
+        loop {
+            if let Some(address) = waiting.next() {
+                self.connections.remove(address);
+                running.push((address, Box::pin(Connection::open(address, self.settings.clone()))));
+            }
+            if running.is_empty() {
+                return Err(last);
+            }
+            let next_end = poll_fn(|cx| {
+                for (at, (_, attempt)) in running.iter_mut().enumerate() {
+                    if let Poll::Ready(opened) = attempt.as_mut().poll(cx) {
+                        return Poll::Ready((at, opened));
+                    }
+                }
+                Poll::Pending
+            });
+            let Ok((at, opened)) = timeout(LEAD, next_end).await else { continue };
+            let (address, _) = running.remove(at);
+            match self.note_attempt(address, opened) {
+                Err(error) if !is_final(&error) => last = error,
+                outcome => return outcome,
+            }
+        }
+    }
+
+    /// A connection to node `id`, which must be known from metadata.
+    pub async fn node(&mut self, id: NodeId) -> Result<Arc<Connection>, ClientError> {
+        if !self.nodes.contains_key(&id) {
+            self.node_ids().await?;
+        }
+        let Some(address) = self.nodes.get(&id).map(Node::address) else {
+            return Err(ClientError::api(ErrorCode::BrokerNotAvailable.code(), None));
+        };
+        self.connect(&address).await
+    }
+
+    /// The brokers in the latest metadata.
+    pub fn nodes(&self) -> impl Iterator<Item = &Node> {
+        self.nodes.values()
+    }
+
+    /// The ids of the brokers, or of the controllers, by new metadata.
+    pub async fn node_ids(&mut self) -> Result<Vec<NodeId>, ClientError> {
+        if self.is_of_controllers {
+            self.describe(true, false).await?;
+        } else {
+            self.metadata(Some(&[]), false).await?;
+        }
+        Ok(self.nodes.keys().copied().collect())
+    }
+
+    /// Sends a request to any broker, or to the active controller. Retries while the connection breaks, or while
+    /// another controller is the active one.
+    pub async fn ask<R: Request>(&mut self, request: &R) -> Result<R::Response, ClientError> {
+        let mut pause = Pause::until(self.deadline);
+        loop {
+            let connection = self.any_or_active().await?;
+            let version = connection.version_of::<R>()?;
+            let outcome = connection.send(request, version).await;
+            let may_pass = match &outcome {
+                Ok(answer) => {
+                    self.is_of_controllers
+                        && controllers::is_from_inactive(&answer.to_json(version))
+                }
+                Err(error) => matches!(error, ClientError::Disconnected(_)),
+            };
+            if !may_pass || !pause.again().await {
+                return outcome;
+            }
+            self.active_controller = None;
+        }
+    }
+
+    async fn any_or_active(&mut self) -> Result<Arc<Connection>, ClientError> {
+        if !self.is_of_controllers {
+            return self.any().await;
+        }
+        let known = self.active_controller.take();
+        let active = match known.filter(|known| known.is_open() && !known.is_late()) {
+            Some(known) => known,
+            None => controllers::find_active(self).await?,
+        };
+        self.active_controller = Some(Arc::clone(&active));
+        Ok(active)
+    }
+
+    /// The metadata of the cluster and of `topics`, or of all topics. Remembers nodes, leaders and topic ids.
+    pub async fn metadata(
+        &mut self,
+        topics: Option<&[String]>,
+        allow_auto_topic_creation: bool,
+    ) -> Result<MetadataResponse, ClientError> {
+        let is_whole = topics.is_none();
+        let topics = topics.map(|topics| {
+            let named = |name: &String| MetadataRequestTopic {
+                name: Some(name.clone()),
+                ..Default::default()
+            };
+            topics.iter().map(named).collect()
+        });
+        let request = MetadataRequest { topics, allow_auto_topic_creation, ..Default::default() };
+        let answer = self.ask(&request).await?;
+        if is_whole {
+            // The console asks for years, and topics come and go.
+            self.leaders.clear();
+            self.leader_epochs.clear();
+            self.topic_ids.clear();
+        }
+        self.remember(&answer);
+        Ok(answer)
+    }
+
+    /// The cluster and its brokers, with the `fenced` ones if wanted, or its `controllers`, which only controllers
+    /// know. Remembers the nodes.
+    pub async fn describe(
+        &mut self,
+        controllers: bool,
+        fenced: bool,
+    ) -> Result<DescribeClusterResponse, ClientError> {
+        let request = DescribeClusterRequest {
+            endpoint_type: if controllers { controllers::ENDPOINT_TYPE } else { 1 },
+            include_fenced_brokers: fenced,
+            ..Default::default()
+        };
+        let answer = self.ask(&request).await?;
+        ClientError::check(answer.error_code, answer.error_message.clone())?;
+        self.remember_nodes(&answer);
+        Ok(answer)
+    }
+
+    pub(super) fn remember_nodes(&mut self, answer: &DescribeClusterResponse) {
+        let nodes = answer.brokers.iter().map(|node| Node {
+            id: node.broker_id,
+            host: node.host.clone(),
+            port: node.port,
+        });
+        self.nodes = nodes.map(|node| (node.id, node)).collect();
+    }
+
+    fn remember(&mut self, answer: &MetadataResponse) {
+        let nodes = answer.brokers.iter().map(|broker| Node {
+            id: broker.node_id,
+            host: broker.host.clone(),
+            port: broker.port,
+        });
+        self.nodes = nodes.map(|node| (node.id, node)).collect();
+        for topic in &answer.topics {
+            let Some(name) = &topic.name else { continue };
+            let known_id = self.topic_id(name);
+            let is_same_topic = known_id == Some(topic.topic_id);
+            if topic.error_code == 0 && known_id.is_some() && !is_same_topic {
+                // The epochs of a topic that was made anew begin again.
+                self.leader_epochs.retain(|place, _| place.topic != *name);
+            }
+            if topic.error_code == 0 {
+                self.topic_ids.insert(name.clone(), topic.topic_id);
+            }
+            for partition in &topic.partitions {
+                let place = TopicPartition::new(name.clone(), partition.partition_index);
+                if is_same_topic && (0..self.leader_epoch(&place)).contains(&partition.leader_epoch)
+                {
+                    // A broker that is behind names a former leader, which may lack records that were read already.
+                    self.leaders.entry(place).or_insert(-1);
+                    continue;
+                }
+                self.leader_epochs.insert(place.clone(), partition.leader_epoch);
+                self.leaders.insert(place, partition.leader_id);
+            }
+        }
+    }
+
+    /// Whether the latest metadata has the partition, with or without a leader.
+    pub fn has(&self, place: &TopicPartition) -> bool {
+        self.leaders.contains_key(place)
+    }
+
+    /// The leader of a partition in the latest metadata, if it has one.
+    pub fn leader(&self, topic: &str, partition: PartitionId) -> Option<NodeId> {
+        let place = TopicPartition::new(topic, partition);
+        self.leaders.get(&place).copied().filter(|leader| *leader >= 0)
+    }
+
+    /// The epoch of that leader; −1 if it is not known.
+    pub fn leader_epoch(&self, place: &TopicPartition) -> LeaderEpoch {
+        self.leader_epochs.get(place).copied().unwrap_or(-1)
+    }
+
+    /// Forgets the leader of a partition, which was wrong, until the next metadata.
+    pub fn forget_leader(&mut self, place: &TopicPartition) {
+        self.leaders.remove(place);
+    }
+
+    /// The id of a topic in the latest metadata.
+    pub fn topic_id(&self, topic: &str) -> Option<Uuid> {
+        self.topic_ids.get(topic).copied().filter(|id| !id.is_zero())
+    }
+
+    /// The coordinator of `key`. Retries until the deadline.
+    pub async fn coordinator(
+        &mut self,
+        kind: CoordinatorKind,
+        key: &str,
+    ) -> Result<Node, ClientError> {
+        self.retry(async |cluster| cluster.find_coordinator(kind, key).await).await
+    }
+
+    /// Makes `attempt` again, until the deadline, while it fails with an error that may pass. Coordinators and leaders
+    /// move: each attempt must look for them anew.
+    pub async fn retry<T>(
+        &mut self,
+        mut attempt: impl AsyncFnMut(&mut Self) -> Result<T, ClientError>,
+    ) -> Result<T, ClientError> {
+        let mut pause = Pause::until(self.deadline);
+        loop {
+            match attempt(self).await {
+                Err(error) if error.is_retriable() && pause.again().await => {}
+                other => return other,
+            }
+        }
+    }
+
+    async fn find_coordinator(
+        &mut self,
+        kind: CoordinatorKind,
+        key: &str,
+    ) -> Result<Node, ClientError> {
+        let connection = self.any().await?;
+        let version = connection.version_of::<FindCoordinatorRequest>()?;
+        let mut request = FindCoordinatorRequest { key_type: kind as i8, ..Default::default() };
+        if version >= 4 {
+            request.coordinator_keys = vec![key.to_owned()];
+        } else {
+            request.key = key.to_owned();
+        }
+        let answer = connection.send(&request, version).await?;
+        let node = match answer.coordinators.into_iter().next() {
+            Some(found) => {
+                ClientError::check(found.error_code, found.error_message)?;
+                Node { id: found.node_id, host: found.host, port: found.port }
+            }
+            None => {
+                ClientError::check(answer.error_code, answer.error_message)?;
+                Node { id: answer.node_id, host: answer.host, port: answer.port }
+            }
+        };
+        self.nodes.entry(node.id).or_insert_with(|| node.clone());
+        Ok(node)
+    }
+
+    /// Sends a request to the coordinator of `key`. Retries until the deadline while `code`, the response's error, may
+    /// pass.
+    pub async fn ask_coordinator<R: Request>(
+        &mut self,
+        kind: CoordinatorKind,
+        key: &str,
+        request: &R,
+        code: impl Fn(&R::Response) -> i16,
+    ) -> Result<R::Response, ClientError> {
+        self.retry(async |cluster| {
+            let node = cluster.coordinator(kind, key).await?;
+            let answer = cluster.connect(&node.address()).await?.ask(request).await?;
+            ClientError::check(code(&answer), None)?;
+            Ok(answer)
+        })
+        .await
+    }
+
+    /// A connection to the coordinator of a group.
+    pub async fn group_coordinator(&mut self, group: &str) -> Result<Arc<Connection>, ClientError> {
+        let node = self.coordinator(CoordinatorKind::Group, group).await?;
+        self.connect(&node.address()).await
+    }
+}
+
+/// Whether another attempt to connect would end in the same way, and might lock the user out.
+const fn is_final(error: &ClientError) -> bool {
+    matches!(error, ClientError::Login(_) | ClientError::Tls(_))
+}
+
+/// Growing pauses until a deadline.
+#[derive(Debug)]
+pub struct Pause {
+    end: Instant,
+    next_ms: u64,
+}
+
+impl Pause {
+    /// Pauses that end after `deadline`.
+    pub fn until(deadline: Duration) -> Self {
+        Self { end: Instant::now() + deadline, next_ms: BACKOFF_MS }
+    }
+
+    /// Waits for the next pause. Returns false at once if the deadline would pass.
+    pub async fn again(&mut self) -> bool {
+        let pause = Duration::from_millis(self.next_ms);
+        if Instant::now() + pause >= self.end {
+            return false;
+        }
+        tokio::time::sleep(pause).await;
+        self.next_ms = (self.next_ms * 2).min(BACKOFF_MS_MAX);
+        true
+    }
+}

@@ -1,0 +1,456 @@
+//! One pipelined connection to one node. Requests are sent in order, and correlation ids match the responses to them.
+//!
+//! Two tasks own the socket, one for each direction. At most [`Settings::in_flight_max`] requests are under way;
+//! further ones wait. Responses longer than [`FRAME_BYTES_MAX`] end the connection. Nothing is retried here.
+
+use std::collections::HashMap;
+use std::io;
+use std::marker::PhantomData;
+use std::ops::Range;
+use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
+use std::time::Duration;
+
+use bytes::{Bytes, BytesMut};
+use parking_lot::Mutex;
+use tokio::io::{AsyncBufReadExt, AsyncRead, AsyncReadExt, AsyncWriteExt, BufReader};
+use tokio::sync::{OwnedSemaphorePermit, Semaphore, mpsc, oneshot};
+use tokio::task::JoinHandle;
+use tokio::time::{Instant, timeout};
+
+use crate::ClientError;
+use crate::security::Route;
+use crate::traffic::Traffic;
+use vltava_network::transport::{Buffers, Handle, ReadHalf, WriteHalf};
+use vltava_protocol::error::ErrorCode;
+use vltava_protocol::wire::api_key::ApiKey;
+use vltava_protocol::wire::exchange::{self, LENGTH_BYTES};
+use vltava_protocol::wire::message::{Message, Request};
+use vltava_protocol::wire::messages::api_versions::{ApiVersionsRequest, ApiVersionsResponse};
+use vltava_protocol::wire::messages::envelope::EnvelopeRequest;
+
+/// The longest response: a gigabyte, far above the size that any setting makes a broker send.
+pub(crate) const FRAME_BYTES_MAX: usize = 1 << 30;
+
+/// The sizes of responses whose memory is used again: the kernel would clear new pages for each.
+const LARGE_BYTES: Range<usize> = 128 << 10..16 << 20;
+/// How long that memory waits for the next response.
+const LARGE_KEPT: Duration = Duration::from_secs(1);
+
+/// The settings of a connection.
+#[derive(Clone, Debug)]
+pub struct Settings {
+    /// The client id in the header of each request.
+    pub client_id: String,
+    /// The name of this software (KIP-511).
+    pub client_software_name: &'static str,
+    /// The time limit of the connection attempt, in milliseconds.
+    pub connect_timeout_ms: u64,
+    /// The time limit of a response, in milliseconds.
+    pub request_timeout_ms: u64,
+    /// The number of requests that may be under way.
+    pub in_flight_max: usize,
+    /// The sizes of the socket's buffers.
+    pub buffers: Buffers,
+    /// The network, and the protection of the connection.
+    pub route: Route,
+    /// The counters of requests and responses, if they are counted.
+    pub traffic: Option<Arc<Traffic>>,
+    /// The first request of a broker that connects for one of its own clients. From then on the connection has that
+    /// client's rights.
+    pub acts_for: Option<Arc<EnvelopeRequest>>,
+}
+
+impl Default for Settings {
+    fn default() -> Self {
+        Self {
+            client_id: "vltava".to_owned(),
+            client_software_name: crate::identity::SOFTWARE,
+            connect_timeout_ms: 10_000,
+            request_timeout_ms: 30_000,
+            in_flight_max: 5,
+            buffers: Buffers::default(),
+            route: Route::default(),
+            traffic: None,
+            acts_for: None,
+        }
+    }
+}
+
+/// The counters of one address, if it is counted.
+#[derive(Clone)]
+struct Counted {
+    address: String,
+    traffic: Option<Arc<Traffic>>,
+}
+
+impl Counted {
+    fn tell(&self, count: impl FnOnce(&Traffic, &str)) {
+        if let Some(traffic) = &self.traffic {
+            count(traffic, &self.address);
+        }
+    }
+}
+
+/// The callers that wait for a response, by correlation id; none once the connection has ended.
+type Waiting = Arc<Mutex<Option<HashMap<i32, oneshot::Sender<Bytes>>>>>;
+
+struct Outgoing {
+    frame: Bytes,
+    /// Signalled when the system has taken the frame.
+    written: Option<oneshot::Sender<()>>,
+}
+
+/// See the module. Dropping it ends the connection.
+pub struct Connection {
+    settings: Settings,
+    /// The queue of the writing task.
+    outgoing: mpsc::Sender<Outgoing>,
+    /// Shared with the reading task.
+    waiting: Waiting,
+    /// Whether a response did not come in time. Shared with the waiting callers.
+    is_late: Arc<AtomicBool>,
+    /// Whether there were requests without a response. Nobody sends those again.
+    has_told: AtomicBool,
+    /// One for each request that may be under way.
+    permits: Arc<Semaphore>,
+    /// Wraps around: no request waits for 2³² later ones.
+    next_correlation_id: Mutex<i32>,
+    /// The first and the last version of each API that the node supports.
+    versions: HashMap<i16, (i16, i16)>,
+    /// The writing and the reading task.
+    tasks: [JoinHandle<()>; 2],
+    socket: Handle,
+    counted: Counted,
+    /// The time from which another connection should be used, because the session ends.
+    used_up_at: Option<Instant>,
+}
+
+impl Drop for Connection {
+    fn drop(&mut self) {
+        // The caller sends the request again. The first one must not arrive after that, and end another transaction.
+        if self.is_late() && !self.has_told.load(Ordering::Relaxed) {
+            self.socket.discard_unsent();
+        }
+        for task in &self.tasks {
+            task.abort();
+        }
+        end(&self.waiting, &self.counted);
+    }
+}
+
+impl Connection {
+    /// Connects to `host:port`, and asks for the versions that the node supports. Works only within a tokio runtime.
+    pub async fn open(address: &str, settings: Settings) -> Result<Self, ClientError> {
+        let wait = Duration::from_millis(settings.connect_timeout_ms);
+        let silent = || io::Error::new(io::ErrorKind::TimedOut, format!("{address}: no answer"));
+        let (stream, attempt) =
+            timeout(wait, settings.route.transport.connect(address, settings.buffers))
+                .await
+                .map_err(|_| silent())?
+                .map_err(|error| io::Error::new(error.kind(), format!("{address}: {error}")))?;
+        let protected = settings.route.security.protect(stream, address, &settings.client_id);
+        let (stream, used_up_at) = timeout(wait, protected).await.map_err(|_| silent())??;
+        let socket = stream.handle();
+        let (read, write) = stream.into_split();
+        let counted = Counted { address: address.to_owned(), traffic: settings.traffic.clone() };
+        counted.tell(Traffic::opened);
+        let waiting: Waiting = Arc::new(Mutex::new(Some(HashMap::new())));
+        // There is room for requests without a permit, too.
+        let (outgoing, frames) = mpsc::channel(settings.in_flight_max.max(1) * 2 + 8);
+        let tasks = [
+            tokio::spawn(write_frames(write, frames, Arc::clone(&waiting), counted.clone())),
+            tokio::spawn(read_frames(read, Arc::clone(&waiting), counted.clone())),
+        ];
+        let permits = Arc::new(Semaphore::new(settings.in_flight_max.max(1)));
+        let mut connection = Self {
+            settings,
+            outgoing,
+            waiting,
+            is_late: Arc::default(),
+            has_told: AtomicBool::new(false),
+            permits,
+            next_correlation_id: Mutex::new(0),
+            versions: HashMap::new(),
+            tasks,
+            socket,
+            counted,
+            used_up_at,
+        };
+        connection.versions = connection.ask_versions().await?;
+        if let Some(envelope) = &connection.settings.acts_for {
+            ClientError::check(connection.send(&**envelope, 0).await?.error_code, None)?;
+        }
+        attempt.answered();
+        Ok(connection)
+    }
+
+    async fn ask_versions(&self) -> Result<HashMap<i16, (i16, i16)>, ClientError> {
+        let request = ApiVersionsRequest {
+            client_software_name: self.settings.client_software_name.to_owned(),
+            client_software_version: env!("CARGO_PKG_VERSION").to_owned(),
+            ..Default::default()
+        };
+        let mut answer: ApiVersionsResponse =
+            self.send(&request, *ApiVersionsRequest::VERSIONS.end()).await?;
+        if answer.error_code == ErrorCode::UnsupportedVersion.code() {
+            answer = self.send(&ApiVersionsRequest::default(), 0).await?;
+        }
+        ClientError::check(answer.error_code, None)?;
+        let versions = answer.api_keys.iter();
+        Ok(versions.map(|api| (api.api_key, (api.min_version, api.max_version))).collect())
+    }
+
+    /// Whether further requests may be sent: it was not closed, as far as is known, and its session does not end soon.
+    pub fn is_open(&self) -> bool {
+        self.waiting.lock().is_some() && self.used_up_at.is_none_or(|at| Instant::now() < at)
+    }
+
+    /// Has the end of the connection discard what the node has not received, as after a late response.
+    pub(super) fn give_up(&self) {
+        self.is_late.store(true, Ordering::Relaxed);
+    }
+
+    /// Whether a response did not come in time. The node may be gone without having closed the connection.
+    pub fn is_late(&self) -> bool {
+        self.is_late.load(Ordering::Relaxed)
+    }
+
+    /// The number of callers that wait for a response.
+    #[cfg(test)]
+    pub(super) fn waiting(&self) -> usize {
+        self.waiting.lock().as_ref().map_or(0, HashMap::len)
+    }
+
+    /// The latest version of `R` that both sides support.
+    pub fn version_of<R: Request>(&self) -> Result<i16, ClientError> {
+        self.version_up_to::<R>(i16::MAX)
+    }
+
+    /// The latest version of `R` up to `limit` that both sides support.
+    pub fn version_up_to<R: Request>(&self, limit: i16) -> Result<i16, ClientError> {
+        let ours = R::VERSIONS;
+        let theirs = self.versions.get(&R::KEY.code()).copied();
+        let latest = theirs.map(|(min, max)| (min, max.min(*ours.end()).min(limit)));
+        match latest {
+            Some((min, version)) if version >= min && version >= *ours.start() => Ok(version),
+            _ => Err(ClientError::Unsupported(format!("The node does not support {}", R::KEY))),
+        }
+    }
+
+    /// Whether the node supports any version of `api`.
+    pub fn supports(&self, api: ApiKey) -> bool {
+        self.versions.contains_key(&api.code())
+    }
+
+    /// Every API that the node supports: its number, first and last version.
+    pub fn versions(&self) -> impl Iterator<Item = (i16, i16, i16)> {
+        self.versions.iter().map(|(&key, &(min, max))| (key, min, max))
+    }
+
+    /// Sends a request in the latest version that both sides support, and waits for the response.
+    pub async fn ask<R: Request>(&self, request: &R) -> Result<R::Response, ClientError> {
+        self.send(request, self.version_of::<R>()?).await
+    }
+
+    /// Sends a request in `version`, and waits for the response at most [`Settings::request_timeout_ms`].
+    pub async fn send<R: Request>(
+        &self,
+        request: &R,
+        version: i16,
+    ) -> Result<R::Response, ClientError> {
+        let wait = Duration::from_millis(self.settings.request_timeout_ms);
+        self.send_within(request, version, wait).await
+    }
+
+    /// Sends a request in `version`, and waits for the response at most `wait`.
+    pub(crate) async fn send_within<R: Request>(
+        &self,
+        request: &R,
+        version: i16,
+        wait: Duration,
+    ) -> Result<R::Response, ClientError> {
+        let permit = Arc::clone(&self.permits).acquire_owned().await.map_err(|_| closed())?;
+        let mut answer = self.begin(request, version, Some(permit))?;
+        answer.wait = wait;
+        answer.wait().await
+    }
+
+    /// Queues a request at once, so that requests are sent in the order of the calls. The caller keeps to
+    /// [`Settings::in_flight_max`]; far beyond it this fails.
+    pub fn start<R: Request>(&self, request: &R, version: i16) -> Result<Answer<R>, ClientError> {
+        self.begin(request, version, Arc::clone(&self.permits).try_acquire_owned().ok())
+    }
+
+    fn begin<R: Request>(
+        &self,
+        request: &R,
+        version: i16,
+        permit: Option<OwnedSemaphorePermit>,
+    ) -> Result<Answer<R>, ClientError> {
+        let (correlation_id, frame) = self.frame(request, version)?;
+        let (reply, bytes) = oneshot::channel();
+        match self.waiting.lock().as_mut() {
+            Some(waiting) => waiting.insert(correlation_id, reply),
+            None => return Err(closed().into()),
+        };
+        if self.outgoing.try_send(Outgoing { frame, written: None }).is_err() {
+            if let Some(waiting) = self.waiting.lock().as_mut() {
+                waiting.remove(&correlation_id);
+            }
+            return Err(closed().into());
+        }
+        Ok(Answer {
+            bytes,
+            version,
+            correlation_id,
+            wait: Duration::from_millis(self.settings.request_timeout_ms),
+            waiting: Arc::clone(&self.waiting),
+            is_late: Arc::clone(&self.is_late),
+            _permit: permit,
+            request: PhantomData,
+        })
+    }
+
+    /// Queues a request without a response: Produce with `acks=0`. The returned future ends when the system has taken
+    /// it.
+    pub fn start_told<R: Request>(
+        &self,
+        request: &R,
+        version: i16,
+    ) -> Result<impl Future<Output = Result<(), ClientError>> + Send + 'static + use<R>, ClientError>
+    {
+        self.has_told.store(true, Ordering::Relaxed);
+        let (_, frame) = self.frame(request, version)?;
+        let (written, done) = oneshot::channel();
+        let outgoing = Outgoing { frame, written: Some(written) };
+        self.outgoing.try_send(outgoing).map_err(|_| closed())?;
+        Ok(async move { Ok(done.await.map_err(|_| closed())?) })
+    }
+
+    fn frame<R: Request>(&self, request: &R, version: i16) -> Result<(i32, Bytes), ClientError> {
+        let correlation_id = {
+            let mut next = self.next_correlation_id.lock();
+            *next = next.wrapping_add(1);
+            *next
+        };
+        let client_id = Some(self.settings.client_id.as_str());
+        Ok((correlation_id, exchange::frame(request, version, correlation_id, client_id)?))
+    }
+}
+
+/// A response that has not come yet. Dropping this gives it up.
+pub struct Answer<R: Request> {
+    bytes: oneshot::Receiver<Bytes>,
+    version: i16,
+    correlation_id: i32,
+    wait: Duration,
+    waiting: Waiting,
+    is_late: Arc<AtomicBool>,
+    _permit: Option<OwnedSemaphorePermit>,
+    request: PhantomData<fn() -> R>,
+}
+
+impl<R: Request> Answer<R> {
+    /// Waits for it within the connection's time limit.
+    pub async fn wait(self) -> Result<R::Response, ClientError> {
+        match timeout(self.wait, self.bytes).await {
+            Ok(answer) => decode::<R>(answer.map_err(|_| closed())?, self.version),
+            Err(_) => {
+                self.is_late.store(true, Ordering::Relaxed);
+                if let Some(waiting) = self.waiting.lock().as_mut() {
+                    waiting.remove(&self.correlation_id);
+                }
+                Err(ClientError::Timeout(format!("no answer to {} in time", R::KEY)))
+            }
+        }
+    }
+}
+
+fn closed() -> io::Error {
+    io::Error::new(io::ErrorKind::ConnectionReset, "the node closed the connection")
+}
+
+fn decode<R: Request>(answer: Bytes, version: i16) -> Result<R::Response, ClientError> {
+    match exchange::decode::<R>(answer.clone(), version) {
+        // A broker that does not know the version uses the oldest one.
+        Err(_) if R::KEY == ApiKey::ApiVersions && version != 0 => {
+            Ok(exchange::decode::<R>(answer, 0)?)
+        }
+        other => Ok(other?),
+    }
+}
+
+async fn write_frames(
+    mut write: WriteHalf,
+    mut frames: mpsc::Receiver<Outgoing>,
+    waiting: Waiting,
+    counted: Counted,
+) {
+    while let Some(Outgoing { frame, written }) = frames.recv().await {
+        if write.write_all(&frame).await.is_err() || write.flush().await.is_err() {
+            break;
+        }
+        counted.tell(|traffic, address| traffic.request(address, frame.len()));
+        if let Some(written) = written {
+            let _ = written.send(());
+        }
+    }
+    let _ = write.shutdown().await;
+    end(&waiting, &counted);
+}
+
+/// Ends the connection. Waiting callers notice that their sender is dropped.
+fn end(waiting: &Waiting, counted: &Counted) {
+    if waiting.lock().take().is_some() {
+        counted.tell(Traffic::closed);
+    }
+}
+
+async fn read_frames(read: ReadHalf, waiting: Waiting, counted: Counted) {
+    // With the buffer, a small response takes one system call.
+    let (mut read, mut large) = (BufReader::new(read), None::<Bytes>);
+    loop {
+        if large.is_some() && timeout(LARGE_KEPT, read.fill_buf()).await.is_err() {
+            large = None;
+        }
+        let spare = large.take().and_then(|large| large.try_into_mut().ok());
+        let Ok(frame) = read_frame(&mut read, spare).await else { break };
+        large = LARGE_BYTES.contains(&frame.len()).then(|| frame.clone());
+        counted.tell(|traffic, address| traffic.response(address, frame.len() + LENGTH_BYTES));
+        let Some(correlation_id) = frame.first_chunk::<4>().map(|id| i32::from_be_bytes(*id))
+        else {
+            break;
+        };
+        let reply = waiting.lock().as_mut().and_then(|waiting| waiting.remove(&correlation_id));
+        if let Some(reply) = reply {
+            let _ = reply.send(frame);
+        }
+    }
+    end(&waiting, &counted);
+}
+
+/// Reads one response. A large one goes into `spare`, if that has room.
+pub(super) async fn read_frame(
+    read: &mut (impl AsyncRead + Unpin),
+    spare: Option<BytesMut>,
+) -> io::Result<Bytes> {
+    let size = usize::try_from(read.read_i32().await?)
+        .ok()
+        .filter(|size| *size <= FRAME_BYTES_MAX)
+        .ok_or_else(|| io::Error::new(io::ErrorKind::InvalidData, "no length of an answer"))?;
+    let mut frame = match spare {
+        Some(spare) if LARGE_BYTES.contains(&size) && spare.capacity() >= size => spare,
+        // Pages count only once bytes have arrived in them. Some more let the next response fit too.
+        _ if LARGE_BYTES.contains(&size) => BytesMut::with_capacity(size + size / 2),
+        _ => BytesMut::with_capacity(size.min(LARGE_BYTES.end)),
+    };
+    frame.clear();
+    while frame.len() < size {
+        let left = (size - frame.len()) as u64;
+        if (&mut *read).take(left).read_buf(&mut frame).await? == 0 {
+            return Err(closed());
+        }
+    }
+    Ok(frame.freeze())
+}

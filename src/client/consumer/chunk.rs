@@ -1,0 +1,214 @@
+//! Fetched bytes as records, from a position on and without those of aborted transactions. Records are borrowed, never
+//! copied.
+
+use std::collections::BTreeSet;
+use std::ops::ControlFlow;
+
+use bytes::Bytes;
+
+use crate::ClientError;
+use vltava_protocol::types::{LeaderEpoch, Offset, TopicPartition};
+use vltava_protocol::wire::messages::fetch::AbortedTransaction;
+use vltava_protocol::wire::records::{BatchHeader, ControlType, Record, RecordsError, split};
+
+/// The largest size of an unpacked batch, in bytes, unless the caller has a limit of its own.
+const UNPACKED_BYTES_MAX: usize = 1 << 30;
+
+/// The part of a fetch response that belongs to one partition.
+#[derive(Clone, Debug)]
+pub struct Chunk {
+    /// The partition.
+    pub place: TopicPartition,
+    /// The fetch offset. The broker may send earlier records of the same batch.
+    pub position: Offset,
+    pub(super) bytes: Bytes,
+    /// The aborted transactions whose records are left out.
+    pub(super) aborted: Option<Vec<AbortedTransaction>>,
+}
+
+impl Chunk {
+    /// The records in `bytes` from `position` on.
+    pub fn new(place: TopicPartition, position: Offset, bytes: Bytes) -> Self {
+        Self { place, position, bytes, aborted: None }
+    }
+
+    /// The same without the records of these transactions.
+    pub fn without(self, aborted: Option<Vec<AbortedTransaction>>) -> Self {
+        Self { aborted, ..self }
+    }
+
+    /// The size in bytes.
+    pub(super) fn size(&self) -> usize {
+        self.bytes.len()
+    }
+
+    /// The offset behind the last record.
+    pub fn end(&self) -> Result<Offset, ClientError> {
+        let mut end = self.position;
+        for batch in split(&self.bytes) {
+            end = end.max(batch.map_err(wrong)?.header().next_offset());
+        }
+        Ok(end)
+    }
+
+    /// The leader epoch of the last batch that begins before `offset`; −1 without one.
+    pub(super) fn epoch_before(&self, offset: Offset) -> LeaderEpoch {
+        let headers = split(&self.bytes).map_while(Result::ok).map(|batch| *batch.header());
+        let last = headers.take_while(|header| header.base_offset < offset).last();
+        last.map_or(-1, |header| header.partition_leader_epoch)
+    }
+
+    /// The ranges of offsets that have records, in order. Only batches that lack some are unpacked.
+    pub fn filled(&self) -> Result<Vec<(Offset, Offset)>, ClientError> {
+        let mut ranges: Vec<(Offset, Offset)> = Vec::new();
+        let mut add = |first: Offset, last: Offset| match ranges.last_mut() {
+            Some(before) if before.1.checked_add(1) == Some(first) => before.1 = last,
+            _ => ranges.push((first, last)),
+        };
+        for batch in split(&self.bytes) {
+            let batch = batch.map_err(wrong)?;
+            let header = batch.header();
+            if header.is_control() {
+                continue;
+            }
+            if i64::from(header.records_count) == i64::from(header.last_offset_delta) + 1 {
+                add(header.base_offset, header.last_offset());
+                continue;
+            }
+            for record in batch.payload(UNPACKED_BYTES_MAX).map_err(wrong)?.records() {
+                let offset = record.map_err(wrong)?.offset;
+                add(offset, offset);
+            }
+        }
+        Ok(ranges)
+    }
+
+    /// Calls `see` with each record and the header of its batch, until it breaks. Returns the offset behind the last
+    /// record that `see` has taken.
+    pub fn records(
+        &self,
+        see: impl FnMut(&BatchHeader, &Record<'_>) -> ControlFlow<()>,
+    ) -> Result<Offset, ClientError> {
+        self.records_within(UNPACKED_BYTES_MAX, see)
+    }
+
+    /// The same, but a batch that unpacks to more than `bytes_max` is an error.
+    pub fn records_within(
+        &self,
+        bytes_max: usize,
+        mut see: impl FnMut(&BatchHeader, &Record<'_>) -> ControlFlow<()>,
+    ) -> Result<Offset, ClientError> {
+        let mut aborted = self.aborted.clone().unwrap_or_default();
+        // The earliest transaction comes last, where `pop_if` takes it.
+        aborted.sort_by_key(|transaction| std::cmp::Reverse(transaction.first_offset));
+        let mut aborting = BTreeSet::new();
+        let mut next = self.position;
+        for batch in split(&self.bytes) {
+            let batch = batch.map_err(wrong)?;
+            let header = *batch.header();
+            // Everything that the producer wrote from the transaction's first record to its marker is aborted.
+            while let Some(transaction) =
+                aborted.pop_if(|transaction| transaction.first_offset <= header.last_offset())
+            {
+                aborting.insert(transaction.producer_id);
+            }
+            // Brokers send whole stored batches: the first ones may lie before the fetch offset.
+            if header.next_offset() <= self.position && !header.is_control() {
+                continue;
+            }
+            // Control batches are read, since they end the transactions.
+            let left_out = !header.is_control()
+                && header.is_transactional()
+                && aborting.contains(&header.producer_id);
+            if !left_out {
+                batch.check_crc().map_err(wrong)?;
+                let payload = batch.payload(bytes_max).map_err(wrong)?;
+                for record in payload.records() {
+                    let record = record.map_err(wrong)?;
+                    if header.is_control() {
+                        if ControlType::parse(record.key).map_err(wrong)? == ControlType::Abort {
+                            aborting.remove(&header.producer_id);
+                        }
+                        continue;
+                    }
+                    if record.offset < self.position {
+                        continue;
+                    }
+                    next = record.offset + 1;
+                    if see(&header, &record).is_break() {
+                        return Ok(next);
+                    }
+                }
+            }
+            // Compaction may have removed the batch's last records: going on behind the last one left would fetch the
+            // same batch for ever.
+            next = next.max(header.next_offset());
+        }
+        Ok(next)
+    }
+}
+
+fn wrong(error: RecordsError) -> ClientError {
+    ClientError::Protocol(error.to_string())
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use vltava_protocol::wire::records::BatchBuilder;
+
+    fn chunk(bytes: Bytes, position: Offset, aborted: Option<Vec<AbortedTransaction>>) -> Chunk {
+        Chunk { aborted, ..Chunk::new(TopicPartition::new("t", 0), position, bytes) }
+    }
+
+    fn offsets(chunk: &Chunk, most: usize) -> (Vec<Offset>, Offset) {
+        let mut offsets = Vec::new();
+        let next = chunk.records(|_, record| {
+            offsets.push(record.offset);
+            if offsets.len() == most { ControlFlow::Break(()) } else { ControlFlow::Continue(()) }
+        });
+        (offsets, next.expect("they are records"))
+    }
+
+    #[test]
+    fn records_from_a_position_on() {
+        let mut builder = BatchBuilder::new().base_offset(5);
+        for value in ["a", "b", "c"] {
+            builder.append(1, None, Some(value.as_bytes()));
+        }
+        let chunk = chunk(builder.build(), 6, None);
+        assert_eq!(offsets(&chunk, 9), (vec![6, 7], 8));
+        assert_eq!(offsets(&chunk, 1), (vec![6], 7));
+        assert_eq!(chunk.end().ok(), Some(8));
+    }
+
+    #[test]
+    fn a_marker_before_the_position_still_ends_its_transaction() {
+        let batch = |offset, key: Option<&[u8]>| {
+            let builder = BatchBuilder::new().base_offset(offset).producer(1, 0, 0);
+            let mut builder = builder.transactional(true).control(key.is_some());
+            builder.append(1, key, Some(&[0; 6]));
+            builder.build()
+        };
+        let abort = Some(&[0_u8; 4][..]);
+        let bytes = [batch(0, None), batch(1, abort), batch(2, None), batch(3, None)].concat();
+        let aborted = AbortedTransaction { producer_id: 1, first_offset: 0, ..Default::default() };
+        assert_eq!(offsets(&chunk(bytes.into(), 3, Some(vec![aborted])), 9), (vec![3], 4));
+    }
+
+    #[test]
+    fn aborted_records_are_left_out() {
+        let batch = |offset, producer| {
+            let mut builder = BatchBuilder::new()
+                .base_offset(offset)
+                .producer(producer, 0, 0)
+                .transactional(true);
+            builder.append(1, None, Some(b"v"));
+            builder.build()
+        };
+        let bytes = Bytes::from([batch(0, 1), batch(1, 2)].concat());
+        let aborted = AbortedTransaction { producer_id: 1, first_offset: 0, ..Default::default() };
+        assert_eq!(offsets(&chunk(bytes.clone(), 0, Some(vec![aborted])), 9), (vec![1], 2));
+        assert_eq!(offsets(&chunk(bytes, 0, None), 9), (vec![0, 1], 2));
+    }
+}

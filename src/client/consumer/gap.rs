@@ -1,0 +1,172 @@
+//! The meaning of a fetch that brings no records although its offset is below the partition's end.
+//!
+//! Mostly the records are on their way: from remote storage, from a shared object, or behind a quota. Rarely the log
+//! has offsets without records there, which no batch leads over. Only the broker knows which. A reader asks by an empty
+//! tagged field of its request, and the broker answers by one of the partition. Other clients get the same bytes as
+//! from Kafka.
+
+use crate::{ClientError, Connection};
+use vltava_protocol::types::{Millis, Offset, TopicPartition};
+use vltava_protocol::wire::messages::describe_configs::{
+    DescribeConfigsRequest, DescribeConfigsResource,
+};
+use vltava_protocol::wire::messages::fetch::{FetchRequest, PartitionData};
+use vltava_protocol::wire::messages::list_offsets::{
+    ListOffsetsPartition, ListOffsetsRequest, ListOffsetsTopic,
+};
+
+/// The number of both tagged fields, and the first version of Fetch that can have them.
+const TAG: u32 = 30_307;
+const TAGS_VERSION_MIN: i16 = 12;
+/// The timestamp that means the beginning of a local log, and the first version of ListOffsets that has it.
+const EARLIEST_LOCAL: (Millis, i16) = (-4, 8);
+/// The number of topics in DescribeConfigs.
+const TOPIC: i8 = 2;
+const DISKLESS: &str = "diskless.enable";
+
+/// Asks the broker to explain each partition without records.
+pub fn ask(request: &mut FetchRequest, version: i16) {
+    if version >= TAGS_VERSION_MIN {
+        request.unknown_tags.push(TAG, &[]);
+    }
+}
+
+/// Whether a request has that question.
+pub fn is_asked(request: &FetchRequest) -> bool {
+    request.unknown_tags.iter().any(|(tag, _)| tag == TAG)
+}
+
+/// The broker's answer: there is no record from the fetch offset up to `end`. It is the fetch offset itself if records
+/// are only held back.
+pub fn attach(partition: &mut PartitionData, end: Offset) {
+    partition.unknown_tags.push(TAG, &end.to_be_bytes());
+}
+
+fn attached(partition: &PartitionData) -> Option<Offset> {
+    let (_, body) = partition.unknown_tags.iter().find(|(tag, _)| *tag == TAG)?;
+    Some(Offset::from_be_bytes(body.try_into().ok()?))
+}
+
+/// The offset from which to go on after `answer`, which has no records for a fetch of `wanted`. Its start means to ask
+/// again. Its end is the partition's end for this reader, as `answer` has it.
+///
+/// Kafka and earlier releases do not answer the question. They hold back no record of a log on their own disk, so there
+/// the gap counts if the leader confirms that the partition is such a log at this offset.
+pub async fn next_offset(
+    leader: &Connection,
+    at: &TopicPartition,
+    wanted: std::ops::Range<Offset>,
+    answer: &PartitionData,
+) -> Result<Offset, ClientError> {
+    if wanted.is_empty() {
+        return Ok(wanted.start);
+    }
+    if let Some(end) = attached(answer) {
+        return Ok(end.clamp(wanted.start, wanted.end));
+    }
+    let may_wait =
+        is_remote(leader, at, wanted.start).await? || may_be_diskless(leader, at).await?;
+    Ok(if may_wait { wanted.start } else { wanted.end })
+}
+
+/// Whether the leader has the record at `offset` only in remote storage.
+async fn is_remote(
+    leader: &Connection,
+    at: &TopicPartition,
+    offset: Offset,
+) -> Result<bool, ClientError> {
+    let (timestamp, since_version) = EARLIEST_LOCAL;
+    if leader.version_of::<ListOffsetsRequest>()? < since_version {
+        return Ok(false);
+    }
+    let partition =
+        ListOffsetsPartition { partition_index: at.partition, timestamp, ..Default::default() };
+    let topic = ListOffsetsTopic {
+        name: at.topic.clone(),
+        partitions: vec![partition],
+        ..Default::default()
+    };
+    let request = ListOffsetsRequest { replica_id: -1, topics: vec![topic], ..Default::default() };
+    let topics = leader.ask(&request).await?.topics;
+    let found = topics.iter().flat_map(|topic| &topic.partitions).next();
+    let found =
+        found.ok_or_else(|| ClientError::Protocol("an answer without its partition".into()))?;
+    ClientError::check(found.error_code, None).map(|()| offset < found.offset)
+}
+
+/// False only if the leader shows the topic's settings, and these do not make it diskless.
+async fn may_be_diskless(leader: &Connection, at: &TopicPartition) -> Result<bool, ClientError> {
+    let resource = DescribeConfigsResource {
+        resource_type: TOPIC,
+        resource_name: at.topic.clone(),
+        configuration_keys: Some(vec![DISKLESS.to_owned()]),
+        ..Default::default()
+    };
+    let request = DescribeConfigsRequest { resources: vec![resource], ..Default::default() };
+    let results = leader.ask(&request).await?.results;
+    let Some(result) = results.first().filter(|result| result.error_code == 0) else {
+        return Ok(true);
+    };
+    let setting = result.configs.iter().find(|config| config.name == DISKLESS);
+    Ok(setting.is_some_and(|setting| setting.value.as_deref() != Some("false")))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::{Settings, testing};
+    use vltava_protocol::wire::api_key::ApiKey;
+    use vltava_protocol::wire::messages::describe_configs::{
+        DescribeConfigsResourceResult, DescribeConfigsResponse, DescribeConfigsResult,
+    };
+    use vltava_protocol::wire::messages::list_offsets::{
+        ListOffsetsPartitionResponse, ListOffsetsResponse, ListOffsetsTopicResponse,
+    };
+
+    /// The next offset after an empty answer for 5..9, from a leader with this local start and value of [`DISKLESS`].
+    async fn next(
+        told: Option<Offset>,
+        offset: Offset,
+        diskless: Result<Option<&'static str>, i16>,
+    ) -> Offset {
+        let versions = [(ApiKey::ListOffsets, 8), (ApiKey::DescribeConfigs, 4)];
+        let address = testing::serve(&versions, move |asked| {
+            if asked.key == ApiKey::ListOffsets {
+                let partitions =
+                    vec![ListOffsetsPartitionResponse { offset, ..Default::default() }];
+                let topics = vec![ListOffsetsTopicResponse { partitions, ..Default::default() }];
+                let answer = ListOffsetsResponse { topics, ..Default::default() };
+                return asked.answer::<ListOffsetsRequest>(&answer);
+            }
+            let setting = diskless.ok().flatten().map(|value| DescribeConfigsResourceResult {
+                name: DISKLESS.to_owned(),
+                value: Some(value.to_owned()),
+                ..Default::default()
+            });
+            let (error_code, configs) = (diskless.err().unwrap_or(0), Vec::from_iter(setting));
+            let results = vec![DescribeConfigsResult { error_code, configs, ..Default::default() }];
+            let answer = DescribeConfigsResponse { results, ..Default::default() };
+            asked.answer::<DescribeConfigsRequest>(&answer)
+        });
+        let leader = Connection::open(&address.await, Settings::default()).await.expect("it runs");
+        let mut answer = PartitionData::default();
+        told.into_iter().for_each(|end| attach(&mut answer, end));
+        next_offset(&leader, &TopicPartition::new("t", 0), 5..9, &answer).await.expect("an answer")
+    }
+
+    #[tokio::test]
+    async fn the_word_of_the_broker_counts() {
+        assert_eq!(next(Some(5), 0, Ok(None)).await, 5);
+        assert_eq!(next(Some(7), 8, Ok(Some("true"))).await, 7);
+        assert_eq!(next(Some(99), 0, Ok(None)).await, 9);
+    }
+
+    #[tokio::test]
+    async fn other_brokers_have_gaps_only_in_local_logs() {
+        assert_eq!(next(None, 0, Ok(None)).await, 9, "Kafka");
+        assert_eq!(next(None, 5, Ok(Some("false"))).await, 9);
+        assert_eq!(next(None, 6, Ok(None)).await, 5, "remote storage");
+        assert_eq!(next(None, 0, Ok(Some("true"))).await, 5);
+        assert_eq!(next(None, 0, Err(29)).await, 5, "the settings are not shown");
+    }
+}

@@ -1,0 +1,148 @@
+//! A member of a group, of whichever protocol the settings ask for.
+//!
+//! After a change a classic member joins again and gets all partitions anew. A member of the consumer protocol receives
+//! its new assignment with a heartbeat.
+
+use tokio::time::Instant;
+
+use super::classic::ClassicMember;
+use super::modern::ModernMember;
+use super::settings::{Protocol, Settings};
+use crate::offsets::{Committer, Positions};
+use crate::{ClientError, Cluster};
+use vltava_protocol::types::TopicPartition;
+
+/// The change that heartbeats have brought.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub(super) enum Change {
+    /// None.
+    None,
+    /// The member must give all partitions back and join again.
+    Rejoin,
+    /// The member has these partitions and no others.
+    Assigned(Vec<TopicPartition>),
+}
+
+/// See the module.
+pub(super) enum Member {
+    Classic(ClassicMember),
+    Modern(ModernMember),
+}
+
+impl Member {
+    pub(super) fn new(group: &str, settings: &Settings) -> Self {
+        match settings.protocol {
+            Protocol::Classic => Self::Classic(ClassicMember::new(group, settings)),
+            Protocol::Consumer => Self::Modern(ModernMember::new(group, settings)),
+        }
+    }
+
+    /// Sets the topics to subscribe to.
+    pub(super) fn subscribe(&mut self, topics: Vec<String>) {
+        match self {
+            Self::Classic(member) => member.subscribe(topics),
+            Self::Modern(member) => member.subscribe(topics),
+        }
+    }
+
+    /// Joins, or joins again, and returns the assigned partitions.
+    pub(super) async fn join(
+        &mut self,
+        cluster: &mut Cluster,
+    ) -> Result<Vec<TopicPartition>, ClientError> {
+        match self {
+            Self::Classic(member) => member.join(cluster).await,
+            Self::Modern(member) => member.join(cluster).await,
+        }
+    }
+
+    /// Sends a heartbeat if one is due. [`Member::take_change`] returns the outcome.
+    pub(super) async fn heartbeat(&mut self, cluster: &mut Cluster) -> Result<(), ClientError> {
+        match self {
+            Self::Classic(member) => member.heartbeat(cluster).await,
+            Self::Modern(member) => member.heartbeat(cluster).await,
+        }
+    }
+
+    /// The change that heartbeats have brought since the last call.
+    pub(super) async fn take_change(
+        &mut self,
+        cluster: &mut Cluster,
+    ) -> Result<Change, ClientError> {
+        match self {
+            Self::Classic(member) => Ok(member.take_change()),
+            Self::Modern(member) => member.take_change(cluster).await,
+        }
+    }
+
+    /// Takes in a change of the topics or of their partitions. Whether the member must join again for it.
+    pub(super) fn rejoins_for(&mut self, topics: Vec<String>) -> bool {
+        match self {
+            Self::Classic(member) => member.rejoins_for(&topics),
+            Self::Modern(member) => {
+                member.subscribe(topics);
+                false
+            }
+        }
+    }
+
+    /// Whether the member assigns topics that only others subscribe to, and their partitions have changed since.
+    pub(super) async fn has_outdated_assignment(
+        &self,
+        cluster: &mut Cluster,
+    ) -> Result<bool, ClientError> {
+        match self {
+            Self::Classic(member) => member.has_outdated_assignment(cluster).await,
+            Self::Modern(_) => Ok(false),
+        }
+    }
+
+    /// Whether the group has removed the member. Its partitions belong to others then.
+    fn is_removed(&self) -> bool {
+        match self {
+            Self::Classic(member) => member.is_removed(),
+            Self::Modern(member) => member.is_fenced(),
+        }
+    }
+
+    /// The member as the sender of a commit; none if the group has removed it.
+    pub(super) fn committer(&self) -> Option<&Committer> {
+        let committer = match self {
+            Self::Classic(member) => member.committer(),
+            Self::Modern(member) => member.committer(),
+        };
+        (!self.is_removed()).then_some(committer)
+    }
+
+    /// The time of the next heartbeat.
+    pub(super) fn next_heartbeat(&self) -> Instant {
+        match self {
+            Self::Classic(member) => member.next_heartbeat(),
+            Self::Modern(member) => member.next_heartbeat(),
+        }
+    }
+
+    /// Commits offsets. A member that the group has removed commits nothing: a group without members would accept the
+    /// commit, and undo offsets that an administrator has set since.
+    pub(super) async fn commit(
+        &mut self,
+        cluster: &mut Cluster,
+        positions: &Positions,
+    ) -> Result<(), ClientError> {
+        if positions.is_empty() || self.is_removed() {
+            return Ok(());
+        }
+        match self {
+            Self::Classic(member) => member.commit(cluster, positions).await,
+            Self::Modern(member) => member.commit(cluster, positions).await,
+        }
+    }
+
+    /// Leaves the group. Errors do not matter any more.
+    pub(super) async fn leave(&self, cluster: &mut Cluster) {
+        match self {
+            Self::Classic(member) => member.leave(cluster).await,
+            Self::Modern(member) => member.leave(cluster).await,
+        }
+    }
+}

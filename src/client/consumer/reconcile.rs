@@ -1,0 +1,42 @@
+//! Applies a new assignment. Partitions that the consumer keeps are not interrupted.
+
+use std::collections::BTreeSet;
+
+use tokio::task::JoinSet;
+
+use super::{Consumer, Event};
+use vltava_protocol::types::TopicPartition;
+
+impl Consumer {
+    /// Gives back partitions that are not among `places`, and begins with new ones.
+    pub(super) async fn reconcile(&mut self, places: Vec<TopicPartition>) {
+        let wanted: BTreeSet<_> = places.into_iter().collect();
+        let gone = self.positions.keys().filter(|place| !wanted.contains(place)).cloned();
+        let gone: Vec<_> = gone.collect();
+        if !gone.is_empty() {
+            self.revoke_partitions(gone).await;
+        }
+        let new = wanted.into_iter().filter(|place| !self.positions.contains_key(place));
+        let new: Vec<_> = new.collect();
+        if !new.is_empty() {
+            self.begin(&new);
+            self.events.push_back(Event::Assigned(new));
+        }
+    }
+
+    async fn revoke_partitions(&mut self, gone: Vec<TopicPartition>) {
+        self.commit_before_revoking().await;
+        // The partition may come back later, with another position than the one of a fetch under way.
+        self.fetches.abort_all();
+        self.fetches = JoinSet::new();
+        self.fetching.clear();
+        self.buffer.retain(|chunk| !gone.contains(&chunk.place));
+        self.buffered_bytes = self.buffer.iter().map(|chunk| chunk.size()).sum();
+        for place in &gone {
+            self.positions.remove(place);
+            self.consumed.remove(place);
+            self.served.remove(place);
+        }
+        self.events.push_back(Event::Revoked(gone));
+    }
+}

@@ -1,0 +1,66 @@
+//! Tells a node of Vltava from one of Apache Kafka.
+//!
+//! A node of Vltava adds an empty tagged field to its ApiVersions response, and only for a client that names Vltava as
+//! its software. Other clients get the same bytes as from Kafka. A node's registration has the same field, which a
+//! controller of Kafka skips.
+
+use crate::{ClientError, Connection};
+use vltava_protocol::wire::codec::UnknownTags;
+use vltava_protocol::wire::messages::api_versions::ApiVersionsRequest;
+
+/// The name of this software in ApiVersions (KIP-511).
+pub(super) const SOFTWARE: &str = "vltava";
+/// The number of the tagged field. Kafka counts its own up from 0.
+const TAG: u32 = 30_304;
+/// The number of a second empty field, from a broker that can serve diskless topics.
+const DISKLESS_TAG: u32 = 30_305;
+/// The version to ask in. Every KRaft node knows it, and it has tagged fields.
+const VERSION: i16 = 3;
+
+/// Whether a client with this `software` is Vltava.
+pub fn is_own(software: &str) -> bool {
+    software == SOFTWARE
+}
+
+/// Marks the response to a client with this `software` as Vltava's.
+pub fn attach(tags: &mut UnknownTags, software: &str, serves_diskless: bool) {
+    if is_own(software) {
+        tags.push(TAG, &[]);
+        if serves_diskless {
+            tags.push(DISKLESS_TAG, &[]);
+        }
+    }
+}
+
+/// The tagged fields that mark a registration as Vltava's.
+pub fn mark() -> UnknownTags {
+    let mut tags = UnknownTags::default();
+    attach(&mut tags, SOFTWARE, false);
+    tags
+}
+
+/// Whether a message with these tagged fields is Vltava's.
+pub fn is_marked(tags: &UnknownTags) -> bool {
+    tags.iter().any(|(tag, _)| tag == TAG)
+}
+
+/// Whether Vltava is at the other end.
+pub async fn is_vltava(connection: &Connection) -> Result<bool, ClientError> {
+    has_tag(connection, TAG).await
+}
+
+/// Whether the other end knows diskless topics, and has a store for them.
+pub async fn serves_diskless(connection: &Connection) -> Result<bool, ClientError> {
+    has_tag(connection, DISKLESS_TAG).await
+}
+
+async fn has_tag(connection: &Connection, wanted: u32) -> Result<bool, ClientError> {
+    let request = ApiVersionsRequest {
+        client_software_name: SOFTWARE.to_owned(),
+        client_software_version: env!("CARGO_PKG_VERSION").to_owned(),
+        ..Default::default()
+    };
+    let answer = connection.send(&request, VERSION).await?;
+    ClientError::check(answer.error_code, None)?;
+    Ok(answer.unknown_tags.iter().any(|(tag, _)| tag == wanted))
+}

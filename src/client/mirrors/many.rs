@@ -1,0 +1,193 @@
+//! Changes many mirrored topics with few requests. Each topic has its own result.
+
+use std::collections::{BTreeMap, VecDeque};
+
+use super::state::Loss;
+use super::{Action, PREVIEW, Start, change_of, question, start_of};
+use crate::{ClientError, Cluster, Connection};
+use vltava_protocol::error::ErrorCode;
+use vltava_protocol::types::PartitionId;
+use vltava_protocol::wire::messages::describe_configs::{
+    DescribeConfigsRequest, DescribeConfigsResult,
+};
+use vltava_protocol::wire::messages::incremental_alter_configs::{
+    AlterConfigsResource, IncrementalAlterConfigsRequest,
+};
+
+/// The most topics in one request.
+pub const TOPICS_MAX: usize = 1_000;
+/// The most starts or previews that are sent in one request: the broker asks the source about them before it answers.
+const STARTS_MAX: usize = 100;
+/// The refusal of a topic that must be sent again without the others. Earlier releases give it to all but single ones.
+pub const SEND_ALONE: &str = "A request changes one cluster mirror or one topic.";
+/// The same for a preview.
+pub const ASK_ALONE: &str = "A request describes one resource of cluster mirrors.";
+
+/// The result of each topic.
+pub type Results<T = ()> = BTreeMap<String, Result<T, ClientError>>;
+
+/// [`super::change`] for many topics.
+pub async fn change(cluster: &mut Cluster, topics: &[String], action: Action) -> Results {
+    send(cluster, topics.iter().map(|topic| change_of(topic, action)).collect(), TOPICS_MAX).await
+}
+
+/// [`super::start`] for many topics, without a look at their records. Unless [`Start::truncate`] is given, a partition
+/// fails that would lose some.
+pub async fn start(
+    cluster: &mut Cluster,
+    link: &str,
+    topics: &[String],
+    options: Start,
+) -> Results {
+    let resources = topics.iter().map(|topic| start_of(link, topic, options));
+    send(cluster, resources.collect(), STARTS_MAX).await
+}
+
+/// [`super::preview`] for many topics. Each broker counts for the partitions that it leads.
+pub async fn preview(
+    cluster: &mut Cluster,
+    link: &str,
+    topics: &[String],
+) -> Result<Results<BTreeMap<PartitionId, Loss>>, ClientError> {
+    let mut found = Results::<BTreeMap<PartitionId, Option<Loss>>>::new();
+    for id in cluster.node_ids().await? {
+        let Ok(connection) = cluster.node(id).await else { continue };
+        for some in topics.chunks(STARTS_MAX) {
+            for (topic, result) in some.iter().zip(previews_of(&connection, link, some).await?) {
+                let known = found.entry(topic.clone()).or_insert_with(|| Ok(BTreeMap::new()));
+                if let Ok(losses) = known
+                    && let Err(error) = add_losses(losses, result)
+                {
+                    *known = Err(error);
+                }
+            }
+        }
+    }
+    let whole = |topic: &str, losses: BTreeMap<PartitionId, Option<Loss>>| {
+        let answered = |(partition, loss): (PartitionId, Option<Loss>)| {
+            let text = || Some(format!("The leader of {topic}-{partition} does not answer."));
+            let unknown = || ClientError::api(ErrorCode::LeaderNotAvailable.code(), text());
+            Ok((partition, loss.ok_or_else(unknown)?))
+        };
+        losses.into_iter().map(answered).collect()
+    };
+    let all = found.into_iter().map(|(topic, losses)| {
+        let losses = losses.and_then(|losses| whole(&topic, losses));
+        (topic, losses)
+    });
+    Ok(all.collect())
+}
+
+/// One result for each of `topics`, in their order.
+async fn previews_of(
+    connection: &Connection,
+    link: &str,
+    topics: &[String],
+) -> Result<Vec<DescribeConfigsResult>, ClientError> {
+    let alone = |topic: &String| question(PREVIEW, &format!("{link}:{topic}"));
+    let resources = topics.iter().flat_map(|topic| alone(topic).resources).collect();
+    let request = DescribeConfigsRequest { resources, ..Default::default() };
+    let mut results = connection.ask(&request).await?.results;
+    if results.iter().any(|result| result.error_message.as_deref() == Some(ASK_ALONE)) {
+        results.clear();
+        for topic in topics {
+            results.extend(connection.ask(&alone(topic)).await?.results);
+        }
+    }
+    if results.len() == topics.len() { Ok(results) } else { Err(super::empty()) }
+}
+
+fn add_losses(
+    losses: &mut BTreeMap<PartitionId, Option<Loss>>,
+    result: DescribeConfigsResult,
+) -> Result<(), ClientError> {
+    ClientError::check(result.error_code, result.error_message)?;
+    // The parts of a partition's loss follow its total.
+    for entry in result.configs {
+        if let Ok(partition) = entry.name.trim_end_matches(":parts").parse() {
+            let (known, told) =
+                (losses.entry(partition).or_default(), entry.value.unwrap_or_default());
+            *known = known.iter().copied().chain(Loss::decode(&told)).max_by_key(|it| it.total());
+        }
+    }
+    Ok(())
+}
+
+async fn send(
+    cluster: &mut Cluster,
+    mut waiting: VecDeque<AlterConfigsResource>,
+    mut size: usize,
+) -> Results {
+    let mut results = Results::new();
+    while !waiting.is_empty() {
+        let resources: Vec<_> = waiting.drain(..size.min(waiting.len())).collect();
+        let (count, left) = (resources.len(), waiting.len());
+        let request = IncrementalAlterConfigsRequest { resources, ..Default::default() };
+        let (responses, failure) = match cluster.ask(&request).await {
+            Ok(answer) => (answer.responses, super::empty()),
+            Err(error) => (Vec::new(), error),
+        };
+        let mut answers: BTreeMap<_, _> =
+            responses.into_iter().map(|one| (one.resource_name.clone(), one)).collect();
+        for resource in request.resources {
+            let result = match answers.remove(&resource.resource_name) {
+                Some(one) if count > 1 && one.error_message.as_deref() == Some(SEND_ALONE) => {
+                    waiting.push_back(resource);
+                    continue;
+                }
+                Some(one) => ClientError::check(one.error_code, one.error_message),
+                None => {
+                    let code = failure.code().unwrap_or(ErrorCode::UnknownServerError);
+                    Err(ClientError::api(code.code(), Some(failure.to_string())))
+                }
+            };
+            results.insert(resource.resource_name, result);
+        }
+        if waiting.len() == left + count {
+            size = 1;
+        }
+    }
+    results
+}
+
+#[cfg(test)]
+mod tests {
+    use std::sync::Arc;
+    use std::sync::atomic::{AtomicUsize, Ordering};
+    use std::time::Duration;
+
+    use super::*;
+    use crate::{Settings, testing};
+    use vltava_protocol::wire::api_key::ApiKey;
+    use vltava_protocol::wire::messages::incremental_alter_configs::{
+        AlterConfigsResourceResponse, IncrementalAlterConfigsResponse,
+    };
+
+    #[tokio::test]
+    async fn topics_share_a_request_unless_the_broker_refuses_that() {
+        for (is_old, wanted) in [(false, 1), (true, 4)] {
+            let requests = Arc::new(AtomicUsize::new(0));
+            let counted = Arc::clone(&requests);
+            let address = testing::serve(&[(ApiKey::IncrementalAlterConfigs, 1)], move |asked| {
+                counted.fetch_add(1, Ordering::Relaxed);
+                let request: IncrementalAlterConfigsRequest = asked.read();
+                let is_refused = is_old && request.resources.len() > 1;
+                let answer = |one: AlterConfigsResource| AlterConfigsResourceResponse {
+                    error_code: if is_refused { ErrorCode::InvalidRequest.code() } else { 0 },
+                    error_message: is_refused.then(|| SEND_ALONE.to_owned()),
+                    resource_name: one.resource_name,
+                    ..Default::default()
+                };
+                let responses = request.resources.into_iter().map(answer).collect();
+                let response = IncrementalAlterConfigsResponse { responses, ..Default::default() };
+                asked.answer::<IncrementalAlterConfigsRequest>(&response)
+            });
+            let deadline = Duration::from_secs(20);
+            let mut cluster = Cluster::new(&address.await, Settings::default(), deadline);
+            let topics = ["a", "b", "c"].map(str::to_owned);
+            let results = change(&mut cluster, &topics, Action::StopNow).await;
+            assert_eq!(results.values().filter(|result| result.is_ok()).count(), 3);
+            assert_eq!(requests.load(Ordering::Relaxed), wanted);
+        }
+    }
+}

@@ -1,0 +1,317 @@
+//! Controls the cluster mirrors (KIP-1279) of a cluster of Vltava, for the tools, the console and the brokers.
+//!
+//! The requests of KIP-1279 are not final, so these are IncrementalAlterConfigs and DescribeConfigs, with kinds of
+//! resources that Kafka does not have. [`link`] has the settings of a link, [`state`] those of topics and partitions.
+
+pub mod copier;
+mod effect;
+pub mod link;
+pub mod many;
+pub mod state;
+
+use std::collections::BTreeMap;
+
+use self::copier::{CopierStatus, Outcome, Part};
+use self::link::Link;
+use self::state::{Described, Loss, Mirror, Status};
+use crate::{ClientError, Cluster};
+use vltava_protocol::error::ErrorCode;
+use vltava_protocol::types::PartitionId;
+use vltava_protocol::wire::messages::describe_configs::{
+    DescribeConfigsRequest, DescribeConfigsResource, DescribeConfigsResponse,
+};
+use vltava_protocol::wire::messages::incremental_alter_configs::{
+    AlterConfigsResource, AlterableConfig, IncrementalAlterConfigsRequest,
+};
+
+/// The kind of resource of a link, by its name.
+pub const LINK: i8 = 100;
+/// The kind of a mirrored topic, by its name.
+pub const TOPIC: i8 = 101;
+/// The kind of a broker's report: of a topic by its id, or of a partition by `id:number`. It is described by the
+/// name of a link, for the last round of its copier.
+pub const REPORT: i8 = 102;
+/// The kind of the records that a start would remove, by `link:topic`; those of a recovery by `:topic`.
+pub const PREVIEW: i8 = 103;
+
+/// The entry that names the change.
+pub const ACTION: &str = "action";
+/// The entry that allows the removal of records.
+pub const TRUNCATE: &str = "truncate";
+/// The entry of a copier's status that has the link's user at the source.
+pub const SOURCE_USER: &str = "source.user";
+
+/// A change of a mirrored topic.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Action {
+    /// Copies nothing for now.
+    Pause,
+    /// Goes on after a pause, or calls a stop in order off.
+    Resume,
+    /// Stops in order: when the source confirms that all has arrived, and no transaction is open.
+    Stop,
+    /// Stops at once, without the source.
+    StopNow,
+    /// Tries failed partitions again.
+    Recover,
+    /// The same, and allows them to remove records that the source does not share.
+    RecoverAndTruncate,
+}
+
+/// The options of [`start`].
+#[derive(Clone, Copy, Debug, Default)]
+pub struct Start {
+    /// Whether an existing topic may lose the records that the source does not share.
+    pub truncate: bool,
+    /// The replicas of a new topic; none for the cluster's default.
+    pub replication_factor: Option<i16>,
+}
+
+/// Whether `kind` is one of the kinds of resources here.
+pub const fn is_of_mirrors(kind: i8) -> bool {
+    matches!(kind, LINK..=PREVIEW)
+}
+
+/// A resource with its action and further entries. An entry without a value is deleted.
+pub fn resource_with<K: Into<String>>(
+    (resource_type, name): (i8, &str),
+    action: &str,
+    entries: impl IntoIterator<Item = (K, Option<String>)>,
+) -> AlterConfigsResource {
+    let config = |name: String, value: Option<String>| AlterableConfig {
+        name,
+        config_operation: i8::from(value.is_none()),
+        value,
+        ..Default::default()
+    };
+    let mut configs = vec![config(ACTION.to_owned(), Some(action.to_owned()))];
+    configs.extend(entries.into_iter().map(|(name, value)| config(name.into(), value)));
+    let resource_name = name.to_owned();
+    AlterConfigsResource { resource_type, resource_name, configs, ..Default::default() }
+}
+
+/// The value of a resource's entry.
+pub fn entry_of<'a>(resource: &'a AlterConfigsResource, name: &str) -> Option<&'a str> {
+    resource.configs.iter().find(|config| config.name == name)?.value.as_deref()
+}
+
+async fn send(cluster: &mut Cluster, resource: AlterConfigsResource) -> Result<(), ClientError> {
+    require_vltava(cluster).await?;
+    let request =
+        IncrementalAlterConfigsRequest { resources: vec![resource], ..Default::default() };
+    let response = cluster.ask(&request).await?.responses.into_iter().next();
+    let response = response.ok_or_else(empty)?;
+    ClientError::check(response.error_code, response.error_message)
+}
+
+async fn require_vltava(cluster: &mut Cluster) -> Result<(), ClientError> {
+    let connection = cluster.any().await?;
+    match crate::identity::is_vltava(&connection).await? {
+        true => Ok(()),
+        false => {
+            Err(ClientError::Unsupported("Only Vltava's brokers have cluster mirrors.".into()))
+        }
+    }
+}
+
+fn empty() -> ClientError {
+    ClientError::Protocol("The response is empty.".to_owned())
+}
+
+/// Creates a link. Nothing is mirrored yet.
+pub async fn create(cluster: &mut Cluster, link: &Link) -> Result<(), ClientError> {
+    let entries = link.settings.iter().map(|(key, value)| (key.as_str(), Some(value.clone())));
+    send(cluster, resource_with((LINK, &link.name), "create", entries)).await
+}
+
+/// Sets settings of a link, and deletes those without a value.
+pub async fn alter(
+    cluster: &mut Cluster,
+    link: &str,
+    changes: BTreeMap<String, Option<String>>,
+) -> Result<(), ClientError> {
+    send(cluster, resource_with((LINK, link), "alter", changes)).await
+}
+
+/// Deletes a link whose topics are all stopped.
+pub async fn delete(cluster: &mut Cluster, link: &str) -> Result<(), ClientError> {
+    send(cluster, resource_with::<&str>((LINK, link), "delete", [])).await
+}
+
+/// Begins to mirror a topic, which is created if it is missing. An existing one keeps the records that it shares with
+/// the source: this is the way back. If it has others, nothing changes without [`Start::truncate`].
+pub async fn start(
+    cluster: &mut Cluster,
+    link: &str,
+    topic: &str,
+    options: Start,
+) -> Result<(), ClientError> {
+    if !options.truncate {
+        let records: i64 =
+            preview(cluster, link, topic).await?.into_values().map(Loss::total).sum();
+        if records > 0 {
+            let text = format!(
+                "Topic '{topic}' has {records} records that the source does not share. Mirroring must truncate them."
+            );
+            return Err(ClientError::api(ErrorCode::PolicyViolation.code(), Some(text)));
+        }
+    }
+    send(cluster, start_of(link, topic, options)).await
+}
+
+fn start_of(link: &str, topic: &str, options: Start) -> AlterConfigsResource {
+    let factor = options.replication_factor.unwrap_or(-1).to_string();
+    let entries = [
+        ("link", Some(link.to_owned())),
+        (TRUNCATE, Some(options.truncate.to_string())),
+        ("replication.factor", Some(factor)),
+    ];
+    resource_with((TOPIC, topic), "start", entries)
+}
+
+/// Asks for a change. A stop goes on after the response: [`describe`] tells when it is finished.
+pub async fn change(cluster: &mut Cluster, topic: &str, action: Action) -> Result<(), ClientError> {
+    send(cluster, change_of(topic, action)).await
+}
+
+fn change_of(topic: &str, action: Action) -> AlterConfigsResource {
+    let name = match action {
+        Action::Pause => "pause",
+        Action::Resume => "resume",
+        Action::Stop => "stop",
+        Action::StopNow => "stop-now",
+        Action::Recover | Action::RecoverAndTruncate => "recover",
+    };
+    let truncate = (action == Action::RecoverAndTruncate).to_string();
+    resource_with((TOPIC, topic), name, [(TRUNCATE, Some(truncate))])
+}
+
+fn question(resource_type: i8, name: &str) -> DescribeConfigsRequest {
+    let resource = DescribeConfigsResource {
+        resource_type,
+        resource_name: name.to_owned(),
+        configuration_keys: None,
+        ..Default::default()
+    };
+    DescribeConfigsRequest { resources: vec![resource], ..Default::default() }
+}
+
+fn entries(response: DescribeConfigsResponse) -> Result<Vec<(String, String)>, ClientError> {
+    let result = response.results.into_iter().next().ok_or_else(empty)?;
+    ClientError::check(result.error_code, result.error_message)?;
+    Ok(result.configs.into_iter().map(|one| (one.name, one.value.unwrap_or_default())).collect())
+}
+
+/// All links, in the order of their names.
+pub async fn list(cluster: &mut Cluster) -> Result<Vec<Link>, ClientError> {
+    require_vltava(cluster).await?;
+    let mut links: BTreeMap<String, BTreeMap<String, String>> = BTreeMap::new();
+    for (name, value) in entries(cluster.ask(&question(LINK, "")).await?)? {
+        if let Some((link, key)) = name.split_once(':') {
+            links.entry(link.to_owned()).or_default().insert(key.to_owned(), value);
+        }
+    }
+    Ok(links.into_iter().map(|(name, settings)| Link { name, settings }).collect())
+}
+
+/// The last round of each part of a link's copier.
+pub async fn copier_status(cluster: &mut Cluster, link: &str) -> Result<CopierStatus, ClientError> {
+    require_vltava(cluster).await?;
+    let request = question(REPORT, link);
+    let mut all = entries(cluster.ask(&request).await?)?;
+    // The copier moves when brokers come and go.
+    for id in cluster.node_ids().await? {
+        let Ok(connection) = cluster.node(id).await else { continue };
+        all.extend(connection.ask(&request).await.and_then(entries).unwrap_or_default());
+    }
+    let mut status = CopierStatus::default();
+    for (name, text) in all {
+        let part = Part::ALL.into_iter().find(|part| part.name() == name);
+        if let Some((part, outcome)) = part.zip(Outcome::decode(&text)) {
+            if status.parts.get(&part).is_none_or(|known| known.at < outcome.at) {
+                status.parts.insert(part, outcome);
+            }
+        } else if name == "owner" {
+            status.owner = text;
+        }
+    }
+    Ok(status)
+}
+
+/// The name with which a link logs in at its source; none unless it does so with a password.
+pub async fn source_user(cluster: &mut Cluster, link: &str) -> Result<Option<String>, ClientError> {
+    let all = entries(cluster.ask(&question(REPORT, link)).await?)?;
+    Ok(all.into_iter().find(|(name, _)| name == SOURCE_USER).map(|(_, user)| user))
+}
+
+/// A topic's entry has its name, and is followed by those of its partitions, `topic:number`.
+fn topics_in(entries: Vec<(String, String)>) -> Vec<Described> {
+    let mut topics: Vec<Described> = Vec::new();
+    for (name, text) in entries {
+        let Some((topic, number)) = name.split_once(':') else {
+            let described = |mirror| Described { topic: name, mirror, partitions: Vec::new() };
+            topics.extend(Mirror::decode(&text).map(described));
+            continue;
+        };
+        if let Some(last) = topics.last_mut().filter(|last| last.topic == topic) {
+            last.partitions.extend(number.parse().map(|number| Status::decode(number, &text)));
+        }
+    }
+    topics
+}
+
+/// One topic that is or was mirrored, or all, as any broker's metadata has them.
+pub async fn stored(
+    cluster: &mut Cluster,
+    topic: Option<&str>,
+) -> Result<Vec<Described>, ClientError> {
+    require_vltava(cluster).await?;
+    let response = cluster.ask(&question(TOPIC, topic.unwrap_or_default())).await?;
+    Ok(topics_in(entries(response)?))
+}
+
+/// The same with the offsets and lags of all leaders that answer.
+pub async fn describe(
+    cluster: &mut Cluster,
+    topic: Option<&str>,
+) -> Result<Vec<Described>, ClientError> {
+    let mut topics = stored(cluster, topic).await?;
+    let request = question(TOPIC, topic.unwrap_or_default());
+    let places: BTreeMap<_, _> =
+        topics.iter().map(|one| one.topic.clone()).zip(0_usize..).collect();
+    for id in cluster.node_ids().await? {
+        let Ok(connection) = cluster.node(id).await else { continue };
+        let Ok(seen) = connection.ask(&request).await.and_then(entries) else { continue };
+        for one in topics_in(seen) {
+            let Some(known) = places.get(&one.topic).and_then(|at| topics.get_mut(*at)) else {
+                continue;
+            };
+            // The states of a topic and of its partitions must be of the same time.
+            let pairs = known.partitions.iter_mut().zip(one.partitions);
+            let is_current = known.mirror == one.mirror;
+            for (known, led) in pairs.filter(|(_, seen)| is_current && seen.leader.is_some()) {
+                *known = led;
+            }
+        }
+    }
+    Ok(topics)
+}
+
+/// The number of offsets that [`Action::RecoverAndTruncate`] would remove from each partition that is not cut yet.
+pub async fn preview_recovery(
+    cluster: &mut Cluster,
+    topic: &str,
+) -> Result<BTreeMap<PartitionId, Loss>, ClientError> {
+    preview(cluster, "", topic).await
+}
+
+/// The number of offsets that [`start`] would remove from each partition of a topic; none of a missing topic.
+pub async fn preview(
+    cluster: &mut Cluster,
+    link: &str,
+    topic: &str,
+) -> Result<BTreeMap<PartitionId, Loss>, ClientError> {
+    require_vltava(cluster).await?;
+    let mut all = many::preview(cluster, link, &[topic.to_owned()]).await?;
+    all.remove(topic).unwrap_or_else(|| Ok(BTreeMap::new()))
+}

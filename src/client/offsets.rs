@@ -1,0 +1,266 @@
+//! The offsets of partitions, from their leaders, and the committed ones of groups, from their coordinators.
+
+use std::collections::BTreeMap;
+
+use crate::{ClientError, Cluster};
+use vltava_protocol::error::ErrorCode;
+use vltava_protocol::types::{LeaderEpoch, Millis, NodeId, Offset, TopicPartition, by_topic};
+use vltava_protocol::wire::messages::list_offsets::{
+    ListOffsetsPartition, ListOffsetsRequest, ListOffsetsTopic,
+};
+use vltava_protocol::wire::messages::offset_fetch::{
+    OffsetFetchRequest, OffsetFetchRequestGroup, OffsetFetchRequestTopic, OffsetFetchRequestTopics,
+};
+
+/// The timestamp that means the end of a partition.
+pub const LATEST: Millis = -1;
+/// The timestamp that means its beginning.
+pub const EARLIEST: Millis = -2;
+/// The last version of OffsetFetch that names topics.
+const NAMED_VERSION_MAX: i16 = 9;
+
+/// A committed offset.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct Committed {
+    /// The offset of the next record to consume.
+    pub offset: Offset,
+    /// The text that was committed with it.
+    pub metadata: String,
+    /// The leader epoch of the record before it; −1 if unknown.
+    pub leader_epoch: i32,
+}
+
+/// The offset of the first record at or after a time, for each partition; −1 if there is no such record. Uses the
+/// leaders in the latest metadata.
+pub async fn list_offsets(
+    cluster: &mut Cluster,
+    times: &BTreeMap<TopicPartition, Millis>,
+    isolation_level: i8,
+) -> Result<BTreeMap<TopicPartition, Result<Offset, ClientError>>, ClientError> {
+    let mut found = BTreeMap::new();
+    let mut leaders: BTreeMap<NodeId, Vec<(&TopicPartition, ListOffsetsPartition)>> =
+        BTreeMap::new();
+    for (place, &timestamp) in times {
+        let partition_index = place.partition;
+        let partition = ListOffsetsPartition { partition_index, timestamp, ..Default::default() };
+        match cluster.leader(&place.topic, place.partition) {
+            Some(leader) => leaders.entry(leader).or_default().push((place, partition)),
+            None => {
+                let error = ClientError::Api(ErrorCode::LeaderNotAvailable.into());
+                found.insert(place.clone(), Err(error));
+            }
+        }
+    }
+    for (leader, places) in leaders {
+        let topics = by_topic(places).into_iter().map(|(name, partitions)| ListOffsetsTopic {
+            name: name.to_owned(),
+            partitions,
+            ..Default::default()
+        });
+        let request = ListOffsetsRequest {
+            replica_id: -1,
+            isolation_level,
+            topics: topics.collect(),
+            timeout_ms: 30_000,
+            ..Default::default()
+        };
+        for topic in cluster.node(leader).await?.ask(&request).await?.topics {
+            for partition in topic.partitions {
+                let place = TopicPartition::new(topic.name.clone(), partition.partition_index);
+                let offset =
+                    ClientError::check(partition.error_code, None).map(|()| partition.offset);
+                found.insert(place, offset);
+            }
+        }
+    }
+    Ok(found)
+}
+
+/// The committed offsets of a group, of these partitions or of all. Partitions without one are left out.
+pub async fn committed(
+    cluster: &mut Cluster,
+    group: &str,
+    partitions: Option<&[TopicPartition]>,
+) -> Result<BTreeMap<TopicPartition, Committed>, ClientError> {
+    cluster.retry(async |cluster| fetch_committed(cluster, group, partitions, false).await).await
+}
+
+/// The same for a member that begins to read. Fails with an error that may pass while a transaction is about to change
+/// one of the offsets (KIP-447): the member would read the transaction's records again.
+pub(crate) async fn stable_committed(
+    cluster: &mut Cluster,
+    group: &str,
+    partitions: &[TopicPartition],
+) -> Result<BTreeMap<TopicPartition, Committed>, ClientError> {
+    fetch_committed(cluster, group, Some(partitions), true).await
+}
+
+async fn fetch_committed(
+    cluster: &mut Cluster,
+    group: &str,
+    partitions: Option<&[TopicPartition]>,
+    stable: bool,
+) -> Result<BTreeMap<TopicPartition, Committed>, ClientError> {
+    let connection = cluster.group_coordinator(group).await?;
+    let version = connection.version_up_to::<OffsetFetchRequest>(NAMED_VERSION_MAX)?;
+    let mut request = offset_fetch(group, partitions, version);
+    request.require_stable = stable && version >= 7;
+    let answer = connection.send(&request, version).await?;
+    ClientError::check(answer.error_code, None)?;
+    let mut found = BTreeMap::new();
+    let mut take = |topic: &str, partition: i32, code: i16, committed: Committed| {
+        ClientError::check(code, None)?;
+        if committed.offset >= 0 {
+            found.insert(TopicPartition::new(topic, partition), committed);
+        }
+        Ok::<(), ClientError>(())
+    };
+    for topic in answer.topics {
+        for p in topic.partitions {
+            let metadata = p.metadata.unwrap_or_default();
+            let (offset, leader_epoch) = (p.committed_offset, p.committed_leader_epoch);
+            let committed = Committed { offset, metadata, leader_epoch };
+            take(&topic.name, p.partition_index, p.error_code, committed)?;
+        }
+    }
+    for group in answer.groups {
+        ClientError::check(group.error_code, None)?;
+        for topic in group.topics {
+            for p in topic.partitions {
+                let metadata = p.metadata.unwrap_or_default();
+                let (offset, leader_epoch) = (p.committed_offset, p.committed_leader_epoch);
+                let committed = Committed { offset, metadata, leader_epoch };
+                take(&topic.name, p.partition_index, p.error_code, committed)?;
+            }
+        }
+    }
+    Ok(found)
+}
+
+/// From version 8 on a request has a list of groups, even for a single one.
+fn offset_fetch(
+    group: &str,
+    partitions: Option<&[TopicPartition]>,
+    version: i16,
+) -> OffsetFetchRequest {
+    let topics = partitions.map(|all| by_topic(all.iter().map(|place| (place, place.partition))));
+    let mut request = OffsetFetchRequest::default();
+    if version >= 8 {
+        let topics = topics.map(|topics| {
+            let topics = topics.into_iter().map(|(name, partition_indexes)| {
+                let name = name.to_owned();
+                OffsetFetchRequestTopics { name, partition_indexes, ..Default::default() }
+            });
+            topics.collect()
+        });
+        let group_id = group.to_owned();
+        request.groups = vec![OffsetFetchRequestGroup { group_id, topics, ..Default::default() }];
+    } else {
+        request.group_id = group.to_owned();
+        request.topics = topics.map(|topics| {
+            let topics = topics.into_iter().map(|(name, partition_indexes)| {
+                let name = name.to_owned();
+                OffsetFetchRequestTopic { name, partition_indexes, ..Default::default() }
+            });
+            topics.collect()
+        });
+    }
+    request
+}
+
+/// The sender of a commit: a member of the group, or a tool.
+#[derive(Clone, Debug)]
+pub struct Committer {
+    /// The member's id; empty for a tool.
+    pub member_id: String,
+    /// Its generation; −1 for a tool.
+    pub generation_id: i32,
+}
+
+impl Default for Committer {
+    fn default() -> Self {
+        Self { member_id: String::new(), generation_id: -1 }
+    }
+}
+
+/// Commits offsets for a group. The first partition that is refused is the error.
+pub async fn commit(
+    cluster: &mut Cluster,
+    group: &str,
+    committer: &Committer,
+    offsets: &BTreeMap<TopicPartition, Offset>,
+) -> Result<(), ClientError> {
+    let positions = offsets.iter().map(|(place, offset)| (place.clone(), (*offset, -1))).collect();
+    commit_positions(cluster, group, committer, &positions).await
+}
+
+/// Offsets, each with the leader epoch of the record before it, or −1. By the epoch a reader finds out that a log was
+/// truncated (KIP-320).
+pub type Positions = BTreeMap<TopicPartition, (Offset, LeaderEpoch)>;
+
+/// As [`commit`], with leader epochs.
+pub(crate) async fn commit_positions(
+    cluster: &mut Cluster,
+    group: &str,
+    committer: &Committer,
+    positions: &Positions,
+) -> Result<(), ClientError> {
+    commit_with_metadata(cluster, group, committer, positions, &BTreeMap::new()).await
+}
+
+/// As [`commit`], with leader epochs, and with a text for some of the partitions.
+pub async fn commit_with_metadata(
+    cluster: &mut Cluster,
+    group: &str,
+    committer: &Committer,
+    positions: &Positions,
+    metadata: &BTreeMap<TopicPartition, String>,
+) -> Result<(), ClientError> {
+    cluster
+        .retry(async |cluster| commit_once(cluster, group, committer, positions, metadata).await)
+        .await
+}
+
+async fn commit_once(
+    cluster: &mut Cluster,
+    group: &str,
+    committer: &Committer,
+    positions: &Positions,
+    metadata: &BTreeMap<TopicPartition, String>,
+) -> Result<(), ClientError> {
+    use vltava_protocol::wire::messages::offset_commit::{
+        OffsetCommitRequest, OffsetCommitRequestPartition, OffsetCommitRequestTopic,
+    };
+    let connection = cluster.group_coordinator(group).await?;
+    let version = connection.version_up_to::<OffsetCommitRequest>(NAMED_VERSION_MAX)?;
+    let each = positions.iter().map(|(place, &(committed_offset, committed_leader_epoch))| {
+        let partition_index = place.partition;
+        let partition = OffsetCommitRequestPartition {
+            partition_index,
+            committed_offset,
+            committed_leader_epoch,
+            committed_metadata: Some(metadata.get(place).cloned().unwrap_or_default()),
+            ..Default::default()
+        };
+        (place, partition)
+    });
+    let topics = by_topic(each).into_iter().map(|(name, partitions)| OffsetCommitRequestTopic {
+        name: name.to_owned(),
+        partitions,
+        ..Default::default()
+    });
+    let request = OffsetCommitRequest {
+        group_id: group.to_owned(),
+        generation_id_or_member_epoch: committer.generation_id,
+        member_id: committer.member_id.clone(),
+        topics: topics.collect(),
+        ..Default::default()
+    };
+    let answer = connection.send(&request, version).await?;
+    for topic in answer.topics {
+        for partition in topic.partitions {
+            ClientError::check(partition.error_code, None)?;
+        }
+    }
+    Ok(())
+}

@@ -1,0 +1,75 @@
+//! Connections to other nodes of the cluster, one to each address, opened when first needed and again when lost.
+
+use std::collections::HashMap;
+use std::fmt;
+use std::sync::Arc;
+use std::time::Duration;
+
+use parking_lot::Mutex;
+use tokio::time::timeout;
+
+use crate::{ClientError, Connection, Settings};
+use vltava_protocol::wire::message::Request;
+
+type Slot = Arc<tokio::sync::Mutex<Option<Arc<Connection>>>>;
+
+/// See the module. Addresses are never removed, so it is meant for the few nodes of a cluster.
+pub struct Pool {
+    settings: Settings,
+    /// The outer lock is held only to find a slot, the inner one while its connection opens.
+    slots: Mutex<HashMap<String, Slot>>,
+}
+
+impl fmt::Debug for Pool {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        write!(f, "Pool({} nodes)", self.slots.lock().len())
+    }
+}
+
+impl Pool {
+    /// A pool without connections.
+    pub fn new(settings: Settings) -> Self {
+        Self { settings, slots: Mutex::default() }
+    }
+
+    /// The connection to `host:port`. Simultaneous callers share one attempt.
+    pub async fn connection(&self, address: &str) -> Result<Arc<Connection>, ClientError> {
+        let slot = Arc::clone(self.slots.lock().entry(address.to_owned()).or_default());
+        // While a node does not answer, callers must not pile up behind one attempt after the other.
+        let wait = Duration::from_millis(self.settings.connect_timeout_ms);
+        let mut known = timeout(wait, slot.lock())
+            .await
+            .map_err(|_| ClientError::Timeout(format!("no connection to {address} in time")))?;
+        if let Some(connection) = known.as_ref().filter(|known| known.is_open() && !known.is_late())
+        {
+            return Ok(Arc::clone(connection));
+        }
+        *known = None;
+        let connection = Arc::new(Connection::open(address, self.settings.clone()).await?);
+        *known = Some(Arc::clone(&connection));
+        Ok(connection)
+    }
+
+    /// Ends the connection to `host:port` when its last caller has gone. What the node has not received by then never
+    /// arrives.
+    pub fn give_up(&self, address: &str) {
+        let slot = self.slots.lock().get(address).cloned();
+        // While another connection is being opened, there is none.
+        if let Some(slot) = slot
+            && let Ok(mut known) = slot.try_lock()
+            && let Some(connection) = known.take()
+        {
+            connection.give_up();
+        }
+    }
+
+    /// Sends a request to the node at `host:port`, in the latest version that both sides support. A connection without
+    /// a response in time is not used again: the node may be gone without having closed it.
+    pub async fn ask<R: Request>(
+        &self,
+        address: &str,
+        request: &R,
+    ) -> Result<R::Response, ClientError> {
+        self.connection(address).await?.ask(request).await
+    }
+}

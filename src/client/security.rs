@@ -1,0 +1,172 @@
+//! Protects a connection before its first request: by TLS, and by a login (SASL).
+
+use std::fmt;
+use std::sync::Arc;
+use std::time::Duration;
+
+use arc_swap::ArcSwap;
+use tokio::io::AsyncWriteExt;
+use tokio::time::Instant;
+
+use crate::ClientError;
+use crate::connection::read_frame;
+use vltava_network::sasl::Login;
+use vltava_network::tls;
+use vltava_network::transport::{Stream, Transport};
+use vltava_protocol::error::ErrorCode;
+use vltava_protocol::types::split_authority;
+use vltava_protocol::wire::exchange;
+use vltava_protocol::wire::message::Request;
+use vltava_protocol::wire::messages::sasl_authenticate::SaslAuthenticateRequest;
+use vltava_protocol::wire::messages::sasl_handshake::SaslHandshakeRequest;
+
+/// The share of a session after which the connection is replaced by another, in percent: Kafka's clients log in again
+/// between 85 and 95.
+const SESSION_USED_PERCENT: u32 = 85;
+
+/// The protection of connections, without either part none. Clones share it, also after it was renewed.
+#[derive(Clone, Default)]
+pub struct Security(Arc<ArcSwap<Protection>>);
+
+/// The parts of a [`Security`].
+#[derive(Clone, Default)]
+pub struct Protection {
+    /// Trusted authorities, and this side's certificate.
+    pub tls: Option<Arc<tls::Client>>,
+    /// The name and the proof of this side.
+    pub login: Option<Arc<Login>>,
+}
+
+/// How to reach other nodes.
+#[derive(Clone, Debug, Default)]
+pub struct Route {
+    /// TCP, or a simulated network.
+    pub transport: Transport,
+    /// The protection of the connections.
+    pub security: Security,
+}
+
+impl fmt::Debug for Security {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        let Protection { tls, login } = &**self.0.load();
+        write!(f, "Security(tls: {}, login: {})", tls.is_some(), login.is_some())
+    }
+}
+
+impl Security {
+    /// Connections are protected in this way.
+    pub fn new(protection: Protection) -> Self {
+        Self(Arc::new(ArcSwap::from_pointee(protection)))
+    }
+
+    /// Further connections are protected as those of `newer`.
+    pub fn renew(&self, newer: &Self) {
+        self.0.store(newer.0.load_full());
+    }
+
+    /// Reads certificates again whose files have changed. True if there were any. This waits for disks.
+    pub fn reload(&self) -> Result<bool, String> {
+        self.0.load().tls.as_ref().map_or(Ok(false), |tls| tls.reload())
+    }
+
+    /// Protects a fresh connection to `address`. Returns the time from which another one should be used, if the session
+    /// ends.
+    pub(super) async fn protect(
+        &self,
+        mut stream: Stream,
+        address: &str,
+        client_id: &str,
+    ) -> Result<(Stream, Option<Instant>), ClientError> {
+        let (host, _) = split_authority(address);
+        let Protection { tls, login } = &*self.0.load_full();
+        if let Some(tls) = tls {
+            let name = tls.server_name(host).map_err(ClientError::Tls)?;
+            stream = stream.connect_tls(tls.config(), name).await.map_err(|error| {
+                match error.get_ref().is_some_and(|cause| cause.is::<rustls::Error>()) {
+                    true => ClientError::Tls(tls::explain(&error)),
+                    false => ClientError::Disconnected(error),
+                }
+            })?;
+        }
+        let mut used_up_at = None;
+        if let Some(login) = login {
+            let session_ms =
+                Talk { stream: &mut stream, client_id, next_id: 0 }.log_in(login, host).await?;
+            let session =
+                u64::try_from(session_ms).ok().filter(|ms| *ms > 0).map(Duration::from_millis);
+            used_up_at =
+                session.map(|session| Instant::now() + session * SESSION_USED_PERCENT / 100);
+        }
+        Ok((stream, used_up_at))
+    }
+}
+
+/// The requests of a login, one after the other.
+struct Talk<'a> {
+    stream: &'a mut Stream,
+    client_id: &'a str,
+    next_id: i32,
+}
+
+impl Talk<'_> {
+    async fn ask<R: Request>(
+        &mut self,
+        request: &R,
+        version: i16,
+    ) -> Result<R::Response, ClientError> {
+        self.next_id += 1;
+        let frame = exchange::frame(request, version, self.next_id, Some(self.client_id))?;
+        self.stream.write_all(&frame).await?;
+        self.stream.flush().await?;
+        let answer = read_frame(&mut self.stream, None).await?;
+        Ok(exchange::decode::<R>(answer, version)?)
+    }
+
+    /// Returns the length of the session in ms; 0 if it does not end.
+    async fn log_in(&mut self, login: &Login, host: &str) -> Result<i64, ClientError> {
+        let refused = |why: String| ClientError::Login(why);
+        let mut exchange = login.begin(host).await.map_err(refused)?;
+        let mechanism = login.mechanism().name();
+        let request =
+            SaslHandshakeRequest { mechanism: mechanism.to_owned(), ..Default::default() };
+        let answer = self.ask(&request, 1).await?;
+        match ErrorCode::from_code(answer.error_code) {
+            Some(ErrorCode::None) => {}
+            Some(ErrorCode::UnsupportedSaslMechanism) => {
+                return Err(refused(format!(
+                    "Client SASL mechanism '{mechanism}' not enabled in the server, enabled mechanisms are [{}]",
+                    answer.mechanisms.join(", ")
+                )));
+            }
+            Some(ErrorCode::IllegalSaslState) => {
+                return Err(refused(format!(
+                    "Unexpected handshake request with client mechanism {mechanism}, enabled mechanisms are [{}]",
+                    answer.mechanisms.join(", ")
+                )));
+            }
+            code => {
+                return Err(refused(format!(
+                    "Unknown error code {code:?}, client mechanism is {mechanism}, enabled mechanisms are [{}]",
+                    answer.mechanisms.join(", ")
+                )));
+            }
+        }
+        let mut message = exchange.first().map_err(refused)?;
+        loop {
+            let request =
+                SaslAuthenticateRequest { auth_bytes: message.into(), ..Default::default() };
+            let answer = self.ask(&request, 1).await?;
+            if answer.error_code != 0 {
+                let why = answer.error_message.filter(|why| !why.is_empty());
+                return Err(refused(why.unwrap_or_else(|| {
+                    let code = ErrorCode::from_code(answer.error_code);
+                    code.unwrap_or(ErrorCode::UnknownServerError).message().to_owned()
+                })));
+            }
+            match exchange.step(&answer.auth_bytes).map_err(refused)? {
+                Some(next) => message = next,
+                None => return Ok(answer.session_lifetime_ms),
+            }
+        }
+    }
+}

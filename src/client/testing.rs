@@ -1,0 +1,103 @@
+//! A node whose responses a test chooses, for the tests of clients.
+
+use std::sync::Arc;
+
+use bytes::Bytes;
+use parking_lot::Mutex;
+use tokio::io::{AsyncReadExt, AsyncWriteExt};
+use tokio::net::{TcpListener, TcpSocket, TcpStream};
+
+use vltava_protocol::wire::api_key::ApiKey;
+use vltava_protocol::wire::codec::{Reader, Writer};
+use vltava_protocol::wire::header::{RequestHeader, ResponseHeader};
+use vltava_protocol::wire::message::{Message, Request};
+use vltava_protocol::wire::messages::api_versions::{
+    ApiVersion, ApiVersionsRequest, ApiVersionsResponse,
+};
+
+/// A received request.
+pub struct Asked {
+    /// Its API.
+    pub key: ApiKey,
+    version: i16,
+    body: Reader,
+}
+
+impl Asked {
+    /// The request.
+    pub fn read<R: Request>(&self) -> R {
+        assert_eq!(R::KEY, self.key);
+        R::decode(&mut self.body.clone(), self.version).expect("a request")
+    }
+
+    /// The bytes of a response to it.
+    pub fn answer<R: Request>(&self, answer: &R::Response) -> Option<Bytes> {
+        assert_eq!(R::KEY, self.key);
+        let mut writer = Writer::new();
+        answer.encode(&mut writer, self.version).expect("it fits");
+        Some(writer.freeze())
+    }
+}
+
+/// The address of a node that supports these versions, and ends with the runtime. `answer` returns the response, none
+/// for no response, or empty bytes to close the connection.
+pub async fn serve(
+    versions: &[(ApiKey, i16)],
+    answer: impl FnMut(&Asked) -> Option<Bytes> + Send + 'static,
+) -> String {
+    let listener = TcpListener::bind("127.0.0.1:0").await.expect("a port");
+    let address = listener.local_addr().expect("an address").to_string();
+    let versions = versions.iter().map(|(key, version)| ApiVersion {
+        api_key: key.code(),
+        min_version: *version,
+        max_version: *version,
+        ..Default::default()
+    });
+    let versions = ApiVersionsResponse { api_keys: versions.collect(), ..Default::default() };
+    let answer = Arc::new(Mutex::new(answer));
+    tokio::spawn(async move {
+        while let Ok((stream, _)) = listener.accept().await {
+            let (versions, answer) = (versions.clone(), Arc::clone(&answer));
+            tokio::spawn(converse(stream, move |asked| match asked.key {
+                ApiKey::ApiVersions => asked.answer::<ApiVersionsRequest>(&versions),
+                _ => (answer.lock())(asked),
+            }));
+        }
+    });
+    address
+}
+
+/// An address that refuses connections as long as the socket lives.
+pub fn refusing() -> (TcpSocket, String) {
+    let socket = TcpSocket::new_v4().expect("a socket");
+    socket.bind(([127, 0, 0, 1], 0).into()).expect("a port");
+    let address = socket.local_addr().expect("an address").to_string();
+    (socket, address)
+}
+
+async fn converse(mut stream: TcpStream, mut answer: impl FnMut(&Asked) -> Option<Bytes>) {
+    while let Ok(size) = stream.read_i32().await {
+        let mut frame = vec![0; usize::try_from(size).expect("a size")];
+        if stream.read_exact(&mut frame).await.is_err() {
+            return;
+        }
+        let number = |at: usize| i16::from_be_bytes([frame[at], frame[at + 1]]);
+        let (key, version) = (ApiKey::from_code(number(0)).expect("an API"), number(2));
+        let mut body = Reader::new(Bytes::from(frame));
+        let header = RequestHeader::decode(&mut body, key.request_header_version(version));
+        let correlation_id = header.expect("a header").correlation_id;
+        let Some(answer) = answer(&Asked { key, version, body }) else { continue };
+        if answer.is_empty() {
+            return;
+        }
+        let mut writer = Writer::new();
+        let header = ResponseHeader { correlation_id, ..Default::default() };
+        header.encode(&mut writer, key.response_header_version(version)).expect("it fits");
+        let head = writer.freeze();
+        let size = i32::try_from(head.len() + answer.len()).expect("it is small");
+        let frame = [&size.to_be_bytes()[..], &head, &answer].concat();
+        if stream.write_all(&frame).await.is_err() {
+            return;
+        }
+    }
+}

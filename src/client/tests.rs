@@ -1,0 +1,315 @@
+//! Connections and clusters against nodes whose responses the tests choose.
+
+use std::io;
+use std::sync::Arc;
+use std::sync::atomic::{AtomicI32, Ordering};
+use std::time::Duration;
+
+use bytes::Bytes;
+use parking_lot::Mutex;
+use tokio::io::{AsyncReadExt, AsyncWriteExt};
+use tokio::net::{TcpListener, TcpStream};
+
+use crate::{ClientError, Cluster, Connection, Settings, offsets, testing};
+use vltava_protocol::error::ErrorCode;
+use vltava_protocol::types::{NodeId, TopicPartition};
+use vltava_protocol::wire::api_key::ApiKey;
+use vltava_protocol::wire::codec::{Reader, Writer};
+use vltava_protocol::wire::header::{RequestHeader, ResponseHeader};
+use vltava_protocol::wire::message::Message;
+use vltava_protocol::wire::messages::api_versions::{ApiVersion, ApiVersionsResponse};
+use vltava_protocol::wire::messages::find_coordinator::{
+    FindCoordinatorRequest, FindCoordinatorResponse,
+};
+use vltava_protocol::wire::messages::heartbeat::{HeartbeatRequest, HeartbeatResponse};
+use vltava_protocol::wire::messages::metadata::{
+    MetadataRequest, MetadataResponse, MetadataResponsePartition, MetadataResponseTopic,
+};
+use vltava_protocol::wire::messages::offset_fetch::{OffsetFetchRequest, OffsetFetchResponse};
+
+async fn read(stream: &mut TcpStream) -> Option<(RequestHeader, Reader)> {
+    let size = stream.read_i32().await.ok()?;
+    let mut frame = vec![0; usize::try_from(size).expect("a size")];
+    stream.read_exact(&mut frame).await.expect("a request");
+    let mut reader = Reader::new(Bytes::from(frame));
+    let header = RequestHeader::decode(&mut reader, 2).expect("a header");
+    Some((header, reader))
+}
+
+async fn write(stream: &mut TcpStream, answer: &[u8]) {
+    stream.write_i32(answer.len() as i32).await.expect("it is sent");
+    stream.write_all(answer).await.expect("it is sent");
+}
+
+/// Accepts a client, and answers its first request, ApiVersions.
+async fn accept(listener: TcpListener) -> TcpStream {
+    let (mut stream, _) = listener.accept().await.expect("a client comes");
+    let (header, _) = read(&mut stream).await.expect("it asks for the versions");
+    let id = ResponseHeader { correlation_id: header.correlation_id, ..Default::default() };
+    let heartbeat =
+        ApiVersion { api_key: 12, min_version: 0, max_version: 4, ..Default::default() };
+    let answer = ApiVersionsResponse { api_keys: vec![heartbeat], ..Default::default() };
+    let mut writer = Writer::new();
+    id.encode(&mut writer, 0).expect("it fits");
+    answer.encode(&mut writer, header.request_api_version).expect("it fits");
+    write(&mut stream, &writer.freeze()).await;
+    stream
+}
+
+/// Collects `hold` heartbeats and answers them in reverse, the group's name as throttle time.
+async fn node(listener: TcpListener, hold: usize) {
+    let mut stream = accept(listener).await;
+    let mut held = Vec::new();
+    while let Some((header, mut reader)) = read(&mut stream).await {
+        let request = HeartbeatRequest::decode(&mut reader, 4).expect("a heartbeat");
+        let id = ResponseHeader { correlation_id: header.correlation_id, ..Default::default() };
+        let throttle_time_ms = request.group_id.parse().expect("a number");
+        let answer = HeartbeatResponse { throttle_time_ms, ..Default::default() };
+        let mut writer = Writer::new();
+        id.encode(&mut writer, 1).expect("it fits");
+        answer.encode(&mut writer, 4).expect("it fits");
+        held.push(writer.freeze());
+        if held.len() < hold {
+            continue;
+        }
+        for answer in held.drain(..).rev() {
+            write(&mut stream, &answer).await;
+        }
+    }
+}
+
+fn run(test: impl Future<Output = ()>) {
+    let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build();
+    runtime.expect("a runtime").block_on(test);
+}
+
+fn heartbeat(group: &str) -> HeartbeatRequest {
+    HeartbeatRequest { group_id: group.to_owned(), ..Default::default() }
+}
+
+async fn connect(hold: usize, settings: Settings) -> Connection {
+    let listener = TcpListener::bind("127.0.0.1:0").await.expect("a port");
+    let address = listener.local_addr().expect("an address").to_string();
+    tokio::spawn(node(listener, hold));
+    Connection::open(&address, settings).await.expect("it connects")
+}
+
+#[test]
+fn concurrent_requests_get_their_own_responses() {
+    run(async {
+        let connection = connect(3, Settings::default()).await;
+        let requests = ["1", "2", "3"].map(heartbeat);
+        let answers = tokio::join!(
+            connection.ask(&requests[0]),
+            connection.ask(&requests[1]),
+            connection.ask(&requests[2])
+        );
+        let throttle = |answer: Result<HeartbeatResponse, ClientError>| {
+            answer.expect("an answer").throttle_time_ms
+        };
+        assert_eq!((throttle(answers.0), throttle(answers.1), throttle(answers.2)), (1, 2, 3));
+    });
+}
+
+#[test]
+fn silence_is_a_timeout_and_leaves_the_connection_usable() {
+    run(async {
+        let connection = connect(2, Settings::default()).await;
+        // The node holds the first answer until there is a second, however long that takes.
+        let wait = Duration::from_millis(20);
+        let first = connection.send_within(&heartbeat("1"), 4, wait).await;
+        assert!(matches!(first, Err(ClientError::Timeout(_))), "{first:?}");
+        let second = connection.ask(&heartbeat("2")).await;
+        assert_eq!(second.expect("an answer").throttle_time_ms, 2);
+    });
+}
+
+/// Sends many requests by `start`, gives up another one, and ends the connection. Only then the node reads: gives the
+/// number of bytes, or the error that it meets.
+async fn read_late(start: impl Fn(&Connection, &HeartbeatRequest)) -> io::Result<usize> {
+    let listener = TcpListener::bind("127.0.0.1:0").await.expect("a port");
+    let address = listener.local_addr().expect("an address").to_string();
+    let (given_up, is_given_up) = tokio::sync::oneshot::channel::<()>();
+    let node = tokio::spawn(async move {
+        let mut stream = accept(listener).await;
+        is_given_up.await.expect("the client goes on");
+        stream.read_to_end(&mut Vec::new()).await
+    });
+    let settings = Settings { in_flight_max: 1_000, ..Settings::default() };
+    let connection = Connection::open(&address, settings).await.expect("it connects");
+    // More than the system takes while the node reads nothing.
+    let large = heartbeat(&"1".repeat(30_000));
+    (0..900).for_each(|_| start(&connection, &large));
+    let late = connection.send_within(&large, 4, Duration::from_millis(20)).await;
+    assert!(matches!(late, Err(ClientError::Timeout(_))), "{late:?}");
+    drop(connection);
+    // The connection's tasks end.
+    tokio::task::yield_now().await;
+    given_up.send(()).expect("the node waits");
+    node.await.expect("it reads")
+}
+
+#[test]
+fn a_late_request_does_not_arrive_after_the_end_of_its_connection() {
+    run(async {
+        let read = read_late(|connection, request| drop(connection.start(request, 4))).await;
+        let end = read.expect_err("the rest was taken back");
+        assert_eq!(end.kind(), io::ErrorKind::ConnectionReset);
+    });
+}
+
+#[test]
+fn requests_without_a_response_arrive_although_another_one_is_late() {
+    run(async {
+        let read = read_late(|connection, request| drop(connection.start_told(request, 4))).await;
+        read.expect("the connection ends in order");
+    });
+}
+
+#[test]
+fn a_request_that_finds_no_room_leaves_nobody_waiting() {
+    run(async {
+        let connection = connect(usize::MAX, Settings::default()).await;
+        // Nothing is written while this task does not yield.
+        let asked: Vec<_> = (0..10_000)
+            .map(|_| connection.start(&heartbeat("1"), 4))
+            .take_while(Result::is_ok)
+            .collect();
+        assert!(asked.len() < 10_000);
+        assert_eq!(connection.waiting(), asked.len());
+    });
+}
+
+#[test]
+fn apis_that_the_node_lacks_are_not_asked() {
+    run(async {
+        let connection = connect(1, Settings::default()).await;
+        let request = MetadataRequest::default();
+        let answer = connection.ask(&request).await;
+        assert!(matches!(answer, Err(ClientError::Unsupported(_))), "{answer:?}");
+    });
+}
+
+#[test]
+fn a_cluster_does_not_go_on_with_a_connection_that_is_silent() {
+    run(async {
+        let mut asked = 0;
+        let address = testing::serve(&[(ApiKey::Heartbeat, 4)], move |request| {
+            asked += 1;
+            let answer = request.answer::<HeartbeatRequest>(&HeartbeatResponse::default());
+            answer.filter(|_| asked > 1)
+        });
+        let settings = Settings { request_timeout_ms: 20, ..Settings::default() };
+        let mut cluster = Cluster::new(&address.await, settings, Duration::ZERO);
+        let silent = cluster.any().await.expect("it connects");
+        let answer = silent.ask(&heartbeat("1")).await;
+        assert!(matches!(answer, Err(ClientError::Timeout(_))), "{answer:?}");
+        let other = cluster.any().await.expect("it connects");
+        assert!(!Arc::ptr_eq(&silent, &other));
+        other.ask(&heartbeat("1")).await.expect("an answer");
+    });
+}
+
+#[test]
+fn an_address_that_cannot_be_reached_is_reported_once() {
+    run(async {
+        let (_socket, address) = testing::refusing();
+        let reports = Arc::new(Mutex::new(Vec::new()));
+        let reported = Arc::clone(&reports);
+        let report = move |node: NodeId, address: &str, _: &ClientError| {
+            reported.lock().push((node, address.to_owned()));
+        };
+        let deadline = Duration::from_millis(400);
+        let cluster = Cluster::new(&address, Settings::default(), deadline);
+        let mut cluster = cluster.reporting_unreachable(Arc::new(report));
+        assert!(cluster.any().await.is_err());
+        assert_eq!(*reports.lock(), [(-1, address)]);
+    });
+}
+
+#[test]
+fn deleted_topics_are_forgotten() {
+    run(async {
+        let mut names = vec!["new", "old"];
+        let versions = [(ApiKey::Metadata, 9)];
+        let address = testing::serve(&versions, move |asked| {
+            let topic = MetadataResponseTopic {
+                name: names.pop().map(str::to_owned),
+                partitions: vec![MetadataResponsePartition::default()],
+                ..Default::default()
+            };
+            let answer = MetadataResponse { topics: vec![topic], ..Default::default() };
+            asked.answer::<MetadataRequest>(&answer)
+        });
+        let patience = Duration::from_secs(20);
+        let mut cluster = Cluster::new(&address.await, Settings::default(), patience);
+        for expected in [[true, false], [false, true]] {
+            cluster.metadata(None, false).await.expect("an answer");
+            let known = ["old", "new"].map(|name| cluster.has(&TopicPartition::new(name, 0)));
+            assert_eq!(known, expected);
+        }
+    });
+}
+
+#[test]
+fn offsets_are_asked_for_again_when_the_coordinator_moves() {
+    run(async {
+        let port = Arc::new(AtomicI32::new(0));
+        let known_port = Arc::clone(&port);
+        let mut errors = vec![ErrorCode::CoordinatorLoadInProgress, ErrorCode::NotCoordinator];
+        let versions = [(ApiKey::FindCoordinator, 3), (ApiKey::OffsetFetch, 7)];
+        let address = testing::serve(&versions, move |asked| match asked.key {
+            ApiKey::FindCoordinator => {
+                let (host, port) = ("127.0.0.1".to_owned(), known_port.load(Ordering::Relaxed));
+                let answer =
+                    FindCoordinatorResponse { node_id: 1, host, port, ..Default::default() };
+                asked.answer::<FindCoordinatorRequest>(&answer)
+            }
+            _ => {
+                let error_code = errors.pop().unwrap_or(ErrorCode::None).code();
+                let answer = OffsetFetchResponse { error_code, ..Default::default() };
+                asked.answer::<OffsetFetchRequest>(&answer)
+            }
+        });
+        let address = address.await;
+        let number = address.rsplit(':').next().expect("a port").parse().expect("a number");
+        port.store(number, Ordering::Relaxed);
+        let committed = async |deadline| {
+            let mut cluster = Cluster::new(&address, Settings::default(), deadline);
+            offsets::committed(&mut cluster, "g", None).await
+        };
+        assert!(committed(Duration::ZERO).await.is_err());
+        assert!(committed(Duration::from_secs(20)).await.expect("the offsets").is_empty());
+    });
+}
+
+#[test]
+fn a_silent_bootstrap_server_does_not_hide_the_next_one() {
+    run(async {
+        let silent = TcpListener::bind("127.0.0.1:0").await.expect("a port");
+        let live = testing::serve(&[(ApiKey::Metadata, 12)], |_| None).await;
+        let both = format!("{},{live}", silent.local_addr().expect("an address"));
+        let hour_ms = 3_600_000;
+        let settings = Settings {
+            connect_timeout_ms: hour_ms,
+            request_timeout_ms: hour_ms,
+            ..Settings::default()
+        };
+        let mut cluster = Cluster::new(&both, settings, Duration::ZERO);
+        let found = tokio::time::timeout(Duration::from_secs(30), cluster.any()).await;
+        let first = found.expect("it does not wait for the silent one").expect("one answers");
+        assert!(Arc::ptr_eq(&first, &cluster.any().await.expect("it is still open")));
+    });
+}
+
+/// A controller counts this error as a granted pre-vote, or it would never be elected beside those of Kafka 3.9.
+#[test]
+fn a_field_that_an_older_node_lacks_is_unsupported() {
+    use vltava_protocol::wire::messages::vote::{PartitionData, TopicData, VoteRequest};
+    let partitions = vec![PartitionData { pre_vote: true, ..Default::default() }];
+    let topics = vec![TopicData { partitions, ..Default::default() }];
+    let request = VoteRequest { topics, ..Default::default() };
+    let error = vltava_protocol::wire::exchange::frame(&request, 1, 0, None)
+        .expect_err("it needs version 2");
+    assert!(matches!(ClientError::from(error), ClientError::Unsupported(_)));
+}

@@ -1,0 +1,87 @@
+//! Security settings: refuses those that cannot be satisfied, so that no node is less protected than its configuration
+//! says, and warns of those that protect nothing. Files and secrets are read later, by `security`.
+
+use super::{Checked, demand, require};
+use crate::listener::Listener;
+use crate::server::Config;
+use vltava_protocol::types::list_items;
+
+/// Refuses security settings that cannot be satisfied.
+pub(super) fn check(config: &Config) -> Checked {
+    check_inter_broker_login(config)?;
+    let not_yet = |key: &str, value: &str| {
+        format!("{key}={value} asks for what is not there yet: leave {key} out")
+    };
+    check_authorizer(config)?;
+    for (key, class) in [
+        ("create.topic.policy.class.name", config.create_topic_policy_class_name()),
+        ("alter.config.policy.class.name", config.alter_config_policy_class_name()),
+        ("client.quota.callback.class", config.client_quota_callback_class()),
+    ] {
+        let class = class.unwrap_or_default();
+        demand(class.is_empty(), not_yet(key, class))?;
+    }
+    Ok(())
+}
+
+/// The mechanism by which brokers log in to each other must be one that their listener has.
+fn check_inter_broker_login(config: &Config) -> Checked {
+    let listener = config.inter_broker_listener_name();
+    let has_sasl = config.security_protocol(&listener).is_some_and(|protocol| protocol.has_sasl());
+    let enabled =
+        config.of_listener(&listener, None, "sasl.enabled.mechanisms").unwrap_or_default();
+    let mechanism = config.sasl_mechanism_inter_broker_protocol();
+    require(
+        !config.is_broker() || !has_sasl || list_items(&enabled).any(|name| name == mechanism),
+        "sasl.mechanism.inter.broker.protocol must be included in sasl.enabled.mechanisms when SASL is used for \
+         inter-broker communication",
+    )
+}
+
+/// The only authorizer.
+const STANDARD_AUTHORIZER: &str = "org.apache.kafka.metadata.authorizer.StandardAuthorizer";
+
+fn check_authorizer(config: &Config) -> Checked {
+    let class = config.authorizer_class_name();
+    demand(
+        class.is_empty() || class == STANDARD_AUTHORIZER,
+        format!(
+            "authorizer.class.name={class} asks for what is not there: only {STANDARD_AUTHORIZER} is"
+        ),
+    )?;
+    for user in config.super_users().filter(|_| config.has_authorizer()) {
+        demand(
+            user.contains(':'),
+            format!(
+                "super.users: expected a string in format principalType:principalName but got {user}"
+            ),
+        )?;
+    }
+    Ok(())
+}
+
+/// Settings that have no effect without a listener of their protocol. Kafka ignores them too.
+pub(super) fn idle(config: &Config) -> impl Iterator<Item = String> {
+    const ONLY_WITH: [(&str, &str); 6] = [
+        ("sasl.enabled.mechanisms", "SASL"),
+        ("sasl.mechanism.inter.broker.protocol", "SASL"),
+        ("sasl.mechanism.controller.protocol", "SASL"),
+        ("ssl.client.auth", "SSL"),
+        ("ssl.keystore.location", "SSL"),
+        ("ssl.truststore.location", "SSL"),
+    ];
+    let speaks = |protocol: &str| {
+        let has = |listener: &Listener| match protocol {
+            "SASL" => listener.security_protocol.has_sasl(),
+            _ => listener.security_protocol.has_tls(),
+        };
+        config.listeners().iter().any(has)
+    };
+    let is_idle = move |(key, protocol): &(&str, &str)| {
+        config.originals().contains_key(*key) && !speaks(protocol)
+    };
+    ONLY_WITH
+        .into_iter()
+        .filter(is_idle)
+        .map(|(key, protocol)| format!("{key} secures nothing: no listener speaks {protocol}"))
+}

@@ -1,0 +1,43 @@
+//! The settings of a broker with tiered storage. Those of its store are read when the node starts.
+
+use super::{Checked, demand};
+use crate::server::Config;
+
+/// The only keeper of remote log metadata.
+const TOPIC_BASED: &str =
+    "org.apache.kafka.server.log.remote.metadata.storage.TopicBasedRemoteLogMetadataManager";
+
+/// A controller only needs to know that tiered storage is on.
+pub(super) fn check(config: &Config) -> Checked {
+    if !config.remote_log_storage_system_enable() || !config.is_broker() {
+        return Ok(());
+    }
+    demand(
+        config.remote_log_storage_manager_class_name().is_some(),
+        "remote.log.storage.system.enable=true needs remote.log.storage.manager.class.name",
+    )?;
+    let class = config.remote_log_metadata_manager_class_name();
+    demand(
+        class == TOPIC_BASED,
+        format!(
+            "remote.log.metadata.manager.class.name={class} asks for what is not there: only {TOPIC_BASED} is"
+        ),
+    )?;
+    if let Some(name) = config.remote_log_metadata_manager_listener_name() {
+        let known: Vec<_> = config.broker_listeners().map(|one| one.name.as_str()).collect();
+        demand(
+            known.iter().any(|known| known.eq_ignore_ascii_case(name)),
+            format!(
+                "Invalid value {name} for configuration remote.log.metadata.manager.listener.name: Should be set as a \
+                 listener name within valid broker listener name list: [{}]",
+                known.join(", ")
+            ),
+        )?;
+    }
+    // A change has its own check, in other words.
+    let dynamic = config.overlay_given();
+    match dynamic.default.is_empty() && dynamic.broker.is_empty() {
+        true => config.check_local_retention(),
+        false => Ok(()),
+    }
+}

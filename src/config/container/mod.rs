@@ -1,0 +1,387 @@
+//! The variables and mounted files of a container, as the settings of a node.
+//!
+//! Three images have set the habits of Compose files: `apache/kafka`, `confluentinc/cp-kafka`, and `bitnami/kafka`,
+//! whose variables begin with `KAFKA_CFG_`. A file that was written for one of them starts a node here too.
+//!
+//! Read [`start`] first. `listeners` completes what the images derive, `protection` finds certificates, and
+//! `logins` users.
+//!
+//! Pure: the environment is handed in, and so is the function that reads files. A password is only ever a setting, and
+//! in no message.
+
+mod listeners;
+mod logins;
+mod protection;
+#[cfg(test)]
+mod tests;
+
+use std::collections::BTreeMap;
+
+use crate::{JAAS_FILE, parse_properties, settings_in_container};
+use vltava_protocol::types::list_items;
+
+/// Settings, or variables, by name.
+pub type Map = BTreeMap<String, String>;
+
+/// Reads a file of the container; none if there is no such file.
+pub type Read<'a> = &'a dyn Fn(&str) -> Option<Vec<u8>>;
+
+/// The image whose rules hold.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Image {
+    /// `apache/kafka`.
+    Apache,
+    /// `confluentinc/cp-kafka`.
+    Confluent,
+    /// `bitnami/kafka`.
+    Bitnami,
+}
+
+impl Image {
+    /// The image of a name in the command line.
+    pub fn from_name(name: &str) -> Option<Self> {
+        Some(match name {
+            "apache" => Self::Apache,
+            "confluent" => Self::Confluent,
+            "bitnami" => Self::Bitnami,
+            _ => return None,
+        })
+    }
+
+    /// The image that these variables were written for, as far as they tell.
+    pub fn of(variables: &Map) -> Self {
+        let is_bitnamis = |name: &String| {
+            name.starts_with("KAFKA_CFG_")
+                || matches!(&**name, "KAFKA_KRAFT_CLUSTER_ID" | "ALLOW_PLAINTEXT_LISTENER")
+        };
+        if variables.keys().any(is_bitnamis) { Self::Bitnami } else { Self::Apache }
+    }
+
+    /// The file that the image writes, and that tools in the container may read.
+    pub const fn written_file(self) -> &'static str {
+        match self {
+            Self::Apache => "/opt/kafka/config/server.properties",
+            Self::Confluent => "/etc/kafka/kafka.properties",
+            Self::Bitnami => "/opt/bitnami/kafka/config/server.properties",
+        }
+    }
+
+    /// The folder of that file.
+    pub const fn own_folder(self) -> &'static str {
+        match self {
+            Self::Apache => "/opt/kafka/config",
+            Self::Confluent => "/etc/kafka",
+            Self::Bitnami => "/opt/bitnami/kafka/config",
+        }
+    }
+
+    /// The folder for files of the user's own, which the image copies to its own folder.
+    pub fn mounted_folder(self, variables: &Map) -> Option<&str> {
+        match self {
+            Self::Apache => Some("/mnt/shared/config"),
+            Self::Confluent => None,
+            Self::Bitnami => Some(bitnamis_mounted_folder(variables)),
+        }
+    }
+
+    /// The folder of the volume with the data.
+    const fn data(self) -> &'static str {
+        match self {
+            Self::Apache | Self::Confluent => "/var/lib/kafka/data",
+            Self::Bitnami => "/bitnami/kafka/data",
+        }
+    }
+
+    /// The prefix of the variables that are settings.
+    const fn prefix(self) -> &'static str {
+        if matches!(self, Self::Bitnami) { "KAFKA_CFG_" } else { "KAFKA_" }
+    }
+}
+
+/// Everything that a node in a container starts with.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub struct Start {
+    /// The settings of the node.
+    pub settings: Map,
+    /// The settings of tools in the container, where the image writes any.
+    pub tools: Option<Map>,
+    /// The id that the cluster must have.
+    pub cluster_id: Option<String>,
+    /// The id that a new cluster gets otherwise.
+    pub new_cluster_id: Option<String>,
+    /// The first voters of a new dynamic quorum, as `storage format --initial-controllers` takes them.
+    pub initial_controllers: Option<String>,
+    /// The first users of a new cluster, as `storage format --add-scram` takes them.
+    pub users: Vec<String>,
+    /// Loggers with their levels. `root` is the one for all others.
+    pub loggers: Vec<(String, String)>,
+    /// Lines for the operator.
+    pub warnings: Vec<String>,
+}
+
+/// The id of a cluster whose nodes are given none. It is the same in each of them, as in `apache/kafka`.
+const CLUSTER_ID: &str = "5L6g3nShT-eMCtK--X86sw";
+
+/// Settings of a node that is told nothing of a cluster. Those of listeners are in `listeners`.
+const SINGLE: [(&str, &str); 4] = [
+    ("controller.listener.names", "CONTROLLER"),
+    ("controller.quorum.bootstrap.servers", "localhost:9093"),
+    ("inter.broker.listener.name", "PLAINTEXT"),
+    ("process.roles", "broker,controller"),
+];
+
+/// Settings of Kafka's own `server.properties` that are not the defaults. `bitnami/kafka` begins with that file, and
+/// `apache/kafka` if it is told nothing.
+const PACKAGED: [(&str, &str); 5] = [
+    ("offsets.topic.replication.factor", "1"),
+    ("share.coordinator.state.topic.min.isr", "1"),
+    ("share.coordinator.state.topic.replication.factor", "1"),
+    ("transaction.state.log.min.isr", "1"),
+    ("transaction.state.log.replication.factor", "1"),
+];
+
+/// Names that `bitnami/kafka` still takes, each with today's.
+const OLD_NAMES: [(&str, &str); 6] = [
+    ("KAFKA_BROKER_PASSWORD", "KAFKA_CLIENT_PASSWORDS"),
+    ("KAFKA_BROKER_USER", "KAFKA_CLIENT_USERS"),
+    ("KAFKA_CLIENT_LISTENER", "KAFKA_CLIENT_LISTENER_NAME"),
+    ("KAFKA_LOGS_DIRS", "KAFKA_CFG_LOG_DIRS"),
+    ("KAFKA_MAX_MESSAGE_BYTES", "KAFKA_CFG_MESSAGE_MAX_BYTES"),
+    ("KAFKA_SEGMENT_BYTES", "KAFKA_CFG_LOG_SEGMENT_BYTES"),
+];
+
+/// The start of a node from the environment and the files of a container of this image. `secret` is random: a node that
+/// only logs in to itself has it as its password.
+///
+/// # Errors
+/// They name the variables that are missing or wrong.
+pub fn start(image: Image, variables: &Map, read: Read<'_>, secret: &str) -> Result<Start, String> {
+    let variables = &prepared(image, variables, read)?;
+    let mut start = Start { loggers: loggers(variables), ..Start::default() };
+    let filled = |name: &str| variables.get(name).filter(|id| !id.is_empty()).cloned();
+    start.initial_controllers = filled("KAFKA_INITIAL_CONTROLLERS");
+    let file = mounted(image, variables, read)?;
+    if let Some(file) = file.clone().filter(|_| image == Image::Bitnami) {
+        // There a file of one's own turns all variables off.
+        start.settings = file;
+        find_jaas_file(variables, &mut start.settings, read);
+    } else {
+        let file = file.unwrap_or_default();
+        let (named, warnings) = settings_in_container(variables, &file);
+        start.settings = file.into_iter().chain(named).collect();
+        start.warnings = warnings;
+        fill(image, &mut start.settings)?;
+        protection::add(image, variables, &mut start.settings, read)?;
+        if image == Image::Bitnami {
+            add_packaged(&mut start);
+            find_jaas_file(variables, &mut start.settings, read);
+            logins::add(variables, secret, &mut start)?;
+            start.tools = Some(logins::of_tools(variables, &start.settings));
+        }
+    }
+    if !start.settings.contains_key("log.dir") {
+        start.settings.entry("log.dirs".to_owned()).or_insert_with(|| data(image, read).to_owned());
+    }
+    (start.cluster_id, start.new_cluster_id) = match image {
+        Image::Apache => (filled("CLUSTER_ID"), Some(CLUSTER_ID.to_owned())),
+        Image::Confluent => (filled("CLUSTER_ID"), None),
+        Image::Bitnami => {
+            (None, filled("KAFKA_CLUSTER_ID").or_else(|| filled("KAFKA_KRAFT_CLUSTER_ID")))
+        }
+    };
+    Ok(start)
+}
+
+/// The folder of the data. `apache/kafka` has it below `/tmp`, and people mount their volumes there.
+fn data(image: Image, read: Read<'_>) -> &'static str {
+    let others: &[&str] =
+        if image == Image::Apache { &["/tmp/kraft-combined-logs", "/tmp/kafka-logs"] } else { &[] };
+    let mut folders = std::iter::once(image.data()).chain(others.iter().copied());
+    folders
+        .find(|folder| read(&format!("{folder}/meta.properties")).is_some())
+        .unwrap_or(image.data())
+}
+
+/// Adds the settings of Kafka's own file, and warns of them where they put a cluster's data on one node.
+fn add_packaged(start: &mut Start) {
+    let mut single = Vec::new();
+    for (name, value) in PACKAGED {
+        if !start.settings.contains_key(name) && name.ends_with("factor") {
+            single.push(name);
+        }
+        protection::insert(&mut start.settings, name, value);
+    }
+    if !single.is_empty() && !is_only_controller(start) {
+        let names = single.join(", ");
+        start
+            .warnings
+            .push(format!("as in bitnami/kafka, these are 1 unless they are set: {names}"));
+    }
+}
+
+/// Whether the node is a controller, and knows of no other.
+fn is_only_controller(start: &Start) -> bool {
+    let settings = &start.settings;
+    let has = |name: &str, part: &str| settings.get(name).is_some_and(|value| value.contains(part));
+    has("process.roles", "controller")
+        && !start.initial_controllers.as_ref().is_some_and(|all| all.contains(','))
+        && !has("controller.quorum.voters", ",")
+        && !has("controller.quorum.bootstrap.servers", ",")
+        && !has("controller.quorum.auto.join.enable", "true")
+}
+
+fn bitnamis_mounted_folder(variables: &Map) -> &str {
+    protection::value(variables, "KAFKA_MOUNTED_CONF_DIR").unwrap_or("/bitnami/kafka/config")
+}
+
+/// `bitnami/kafka` takes its users from `kafka_jaas.conf`, if there is such a file.
+fn find_jaas_file(variables: &Map, settings: &mut Map, read: Read<'_>) {
+    let folders = [bitnamis_mounted_folder(variables), Image::Bitnami.own_folder()];
+    let mut paths = folders.into_iter().map(|folder| format!("{folder}/kafka_jaas.conf"));
+    if let Some(path) = paths.find(|path| read(path).is_some()) {
+        settings.insert(JAAS_FILE.to_owned(), path);
+    }
+}
+
+/// The variables under the names by which the settings are looked for.
+fn prepared(image: Image, variables: &Map, read: Read<'_>) -> Result<Map, String> {
+    let mut prepared = variables.clone();
+    if image != Image::Bitnami {
+        return Ok(prepared);
+    }
+    for (name, path) in variables {
+        let Some(base) = name.strip_suffix("_FILE").filter(|base| is_readable(base)) else {
+            continue;
+        };
+        let bytes = read(path).ok_or_else(|| format!("{name}: {path} cannot be read"))?;
+        prepared.insert(base.to_owned(), text(&bytes));
+    }
+    // Earlier releases ignored the old name for the folders, and their data must be found again.
+    let folders = protection::value(variables, "KAFKA_CFG_LOG_DIRS").unwrap_or(image.data());
+    let has_data = list_items(folders).any(|it| read(&format!("{it}/meta.properties")).is_some());
+    for (old, new) in OLD_NAMES {
+        if has_data && old == "KAFKA_LOGS_DIRS" {
+            continue;
+        }
+        prepared.extend(prepared.get(old).cloned().map(|value| (new.to_owned(), value)));
+    }
+    for (name, value) in prepared.clone() {
+        // The older names without CFG win.
+        if let Some(short) = name.strip_prefix("KAFKA_CFG_")
+            && let Some(value) = variables.get(&format!("KAFKA_{short}"))
+        {
+            prepared.insert(name.clone(), value.clone());
+        }
+        // One underscore is a dot, but for two names of listeners.
+        let renamed =
+            name.replace("SASL_SSL_", "SASL__SSL_").replace("SASL_PLAINTEXT_", "SASL__PLAINTEXT_");
+        if name.starts_with("KAFKA_CFG_LISTENER_NAME_") && renamed != name {
+            prepared.remove(&name);
+            prepared.insert(renamed, value);
+        }
+    }
+    Ok(prepared)
+}
+
+/// Whether a variable may be given by the name of a file, as `…_FILE`. Some variables have that ending themselves.
+fn is_readable(name: &str) -> bool {
+    name.ends_with("_PASSWORD")
+        || name.ends_with("_PASSWORDS")
+        || name.ends_with("_USER")
+        || name.ends_with("_USERS")
+        || name.ends_with("CLUSTER_ID")
+        || name == "KAFKA_INITIAL_CONTROLLERS"
+}
+
+/// A small file's text without the line end that editors leave.
+fn text(bytes: &[u8]) -> String {
+    String::from_utf8_lossy(bytes).trim_end_matches(['\n', '\r']).to_owned()
+}
+
+/// The settings of a file that the user has put into the container.
+fn mounted(image: Image, variables: &Map, read: Read<'_>) -> Result<Option<Map>, String> {
+    let Some(folder) = image.mounted_folder(variables) else { return Ok(None) };
+    let path = format!("{folder}/server.properties");
+    let Some(bytes) = read(&path) else { return Ok(None) };
+    let settings = parse_properties(&bytes).map_err(|why| format!("{path}: {why}"))?;
+    Ok(Some(settings.into_iter().collect()))
+}
+
+/// Adds the settings that the images add, and says which variables are missing.
+fn fill(image: Image, settings: &mut Map) -> Result<(), String> {
+    let has = |settings: &Map, name: &str| settings.contains_key(name);
+    let prefix = image.prefix();
+    // An empty variable for these means the same as none.
+    settings.retain(|name, value| !value.trim().is_empty() || !name.ends_with("listeners"));
+    if !has(settings, "process.roles") && settings.keys().any(|name| name.starts_with("zookeeper."))
+    {
+        return Err(format!(
+            "{prefix}ZOOKEEPER_CONNECT is set, and there is no ZooKeeper since Kafka 4. For a single node, leave it out \
+             and set {prefix}PROCESS_ROLES=broker,controller {prefix}NODE_ID=1 \
+             {prefix}CONTROLLER_LISTENER_NAMES=CONTROLLER {prefix}CONTROLLER_QUORUM_VOTERS=1@localhost:9093"
+        ));
+    }
+    if image == Image::Apache && !has(settings, "process.roles") {
+        listeners::of_single(settings);
+        for (name, value) in SINGLE.into_iter().chain(PACKAGED) {
+            settings.entry(name.to_owned()).or_insert_with(|| value.to_owned());
+        }
+        if !has(settings, "broker.id") {
+            settings.entry("node.id".to_owned()).or_insert_with(|| "1".to_owned());
+        }
+    }
+    if image == Image::Bitnami && !has(settings, "controller.quorum.voters") {
+        let servers = "controller.quorum.bootstrap.servers".to_owned();
+        settings.entry(servers).or_insert_with(|| "localhost:9093".to_owned());
+    }
+    let mut missing: Vec<&str> = Vec::new();
+    for name in ["process.roles", "controller.listener.names"] {
+        if !has(settings, name) {
+            missing.push(name);
+        }
+    }
+    if !has(settings, "node.id") && !has(settings, "broker.id") {
+        missing.push("node.id");
+    }
+    let is_broker = settings.get("process.roles").is_some_and(|roles| roles.contains("broker"));
+    let is_told = has(settings, "advertised.listeners") || has(settings, "listeners");
+    if image == Image::Confluent && is_broker && !is_told {
+        missing.push("advertised.listeners");
+    }
+    if !missing.is_empty() {
+        let names =
+            missing.iter().map(|name| format!("{prefix}{}", name.replace('.', "_").to_uppercase()));
+        let names = names.collect::<Vec<_>>().join(", ");
+        return Err(format!("these variables are missing: {names}"));
+    }
+    listeners::complete(settings);
+    Ok(())
+}
+
+/// The levels that `KAFKA_LOG4J_…` set.
+fn loggers(variables: &Map) -> Vec<(String, String)> {
+    let value =
+        |name: &str| variables.get(name).map(|value| value.trim()).filter(|it| !it.is_empty());
+    let root =
+        value("KAFKA_LOG4J_ROOT_LOGLEVEL").map(|level| ("root".to_owned(), level.to_uppercase()));
+    let others = list_items(value("KAFKA_LOG4J_LOGGERS").unwrap_or_default()).filter_map(|entry| {
+        let (name, level) = entry.split_once('=')?;
+        Some((name.trim().to_owned(), level.trim().to_uppercase()))
+    });
+    root.into_iter().chain(others).collect()
+}
+
+/// Settings as the text of a properties file.
+pub fn properties(settings: &Map) -> String {
+    let mut text = String::new();
+    for (name, value) in settings {
+        let mut line = name.replace('\\', "\\\\").replace([' ', ':', '='], "_") + "=";
+        let value = value.replace('\\', "\\\\").replace('\n', "\\n").replace('\r', "\\r");
+        // A space at the beginning would be taken for one behind the equals sign.
+        if value.starts_with([' ', '\t']) {
+            line.push('\\');
+        }
+        text.push_str(&(line + &value + "\n"));
+    }
+    text
+}

@@ -1,0 +1,522 @@
+//! Validates changes of dynamic settings, in Kafka's words: of brokers, topics, groups, client metrics and loggers.
+//!
+//! Checks the settings as they would be after the change; stores and applies nothing.
+//!
+//! Checks run twice: on the broker that receives the request, which alone knows its own file, and on the controller,
+//! which writes the settings of topics, groups and client metrics. Kafka's components that would apply a change (its
+//! `BrokerReconfigurable`s) do not exist here, but their refusals do, in their words.
+
+use std::collections::BTreeMap;
+
+use crate::keys::{self, BROKER, CLIENT_METRICS, GROUP, Kind, QUOTA, TOPIC, UpdateMode};
+use crate::listener::Listener;
+use crate::log_config::{LogConfig, NO_MASTER_KEYS, master_key};
+use crate::server::{Config, Overlay};
+use crate::value::{self, parse_list};
+use vltava_protocol::error::{ApiError, ErrorCode};
+use vltava_protocol::java::Pattern;
+use vltava_protocol::types::{list_entries, list_items};
+
+/// Settings by name.
+pub type Settings = BTreeMap<String, String>;
+
+/// An operation on one setting (KIP-339).
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Operation {
+    /// Gives it a value.
+    Set,
+    /// Removes its value.
+    Delete,
+    /// Adds entries to a list.
+    Append,
+    /// Removes entries from a list.
+    Subtract,
+}
+
+impl Operation {
+    /// The operation of a number on the wire.
+    pub const fn from_code(code: i8) -> Option<Self> {
+        Some(match code {
+            0 => Self::Set,
+            1 => Self::Delete,
+            2 => Self::Append,
+            3 => Self::Subtract,
+            _ => return None,
+        })
+    }
+
+    /// Kafka's name.
+    pub const fn name(self) -> &'static str {
+        match self {
+            Self::Set => "SET",
+            Self::Delete => "DELETE",
+            Self::Append => "APPEND",
+            Self::Subtract => "SUBTRACT",
+        }
+    }
+
+    /// The new value of a setting. `current` is its value, or else `default`. None means no value.
+    ///
+    /// [`Append`](Self::Append) and [`Subtract`](Self::Subtract) are for lists only, which the caller has checked.
+    pub fn apply(
+        self,
+        current: Option<&str>,
+        default: Option<&str>,
+        operand: &str,
+    ) -> Option<String> {
+        let mut entries = parse_list(current.or(default).unwrap_or_default());
+        match self {
+            Self::Set => return Some(operand.to_string()),
+            Self::Delete => return None,
+            Self::Append => {
+                for entry in list_entries(operand) {
+                    if !entries.iter().any(|known| known == entry) {
+                        entries.push(entry.to_string());
+                    }
+                }
+            }
+            Self::Subtract => {
+                entries.retain(|known| !list_entries(operand).any(|entry| entry == known))
+            }
+        }
+        Some(entries.join(","))
+    }
+}
+
+fn invalid_config(why: impl Into<String>) -> ApiError {
+    ApiError::new(ErrorCode::InvalidConfig, why)
+}
+
+fn invalid_request(why: impl Into<String>) -> ApiError {
+    ApiError::new(ErrorCode::InvalidRequest, why)
+}
+
+/// The stored settings of a broker (`per_broker`), or of all brokers, without those that another release has written
+/// and this one refuses. These have no effect, and do not keep the others from changing.
+pub fn still_valid(mut stored: Settings, per_broker: bool) -> Settings {
+    stored.retain(|name, text| {
+        let alone = Settings::from([(name.clone(), text.clone())]);
+        check_each(&alone, per_broker).is_ok()
+    });
+    stored
+}
+
+/// Checks what does not depend on other settings.
+fn check_each(settings: &Settings, per_broker: bool) -> Result<(), ApiError> {
+    let names = |wanted: &dyn Fn(&str) -> bool| -> Option<String> {
+        let names: Vec<&str> =
+            settings.keys().map(String::as_str).filter(|name| wanted(name)).collect();
+        (!names.is_empty()).then(|| names.join(", "))
+    };
+    let mode = |name: &str| keys::find_setting(name).map(|key| key.mode);
+    // Each rule is checked for all names at once, in Kafka's order; the first broken one is reported for all names that
+    // break it.
+    if let Some(names) = names(&|name| mode(name) == Some(UpdateMode::ReadOnly)) {
+        return Err(invalid_request(format!("Cannot update these configs dynamically: [{names}]")));
+    }
+    if let Some(names) = names(&is_listeners_own) {
+        return Err(invalid_request(format!(
+            "These security configs can be dynamically updated only per-listener using the listener prefix: [{names}]"
+        )));
+    }
+    for (name, text) in settings {
+        // Unknown names are allowed, as in Kafka: they may belong to a plug-in.
+        let base = keys::listener_key(name).unwrap_or(name);
+        if let Some(key) = keys::find_setting(base).or_else(|| keys::find(QUOTA, base)) {
+            value::parse(key, text).map_err(invalid_request)?;
+        }
+    }
+    let for_one =
+        |name: &str| mode(keys::listener_key(name).unwrap_or(name)) == Some(UpdateMode::PerBroker);
+    if let Some(names) = names(&for_one).filter(|_| !per_broker) {
+        return Err(invalid_request(format!(
+            "Cannot update these configs at default cluster level, broker id must be specified: [{names}]"
+        )));
+    }
+    // The healer runs on whichever controller is active. Only the rate is up to each broker.
+    let for_all = |name: &str| {
+        name.starts_with("healer.") && name != "healer.bytes.per.second" && mode(name).is_some()
+    };
+    if let Some(names) = names(&for_all).filter(|_| per_broker) {
+        return Err(invalid_request(format!(
+            "Cannot update these configs for one broker, use --entity-default: [{names}]"
+        )));
+    }
+    Ok(())
+}
+
+/// Checks the dynamic settings that this broker (`per_broker`), or all brokers, would have. Returns the configuration
+/// with them.
+pub fn validate_broker(
+    config: &Config,
+    settings: &Settings,
+    per_broker: bool,
+) -> Result<Config, ApiError> {
+    check_each(settings, per_broker)?;
+    // The whole configuration after the change, since some rules join changed and unchanged settings.
+    let mut overlay: Overlay = config.overlay_given().clone();
+    if per_broker {
+        overlay.broker.clone_from(settings);
+    } else {
+        overlay.default.clone_from(settings);
+    }
+    let changed = config.try_with_overlay(overlay).map_err(invalid_request)?;
+    check_plugins(config, &changed)
+        .and_then(|()| check_reconfiguration(config, &changed))
+        .and_then(|()| check_listeners(config, settings))
+        .map_err(|why| refused_by_component(&why))?;
+    Ok(changed)
+}
+
+/// The refusal of a component that would have to apply a change.
+pub fn refused_by_component(why: &str) -> ApiError {
+    invalid_request(format!("Invalid value {EXCEPTION}: {why} for configuration {WHAT}"))
+}
+
+/// Kafka's words for a refusal by a component that would have to apply the change.
+const EXCEPTION: &str = "org.apache.kafka.common.config.ConfigException";
+const WHAT: &str = "Invalid dynamic configuration";
+
+/// Whether a key of TLS key material may only be set with a listener's prefix.
+fn is_listeners_own(name: &str) -> bool {
+    name.starts_with("ssl.keystore.")
+        || name.starts_with("ssl.truststore.")
+        || name == "ssl.key.password"
+}
+
+/// There are no plug-ins: Kafka fails to load one that it does not find.
+fn check_plugins(before: &Config, after: &Config) -> Result<(), String> {
+    let reporters = |config: &Config| config.get("metric.reporters").unwrap_or_default();
+    // The start ignores the reporters in the file, with a warning.
+    if reporters(before) == reporters(after) {
+        return Ok(());
+    }
+    match parse_list(&reporters(after)).iter().all(|class| class.ends_with(".JmxReporter")) {
+        true => Ok(()),
+        false => Err(
+            "Validation of dynamic config update of Set(metric.reporters) failed with class class \
+                      kafka.server.DynamicMetricsReporters"
+                .to_owned(),
+        ),
+    }
+}
+
+/// Settings of one listener are compared with those of all listeners.
+fn check_listeners(before: &Config, settings: &Settings) -> Result<(), String> {
+    const THREADS: &str = "num.network.threads";
+    let own = settings.iter().filter(|(name, _)| keys::listener_key(name) == Some(THREADS));
+    for (_, text) in own {
+        let new = text.trim().parse().unwrap_or_default();
+        let old = before.value(THREADS).and_then(|value| value.as_i64()).unwrap_or(0);
+        check_threads(THREADS, old, new)?;
+    }
+    Ok(())
+}
+
+fn check_threads(name: &str, old: i64, new: i64) -> Result<(), String> {
+    let failed = format!("Dynamic thread count update validation failed for {name}={new}");
+    if new < old / 2 {
+        return Err(format!("{failed}, value should be at least half the current value {old}"));
+    }
+    if new > old * 2 {
+        return Err(format!(
+            "{failed}, value should not be greater than double the current value {old}"
+        ));
+    }
+    Ok(())
+}
+
+/// Listeners that clients know of may not be removed.
+fn check_advertised(before: &Config, after: &Config) -> Result<(), String> {
+    let name = |listener: &Listener| listener.name.clone();
+    let advertised: Vec<_> = before.advertised_broker_listeners().map(name).collect();
+    let listeners: Vec<_> = after.listeners().iter().map(name).collect();
+    if advertised.iter().all(|name| listeners.contains(name)) {
+        return Ok(());
+    }
+    let set = |names: &[String]| {
+        let names = names.iter().map(|name| format!("ListenerName({name})"));
+        format!("'Set({})'", names.collect::<Vec<_>>().join(", "))
+    };
+    let (advertised, listeners) = (set(&advertised), set(&listeners));
+    Err(format!("Advertised listeners {advertised} must be a subset of listeners {listeners}"))
+}
+
+/// A listener that is open keeps its protocol: else its clients would have to change at the same moment.
+fn check_protocols(before: &Config, after: &Config) -> Result<(), String> {
+    let is_other = |new: &&Listener| {
+        before
+            .listeners()
+            .iter()
+            .any(|old| old.name == new.name && old.security_protocol != new.security_protocol)
+    };
+    match after.listeners().iter().find(is_other) {
+        None => Ok(()),
+        Some(listener) => Err(format!(
+            "Security protocol cannot be updated for existing listener ListenerName({})",
+            listener.name
+        )),
+    }
+}
+
+/// One change may at most double or halve the number of threads.
+fn check_reconfiguration(before: &Config, after: &Config) -> Result<(), String> {
+    const THREADS: [&str; 9] = [
+        "background.threads",
+        "num.io.threads",
+        "num.network.threads",
+        "num.recovery.threads.per.data.dir",
+        "num.replica.fetchers",
+        "remote.log.manager.copier.thread.pool.size",
+        "remote.log.manager.expiration.thread.pool.size",
+        "remote.log.manager.follower.thread.pool.size",
+        "remote.log.reader.threads",
+    ];
+    let number = |config: &Config, name: &str| {
+        config.value(name).and_then(|value| value.as_i64()).unwrap_or(0)
+    };
+    for name in THREADS {
+        check_threads(name, number(before, name), number(after, name))?;
+    }
+    // The same rule of another component of Kafka, with its own words.
+    let (old, new) = (before.log_cleaner_threads(), after.log_cleaner_threads());
+    if new < old / 2 {
+        return Err(format!(
+            "Log cleaner threads cannot be reduced to less than half the current value {old}"
+        ));
+    }
+    if i64::from(new) > i64::from(old) * 2 {
+        return Err(format!(
+            "Log cleaner threads cannot be increased to more than double the current value {old}"
+        ));
+    }
+    if after.max_connections() <= 0 {
+        return Err(format!("Invalid max.connections {}", after.max_connections()));
+    }
+    if after.remote_log_storage_system_enable() {
+        after.check_changed_local_retention()?;
+    }
+    check_advertised(before, after)?;
+    check_protocols(before, after)?;
+    if master_key(after.log_encryption_key()).is_some()
+        && after.encryption_keys_location().is_empty()
+    {
+        return Err(NO_MASTER_KEYS.to_owned());
+    }
+    let rate = number(after, "max.connection.creation.rate");
+    if rate <= 0 {
+        return Err(format!("Invalid max.connection.creation.rate {rate}"));
+    }
+    Ok(())
+}
+
+/// Checks the settings that a topic would have. `config` has the broker's values for those that the topic does not set.
+pub fn validate_topic(config: &Config, settings: &Settings) -> Result<(), ApiError> {
+    LogConfig::new(config, settings).map(|_| ()).map_err(invalid_config)
+}
+
+/// The same for a topic that exists, and has the settings `before`.
+pub fn validate_topic_change(
+    config: &Config,
+    before: &Settings,
+    settings: &Settings,
+) -> Result<(), ApiError> {
+    let changed = LogConfig::new(config, settings).map_err(invalid_config)?;
+    changed.check_same_kind(before).map_err(invalid_config)?;
+    changed.check_switched_off(before).map_err(invalid_config)
+}
+
+/// Checks the settings that a group would have against the bounds that the broker sets.
+pub fn validate_group(config: &Config, settings: &Settings) -> Result<(), ApiError> {
+    if let Some(unknown) = settings.keys().find(|name| keys::find(GROUP, name).is_none()) {
+        return Err(invalid_config(format!("Unknown group config name: {unknown}")));
+    }
+    for (name, text) in settings {
+        if let Some(key) = keys::find(GROUP, name) {
+            value::parse(key, text).map_err(invalid_config)?;
+        }
+    }
+    let bound = |name: &str, which: &str| {
+        let (kind, rest) = name.split_once('.')?;
+        let bound = format!("group.{kind}.{which}.{rest}");
+        let number = config.value(&bound)?.as_i64()?;
+        Some((bound, number))
+    };
+    for (name, text) in settings {
+        // Only numbers have bounds.
+        let Ok(number) = text.trim().parse::<i64>() else { continue };
+        let name = name.as_str();
+        if let Some((min, _)) = bound(name, "min").filter(|(_, min)| number < *min) {
+            return Err(invalid_config(format!("{name} must be greater than or equal to {min}")));
+        }
+        // The rule does not name the upper bounds of two keys.
+        let max = match name {
+            "streams.num.standby.replicas" => bound("streams.standby.replicas", "max"),
+            "streams.num.warmup.replicas" => bound("streams.warmup.replicas", "max"),
+            name => bound(name, "max"),
+        };
+        if let Some((max, _)) = max.filter(|(_, max)| number > *max) {
+            return Err(invalid_config(format!("{name} must be less than or equal to {max}")));
+        }
+    }
+    check_assignor(config, settings)?;
+    check_group_heartbeats(config, settings)?;
+    // Nobody could write to it.
+    match settings.get("errors.deadletterqueue.topic.name") {
+        Some(topic) if topic.trim().starts_with("__") => Err(invalid_config(
+            "errors.deadletterqueue.topic.name: DLQ topic name must not start with '__'",
+        )),
+        _ => Ok(()),
+    }
+}
+
+/// A streams group needs an assignor that the brokers have.
+fn check_assignor(config: &Config, settings: &Settings) -> Result<(), ApiError> {
+    let Some(name) = settings.get("streams.assignor.name").map(|name| name.trim()) else {
+        return Ok(());
+    };
+    let known = config.get("group.streams.assignors").unwrap_or_default();
+    let known: Vec<&str> = list_items(&known).collect();
+    if known.contains(&name) {
+        return Ok(());
+    }
+    let known = known.join(", ");
+    Err(invalid_config(format!(
+        "streams.assignor.name '{name}' is not a registered task assignor. Registered assignors are: [{known}]."
+    )))
+}
+
+/// A session that ends before its next heartbeat would never last.
+fn check_group_heartbeats(config: &Config, settings: &Settings) -> Result<(), ApiError> {
+    for kind in ["consumer", "share", "streams"] {
+        let number = |name: &str| {
+            let own = settings
+                .get(&format!("{kind}.{name}"))
+                .and_then(|text| text.trim().parse::<i64>().ok());
+            own.or_else(|| {
+                config.value(&format!("group.{kind}.{name}")).and_then(|value| value.as_i64())
+            })
+        };
+        let (session, heartbeat) = (number("session.timeout.ms"), number("heartbeat.interval.ms"));
+        if session <= heartbeat {
+            return Err(invalid_config(format!(
+                "{kind}.session.timeout.ms must be greater than {kind}.heartbeat.interval.ms"
+            )));
+        }
+    }
+    Ok(())
+}
+
+/// Checks the settings that a client metrics subscription would have (KIP-714).
+pub fn validate_client_metrics(settings: &Settings) -> Result<(), ApiError> {
+    for (name, text) in settings {
+        let key = keys::find(CLIENT_METRICS, name).ok_or_else(|| {
+            invalid_request(format!("Unknown client metrics configuration: {name}"))
+        })?;
+        let parsed = value::parse(key, text).map_err(invalid_config)?;
+        match (name.as_str(), parsed.as_i64()) {
+            ("interval.ms", Some(ms)) if !(100..=3_600_000).contains(&ms) => {
+                return Err(invalid_request(format!(
+                    "Invalid value {ms} for interval.ms, interval must be between 100 and 3600000 (1 hour)"
+                )));
+            }
+            ("match", _) => check_client_match(text)?,
+            _ => {}
+        }
+    }
+    Ok(())
+}
+
+fn check_client_match(text: &str) -> Result<(), ApiError> {
+    const ATTRIBUTES: [&str; 6] = [
+        "client_id",
+        "client_instance_id",
+        "client_software_name",
+        "client_software_version",
+        "client_source_address",
+        "client_source_port",
+    ];
+    for entry in parse_list(text) {
+        let is_pattern = entry.split_once('=').is_some_and(|(attribute, pattern)| {
+            ATTRIBUTES.contains(&attribute.trim()) && Pattern::new(pattern.trim()).is_some()
+        });
+        if !is_pattern {
+            return Err(invalid_config(format!("Illegal client matching pattern: {entry}")));
+        }
+    }
+    Ok(())
+}
+
+/// Checks one operation on a logger. `known` has the names of all loggers.
+pub fn validate_logger(
+    known: &Settings,
+    logger: &str,
+    operation: Operation,
+    level: Option<&str>,
+) -> Result<(), ApiError> {
+    const LEVELS: [&str; 6] = ["DEBUG", "ERROR", "FATAL", "INFO", "TRACE", "WARN"];
+    let exists = || match known.contains_key(logger) {
+        true => Ok(()),
+        false => Err(invalid_config(format!("Logger {logger} does not exist!"))),
+    };
+    match operation {
+        Operation::Set => {
+            exists()?;
+            let level = level.unwrap_or_default();
+            if LEVELS.contains(&level) {
+                return Ok(());
+            }
+            Err(invalid_config(format!(
+                "Cannot set the log level of {logger} to {level} as it is not a supported log level. \
+                 Valid log levels are {}",
+                LEVELS.join(", ")
+            )))
+        }
+        // Loggers without a level have that of the root logger, so the root must keep one.
+        Operation::Delete if logger == "root" => {
+            Err(invalid_request("Removing the log level of the root logger is not allowed"))
+        }
+        Operation::Delete => exists(),
+        other => Err(invalid_request(format!(
+            "{} operation is not allowed for the BROKER_LOGGER resource",
+            other.name()
+        ))),
+    }
+}
+
+/// The kind of resource that settings belong to, as far as their types depend on it.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Owner {
+    /// A topic.
+    Topic,
+    /// A broker, or all of them.
+    Broker,
+    /// A group, a client metrics subscription: Kafka has no list among their settings.
+    Other,
+}
+
+/// Whether entries may be added to and taken from a setting.
+pub fn is_list(owner: Owner, name: &str) -> bool {
+    let key = match owner {
+        Owner::Topic => keys::find(TOPIC, name),
+        Owner::Broker => keys::find(BROKER, name),
+        Owner::Other => None,
+    };
+    key.is_some_and(|key| key.kind == Kind::List)
+}
+
+/// The entries of a list that is not set.
+pub fn default_list(owner: Owner, name: &str) -> Option<&'static str> {
+    let table = match owner {
+        Owner::Topic => TOPIC,
+        Owner::Broker => BROKER,
+        Owner::Other => return None,
+    };
+    match keys::find(table, name)?.default {
+        keys::Fallback::Value(text) => Some(text),
+        _ => None,
+    }
+}
+
+#[cfg(test)]
+mod tests;

@@ -1,0 +1,74 @@
+//! Settings: `server.properties` becomes a checked [`Config`], a topic's settings a [`LogConfig`]. The tables of all
+//! keys.
+//!
+//! Nothing here reads a clock, opens a socket or looks up a name. Only `source.rs` and `providers.rs` read files.
+//!
+//! # From a file to a `Config`
+//!
+//! ```text
+//! server.properties ── properties ─┐
+//! KAFKA_…, VLTAVA_… ── environment ┼─► source: the later over the earlier ─► providers: ${file:…} and others
+//! --override key=value ────────────┘                                               │ originals
+//! dynamic settings of the metadata ───────────────────────────────────► server: overlay over originals
+//!                                                                                  │ value: each by its key
+//!                                                                                  ▼
+//!                               check: rules that join several settings ─► Config: immutable, a new one for a change
+//! ```
+//!
+//! Read [`keys`] first: tables with the type, default, bounds and update mode of each key, Kafka's and our own. All
+//! other files use them. Then `value` (one value), `server` ([`Config`]), `accessors` (a typed method for each key that
+//! is used, checked against the tables while compiling), `check`. For changes at run time: [`dynamic`] validates a
+//! change before it is written, [`describe`] explains the values in force. [`LogConfig`] has the settings of one topic.
+//! `keys/effect.rs` names the keys that do nothing here, `reference` makes the page of all keys.
+//!
+//! # What must stay true
+//!
+//! - A file that Kafka 4.3 accepts is accepted with the same meaning, or refused with the reason. A setting without
+//!   effect is reported at the start.
+//! - Error messages are Kafka's, word for word, and in Kafka's order: only the first mistake is reported.
+//! - A stored dynamic setting was validated, but perhaps by another version or by Kafka. An invalid one is left out
+//!   with a warning, and never keeps a node from starting.
+//! - The value of a password never leaves this folder in any text.
+
+// The variables and files of a container, as the settings of a node.
+mod accessors;
+mod check;
+pub mod container;
+pub mod describe;
+mod diskless;
+pub mod dynamic;
+mod environment;
+mod java_switches;
+pub mod keys;
+mod listener;
+mod log_config;
+mod properties;
+mod providers;
+mod record_filter;
+mod reference;
+mod remote_metadata;
+mod server;
+mod source;
+mod testing;
+mod tiered;
+mod value;
+
+pub use check::refused_by_kafka;
+pub use diskless::{DISKLESS_ENABLE, DISKLESS_IN_CLEAR};
+pub use environment::JAAS_FILE;
+pub(crate) use environment::settings_in_container;
+pub use java_switches::{SwitchEffect, java_switch, switch_effect};
+pub use listener::{Listener, SecurityProtocol, Voter};
+pub use log_config::{
+    Compression, LogConfig, NO_MASTER_KEYS, NameStrategy, TimestampType, master_key,
+    validate_topic_values,
+};
+pub use properties::{parse_properties, path_in_java};
+pub use providers::resolve as resolve_references;
+pub use record_filter::RecordFilter;
+pub use reference::page as reference_page;
+pub use remote_metadata::MetadataSettings;
+pub use server::{Config, Overlay, Remarks, Roles};
+pub use source::Sources;
+pub use tiered::{NOT_IN_CLEAR, RemoteConfig, is_true};
+pub use value::{Value, java_double, parse_duration, parse_list, parse_value};

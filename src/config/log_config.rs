@@ -1,0 +1,499 @@
+//! A topic's settings, resolved: the topic's own, else the broker's synonyms, else the default.
+//!
+//! Validates and resolves; applies nothing.
+//!
+//! A value comes from the first of: the topic's own setting; the broker's key of the same meaning, dynamic settings
+//! included, of which there may be several (hours, minutes and milliseconds: the finest that is set); the default. A
+//! partition gets a new one whenever either changes.
+
+use std::collections::BTreeMap;
+use std::sync::Arc;
+
+use crate::keys::{self, Fallback, TOPIC, TopicSynonym, Unit, topic_synonyms};
+use crate::server::Config;
+use crate::tiered::RemoteConfig;
+use crate::value::{self, Value};
+
+/// The refusal of an encrypted topic by a broker that could not write to it.
+pub const NO_MASTER_KEYS: &str = "encryption.key names a master key, and this broker has none: encryption.keys.location is not set";
+
+/// The codec that a leader stores batches with.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Compression {
+    /// Keeps the producer's codec.
+    Producer,
+    /// Stores them uncompressed.
+    Uncompressed,
+    /// gzip at a level; -1 is the codec's own choice.
+    Gzip(i32),
+    /// Snappy.
+    Snappy,
+    /// LZ4 at a level.
+    Lz4(i32),
+    /// Zstandard at a level.
+    Zstd(i32),
+}
+
+/// The clock that sets a record's timestamp.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum TimestampType {
+    /// The producer's.
+    CreateTime,
+    /// The leader's.
+    LogAppendTime,
+}
+
+/// The rule that gives the subject of a record's schema.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum NameStrategy {
+    /// By the topic.
+    Topic,
+    /// By the name of the record.
+    Record,
+    /// By both.
+    TopicRecord,
+}
+
+/// A topic's settings. Names, units and meanings are those of Kafka's topic configuration.
+#[derive(Clone, Debug, PartialEq)]
+pub struct LogConfig {
+    /// The largest size of a segment, in bytes.
+    pub segment_bytes: i32,
+    /// The greatest age of the active segment.
+    pub segment_ms: i64,
+    /// How much earlier a segment may roll, at random.
+    pub segment_jitter_ms: i64,
+    /// The largest size of an index, in bytes.
+    pub segment_index_bytes: i32,
+    /// Bytes of log between two index entries.
+    pub index_interval_bytes: i32,
+    /// fsync after so many messages.
+    pub flush_messages: i64,
+    /// fsync after so long.
+    pub flush_ms: i64,
+    /// How many bytes to keep; -1 for all.
+    pub retention_bytes: i64,
+    /// How long to keep records; -1 for ever.
+    pub retention_ms: i64,
+    /// The largest batch, in bytes.
+    pub max_message_bytes: i32,
+    /// The largest record of a compressed batch, in bytes after decompression.
+    pub max_decompressed_message_bytes: i32,
+    /// How long a deleted segment's file stays.
+    pub file_delete_delay_ms: i64,
+    /// How long a tombstone stays after compaction.
+    pub delete_retention_ms: i64,
+    /// The shortest time before a record may be compacted.
+    pub min_compaction_lag_ms: i64,
+    /// The longest time before a record must be compacted.
+    pub max_compaction_lag_ms: i64,
+    /// The share of dirty log from which compaction begins.
+    pub min_cleanable_dirty_ratio: f64,
+    /// `cleanup.policy` has `compact`.
+    pub compact: bool,
+    /// `cleanup.policy` has `delete`.
+    pub delete: bool,
+    /// Whether a replica outside the ISR may lead, at the price of records.
+    pub unclean_leader_election_enable: bool,
+    /// How many replicas must have a record before acks=all is answered.
+    pub min_insync_replicas: i32,
+    /// The codec of stored batches.
+    pub compression: Compression,
+    /// Whether segments are preallocated.
+    pub preallocate: bool,
+    /// The clock of timestamps.
+    pub message_timestamp_type: TimestampType,
+    /// How far a timestamp may lie in the past.
+    pub message_timestamp_before_max_ms: i64,
+    /// How far a timestamp may lie in the future.
+    pub message_timestamp_after_max_ms: i64,
+    /// `partition:broker` pairs whose leaders are throttled, or `*`.
+    pub leader_replication_throttled_replicas: Vec<String>,
+    /// `partition:broker` pairs whose followers are throttled, or `*`.
+    pub follower_replication_throttled_replicas: Vec<String>,
+    /// The settings for tiered storage.
+    pub remote: RemoteConfig,
+    /// Whether the records are in shared objects.
+    pub diskless: bool,
+    /// Whether share groups may use the topic as their dead-letter queue.
+    pub takes_dead_letters: bool,
+    /// The name of the master key for new segments; none if the setting names none.
+    pub encryption_key: Option<Arc<str>>,
+    /// Whether the setting says that they are not encrypted, and is not just missing.
+    pub encryption_off: bool,
+    /// The rule for the subjects of keys, if their schema ids are validated.
+    pub key_schemas: Option<NameStrategy>,
+    /// The same for values.
+    pub value_schemas: Option<NameStrategy>,
+}
+
+impl LogConfig {
+    /// The settings of a topic with these overrides on this broker. The error is Kafka's text.
+    pub fn new(broker: &Config, overrides: &BTreeMap<String, String>) -> Result<Self, String> {
+        validate_topic_values(overrides)?;
+        let config = Self::from_values(&resolve(broker, overrides))?;
+        let (min, max) = (config.min_compaction_lag_ms, config.max_compaction_lag_ms);
+        if min > max {
+            return Err(format!(
+                "conflict topic config setting min.compaction.lag.ms ({min}) > max.compaction.lag.ms ({max})"
+            ));
+        }
+        if config.encryption_key.is_some()
+            && broker.is_broker()
+            && broker.encryption_keys_location().is_empty()
+        {
+            return Err(NO_MASTER_KEYS.to_owned());
+        }
+        config.check_tiered(broker)?;
+        config.check_diskless(broker)?;
+        Ok(config)
+    }
+
+    /// Like [`new`](Self::new), but ignores invalid overrides, as a broker must do with stored ones. If one of them
+    /// decides which records stay, all do: the default might delete what the topic was meant to keep.
+    pub fn lenient(broker: &Config, overrides: &BTreeMap<String, String>) -> Self {
+        let usable = |(name, text): (&String, &String)| {
+            let text = match value::parse(keys::find(TOPIC, name)?, text) {
+                Ok(_) => text.clone(),
+                Err(_) => keeping_all(name)?,
+            };
+            Some((name.clone(), text))
+        };
+        let is_emptied = overrides.get("encryption.key").is_some_and(|name| name.trim().is_empty());
+        let overrides = overrides.iter().filter_map(usable).collect();
+        let config = Self::from_values(&resolve(broker, &overrides)).unwrap_or_default();
+        Self { encryption_off: config.encryption_off || is_emptied, ..config }
+    }
+
+    fn from_values(values: &BTreeMap<&'static str, Value>) -> Result<Self, String> {
+        let read = Reader(values);
+        let cleanup = read.list("cleanup.policy");
+        Ok(Self {
+            segment_bytes: read.int("segment.bytes")?,
+            segment_ms: read.long("segment.ms")?,
+            segment_jitter_ms: read.long("segment.jitter.ms")?,
+            segment_index_bytes: read.int("segment.index.bytes")?,
+            index_interval_bytes: read.int("index.interval.bytes")?,
+            flush_messages: read.long("flush.messages")?,
+            flush_ms: read.long("flush.ms")?,
+            retention_bytes: read.long("retention.bytes")?,
+            retention_ms: read.long("retention.ms")?,
+            max_message_bytes: read.int("max.message.bytes")?,
+            max_decompressed_message_bytes: read.int("max.decompressed.message.bytes")?,
+            file_delete_delay_ms: read.long("file.delete.delay.ms")?,
+            delete_retention_ms: read.long("delete.retention.ms")?,
+            min_compaction_lag_ms: read.long("min.compaction.lag.ms")?,
+            max_compaction_lag_ms: read.long("max.compaction.lag.ms")?,
+            min_cleanable_dirty_ratio: read.double("min.cleanable.dirty.ratio")?,
+            compact: cleanup.iter().any(|policy| policy == "compact"),
+            delete: cleanup.iter().any(|policy| policy == "delete"),
+            unclean_leader_election_enable: read.boolean("unclean.leader.election.enable"),
+            min_insync_replicas: read.int("min.insync.replicas")?,
+            compression: read.compression()?,
+            preallocate: read.boolean("preallocate"),
+            message_timestamp_type: match read.text("message.timestamp.type") {
+                "LogAppendTime" => TimestampType::LogAppendTime,
+                _ => TimestampType::CreateTime,
+            },
+            message_timestamp_before_max_ms: read.long("message.timestamp.before.max.ms")?,
+            message_timestamp_after_max_ms: read.long("message.timestamp.after.max.ms")?,
+            leader_replication_throttled_replicas: read
+                .list("leader.replication.throttled.replicas")
+                .to_vec(),
+            follower_replication_throttled_replicas: read
+                .list("follower.replication.throttled.replicas")
+                .to_vec(),
+            remote: RemoteConfig {
+                enable: read.boolean("remote.storage.enable"),
+                copy_disable: read.boolean("remote.log.copy.disable"),
+                delete_on_disable: read.boolean("remote.log.delete.on.disable"),
+                local_retention_ms: read.long("local.retention.ms")?,
+                local_retention_bytes: read.long("local.retention.bytes")?,
+                copy_lag_ms: read.long("remote.copy.lag.ms")?,
+                copy_lag_bytes: read.long("remote.copy.lag.bytes")?,
+            },
+            diskless: read.boolean("diskless.enable"),
+            takes_dead_letters: read.boolean("errors.deadletterqueue.group.enable"),
+            encryption_key: master_key(read.text("encryption.key")).map(Arc::from),
+            encryption_off: read.text("encryption.key") == "none",
+            key_schemas: read.schemas("key"),
+            value_schemas: read.schemas("value"),
+        })
+    }
+
+    /// The greatest age of the active segment: compaction wants old records in closed segments.
+    pub fn max_segment_ms(&self) -> i64 {
+        if self.compact {
+            self.segment_ms.min(self.max_compaction_lag_ms.max(1))
+        } else {
+            self.segment_ms
+        }
+    }
+}
+
+impl Default for LogConfig {
+    /// Every setting at the table's default.
+    fn default() -> Self {
+        let values = TOPIC.iter().filter_map(|key| match key.default {
+            Fallback::Value(text) => value::parse(key, text).ok().map(|value| (key.name, value)),
+            _ => None,
+        });
+        Self::from_values(&values.collect()).expect("every default of the table is of its own type")
+    }
+}
+
+/// The value of the setting `name` with which it deletes no record; none if it never does.
+fn keeping_all(name: &str) -> Option<String> {
+    match name {
+        "cleanup.policy" => Some(String::new()),
+        "retention.ms" | "retention.bytes" => Some("-1".to_owned()),
+        "delete.retention.ms" | "min.compaction.lag.ms" => Some(i64::MAX.to_string()),
+        _ => None,
+    }
+}
+
+/// The master key that a setting names, if it names one. There is a word for none, because Kafka's tools cannot set an
+/// empty value over that of the broker.
+pub fn master_key(text: &str) -> Option<&str> {
+    Some(text).filter(|name| !matches!(*name, "" | "none"))
+}
+
+/// Reads resolved values by name. The table has the type of each.
+struct Reader<'a>(&'a BTreeMap<&'static str, Value>);
+
+impl Reader<'_> {
+    fn long(&self, name: &str) -> Result<i64, String> {
+        self.0.get(name).and_then(Value::as_i64).ok_or_else(|| format!("{name} has no number"))
+    }
+
+    fn int(&self, name: &str) -> Result<i32, String> {
+        i32::try_from(self.long(name)?).map_err(|_| format!("{name} does not fit"))
+    }
+
+    fn double(&self, name: &str) -> Result<f64, String> {
+        match self.0.get(name) {
+            Some(Value::Double(value)) => Ok(*value),
+            _ => Err(format!("{name} has no number")),
+        }
+    }
+
+    fn boolean(&self, name: &str) -> bool {
+        matches!(self.0.get(name), Some(Value::Boolean(true)))
+    }
+
+    fn text(&self, name: &str) -> &str {
+        match self.0.get(name) {
+            Some(Value::Text(text)) => text,
+            _ => "",
+        }
+    }
+
+    fn list(&self, name: &str) -> &[String] {
+        match self.0.get(name) {
+            Some(Value::List(entries)) => entries,
+            _ => &[],
+        }
+    }
+
+    /// The validation of keys or of values. Either vendor's name turns it on, and chooses another strategy.
+    fn schemas(&self, side: &str) -> Option<NameStrategy> {
+        let is_on = self.boolean(&format!("confluent.{side}.schema.validation"))
+            || self.boolean(&format!("redpanda.{side}.schema.id.validation"));
+        let strategy = |vendor: &str| match self
+            .text(&format!("{vendor}.{side}.subject.name.strategy"))
+            .rsplit('.')
+            .next()
+        {
+            Some("RecordNameStrategy") => Some(NameStrategy::Record),
+            Some("TopicRecordNameStrategy") => Some(NameStrategy::TopicRecord),
+            _ => None,
+        };
+        let chosen = || strategy("confluent").or_else(|| strategy("redpanda"));
+        is_on.then(|| chosen().unwrap_or(NameStrategy::Topic))
+    }
+
+    fn compression(&self) -> Result<Compression, String> {
+        Ok(match self.text("compression.type") {
+            "uncompressed" => Compression::Uncompressed,
+            "gzip" => Compression::Gzip(self.int("compression.gzip.level")?),
+            "snappy" => Compression::Snappy,
+            "lz4" => Compression::Lz4(self.int("compression.lz4.level")?),
+            "zstd" => Compression::Zstd(self.int("compression.zstd.level")?),
+            _ => Compression::Producer,
+        })
+    }
+}
+
+/// Every topic key with its value; keys without one are left out. Overrides must be valid.
+pub(super) fn resolve(
+    broker: &Config,
+    overrides: &BTreeMap<String, String>,
+) -> BTreeMap<&'static str, Value> {
+    let mut values = BTreeMap::new();
+    for key in TOPIC {
+        let own = overrides.get(key.name).and_then(|text| value::parse(key, text).ok());
+        let default = || match key.default {
+            Fallback::Value(text) => value::parse(key, text).ok(),
+            _ => None,
+        };
+        if let Some(value) =
+            own.or_else(|| from_broker(broker, topic_synonyms(key.name))).or_else(default)
+        {
+            values.insert(key.name, value);
+        }
+    }
+    values
+}
+
+/// The first synonym with a value. All negative retention times mean for ever.
+fn from_broker(broker: &Config, synonyms: &[TopicSynonym]) -> Option<Value> {
+    let of = |synonym: &TopicSynonym| {
+        let value = broker.value(synonym.name)?;
+        Some(match (synonym.unit, value.as_i64()) {
+            (Unit::Minutes, Some(minutes)) => Value::Long(minutes.saturating_mul(60_000)),
+            (Unit::Hours, Some(hours)) => Value::Long(hours.saturating_mul(3_600_000)),
+            _ => value.clone(),
+        })
+    };
+    let value = synonyms.iter().find_map(of)?;
+    match value {
+        Value::Long(ms)
+            if ms < -1 && synonyms.iter().any(|synonym| synonym.name == "log.retention.ms") =>
+        {
+            Some(Value::Long(-1))
+        }
+        value => Some(value),
+    }
+}
+
+/// Checks a topic's settings as far as that is possible without a broker. The error is Kafka's text.
+pub fn validate_topic_values(overrides: &BTreeMap<String, String>) -> Result<(), String> {
+    if let Some(unknown) = overrides.keys().find(|name| keys::find(TOPIC, name).is_none()) {
+        return Err(format!("Unknown topic config name: {unknown}"));
+    }
+    for (name, text) in overrides {
+        if let Some(key) = keys::find(TOPIC, name) {
+            value::parse(key, text)?;
+        }
+    }
+    Ok(())
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn broker(settings: &[(&str, &str)]) -> Config {
+        Config::combined(settings.iter().copied())
+    }
+
+    fn topic(settings: &[(&str, &str)], overrides: &[(&str, &str)]) -> Result<LogConfig, String> {
+        let overrides = overrides
+            .iter()
+            .map(|(name, text)| ((*name).to_string(), (*text).to_string()))
+            .collect();
+        LogConfig::new(&broker(settings), &overrides)
+    }
+
+    #[test]
+    fn nothing_set_means_the_defaults() {
+        assert_eq!(topic(&[], &[]), Ok(LogConfig::default()));
+        let config = LogConfig::default();
+        assert_eq!(
+            (config.segment_bytes, config.retention_ms, config.segment_ms),
+            (1 << 30, 604_800_000, 604_800_000)
+        );
+        assert_eq!(
+            (config.compact, config.delete, config.compression),
+            (false, true, Compression::Producer)
+        );
+    }
+
+    #[test]
+    fn the_topic_wins_over_the_broker_and_the_finer_unit_over_the_coarser() {
+        let retention = |settings: &[(&str, &str)], overrides: &[(&str, &str)]| {
+            topic(settings, overrides).expect("settings").retention_ms
+        };
+        assert_eq!(retention(&[("log.retention.hours", "2")], &[]), 7_200_000);
+        assert_eq!(
+            retention(&[("log.retention.hours", "2"), ("log.retention.minutes", "5")], &[]),
+            300_000
+        );
+        assert_eq!(retention(&[("log.retention.hours", "2"), ("log.retention.ms", "7")], &[]), 7);
+        assert_eq!(retention(&[("log.retention.ms", "7")], &[("retention.ms", "-1")]), -1);
+        assert_eq!(retention(&[("log.retention.hours", "-5")], &[]), -1);
+        let flush = topic(&[("log.flush.scheduler.interval.ms", "9")], &[]).expect("settings");
+        assert_eq!(flush.flush_ms, 9);
+    }
+
+    #[test]
+    fn both_policies_and_a_codec_with_its_level() {
+        let config = topic(
+            &[("compression.zstd.level", "7")],
+            &[
+                ("cleanup.policy", "compact,delete"),
+                ("compression.type", "zstd"),
+                ("max.compaction.lag.ms", "50"),
+            ],
+        )
+        .expect("settings");
+        assert!(config.compact && config.delete);
+        assert_eq!((config.compression, config.max_segment_ms()), (Compression::Zstd(7), 50));
+    }
+
+    #[test]
+    fn a_topic_is_encrypted_by_its_own_key_by_that_of_the_broker_or_not_at_all() {
+        let broker = [("encryption.keys.location", "/keys"), ("log.encryption.key", "all")];
+        let key = |overrides: &[(&str, &str)]| {
+            topic(&broker, overrides).expect("settings").encryption_key
+        };
+        assert_eq!(key(&[]).as_deref(), Some("all"));
+        assert_eq!(key(&[("encryption.key", "own")]).as_deref(), Some("own"));
+        assert_eq!(key(&[("encryption.key", "none")]), None);
+    }
+
+    #[test]
+    fn schema_ids_are_validated_under_the_names_of_both_vendors() {
+        let class = "io.confluent.kafka.serializers.subject.TopicRecordNameStrategy";
+        let overrides = [
+            ("redpanda.key.schema.id.validation", "true"),
+            ("confluent.value.schema.validation", "true"),
+            ("redpanda.value.subject.name.strategy", class),
+        ];
+        let config = topic(&[], &overrides).expect("settings");
+        assert_eq!(config.key_schemas, Some(NameStrategy::Topic));
+        assert_eq!(config.value_schemas, Some(NameStrategy::TopicRecord));
+        assert_eq!(topic(&[], &overrides[2..]).expect("settings").value_schemas, None);
+    }
+
+    #[test]
+    fn refusals() {
+        for (overrides, says) in [
+            (&[("no.such", "1")][..], "Unknown topic config name: no.such"),
+            (
+                &[("retention.ms", "x")],
+                "Invalid value x for configuration retention.ms: Not a number of type LONG",
+            ),
+            (&[("encryption.key", "k")], NO_MASTER_KEYS),
+            (
+                &[("min.compaction.lag.ms", "10"), ("max.compaction.lag.ms", "5")],
+                "conflict topic config setting min.compaction.lag.ms (10) > max.compaction.lag.ms (5)",
+            ),
+        ] {
+            assert_eq!(topic(&[], overrides), Err(says.to_string()));
+        }
+    }
+
+    #[test]
+    fn a_stored_setting_that_is_invalid_deletes_nothing() {
+        let overrides =
+            [("no.such", "1"), ("retention.ms", "x"), ("cleanup.policy", "x"), ("segment.ms", "5")];
+        let overrides = overrides
+            .iter()
+            .map(|(name, text)| ((*name).to_string(), (*text).to_string()))
+            .collect();
+        let config = LogConfig::lenient(&broker(&[]), &overrides);
+        assert_eq!((config.segment_ms, config.retention_ms), (5, -1));
+        assert!(!config.delete && !config.compact);
+    }
+}

@@ -1,0 +1,588 @@
+//! The checked configuration of one node: the settings of its file, the dynamic ones, and the values that follow from
+//! both.
+//!
+//! A `Config` never changes: another one is made when a dynamic setting arrives.
+//!
+//! The value of a key comes from the strongest of these levels, from the weakest: the table's default; the file, the
+//! environment and the command line (`originals`); the dynamic settings for all brokers; those for this one. A synonym
+//! on a higher level replaces all synonyms below: a dynamic `log.retention.ms` wins over `log.retention.minutes` in the
+//! file.
+
+use std::collections::BTreeMap;
+use std::path::{Path, PathBuf};
+
+use crate::check;
+use crate::keys::{self, BROKER, Fallback, Key, OWN, UpdateMode};
+use crate::listener::{
+    Listener, SecurityProtocol, Voter, check_http, parse_listeners, parse_protocol_map,
+    parse_servers, parse_voters,
+};
+use crate::value::{self, Value};
+use vltava_protocol::error::Error;
+use vltava_protocol::types::{Address, NodeId};
+
+/// The roles of a node, from `process.roles`.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct Roles {
+    /// It holds partitions and answers clients.
+    pub broker: bool,
+    /// It is a member of the metadata quorum.
+    pub controller: bool,
+}
+
+/// Dynamic settings: for all brokers, and for one.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub struct Overlay {
+    /// For every broker (the broker resource with an empty name).
+    pub default: BTreeMap<String, String>,
+    /// For this broker.
+    pub broker: BTreeMap<String, String>,
+}
+
+impl Overlay {
+    /// The settings of the cluster's metadata for all brokers and for this one.
+    pub fn new(
+        default: Option<&BTreeMap<String, String>>,
+        broker: Option<&BTreeMap<String, String>>,
+    ) -> Self {
+        Self {
+            default: default.cloned().unwrap_or_default(),
+            broker: broker.cloned().unwrap_or_default(),
+        }
+    }
+
+    fn level(&self, is_default: bool) -> &BTreeMap<String, String> {
+        if is_default { &self.default } else { &self.broker }
+    }
+}
+
+/// Lines for the operator about the sources of a configuration.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub struct Remarks {
+    /// Something may be other than the operator believes.
+    pub warnings: Vec<String>,
+    /// Nothing is wrong.
+    pub notes: Vec<String>,
+}
+
+/// One node's configuration.
+#[derive(Clone, Debug)]
+pub struct Config {
+    /// The settings of the file, the environment and the command line, including unknown keys.
+    originals: BTreeMap<String, String>,
+    /// The dynamic settings as they are stored.
+    given: Overlay,
+    overlay: Overlay,
+    /// The values in force by the position of their key in the table: an accessor is an index, not a look-up.
+    values: Vec<Option<Value>>,
+    /// The fields from here on follow from the values.
+    roles: Roles,
+    listeners: Vec<Listener>,
+    advertised_listeners: Vec<Listener>,
+    /// By the listener's name in capitals.
+    protocols: BTreeMap<String, SecurityProtocol>,
+    voters: Vec<Voter>,
+    bootstrap_servers: Vec<(String, u16)>,
+    /// For the operator, at the start or at a change.
+    warnings: Vec<String>,
+    /// For the operator at the start, where nothing is wrong.
+    notes: Vec<String>,
+}
+
+impl Config {
+    /// A checked configuration of these settings, as a file would give them. The error says what to put right.
+    pub fn from_map<K, V>(settings: impl IntoIterator<Item = (K, V)>) -> Result<Self, Error>
+    where
+        K: Into<String>,
+        V: Into<String>,
+    {
+        let originals: BTreeMap<String, String> =
+            settings.into_iter().map(|(name, value)| (name.into(), value.into())).collect();
+        let zookeeper = keys::zookeeper_setting(originals.keys().map(String::as_str))
+            .filter(|_| !originals.contains_key("process.roles"));
+        let advice = zookeeper.map(|name| format!("{name} is set, but {}. ", keys::ZOOKEEPER_GONE));
+        Self::build(originals, Overlay::default())
+            .map_err(|why| Error::Config(advice.unwrap_or_default() + &why))
+    }
+
+    fn build(mut originals: BTreeMap<String, String>, overlay: Overlay) -> Result<Self, String> {
+        tie_node_id(&mut originals);
+        let mut warnings = check::unknown_keys(&originals);
+        let given = overlay.clone();
+        let overlay = usable(&originals, overlay, &mut warnings);
+        let values = parse_all(&effective(&originals, &overlay))?;
+        let mut config = Self {
+            originals,
+            given,
+            overlay,
+            values,
+            roles: Roles { broker: false, controller: false },
+            listeners: Vec::new(),
+            advertised_listeners: Vec::new(),
+            protocols: BTreeMap::new(),
+            voters: Vec::new(),
+            bootstrap_servers: Vec::new(),
+            warnings,
+            notes: Vec::new(),
+        };
+        config.derive()?;
+        check::check(&config)?;
+        config.warnings.extend(check::dubious(&config));
+        Ok(config)
+    }
+
+    /// This configuration with further remarks for the operator.
+    pub(super) fn with_remarks(mut self, remarks: Remarks) -> Self {
+        self.warnings.extend(remarks.warnings);
+        self.notes.extend(remarks.notes);
+        self
+    }
+
+    fn derive(&mut self) -> Result<(), String> {
+        let has = |role: &str| self.process_roles().iter().any(|name| name == role);
+        self.roles = Roles { broker: has("broker"), controller: has("controller") };
+        self.voters = parse_voters(self.controller_quorum_voters_list())?;
+        let servers = self.controller_quorum_bootstrap_servers_list();
+        self.bootstrap_servers = parse_servers("controller.quorum.bootstrap.servers", servers)?;
+        self.protocols = self.protocol_map()?;
+        self.listeners = parse_listeners(self.listeners_list(), &self.protocols, true)?;
+        self.advertised_listeners = match self.advertised_listeners_list() {
+            Some(entries) => parse_listeners(entries, &self.protocols, false)?,
+            None => self.listeners.clone(),
+        };
+        check_http("metrics.prometheus.listener", self.metrics_prometheus_listener_text(), None)?;
+        let console = Some(self.console_security_protocol());
+        check_http("console.listener", self.console_listener_text(), console)?;
+        let registry = Some(self.schema_registry_security_protocol());
+        check_http("schema.registry.listener", self.schema_registry_listener_text(), registry)
+    }
+
+    /// The protocol of each listener. Unless the map is set, controllers' listeners are plain text if no listener is
+    /// secure.
+    fn protocol_map(&self) -> Result<BTreeMap<String, SecurityProtocol>, String> {
+        let mut map = parse_protocol_map(self.listener_security_protocol_map_text())?;
+        let is_secure = |name: &str| matches!(name, "SSL" | "SASL_SSL" | "SASL_PLAINTEXT");
+        let first_part = |entry: &String| {
+            Address::of_listener(entry).map_or("", |it| it.protocol).to_uppercase()
+        };
+        let secure = self.controller_listener_names().iter().any(|name| is_secure(name))
+            || self.listeners_list().iter().any(|entry| is_secure(&first_part(entry)));
+        if !secure && !self.originals.contains_key("listener.security.protocol.map") {
+            for name in self.controller_listener_names() {
+                map.entry(name.to_uppercase()).or_insert(SecurityProtocol::Plaintext);
+            }
+        }
+        Ok(map)
+    }
+
+    /// This configuration with other dynamic settings. Those that Kafka would refuse are left out, with a line in
+    /// [`warnings`](Self::warnings).
+    pub fn with_overlay(&self, overlay: Overlay) -> Self {
+        self.try_with_overlay(overlay.clone()).unwrap_or_else(|_| self.with_valid_changes(overlay))
+    }
+
+    /// This configuration with every change towards `wanted` that is valid. A setting that no longer fits the file does
+    /// not keep the others from taking effect.
+    fn with_valid_changes(&self, wanted: Overlay) -> Self {
+        let (mut config, mut warnings) = (self.clone(), Vec::new());
+        for is_default in [true, false] {
+            let wanted = wanted.level(is_default);
+            let held = config.overlay.level(is_default).clone();
+            for name in wanted.keys().chain(held.keys().filter(|name| !wanted.contains_key(*name)))
+            {
+                let mut next = config.overlay.clone();
+                let level = if is_default { &mut next.default } else { &mut next.broker };
+                match wanted.get(name) {
+                    Some(text) => level.insert(name.clone(), text.clone()),
+                    None => level.remove(name),
+                };
+                if next == config.overlay {
+                    continue;
+                }
+                match self.try_with_overlay(next) {
+                    Ok(changed) => {
+                        let new = changed.warnings.iter().filter(|one| !warnings.contains(*one));
+                        warnings.extend(new.cloned().collect::<Vec<_>>());
+                        config = changed;
+                    }
+                    Err(problem) => {
+                        warnings.push(format!("the dynamic {name} is left as it was: {problem}"));
+                    }
+                }
+            }
+        }
+        (config.given, config.warnings) = (wanted, warnings);
+        config
+    }
+
+    /// This configuration with other dynamic settings, or why they do not go together.
+    pub(crate) fn try_with_overlay(&self, overlay: Overlay) -> Result<Self, String> {
+        Self::build(self.originals.clone(), overlay)
+    }
+
+    /// The parsed value of a key; none if it has none or is unknown.
+    pub fn value(&self, name: &str) -> Option<&Value> {
+        keys::setting_position(name).and_then(|at| self.value_at(at))
+    }
+
+    /// The value of any key as text: known keys as Kafka shows them, others as they were written.
+    pub fn get(&self, name: &str) -> Option<String> {
+        match keys::setting_position(name) {
+            Some(at) => self.value_at(at).map(Value::to_string),
+            None => [&self.overlay.broker, &self.overlay.default, &self.originals]
+                .into_iter()
+                .find_map(|settings| settings.get(name).cloned()),
+        }
+    }
+
+    /// A setting of one listener, and of one mechanism there: `listener.name.LISTENER.MECHANISM.KEY`, or else
+    /// `listener.name.LISTENER.KEY`, or else `KEY`.
+    ///
+    /// As in Kafka, users are listed for a mechanism of a listener, and nowhere else.
+    pub fn of_listener(
+        &self,
+        listener: &str,
+        mechanism: Option<&str>,
+        key: &str,
+    ) -> Option<String> {
+        let prefix = format!("listener.name.{}.", listener.to_lowercase());
+        let by_mechanism =
+            mechanism.and_then(|name| self.get(&format!("{prefix}{}.{key}", name.to_lowercase())));
+        let found = match key {
+            "sasl.jaas.config" => by_mechanism,
+            _ => by_mechanism
+                .or_else(|| self.get(&format!("{prefix}{key}")))
+                .or_else(|| self.get(key)),
+        };
+        found.map(|text| text.trim().to_owned())
+    }
+
+    /// The dynamic settings that may protect listeners and connections, to see whether they have changed.
+    pub fn dynamic_protection(&self) -> BTreeMap<String, String> {
+        let protects = |name: &str| {
+            name.starts_with("listener.") || name.contains("ssl.") || name.contains("sasl.")
+        };
+        let all = self.overlay.default.iter().chain(&self.overlay.broker);
+        let ours = all.filter(|(name, _)| protects(name));
+        ours.map(|(name, text)| (name.clone(), text.clone())).collect()
+    }
+
+    /// A setting of one listener, where it has one of its own.
+    pub fn only_of_listener(&self, listener: &str, key: &str) -> Option<String> {
+        let name = format!("listener.name.{}.{key}", listener.to_lowercase());
+        self.get(&name).map(|text| text.trim().to_owned())
+    }
+
+    pub(super) fn value_at(&self, at: usize) -> Option<&Value> {
+        self.values.get(at).and_then(Option::as_ref)
+    }
+
+    /// The settings of the file, the environment and the command line. If only one of `node.id` and `broker.id` is set,
+    /// both have its value.
+    pub fn originals(&self) -> &BTreeMap<String, String> {
+        &self.originals
+    }
+
+    /// The dynamic settings as they are stored.
+    pub fn overlay_given(&self) -> &Overlay {
+        &self.given
+    }
+
+    /// The valid part of [`overlay_given`](Self::overlay_given).
+    pub(super) fn overlay_in_force(&self) -> &Overlay {
+        &self.overlay
+    }
+
+    /// Warnings for the operator: unknown or removed keys, settings without effect.
+    pub fn warnings(&self) -> &[String] {
+        &self.warnings
+    }
+
+    /// Facts for the log of a start: which settings come from the environment.
+    pub fn notes(&self) -> &[String] {
+        &self.notes
+    }
+
+    /// The roles of this node.
+    pub fn roles(&self) -> Roles {
+        self.roles
+    }
+
+    /// Whether this node is a broker.
+    pub fn is_broker(&self) -> bool {
+        self.roles.broker
+    }
+
+    /// Whether this node is a controller.
+    pub fn is_controller(&self) -> bool {
+        self.roles.controller
+    }
+
+    /// Every listener of this node.
+    pub fn listeners(&self) -> &[Listener] {
+        &self.listeners
+    }
+
+    /// The listeners that clients and brokers reach.
+    pub fn broker_listeners(&self) -> impl Iterator<Item = &Listener> {
+        self.listeners.iter().filter(|listener| !self.is_controller_listener(&listener.name))
+    }
+
+    /// The listeners of the quorum.
+    pub fn controller_listeners(&self) -> impl Iterator<Item = &Listener> {
+        self.listeners.iter().filter(|listener| self.is_controller_listener(&listener.name))
+    }
+
+    /// Whether a listener is one of `controller.listener.names`.
+    pub fn is_controller_listener(&self, name: &str) -> bool {
+        self.controller_listener_names()
+            .iter()
+            .any(|controller| controller.eq_ignore_ascii_case(name))
+    }
+
+    /// The addresses that a broker tells clients to connect to: `advertised.listeners`, or `listeners`. Port 0 stands
+    /// for the bound port of the listener, an empty host for the name of this machine.
+    pub fn advertised_broker_listeners(&self) -> impl Iterator<Item = &Listener> {
+        self.advertised_listeners
+            .iter()
+            .filter(|listener| !self.is_controller_listener(&listener.name))
+    }
+
+    /// The addresses of a controller: the advertised ones, or else its listeners, in the order of
+    /// `controller.listener.names`.
+    pub fn advertised_controller_listeners(&self) -> impl Iterator<Item = &Listener> {
+        self.controller_listener_names().iter().filter_map(|name| {
+            let mut all = self.advertised_listeners.iter().chain(&self.listeners);
+            all.find(|listener| listener.name.eq_ignore_ascii_case(name))
+        })
+    }
+
+    pub(super) fn advertised_listeners(&self) -> &[Listener] {
+        &self.advertised_listeners
+    }
+
+    /// The name of the listener that brokers use among themselves, in capitals.
+    pub fn inter_broker_listener_name(&self) -> String {
+        let by_protocol = || self.security_inter_broker_protocol().to_uppercase();
+        self.inter_broker_listener_name_text().map_or_else(by_protocol, str::to_uppercase)
+    }
+
+    /// Whether nodes use a listener among themselves.
+    pub fn is_for_nodes(&self, listener: &str) -> bool {
+        self.is_controller_listener(listener)
+            || self.inter_broker_listener_name().eq_ignore_ascii_case(listener)
+    }
+
+    /// The protocol of a listener; none for a name that the map does not have.
+    pub fn security_protocol(&self, listener: &str) -> Option<SecurityProtocol> {
+        self.protocols.get(&listener.to_uppercase()).copied()
+    }
+
+    /// The first of `controller.listener.names`: how this node reaches controllers.
+    pub fn controller_listener_name(&self) -> String {
+        self.controller_listener_names().first().map(|name| name.to_uppercase()).unwrap_or_default()
+    }
+
+    /// The voters of a static quorum (KRaft version 0); empty for a dynamic one.
+    pub fn controller_quorum_voters(&self) -> &[Voter] {
+        &self.voters
+    }
+
+    /// The first addresses to find the controllers of a dynamic quorum.
+    pub fn controller_quorum_bootstrap_servers(&self) -> &[(String, u16)] {
+        &self.bootstrap_servers
+    }
+
+    /// This node's id.
+    pub fn node_id(&self) -> NodeId {
+        self.node_id_value()
+    }
+
+    /// The directories of partitions: `log.dirs`, or `log.dir`.
+    pub fn log_dirs(&self) -> Vec<PathBuf> {
+        self.log_dirs_list().unwrap_or(self.log_dir_list()).iter().map(PathBuf::from).collect()
+    }
+
+    /// Whether a log directory takes no new partitions (KIP-1066): `cordoned.log.dirs`, where `*` means all.
+    pub fn is_cordoned(&self, log_dir: &Path) -> bool {
+        self.cordoned_log_dirs().iter().any(|entry| entry == "*" || Path::new(entry) == log_dir)
+    }
+
+    /// The directory of the metadata log: `metadata.log.dir`, or the first of [`log_dirs`](Self::log_dirs).
+    pub fn metadata_log_dir(&self) -> PathBuf {
+        match self.metadata_log_dir_text() {
+            Some(directory) => PathBuf::from(directory),
+            None => self.log_dirs().into_iter().next().unwrap_or_default(),
+        }
+    }
+
+    /// `metrics.prometheus.listener`: the host, empty for every address, and the port; none where it is not set.
+    pub fn metrics_listener(&self) -> Option<(&str, u16)> {
+        Address::of_http(self.metrics_prometheus_listener_text()).map(|it| (it.host, it.port))
+    }
+
+    /// `console.listener`: the host and the port; none where it is not set. Without a host it is this machine alone.
+    pub fn console_listener(&self) -> Option<(&str, u16)> {
+        let Address { host, port, .. } = Address::of_http(self.console_listener_text())?;
+        Some((if host.is_empty() { "127.0.0.1" } else { host }, port))
+    }
+
+    /// `schema.registry.listener`, in the same way.
+    pub fn schema_registry_listener(&self) -> Option<(&str, u16)> {
+        let Address { host, port, .. } = Address::of_http(self.schema_registry_listener_text())?;
+        Some((if host.is_empty() { "127.0.0.1" } else { host }, port))
+    }
+
+    /// `max.connections.per.ip.overrides`: hosts and their own limits.
+    pub fn max_connections_per_ip_overrides(&self) -> Vec<(String, i32)> {
+        let entries = value::parse_list(self.max_connections_per_ip_overrides_text());
+        let parse = |entry: &String| {
+            let (host, limit) = entry.rsplit_once(':')?;
+            Some((host.trim().to_string(), limit.trim().parse().ok()?))
+        };
+        entries.iter().filter_map(parse).collect()
+    }
+
+    /// How long to keep records: the finest of `log.retention.{ms,minutes,hours}`; -1 for ever.
+    pub(crate) fn log_retention_ms(&self) -> i64 {
+        let coarser = || self.log_retention_minutes().map(|minutes| i64::from(minutes) * 60_000);
+        let hours = || i64::from(self.log_retention_hours()) * 3_600_000;
+        self.log_retention_ms_value().or_else(coarser).unwrap_or_else(hours).max(-1)
+    }
+}
+
+/// Copies `node.id` to `broker.id`, or the reverse, if only one is set.
+fn tie_node_id(originals: &mut BTreeMap<String, String>) {
+    for (from, to) in [("node.id", "broker.id"), ("broker.id", "node.id")] {
+        if let Some(id) = originals.get(from).cloned() {
+            originals.entry(to.to_string()).or_insert(id);
+        }
+    }
+}
+
+/// The valid dynamic settings, with a warning for each of the others. Kafka's brokers ignore these too.
+fn usable(
+    originals: &BTreeMap<String, String>,
+    overlay: Overlay,
+    warnings: &mut Vec<String>,
+) -> Overlay {
+    let mut keep = |settings: BTreeMap<String, String>, for_one: bool| {
+        let usable = |(name, text): &(String, String)| {
+            let base = keys::listener_key(name).unwrap_or(name);
+            let Some(key) = keys::find_setting(base) else { return true };
+            let problem = match key.mode {
+                UpdateMode::ReadOnly => Some("it may not change while a node runs".to_string()),
+                UpdateMode::PerBroker if !for_one => {
+                    Some("it is a setting of one broker".to_string())
+                }
+                _ => value::parse(key, text).err(),
+            };
+            if let Some(problem) = &problem {
+                warnings.push(format!("the dynamic setting {name} is passed over: {problem}"));
+            }
+            problem.is_none()
+        };
+        settings.into_iter().filter(usable).collect::<BTreeMap<_, _>>()
+    };
+    let mut overlay =
+        Overlay { default: keep(overlay.default, false), broker: keep(overlay.broker, true) };
+    if originals.contains_key("node.id") {
+        overlay.broker.remove("node.id");
+    }
+    overlay
+}
+
+/// The settings of all levels together. A setting replaces all its synonyms of lower levels.
+fn effective(originals: &BTreeMap<String, String>, overlay: &Overlay) -> BTreeMap<String, String> {
+    let mut settings = originals.clone();
+    for (name, text) in overlay.default.iter().chain(&overlay.broker) {
+        for synonym in keys::broker_synonyms(name, false) {
+            settings.remove(&synonym);
+        }
+        settings.insert(name.clone(), text.clone());
+    }
+    settings
+}
+
+fn parse_all(settings: &BTreeMap<String, String>) -> Result<Vec<Option<Value>>, String> {
+    let parse = |key: &Key| parse_key(key, settings);
+    // Only the first mistake is reported, and Kafka's order of definition decides which one is the first.
+    let mut values = vec![None; BROKER.len()];
+    for &at in keys::definition_order() {
+        if let (Some(key), Some(value)) = (BROKER.get(at), values.get_mut(at)) {
+            *value = parse(key)?;
+        }
+    }
+    for key in OWN {
+        values.push(parse(key)?);
+    }
+    Ok(values)
+}
+
+fn parse_key(key: &Key, settings: &BTreeMap<String, String>) -> Result<Option<Value>, String> {
+    match (settings.get(key.name), key.default) {
+        (Some(text), _) => value::parse(key, text).map(Some),
+        (None, Fallback::Value(text)) => value::parse(key, text).map(Some),
+        (None, Fallback::Null) => Ok(None),
+        (None, Fallback::Required) => Err(format!(
+            "Missing required configuration \"{}\" which has no default value.",
+            key.name
+        )),
+    }
+}
+
+/// The mistake of every key whose value is invalid or missing, beginning with the one that stops a start.
+pub(super) fn invalid_values(mut settings: BTreeMap<String, String>) -> Vec<String> {
+    tie_node_id(&mut settings);
+    let keys = keys::definition_order().iter().filter_map(|at| BROKER.get(*at)).chain(OWN);
+    keys.filter_map(|key| parse_key(key, &settings).err()).collect()
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn settings(pairs: &[(&str, &str)]) -> BTreeMap<String, String> {
+        pairs.iter().map(|(name, text)| ((*name).to_string(), (*text).to_string())).collect()
+    }
+
+    #[test]
+    fn dynamic_settings_override_the_file_and_invalid_ones_are_skipped() {
+        let config = Config::combined([("log.retention.hours", "1")]);
+        assert_eq!((config.log_retention_ms(), config.num_io_threads()), (3_600_000, 8));
+        let overlay = Overlay {
+            default: settings(&[
+                ("log.retention.ms", "5"),
+                ("listeners", "X://:1"),
+                ("num.io.threads", "2"),
+            ]),
+            broker: settings(&[
+                ("num.io.threads", "3"),
+                ("log.dirs", "/x"),
+                ("num.network.threads", "x"),
+            ]),
+        };
+        let changed = config.with_overlay(overlay.clone());
+        assert_eq!((changed.log_retention_ms(), changed.num_io_threads()), (5, 3));
+        assert_eq!(changed.log_dirs(), config.log_dirs());
+        assert_eq!((changed.warnings().len(), changed.overlay_given()), (3, &overlay));
+        // Settings that contradict each other change nothing.
+        let broken =
+            Overlay { default: settings(&[("log.retention.ms", "0")]), ..Overlay::default() };
+        let same = changed.with_overlay(broken.clone());
+        assert_eq!((same.log_retention_ms(), same.overlay_given()), (5, &broken));
+        assert_eq!(same.warnings().len(), 1);
+    }
+
+    #[test]
+    fn a_setting_that_fits_no_longer_takes_no_others_along() {
+        let overlay = Overlay {
+            default: settings(&[("log.retention.ms", "-1")]),
+            broker: settings(&[("cordoned.log.dirs", "/gone"), ("num.io.threads", "3")]),
+        };
+        let config = Config::combined([]).with_overlay(overlay.clone());
+        assert_eq!((config.log_retention_ms(), config.num_io_threads()), (-1, 3));
+        assert_eq!((config.warnings().len(), config.overlay_given()), (1, &overlay));
+        assert!(config.cordoned_log_dirs().is_empty());
+    }
+}

@@ -1,0 +1,520 @@
+//! The controller's actor. As a standby it replays the quorum's log; while its node leads the quorum it answers
+//! requests. The machine makes the decisions. All requests that wait in the mailbox are decided together and appended
+//! at once.
+//!
+//! Responses leave in order, when everything that was written before them is committed. When an append fails or the
+//! leadership ends, the actor stops: callers get NOT_CONTROLLER, and the actor's successor replays the log into a new
+//! machine.
+//!
+//! Before an orderly stop of the node the controller retires: it refuses new requests, and says when everything that it
+//! has written is committed and answered. Only then may the node give up its leadership of the quorum, so that no
+//! request fails or is carried out twice.
+//!
+//! | event of the quorum | standby | active controller |
+//! |---|---|---|
+//! | `Loaded` | makes a machine of that state | stops: its own state is outdated |
+//! | `Committed` | applies the records | has applied its own records already |
+//! | `Leading` | becomes active: sessions, timers, first records | stops: it cannot lead twice |
+//! | `Following` | goes on | stops |
+//! | `VotersDue` | | gives the quorum's own record its place in the log, which this actor numbers |
+//! | `Relieved` | | retires, and has another node lead |
+
+use std::collections::VecDeque;
+use std::fmt;
+use std::sync::Arc;
+use std::time::Duration;
+
+use actix::{
+    Actor, ActorContext, ActorFutureExt, AsyncContext, Context, Handler, Message, WrapFuture,
+};
+use tokio::sync::oneshot;
+use tokio::time::Instant;
+
+use crate::batches::add;
+use crate::handle::{Ask, Retire};
+use crate::machine::{Machine, Settings};
+use crate::proposer::{Committed, Proposer};
+use crate::requests::{ControllerReply, ControllerRequest};
+use vltava_metadata::Image;
+use vltava_protocol::clock::Clock;
+use vltava_protocol::error::{Error, ErrorCode};
+use vltava_protocol::types::{LeaderEpoch, Millis, Offset};
+use vltava_raft::control::voters_len;
+use vltava_raft::events::{CommittedBatch, QuorumEvent, VersionedRecord};
+use vltava_runtime::faults;
+use vltava_runtime::supervision::{self, Child, DeathWatch, Intensity, Port, Stop};
+
+/// The most requests that are decided before an append.
+const REQUESTS_PER_APPEND_MAX: usize = 1_000;
+/// The longest time between two checks of the timers and of the links to brokers.
+const TICK_MAX: Duration = Duration::from_millis(200);
+/// The shortest time between two checks of the timers.
+const TICK_MIN: Duration = Duration::from_millis(5);
+/// The capacity of the mailbox.
+pub const MAILBOX: usize = 4_096;
+
+/// The actor's configuration and its links to other parts. Cheap to clone.
+#[derive(Clone)]
+pub struct ControllerSpec {
+    /// The machine's settings.
+    pub settings: Settings,
+    /// The first records of an empty log.
+    pub bootstrap: Vec<VersionedRecord>,
+    /// The quorum.
+    pub proposer: Arc<dyn Proposer>,
+    /// The clock.
+    pub clock: Clock,
+    /// The seed of the machine's random numbers. Each life needs another one, or ids of topics would repeat.
+    pub seed: Arc<dyn Fn() -> u64 + Send + Sync>,
+}
+
+type Parked = (oneshot::Sender<Result<ControllerReply, ErrorCode>>, ControllerReply);
+
+/// Responses that wait until everything up to an offset is committed.
+struct Pending {
+    last: Offset,
+    answers: Vec<Parked>,
+}
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+enum Role {
+    Standby,
+    Active(LeaderEpoch),
+    /// Was active, and decides nothing more.
+    Retired,
+}
+
+/// The actor.
+pub struct Controller {
+    spec: ControllerSpec,
+    /// Becomes active with `Leading` and stays so until the end of this life. Only a new life is a standby again.
+    role: Role,
+    /// None until the quorum has sent a state.
+    machine: Option<Machine>,
+    /// Requests that are not decided yet.
+    waiting: VecDeque<Ask>,
+    /// Responses whose records are not committed yet, in the order of the log.
+    pending: VecDeque<Pending>,
+    /// The port for the quorum's events, until this life has subscribed.
+    follows: Option<Port<QuorumEvent>>,
+    /// Answered when a retired controller has sent all of its responses. The stop of the node waits for that, and so
+    /// does its removal from the voters.
+    retirement: Vec<oneshot::Sender<()>>,
+    /// When the timers are checked next.
+    tick_at: Option<Instant>,
+    watch: DeathWatch,
+}
+
+struct Flush;
+
+impl Message for Flush {
+    type Result = ();
+}
+
+impl fmt::Debug for ControllerSpec {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        write!(f, "ControllerSpec({:?})", self.settings)
+    }
+}
+
+impl Controller {
+    /// The controller as a supervisor's child that is reached through `handle`. Every life starts from a loaded state.
+    pub fn child(spec: ControllerSpec, handle: &supervision::Handle<Self>) -> Child {
+        let own = handle.clone();
+        Child::new("controller", MAILBOX, handle, move |watch| {
+            let mut controller = Self::new(spec.clone(), watch);
+            controller.follows = Some(own.port());
+            controller
+        })
+        // It also ends when another node becomes the leader, which is no fault.
+        .intensity(Intensity::per_minute(60))
+    }
+
+    /// A standby without a state.
+    pub fn new(spec: ControllerSpec, watch: DeathWatch) -> Self {
+        Self {
+            spec,
+            role: Role::Standby,
+            machine: None,
+            waiting: VecDeque::new(),
+            pending: VecDeque::new(),
+            follows: None,
+            retirement: Vec::new(),
+            tick_at: None,
+            watch,
+        }
+    }
+
+    /// The time for sessions, deadlines and quotas. No record of the controller contains it.
+    fn now(&self) -> Millis {
+        self.spec.clock.monotonic()
+    }
+
+    fn lead(&mut self, epoch: LeaderEpoch, context: &mut Context<Self>) {
+        let now = self.now();
+        let Some(machine) = self.machine.as_mut() else { return };
+        machine.activate(now);
+        let records = machine.activation_records(&self.spec.bootstrap);
+        self.role = Role::Active(epoch);
+        tracing::info!(epoch, records = records.len(), "this node is the active controller");
+        self.watch.detail(format!("active in epoch {epoch}"));
+        if !records.is_empty() {
+            self.write(vec![records], Vec::new(), context);
+        }
+        self.tick(context);
+    }
+
+    fn replay(&mut self, batch: &CommittedBatch, context: &mut Context<Self>) {
+        let now = self.now();
+        let Some(machine) = self.machine.as_mut() else { return };
+        for (offset, record) in (batch.first..).zip(&batch.records) {
+            // An active controller applied its own records when it wrote them.
+            if offset >= machine.next_offset
+                && let Err(error) = machine.apply(offset, record, now)
+            {
+                return self.fail(&error, context);
+            }
+        }
+        // The quorum's control records take offsets too.
+        machine.next_offset = machine.next_offset.max(batch.last + 1);
+        machine.merge_changes();
+    }
+
+    /// Decides the waiting requests, and appends their records at once.
+    fn flush(&mut self, context: &mut Context<Self>) {
+        let now = self.now();
+        let mut batches = Vec::new();
+        let mut answers = Vec::new();
+        for _ in 0..REQUESTS_PER_APPEND_MAX {
+            let Some(ask) = self.waiting.pop_front() else { break };
+            let (Role::Active(_), Some(machine)) = (self.role, self.machine.as_mut()) else {
+                drop(ask.answer.send(Err(ErrorCode::NotController)));
+                continue;
+            };
+            // The caller has given up, so the change is not made.
+            if ask.context.deadline.is_some_and(|deadline| deadline < now) {
+                drop(ask.answer.send(Err(ErrorCode::RequestTimedOut)));
+                continue;
+            }
+            if let ControllerRequest::UpdateFeatures(_) = &ask.request {
+                let proposer = &self.spec.proposer;
+                let settings = &mut machine.settings;
+                settings.kraft_version = proposer.kraft_version();
+                settings.kraft_refusal = proposer.check_upgrade(settings.kraft_version + 1).err();
+            }
+            machine.wall_ahead_ms = self.spec.clock.ahead_ms();
+            let decision = machine.decide(&ask.request, &ask.context, now);
+            if decision.upgrades_quorum {
+                // Earlier decisions come first in the log, too.
+                self.append(std::mem::take(&mut batches), std::mem::take(&mut answers), context);
+                self.write_voters(true, context);
+            }
+            let Some(machine) = self.machine.as_mut() else { return };
+            if let Err(error) = apply_all(machine, &decision.records, now) {
+                return self.fail(&error, context);
+            }
+            add(&mut batches, decision.records, decision.atomic);
+            answers.push((ask.answer, decision.reply));
+        }
+        if let Some(machine) = self.machine.as_mut() {
+            machine.merge_changes();
+        }
+        self.append(batches, answers, context);
+        if !self.waiting.is_empty() {
+            context.notify(Flush);
+        }
+    }
+
+    /// Applies and appends records that follow from no request.
+    fn write(
+        &mut self,
+        records: Vec<Vec<VersionedRecord>>,
+        answers: Vec<Parked>,
+        context: &mut Context<Self>,
+    ) {
+        let now = self.now();
+        if let Some(machine) = self.machine.as_mut()
+            && let Err(error) = records.iter().try_for_each(|batch| apply_all(machine, batch, now))
+        {
+            return self.fail(&error, context);
+        }
+        self.append(records, answers, context);
+    }
+
+    /// Appends records that are already applied.
+    fn append(
+        &mut self,
+        batches: Vec<Vec<VersionedRecord>>,
+        answers: Vec<Parked>,
+        context: &mut Context<Self>,
+    ) {
+        let (Role::Active(epoch), Some(machine)) = (self.role, self.machine.as_ref()) else {
+            return;
+        };
+        let count: usize = batches.iter().map(Vec::len).sum();
+        if count == 0 {
+            // A response without records may still depend on uncommitted ones, so it waits for them.
+            match self.pending.back_mut() {
+                Some(pending) => pending.answers.extend(answers),
+                None => release(answers),
+            }
+            return;
+        }
+        // The offset at which the first record was applied. If the quorum's log continues at another offset, another
+        // node has written, and the quorum refuses the proposal.
+        let first = machine.next_offset - Offset::try_from(count).unwrap_or(0);
+        debug_assert!(
+            self.pending.back().is_none_or(|before| before.last < first),
+            "answers wait in the order of the log"
+        );
+        self.pending.push_back(Pending { last: machine.next_offset - 1, answers });
+        let committed = self.spec.proposer.propose(epoch, first, batches);
+        self.await_commit(committed, context);
+    }
+
+    /// Gives the quorum's own records their place in the log.
+    fn write_voters(&mut self, upgrade: bool, context: &mut Context<Self>) {
+        let (Role::Active(epoch), Some(machine)) = (self.role, self.machine.as_mut()) else {
+            return;
+        };
+        let first = machine.next_offset;
+        machine.next_offset += voters_len(upgrade);
+        self.pending.push_back(Pending { last: machine.next_offset - 1, answers: Vec::new() });
+        let committed = self.spec.proposer.write_voters(epoch, first, upgrade);
+        self.await_commit(committed, context);
+    }
+
+    fn await_commit(&self, committed: Committed, context: &mut Context<Self>) {
+        let waited = async move { committed.await.unwrap_or(Err(ErrorCode::NotController)) };
+        context.spawn(waited.into_actor(self).map(
+            |outcome, actor: &mut Self, context| match outcome {
+                Ok(last) => actor.committed(last),
+                Err(code) => actor.resign(code, context),
+            },
+        ));
+    }
+
+    fn committed(&mut self, last: Offset) {
+        while self.pending.front().is_some_and(|pending| pending.last <= last) {
+            if let Some(pending) = self.pending.pop_front() {
+                release(pending.answers);
+            }
+        }
+        self.finish_retirement();
+    }
+
+    /// Decides nothing more, and tells `retired` when every response has left.
+    fn retire(&mut self, retired: oneshot::Sender<()>) {
+        if let Role::Active(_) = self.role {
+            self.role = Role::Retired;
+        }
+        for ask in self.waiting.drain(..) {
+            drop(ask.answer.send(Err(ErrorCode::NotController)));
+        }
+        self.retirement.push(retired);
+        self.finish_retirement();
+    }
+
+    fn finish_retirement(&mut self) {
+        if self.pending.is_empty() {
+            for retired in self.retirement.drain(..) {
+                // The node may have stopped waiting.
+                let _ = retired.send(());
+            }
+        }
+    }
+
+    /// Stops the actor, because its state may contain records that are never committed.
+    fn resign(&mut self, code: ErrorCode, context: &mut Context<Self>) {
+        tracing::warn!(%code, "the controller resigns, its state may be ahead of the log");
+        self.role = Role::Standby;
+        // The callers go on until they return. With the machine they would find the same work due for ever.
+        self.machine = None;
+        self.refuse_all();
+        self.watch.fail();
+        context.stop();
+    }
+
+    fn fail(&mut self, error: &Error, context: &mut Context<Self>) {
+        tracing::error!(%error, "a metadata record does not fit what is there");
+        self.resign(ErrorCode::UnknownServerError, context);
+    }
+
+    fn refuse_all(&mut self) {
+        for ask in self.waiting.drain(..) {
+            drop(ask.answer.send(Err(ErrorCode::NotController)));
+        }
+        let is_accepted = faults::is_planted("stale-controller-accepted");
+        for (answer, reply) in self.pending.drain(..).flat_map(|pending| pending.answers) {
+            drop(answer.send(if is_accepted { Ok(reply) } else { Err(ErrorCode::NotController) }));
+        }
+    }
+
+    fn watch_links(&mut self) {
+        let now = self.now();
+        if let Some(machine) = self.machine.as_mut() {
+            machine.heartbeats.see_links(&self.spec.proposer.links(), now);
+        }
+    }
+
+    /// Handles the timers that are due, and schedules the next check.
+    fn tick(&mut self, context: &mut Context<Self>) {
+        if !matches!(self.role, Role::Active(_)) {
+            return;
+        }
+        let now = self.now();
+        self.watch_links();
+        if let Some(machine) = self.machine.as_mut() {
+            machine.wall_ahead_ms = self.spec.clock.ahead_ms();
+            let late = self.tick_at.map_or(Duration::ZERO, |at| at.elapsed());
+            let late_ms = Millis::try_from(late.as_millis()).unwrap_or(0);
+            machine.heartbeats.extend_sessions(late_ms, now);
+        }
+        while let Some(records) = self.machine.as_mut().and_then(|machine| machine.due(now)) {
+            let mut batches = Vec::new();
+            add(&mut batches, records, false);
+            self.write(batches, Vec::new(), context);
+        }
+        let due = self.machine.as_ref().and_then(Machine::next_due);
+        let until = due
+            .map_or(TICK_MAX, |due| Duration::from_millis(u64::try_from(due - now).unwrap_or(0)));
+        let wait = until.clamp(TICK_MIN, TICK_MAX);
+        self.tick_at = Some(Instant::now() + wait);
+        context.run_later(wait, Self::tick);
+    }
+}
+
+fn apply_all(machine: &mut Machine, records: &[VersionedRecord], now: Millis) -> Result<(), Error> {
+    #[cfg(debug_assertions)]
+    for (record, _) in records {
+        if let vltava_protocol::wire::stored::metadata::MetadataRecord::Topic(topic) = record {
+            faults::pass("apply", &topic.name);
+        }
+    }
+    records.iter().try_for_each(|(record, _)| machine.apply(machine.next_offset, record, now))
+}
+
+fn release(answers: Vec<Parked>) {
+    for (answer, reply) in answers {
+        drop(answer.send(Ok(reply)));
+    }
+}
+
+impl Actor for Controller {
+    type Context = Context<Self>;
+
+    fn started(&mut self, _: &mut Context<Self>) {
+        if let Some(port) = self.follows.take() {
+            self.spec.proposer.subscribe(port);
+        }
+    }
+}
+
+impl Handler<Ask> for Controller {
+    type Result = ();
+
+    fn handle(&mut self, ask: Ask, context: &mut Context<Self>) {
+        if !matches!(self.role, Role::Active(_)) {
+            drop(ask.answer.send(Err(ErrorCode::NotController)));
+            return;
+        }
+        if let (ControllerRequest::BrokerHeartbeat(heartbeat), Some(machine)) =
+            (&ask.request, self.machine.as_mut())
+        {
+            // The broker is alive, even if its heartbeat waits long in the queue.
+            let now = self.spec.clock.monotonic();
+            machine.heard_of(heartbeat.broker_id, heartbeat.broker_epoch, now);
+        }
+        if let ControllerRequest::BrokerRegistration(_) = &ask.request {
+            // A broker that was killed may be back before the next look at the links.
+            self.watch_links();
+        }
+        self.waiting.push_back(ask);
+        // actix delivers a notification after the messages in the mailbox, so all of them are decided together.
+        if self.waiting.len() == 1 {
+            context.notify(Flush);
+        }
+    }
+}
+
+impl Handler<Retire> for Controller {
+    type Result = ();
+
+    fn handle(&mut self, retire: Retire, _: &mut Context<Self>) {
+        self.retire(retire.0);
+    }
+}
+
+impl Handler<Flush> for Controller {
+    type Result = ();
+
+    fn handle(&mut self, _: Flush, context: &mut Context<Self>) {
+        self.flush(context);
+    }
+}
+
+impl Handler<QuorumEvent> for Controller {
+    type Result = ();
+
+    fn handle(&mut self, event: QuorumEvent, context: &mut Context<Self>) {
+        match event {
+            QuorumEvent::Loaded { .. } if self.role != Role::Standby => {
+                self.resign(ErrorCode::NotController, context);
+            }
+            QuorumEvent::Loaded { image, .. } => {
+                let seed = (self.spec.seed)();
+                let next_offset = image.provenance.snapshot_offset();
+                let settings = self.spec.settings.clone();
+                self.machine =
+                    Some(Machine::new(settings, Image::clone(&image), next_offset, seed));
+            }
+            QuorumEvent::Committed(batch) => self.replay(&batch, context),
+            QuorumEvent::Leading(..) if self.role != Role::Standby => {
+                self.resign(ErrorCode::NotController, context);
+            }
+            QuorumEvent::Leading(epoch, next_offset) => {
+                if let Some(machine) = self.machine.as_mut() {
+                    machine.next_offset = next_offset;
+                }
+                self.lead(epoch, context);
+            }
+            QuorumEvent::VotersDue => self.write_voters(false, context),
+            QuorumEvent::Relieved => {
+                let (retired, is_retired) = oneshot::channel();
+                self.retire(retired);
+                let proposer = Arc::clone(&self.spec.proposer);
+                context.spawn(is_retired.into_actor(self).map(move |_, _, _| proposer.resign()));
+            }
+            QuorumEvent::Following(leader) if self.role != Role::Standby => {
+                tracing::info!(?leader, "this node is no longer the active controller");
+                self.resign(ErrorCode::NotController, context);
+            }
+            QuorumEvent::Following(leader) => self.watch.detail(match leader {
+                Some(id) => format!("standby of node {id}"),
+                None => "standby, no leader is known".to_owned(),
+            }),
+        }
+    }
+}
+
+impl Handler<Stop> for Controller {
+    type Result = ();
+
+    fn handle(&mut self, _: Stop, context: &mut Context<Self>) {
+        self.refuse_all();
+        context.stop();
+    }
+}
+
+#[cfg(test)]
+impl Controller {
+    /// Writes records as a timer does. True if the machine may decide more afterwards.
+    pub(super) fn goes_on_after(
+        &mut self,
+        records: Vec<VersionedRecord>,
+        context: &mut Context<Self>,
+    ) -> bool {
+        self.write(vec![records], Vec::new(), context);
+        self.machine.is_some()
+    }
+}

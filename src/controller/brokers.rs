@@ -1,0 +1,270 @@
+//! The life of a broker, from the controller's view: heartbeats, fencing, controlled shutdown. This file finds the
+//! partitions that are affected; `elections` changes them, and `registration` begins a broker's life. The controller
+//! never sends requests to a broker.
+//!
+//! Leaving the in-sync sets and being fenced are two steps. Fencing does both, and makes the broker's leaderships move.
+//! A controlled shutdown does the first while the broker still serves, so that no partition is without a leader when
+//! the broker stops.
+//!
+//! ```text
+//!              registered               has read up to its registration
+//! (unknown) ──────────────► Fenced ─────────────────────────────────────► Unfenced
+//!                            │ ▲      silent for a session's time, or asks     │
+//!                            │ └───────────────────────────────────────────────┤
+//!        wants to shut down  │                                                 │ wants to shut down
+//!                            ▼     leads nothing, and all others know          ▼
+//!                       ShutdownNow ◄──────────────────────────────── ControlledShutdown
+//! ```
+//!
+//! The state in records (fenced, in controlled shutdown, directories) is known to every controller. Only the active one
+//! knows the time of each broker's last heartbeat; a new active controller gives every broker a full session from its
+//! start.
+
+use std::collections::BTreeSet;
+
+use crate::elections::Election;
+use crate::heartbeats::{BrokerState, Heartbeat};
+use crate::machine::Machine;
+use crate::requests::Decision;
+use vltava_protocol::error::ErrorCode;
+use vltava_protocol::types::{Millis, NodeId, TopicIdPartition, Uuid};
+use vltava_protocol::wire::messages::broker_heartbeat::{
+    BrokerHeartbeatRequest, BrokerHeartbeatResponse,
+};
+use vltava_protocol::wire::stored::metadata::{BrokerRegistrationChangeRecord, MetadataRecord};
+use vltava_raft::events::VersionedRecord;
+use vltava_runtime::faults;
+
+/// Values of `fenced` in a registration change.
+const FENCE: i8 = 1;
+const UNFENCE: i8 = -1;
+/// The value of `in_controlled_shutdown` in a registration change.
+const IN_CONTROLLED_SHUTDOWN: i8 = 1;
+
+/// A change of a broker that affects its partitions.
+#[derive(Clone, Copy, Default)]
+pub(crate) struct Happening {
+    /// This broker leaves every in-sync set.
+    pub(crate) removed: Option<NodeId>,
+    /// This broker may lead again, though the image still shows it as fenced.
+    pub(crate) added: Option<NodeId>,
+    /// This broker stopped without a sync: it leaves the in-sync and the eligible sets.
+    pub(crate) unclean: Option<NodeId>,
+}
+
+impl Machine {
+    /// Counts a heartbeat before it is decided, so that a busy controller does not fence brokers that are alive. Only
+    /// the broker's registered epoch has a session.
+    pub(crate) fn heard_of(&mut self, broker: NodeId, epoch: i64, now: Millis) {
+        if self.broker(broker).is_some_and(|known| known.epoch == epoch) {
+            self.heartbeats.contact(broker, epoch, now);
+        }
+    }
+
+    /// Handles a heartbeat: fences, unfences or shuts down the broker as needed.
+    pub(crate) fn heartbeat(
+        &mut self,
+        request: &BrokerHeartbeatRequest,
+        now: Millis,
+    ) -> Decision<BrokerHeartbeatResponse> {
+        let (id, epoch) = (request.broker_id, request.broker_epoch);
+        let Some(registered_at) =
+            self.check_broker_epoch(id, epoch).ok().and_then(|()| self.registered_at(id))
+        else {
+            let error_code = ErrorCode::StaleBrokerEpoch.code();
+            return Decision::reply(BrokerHeartbeatResponse { error_code, ..Default::default() });
+        };
+        self.heartbeats.contact(id, epoch, now);
+        let heartbeat = Heartbeat {
+            metadata_offset: request.current_metadata_offset,
+            // Otherwise this decision would unfence it, and give it partitions in the failed directory.
+            wants_fence: request.want_fence || self.has_failed_while_fenced(request),
+            wants_shut_down: request.want_shut_down,
+            registered_at,
+            leads: self.index.has_leaderships(id),
+            leaving: self.broker(id).is_some_and(|broker| broker.in_controlled_shutdown),
+        };
+        let (current, next) = self.heartbeats.next_state(id, &heartbeat);
+        let mut records = Vec::new();
+        if current != next {
+            match next {
+                BrokerState::ShutdownNow if current == BrokerState::Fenced => {}
+                BrokerState::Fenced | BrokerState::ShutdownNow => self.fence(id, &mut records),
+                BrokerState::Unfenced => self.unfence(id, epoch, &mut records),
+                BrokerState::ControlledShutdown => self.begin_shutdown(id, epoch, &mut records),
+            }
+        }
+        // The state changes before the records are committed, because the next heartbeat may come sooner.
+        self.heartbeats.touch(id, next.fenced(), request.current_metadata_offset);
+        self.report_directories(request, &mut records);
+        if next == BrokerState::ControlledShutdown {
+            // A broker that has read up to this offset knows that this one has given up all its leaderships.
+            let last = self.next_offset + i64::try_from(records.len()).unwrap_or(0) - 1;
+            self.heartbeats.begin_shutdown(id, last);
+        }
+        if next.should_shut_down() {
+            // The broker's next life need not wait for the end of this session.
+            self.heartbeats.end_session(id, epoch);
+        }
+        let response = BrokerHeartbeatResponse {
+            is_caught_up: request.current_metadata_offset >= registered_at,
+            is_fenced: next.fenced(),
+            should_shut_down: next.should_shut_down(),
+            ..Default::default()
+        };
+        Decision::of(records, response)
+    }
+
+    /// Whether a fenced broker reports a failed directory that still counts as online.
+    fn has_failed_while_fenced(&self, request: &BrokerHeartbeatRequest) -> bool {
+        self.broker(request.broker_id).is_some_and(|broker| {
+            broker.fenced
+                && request.offline_log_dirs.iter().any(|dir| broker.log_dirs.contains(dir))
+        })
+    }
+
+    fn report_directories(
+        &self,
+        request: &BrokerHeartbeatRequest,
+        records: &mut Vec<VersionedRecord>,
+    ) {
+        let (id, broker_epoch) = (request.broker_id, request.broker_epoch);
+        let Some(broker) = self.broker(id) else { return };
+        let version = self.image().features.metadata_version();
+        // Only directories that it registered: an unknown directory holds no replica.
+        let offline: Vec<Uuid> = request
+            .offline_log_dirs
+            .iter()
+            .filter(|dir| broker.log_dirs.contains(dir))
+            .copied()
+            .collect();
+        if version.is_directory_assignment_supported() && !offline.is_empty() {
+            for directory in &offline {
+                let happening = Happening { removed: Some(id), ..Happening::default() };
+                self.update_partitions(self.index.in_directory(directory), happening, records);
+            }
+            let online =
+                broker.log_dirs.iter().filter(|dir| !offline.contains(dir)).copied().collect();
+            let change =
+                BrokerRegistrationChangeRecord { log_dirs: online, ..change(id, broker_epoch) };
+            records.push((MetadataRecord::BrokerRegistrationChange(change), 2));
+            tracing::warn!(broker = id, ?offline, "log directories went offline");
+        }
+        if let Some(cordoned) =
+            request.cordoned_log_dirs.as_ref().filter(|_| version.is_cordoned_log_dirs_supported())
+        {
+            let before: BTreeSet<&Uuid> = broker.cordoned_log_dirs.iter().flatten().collect();
+            if before != cordoned.iter().collect() {
+                let cordoned_log_dirs = Some(cordoned.clone());
+                let change = BrokerRegistrationChangeRecord {
+                    cordoned_log_dirs,
+                    ..change(id, broker_epoch)
+                };
+                records.push((MetadataRecord::BrokerRegistrationChange(change), 3));
+            }
+        }
+    }
+
+    /// Fences one broker whose session has expired; none if there is no such broker.
+    pub(crate) fn fence_stale_broker(&mut self, now: Millis) -> Option<Vec<VersionedRecord>> {
+        loop {
+            let (id, epoch) = self.heartbeats.take_expired(now)?;
+            let Some(broker) = self.broker(id) else {
+                self.heartbeats.remove(id);
+                continue;
+            };
+            // The session belongs to an earlier life of the broker, or the broker is fenced already.
+            if broker.epoch != epoch || broker.fenced {
+                continue;
+            }
+            tracing::info!(broker = id, epoch, "fencing a broker whose session is over");
+            let mut records = Vec::new();
+            self.fence(id, &mut records);
+            self.heartbeats.register(id, true);
+            return Some(records);
+        }
+    }
+
+    /// Removes the broker from every in-sync set, and so from every leadership; then marks it as fenced.
+    fn fence(&self, id: NodeId, records: &mut Vec<VersionedRecord>) {
+        let Some(epoch) = self.broker(id).map(|broker| broker.epoch) else { return };
+        let happening = Happening { removed: Some(id), ..Happening::default() };
+        self.update_partitions(self.index.in_sync_on(id), happening, records);
+        let change = BrokerRegistrationChangeRecord { fenced: FENCE, ..change(id, epoch) };
+        records.push((MetadataRecord::BrokerRegistrationChange(change), 0));
+    }
+
+    /// Allows the broker to lead again. It does not join in-sync sets yet: the leaders add it when it has caught up.
+    /// Partitions without a leader may elect it now.
+    fn unfence(&self, id: NodeId, epoch: i64, records: &mut Vec<VersionedRecord>) {
+        let change = BrokerRegistrationChangeRecord { fenced: UNFENCE, ..change(id, epoch) };
+        records.push((MetadataRecord::BrokerRegistrationChange(change), 0));
+        let happening = Happening { added: Some(id), ..Happening::default() };
+        self.update_partitions(
+            self.index.leaderless().iter().copied().collect(),
+            happening,
+            records,
+        );
+    }
+
+    /// Moves the broker's leaderships while it still serves. It may stop when all other brokers know.
+    fn begin_shutdown(&self, id: NodeId, epoch: i64, records: &mut Vec<VersionedRecord>) {
+        if !self.broker(id).is_some_and(|broker| broker.in_controlled_shutdown) {
+            let in_controlled_shutdown = IN_CONTROLLED_SHUTDOWN;
+            let change =
+                BrokerRegistrationChangeRecord { in_controlled_shutdown, ..change(id, epoch) };
+            records.push((MetadataRecord::BrokerRegistrationChange(change), 1));
+        }
+        let happening = Happening { removed: Some(id), ..Happening::default() };
+        self.update_partitions(self.index.in_sync_on(id), happening, records);
+    }
+
+    /// Ends the previous life of the broker `id`.
+    pub(super) fn broker_shut_down(
+        &self,
+        id: NodeId,
+        clean: bool,
+        records: &mut Vec<VersionedRecord>,
+    ) {
+        if self.is_elr_enabled() && !clean {
+            let happening = Happening { unclean: Some(id), ..Happening::default() };
+            self.update_partitions(self.index.in_sync_on(id), happening, records);
+            self.update_partitions(self.index.eligible_on(id), happening, records);
+        } else {
+            let happening = Happening { removed: Some(id), ..Happening::default() };
+            self.update_partitions(self.index.in_sync_on(id), happening, records);
+        }
+    }
+
+    /// Writes the changes of `partitions` that follow from `happening`.
+    pub(crate) fn update_partitions(
+        &self,
+        partitions: Vec<TopicIdPartition>,
+        happening: Happening,
+        records: &mut Vec<VersionedRecord>,
+    ) {
+        // The state after the change: the broker's own record is part of this decision, and not applied yet.
+        let gone =
+            |node: NodeId| happening.removed == Some(node) || happening.unclean == Some(node);
+        let serves = |node: NodeId| {
+            !gone(node) && (happening.added == Some(node) || self.is_active(node))
+                || faults::is_planted("fenced-broker-leads")
+        };
+        for id in partitions {
+            let Some((topic, partition)) = self.partition(id) else { continue };
+            let mut change = self.change(topic, id.partition, partition, |node| {
+                serves(node) && self.has_online_directory(node, partition)
+            });
+            change.isr.retain(|&node| !gone(node));
+            change.incomplete = happening.unclean;
+            if self.is_unclean_election_enabled(&topic.name) {
+                change.election = Election::Unclean;
+            }
+            records.extend(change.build().map(|record| self.change_record(record)));
+        }
+    }
+}
+
+fn change(broker_id: NodeId, broker_epoch: i64) -> BrokerRegistrationChangeRecord {
+    BrokerRegistrationChangeRecord { broker_id, broker_epoch, ..Default::default() }
+}

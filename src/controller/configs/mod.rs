@@ -1,0 +1,110 @@
+//! Changes dynamic settings of topics, brokers, groups and client metrics subscriptions. A broker has already checked
+//! its own settings when its request arrives here.
+//!
+//! Pure: takes an image and a configuration, returns records and responses. `target` handles one resource; this file
+//! has the common parts.
+
+mod target;
+
+#[cfg(test)]
+mod tests;
+
+use std::collections::HashMap;
+
+use self::target::{Changes, Target, invalid_request};
+use crate::requests::{Decision, code_and_message};
+use vltava_config::Config;
+use vltava_metadata::Image;
+use vltava_protocol::error::ApiError;
+use vltava_protocol::wire::messages::alter_configs::{
+    self, AlterConfigsRequest, AlterConfigsResponse,
+};
+use vltava_protocol::wire::messages::incremental_alter_configs::{
+    AlterConfigsResourceResponse, IncrementalAlterConfigsRequest, IncrementalAlterConfigsResponse,
+};
+use vltava_raft::events::VersionedRecord;
+
+/// The result for one resource: error code, message, kind and name.
+type Verdict = (i16, Option<String>, i8, String);
+
+/// Sets and deletes values, and edits lists (KIP-339). Each resource succeeds or fails on its own. `is_direct` says
+/// that the client has asked the controller itself, and not a broker.
+pub(crate) fn incremental_alter(
+    image: &Image,
+    config: &Config,
+    request: &IncrementalAlterConfigsRequest,
+    is_direct: bool,
+) -> Decision<IncrementalAlterConfigsResponse> {
+    let resources = request.resources.iter();
+    let named = resources.map(|one| (one.resource_type, &*one.resource_name, &*one.configs));
+    let changes = |target: &Target<'_>, configs: &[_]| target.incremental(configs);
+    let (records, verdicts) =
+        decide_each(image, config, is_direct, named.collect(), request.validate_only, changes);
+    let answer =
+        |(error_code, error_message, resource_type, resource_name)| AlterConfigsResourceResponse {
+            error_code,
+            error_message,
+            resource_type,
+            resource_name,
+            ..Default::default()
+        };
+    let responses = verdicts.into_iter().map(answer).collect();
+    Decision::atomic(records, IncrementalAlterConfigsResponse { responses, ..Default::default() })
+}
+
+/// Replaces all settings of each resource: settings that are not named are deleted (KIP-133).
+pub(crate) fn alter(
+    image: &Image,
+    config: &Config,
+    request: &AlterConfigsRequest,
+    is_direct: bool,
+) -> Decision<AlterConfigsResponse> {
+    let resources = request.resources.iter();
+    let named = resources.map(|one| (one.resource_type, &*one.resource_name, &*one.configs));
+    let changes = |target: &Target<'_>, configs: &[_]| Ok(target.replacement(configs));
+    let (records, verdicts) =
+        decide_each(image, config, is_direct, named.collect(), request.validate_only, changes);
+    let answer = |(error_code, error_message, resource_type, resource_name)| {
+        alter_configs::AlterConfigsResourceResponse {
+            error_code,
+            error_message,
+            resource_type,
+            resource_name,
+            ..Default::default()
+        }
+    };
+    let responses = verdicts.into_iter().map(answer).collect();
+    Decision::atomic(records, AlterConfigsResponse { responses, ..Default::default() })
+}
+
+/// The result of each resource, and the records of those that succeed; no records if the request only validates.
+fn decide_each<C>(
+    image: &Image,
+    config: &Config,
+    is_direct: bool,
+    named: Vec<(i8, &str, &[C])>,
+    validate_only: bool,
+    changes: impl Fn(&Target<'_>, &[C]) -> Result<Changes, ApiError>,
+) -> (Vec<VersionedRecord>, Vec<Verdict>) {
+    let mut records = Vec::new();
+    let mut verdicts = Vec::with_capacity(named.len());
+    let mut times: HashMap<(i8, &str), usize> = HashMap::with_capacity(named.len());
+    for &(kind, name, _) in &named {
+        *times.entry((kind, name)).or_default() += 1;
+    }
+    for &(kind, name, configs) in &named {
+        let target = Target::new(image, config, is_direct, kind, name);
+        let result = match times[&(kind, name)] {
+            1 => changes(&target, configs)
+                .and_then(|changes| target.decide(changes))
+                .and_then(|records| crate::mirrors::check_settings(image, records)),
+            _ => Err(invalid_request("Each resource must appear at most once.")),
+        };
+        let (code, message) = code_and_message(&result.as_ref().map(|_| ()).map_err(Clone::clone));
+        if !validate_only {
+            records.extend(result.unwrap_or_default());
+        }
+        verdicts.push((code, message, kind, name.to_owned()));
+    }
+    (records, verdicts)
+}

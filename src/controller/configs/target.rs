@@ -1,0 +1,357 @@
+//! Changes the settings of one resource: computes the new settings, checks them, and returns the records.
+//!
+//! Settings are stored as the text that the client sent. They are checked together: a change is valid if all settings
+//! of the resource are valid afterwards. Other resources of the request play no part.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use crate::eligible;
+use crate::names;
+use vltava_config::dynamic::{self, Operation, Owner, Settings};
+use vltava_config::keys::{self, CLIENT_METRICS, GROUP, TOPIC};
+use vltava_config::{
+    Config, DISKLESS_ENABLE, DISKLESS_IN_CLEAR, NOT_IN_CLEAR, is_true, master_key, parse_list,
+};
+use vltava_metadata::configs::ResourceType;
+use vltava_metadata::features::ELR_VERSION;
+use vltava_metadata::{Image, own_settings};
+use vltava_protocol::error::{ApiError, ErrorCode};
+use vltava_protocol::types::NodeId;
+use vltava_protocol::wire::messages::alter_configs;
+use vltava_protocol::wire::messages::incremental_alter_configs::AlterableConfig;
+use vltava_protocol::wire::stored::metadata::{ClearElrRecord, ConfigRecord, MetadataRecord};
+use vltava_raft::events::VersionedRecord;
+
+const MIN_INSYNC_REPLICAS: &str = "min.insync.replicas";
+const LOG_ENCRYPTION_KEY: &str = "log.encryption.key";
+const CORDONED_LOG_DIRS: &str = "cordoned.log.dirs";
+
+/// The longest value that Kafka stores.
+const VALUE_BYTES_MAX: usize = 32_767;
+
+/// New values by key; none deletes the setting.
+pub(super) type Changes = Vec<(String, Option<String>)>;
+
+pub(super) fn invalid_request(why: impl Into<String>) -> ApiError {
+    ApiError::new(ErrorCode::InvalidRequest, why)
+}
+
+fn invalid_config(why: impl Into<String>) -> ApiError {
+    ApiError::new(ErrorCode::InvalidConfig, why)
+}
+
+/// One resource whose settings are to change.
+pub(super) struct Target<'a> {
+    image: &'a Image,
+    config: &'a Config,
+    is_direct: bool,
+    kind: ResourceType,
+    name: &'a str,
+    current: Settings,
+}
+
+impl<'a> Target<'a> {
+    pub(super) fn new(
+        image: &'a Image,
+        config: &'a Config,
+        is_direct: bool,
+        kind: i8,
+        name: &'a str,
+    ) -> Self {
+        let kind = ResourceType(kind);
+        let current =
+            image.configs.get(kind, name).map(|settings| (**settings).clone()).unwrap_or_default();
+        Self { image, config, is_direct, kind, name, current }
+    }
+
+    /// Applies the operations in the order of the request.
+    pub(super) fn incremental(&self, configs: &[AlterableConfig]) -> Result<Changes, ApiError> {
+        let mut seen = BTreeSet::new();
+        let mut changes = Vec::with_capacity(configs.len());
+        for change in configs {
+            let key = change.name.as_str();
+            // Two operations on one key would depend on their order, and a client may keep them in an unordered map.
+            if !seen.insert(key) {
+                return Err(invalid_request("Error due to duplicate config keys"));
+            }
+            let operation = Operation::from_code(change.config_operation).ok_or_else(|| {
+                invalid_request(format!("Unknown operation type {}", change.config_operation))
+            })?;
+            let operand = change.value.as_deref().unwrap_or_default();
+            if change.value.is_none() && operation != Operation::Delete {
+                return Err(invalid_request(format!("Null value not supported for : {key}")));
+            }
+            let owner = self.owner();
+            if matches!(operation, Operation::Append | Operation::Subtract)
+                && !dynamic::is_list(owner, key)
+            {
+                let why = format!(
+                    "Can't {} to key {key} because its type is not LIST.",
+                    operation.name()
+                );
+                return Err(invalid_config(why));
+            }
+            let current = self.current.get(key).map(String::as_str);
+            let value = operation.apply(current, dynamic::default_list(owner, key), operand);
+            changes.push((change.name.clone(), value));
+        }
+        Ok(changes)
+    }
+
+    /// Keeps only the named settings, and deletes all others of the resource.
+    pub(super) fn replacement(&self, configs: &[alter_configs::AlterableConfig]) -> Changes {
+        let named: BTreeMap<&str, Option<String>> =
+            configs.iter().map(|change| (change.name.as_str(), change.value.clone())).collect();
+        let gone = self.current.keys().filter(|key| !named.contains_key(key.as_str()));
+        let gone: Vec<_> = gone.map(|key| (key.clone(), None)).collect();
+        named.into_iter().map(|(key, value)| (key.to_owned(), value)).chain(gone).collect()
+    }
+
+    fn owner(&self) -> Owner {
+        match self.kind {
+            ResourceType::TOPIC => Owner::Topic,
+            ResourceType::BROKER => Owner::Broker,
+            _ => Owner::Other,
+        }
+    }
+
+    /// The records of the changes, or the error that forbids them.
+    pub(super) fn decide(&self, changes: Changes) -> Result<Vec<VersionedRecord>, ApiError> {
+        let after = self.after(&changes)?;
+        self.validate(&after)?;
+        // This check follows that of the settings, as in Kafka, which decides which error a client gets if both fail.
+        self.check_existence()?;
+        Ok(self.records(changes, &after))
+    }
+
+    /// All settings after the changes.
+    fn after(&self, changes: &Changes) -> Result<Settings, ApiError> {
+        let mut after = self.current.clone();
+        after.retain(|key, _| self.is_known(key));
+        for (key, value) in changes {
+            // Such a record would change a topic or a mirror without any of their checks.
+            if self.kind == ResourceType::BROKER
+                && self.name.is_empty()
+                && own_settings::is_reserved(key)
+            {
+                return Err(invalid_config(format!("Only the controller writes {key}.")));
+            }
+            if self.has_elr() && key == MIN_INSYNC_REPLICAS && self.kind == ResourceType::BROKER {
+                self.check_min_insync_replicas(value.as_ref())?;
+            }
+            if key == CORDONED_LOG_DIRS && self.kind == ResourceType::BROKER {
+                self.check_can_cordon()?;
+                self.check_cordons(value.as_deref().unwrap_or_default())?;
+            }
+            if key == LOG_ENCRYPTION_KEY && self.kind == ResourceType::BROKER {
+                self.check_nothing_in_clear(value.as_deref().unwrap_or_default())?;
+            }
+            match value {
+                Some(value) if value.len() > VALUE_BYTES_MAX => {
+                    return Err(invalid_config(format!(
+                        "The configuration value cannot be added because it exceeds the maximum value size of \
+                         {VALUE_BYTES_MAX} bytes."
+                    )));
+                }
+                Some(value) => drop(after.insert(key.clone(), value.clone())),
+                None => drop(after.remove(key)),
+            }
+        }
+        Ok(after)
+    }
+
+    /// Whether a stored setting still exists. An earlier Kafka may have written others, such as
+    /// `message.format.version`, which have no effect and must not forbid a change of the rest.
+    fn is_known(&self, key: &str) -> bool {
+        let table = match self.kind {
+            ResourceType::TOPIC => TOPIC,
+            ResourceType::GROUP => GROUP,
+            ResourceType::CLIENT_METRICS => CLIENT_METRICS,
+            _ => return true,
+        };
+        keys::find(table, key).is_some()
+    }
+
+    fn records(&self, changes: Changes, after: &Settings) -> Vec<VersionedRecord> {
+        let mut records = Vec::with_capacity(changes.len());
+        let mut min_isr_changes = false;
+        for (key, value) in changes {
+            // Brokers read their files again at every change, so their settings are written even if nothing changes.
+            let is_same = self.current.get(&key) == value.as_ref();
+            if is_same && self.kind != ResourceType::BROKER {
+                continue;
+            }
+            min_isr_changes |= key == MIN_INSYNC_REPLICAS && !is_same;
+            records.push((MetadataRecord::Config(self.record(key, value)), 0));
+        }
+        if self.has_elr()
+            && min_isr_changes
+            && matches!(self.kind, ResourceType::TOPIC | ResourceType::BROKER)
+        {
+            // Eligible replicas were determined under the old minimum.
+            let topic = if self.kind == ResourceType::TOPIC { self.name } else { "" };
+            let clear = ClearElrRecord { topic_name: topic.to_owned(), ..Default::default() };
+            records.push((MetadataRecord::ClearElr(clear), 0));
+            records.extend(self.restore_eligible(after));
+        }
+        records
+    }
+
+    /// Gives partitions without a leader their eligible replicas back, which do not depend on the minimum.
+    fn restore_eligible(&self, after: &Settings) -> Vec<VersionedRecord> {
+        let version = self.image.features.metadata_version().partition_record_version();
+        let mut records = Vec::new();
+        for topic in self.image.topics.iter() {
+            if self.kind == ResourceType::TOPIC && *topic.name != *self.name {
+                continue;
+            }
+            let isr_min = self.isr_min_of(&topic.name, after);
+            let changes = topic
+                .registrations()
+                .filter_map(|(id, partition)| eligible::restore(id, partition, isr_min));
+            records.extend(changes.map(|one| (MetadataRecord::PartitionChange(one), version)));
+        }
+        records
+    }
+
+    /// `min.insync.replicas` of a topic after the change: its own setting, or that of all brokers.
+    fn isr_min_of(&self, topic: &str, after: &Settings) -> usize {
+        let changed = after.get(MIN_INSYNC_REPLICAS).map(String::as_str);
+        let configs = &self.image.configs;
+        let value = match self.kind == ResourceType::TOPIC {
+            true => changed.or(configs.value(ResourceType::BROKER, "", MIN_INSYNC_REPLICAS)),
+            false => configs.value(ResourceType::TOPIC, topic, MIN_INSYNC_REPLICAS).or(changed),
+        };
+        value.and_then(|text| text.trim().parse().ok()).unwrap_or(1)
+    }
+
+    /// Whether the cluster keeps eligible leader replicas (KIP-966), which depend on `min.insync.replicas`.
+    fn has_elr(&self) -> bool {
+        self.image.features.level(ELR_VERSION) >= 1
+    }
+
+    fn record(&self, name: String, value: Option<String>) -> ConfigRecord {
+        ConfigRecord {
+            resource_type: self.kind.0,
+            resource_name: self.name.to_owned(),
+            name,
+            value,
+            ..Default::default()
+        }
+    }
+
+    /// Eligible replicas need one minimum for the whole cluster (KIP-966).
+    fn check_min_insync_replicas(&self, value: Option<&String>) -> Result<(), ApiError> {
+        match (self.name.is_empty(), value) {
+            (false, _) => Err(invalid_config(
+                "Broker-level min.insync.replicas cannot be altered while ELR is enabled.",
+            )),
+            (true, None) => Err(invalid_config(
+                "Cluster-level min.insync.replicas cannot be removed while ELR is enabled.",
+            )),
+            (true, Some(_)) => Ok(()),
+        }
+    }
+
+    /// A master key for all topics must not meet one that is copied to a plain bucket.
+    fn check_nothing_in_clear(&self, name: &str) -> Result<(), ApiError> {
+        if master_key(name.trim()).is_none() || self.config.encrypts_copies() {
+            return Ok(());
+        }
+        let own = |topic: &str, key| self.image.configs.value(ResourceType::TOPIC, topic, key);
+        for (key, why) in
+            [("remote.storage.enable", NOT_IN_CLEAR), (DISKLESS_ENABLE, DISKLESS_IN_CLEAR)]
+        {
+            let found = self.image.topics.iter().find(|topic| {
+                own(&topic.name, key).is_some_and(is_true)
+                    && own(&topic.name, "encryption.key").is_none()
+            });
+            if let Some(topic) = found {
+                let topic = &topic.name;
+                return Err(invalid_config(format!(
+                    "{LOG_ENCRYPTION_KEY} would apply to {topic}. {why}"
+                )));
+            }
+        }
+        Ok(())
+    }
+
+    /// Brokers below this version cannot report cordoned directories (KIP-1066).
+    fn check_can_cordon(&self) -> Result<(), ApiError> {
+        if self.image.features.metadata_version().is_cordoned_log_dirs_supported() {
+            return Ok(());
+        }
+        let text = "The cordoned.log.dirs configuration value cannot be set because it requires metadata.version >= ";
+        Err(invalid_config(format!("{text}4.3-IV0")))
+    }
+
+    /// Only a broker knows its log directories. So a request that has not come through it can end cordons, but begin
+    /// none.
+    fn check_cordons(&self, wanted: &str) -> Result<(), ApiError> {
+        let current = self.current.get(CORDONED_LOG_DIRS).map_or("", String::as_str);
+        let current = parse_list(current);
+        if !self.is_direct || parse_list(wanted).iter().all(|one| current.contains(one)) {
+            return Ok(());
+        }
+        // The two spaces are Kafka's.
+        Err(invalid_config(
+            "When updating cordoned.log.dirs via controllers,  the new value must be a subset of the current \
+             configuration value.",
+        ))
+    }
+
+    fn validate(&self, after: &Settings) -> Result<(), ApiError> {
+        match self.kind {
+            ResourceType::TOPIC if self.name.is_empty() => {
+                Err(invalid_request("Default topic resources are not allowed."))
+            }
+            ResourceType::TOPIC => {
+                names::validate(self.name)?;
+                dynamic::validate_topic_change(self.config, &self.current, after)
+            }
+            ResourceType::BROKER if self.name.is_empty() => Ok(()),
+            ResourceType::BROKER => match self.name.parse::<NodeId>() {
+                Ok(id) if id >= 0 => Ok(()),
+                Ok(_) => Err(invalid_request("Invalid negative broker ID.")),
+                Err(_) => Err(invalid_request("Unable to parse broker name as a base 10 number.")),
+            },
+            ResourceType::CLIENT_METRICS if self.name.is_empty() => {
+                Err(invalid_request("Subscription name can't be empty"))
+            }
+            ResourceType::CLIENT_METRICS => dynamic::validate_client_metrics(after),
+            ResourceType::GROUP if self.name.is_empty() => {
+                Err(invalid_request("Default group resources are not allowed."))
+            }
+            ResourceType::GROUP => dynamic::validate_group(self.config, after),
+            ResourceType(other) => Err(invalid_request(format!("Unknown resource type {other}"))),
+        }
+    }
+
+    fn check_existence(&self) -> Result<(), ApiError> {
+        match self.kind {
+            ResourceType::TOPIC if self.image.topics.by_name(self.name).is_none() => {
+                Err(ApiError::new(
+                    ErrorCode::UnknownTopicOrPartition,
+                    format!("The topic '{}' does not exist.", self.name),
+                ))
+            }
+            ResourceType::BROKER if !self.name.is_empty() => match self.name.parse::<NodeId>() {
+                Ok(id) if self.is_node(id) => Ok(()),
+                Ok(id) => Err(ApiError::new(
+                    ErrorCode::BrokerIdNotRegistered,
+                    format!("No node with id {id} found."),
+                )),
+                Err(_) => Err(invalid_request(format!("Invalid broker name {}", self.name))),
+            },
+            _ => Ok(()),
+        }
+    }
+
+    /// Whether there is such a broker or controller. Controllers have dynamic settings too.
+    fn is_node(&self, id: NodeId) -> bool {
+        let cluster = &self.image.cluster;
+        cluster.broker(id).is_some()
+            || cluster.controllers.contains_key(&id)
+            || self.config.controller_quorum_voters().iter().any(|voter| voter.id == id)
+    }
+}

@@ -1,0 +1,229 @@
+//! Keeps the copies of this program's own settings up to date, which Kafka's nodes keep for it
+//! ([`vltava_metadata::own_settings`]). Pure.
+
+use std::collections::{BTreeMap, HashMap};
+
+use vltava_metadata::configs::ResourceType;
+use vltava_metadata::own_settings::{
+    self, ENCRYPTION_KEY, FORMER_ENCRYPTION_KEY, GROUP_KEYS, NO_MASTER_KEY, TOPIC_KEYS, of_group,
+    of_topic,
+};
+use vltava_metadata::{Image, mirrors};
+use vltava_protocol::types::TopicId;
+use vltava_protocol::wire::stored::metadata::{ConfigRecord, MetadataRecord};
+use vltava_raft::events::VersionedRecord;
+
+/// The name of a copy and its new value; none removes it.
+type Change = (String, Option<String>);
+
+/// The records of those changes that change something.
+fn records_of(image: &Image, changes: Vec<Change>) -> impl Iterator<Item = VersionedRecord> {
+    let is_new = move |(name, value): &Change| image.configs.copies().get(name) != value.as_ref();
+    let changes = changes.into_iter().filter(is_new);
+    changes.map(|(name, value)| (MetadataRecord::Config(own_settings::record(name, value)), 0))
+}
+
+/// The records of a decision on `image`, each followed by those for its copies. `deletes_by_name`: the request
+/// names the settings that it deletes. AlterConfigs does not: it drops those that its client does not know.
+pub(super) fn with_copies(
+    image: &Image,
+    records: Vec<VersionedRecord>,
+    deletes_by_name: bool,
+) -> Vec<VersionedRecord> {
+    let matters = |(record, _): &VersionedRecord| {
+        matches!(record, MetadataRecord::Config(_) | MetadataRecord::RemoveTopic(_))
+    };
+    if !records.iter().any(matters) {
+        return records;
+    }
+    let (mut all, mut created) = (Vec::with_capacity(records.len()), HashMap::new());
+    for record in records {
+        let changes = match &record.0 {
+            MetadataRecord::Topic(topic) => {
+                created.insert(topic.name.clone(), topic.topic_id);
+                Vec::new()
+            }
+            MetadataRecord::RemoveTopic(topic) => [ENCRYPTION_KEY, FORMER_ENCRYPTION_KEY]
+                .into_iter()
+                .chain(TOPIC_KEYS)
+                .map(|key| (of_topic(key, topic.topic_id), None))
+                .chain(
+                    mirrors::keys_of_topic(image, topic.topic_id).into_iter().map(|it| (it, None)),
+                )
+                .collect(),
+            MetadataRecord::Config(config) => changes_by(image, &created, config, deletes_by_name),
+            _ => Vec::new(),
+        };
+        all.push(record);
+        all.extend(records_of(image, changes));
+    }
+    all
+}
+
+fn changes_by(
+    image: &Image,
+    created: &HashMap<String, TopicId>,
+    config: &ConfigRecord,
+    deletes_by_name: bool,
+) -> Vec<Change> {
+    let (resource, key, value) = (&*config.resource_name, &*config.name, &config.value);
+    match ResourceType(config.resource_type) {
+        ResourceType::GROUP if GROUP_KEYS.contains(&key) => {
+            of_group(key, resource).map(|name| (name, value.clone())).into_iter().collect()
+        }
+        ResourceType::TOPIC if TOPIC_KEYS.contains(&key) => {
+            let id = created.get(resource).copied().or_else(|| image.topics.id(resource));
+            id.map(|id| (of_topic(key, id), value.clone())).into_iter().collect()
+        }
+        ResourceType::TOPIC if key == ENCRYPTION_KEY => {
+            let id = created.get(resource).copied().or_else(|| image.topics.id(resource));
+            let Some(id) = id else { return Vec::new() };
+            let before = image.configs.value(ResourceType::TOPIC, resource, key).map(str::trim);
+            let former = match value {
+                Some(_) => None,
+                None if deletes_by_name => Some(NO_MASTER_KEY),
+                None => before.filter(|name| !matches!(*name, "" | NO_MASTER_KEY)),
+            };
+            let former = (of_topic(FORMER_ENCRYPTION_KEY, id), former.map(str::to_owned));
+            vec![(of_topic(key, id), value.clone()), former]
+        }
+        _ => Vec::new(),
+    }
+}
+
+/// The records that make the copies agree with the settings, after controllers have led that do not know of them.
+pub(super) fn catch_up(image: &Image) -> Vec<VersionedRecord> {
+    // The entries of mirrors are no copies of anything.
+    let present = image.configs.copies().keys().filter(|name| !mirrors::is_in_use(image, name));
+    let mut wanted: BTreeMap<_, _> = present.map(|name| (name.clone(), None)).collect();
+    for topic in image.topics.iter() {
+        let own = image.configs.value(ResourceType::TOPIC, &topic.name, ENCRYPTION_KEY);
+        let former = || own_settings::former_master_key(image, &topic.name);
+        let key = if own.is_some() { ENCRYPTION_KEY } else { FORMER_ENCRYPTION_KEY };
+        if let Some(value) = own.or_else(former) {
+            wanted.insert(of_topic(key, topic.id), Some(value.to_owned()));
+        }
+        let settings = image.configs.topic(&topic.name).into_iter().flat_map(|all| all.iter());
+        let own = settings.filter(|(key, _)| TOPIC_KEYS.contains(&key.as_str()));
+        wanted.extend(own.map(|(key, value)| (of_topic(key, topic.id), Some(value.clone()))));
+    }
+    for (group, settings) in image.configs.of_kind(ResourceType::GROUP) {
+        let copy = |key: &&str| Some((of_group(key, group)?, Some(settings.get(*key)?.clone())));
+        wanted.extend(GROUP_KEYS.iter().filter_map(copy));
+    }
+    records_of(image, wanted.into_iter().collect()).collect()
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use vltava_metadata::Delta;
+    use vltava_protocol::types::Uuid;
+    use vltava_protocol::wire::stored::metadata::{RemoveTopicRecord, TopicRecord};
+
+    fn topic(id: u8) -> VersionedRecord {
+        let (name, topic_id) = ("t".to_owned(), Uuid::from_bytes([id; 16]));
+        (MetadataRecord::Topic(TopicRecord { name, topic_id, ..Default::default() }), 0)
+    }
+
+    fn removal(id: u8) -> VersionedRecord {
+        let topic_id = Uuid::from_bytes([id; 16]);
+        (MetadataRecord::RemoveTopic(RemoveTopicRecord { topic_id, ..Default::default() }), 0)
+    }
+
+    fn set(kind: ResourceType, resource: &str, key: &str, value: Option<&str>) -> VersionedRecord {
+        let record = ConfigRecord {
+            resource_type: kind.0,
+            resource_name: resource.to_owned(),
+            name: key.to_owned(),
+            value: value.map(str::to_owned),
+            ..Default::default()
+        };
+        (MetadataRecord::Config(record), 0)
+    }
+
+    fn key(value: Option<&str>) -> VersionedRecord {
+        set(ResourceType::TOPIC, "t", ENCRYPTION_KEY, value)
+    }
+
+    fn replayed(image: &Image, records: Vec<VersionedRecord>) -> Image {
+        let mut delta = Delta::new(image);
+        records.iter().for_each(|(record, _)| delta.replay(record).unwrap());
+        delta.image().clone()
+    }
+
+    fn decided(image: &Image, records: Vec<VersionedRecord>) -> Image {
+        replayed(image, with_copies(image, records, false))
+    }
+
+    /// The image from a snapshot that a Kafka node has written of it.
+    fn through_kafka(image: &Image) -> Image {
+        let is_kept = |record: &MetadataRecord| match record {
+            MetadataRecord::Config(config) => config.resource_type == ResourceType::BROKER.0,
+            _ => true,
+        };
+        let records = image.to_records(image.features.metadata_version());
+        replayed(
+            &Image::default(),
+            records.into_iter().filter(is_kept).map(|one| (one, 0)).collect(),
+        )
+    }
+
+    fn settings() -> Vec<VersionedRecord> {
+        let validated = set(ResourceType::TOPIC, "t", TOPIC_KEYS[2], Some("true"));
+        vec![
+            topic(1),
+            key(Some("k")),
+            validated,
+            set(ResourceType::GROUP, "a:b", GROUP_KEYS[0], Some("5")),
+        ]
+    }
+
+    #[test]
+    fn own_settings_outlive_a_snapshot_of_kafka_and_are_no_settings_of_brokers() {
+        let image = decided(&Image::default(), settings());
+        assert_eq!(through_kafka(&image).configs, image.configs);
+        assert_eq!(image.configs.get(ResourceType::BROKER, ""), None);
+        let image = decided(&image, vec![set(ResourceType::GROUP, "a:b", GROUP_KEYS[0], None)]);
+        assert_eq!(through_kafka(&image).configs.get(ResourceType::GROUP, "a:b"), None);
+        assert!(decided(&image, vec![removal(1)]).configs.copies().is_empty());
+    }
+
+    #[test]
+    fn a_new_controller_copies_the_settings_of_an_earlier_release() {
+        let old = replayed(&Image::default(), settings());
+        let image = replayed(&old, catch_up(&old));
+        assert_eq!(image.configs, decided(&Image::default(), settings()).configs);
+        assert!(catch_up(&image).is_empty());
+    }
+
+    #[test]
+    fn a_topic_gets_nothing_from_one_that_kafka_has_deleted() {
+        let image = decided(&Image::default(), vec![topic(1), key(Some("k"))]);
+        let image = through_kafka(&replayed(&image, vec![removal(1), topic(2)]));
+        assert_eq!(image.configs.topic("t"), None);
+        assert!(replayed(&image, catch_up(&image)).configs.copies().is_empty());
+    }
+
+    #[test]
+    fn a_deletion_by_name_is_remembered_as_the_end_of_the_encryption() {
+        let image = decided(&Image::default(), vec![topic(1), key(Some("k"))]);
+        let image = through_kafka(&replayed(&image, with_copies(&image, vec![key(None)], true)));
+        assert_eq!(image.configs.topic("t"), None);
+        assert_eq!(own_settings::former_master_key(&image, "t"), Some(NO_MASTER_KEY));
+        assert!(catch_up(&image).is_empty());
+        let image = decided(&image, vec![key(Some("k"))]);
+        assert_eq!(own_settings::former_master_key(&image, "t"), None);
+    }
+
+    #[test]
+    fn a_removed_master_key_is_remembered_until_the_topic_has_a_setting_again() {
+        let image = decided(&Image::default(), vec![topic(1), key(Some("k"))]);
+        let image = through_kafka(&decided(&image, vec![key(None)]));
+        assert_eq!(image.configs.topic("t"), None);
+        assert_eq!(own_settings::former_master_key(&image, "t"), Some("k"));
+        assert!(catch_up(&image).is_empty());
+        let image = decided(&decided(&image, vec![key(Some("none"))]), vec![key(None)]);
+        assert!(image.configs.copies().is_empty());
+    }
+}

@@ -1,0 +1,296 @@
+//! Delegation tokens (KIP-48, KIP-373): creates, renews and removes them.
+//!
+//! A token has a public id, and a secret that follows from the id and from `delegation.token.secret.key`, which all
+//! nodes have. So the records contain no secret.
+//!
+//! A token ends at its expiration time unless it is renewed, and at its maximal time in any case. Expired tokens are
+//! removed every `delegation.token.expiry.check.interval.ms`.
+
+use std::collections::BTreeMap;
+use std::fmt;
+use std::sync::Arc;
+
+use crate::machine::Machine;
+use crate::requests::{ControllerReply, Decision, RequestContext};
+use vltava_config::Config;
+use vltava_metadata::access::DelegationToken;
+use vltava_network::sasl::scram::secret_of_token;
+use vltava_protocol::error::ErrorCode;
+use vltava_protocol::principal::Principal;
+use vltava_protocol::types::{Millis, Uuid};
+use vltava_protocol::wire::messages::create_delegation_token::{
+    CreateDelegationTokenRequest, CreateDelegationTokenResponse,
+};
+use vltava_protocol::wire::messages::expire_delegation_token::{
+    ExpireDelegationTokenRequest, ExpireDelegationTokenResponse,
+};
+use vltava_protocol::wire::messages::renew_delegation_token::{
+    RenewDelegationTokenRequest, RenewDelegationTokenResponse,
+};
+use vltava_protocol::wire::stored::metadata::{MetadataRecord, RemoveDelegationTokenRecord};
+use vltava_raft::events::VersionedRecord;
+
+/// Expired tokens that are removed at once.
+const REMOVED_MAX: usize = 1_000;
+
+/// The settings of tokens. The key is not printed.
+#[derive(Clone, Default)]
+pub struct TokenSettings {
+    /// `delegation.token.secret.key`. Without it there are no tokens.
+    key: Option<Arc<str>>,
+    /// `delegation.token.max.lifetime.ms`.
+    life_max_ms: Millis,
+    /// `delegation.token.expiry.time.ms`.
+    renewal_ms: Millis,
+    /// `delegation.token.expiry.check.interval.ms`; none without a key.
+    pub(crate) check_interval_ms: Option<Millis>,
+}
+
+impl fmt::Debug for TokenSettings {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        write!(f, "TokenSettings(enabled: {})", self.key.is_some())
+    }
+}
+
+impl TokenSettings {
+    /// The settings of this configuration.
+    pub fn new(config: &Config) -> Self {
+        let key = config.delegation_token_secret_key().map(Arc::from);
+        let interval = config.delegation_token_expiry_check_interval_ms();
+        Self {
+            check_interval_ms: key.is_some().then_some(interval),
+            key,
+            life_max_ms: config.delegation_token_max_lifetime_ms(),
+            renewal_ms: config.delegation_token_expiry_time_ms(),
+        }
+    }
+
+    fn secret(&self, token_id: &str) -> Option<Vec<u8>> {
+        self.key.as_ref().map(|key| secret_of_token(key, token_id))
+    }
+}
+
+/// The ids of all tokens by their secrets, which is how clients name them. Follows from the image.
+#[derive(Default)]
+pub(crate) struct TokenIds(BTreeMap<Vec<u8>, String>);
+
+impl fmt::Debug for TokenIds {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        write!(f, "TokenIds({})", self.0.len())
+    }
+}
+
+impl TokenIds {
+    pub(crate) fn add(&mut self, settings: &TokenSettings, token_id: &str) {
+        if let Some(secret) = settings.secret(token_id) {
+            self.0.insert(secret, token_id.to_owned());
+        }
+    }
+
+    pub(crate) fn remove(&mut self, settings: &TokenSettings, token_id: &str) {
+        if let Some(secret) = settings.secret(token_id) {
+            self.0.remove(&secret);
+        }
+    }
+}
+
+fn has_ended(token: &DelegationToken, now_ms: Millis) -> bool {
+    token.max_timestamp < now_ms || token.expiration_timestamp < now_ms
+}
+
+fn written(token: &DelegationToken) -> VersionedRecord {
+    (MetadataRecord::DelegationToken(token.into()), 0)
+}
+
+fn removed(token_id: &str) -> VersionedRecord {
+    let record =
+        RemoveDelegationTokenRecord { token_id: token_id.to_owned(), ..Default::default() };
+    (MetadataRecord::RemoveDelegationToken(record), 0)
+}
+
+/// `wanted`, but not more than `limit`. Kafka takes 0 and negative numbers for no wish.
+fn within(wanted: Millis, limit: Millis) -> Millis {
+    if wanted > 0 { wanted.min(limit) } else { limit }
+}
+
+impl Machine {
+    /// The time by the wall clock, which tokens are measured by.
+    const fn wall_ms(&self, now: Millis) -> Millis {
+        now.saturating_add(self.wall_ahead_ms)
+    }
+
+    fn check_tokens(&self) -> Result<(), ErrorCode> {
+        if self.settings.tokens.key.is_none() {
+            return Err(ErrorCode::DelegationTokenAuthDisabled);
+        }
+        match self.image().features.metadata_version().is_delegation_token_supported() {
+            true => Ok(()),
+            false => Err(ErrorCode::UnsupportedVersion),
+        }
+    }
+
+    /// The token with this secret.
+    fn token(&self, secret: &[u8]) -> Result<Arc<DelegationToken>, ErrorCode> {
+        self.check_tokens()?;
+        let id = self.token_ids.0.get(secret).ok_or(ErrorCode::DelegationTokenNotFound)?;
+        let token = self.image().delegation_tokens.get(id);
+        token.cloned().ok_or(ErrorCode::DelegationTokenNotFound)
+    }
+
+    /// Creates a token for the caller, or for the owner that the request names.
+    pub(crate) fn create_token(
+        &mut self,
+        request: &CreateDelegationTokenRequest,
+        context: &RequestContext,
+        now: Millis,
+    ) -> Decision<ControllerReply> {
+        let owner = owner(request, &context.principal);
+        let mut response = CreateDelegationTokenResponse {
+            principal_type: owner.kind().to_owned(),
+            principal_name: owner.name().to_owned(),
+            token_requester_principal_type: context.principal.kind().to_owned(),
+            token_requester_principal_name: context.principal.name().to_owned(),
+            ..Default::default()
+        };
+        let is_user =
+            request.renewers.iter().all(|renewer| renewer.principal_type == Principal::USER);
+        let checked = self.check_tokens().and(match is_user {
+            true => Ok(()),
+            false => Err(ErrorCode::InvalidPrincipalType),
+        });
+        if let Err(code) = checked {
+            response.error_code = code.code();
+            return Decision::reply(ControllerReply::CreateDelegationToken(response));
+        }
+        let now_ms = self.wall_ms(now);
+        let settings = self.settings.tokens.clone();
+        let max_timestamp =
+            now_ms.saturating_add(within(request.max_lifetime_ms, settings.life_max_ms));
+        let renewers = request.renewers.iter();
+        let token = DelegationToken {
+            token_id: self.new_token_id(),
+            owner: owner.as_str().to_owned(),
+            requester: context.principal.as_str().to_owned(),
+            renewers: renewers
+                .map(|renewer| format!("{}:{}", Principal::USER, renewer.principal_name))
+                .collect(),
+            issue_timestamp: now_ms,
+            max_timestamp,
+            expiration_timestamp: max_timestamp.min(now_ms.saturating_add(settings.renewal_ms)),
+        };
+        response.issue_timestamp_ms = now_ms;
+        response.expiry_timestamp_ms = token.expiration_timestamp;
+        response.max_timestamp_ms = max_timestamp;
+        response.hmac = settings.secret(&token.token_id).unwrap_or_default().into();
+        response.token_id.clone_from(&token.token_id);
+        Decision::atomic(vec![written(&token)], ControllerReply::CreateDelegationToken(response))
+    }
+
+    fn new_token_id(&mut self) -> String {
+        loop {
+            let id = Uuid::from_random(self.random.bytes()).map(|id| id.to_string());
+            if let Some(id) = id.filter(|id| !self.image().delegation_tokens.contains_key(id)) {
+                return id;
+            }
+        }
+    }
+
+    /// Moves the end of a token.
+    pub(crate) fn renew_token(
+        &self,
+        request: &RenewDelegationTokenRequest,
+        context: &RequestContext,
+        now: Millis,
+    ) -> Decision<ControllerReply> {
+        let now_ms = self.wall_ms(now);
+        let token = self.token(&request.hmac).and_then(|token| still_valid(token, now_ms));
+        match token.and_then(|token| renewable_by(&context.principal, token)) {
+            Ok(token) => {
+                let renewal_ms = within(request.renew_period_ms, self.settings.tokens.renewal_ms);
+                let (record, expiry_timestamp_ms) =
+                    ending(&token, now_ms.saturating_add(renewal_ms));
+                let response =
+                    RenewDelegationTokenResponse { expiry_timestamp_ms, ..Default::default() };
+                Decision::atomic(vec![record], ControllerReply::RenewDelegationToken(response))
+            }
+            Err(code) => Decision::reply(ControllerReply::RenewDelegationToken(
+                RenewDelegationTokenResponse { error_code: code.code(), ..Default::default() },
+            )),
+        }
+    }
+
+    /// Ends a token after a time, or at once if that is negative.
+    pub(crate) fn expire_token(
+        &self,
+        request: &ExpireDelegationTokenRequest,
+        context: &RequestContext,
+        now: Millis,
+    ) -> Decision<ControllerReply> {
+        let now_ms = self.wall_ms(now);
+        let token = self.token(&request.hmac);
+        let token = token.and_then(|token| renewable_by(&context.principal, token));
+        let ended = token.and_then(|token| {
+            if request.expiry_time_period_ms < 0 {
+                return Ok((removed(&token.token_id), now_ms));
+            }
+            let token = still_valid(token, now_ms)?;
+            Ok(ending(&token, now_ms.saturating_add(request.expiry_time_period_ms)))
+        });
+        match ended {
+            Ok((record, expiry_timestamp_ms)) => {
+                let response =
+                    ExpireDelegationTokenResponse { expiry_timestamp_ms, ..Default::default() };
+                Decision::atomic(vec![record], ControllerReply::ExpireDelegationToken(response))
+            }
+            Err(code) => Decision::reply(ControllerReply::ExpireDelegationToken(
+                ExpireDelegationTokenResponse { error_code: code.code(), ..Default::default() },
+            )),
+        }
+    }
+
+    /// Removes expired tokens. Also says whether more may be left.
+    pub(crate) fn remove_expired_tokens(&self, now: Millis) -> (Vec<VersionedRecord>, bool) {
+        let now_ms = self.wall_ms(now);
+        let tokens = self.image().delegation_tokens.values();
+        let expired = tokens.filter(|token| has_ended(token, now_ms)).take(REMOVED_MAX);
+        let records: Vec<_> = expired.map(|token| removed(&token.token_id)).collect();
+        let more = records.len() == REMOVED_MAX;
+        (records, more)
+    }
+}
+
+/// The principal that a new token is for. Kafka's clients leave it empty for themselves.
+pub fn owner(request: &CreateDelegationTokenRequest, caller: &Principal) -> Principal {
+    let named = |text: &Option<String>| text.clone().filter(|text| !text.is_empty());
+    match named(&request.owner_principal_name) {
+        Some(name) => {
+            Principal::new(&named(&request.owner_principal_type).unwrap_or_default(), &name)
+        }
+        None => caller.clone(),
+    }
+}
+
+/// The token, if the caller may renew it.
+fn renewable_by(
+    caller: &Principal,
+    token: Arc<DelegationToken>,
+) -> Result<Arc<DelegationToken>, ErrorCode> {
+    let caller = caller.as_str();
+    match token.owner == caller || token.renewers.iter().any(|renewer| renewer == caller) {
+        true => Ok(token),
+        false => Err(ErrorCode::DelegationTokenOwnerMismatch),
+    }
+}
+
+fn still_valid(
+    token: Arc<DelegationToken>,
+    now_ms: Millis,
+) -> Result<Arc<DelegationToken>, ErrorCode> {
+    if has_ended(&token, now_ms) { Err(ErrorCode::DelegationTokenExpired) } else { Ok(token) }
+}
+
+/// The record of a token that ends at `end_ms`, or at its maximal time if that is earlier; and that time.
+fn ending(token: &DelegationToken, end_ms: Millis) -> (VersionedRecord, Millis) {
+    let expiration_timestamp = end_ms.min(token.max_timestamp);
+    (written(&DelegationToken { expiration_timestamp, ..token.clone() }), expiration_timestamp)
+}

@@ -1,0 +1,115 @@
+//! Records the log directory of each replica (KIP-858), as brokers with several directories report it.
+//!
+//! A broker with one log directory need not report: the controller knows where its replicas are. On a broker with
+//! several, a replica's directory is `UNASSIGNED` until the report.
+//!
+//! A replica that is reported as `LOST` leaves the in-sync set, and may become an eligible leader (KIP-966): one with a
+//! damaged batch is back in a moment. If it is reported so while it is eligible, it leaves that set too. Its broker may
+//! then replace the log by an empty one. Without a leader it stays, because its files may be the last copy.
+
+use crate::brokers::Happening;
+use crate::machine::Machine;
+use crate::requests::Decision;
+use vltava_metadata::topics::DIRECTORY_LOST;
+use vltava_protocol::error::ErrorCode;
+use vltava_protocol::types::{NodeId, TopicIdPartition, Uuid};
+use vltava_protocol::wire::messages::assign_replicas_to_dirs::{
+    AssignReplicasToDirsRequest, AssignReplicasToDirsResponse, DirectoryData,
+    DirectoryDataResponse, PartitionDataResponse, TopicDataResponse,
+};
+use vltava_raft::events::VersionedRecord;
+
+impl Machine {
+    /// Records the directories of replicas; each has its own result.
+    pub(crate) fn assign_replicas_to_dirs(
+        &self,
+        request: &AssignReplicasToDirsRequest,
+    ) -> Decision<AssignReplicasToDirsResponse> {
+        let refuse = |code: ErrorCode| {
+            Decision::reply(AssignReplicasToDirsResponse {
+                error_code: code.code(),
+                ..Default::default()
+            })
+        };
+        if !self.image().features.metadata_version().is_directory_assignment_supported() {
+            return refuse(ErrorCode::UnsupportedVersion);
+        }
+        if let Err(error) = self.check_broker_epoch(request.broker_id, request.broker_epoch) {
+            return refuse(error.code);
+        }
+        let mut records = Vec::new();
+        let mut lost = Vec::new();
+        let each = request.directories.iter();
+        let directories = each
+            .map(|data| self.assign_directory(request.broker_id, data, &mut records, &mut lost));
+        let directories = directories.collect();
+        // A replica in a failed directory is out of sync.
+        let happening = Happening { removed: Some(request.broker_id), ..Happening::default() };
+        self.update_partitions(lost, happening, &mut records);
+        Decision::of(records, AssignReplicasToDirsResponse { directories, ..Default::default() })
+    }
+
+    fn assign_directory(
+        &self,
+        broker: NodeId,
+        data: &DirectoryData,
+        records: &mut Vec<VersionedRecord>,
+        lost: &mut Vec<TopicIdPartition>,
+    ) -> DirectoryDataResponse {
+        let online = self.broker(broker).is_some_and(|broker| broker.has_online_dir(data.id));
+        let topics = data.topics.iter().map(|topic| {
+            let partitions = topic.partitions.iter().map(|partition| {
+                let id = TopicIdPartition {
+                    topic_id: topic.topic_id,
+                    partition: partition.partition_index,
+                };
+                let code = match self.assign_replica(broker, id, data.id) {
+                    Ok(record) => {
+                        // There is no record if the metadata has the directory already. The response is a success all
+                        // the same, or the broker would report it again.
+                        records.extend(record);
+                        lost.extend((!online).then_some(id));
+                        ErrorCode::None
+                    }
+                    Err(code) => code,
+                };
+                PartitionDataResponse {
+                    partition_index: id.partition,
+                    error_code: code.code(),
+                    ..Default::default()
+                }
+            });
+            let partitions = partitions.collect();
+            TopicDataResponse { topic_id: topic.topic_id, partitions, ..Default::default() }
+        });
+        DirectoryDataResponse { id: data.id, topics: topics.collect(), ..Default::default() }
+    }
+
+    fn assign_replica(
+        &self,
+        broker: NodeId,
+        id: TopicIdPartition,
+        directory: Uuid,
+    ) -> Result<Option<VersionedRecord>, ErrorCode> {
+        let topic = self.topic_by_id(id.topic_id).ok_or(ErrorCode::UnknownTopicId)?;
+        let partition = topic.partition(id.partition).ok_or(ErrorCode::UnknownTopicOrPartition)?;
+        if !partition.is_replica(broker) {
+            return Err(ErrorCode::NotLeaderOrFollower);
+        }
+        // A new directory does not trigger an election: the broker leads or follows as before. But a partition may have
+        // had no leader because this directory was unknown.
+        let online = self.broker(broker).is_some_and(|known| known.has_online_dir(directory));
+        let mut change = self.change(topic, id.partition, partition, move |node| {
+            let is_there = match node == broker {
+                true => online,
+                false => self.has_online_directory(node, partition),
+            };
+            self.is_active(node) && (node == partition.leader || is_there)
+        });
+        change.set_directory(broker, directory);
+        if directory == DIRECTORY_LOST && partition.is_eligible_beside_leader(broker) {
+            change.incomplete = Some(broker);
+        }
+        Ok(change.build().map(|record| self.change_record(record)))
+    }
+}

@@ -1,0 +1,332 @@
+//! Computes the changes of a partition when brokers come and go, or when an administrator asks for one: in-sync
+//! replicas, eligible leader replicas (KIP-966), the leader and its epoch, the end of a reassignment. The callers
+//! decide which partitions change.
+//!
+//! Every change of a partition is built here, except for those in `eligible`, which elect nobody. So these rules hold
+//! everywhere: the leader is in sync, or there is none; in-sync replicas are replicas; no replica is both in sync and
+//! merely eligible.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use vltava_metadata::delta::NO_LEADER_CHANGE;
+use vltava_metadata::topics::{LeaderRecoveryState, PartitionRegistration};
+use vltava_protocol::types::{NONE, NodeId, TopicIdPartition, Uuid};
+use vltava_protocol::wire::stored::metadata::PartitionChangeRecord;
+
+/// No leader.
+pub(crate) const NO_LEADER: NodeId = NONE;
+/// The value in a change that keeps the recovery state.
+const RECOVERY_NO_CHANGE: i8 = -1;
+
+/// The replicas that an election may choose.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum Election {
+    /// The first replica if it is in sync; else as `Online`.
+    Preferred,
+    /// The current leader while it works; else any replica that is in sync or eligible.
+    Online,
+    /// Any working replica, even one that may lack data, if there is no other.
+    Unclean,
+}
+
+/// The rules that follow from the feature levels and the topic's configuration.
+#[derive(Clone, Copy, Debug)]
+pub(crate) struct Rules {
+    /// Whether `eligible.leader.replicas.version` is 1 or higher.
+    pub(crate) elr: bool,
+    /// `min.insync.replicas`, at most the replication factor.
+    pub(crate) isr_min: usize,
+    /// Whether records contain the log directory of each replica.
+    pub(crate) directories: bool,
+    /// Whether the leader epoch must rise when the in-sync set shrinks: metadata versions below 3.6 need that.
+    pub(crate) epoch_on_shrink: bool,
+}
+
+/// A change under construction: the current partition, and its new state.
+pub(crate) struct Change<'a> {
+    id: TopicIdPartition,
+    partition: &'a PartitionRegistration,
+    rules: Rules,
+    acceptable: Box<dyn Fn(NodeId) -> bool + 'a>,
+    default_directory: Box<dyn Fn(NodeId) -> Uuid + 'a>,
+    pub(crate) election: Election,
+    pub(crate) isr: Vec<NodeId>,
+    pub(crate) replicas: Vec<NodeId>,
+    pub(crate) removing: Vec<NodeId>,
+    pub(crate) adding: Vec<NodeId>,
+    pub(crate) recovery: LeaderRecoveryState,
+    /// A replica that is no longer eligible: it has stopped without a sync, or lost its log.
+    pub(crate) incomplete: Option<NodeId>,
+    /// The eligible leader replicas: they left the in-sync set while it was below its minimum (KIP-966).
+    elr: Vec<NodeId>,
+    directories: BTreeMap<NodeId, Uuid>,
+}
+
+impl<'a> Change<'a> {
+    /// Starts from `partition`. `acceptable` tells whether a replica may lead now, and `default_directory` where a
+    /// broker puts a replica without an assigned directory.
+    pub(crate) fn new(
+        id: TopicIdPartition,
+        partition: &'a PartitionRegistration,
+        rules: Rules,
+        acceptable: Box<dyn Fn(NodeId) -> bool + 'a>,
+        default_directory: Box<dyn Fn(NodeId) -> Uuid + 'a>,
+    ) -> Self {
+        let directories =
+            partition.replicas.iter().copied().zip(partition.directories.iter().copied());
+        Self {
+            id,
+            partition,
+            rules,
+            acceptable,
+            default_directory,
+            election: Election::Online,
+            isr: partition.isr.clone(),
+            replicas: partition.replicas.clone(),
+            removing: partition.removing_replicas.clone(),
+            adding: partition.adding_replicas.clone(),
+            recovery: partition.leader_recovery_state,
+            incomplete: None,
+            elr: partition.elr.clone(),
+            directories: directories.collect(),
+        }
+    }
+
+    /// Puts the replica of `broker` into `directory`.
+    pub(crate) fn set_directory(&mut self, broker: NodeId, directory: Uuid) {
+        self.directories.insert(broker, directory);
+    }
+
+    /// The record of the change; none if nothing changes.
+    pub(crate) fn build(mut self) -> Option<PartitionChangeRecord> {
+        let mut record = unchanged(self.id);
+        self.complete_reassignment();
+        self.populate_elr();
+        self.elect(&mut record);
+        if record.leader == NO_LEADER_CHANGE
+            && !contains_all(&self.replicas, &self.partition.replicas)
+        {
+            // A replica that is removed must learn of it: the new epoch fences it.
+            record.leader = self.partition.leader;
+        }
+        self.record_sets(&mut record);
+        if self.rules.epoch_on_shrink
+            && record.leader == NO_LEADER_CHANGE
+            && record.isr.as_ref().is_some_and(|isr| !contains_all(isr, &self.partition.isr))
+        {
+            record.leader = self.partition.leader;
+        }
+        self.record_last_leader(&mut record);
+        self.record_assignment(&mut record);
+        if self.recovery != self.partition.leader_recovery_state {
+            record.leader_recovery_state = self.recovery.code();
+        }
+        self.assert_sound(&record);
+        (!is_noop(&record)).then_some(record)
+    }
+
+    /// Checks the rules in the head of this file for the partition after `record`.
+    fn assert_sound(&self, record: &PartitionChangeRecord) {
+        let before = self.partition;
+        let isr = record.isr.as_ref().unwrap_or(&before.isr);
+        let elr = record.eligible_leader_replicas.as_ref().unwrap_or(&before.elr);
+        let replicas = record.replicas.as_ref().unwrap_or(&before.replicas);
+        let leader = if record.leader == NO_LEADER_CHANGE { before.leader } else { record.leader };
+        debug_assert!(
+            leader == NO_LEADER || isr.contains(&leader),
+            "{leader} leads {:?} and is not among {isr:?}",
+            self.id
+        );
+        debug_assert!(contains_all(replicas, isr), "{isr:?} of {replicas:?} in {:?}", self.id);
+        debug_assert!(!elr.iter().any(|node| isr.contains(node)), "{elr:?} beside {isr:?}");
+        debug_assert!(contains_all(replicas, elr), "{elr:?} of {replicas:?} in {:?}", self.id);
+    }
+
+    /// Completes a reassignment, if all new replicas are in sync: those that are to go are removed. If the partition
+    /// gets fewer replicas than before, all that stay must be in sync.
+    fn complete_reassignment(&mut self) {
+        if self.removing.is_empty() && self.adding.is_empty() {
+            return;
+        }
+        let stay = |list: &[NodeId]| -> Vec<NodeId> {
+            list.iter().copied().filter(|replica| !self.removing.contains(replica)).collect()
+        };
+        let (isr, replicas) = (stay(&self.isr), stay(&self.replicas));
+        // A broker that is down must not hold up the replacement of another.
+        let needed = if self.adding.len() < self.removing.len() { &replicas } else { &self.adding };
+        if isr.is_empty() || replicas.is_empty() || !contains_all(&isr, needed) {
+            return;
+        }
+        self.isr = isr;
+        self.replicas = replicas;
+        self.removing.clear();
+        self.adding.clear();
+    }
+
+    /// A replica that leaves an in-sync set below its minimum still has all committed records, because no write was
+    /// acknowledged without it.
+    fn populate_elr(&mut self) {
+        if !self.rules.elr {
+            return;
+        }
+        // The change may remove replicas.
+        if self.isr.len() >= self.rules.isr_min.min(self.replicas.len()) {
+            self.elr.clear();
+            return;
+        }
+        let candidates: BTreeSet<NodeId> =
+            self.elr.iter().chain(&self.partition.isr).copied().collect();
+        let stays = |replica: &NodeId| {
+            self.replicas.contains(replica)
+                && !self.isr.contains(replica)
+                && self.incomplete != Some(*replica)
+        };
+        self.elr = candidates.into_iter().filter(stays).collect();
+    }
+
+    fn elect(&mut self, record: &mut PartitionChangeRecord) {
+        let (leader, unclean) = self.find_leader();
+        if leader == self.partition.leader {
+            return;
+        }
+        // The new leader was merely eligible. Now it is the only replica in sync.
+        if self.elr.contains(&leader) {
+            self.isr = vec![leader];
+            // If `min.insync.replicas` is 1, it commits records alone, and the others lack them.
+            let is_enough = self.rules.isr_min <= 1;
+            self.elr.retain(|&replica| replica != leader && !is_enough);
+        }
+        record.leader = leader;
+        // The leader may lack committed records. Followers truncate their logs to match it, and the partition is marked
+        // as recovering.
+        if unclean {
+            record.isr = Some(vec![leader]);
+            self.recovery = LeaderRecoveryState::Recovering;
+        }
+    }
+
+    /// The new leader, or none; and whether it may lack committed records.
+    fn find_leader(&self) -> (NodeId, bool) {
+        let first = self.replicas.first().copied();
+        if let Some(preferred) =
+            first.filter(|&replica| self.election == Election::Preferred && self.is_valid(replica))
+        {
+            return (preferred, false);
+        }
+        // Keep the leader if possible: a change makes every client look for the new one.
+        if self.is_valid(self.partition.leader) {
+            return (self.partition.leader, false);
+        }
+        if let Some(online) = self.replicas.iter().copied().find(|&replica| self.is_valid(replica))
+        {
+            return (online, false);
+        }
+        if let Some(last) = self.last_known_leader() {
+            return (last, true);
+        }
+        // Any working replica, even though it may lack committed records: the topic's configuration allows it.
+        let any = self.replicas.iter().copied().find(|&replica| (self.acceptable)(replica));
+        match any.filter(|_| self.election == Election::Unclean) {
+            Some(unclean) => (unclean, true),
+            None => (NO_LEADER, false),
+        }
+    }
+
+    /// Whether the replica has all committed records and may lead. Eligible replicas count only if none is in sync.
+    fn is_valid(&self, replica: NodeId) -> bool {
+        let safe = if self.isr.is_empty() {
+            self.elr.contains(&replica)
+        } else {
+            self.isr.contains(&replica)
+        };
+        safe && (self.acceptable)(replica)
+    }
+
+    /// Without in-sync and eligible replicas, the last known leader is the best choice (KIP-966, "balanced").
+    fn last_known_leader(&self) -> Option<NodeId> {
+        if !self.rules.elr || !self.elr.is_empty() || !self.isr.is_empty() {
+            return None;
+        }
+        match self.partition.last_known_elr.as_slice() {
+            &[last] if (self.acceptable)(last) => Some(last),
+            _ => None,
+        }
+    }
+
+    fn record_sets(&mut self, record: &mut PartitionChangeRecord) {
+        if record.isr.is_some() || !self.rules.elr {
+            self.elr.clear();
+        }
+        if self.elr != self.partition.elr {
+            record.eligible_leader_replicas = Some(self.elr.clone());
+        }
+        // Without eligible leader replicas, the last in-sync replica stays in the set even if its broker is dead,
+        // because the set is the only record of which replica has the data.
+        let may_be_empty = self.rules.elr || !self.isr.is_empty();
+        if record.isr.is_none() && may_be_empty && self.isr != self.partition.isr {
+            record.isr = Some(self.isr.clone());
+        }
+    }
+
+    fn record_last_leader(&self, record: &mut PartitionChangeRecord) {
+        if !self.rules.elr {
+            return;
+        }
+        if record.leader == NO_LEADER && self.partition.last_known_elr.is_empty() {
+            record.last_known_elr = Some(vec![self.partition.leader]);
+        } else if record.leader >= 0 && !self.partition.last_known_elr.is_empty() {
+            record.last_known_elr = Some(Vec::new());
+        }
+    }
+
+    fn record_assignment(&self, record: &mut PartitionChangeRecord) {
+        if !self.replicas.is_empty() {
+            if self.rules.directories {
+                let place = |replica| match self.directories.get(replica) {
+                    Some(&directory) => directory,
+                    None => (self.default_directory)(*replica),
+                };
+                let directories: Vec<Uuid> = self.replicas.iter().map(place).collect();
+                if directories != self.partition.directories {
+                    record.directories = Some(directories);
+                }
+            }
+            if self.replicas != self.partition.replicas {
+                record.replicas = Some(self.replicas.clone());
+            }
+        }
+        if self.removing != self.partition.removing_replicas {
+            record.removing_replicas = Some(self.removing.clone());
+        }
+        if self.adding != self.partition.adding_replicas {
+            record.adding_replicas = Some(self.adding.clone());
+        }
+    }
+}
+
+/// The record that changes nothing about a partition.
+pub(crate) fn unchanged(id: TopicIdPartition) -> PartitionChangeRecord {
+    PartitionChangeRecord {
+        topic_id: id.topic_id,
+        partition_id: id.partition,
+        leader: NO_LEADER_CHANGE,
+        leader_recovery_state: RECOVERY_NO_CHANGE,
+        ..Default::default()
+    }
+}
+
+fn contains_all(all: &[NodeId], some: &[NodeId]) -> bool {
+    some.iter().all(|node| all.contains(node))
+}
+
+fn is_noop(record: &PartitionChangeRecord) -> bool {
+    record.isr.is_none()
+        && record.eligible_leader_replicas.is_none()
+        && record.last_known_elr.is_none()
+        && record.leader == NO_LEADER_CHANGE
+        && record.replicas.is_none()
+        && record.removing_replicas.is_none()
+        && record.adding_replicas.is_none()
+        && record.leader_recovery_state == RECOVERY_NO_CHANGE
+        && record.directories.is_none()
+}

@@ -1,0 +1,60 @@
+//! The eligible leader replicas of a partition (KIP-966) when an administrator changes what they depend on:
+//! `min.insync.replicas`, or whether the cluster has them at all.
+//!
+//! Only a partition without a leader needs them then. Without them, nobody could ever lead it again.
+
+use crate::elections::unchanged;
+use vltava_metadata::topics::PartitionRegistration;
+use vltava_protocol::types::{NodeId, TopicIdPartition};
+use vltava_protocol::wire::stored::metadata::PartitionChangeRecord;
+
+/// The record that gives a partition without a leader its eligible replicas back, after a new `min.insync.replicas` has
+/// cleared them; none where there were none. Nothing was written since the last leader has gone, so they still have all
+/// committed records.
+pub(crate) fn restore(
+    id: TopicIdPartition,
+    partition: &PartitionRegistration,
+    isr_min: usize,
+) -> Option<PartitionChangeRecord> {
+    if !partition.isr.is_empty() || has_no_eligible(partition) {
+        return None;
+    }
+    // With a minimum of 1 the first of them that leads commits records without the others.
+    let elr = match isr_min {
+        0 | 1 => best_eligible(partition).into_iter().collect(),
+        _ => partition.elr.clone(),
+    };
+    Some(PartitionChangeRecord {
+        eligible_leader_replicas: Some(elr),
+        last_known_elr: Some(partition.last_known_elr.clone()),
+        ..unchanged(id)
+    })
+}
+
+/// The record that prepares a partition for a cluster without eligible leader replicas; none where there are none.
+/// Then the last replica in sync stays in the set, because the set is the only record of who has the data.
+pub(crate) fn give_up(
+    id: TopicIdPartition,
+    partition: &PartitionRegistration,
+) -> Option<PartitionChangeRecord> {
+    if has_no_eligible(partition) {
+        return None;
+    }
+    let last = best_eligible(partition).or(partition.last_known_elr.first().copied());
+    Some(PartitionChangeRecord {
+        isr: last.filter(|_| partition.isr.is_empty()).map(|last| vec![last]),
+        eligible_leader_replicas: Some(Vec::new()),
+        last_known_elr: Some(Vec::new()),
+        ..unchanged(id)
+    })
+}
+
+const fn has_no_eligible(partition: &PartitionRegistration) -> bool {
+    partition.elr.is_empty() && partition.last_known_elr.is_empty()
+}
+
+/// The last leader, if it is eligible; else any replica that is.
+fn best_eligible(partition: &PartitionRegistration) -> Option<NodeId> {
+    let mut last = partition.last_known_elr.iter().filter(|last| partition.elr.contains(last));
+    last.next().or(partition.elr.first()).copied()
+}

@@ -1,0 +1,310 @@
+//! Changes feature levels. Every node must support the new level, a downgrade needs the client's consent, and
+//! dependencies between features must hold.
+//!
+//! | feature | may be changed |
+//! |---|---|
+//! | `metadata.version` | up, and down as long as no record and no field is lost |
+//! | `kraft.version` | up, when the quorum knows all voters. The quorum writes it, with the voters (KIP-853) |
+//! | others | to any existing level, if the request as a whole satisfies its dependencies |
+
+use std::collections::BTreeMap;
+
+use crate::eligible;
+use crate::machine::Machine;
+use crate::requests::{Decision, explained};
+use vltava_metadata::MetadataVersion;
+use vltava_metadata::cluster::VersionRange;
+use vltava_metadata::configs::ResourceType;
+use vltava_metadata::features::{self, ELR_VERSION, Feature, KRAFT_VERSION, METADATA_VERSION};
+use vltava_protocol::error::{ApiError, ErrorCode};
+use vltava_protocol::types::NodeId;
+use vltava_protocol::wire::messages::update_features::{
+    FeatureUpdateKey, UpdatableFeatureResult, UpdateFeaturesRequest, UpdateFeaturesResponse,
+};
+use vltava_protocol::wire::stored::metadata::{ConfigRecord, FeatureLevelRecord, MetadataRecord};
+use vltava_raft::events::VersionedRecord;
+
+const MIN_INSYNC_REPLICAS: &str = "min.insync.replicas";
+
+/// The permitted direction of a change.
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum Way {
+    Up,
+    DownSafe,
+    DownUnsafe,
+}
+
+impl Way {
+    /// Before version 1 one flag allowed all downgrades.
+    fn of(update: &FeatureUpdateKey, version: i16) -> Option<Self> {
+        match (version, update.upgrade_type) {
+            (0, _) if update.allow_downgrade => Some(Self::DownSafe),
+            (0, _) | (_, 1) => Some(Self::Up),
+            (_, 2) => Some(Self::DownSafe),
+            (_, 3) => Some(Self::DownUnsafe),
+            _ => None,
+        }
+    }
+}
+
+impl Machine {
+    /// Changes all requested levels, or none.
+    pub(crate) fn update_features(
+        &self,
+        request: &UpdateFeaturesRequest,
+        version: i16,
+    ) -> Decision<UpdateFeaturesResponse> {
+        // Dependencies are checked against the final levels, independent of the order of the updates.
+        let mut proposed: BTreeMap<&str, i16> = self.image().features.iter().collect();
+        proposed.extend(
+            request
+                .feature_updates
+                .iter()
+                .map(|update| (update.feature.as_str(), update.max_version_level)),
+        );
+        let mut records = Vec::new();
+        for update in &request.feature_updates {
+            match self.update_feature(update, version, &proposed) {
+                Ok(new) => records.extend(new),
+                Err(error) => return Decision::reply(refused(&error)),
+            }
+        }
+        let turns_elr_on = request
+            .feature_updates
+            .iter()
+            .any(|update| update.feature == ELR_VERSION && update.max_version_level > 0);
+        if turns_elr_on {
+            // These come first, so that no broker has a minimum of its own at any offset where the feature is on.
+            records.splice(0..0, self.elr_safety_records());
+        }
+        let turns_elr_off = |update: &FeatureUpdateKey| {
+            update.feature == ELR_VERSION && update.max_version_level == 0
+        };
+        if self.is_elr_enabled() && request.feature_updates.iter().any(turns_elr_off) {
+            records.splice(0..0, self.records_without_elr());
+        }
+        let raises_kraft = |update: &FeatureUpdateKey| {
+            update.feature == KRAFT_VERSION
+                && update.max_version_level > self.settings.kraft_version
+        };
+        let upgrades_quorum =
+            !request.validate_only && request.feature_updates.iter().any(raises_kraft);
+        if request.validate_only {
+            records.clear();
+        }
+        let decision = Decision::atomic(records, accepted(request, version));
+        Decision { upgrades_quorum, ..decision }
+    }
+
+    fn update_feature(
+        &self,
+        update: &FeatureUpdateKey,
+        version: i16,
+        proposed: &BTreeMap<&str, i16>,
+    ) -> Result<Option<VersionedRecord>, ApiError> {
+        let (name, level) = (update.feature.as_str(), update.max_version_level);
+        let invalid = |why: &str| {
+            let text = format!("Invalid update version {level} for feature {name}. {why}");
+            Err(ApiError::new(ErrorCode::InvalidUpdateVersion, text))
+        };
+        let Some(way) = Way::of(update, version) else {
+            return invalid("The controller does not support the given upgrade type.");
+        };
+        if level < 0 {
+            return invalid("A feature version cannot be less than 0.");
+        }
+        if let Some(why) = self.reason_not_supported(name, level) {
+            return invalid(&why);
+        }
+        let current = match name {
+            KRAFT_VERSION => self.settings.kraft_version,
+            _ => self.image().features.level(name),
+        };
+        if level < current && way == Way::Up {
+            return invalid(
+                "Can't downgrade the version of this feature without setting the upgrade type to either safe or unsafe \
+                 downgrade.",
+            );
+        }
+        if level > current && way != Way::Up {
+            return invalid("Can't downgrade to a newer version.");
+        }
+        match name {
+            METADATA_VERSION => self.check_metadata_version(level, way)?,
+            KRAFT_VERSION if level == current => return Ok(None),
+            KRAFT_VERSION if level < current => {
+                return invalid("Can't downgrade the version of this feature.");
+            }
+            KRAFT_VERSION => {
+                let refusal = self.settings.kraft_refusal.clone();
+                return refusal.map_or(Ok(None), Err);
+            }
+            _ => {
+                if let Err(why) = check_dependencies(name, level, proposed) {
+                    return invalid(&why);
+                }
+            }
+        }
+        Ok(Some(level_record(name, level)))
+    }
+
+    /// The reason why some node does not support the level, if there is one.
+    fn reason_not_supported(&self, name: &str, level: i16) -> Option<String> {
+        let none = VersionRange { min: 0, max: 0 };
+        let reason = |who: String, range: VersionRange| match range {
+            range if range.contains(level) => None,
+            VersionRange { max: 0, .. } => Some(format!("{who} does not support this feature.")),
+            VersionRange { min, max } => Some(format!("{who} only supports versions {min}-{max}")),
+        };
+        let own = features::supported().find(|(known, _)| *known == name);
+        let own = own.map_or(none, |(_, range)| range);
+        let brokers =
+            self.brokers().map(|broker| ("Broker", broker.id, broker.supported_features.get(name)));
+        let controllers = self.image().cluster.controllers.values();
+        // The levels that this build supports are more reliable than this node's registration, which may be from an
+        // earlier release.
+        let others = controllers.filter(|controller| controller.id != self.settings.node_id);
+        let controllers =
+            others.map(|other| ("Controller", other.id, other.supported_features.get(name)));
+        let of_others = || {
+            brokers.chain(controllers).find_map(|(kind, id, range)| {
+                reason(format!("{kind} {id}"), range.copied().unwrap_or(none))
+            })
+        };
+        reason(format!("Local controller {}", self.settings.node_id), own)
+            .or_else(of_others)
+            .or_else(|| self.reason_not_known())
+    }
+
+    /// The reason to refuse any level: a controller has never registered. It may not support the level, and could not
+    /// start any more.
+    fn reason_not_known(&self) -> Option<String> {
+        let has_registrations =
+            self.image().features.metadata_version().is_controller_registration_supported();
+        // Once the voters are in the log, those of the configuration do not count.
+        if !has_registrations || self.settings.kraft_version > 0 {
+            return None;
+        }
+        let known = &self.image().cluster.controllers;
+        let is_unknown = |id: &NodeId| *id != self.settings.node_id && !known.contains_key(id);
+        let voters = self.settings.config.controller_quorum_voters();
+        let id = voters.iter().map(|voter| voter.id).find(is_unknown)?;
+        Some(format!("controller {id} has not registered, and may not support this feature"))
+    }
+
+    fn check_metadata_version(&self, level: i16, way: Way) -> Result<(), ApiError> {
+        let current = self.image().features.metadata_version();
+        let refuse = |text: String| Err(ApiError::new(ErrorCode::InvalidUpdateVersion, text));
+        let Some(wanted) = MetadataVersion::from_level(level) else {
+            let (min, max) =
+                (MetadataVersion::MINIMUM.level(), MetadataVersion::LATEST_TESTING.level());
+            return refuse(format!(
+                "Invalid metadata.version {level}. Valid versions are from {min} to {max}."
+            ));
+        };
+        if wanted >= current || !loses_metadata(current, wanted) {
+            return Ok(());
+        }
+        let why = match way {
+            Way::DownUnsafe => "Unsafe metadata downgrade is not supported in this version.",
+            _ => {
+                "Refusing to perform the requested downgrade because it might delete metadata information."
+            }
+        };
+        refuse(format!(
+            "Unsupported metadata.version downgrade from {} to {level}. {why}",
+            current.level()
+        ))
+    }
+
+    /// Eligible leader replicas need one `min.insync.replicas` for the whole cluster, instead of one for each broker.
+    fn elr_safety_records(&self) -> Vec<VersionedRecord> {
+        let configs = &self.image().configs;
+        let record = |name: &str, value: Option<String>| {
+            let record = ConfigRecord {
+                resource_type: ResourceType::BROKER.0,
+                resource_name: name.to_owned(),
+                name: MIN_INSYNC_REPLICAS.to_owned(),
+                value,
+                ..Default::default()
+            };
+            (MetadataRecord::Config(record), 0)
+        };
+        let mut records = Vec::new();
+        if configs.value(ResourceType::BROKER, "", MIN_INSYNC_REPLICAS).is_none() {
+            records.push(record("", Some(self.settings.config.min_insync_replicas().to_string())));
+        }
+        let own = configs.of_kind(ResourceType::BROKER).filter(|(name, _)| !name.is_empty());
+        let own = own.filter(|(_, settings)| settings.contains_key(MIN_INSYNC_REPLICAS));
+        records.extend(own.map(|(name, _)| record(name, None)));
+        records
+    }
+
+    /// Snapshots leave eligible leader replicas out while their feature is off. So no partition may depend on them
+    /// then.
+    fn records_without_elr(&self) -> Vec<VersionedRecord> {
+        let partitions = self.image().topics.iter().flat_map(|topic| topic.registrations());
+        let changes = partitions.filter_map(|(id, partition)| eligible::give_up(id, partition));
+        changes.map(|change| self.change_record(change)).collect()
+    }
+}
+
+/// Whether `wanted` cannot express some records of `current`.
+fn loses_metadata(current: MetadataVersion, wanted: MetadataVersion) -> bool {
+    MetadataVersion::all(current).filter(|version| *version > wanted).any(changes_metadata)
+}
+
+/// Whether the metadata version added records, or fields of records, to the previous one.
+fn changes_metadata(version: MetadataVersion) -> bool {
+    // The levels for which Kafka's table (`MetadataVersion.didMetadataChange`) says false.
+    !matches!(version.level(), 9 | 10 | 12 | 16 | 18..=22 | 24..=29 | 31 | 34..)
+}
+
+fn check_dependencies(
+    name: &str,
+    level: i16,
+    proposed: &BTreeMap<&str, i16>,
+) -> Result<(), String> {
+    let found = Feature::find(name).and_then(|feature| feature.level(level));
+    let Some(found) = found else {
+        return Err(format!("No feature:{name} with feature level {level}"));
+    };
+    for &(needed, least) in found.dependencies {
+        if proposed.get(needed).is_none_or(|&level| level < least) {
+            return Err(format!(
+                "{name} could not be set to {level} because it depends on {needed} level {least}"
+            ));
+        }
+    }
+    Ok(())
+}
+
+fn level_record(name: &str, feature_level: i16) -> VersionedRecord {
+    let record = FeatureLevelRecord { name: name.to_owned(), feature_level, ..Default::default() };
+    (MetadataRecord::FeatureLevel(record), 0)
+}
+
+fn refused(error: &ApiError) -> UpdateFeaturesResponse {
+    let text = format!(
+        "The update failed for all features since the following feature had an error: {}",
+        error.text()
+    );
+    UpdateFeaturesResponse {
+        error_code: error.code.code(),
+        error_message: Some(text),
+        ..Default::default()
+    }
+}
+
+fn accepted(request: &UpdateFeaturesRequest, version: i16) -> UpdateFeaturesResponse {
+    let mut response = UpdateFeaturesResponse { error_message: None, ..Default::default() };
+    if version <= 1 {
+        let result = |update: &FeatureUpdateKey| UpdatableFeatureResult {
+            feature: update.feature.clone(),
+            error_message: explained(ErrorCode::None),
+            ..Default::default()
+        };
+        response.results = request.feature_updates.iter().map(result).collect();
+    }
+    response
+}

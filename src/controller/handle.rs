@@ -1,0 +1,108 @@
+//! [`ControllerHandle`] sends requests to the controller's actor in this process. The handle outlives the actor:
+//! between two of its lives, and while this node does not lead the quorum, the response is NOT_CONTROLLER.
+
+use std::fmt;
+use std::sync::atomic::Ordering;
+use std::time::Duration;
+
+use actix::Message;
+use tokio::sync::oneshot;
+
+use crate::actor::Controller;
+use crate::requests::{ControllerReply, ControllerRequest, Exchange, RequestContext};
+use vltava_protocol::clock::Clock;
+use vltava_protocol::error::ErrorCode;
+use vltava_runtime::supervision;
+
+/// The time limit of a request without a deadline.
+const PATIENCE: Duration = Duration::from_secs(60);
+
+/// A request, with the channel for its response.
+pub struct Ask {
+    pub(super) request: ControllerRequest,
+    pub(super) context: RequestContext,
+    pub(super) answer: oneshot::Sender<Result<ControllerReply, ErrorCode>>,
+}
+
+impl fmt::Debug for Ask {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        write!(f, "Ask({:?})", self.request)
+    }
+}
+
+impl Message for Ask {
+    type Result = ();
+}
+
+/// The node will stop soon. The controller decides no more requests, and answers when all that it has written is
+/// committed.
+pub struct Retire(pub(super) oneshot::Sender<()>);
+
+impl Message for Retire {
+    type Result = ();
+}
+
+/// Has the controller retire, and waits until it owes no more responses.
+pub async fn retire(actor: &supervision::Handle<Controller>) {
+    let (retired, is_retired) = oneshot::channel();
+    if actor.try_send(Retire(retired)).is_ok() {
+        // An actor that ends meanwhile owes nothing either.
+        let _ = is_retired.await;
+    }
+}
+
+/// Reaches the controller of this process. Cheap to clone.
+#[derive(Clone, Debug)]
+pub struct ControllerHandle {
+    actor: supervision::Handle<Controller>,
+    clock: Clock,
+}
+
+impl ControllerHandle {
+    /// A handle for the controller's actor.
+    pub fn new(actor: supervision::Handle<Controller>, clock: Clock) -> Self {
+        Self { actor, clock }
+    }
+
+    /// Sends a request to the active controller, and waits until its response is committed.
+    ///
+    /// Errors: `NOT_CONTROLLER` if the active controller is not in this process, `REQUEST_TIMED_OUT` at the deadline
+    /// (the change may still be made).
+    pub async fn ask(
+        &self,
+        request: ControllerRequest,
+        context: RequestContext,
+    ) -> Result<ControllerReply, ErrorCode> {
+        let patience = match context.deadline {
+            Some(deadline) => {
+                Duration::from_millis(u64::try_from(deadline - self.clock.monotonic()).unwrap_or(0))
+            }
+            None => PATIENCE,
+        };
+        let misdirected = context.misdirected.clone();
+        let (answer, answered) = oneshot::channel();
+        let asking = async {
+            self.actor
+                .ask(Ask { request, context, answer })
+                .await
+                .map_err(|_| ErrorCode::NotController)?;
+            answered.await.map_err(|_| ErrorCode::NotController)?
+        };
+        let answer = tokio::time::timeout(patience, asking).await;
+        let answer = answer.unwrap_or(Err(ErrorCode::RequestTimedOut));
+        if let (Err(ErrorCode::NotController), Some(noted)) = (&answer, misdirected) {
+            noted.store(true, Ordering::Release);
+        }
+        answer
+    }
+
+    /// The same with the types of one kind of request.
+    pub async fn exchange<E: Exchange>(
+        &self,
+        request: E,
+        context: RequestContext,
+    ) -> Result<E::Reply, ErrorCode> {
+        let reply = self.ask(request.into_request(), context).await?;
+        E::from_reply(reply).ok_or(ErrorCode::UnknownServerError)
+    }
+}

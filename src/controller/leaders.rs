@@ -1,0 +1,189 @@
+//! Elections at a client's request, and periodic ones: back to the preferred leader, and unclean ones where the topic
+//! allows them. `elections` chooses the replica.
+//!
+//! | election | chooses | not needed if |
+//! |---|---|---|
+//! | preferred (KIP-183) | the first replica, if it is in sync | it leads already |
+//! | unclean (KIP-460) | any working replica, though it may lack data | there is a leader |
+
+use crate::elections::{Election, NO_LEADER};
+use crate::machine::Machine;
+use crate::requests::Decision;
+use vltava_metadata::topics::{PartitionRegistration, TopicImage};
+use vltava_protocol::error::{ApiError, ErrorCode};
+use vltava_protocol::types::{PartitionId, TopicIdPartition};
+use vltava_protocol::wire::messages::elect_leaders::{
+    ElectLeadersRequest, ElectLeadersResponse, PartitionResult, ReplicaElectionResult,
+};
+use vltava_raft::events::VersionedRecord;
+
+/// The numbers of the kinds of elections in requests.
+const PREFERRED: i8 = 0;
+const UNCLEAN: i8 = 1;
+
+/// The most leaders that one periodic pass changes, so that a large cluster does not block other requests.
+const ELECTIONS_PER_PASS_MAX: usize = 1_000;
+
+impl Machine {
+    /// Elects leaders for the named partitions, or for all; each partition has its own result.
+    pub(crate) fn elect_leaders(
+        &self,
+        request: &ElectLeadersRequest,
+    ) -> Decision<ElectLeadersResponse> {
+        let election = match request.election_type {
+            PREFERRED => Election::Preferred,
+            UNCLEAN => Election::Unclean,
+            other => {
+                let text = format!("Unknown election type {other}");
+                return Decision::reply(all_refused(
+                    request,
+                    &ApiError::new(ErrorCode::InvalidRequest, text),
+                ));
+            }
+        };
+        let mut records = Vec::new();
+        let mut results = Vec::new();
+        match &request.topic_partitions {
+            Some(topics) => {
+                for topic in topics {
+                    let each = topic
+                        .partitions
+                        .iter()
+                        .map(|&index| self.elected(&topic.topic, index, election, &mut records));
+                    results.push(result_of(&topic.topic, each.collect()));
+                }
+            }
+            None => {
+                for topic in self.image().topics.iter() {
+                    let each = topic
+                        .partitions
+                        .iter()
+                        .map(|(index, _)| self.elected(&topic.name, index, election, &mut records));
+                    // Partitions that need no election are left out, or the response would list every partition.
+                    let needed = each
+                        .filter(|result| result.error_code != ErrorCode::ElectionNotNeeded.code());
+                    results.push(result_of(&topic.name, needed.collect()));
+                }
+            }
+        }
+        Decision::of(
+            records,
+            ElectLeadersResponse { replica_election_results: results, ..Default::default() },
+        )
+    }
+
+    fn elected(
+        &self,
+        topic: &str,
+        index: PartitionId,
+        election: Election,
+        records: &mut Vec<VersionedRecord>,
+    ) -> PartitionResult {
+        match self.elect(topic, index, election) {
+            Ok(record) => {
+                records.push(record);
+                PartitionResult { partition_id: index, ..Default::default() }
+            }
+            Err(error) => failed(index, &error),
+        }
+    }
+
+    /// The record of one election, or the error: there is no need, or no suitable replica.
+    fn elect(
+        &self,
+        topic: &str,
+        index: PartitionId,
+        election: Election,
+    ) -> Result<VersionedRecord, ApiError> {
+        let unknown = |text: String| ApiError::new(ErrorCode::UnknownTopicOrPartition, text);
+        let found =
+            self.topic(topic).ok_or_else(|| unknown(format!("No such topic as {topic}")))?;
+        let partition = found.partition(index);
+        let partition =
+            partition.ok_or_else(|| unknown(format!("No such partition as {topic}-{index}")))?;
+        // A preferred election is not needed if it changes nothing. An unclean one is not needed if there is any
+        // leader, because it may lose data.
+        let needless = match election {
+            Election::Preferred => partition.replicas.first() == Some(&partition.leader),
+            _ => partition.leader != NO_LEADER,
+        };
+        if needless {
+            return Err(ErrorCode::ElectionNotNeeded.into());
+        }
+        self.election_record(found, index, partition, election).ok_or(match election {
+            Election::Preferred => ErrorCode::PreferredLeaderNotAvailable.into(),
+            _ => ErrorCode::EligibleLeadersNotAvailable.into(),
+        })
+    }
+
+    fn election_record(
+        &self,
+        topic: &TopicImage,
+        index: PartitionId,
+        partition: &PartitionRegistration,
+        election: Election,
+    ) -> Option<VersionedRecord> {
+        let mut change = self.change(topic, index, partition, |node| self.serves(node, partition));
+        change.election = election;
+        Some(self.change_record(change.build()?))
+    }
+
+    /// Returns leadership to preferred leaders that are in sync again. The flag tells whether another pass is needed.
+    pub(crate) fn balance_leaders(&self) -> (Vec<VersionedRecord>, bool) {
+        self.elect_some(self.index.imbalanced().iter(), Election::Preferred)
+    }
+
+    /// Elects leaders that may lack data for partitions without one, where the topic allows it. The flag tells whether
+    /// another pass is needed.
+    pub(crate) fn elect_unclean_leaders(&self) -> (Vec<VersionedRecord>, bool) {
+        // A clean election was tried when the last leader went, and whenever a broker came back.
+        let allowed = self.index.leaderless().iter().filter(|&&id| {
+            self.partition(id)
+                .is_some_and(|(topic, _)| self.is_unclean_election_enabled(&topic.name))
+        });
+        self.elect_some(allowed, Election::Unclean)
+    }
+
+    /// Elections beyond the limit wait for the next pass, which the flag asks for.
+    fn elect_some<'a>(
+        &self,
+        partitions: impl Iterator<Item = &'a TopicIdPartition>,
+        election: Election,
+    ) -> (Vec<VersionedRecord>, bool) {
+        let records = partitions.filter_map(|&id| {
+            let (topic, partition) = self.partition(id)?;
+            self.election_record(topic, id.partition, partition, election)
+        });
+        let records: Vec<_> = records.take(ELECTIONS_PER_PASS_MAX).collect();
+        let more = records.len() == ELECTIONS_PER_PASS_MAX;
+        (records, more)
+    }
+}
+
+fn result_of(topic: &str, partition_result: Vec<PartitionResult>) -> ReplicaElectionResult {
+    ReplicaElectionResult { topic: topic.to_owned(), partition_result, ..Default::default() }
+}
+
+fn failed(partition_id: PartitionId, error: &ApiError) -> PartitionResult {
+    PartitionResult {
+        partition_id,
+        error_code: error.code.code(),
+        error_message: Some(error.text().to_owned()),
+        ..Default::default()
+    }
+}
+
+fn all_refused(request: &ElectLeadersRequest, error: &ApiError) -> ElectLeadersResponse {
+    let topics = request.topic_partitions.iter().flatten();
+    let results = topics.map(|topic| {
+        result_of(
+            &topic.topic,
+            topic.partitions.iter().map(|&index| failed(index, error)).collect(),
+        )
+    });
+    ElectLeadersResponse {
+        error_code: error.code.code(),
+        replica_election_results: results.collect(),
+        ..Default::default()
+    }
+}

@@ -1,0 +1,448 @@
+//! The active controller without its actor: decides requests on the latest applied state, and applies records.
+//!
+//! `decide` returns the records to write, and changes none of the state that records hold. `apply` changes it, in the
+//! same way for new records, replayed ones, and those of another controller. The caller appends the records of a
+//! decision, applies them at once, and holds the response back until they are committed. If it cannot append, or loses
+//! the leadership, it drops the machine and replays the log into a new one. Nothing is ever undone.
+//!
+//! `decide` may change soft state, which is never written: the times of heartbeats, timers, and the random numbers.
+//!
+//! The machine never reads a clock, never waits, and never does input or output.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Arc;
+
+use crate::activation;
+use crate::configs;
+use crate::copies;
+use crate::delegation_tokens::{TokenIds, TokenSettings};
+use crate::heartbeats::Heartbeats;
+use crate::index::Index;
+use crate::names;
+use crate::quotas;
+use crate::requests::{ControllerReply, ControllerRequest, Decision, RequestContext};
+use crate::scram;
+use crate::timers::Timers;
+use vltava_config::{Config, Overlay};
+use vltava_metadata::configs::{ConfigMap, ResourceType};
+use vltava_metadata::topics::PartitionRegistration;
+use vltava_metadata::{Delta, Image};
+use vltava_protocol::error::{ApiError, Error};
+use vltava_protocol::random::Random;
+use vltava_protocol::types::{Millis, NodeId, Offset, TopicIdPartition};
+use vltava_protocol::wire::stored::metadata::{MetadataRecord, NoOpRecord};
+use vltava_quotas::Permits;
+use vltava_raft::events::VersionedRecord;
+
+/// The machine's settings, read from the configuration once.
+#[derive(Clone, Debug)]
+pub struct Settings {
+    /// `node.id`.
+    pub node_id: NodeId,
+    /// The cluster's id. Brokers must name it when they register.
+    pub cluster_id: String,
+    /// `default.replication.factor`.
+    pub default_replication_factor: i16,
+    /// `num.partitions`.
+    pub num_partitions: i32,
+    /// `broker.session.timeout.ms`.
+    pub session_timeout_ms: Millis,
+    /// When a live broker has sent its first heartbeat to a new controller at the latest.
+    pub first_heartbeat_max_ms: Millis,
+    /// `metadata.max.idle.interval.ms`; none when it is 0.
+    pub idle_interval_ms: Option<Millis>,
+    /// `leader.imbalance.check.interval.seconds`, in milliseconds; none without `auto.leader.rebalance.enable`.
+    pub balance_interval_ms: Option<Millis>,
+    /// `unclean.leader.election.interval.ms`.
+    pub unclean_interval_ms: Millis,
+    /// `delete.topic.enable`.
+    pub delete_topic_enable: bool,
+    /// The settings of delegation tokens.
+    pub tokens: TokenSettings,
+    /// The level of `kraft.version`, which has no record in the metadata. The quorum tells it to the active controller.
+    pub kraft_version: i16,
+    /// The reason why that level cannot rise, as the quorum says.
+    pub kraft_refusal: Option<ApiError>,
+    /// Static values that topics inherit unless a dynamic one is set.
+    pub config: Arc<Config>,
+}
+
+impl Settings {
+    /// The settings of a node with this configuration. The caller adds the cluster's id.
+    pub fn new(config: Arc<Config>) -> Self {
+        let idle = Millis::from(config.metadata_max_idle_interval_ms());
+        let balance = config.leader_imbalance_check_interval_seconds().saturating_mul(1_000);
+        Self {
+            node_id: config.node_id(),
+            cluster_id: String::new(),
+            default_replication_factor: i16::try_from(config.default_replication_factor())
+                .unwrap_or(i16::MAX),
+            num_partitions: config.num_partitions(),
+            session_timeout_ms: Millis::from(config.broker_session_timeout_ms()),
+            first_heartbeat_max_ms: Millis::from(config.broker_heartbeat_interval_ms()) + 500,
+            idle_interval_ms: (idle > 0).then_some(idle),
+            balance_interval_ms: config.auto_leader_rebalance_enable().then_some(balance),
+            unclean_interval_ms: config.unclean_leader_election_interval_ms(),
+            delete_topic_enable: config.delete_topic_enable(),
+            tokens: TokenSettings::new(&config),
+            kraft_version: 0,
+            kraft_refusal: None,
+            config,
+        }
+    }
+}
+
+/// The active controller's state.
+#[derive(Debug)]
+pub struct Machine {
+    pub(crate) settings: Settings,
+    /// The node's configuration, including the dynamic settings of brokers.
+    pub(crate) config: Config,
+    /// The state: an image, and the changes since. `merge_changes` merges both.
+    delta: Delta,
+    /// Finds the partitions of a broker or a directory.
+    pub(crate) index: Index,
+    /// The sessions of brokers. Soft state.
+    pub(crate) heartbeats: Heartbeats,
+    /// Random numbers for ids and placements. Soft state.
+    pub(crate) random: Random,
+    /// The offset of the next record, which is also the epoch of the next broker that registers.
+    pub(crate) next_offset: Offset,
+    /// The times of periodic tasks. Soft state.
+    timers: Timers,
+    /// The state from before the open transaction of the metadata log, if there is one. It is restored if the
+    /// transaction of a failed controller is aborted.
+    transaction: Option<Image>,
+    /// Topics by their name in metrics.
+    pub(crate) unified: BTreeMap<String, BTreeSet<Arc<str>>>,
+    /// The offset of each broker's registration.
+    pub(crate) registrations: BTreeMap<NodeId, Offset>,
+    /// Finds a delegation token by its secret.
+    pub(crate) token_ids: TokenIds,
+    /// How far the wall clock is ahead of the time that is passed in. Soft state.
+    pub(crate) wall_ahead_ms: Millis,
+}
+
+impl Machine {
+    /// A machine for the state `image`. The next record has the offset `next_offset`.
+    pub fn new(settings: Settings, image: Image, next_offset: Offset, seed: u64) -> Self {
+        let mut machine = Self {
+            heartbeats: Heartbeats::new(settings.session_timeout_ms),
+            config: Config::clone(&settings.config),
+            timers: Timers::default(),
+            transaction: None,
+            settings,
+            index: Index::default(),
+            random: Random::new(seed),
+            next_offset,
+            unified: BTreeMap::new(),
+            registrations: BTreeMap::new(),
+            token_ids: TokenIds::default(),
+            wall_ahead_ms: 0,
+            delta: Delta::new(&image),
+        };
+        machine.index_image();
+        machine
+    }
+
+    /// The latest applied state, committed or not.
+    pub fn image(&self) -> &Image {
+        self.delta.image()
+    }
+
+    fn index_image(&mut self) {
+        self.configure();
+        let image = self.image().clone();
+        for topic in image.topics.iter() {
+            if let Some(unified) = names::unified(&topic.name) {
+                self.unified.entry(unified).or_default().insert(Arc::clone(&topic.name));
+            }
+            for (id, partition) in topic.registrations() {
+                self.index.update(id, None, Some(partition));
+            }
+        }
+        for id in image.delegation_tokens.keys() {
+            self.token_ids.add(&self.settings.tokens, id);
+        }
+        for broker in image.cluster.brokers.values() {
+            self.heartbeats.register(broker.id, broker.fenced);
+            // The record itself may be gone, replaced by a snapshot. In any case its offset is below the next one.
+            self.registrations.insert(broker.id, self.next_offset - 1);
+        }
+    }
+
+    /// Updates the configuration from the dynamic settings of brokers.
+    fn configure(&mut self) {
+        let configs = &self.image().configs;
+        let of = |resource: &str| {
+            configs.get(ResourceType::BROKER, resource).map(|map| ConfigMap::clone(map))
+        };
+        let overlay = Overlay {
+            default: of("").unwrap_or_default(),
+            broker: of(&self.settings.node_id.to_string()).unwrap_or_default(),
+        };
+        if *self.config.overlay_given() != overlay {
+            self.config = self.settings.config.with_overlay(overlay);
+        }
+    }
+
+    /// Starts all sessions and timers, when this controller becomes active.
+    pub(crate) fn activate(&mut self, now: Millis) {
+        let serving: Vec<_> = self
+            .brokers()
+            .filter(|broker| !broker.fenced)
+            .map(|broker| (broker.id, broker.epoch))
+            .collect();
+        for (id, epoch) in serving {
+            // This process has just started, so a broker that it registered earlier must be dead.
+            let is_over = id == self.settings.node_id;
+            let until = if is_over { now } else { now + self.settings.first_heartbeat_max_ms };
+            self.heartbeats.assume(id, epoch, now, until);
+        }
+        self.timers = Timers::starting(&self.settings, now);
+    }
+
+    /// The first records of an active controller; `bootstrap` if the log is empty.
+    pub(crate) fn activation_records(&self, bootstrap: &[VersionedRecord]) -> Vec<VersionedRecord> {
+        let isr_min = self.settings.config.min_insync_replicas();
+        let committed = self.transaction.as_ref().unwrap_or(self.image());
+        let first = activation::records(committed, bootstrap, isr_min, self.transaction.is_some());
+        [first, copies::catch_up(committed)].concat()
+    }
+
+    /// Decides on one request.
+    pub fn decide(
+        &mut self,
+        request: &ControllerRequest,
+        context: &RequestContext,
+        now: Millis,
+    ) -> Decision<ControllerReply> {
+        let decision = self.decide_by_kind(request, context, now);
+        let deletes_by_name = matches!(request, ControllerRequest::IncrementalAlterConfigs(_));
+        let records = copies::with_copies(self.image(), decision.records, deletes_by_name);
+        Decision { records, ..decision }
+    }
+
+    fn decide_by_kind(
+        &mut self,
+        request: &ControllerRequest,
+        context: &RequestContext,
+        now: Millis,
+    ) -> Decision<ControllerReply> {
+        use {ControllerReply as Reply, ControllerRequest as Request};
+        let (version, direct) = (context.version, context.is_direct);
+        let permits = Permits::new(context.mutations.as_deref(), now);
+        match request {
+            Request::CreateTopics(request) => {
+                self.create_topics(request, permits).map(Reply::CreateTopics)
+            }
+            Request::DeleteTopics(request) => {
+                self.delete_topics(request, version, permits).map(Reply::DeleteTopics)
+            }
+            Request::CreatePartitions(request) => {
+                self.create_partitions(request, permits).map(Reply::CreatePartitions)
+            }
+            Request::AlterClientQuotas(request) => {
+                quotas::alter(self.image(), request).map(Reply::AlterClientQuotas)
+            }
+            Request::AlterUserScramCredentials(request) => {
+                scram::alter(self.image(), request).map(Reply::AlterUserScramCredentials)
+            }
+            Request::IncrementalAlterConfigs(request) => {
+                self.alter_settings(request, direct, permits).map(Reply::IncrementalAlterConfigs)
+            }
+            Request::AlterConfigs(request) => {
+                configs::alter(self.image(), &self.config, request, direct).map(Reply::AlterConfigs)
+            }
+            Request::AlterPartitionReassignments(request) => {
+                self.alter_partition_reassignments(request).map(Reply::AlterPartitionReassignments)
+            }
+            Request::ElectLeaders(request) => self.elect_leaders(request).map(Reply::ElectLeaders),
+            Request::BrokerRegistration(request) => {
+                self.register_broker(request, version, now).map(Reply::BrokerRegistration)
+            }
+            Request::BrokerHeartbeat(request) => {
+                self.heartbeat(request, now).map(Reply::BrokerHeartbeat)
+            }
+            Request::UnregisterBroker(request) => {
+                self.unregister_broker(request).map(Reply::UnregisterBroker)
+            }
+            Request::ControllerRegistration(request) => {
+                self.register_controller(request).map(Reply::ControllerRegistration)
+            }
+            Request::UnregisterController(request) => {
+                self.unregister_controller(request).map(Reply::UnregisterController)
+            }
+            Request::AllocateProducerIds(request) => {
+                self.allocate_producer_ids(request).map(Reply::AllocateProducerIds)
+            }
+            Request::AlterPartition(request) => {
+                self.alter_partition(request, version).map(Reply::AlterPartition)
+            }
+            Request::AssignReplicasToDirs(request) => {
+                self.assign_replicas_to_dirs(request).map(Reply::AssignReplicasToDirs)
+            }
+            Request::CreateAcls(request) => self.create_acls(request).map(Reply::CreateAcls),
+            Request::DeleteAcls(request) => self.delete_acls(request).map(Reply::DeleteAcls),
+            Request::CreateDelegationToken(request) => self.create_token(request, context, now),
+            Request::RenewDelegationToken(request) => self.renew_token(request, context, now),
+            Request::ExpireDelegationToken(request) => self.expire_token(request, context, now),
+            Request::UpdateFeatures(request) => {
+                self.update_features(request, version).map(Reply::UpdateFeatures)
+            }
+        }
+    }
+
+    /// The records of one periodic task that is due by `now`. Call it until it returns none.
+    pub fn due(&mut self, now: Millis) -> Option<Vec<VersionedRecord>> {
+        // This comes first, because partitions of a dead broker have no leader until then.
+        if let Some(records) = self.fence_stale_broker(now) {
+            return Some(records);
+        }
+        let settings = &self.settings;
+        if self.timers.take_balance(settings, now) {
+            let (records, more) = self.balance_leaders();
+            if more {
+                self.timers.balance_again(now);
+            }
+            return Some(records);
+        }
+        if self.timers.take_unclean(settings, now) {
+            let (records, more) = self.elect_unclean_leaders();
+            if more {
+                self.timers.unclean_again(now);
+            }
+            return Some(records);
+        }
+        if self.timers.take_tokens(settings, now) {
+            let (records, more) = self.remove_expired_tokens(now);
+            if more {
+                self.timers.tokens_again(now);
+            }
+            return Some(records);
+        }
+        if self.timers.take_idle(settings, now) {
+            return Some(vec![(MetadataRecord::NoOp(NoOpRecord::default()), 0)]);
+        }
+        None
+    }
+
+    /// The time of the next periodic task.
+    pub fn next_due(&self) -> Option<Millis> {
+        self.heartbeats.next_expiry().into_iter().chain(self.timers.next()).min()
+    }
+
+    /// Applies the record at `offset`, new or replayed. After an error the record contradicts the state, and the
+    /// machine must be dropped.
+    pub fn apply(
+        &mut self,
+        offset: Offset,
+        record: &MetadataRecord,
+        now: Millis,
+    ) -> Result<(), Error> {
+        assert!(offset >= self.next_offset, "{offset} comes after {}", self.next_offset - 1);
+        self.next_offset = offset + 1;
+        self.timers.wrote(&self.settings, now);
+        // The partitions before the change, so that the index can drop their old entries.
+        let before: Vec<_> =
+            self.touched(record).into_iter().map(|id| (id, self.registration(id))).collect();
+        // This must precede the replay, which removes the data that is needed here.
+        self.forget(record);
+        self.delta.replay(record)?;
+        for (id, before) in before {
+            let after = self.delta.image().topics.partition_by_id(id.topic_id, id.partition);
+            self.index.update(id, before.as_ref(), after);
+        }
+        self.note(offset, record);
+        Ok(())
+    }
+
+    /// Merges the changes into the image, so that deleted topics leave the memory. Call it now and then.
+    pub(crate) fn merge_changes(&mut self) {
+        self.delta = Delta::new(self.delta.image());
+    }
+
+    /// The partitions that `record` changes, except for those that are deleted with their topic.
+    fn touched(&self, record: &MetadataRecord) -> Vec<TopicIdPartition> {
+        let (topic_id, partition) = match record {
+            MetadataRecord::Partition(record) => (record.topic_id, record.partition_id),
+            MetadataRecord::PartitionChange(record) => (record.topic_id, record.partition_id),
+            MetadataRecord::ClearElr(_) => return self.index.eligible_anywhere(),
+            _ => return Vec::new(),
+        };
+        vec![TopicIdPartition { topic_id, partition }]
+    }
+
+    fn registration(&self, id: TopicIdPartition) -> Option<PartitionRegistration> {
+        self.partition(id).map(|(_, partition)| partition.clone())
+    }
+
+    /// Drops the derived data of everything that `record` removes.
+    fn forget(&mut self, record: &MetadataRecord) {
+        let MetadataRecord::RemoveTopic(record) = record else { return };
+        let Some(topic) = self.topic_by_id(record.topic_id).map(Arc::clone) else { return };
+        for (id, partition) in topic.registrations() {
+            self.index.update(id, Some(partition), None);
+        }
+        let Some(unified) = names::unified(&topic.name) else { return };
+        if let Some(same) = self.unified.get_mut(&unified) {
+            same.remove(&topic.name);
+            if same.is_empty() {
+                self.unified.remove(&unified);
+            }
+        }
+    }
+
+    /// Updates the derived data after a record.
+    fn note(&mut self, offset: Offset, record: &MetadataRecord) {
+        match record {
+            MetadataRecord::Topic(topic) => {
+                if let Some(unified) = names::unified(&topic.name) {
+                    self.unified.entry(unified).or_default().insert(topic.name.as_str().into());
+                }
+            }
+            MetadataRecord::RegisterBroker(broker) => {
+                // A new life of the broker. Heartbeats of the previous one do not count for it.
+                self.registrations.insert(broker.broker_id, offset);
+                self.heartbeats.remove(broker.broker_id);
+                self.heartbeats.register(broker.broker_id, broker.fenced);
+            }
+            MetadataRecord::BrokerRegistrationChange(change) => {
+                let fenced = self.broker(change.broker_id).is_some_and(|broker| broker.fenced);
+                self.heartbeats.register(change.broker_id, fenced);
+            }
+            MetadataRecord::UnregisterBroker(broker) => {
+                self.registrations.remove(&broker.broker_id);
+                self.heartbeats.remove(broker.broker_id);
+            }
+            MetadataRecord::DelegationToken(token) => {
+                self.token_ids.add(&self.settings.tokens, &token.token_id);
+            }
+            MetadataRecord::RemoveDelegationToken(token) => {
+                self.token_ids.remove(&self.settings.tokens, &token.token_id);
+            }
+            // These include the controller's own settings.
+            MetadataRecord::Config(config) if config.resource_type == ResourceType::BROKER.0 => {
+                self.configure()
+            }
+            // The records of the transaction take effect here at once, and for other nodes at its end. An abort
+            // restores this state.
+            MetadataRecord::BeginTransaction(_) => self.transaction = Some(self.image().clone()),
+            MetadataRecord::EndTransaction(_) => self.transaction = None,
+            MetadataRecord::AbortTransaction(_) => self.undo_transaction(),
+            _ => {}
+        }
+    }
+
+    /// Restores the state from before the transaction, and computes the derived data again.
+    fn undo_transaction(&mut self) {
+        let Some(before) = self.transaction.take() else { return };
+        self.delta = Delta::new(&before);
+        self.index = Index::default();
+        self.unified.clear();
+        self.registrations.clear();
+        self.token_ids = TokenIds::default();
+        self.heartbeats = Heartbeats::new(self.settings.session_timeout_ms);
+        self.index_image();
+    }
+}

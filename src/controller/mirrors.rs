@@ -1,0 +1,496 @@
+//! Decides about cluster mirrors: their links, the phases of their topics, and the reports of brokers. Pure.
+//!
+//! ```text
+//!  start ─▶ mirroring ◀─▶ paused          stop: ─▶ draining ─▶ sealing ─▶ stopped ─▶ start
+//!                ▲                                    │           ▲
+//!                ╰──────────── resume ────────────────╯           ╰── stop at once
+//! ```
+//!
+//! The report of a partition counts only in the leader epoch that it names, and raises that epoch. So a leader's work
+//! from before the report can never reach the log after it. A repeated request changes nothing more.
+
+use std::collections::BTreeSet;
+use std::str::FromStr;
+use std::sync::Arc;
+
+use crate::configs;
+use crate::machine::Machine;
+use crate::names;
+use crate::requests::{Decision, code_and_message};
+use vltava_client::mirrors::link::Link;
+use vltava_client::mirrors::many::{SEND_ALONE, TOPICS_MAX};
+use vltava_client::mirrors::state::{Mirror, Phase, Stored};
+use vltava_client::mirrors::{ACTION, LINK, REPORT, TOPIC, TRUNCATE, entry_of, is_of_mirrors};
+use vltava_metadata::configs::ResourceType;
+use vltava_metadata::features::ELR_VERSION;
+use vltava_metadata::topics::TopicImage;
+use vltava_metadata::{Image, mirrors, own_settings, records};
+use vltava_protocol::error::{ApiError, ErrorCode};
+use vltava_protocol::types::{LeaderEpoch, PartitionId, TopicId};
+use vltava_protocol::wire::messages::create_partitions::CreatePartitionsTopic;
+use vltava_protocol::wire::messages::create_topics::{
+    CreatableTopic, CreatableTopicConfig, CreateTopicsRequest,
+};
+use vltava_protocol::wire::messages::incremental_alter_configs::{
+    AlterConfigsResource, AlterConfigsResourceResponse, AlterableConfig,
+    IncrementalAlterConfigsRequest, IncrementalAlterConfigsResponse,
+};
+use vltava_protocol::wire::stored::metadata::MetadataRecord;
+use vltava_quotas::Permits;
+use vltava_raft::events::VersionedRecord;
+
+type Decided = Result<Vec<VersionedRecord>, ApiError>;
+
+/// The most reports in one request.
+const REPORTS_MAX: usize = 1_000;
+/// A request that has made so many records changes no further topic.
+const RECORDS_MAX: usize = 10_000;
+const LINKS_MAX: usize = 100;
+/// Keeps the state of a topic within the size of a setting.
+const CLUSTER_ID_BYTES_MAX: usize = 1_000;
+/// Leaves room for the elections of a long life.
+const EPOCH_MAX: LeaderEpoch = LeaderEpoch::MAX / 2;
+/// The settings that no mirrored topic may switch on: the log of such a topic is not only on its replicas.
+const EXCLUDED: [&str; 2] = ["remote.storage.enable", "diskless.enable"];
+
+fn invalid(text: impl Into<String>) -> ApiError {
+    ApiError::new(ErrorCode::InvalidRequest, text)
+}
+
+fn refused(text: String) -> ApiError {
+    ApiError::new(ErrorCode::PolicyViolation, text)
+}
+
+fn no_link(name: &str) -> ApiError {
+    ApiError::new(ErrorCode::ResourceNotFound, format!("There is no cluster mirror '{name}'."))
+}
+
+fn just_changed(topic: &str) -> ApiError {
+    invalid(format!("Topic '{topic}' has just changed. Try again."))
+}
+
+fn number<T: FromStr>(resource: &AlterConfigsResource, name: &str) -> Result<T, ApiError> {
+    let value = entry_of(resource, name).and_then(|value| value.parse().ok());
+    value.ok_or_else(|| invalid(format!("The request lacks a valid '{name}'.")))
+}
+
+fn set(name: String, value: Option<String>) -> VersionedRecord {
+    (MetadataRecord::Config(own_settings::record(name, value)), 0)
+}
+
+fn set_mirror(id: TopicId, mirror: &Mirror) -> VersionedRecord {
+    set(mirrors::topic_key(id), Some(mirror.encode()))
+}
+
+fn set_stored(id: TopicId, partition: PartitionId, stored: &Stored) -> VersionedRecord {
+    let text = Some(stored.encode()).filter(|text| !text.is_empty());
+    set(mirrors::partition_key(id, partition), text)
+}
+
+/// The records of the partitions of `topic` that `change` changes.
+fn change_all(
+    image: &Image,
+    topic: &TopicImage,
+    change: impl Fn(Stored) -> Stored,
+) -> Vec<VersionedRecord> {
+    let changed = |(partition, before): (PartitionId, Stored)| {
+        let after = change(before.clone());
+        (after != before).then(|| set_stored(topic.id, partition, &after))
+    };
+    mirrors::all_stored(image, topic).into_iter().filter_map(changed).collect()
+}
+
+fn is_on(value: Option<&str>) -> bool {
+    value.is_some_and(|value| value.trim().eq_ignore_ascii_case("true"))
+}
+
+/// The topic's settings in the plan of a start.
+fn settings_in(resource: &AlterConfigsResource) -> impl Iterator<Item = AlterableConfig> {
+    resource.configs.iter().filter_map(|config| {
+        let name = config.name.strip_prefix("config.").filter(|name| !EXCLUDED.contains(name))?;
+        Some(AlterableConfig { name: name.to_owned(), ..config.clone() })
+    })
+}
+
+fn excluded(topic: &str, key: &str) -> ApiError {
+    let text = format!("Topic '{topic}' cannot be mirrored into and have {key}=true.");
+    ApiError::new(ErrorCode::InvalidConfig, text)
+}
+
+/// Passes the records of changed settings on, unless they contradict a mirror.
+pub(super) fn check_settings(image: &Image, records: Vec<VersionedRecord>) -> Decided {
+    for (record, _) in &records {
+        // Such a setting of all brokers would name another owner of a link, whose rights the copier has.
+        if matches!(record, MetadataRecord::Config(it) if it.name.starts_with(mirrors::MIRROR)) {
+            return Err(invalid("The state of cluster mirrors is no setting."));
+        }
+        if let MetadataRecord::Config(config) = record
+            && config.resource_type == ResourceType::TOPIC.0
+            && EXCLUDED.contains(&config.name.as_str())
+            && is_on(config.value.as_deref())
+            && mirrors::is_mirrored(image, &config.resource_name)
+        {
+            return Err(excluded(&config.resource_name, &config.name));
+        }
+    }
+    Ok(records)
+}
+
+/// Refuses more partitions than the source has.
+pub(super) fn check_growth(image: &Image, topic: &str) -> Result<(), ApiError> {
+    match mirrors::is_mirrored(image, topic) {
+        true => Err(refused(format!("Topic '{topic}' is mirrored: add partitions at its source."))),
+        false => Ok(()),
+    }
+}
+
+fn decide_link(image: &Image, resource: &AlterConfigsResource, action: &str) -> Decided {
+    let name = resource.resource_name.as_str();
+    names::validate(name).map_err(|_| invalid("The name must be one that a topic could have."))?;
+    let before = mirrors::link(image, name);
+    let mut after = match action {
+        "create" => Link { name: name.to_owned(), ..Link::default() },
+        "alter" | "delete" => before.clone().ok_or_else(|| no_link(name))?,
+        _ => return Err(invalid("A cluster mirror is created, altered or deleted.")),
+    };
+    for config in resource.configs.iter().filter(|config| config.name != ACTION) {
+        match &config.value {
+            Some(value) => after.settings.insert(config.name.clone(), value.clone()),
+            None => after.settings.remove(&config.name),
+        };
+    }
+    if action == "delete" {
+        let is_live = |mirror: &Mirror| mirror.link == name && mirror.phase != Phase::Stopped;
+        if let Some((topic, _)) = mirrors::mirrors(image).find(|(_, mirror)| is_live(mirror)) {
+            let topic = &topic.name;
+            return Err(refused(format!("'{name}' still mirrors topic '{topic}': stop it first.")));
+        }
+        after.settings.clear();
+    } else {
+        let given: Vec<_> = resource.configs.iter().map(|config| config.name.as_str()).collect();
+        let change = || before.as_ref().map_or(Ok(()), |before| after.check_change(before, &given));
+        let checked = after.check().and_then(|()| after.check_effect(before.as_ref()));
+        let checked = checked.and_then(|()| change());
+        checked.map_err(|why| ApiError::new(ErrorCode::InvalidConfig, why))?;
+    }
+    if action == "create" && before.as_ref().is_some_and(|before| *before != after) {
+        let text = format!("The cluster mirror '{name}' exists already.");
+        return Err(ApiError::new(ErrorCode::DuplicateResource, text));
+    }
+    if before.is_none() && mirrors::links(image).len() >= LINKS_MAX {
+        return Err(refused(format!("A cluster has at most {LINKS_MAX} cluster mirrors.")));
+    }
+    let before = before.unwrap_or_default().settings;
+    let keys: BTreeSet<&String> = before.keys().chain(after.settings.keys()).collect();
+    let changed = keys.into_iter().filter(|key| before.get(*key) != after.settings.get(*key));
+    let record = |key: &String| set(mirrors::link_key(name, key), after.settings.get(key).cloned());
+    Ok(changed.map(record).collect())
+}
+
+/// Pauses, resumes, stops or recovers a topic.
+fn decide_phase(image: &Image, resource: &AlterConfigsResource, action: &str) -> Decided {
+    use Phase::{Draining, Mirroring, Paused, Sealing, Stopped};
+    let name = resource.resource_name.as_str();
+    let topic = image.topics.by_name(name).ok_or(ErrorCode::UnknownTopicOrPartition)?;
+    let before = mirrors::mirror_of(image, topic.id);
+    let before = before.ok_or_else(|| invalid(format!("Topic '{name}' is not mirrored.")))?;
+    let (mut after, mut records) = (before.clone(), Vec::new());
+    match (action, before.phase) {
+        ("pause", Mirroring | Paused) => after.phase = Paused,
+        ("resume", Mirroring | Paused | Draining) => {
+            after.phase = Mirroring;
+            records = change_all(image, topic, |stored| Stored { stop: None, ..stored });
+        }
+        ("stop", Mirroring | Paused | Draining) => after.phase = Draining,
+        ("stop-now", Mirroring | Paused | Draining) => after.phase = Sealing,
+        ("stop" | "stop-now", Sealing | Stopped) => {}
+        ("recover", Mirroring | Paused | Draining) => {
+            let truncate = is_on(entry_of(resource, TRUNCATE));
+            after.may_cut |= truncate;
+            records = change_all(image, topic, |stored| stored.recovered(truncate));
+        }
+        ("pause" | "resume" | "recover", phase) => {
+            let phase = phase.name();
+            return Err(invalid(format!("Cannot {action} topic '{name}': it is {phase}.")));
+        }
+        _ => return Err(invalid("A mirrored topic has no such action.")),
+    }
+    records.extend((after != before).then(|| set_mirror(topic.id, &after)));
+    Ok(records)
+}
+
+/// Stores the state that a partition's leader reports, and raises the leader epoch.
+fn decide_partition(
+    image: &Image,
+    (id, partition): (TopicId, PartitionId),
+    mirror: Mirror,
+    resource: &AlterConfigsResource,
+) -> Decided {
+    let phase = mirror.phase;
+    let known = image.topics.partition_by_id(id, partition);
+    let known = known.ok_or(ErrorCode::UnknownTopicOrPartition)?;
+    if known.leader_epoch != number::<LeaderEpoch>(resource, "leader.epoch")? {
+        return Err(ErrorCode::FencedLeaderEpoch.into());
+    }
+    let stored = Stored::decode(entry_of(resource, "state").unwrap_or_default());
+    let fits = match &stored.stop {
+        Some(stop) => phase == Phase::Sealing || (phase == Phase::Draining && !stop.is_sealed),
+        None => phase != Phase::Stopped,
+    };
+    let epoch_min: LeaderEpoch = number(resource, "epoch.min")?;
+    if !fits || epoch_min > EPOCH_MAX {
+        return Err(invalid("The report does not fit the topic's state."));
+    }
+    // A record of a change can only add one to the epoch. That of a whole partition replaces it.
+    let mut raised = known.clone();
+    raised.leader_epoch = known.leader_epoch.saturating_add(1).max(epoch_min);
+    raised.partition_epoch = known.partition_epoch.wrapping_add(1);
+    let version = image.features.metadata_version();
+    let elr = image.features.level(ELR_VERSION) >= 1;
+    let record = records::partition_record(&raised, id, partition, version, elr);
+    let mut records = vec![
+        set_stored(id, partition, &stored),
+        (MetadataRecord::Partition(record), version.partition_record_version()),
+    ];
+    // After an unclean election or a power failure, the leader may lack records that the source has confirmed. If it
+    // has more, a producer is still at work there.
+    let end = |stored: &Stored| stored.stop.as_ref().map(|stop| stop.at.offset);
+    if mirror.is_in_order && end(&stored) != end(&mirrors::stored(image, id, partition)) {
+        records.push(set_mirror(id, &Mirror { is_in_order: false, ..mirror }));
+    }
+    Ok(records)
+}
+
+impl Machine {
+    /// Decides on IncrementalAlterConfigs, which carries the changes of mirrors too.
+    pub(super) fn alter_settings(
+        &mut self,
+        request: &IncrementalAlterConfigsRequest,
+        is_direct: bool,
+        permits: Permits<'_>,
+    ) -> Decision<IncrementalAlterConfigsResponse> {
+        match request.resources.iter().any(|one| is_of_mirrors(one.resource_type)) {
+            true => self.alter_mirrors(request, permits),
+            false => configs::incremental_alter(self.image(), &self.config, request, is_direct),
+        }
+    }
+
+    fn alter_mirrors(
+        &mut self,
+        request: &IncrementalAlterConfigsRequest,
+        permits: Permits<'_>,
+    ) -> Decision<IncrementalAlterConfigsResponse> {
+        // All are decided on the same state, so none may depend on another.
+        let all = &request.resources;
+        let are = |kind: i8, max: usize| {
+            all.len() <= max && all.iter().all(|one| one.resource_type == kind)
+        };
+        let (are_reports, are_topics) = (are(REPORT, REPORTS_MAX), are(TOPIC, TOPICS_MAX));
+        let (mut records, mut responses, mut seen) = (Vec::new(), Vec::new(), BTreeSet::new());
+        for resource in all {
+            let fits = all.len() == 1 || are_reports || are_topics && records.len() < RECORDS_MAX;
+            // Two new topics whose names differ only in this would collide.
+            let decided = match fits && seen.insert(resource.resource_name.replace('.', "_")) {
+                true => self.decide_mirror(resource, permits),
+                false => Err(invalid(SEND_ALONE)),
+            };
+            let (error_code, error_message) =
+                code_and_message(&decided.map(|new| records.extend(new)));
+            responses.push(AlterConfigsResourceResponse {
+                error_code,
+                error_message,
+                resource_type: resource.resource_type,
+                resource_name: resource.resource_name.clone(),
+                ..Default::default()
+            });
+        }
+        if request.validate_only {
+            records.clear();
+        }
+        let response = IncrementalAlterConfigsResponse { responses, ..Default::default() };
+        Decision::atomic(records, response)
+    }
+
+    fn decide_mirror(&mut self, resource: &AlterConfigsResource, permits: Permits<'_>) -> Decided {
+        let action = entry_of(resource, ACTION).unwrap_or_default();
+        match resource.resource_type {
+            LINK => decide_link(self.image(), resource, action),
+            TOPIC if action == "start" => self.start_mirror(resource, permits),
+            TOPIC => decide_phase(self.image(), resource, action),
+            REPORT => self.decide_report(resource, action, permits),
+            _ => Err(invalid("This kind of resource cannot be changed.")),
+        }
+    }
+
+    /// The broker has asked the source, and has added the plan.
+    fn start_mirror(&mut self, resource: &AlterConfigsResource, permits: Permits<'_>) -> Decided {
+        let name = resource.resource_name.as_str();
+        let plan = entry_of(resource, "plan").and_then(Mirror::decode);
+        let plan = plan.ok_or_else(|| invalid("Only a broker can start a mirror."))?;
+        let may_cut = is_on(entry_of(resource, TRUNCATE));
+        let mirror = Mirror { phase: Phase::Mirroring, may_cut, is_in_order: false, ..plan };
+        mirrors::link(self.image(), &mirror.link).ok_or_else(|| no_link(&mirror.link))?;
+        if mirror.source_cluster.len() > CLUSTER_ID_BYTES_MAX {
+            return Err(invalid("The id of the source's cluster is too long."));
+        }
+        // The remote log metadata too, which brokers write as clients do.
+        if name.starts_with("__") {
+            return Err(invalid(format!("The internal topic '{name}' cannot be mirrored.")));
+        }
+        let planned_for = entry_of(resource, "topic.id").and_then(|id| id.parse::<TopicId>().ok());
+        let Some(topic) = self.topic(name).map(Arc::clone) else {
+            // The plan for a topic that has been deleted since lacks the source's settings.
+            return match planned_for.is_some_and(|id| !id.is_zero()) {
+                true => Err(just_changed(name)),
+                false => self.create_mirrored(resource, &mirror, permits),
+            };
+        };
+        let image = self.image();
+        let known = mirrors::mirror_of(image, topic.id);
+        match &known {
+            Some(known) if known.phase == Phase::Mirroring && known.link == mirror.link => {
+                let is_same = known.source_cluster == mirror.source_cluster
+                    && (known.source_topic.is_zero() || known.source_topic == mirror.source_topic);
+                let text = "is mirrored from another topic of that name: stop it at once first";
+                return match is_same {
+                    true => Ok(Vec::new()),
+                    false => Err(refused(format!("Topic '{name}' {text}."))),
+                };
+            }
+            Some(known) if known.phase != Phase::Stopped => {
+                let (link, phase) = (&known.link, known.phase.name());
+                return Err(refused(format!("Topic '{name}' is {phase}, from '{link}'.")));
+            }
+            _ => {}
+        }
+        let is_outdated = known.is_some_and(|known| known.generation >= mirror.generation);
+        if is_outdated || planned_for != Some(topic.id) {
+            return Err(just_changed(name));
+        }
+        let is_set = |key: &&str| is_on(image.configs.value(ResourceType::TOPIC, name, key));
+        if let Some(key) = EXCLUDED.into_iter().find(is_set) {
+            return Err(excluded(name, key));
+        }
+        let mut planned = resource.configs.iter().filter(|config| config.name == "partition");
+        let mut records = self.planned_settings(resource)?;
+        records.push(set_mirror(topic.id, &mirror));
+        for (partition, _) in topic.partitions.iter() {
+            let text = planned.next().and_then(|config| config.value.as_deref());
+            let stored = Stored::decode(text.unwrap_or_default()).planned();
+            if stored.keep.is_none() {
+                return Err(just_changed(name));
+            }
+            records.push(set_stored(topic.id, partition, &stored));
+            let cut = stored.keep.map(|keep| keep.offset.to_string());
+            records.push(set(mirrors::cut_key(topic.id, partition), cut));
+        }
+        Ok(records)
+    }
+
+    /// The records for the settings that an existing topic must have before the source's records arrive.
+    fn planned_settings(&self, resource: &AlterConfigsResource) -> Decided {
+        let resource = AlterConfigsResource {
+            resource_type: ResourceType::TOPIC.0,
+            resource_name: resource.resource_name.clone(),
+            configs: settings_in(resource).collect(),
+            ..Default::default()
+        };
+        if resource.configs.is_empty() {
+            return Ok(Vec::new());
+        }
+        let request =
+            IncrementalAlterConfigsRequest { resources: vec![resource], ..Default::default() };
+        let decision = configs::incremental_alter(self.image(), &self.config, &request, false);
+        match decision.reply.responses.into_iter().find(|one| one.error_code != 0) {
+            Some(one) => {
+                Err(ApiError { code: ErrorCode::InvalidConfig, message: one.error_message })
+            }
+            None => Ok(decision.records),
+        }
+    }
+
+    /// Creates the topic together with its state, so that it never accepts a write.
+    fn create_mirrored(
+        &mut self,
+        resource: &AlterConfigsResource,
+        mirror: &Mirror,
+        permits: Permits<'_>,
+    ) -> Decided {
+        let configs = settings_in(resource).map(|AlterableConfig { name, value, .. }| {
+            CreatableTopicConfig { name, value, ..Default::default() }
+        });
+        let topic = CreatableTopic {
+            name: resource.resource_name.clone(),
+            num_partitions: number(resource, "partitions")?,
+            replication_factor: number(resource, "replication.factor")?,
+            configs: configs.collect(),
+            ..Default::default()
+        };
+        let request = CreateTopicsRequest { topics: vec![topic], ..Default::default() };
+        let Decision { mut records, reply, .. } = self.create_topics(&request, permits);
+        let created = reply.topics.into_iter().next().ok_or(ErrorCode::UnknownServerError)?;
+        match ErrorCode::from_code(created.error_code).unwrap_or(ErrorCode::UnknownServerError) {
+            ErrorCode::None => records.push(set_mirror(created.topic_id, mirror)),
+            code => return Err(ApiError { code, message: created.error_message }),
+        }
+        Ok(records)
+    }
+
+    fn decide_report(
+        &mut self,
+        resource: &AlterConfigsResource,
+        action: &str,
+        permits: Permits<'_>,
+    ) -> Decided {
+        let name = resource.resource_name.as_str();
+        let (id, partition) = name.split_once(':').unwrap_or((name, ""));
+        let topic = id.parse().ok().and_then(|id| self.topic_by_id(id)).map(Arc::clone);
+        let (topic, image) = (topic.ok_or(ErrorCode::UnknownTopicId)?, self.image());
+        let mirror = mirrors::mirror_of(image, topic.id).ok_or(ErrorCode::UnknownTopicId)?;
+        if let Ok(partition) = partition.parse() {
+            return decide_partition(image, (topic.id, partition), mirror, resource);
+        }
+        if action == "confirm" {
+            // A copier asks before it writes: its broker's metadata may be old.
+            let known = entry_of(resource, "state").and_then(Mirror::decode);
+            return match known == Some(mirror) {
+                true => Ok(Vec::new()),
+                false => Err(just_changed(&topic.name)),
+            };
+        }
+        let stored = mirrors::all_stored(image, &topic);
+        let stops: Option<Vec<_>> = stored.into_iter().map(|(_, stored)| stored.stop).collect();
+        match (action, mirror.phase, stops) {
+            ("grow", Phase::Mirroring | Phase::Draining, _) => {
+                let (name, count) = (topic.name.to_string(), number(resource, "partitions")?);
+                let more =
+                    CreatePartitionsTopic { name, count, assignments: None, ..Default::default() };
+                match count <= 100_000 {
+                    true => self.grow(&more, permits),
+                    false => Err(invalid("The source has too many partitions.")),
+                }
+            }
+            ("rewound", ..) if number::<i64>(resource, "generation")? == mirror.generation => {
+                let numbers = topic.partitions.iter().map(|(partition, _)| partition);
+                let cut = numbers.filter(|it| mirrors::cut(image, topic.id, *it).is_some());
+                Ok(cut.map(|it| set(mirrors::cut_key(topic.id, it), None)).collect())
+            }
+            ("reopen", Phase::Draining, _) => {
+                Ok(change_all(image, &topic, |stored| Stored { stop: None, ..stored }))
+            }
+            ("seal", Phase::Draining, Some(stops)) => {
+                // The source has confirmed these ends, and not those of a stop that was asked for since.
+                let sum = stops.iter().fold(0, |sum: i64, stop| sum.wrapping_add(stop.at.offset));
+                if sum != number::<i64>(resource, "ends")? {
+                    return Err(invalid("The ends have moved."));
+                }
+                let sealing = Mirror { phase: Phase::Sealing, is_in_order: true, ..mirror };
+                Ok(vec![set_mirror(topic.id, &sealing)])
+            }
+            ("finish", Phase::Sealing, Some(stops)) if stops.iter().all(|stop| stop.is_sealed) => {
+                Ok(vec![set_mirror(topic.id, &Mirror { phase: Phase::Stopped, ..mirror })])
+            }
+            _ => Err(invalid("The report does not fit the topic's state.")),
+        }
+    }
+}

@@ -1,0 +1,85 @@
+//! The quorum as the controller sees it: a log that it appends to, and voters that change. Only the interface.
+
+use std::collections::BTreeMap;
+
+use tokio::sync::oneshot;
+
+use vltava_protocol::error::{ApiError, ErrorCode};
+use vltava_protocol::types::{LeaderEpoch, NodeId, Offset};
+use vltava_raft::Quorum;
+use vltava_raft::events::{QuorumEvent, VersionedRecord};
+use vltava_raft::presence::Link;
+use vltava_runtime::supervision::Port;
+
+/// The result of an append when it is committed, or the error.
+pub type Committed = oneshot::Receiver<Result<Offset, ErrorCode>>;
+
+/// The quorum, as far as the controller uses it.
+pub trait Proposer: Send + Sync {
+    /// The links to other nodes.
+    fn links(&self) -> BTreeMap<NodeId, Link> {
+        BTreeMap::new()
+    }
+
+    /// Sends the log to `port`, beginning with a loaded state. The subscription has a fixed name, so that a new life of
+    /// the controller replaces the old one's.
+    fn subscribe(&self, port: Port<QuorumEvent>);
+
+    /// The level of `kraft.version`.
+    fn kraft_version(&self) -> i16;
+
+    /// Whether that level can rise to `level`.
+    fn check_upgrade(&self, level: i16) -> Result<(), ApiError>;
+
+    /// Writes the voters that have changed, or with `upgrade` those of the configuration, as `propose` writes batches.
+    /// They take up [`voters_len`](vltava_raft::control::voters_len) offsets.
+    fn write_voters(&self, epoch: LeaderEpoch, first: Offset, upgrade: bool) -> Committed;
+
+    /// Has another node lead.
+    fn resign(&self);
+
+    /// Appends `batches`, each atomic, if this node leads in `epoch` and the next offset of the log is `first`. Returns
+    /// at once. The receiver gets the result when all batches are committed, or the error. Calls take effect in their
+    /// order.
+    fn propose(
+        &self,
+        epoch: LeaderEpoch,
+        first: Offset,
+        batches: Vec<Vec<VersionedRecord>>,
+    ) -> Committed;
+}
+
+impl Proposer for Quorum {
+    fn links(&self) -> BTreeMap<NodeId, Link> {
+        self.presence().links()
+    }
+
+    fn subscribe(&self, port: Port<QuorumEvent>) {
+        Self::subscribe(self, "controller", port);
+    }
+
+    fn kraft_version(&self) -> i16 {
+        Self::kraft_version(self)
+    }
+
+    fn check_upgrade(&self, level: i16) -> Result<(), ApiError> {
+        Self::check_upgrade(self, level)
+    }
+
+    fn write_voters(&self, epoch: LeaderEpoch, first: Offset, upgrade: bool) -> Committed {
+        Self::write_voters(self, epoch, Some(first), upgrade)
+    }
+
+    fn resign(&self) {
+        Self::resign(self);
+    }
+
+    fn propose(
+        &self,
+        epoch: LeaderEpoch,
+        first: Offset,
+        batches: Vec<Vec<VersionedRecord>>,
+    ) -> Committed {
+        Self::propose(self, epoch, Some(first), batches)
+    }
+}

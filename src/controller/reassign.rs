@@ -1,0 +1,169 @@
+//! AlterPartitionReassignments (KIP-455): adds new replicas beside the old ones, or cancels that. `elections` ends a
+//! reassignment when the new replicas are in sync.
+//!
+//! ```text
+//! replicas [1 2 3] → [3 4 5]:   replicas [3 4 5 1 2]  adding [4 5]  removing [1 2]     until 4 and 5 are in sync
+//! ```
+//!
+//! The request does not wait for the end. A reassignment is part of the partition's record, and so outlives the
+//! controller that began it. A new target replaces the old one, starting from the current replicas.
+
+use std::collections::HashSet;
+
+use crate::elections::{Change, Election};
+use crate::machine::Machine;
+use crate::requests::Decision;
+use vltava_metadata::topics::{PartitionRegistration, TopicImage};
+use vltava_protocol::error::{ApiError, ErrorCode};
+use vltava_protocol::types::NodeId;
+use vltava_protocol::wire::messages::alter_partition_reassignments::{
+    AlterPartitionReassignmentsRequest, AlterPartitionReassignmentsResponse, ReassignablePartition,
+    ReassignablePartitionResponse, ReassignableTopicResponse,
+};
+use vltava_raft::events::VersionedRecord;
+
+impl Machine {
+    /// Begins or cancels reassignments; each partition has its own result.
+    pub(crate) fn alter_partition_reassignments(
+        &self,
+        request: &AlterPartitionReassignmentsRequest,
+    ) -> Decision<AlterPartitionReassignmentsResponse> {
+        let allows_factor = request.allow_replication_factor_change;
+        let mut records = Vec::new();
+        let mut responses = Vec::new();
+        // Two changes of one partition would both start from its present state, and their records would mix.
+        let mut seen = HashSet::new();
+        for topic in &request.topics {
+            let found = self.topic(&topic.name);
+            let each = topic.partitions.iter().map(|wanted| {
+                let is_first = seen.insert((&*topic.name, wanted.partition_index));
+                let outcome = match found {
+                    _ if !is_first => Err(ApiError::new(
+                        ErrorCode::InvalidRequest,
+                        "The request names the partition twice.",
+                    )),
+                    Some(found) => self.reassign(found, wanted, allows_factor),
+                    None => Err(unknown()),
+                };
+                let outcome = outcome.map(|record| records.extend(record));
+                result_of(wanted.partition_index, outcome)
+            });
+            let partitions = each.collect();
+            let name = topic.name.clone();
+            responses.push(ReassignableTopicResponse { name, partitions, ..Default::default() });
+        }
+        Decision::of(
+            records,
+            AlterPartitionReassignmentsResponse {
+                allow_replication_factor_change: allows_factor,
+                error_message: None,
+                responses,
+                ..Default::default()
+            },
+        )
+    }
+
+    /// The record that begins, changes or cancels one reassignment; none if nothing changes.
+    fn reassign(
+        &self,
+        topic: &TopicImage,
+        wanted: &ReassignablePartition,
+        allows_factor: bool,
+    ) -> Result<Option<VersionedRecord>, ApiError> {
+        let index = wanted.partition_index;
+        let partition = topic.partition(index).ok_or_else(unknown)?;
+        if let Some(target) = &wanted.replicas {
+            self.check_assignment(target, None)?;
+            check_factor(partition, target, allows_factor)?;
+        }
+        let mut change = self.change(topic, index, partition, |node| self.serves(node, partition));
+        match &wanted.replicas {
+            Some(target) => begin(&mut change, partition, target),
+            None => self.cancel(&mut change, &topic.name, partition)?,
+        }
+        Ok(change.build().map(|record| self.change_record(record)))
+    }
+
+    /// Removes the replicas that a reassignment added.
+    fn cancel(
+        &self,
+        change: &mut Change<'_>,
+        topic: &str,
+        partition: &PartitionRegistration,
+    ) -> Result<(), ApiError> {
+        if !partition.is_reassigning() {
+            return Err(ErrorCode::NoReassignmentInProgress.into());
+        }
+        let old = |list: &[NodeId]| without(list, &partition.adding_replicas);
+        change.isr = old(&partition.isr);
+        change.replicas = old(&partition.replicas);
+        if change.isr.is_empty() {
+            // None of the remaining replicas is in sync. An empty in-sync set would leave the partition without a
+            // leader for good, so the first replica joins it, even if it lacks data.
+            change.isr = change.replicas.first().copied().into_iter().collect();
+            let serves = change.replicas.iter().any(|node| self.serves(*node, partition));
+            if !serves || !self.is_unclean_election_enabled(topic) {
+                return Err(ApiError::new(
+                    ErrorCode::InvalidReplicaAssignment,
+                    "The reassignment cannot be cancelled: no replica of before is in sync.",
+                ));
+            }
+            change.election = Election::Unclean;
+        }
+        change.adding.clear();
+        change.removing.clear();
+        Ok(())
+    }
+}
+
+/// Starts towards `target`. Until it is reached, the removed replicas stay in the list, after the new ones.
+fn begin(change: &mut Change<'_>, partition: &PartitionRegistration, target: &[NodeId]) {
+    let mut removing = without(&partition.replicas, target);
+    removing.sort_unstable();
+    let mut adding = without(target, &partition.replicas);
+    adding.sort_unstable();
+    change.replicas = [target, &removing].concat();
+    debug_assert!(
+        without(&partition.replicas, &change.replicas).is_empty(),
+        "a replica goes before those that come have its data: {:?} of {:?}",
+        change.replicas,
+        partition.replicas
+    );
+    change.adding = adding;
+    change.removing = removing;
+}
+
+fn without(list: &[NodeId], those: &[NodeId]) -> Vec<NodeId> {
+    list.iter().copied().filter(|node| !those.contains(node)).collect()
+}
+
+/// During a reassignment, the replication factor is that of the target.
+fn check_factor(
+    partition: &PartitionRegistration,
+    target: &[NodeId],
+    allows_factor: bool,
+) -> Result<(), ApiError> {
+    let current = without(&partition.replicas, &partition.removing_replicas).len();
+    if allows_factor || current == target.len() {
+        return Ok(());
+    }
+    let text = format!("The replication factor is changed from {current} to {}", target.len());
+    Err(ApiError::new(ErrorCode::InvalidReplicationFactor, text))
+}
+
+fn unknown() -> ApiError {
+    ApiError::new(ErrorCode::UnknownTopicOrPartition, ErrorCode::UnknownTopicOrPartition.message())
+}
+
+fn result_of(partition_index: i32, outcome: Result<(), ApiError>) -> ReassignablePartitionResponse {
+    let (code, error_message) = match outcome {
+        Ok(()) => (ErrorCode::None, None),
+        Err(error) => (error.code, Some(error.text().to_owned())),
+    };
+    ReassignablePartitionResponse {
+        partition_index,
+        error_code: code.code(),
+        error_message,
+        ..Default::default()
+    }
+}

@@ -1,0 +1,351 @@
+//! Registers and unregisters brokers and controllers (KIP-631, KIP-919, KIP-1312).
+//!
+//! A registration begins a life of the broker. It gets an epoch that no other life of any broker has, and cleans up
+//! after the previous life. `brokers` handles the rest of the life.
+
+use std::collections::BTreeSet;
+
+use crate::brokers::Happening;
+use crate::machine::Machine;
+use crate::requests::Decision;
+use vltava_client::identity;
+use vltava_config::{DISKLESS_ENABLE, is_true};
+use vltava_metadata::configs::ResourceType;
+use vltava_metadata::features::METADATA_VERSION;
+use vltava_metadata::mirrors;
+use vltava_metadata::topics::is_reserved;
+use vltava_protocol::error::{ApiError, ErrorCode};
+use vltava_protocol::types::{Millis, Uuid};
+use vltava_protocol::wire::codec::UnknownTags;
+use vltava_protocol::wire::messages::broker_registration::{
+    self, BrokerRegistrationRequest, BrokerRegistrationResponse, Feature,
+};
+use vltava_protocol::wire::messages::controller_registration::{
+    self, ControllerRegistrationRequest, ControllerRegistrationResponse,
+};
+use vltava_protocol::wire::messages::unregister_broker::{
+    UnregisterBrokerRequest, UnregisterBrokerResponse,
+};
+use vltava_protocol::wire::messages::unregister_controller::{
+    UnregisterControllerRequest, UnregisterControllerResponse,
+};
+use vltava_protocol::wire::stored::metadata::{
+    BrokerEndpoint, BrokerFeature, ControllerEndpoint, ControllerFeature, MetadataRecord,
+    RegisterBrokerRecord, RegisterControllerRecord, UnregisterBrokerRecord,
+    UnregisterControllerRecord,
+};
+use vltava_raft::events::VersionedRecord;
+
+impl Machine {
+    /// Accepts or refuses a broker's registration.
+    pub(crate) fn register_broker(
+        &mut self,
+        request: &BrokerRegistrationRequest,
+        version: i16,
+        now: Millis,
+    ) -> Decision<BrokerRegistrationResponse> {
+        match self.registered(request, version, now) {
+            Ok((broker_epoch, records)) => Decision::of(
+                records,
+                BrokerRegistrationResponse { broker_epoch, ..Default::default() },
+            ),
+            Err(error) => {
+                tracing::info!(broker = request.broker_id, %error, "broker registration refused");
+                Decision::reply(BrokerRegistrationResponse {
+                    error_code: error.code.code(),
+                    ..Default::default()
+                })
+            }
+        }
+    }
+
+    fn registered(
+        &mut self,
+        request: &BrokerRegistrationRequest,
+        version: i16,
+        now: Millis,
+    ) -> Result<(i64, Vec<VersionedRecord>), ApiError> {
+        self.check_registration(request, now)?;
+        let id = request.broker_id;
+        let existing = self.broker(id).map(|broker| (broker.incarnation_id, broker.epoch));
+        let mut record = RegisterBrokerRecord {
+            broker_id: id,
+            incarnation_id: request.incarnation_id,
+            rack: request.rack.clone(),
+            end_points: request.listeners.iter().map(broker_endpoint).collect(),
+            features: request.features.iter().map(broker_feature).collect(),
+            fenced: true,
+            ..Default::default()
+        };
+        if self.image().features.metadata_version().is_directory_assignment_supported() {
+            record.log_dirs = request.log_dirs.clone();
+        }
+        let mut records = Vec::new();
+        match self.broker(id).filter(|broker| broker.incarnation_id == request.incarnation_id) {
+            Some(same) => {
+                record.fenced = same.fenced;
+                record.in_controlled_shutdown = same.in_controlled_shutdown;
+                record.broker_epoch = same.epoch;
+            }
+            None => {
+                // A broker that stopped cleanly stored its epoch on its disk, and registers with it (KIP-966). Then
+                // everything that it had acknowledged was synced. No request can contain the epoch −2.
+                let known_epoch = existing.map_or(-2, |(_, epoch)| epoch);
+                // A directory that is gone has taken its records along.
+                let has_all = self.broker(id).is_none_or(|broker| {
+                    broker.log_dirs.iter().all(|dir| request.log_dirs.contains(dir))
+                });
+                let clean = version >= 3 && known_epoch == request.previous_broker_epoch && has_all;
+                self.broker_shut_down(id, clean, &mut records);
+                // The offset of the first of these records, which no other registration has.
+                record.broker_epoch = self.next_offset;
+                self.heartbeats.remove(id);
+            }
+        }
+        self.heartbeats.register(id, record.fenced);
+        let broker_epoch = record.broker_epoch;
+        // The registration comes last: if the batches before it are the only ones that survive, the broker registers
+        // again, and all of this is repeated.
+        records.push((
+            MetadataRecord::RegisterBroker(record),
+            self.image().features.metadata_version().register_broker_record_version(),
+        ));
+        Ok((broker_epoch, records))
+    }
+
+    /// Checks whether a broker may register: it belongs to this cluster, no live broker has its id, and it supports the
+    /// features in use.
+    fn check_registration(
+        &self,
+        request: &BrokerRegistrationRequest,
+        now: Millis,
+    ) -> Result<(), ApiError> {
+        let cluster_id = &self.settings.cluster_id;
+        if *cluster_id != request.cluster_id {
+            let text = format!(
+                "Expected cluster ID {cluster_id}, but got cluster ID {}",
+                request.cluster_id
+            );
+            return Err(ApiError::new(ErrorCode::InconsistentClusterId, text));
+        }
+        // The previous life ends with its session. Until then, a second process with the same id is a mistake of the
+        // operator.
+        if let Some(existing) = self.broker(request.broker_id) {
+            let alive = self.heartbeats.has_valid_session(request.broker_id, existing.epoch, now);
+            if alive && existing.incarnation_id != request.incarnation_id {
+                let text = "Another broker is registered with that broker id. If the broker was recently restarted \
+                            this should self-resolve once the heartbeat manager expires the broker's session.";
+                return Err(ApiError::new(ErrorCode::DuplicateBrokerRegistration, text));
+            }
+        }
+        if request.is_migrating_zk_broker {
+            let text = "Controller does not support registering ZK brokers.";
+            return Err(ApiError::new(ErrorCode::BrokerIdNotRegistered, text));
+        }
+        if self.image().features.metadata_version().is_directory_assignment_supported() {
+            self.check_directories(request)?;
+        }
+        self.check_features(&request.features)?;
+        self.check_software(&request.unknown_tags)
+    }
+
+    /// Keeps Kafka's nodes out while a topic needs Vltava: they would accept writes to a mirrored topic, and serve the
+    /// references of a diskless one as records. `tags` are those of a registration.
+    fn check_software(&self, tags: &UnknownTags) -> Result<(), ApiError> {
+        if identity::is_marked(tags) {
+            return Ok(());
+        }
+        let image = self.image();
+        for topic in image.topics.iter() {
+            let name = &*topic.name;
+            let diskless = image.configs.value(ResourceType::TOPIC, name, DISKLESS_ENABLE);
+            let why = if diskless.is_some_and(is_true) {
+                "is diskless. Copy it into an ordinary topic, and delete it"
+            } else if mirrors::is_mirrored(image, name) {
+                "is mirrored. Stop its mirror"
+            } else {
+                continue;
+            };
+            let text = format!(
+                "A node of Apache Kafka, or of an earlier Vltava, cannot join while topic '{name}' {why}."
+            );
+            return Err(ApiError::new(ErrorCode::UnsupportedVersion, text));
+        }
+        Ok(())
+    }
+
+    fn check_directories(&self, request: &BrokerRegistrationRequest) -> Result<(), ApiError> {
+        let invalid = |text: String| Err(ApiError::new(ErrorCode::InvalidRegistration, text));
+        if request.log_dirs.is_empty() {
+            return invalid("No directories specified in request".to_owned());
+        }
+        if request.log_dirs.iter().any(is_reserved) {
+            return invalid("Reserved directory ID in request".to_owned());
+        }
+        let distinct: BTreeSet<&Uuid> = request.log_dirs.iter().collect();
+        if distinct.len() != request.log_dirs.len() {
+            return invalid("Duplicate directory ID in request".to_owned());
+        }
+        // The disk was probably copied. Two brokers would hold the same replica.
+        for other in self.brokers().filter(|broker| broker.id != request.broker_id) {
+            if let Some(directory) =
+                other.log_dirs.iter().find(|directory| distinct.contains(directory))
+            {
+                return invalid(format!(
+                    "Broker {} is already registered with directory {directory}",
+                    other.id
+                ));
+            }
+        }
+        Ok(())
+    }
+
+    /// A broker must support the cluster's level of every feature.
+    fn check_features(&self, features: &[Feature]) -> Result<(), ApiError> {
+        let unsupported = |name: &str, level: i16, min: i16, max: i16| {
+            let text = format!(
+                "Unable to register because the broker does not support finalized version {level} of {name}. The \
+                 broker wants a version between {min} and {max}, inclusive."
+            );
+            ApiError::new(ErrorCode::UnsupportedVersion, text)
+        };
+        for feature in features {
+            let level = self.image().features.level(&feature.name);
+            if !(feature.min_supported_version..=feature.max_supported_version).contains(&level) {
+                let (min, max) = (feature.min_supported_version, feature.max_supported_version);
+                return Err(unsupported(&feature.name, level, min, max));
+            }
+        }
+        if !features.iter().any(|feature| feature.name == METADATA_VERSION) {
+            let text = "Request features do not contain 'metadata.version'";
+            return Err(ApiError::new(ErrorCode::InvalidRegistration, text));
+        }
+        // A feature that the broker does not name is supported at level 0 only.
+        for (name, level) in self.image().features.iter() {
+            if level != 0 && !features.iter().any(|feature| feature.name == name) {
+                return Err(unsupported(name, level, 0, 0));
+            }
+        }
+        Ok(())
+    }
+
+    /// Removes a broker that will not come back.
+    pub(crate) fn unregister_broker(
+        &self,
+        request: &UnregisterBrokerRequest,
+    ) -> Decision<UnregisterBrokerResponse> {
+        let id = request.broker_id;
+        let Some(broker_epoch) = self.broker(id).map(|broker| broker.epoch) else {
+            return Decision::reply(UnregisterBrokerResponse {
+                error_code: ErrorCode::BrokerIdNotRegistered.code(),
+                error_message: Some(format!("Broker ID {id} is not currently registered")),
+                ..Default::default()
+            });
+        };
+        let mut records = Vec::new();
+        // The broker's data is lost to the cluster, so its replicas are neither in sync nor eligible.
+        let happening = Happening { unclean: Some(id), ..Happening::default() };
+        self.update_partitions(self.index.in_sync_on(id), happening, &mut records);
+        self.update_partitions(self.index.eligible_on(id), happening, &mut records);
+        let record = UnregisterBrokerRecord { broker_id: id, broker_epoch, ..Default::default() };
+        records.push((MetadataRecord::UnregisterBroker(record), 0));
+        Decision::of(records, UnregisterBrokerResponse::default())
+    }
+
+    /// Accepts a controller's registration.
+    pub(crate) fn register_controller(
+        &self,
+        request: &ControllerRegistrationRequest,
+    ) -> Decision<ControllerRegistrationResponse> {
+        if !self.image().features.metadata_version().is_controller_registration_supported() {
+            let text =
+                "The current MetadataVersion is too old to support controller registrations.";
+            return Decision::reply(ControllerRegistrationResponse {
+                error_code: ErrorCode::UnsupportedVersion.code(),
+                error_message: Some(text.to_owned()),
+                ..Default::default()
+            });
+        }
+        // This tells the operator. It cannot keep a voter out of the quorum.
+        if let Err(error) = self.check_software(&request.unknown_tags) {
+            tracing::info!(controller = request.controller_id, %error, "controller registration refused");
+            return Decision::reply(ControllerRegistrationResponse {
+                error_code: error.code.code(),
+                error_message: error.message,
+                ..Default::default()
+            });
+        }
+        let endpoint = |listener: &controller_registration::Listener| ControllerEndpoint {
+            name: listener.name.clone(),
+            host: listener.host.clone(),
+            port: listener.port,
+            security_protocol: listener.security_protocol,
+            ..Default::default()
+        };
+        let feature = |feature: &controller_registration::Feature| ControllerFeature {
+            name: feature.name.clone(),
+            min_supported_version: feature.min_supported_version,
+            max_supported_version: feature.max_supported_version,
+            ..Default::default()
+        };
+        let record = RegisterControllerRecord {
+            controller_id: request.controller_id,
+            incarnation_id: request.incarnation_id,
+            end_points: request.listeners.iter().map(endpoint).collect(),
+            features: request.features.iter().map(feature).collect(),
+            ..Default::default()
+        };
+        let records = vec![(MetadataRecord::RegisterController(record), 0)];
+        Decision::atomic(records, ControllerRegistrationResponse::default())
+    }
+
+    /// Removes a controller that will not come back. One that runs registers again.
+    pub(crate) fn unregister_controller(
+        &self,
+        request: &UnregisterControllerRequest,
+    ) -> Decision<UnregisterControllerResponse> {
+        let refuse = |code: ErrorCode, text: String| {
+            Decision::reply(UnregisterControllerResponse {
+                error_code: code.code(),
+                error_message: Some(text),
+                ..Default::default()
+            })
+        };
+        let controller_id = request.controller_id;
+        if controller_id == self.settings.node_id {
+            let text = "Controller cannot unregister itself while it is active.";
+            return refuse(ErrorCode::InvalidRequest, text.to_owned());
+        }
+        if !self.image().features.metadata_version().is_controller_unregistration_supported() {
+            let text =
+                "The current MetadataVersion is too old to support controller unregistration.";
+            return refuse(ErrorCode::UnsupportedVersion, text.to_owned());
+        }
+        if !self.image().cluster.controllers.contains_key(&controller_id) {
+            let text = format!("Controller ID {controller_id} is not currently registered.");
+            return refuse(ErrorCode::ControllerIdNotRegistered, text);
+        }
+        let record = UnregisterControllerRecord { controller_id, ..Default::default() };
+        let records = vec![(MetadataRecord::UnregisterController(record), 0)];
+        Decision::atomic(records, UnregisterControllerResponse::default())
+    }
+}
+
+fn broker_endpoint(listener: &broker_registration::Listener) -> BrokerEndpoint {
+    BrokerEndpoint {
+        name: listener.name.clone(),
+        host: listener.host.clone(),
+        port: listener.port,
+        security_protocol: listener.security_protocol,
+        ..Default::default()
+    }
+}
+
+fn broker_feature(feature: &Feature) -> BrokerFeature {
+    BrokerFeature {
+        name: feature.name.clone(),
+        min_supported_version: feature.min_supported_version,
+        max_supported_version: feature.max_supported_version,
+        ..Default::default()
+    }
+}

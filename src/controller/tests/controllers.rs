@@ -1,0 +1,78 @@
+//! Controllers register, and those that will not return are unregistered (KIP-919, KIP-1312).
+
+use super::*;
+use vltava_protocol::error::ErrorCode;
+use vltava_protocol::wire::messages::controller_registration::{
+    self, ControllerRegistrationRequest,
+};
+use vltava_protocol::wire::messages::unregister_controller::UnregisterControllerRequest;
+use vltava_protocol::wire::messages::update_features::{FeatureUpdateKey, UpdateFeaturesRequest};
+use vltava_protocol::wire::stored::metadata::UnregisterControllerRecord;
+
+#[test]
+fn a_controller_that_is_gone_is_unregistered() {
+    let mut cluster = Cluster::new(1);
+    cluster.activate(false);
+    for controller_id in [1, 2] {
+        let request = ControllerRegistrationRequest { controller_id, ..Default::default() };
+        cluster.decide(ControllerRequest::ControllerRegistration(request), 0);
+    }
+    let mut unregister = |controller_id| {
+        let request = UnregisterControllerRequest { controller_id, ..Default::default() };
+        let decision = cluster.decide(ControllerRequest::UnregisterController(request), 0);
+        let ControllerReply::UnregisterController(reply) = decision.reply else { panic!() };
+        (ErrorCode::from_code(reply.error_code).unwrap(), decision.records)
+    };
+    assert_eq!(unregister(1), (ErrorCode::InvalidRequest, vec![]), "it is the active one");
+    let record = UnregisterControllerRecord { controller_id: 2, ..Default::default() };
+    let records = vec![(MetadataRecord::UnregisterController(record), 0)];
+    assert_eq!(unregister(2), (ErrorCode::None, records));
+    assert_eq!(unregister(2), (ErrorCode::ControllerIdNotRegistered, vec![]));
+    assert_eq!(cluster.machine.image().cluster.controllers.keys().collect::<Vec<_>>(), [&1]);
+
+    cluster.take(vec![feature(METADATA_VERSION, 32)]);
+    let request = UnregisterControllerRequest { controller_id: 9, ..Default::default() };
+    let decision = cluster.decide(ControllerRequest::UnregisterController(request), 0);
+    let ControllerReply::UnregisterController(reply) = decision.reply else { panic!() };
+    assert_eq!(reply.error_code, ErrorCode::UnsupportedVersion.code());
+}
+
+/// A voter that has not registered may be of an earlier release, and could not read the metadata any more.
+#[test]
+fn no_feature_rises_before_all_voters_have_registered() {
+    let mut cluster = Cluster::new(1);
+    cluster.activate(false);
+    let config = Config::from_map([
+        ("process.roles", "controller"),
+        ("node.id", "1"),
+        ("controller.quorum.voters", "1@localhost:9093,2@localhost:9094"),
+        ("listeners", "CONTROLLER://localhost:9093"),
+        ("controller.listener.names", "CONTROLLER"),
+    ]);
+    cluster.machine.settings.config = Arc::new(config.expect("a valid configuration"));
+    let update = FeatureUpdateKey {
+        feature: ELR_VERSION.to_owned(),
+        max_version_level: 1,
+        upgrade_type: 1,
+        ..Default::default()
+    };
+    let request = UpdateFeaturesRequest { feature_updates: vec![update], ..Default::default() };
+    let updated = |cluster: &mut Cluster| {
+        let reply = cluster.decide(request.clone().into_request(), 2).reply;
+        UpdateFeaturesRequest::from_reply(reply).expect("its own reply").error_code
+    };
+    assert_eq!(updated(&mut cluster), ErrorCode::InvalidUpdateVersion.code());
+    let feature = |(name, range): (&str, VersionRange)| controller_registration::Feature {
+        name: name.to_owned(),
+        min_supported_version: range.min,
+        max_supported_version: range.max,
+        ..Default::default()
+    };
+    let request = ControllerRegistrationRequest {
+        controller_id: 2,
+        features: supported().map(feature).collect(),
+        ..Default::default()
+    };
+    cluster.decide(request.into_request(), 0);
+    assert_eq!(updated(&mut cluster), 0);
+}

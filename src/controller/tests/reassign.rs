@@ -1,0 +1,123 @@
+//! Reassignments that no administrator means, and when one ends (KIP-455).
+
+use super::*;
+use vltava_protocol::error::ErrorCode;
+use vltava_protocol::wire::messages::alter_partition::{
+    AlterPartitionRequest, PartitionData, TopicData,
+};
+use vltava_protocol::wire::messages::alter_partition_reassignments::{
+    AlterPartitionReassignmentsRequest, ReassignablePartition, ReassignableTopic,
+};
+use vltava_protocol::wire::messages::broker_heartbeat::BrokerHeartbeatRequest;
+
+#[test]
+fn a_partition_goes_to_one_place_at_a_time() {
+    let partition = PartitionRecord { isr: vec![1, 2], leader: 1, ..Default::default() };
+    let mut cluster = Cluster::with_partition(3, partition);
+    let to = |replicas: &[NodeId]| ReassignablePartition {
+        replicas: Some(replicas.to_vec()),
+        ..Default::default()
+    };
+    let topic = ReassignableTopic {
+        name: "t".to_owned(),
+        partitions: vec![to(&[3]), to(&[1, 2, 3])],
+        ..Default::default()
+    };
+    let request = AlterPartitionReassignmentsRequest {
+        topics: vec![topic],
+        allow_replication_factor_change: true,
+        ..Default::default()
+    };
+    let reply = cluster.decide(request.into_request(), 1).reply;
+    let reply = AlterPartitionReassignmentsRequest::from_reply(reply).expect("its own reply");
+    let codes: Vec<_> = reply.responses[0].partitions.iter().map(|one| one.error_code).collect();
+    assert_eq!(codes, [0, ErrorCode::InvalidRequest.code()]);
+    let partition = cluster.machine.topic("t").and_then(|topic| topic.partition(0));
+    let partition = partition.expect("a partition");
+    assert_eq!(
+        (&*partition.removing_replicas, &*partition.adding_replicas),
+        (&[1, 2][..], &[3][..])
+    );
+}
+
+/// Moves the partition to `target`. Then its leader finds `isr` in sync. Returns the replicas, and those in sync.
+fn moved(cluster: &mut Cluster, target: &[NodeId], isr: &[NodeId]) -> (Vec<NodeId>, Vec<NodeId>) {
+    let to = ReassignablePartition { replicas: Some(target.to_vec()), ..Default::default() };
+    let topic =
+        ReassignableTopic { name: "t".to_owned(), partitions: vec![to], ..Default::default() };
+    let request = AlterPartitionReassignmentsRequest {
+        topics: vec![topic],
+        allow_replication_factor_change: true,
+        ..Default::default()
+    };
+    cluster.decide(request.into_request(), 1);
+    let topic = cluster.machine.topic("t").expect("the topic").clone();
+    let partition = topic.partition(0).expect("a partition");
+    let data = PartitionData {
+        leader_epoch: partition.leader_epoch,
+        partition_epoch: partition.partition_epoch,
+        new_isr: isr.to_vec(),
+        ..Default::default()
+    };
+    let topics =
+        vec![TopicData { topic_id: topic.id, partitions: vec![data], ..Default::default() }];
+    let request = AlterPartitionRequest {
+        broker_id: partition.leader,
+        broker_epoch: cluster.epoch(partition.leader),
+        topics,
+        ..Default::default()
+    };
+    cluster.decide(request.into_request(), 2);
+    let partition = cluster.machine.topic("t").and_then(|topic| topic.partition(0));
+    let partition = partition.expect("a partition");
+    (partition.replicas.clone(), partition.isr.clone())
+}
+
+/// A heartbeat of a broker that serves, or wants to be fenced.
+fn beat(cluster: &mut Cluster, broker_id: NodeId, want_fence: bool) {
+    let request = BrokerHeartbeatRequest {
+        broker_id,
+        broker_epoch: cluster.epoch(broker_id),
+        current_metadata_offset: cluster.machine.next_offset,
+        want_fence,
+        ..Default::default()
+    };
+    cluster.decide(request.into_request(), 2);
+}
+
+#[test]
+fn a_broker_that_is_down_does_not_hold_up_the_replacement_of_another() {
+    let partition = PartitionRecord { isr: vec![1], leader: 1, ..Default::default() };
+    let mut cluster = Cluster::with_partition(4, partition);
+    for broker_id in [1, 3, 4] {
+        beat(&mut cluster, broker_id, false);
+    }
+    assert_eq!(moved(&mut cluster, &[3, 2], &[1, 3]), (vec![3, 2], vec![3]));
+    assert_eq!(moved(&mut cluster, &[3, 2, 4], &[3, 4]), (vec![3, 2, 4], vec![3, 4]));
+    // Fewer replicas than before must all be in sync.
+    assert_eq!(moved(&mut cluster, &[3, 2], &[3, 4]), (vec![3, 2, 4], vec![3, 4]));
+}
+
+/// The new replicas are the only ones that are alive.
+#[test]
+fn a_reassignment_is_not_cancelled_in_favour_of_dead_replicas() {
+    let partition = PartitionRecord { isr: vec![1], leader: 1, ..Default::default() };
+    let mut cluster = Cluster::with_partition(4, partition);
+    for broker_id in [1, 3, 4] {
+        beat(&mut cluster, broker_id, false);
+    }
+    assert_eq!(moved(&mut cluster, &[3, 4], &[1, 3]), (vec![3, 4, 1, 2], vec![1, 3]));
+    beat(&mut cluster, 1, true);
+    let topic = ReassignableTopic {
+        name: "t".to_owned(),
+        partitions: vec![ReassignablePartition { replicas: None, ..Default::default() }],
+        ..Default::default()
+    };
+    let request = AlterPartitionReassignmentsRequest { topics: vec![topic], ..Default::default() };
+    let reply = cluster.decide(request.into_request(), 1).reply;
+    let reply = AlterPartitionReassignmentsRequest::from_reply(reply).expect("its own reply");
+    let code = reply.responses[0].partitions[0].error_code;
+    assert_eq!(code, ErrorCode::InvalidReplicaAssignment.code());
+    let partition = cluster.machine.topic("t").and_then(|topic| topic.partition(0));
+    assert_eq!(partition.map(|partition| partition.leader), Some(3));
+}

@@ -1,0 +1,281 @@
+//! Deletes topics, and adds partitions to them.
+//!
+//! One record deletes a topic with its partitions, its settings and its entries in the index. Brokers rename the
+//! directories of its replicas when they apply the image.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use crate::create_topics::{NewPartition, PARTITIONS_PER_REQUEST_MAX, all_fenced};
+use crate::machine::Machine;
+use crate::requests::{Decision, code_and_message, explained};
+use vltava_protocol::error::{ApiError, ErrorCode};
+use vltava_protocol::types::{TopicId, Uuid};
+use vltava_protocol::wire::messages::create_partitions::{
+    CreatePartitionsRequest, CreatePartitionsResponse, CreatePartitionsTopic,
+    CreatePartitionsTopicResult,
+};
+use vltava_protocol::wire::messages::delete_topics::{
+    DeletableTopicResult, DeleteTopicsRequest, DeleteTopicsResponse,
+};
+use vltava_protocol::wire::stored::metadata::{MetadataRecord, RemoveTopicRecord};
+use vltava_quotas::Permits;
+use vltava_raft::events::VersionedRecord;
+
+/// The topics in a request to delete, without duplicates.
+#[derive(Default)]
+struct Named {
+    /// Topics that the request names once, by name.
+    names: Vec<String>,
+    /// Topics that the request names once, by id.
+    ids: Vec<TopicId>,
+    /// The results of all other topics.
+    results: Vec<DeletableTopicResult>,
+}
+
+impl Machine {
+    /// Deletes the topics that the request names, by name or by id.
+    pub(crate) fn delete_topics(
+        &self,
+        request: &DeleteTopicsRequest,
+        version: i16,
+        permits: Permits<'_>,
+    ) -> Decision<DeleteTopicsResponse> {
+        if !self.settings.delete_topic_enable {
+            return Decision::reply(deletion_disabled(request, version));
+        }
+        let Named { names, ids, results: mut responses } = named(request);
+        let mut doomed: BTreeMap<TopicId, String> = BTreeMap::new();
+        for id in ids {
+            match self.topic_by_id(id) {
+                Some(topic) => {
+                    doomed.insert(id, topic.name.to_string());
+                }
+                None => responses.push(deleted(None, id, ErrorCode::UnknownTopicId)),
+            }
+        }
+        for name in names {
+            let Some(id) = self.topic(&name).map(|topic| topic.id) else {
+                responses.push(deleted(Some(name), Uuid::ZERO, ErrorCode::UnknownTopicOrPartition));
+                continue;
+            };
+            // The request names the topic by id as well. As for a name that appears twice, nothing is deleted.
+            if doomed.remove(&id).is_some() {
+                let text = "The provided topic name maps to an ID that was already supplied.";
+                responses.push(invalid(Some(name), id, text));
+            } else {
+                doomed.insert(id, name);
+            }
+        }
+        // In the order of their ids. A topic is deleted or refused as a whole.
+        doomed.retain(|&id, name| {
+            let partitions = self.topic_by_id(id).map_or(0, |topic| topic.partitions.len());
+            let refusal = permits.charge(partitions).err();
+            responses.extend(refusal.iter().map(|error| DeletableTopicResult {
+                error_message: error.message.clone(),
+                ..deleted(Some(name.clone()), id, error.code)
+            }));
+            refusal.is_none()
+        });
+        let records = doomed.keys().map(|&topic_id| {
+            (MetadataRecord::RemoveTopic(RemoveTopicRecord { topic_id, ..Default::default() }), 0)
+        });
+        let records: Vec<VersionedRecord> = records.collect();
+        responses
+            .extend(doomed.into_iter().map(|(id, name)| deleted(Some(name), id, ErrorCode::None)));
+        Decision::atomic(records, DeleteTopicsResponse { responses, ..Default::default() })
+    }
+
+    /// Adds partitions to topics; each topic has its own result.
+    pub(crate) fn create_partitions(
+        &mut self,
+        request: &CreatePartitionsRequest,
+        permits: Permits<'_>,
+    ) -> Decision<CreatePartitionsResponse> {
+        if self.additional_of(request) > PARTITIONS_PER_REQUEST_MAX {
+            let text = "Excessively large number of additional partitions per request.";
+            let error = Err(ApiError::new(ErrorCode::PolicyViolation, text));
+            let results = request.topics.iter().map(|topic| grown(&topic.name, &error)).collect();
+            return Decision::reply(CreatePartitionsResponse { results, ..Default::default() });
+        }
+        let mut seen = BTreeSet::new();
+        let duplicates: BTreeSet<&str> = request
+            .topics
+            .iter()
+            .map(|topic| topic.name.as_str())
+            .filter(|name| !seen.insert(*name))
+            .collect();
+        let duplicate = ApiError::new(ErrorCode::InvalidRequest, "Duplicate topic name.");
+        let mut results: Vec<CreatePartitionsTopicResult> =
+            duplicates.iter().map(|name| grown(name, &Err(duplicate.clone()))).collect();
+        let mut records = Vec::new();
+        for topic in request.topics.iter().filter(|topic| !duplicates.contains(topic.name.as_str()))
+        {
+            let allowed = crate::mirrors::check_growth(self.image(), &topic.name);
+            let result =
+                allowed.and_then(|()| self.grow(topic, permits)).map(|new| records.extend(new));
+            results.push(grown(&topic.name, &result));
+        }
+        if request.validate_only {
+            records.clear();
+        }
+        Decision::atomic(records, CreatePartitionsResponse { results, ..Default::default() })
+    }
+
+    /// An upper bound: some of the topics may be refused for other reasons.
+    fn additional_of(&self, request: &CreatePartitionsRequest) -> usize {
+        let count = |topic: &CreatePartitionsTopic| {
+            let wanted = usize::try_from(topic.count).unwrap_or(0);
+            let known = self.topic(&topic.name);
+            known.map_or(0, |known| wanted.saturating_sub(known.partitions.len()))
+        };
+        request.topics.iter().map(count).fold(0, usize::saturating_add)
+    }
+
+    /// The records of one topic's new partitions. They get as many replicas as its first partition.
+    pub(super) fn grow(
+        &mut self,
+        topic: &CreatePartitionsTopic,
+        permits: Permits<'_>,
+    ) -> Result<Vec<VersionedRecord>, ApiError> {
+        let existing = self.topic(&topic.name).ok_or(ErrorCode::UnknownTopicOrPartition)?;
+        let topic_id = existing.id;
+        let factor = existing.partition(0).map_or(1, |partition| partition.replicas.len());
+        // The numbers have no gaps, so the count is the next number.
+        let first = i32::try_from(existing.partitions.len()).unwrap_or(i32::MAX);
+        debug_assert!(existing.partition(first).is_none(), "{} has a gap", topic.name);
+        let additional = additional(topic, first)?;
+        let partitions = match &topic.assignments {
+            Some(assignments) => {
+                let mut partitions = Vec::new();
+                for (index, assignment) in (first..).zip(assignments) {
+                    partitions.push(self.assigned(index, &assignment.broker_ids, Some(factor))?);
+                }
+                partitions
+            }
+            None => self.grown_partitions(additional, factor)?,
+        };
+        // The quota comes last, so that a topic that is refused for another reason costs nothing.
+        permits.charge(partitions.len())?;
+        let record = |(index, new)| self.partition_record(topic_id, index, new);
+        Ok((first..).zip(&partitions).map(record).collect())
+    }
+
+    fn grown_partitions(
+        &mut self,
+        additional: usize,
+        factor: usize,
+    ) -> Result<Vec<NewPartition>, ApiError> {
+        let factor = i16::try_from(factor).unwrap_or(i16::MAX);
+        let partitions = self.placed_partitions(additional, factor)?;
+        if partitions.iter().any(NewPartition::is_offline) {
+            return Err(all_fenced(factor));
+        }
+        Ok(partitions)
+    }
+}
+
+/// The number of partitions that `topic` asks for beyond the `existing` ones.
+fn additional(topic: &CreatePartitionsTopic, existing: i32) -> Result<usize, ApiError> {
+    let invalid = |text: String| Err(ApiError::new(ErrorCode::InvalidPartitions, text));
+    if topic.count == existing {
+        return invalid(format!("Topic already has {existing} partition(s)."));
+    }
+    if topic.count < existing {
+        return invalid(format!(
+            "The topic {} currently has {existing} partition(s); {} would not be an increase.",
+            topic.name, topic.count
+        ));
+    }
+    let additional = usize::try_from(topic.count - existing).unwrap_or(0);
+    match &topic.assignments {
+        Some(assignments) if assignments.len() != additional => {
+            let text = format!(
+                "Attempted to add {additional} additional partition(s), but only {} assignment(s) were specified.",
+                assignments.len()
+            );
+            Err(ApiError::new(ErrorCode::InvalidReplicaAssignment, text))
+        }
+        _ => Ok(additional),
+    }
+}
+
+fn grown(name: &str, result: &Result<(), ApiError>) -> CreatePartitionsTopicResult {
+    let (error_code, error_message) = code_and_message(result);
+    CreatePartitionsTopicResult {
+        name: name.to_owned(),
+        error_code,
+        error_message,
+        ..Default::default()
+    }
+}
+
+/// Refuses topics that appear twice or are not clearly named, and returns the others.
+fn named(request: &DeleteTopicsRequest) -> Named {
+    let mut named = Named::default();
+    // Counted, so that a name that appears twice gets one error.
+    let mut names: BTreeMap<&str, usize> = BTreeMap::new();
+    let mut ids: BTreeMap<TopicId, usize> = BTreeMap::new();
+    for name in &request.topic_names {
+        *names.entry(name).or_default() += 1;
+    }
+    for topic in &request.topics {
+        match (&topic.name, topic.topic_id) {
+            (None, Uuid::ZERO) => {
+                named.results.push(invalid(
+                    None,
+                    Uuid::ZERO,
+                    "Neither topic name nor id were specified.",
+                ));
+            }
+            (None, id) => *ids.entry(id).or_default() += 1,
+            (Some(name), Uuid::ZERO) => *names.entry(name).or_default() += 1,
+            (Some(name), id) => {
+                let text = "You may not specify both topic name and topic id.";
+                named.results.push(invalid(Some(name.clone()), id, text));
+            }
+        }
+    }
+    for (name, count) in names {
+        match count {
+            1 => named.names.push(name.to_owned()),
+            _ => named.results.push(invalid(
+                Some(name.to_owned()),
+                Uuid::ZERO,
+                "Duplicate topic name.",
+            )),
+        }
+    }
+    for (id, count) in ids {
+        match count {
+            1 => named.ids.push(id),
+            _ => named.results.push(invalid(None, id, "Duplicate topic id.")),
+        }
+    }
+    named
+}
+
+fn deletion_disabled(request: &DeleteTopicsRequest, version: i16) -> DeleteTopicsResponse {
+    // Clients before version 3 do not know the specific code.
+    let code =
+        if version < 3 { ErrorCode::InvalidRequest } else { ErrorCode::TopicDeletionDisabled };
+    let by_name =
+        request.topic_names.iter().map(|name| deleted(Some(name.clone()), Uuid::ZERO, code));
+    let by_either =
+        request.topics.iter().map(|topic| deleted(topic.name.clone(), topic.topic_id, code));
+    DeleteTopicsResponse { responses: by_name.chain(by_either).collect(), ..Default::default() }
+}
+
+fn deleted(name: Option<String>, topic_id: TopicId, code: ErrorCode) -> DeletableTopicResult {
+    DeletableTopicResult {
+        name,
+        topic_id,
+        error_code: code.code(),
+        error_message: explained(code),
+        ..Default::default()
+    }
+}
+
+fn invalid(name: Option<String>, topic_id: TopicId, text: &str) -> DeletableTopicResult {
+    let error_message = Some(text.to_owned());
+    DeletableTopicResult { error_message, ..deleted(name, topic_id, ErrorCode::InvalidRequest) }
+}

@@ -1,0 +1,305 @@
+//! OffsetCommit, OffsetFetch and OffsetDelete.
+//!
+//! A member commits with its member id and its generation or epoch. Other clients (tools, and consumers without a group
+//! assignment) can commit only to a group without members. Offsets are not compared with the partition: any offset is
+//! accepted.
+
+use vltava_coordinator::Ticket;
+use vltava_protocol::error::ErrorCode;
+use vltava_protocol::types::{Millis, Offset, TopicId};
+use vltava_protocol::wire::messages::offset_commit::{OffsetCommitRequest, OffsetCommitResponse};
+use vltava_protocol::wire::messages::offset_delete::{
+    OffsetDeleteRequest, OffsetDeleteResponse, OffsetDeleteResponsePartition,
+    OffsetDeleteResponseTopic,
+};
+use vltava_protocol::wire::messages::offset_fetch::{
+    OffsetFetchRequestGroup, OffsetFetchResponseGroup, OffsetFetchResponsePartitions,
+    OffsetFetchResponseTopics,
+};
+
+use crate::classic::State;
+use crate::commit_messages::{CommitRequest, CommitResponse, SentOffset};
+use crate::kind::GroupKind;
+use crate::machine::{Group, GroupMachine};
+use crate::modern::offsets::{Committer, check_commit, check_fetch};
+use crate::offsets::Committed;
+use crate::records;
+use crate::request::GroupReply;
+use crate::step::Step;
+
+impl GroupMachine {
+    /// Commits offsets. If the group does not exist, it is created, unless the request names a member of it.
+    pub(super) fn commit_offsets(
+        &mut self,
+        ticket: Ticket,
+        request: &OffsetCommitRequest,
+        version: i16,
+        step: &mut Step,
+    ) {
+        let response = match self.check_commit(request, version) {
+            Ok(()) => self.commit_checked(request, step),
+            Err(code) => request.refused(code),
+        };
+        step.reply(ticket, GroupReply::CommitOffsets(response));
+    }
+
+    fn check_commit(&self, request: &OffsetCommitRequest, version: i16) -> Result<(), ErrorCode> {
+        let generation = request.generation_id_or_member_epoch;
+        if !records::is_writable(&request.group_id) {
+            return Err(ErrorCode::InvalidGroupId);
+        }
+        match self.groups.get(request.group_id.as_str()) {
+            Some(Group::Classic(group)) => group.check_commit(
+                &request.member_id,
+                request.group_instance_id.as_deref(),
+                generation,
+            ),
+            Some(group) => {
+                let by = Committer {
+                    member_id: &request.member_id,
+                    instance_id: request.group_instance_id.as_deref(),
+                    epoch: generation,
+                    version: Some(version),
+                };
+                self.check_modern_commit(group, by, request)
+            }
+            None if generation < 0 => Ok(()),
+            // Clients since KIP-848 know this error. Earlier ones rejoin after the other.
+            None if version >= 9 => Err(ErrorCode::GroupIdNotFound),
+            None => Err(ErrorCode::IllegalGeneration),
+        }
+    }
+
+    /// Checks a commit to a group whose coordinator assigns. Share groups have no such offsets.
+    pub(super) fn check_modern_commit(
+        &self,
+        group: &Group,
+        by: Committer<'_>,
+        request: &impl CommitRequest,
+    ) -> Result<(), ErrorCode> {
+        let group = group.modern().filter(|group| group.kind() != GroupKind::Share);
+        let partitions = request.offsets().map(|sent| {
+            let id = Some(sent.topic_id).filter(|id| !id.is_zero());
+            let id = id.or_else(|| self.image.topics.id(sent.topic)).unwrap_or_default();
+            (sent.topic, id, sent.partition)
+        });
+        check_commit(group.ok_or(ErrorCode::GroupIdNotFound)?, by, partitions)
+    }
+
+    fn commit_checked(
+        &self,
+        request: &OffsetCommitRequest,
+        step: &mut Step,
+    ) -> OffsetCommitResponse {
+        if let Some(Group::Classic(group)) = self.groups.get(request.group_id.as_str()) {
+            // A commit extends the session.
+            if matches!(group.state, State::Stable | State::PreparingRebalance) {
+                group.extend_session(&request.member_id, step);
+            }
+        }
+        let retention_ms = request.retention_time_ms;
+        // In versions 2 to 4 the client can set the retention. Since KIP-211 the broker decides.
+        let expire_timestamp = (retention_ms != -1).then(|| step.now.saturating_add(retention_ms));
+        write_offsets(&request.group_id, request, expire_timestamp, step)
+    }
+
+    /// Whether the group can have offsets, or the reason why this member may not fetch them.
+    fn check_fetch(&self, request: &OffsetFetchRequestGroup) -> Result<bool, ErrorCode> {
+        let member_id = request.member_id.as_deref();
+        match self.groups.get(request.group_id.as_str()) {
+            None | Some(Group::Share(_)) => Ok(false),
+            Some(group) => match group.modern() {
+                None => Ok(true),
+                Some(group) => check_fetch(group, member_id, request.member_epoch).map(|()| true),
+            },
+        }
+    }
+
+    /// Fetches the committed offsets of a group.
+    pub(super) fn fetch_offsets(
+        &self,
+        request: &OffsetFetchRequestGroup,
+        require_stable: bool,
+    ) -> OffsetFetchResponseGroup {
+        let mut response = OffsetFetchResponseGroup {
+            group_id: request.group_id.clone(),
+            ..OffsetFetchResponseGroup::default()
+        };
+        let offsets = match self.check_fetch(request) {
+            Ok(true) => self.offsets.of_group(&request.group_id),
+            Ok(false) => None,
+            Err(code) => {
+                response.error_code = code.code();
+                return response;
+            }
+        };
+        let answer = |topic: &str, topic_id: TopicId, partition: i32| {
+            // A consumer in a transactional pipeline retries until the transaction has ended (KIP-447).
+            if require_stable && self.offsets.is_unstable(&request.group_id, topic, partition) {
+                return partition_response(partition, None, ErrorCode::UnstableOffsetCommit);
+            }
+            let found = offsets.and_then(|topics| topics.get(topic)?.get(&partition));
+            partition_response(
+                partition,
+                found.filter(|known| is_same_topic(known.topic_id, topic_id)),
+                ErrorCode::None,
+            )
+        };
+        if let Some(topics) = &request.topics {
+            for topic in topics {
+                let asked = topic.partition_indexes.iter();
+                response.topics.push(OffsetFetchResponseTopics {
+                    name: topic.name.clone(),
+                    topic_id: topic.topic_id,
+                    partitions: asked
+                        .map(|partition| answer(&topic.name, topic.topic_id, *partition))
+                        .collect(),
+                    ..OffsetFetchResponseTopics::default()
+                });
+            }
+        } else {
+            for (topic, partitions) in offsets.into_iter().flatten() {
+                response.topics.push(OffsetFetchResponseTopics {
+                    name: topic.as_ref().into(),
+                    partitions: partitions
+                        .keys()
+                        .map(|partition| answer(topic, TopicId::ZERO, *partition))
+                        .collect(),
+                    ..OffsetFetchResponseTopics::default()
+                });
+            }
+        }
+        response
+    }
+
+    /// Deletes offsets of a group, except for topics that its members subscribe to.
+    pub(super) fn delete_offsets(
+        &self,
+        request: &OffsetDeleteRequest,
+        step: &mut Step,
+    ) -> OffsetDeleteResponse {
+        let mut response = OffsetDeleteResponse::default();
+        if let Err(code) = self.check_delete_offsets(&request.group_id) {
+            response.error_code = code.code();
+            return response;
+        }
+        let before = step.out.records.len();
+        for topic in &request.topics {
+            let is_subscribed = self.is_subscribed(&request.group_id, &topic.name);
+            let code =
+                if is_subscribed { ErrorCode::GroupSubscribedToTopic } else { ErrorCode::None };
+            let mut answered =
+                OffsetDeleteResponseTopic { name: topic.name.clone(), ..Default::default() };
+            for partition in topic.partitions.iter().map(|partition| partition.partition_index) {
+                answered.partitions.push(OffsetDeleteResponsePartition {
+                    partition_index: partition,
+                    error_code: code.code(),
+                    ..OffsetDeleteResponsePartition::default()
+                });
+                let is_known =
+                    self.offsets.get(&request.group_id, &topic.name, partition).is_some()
+                        || self.offsets.is_unstable(&request.group_id, &topic.name, partition);
+                if is_known && !is_subscribed {
+                    step.record(records::offset_tombstone(
+                        &request.group_id,
+                        &topic.name,
+                        partition,
+                    ));
+                    if step.is_too_large() {
+                        // One decision is one batch. If it does not fit, nothing is deleted.
+                        step.go_back_to(before);
+                        let error_code = ErrorCode::UnknownServerError.code();
+                        return OffsetDeleteResponse { error_code, ..Default::default() };
+                    }
+                }
+            }
+            response.topics.push(answered);
+        }
+        step.metrics.deletions.add((step.out.records.len() - before) as u64);
+        response
+    }
+
+    fn check_delete_offsets(&self, group_id: &str) -> Result<(), ErrorCode> {
+        match self.groups.get(group_id) {
+            None => Err(ErrorCode::GroupIdNotFound),
+            Some(Group::Classic(group)) if group.state != State::Empty && !group.is_consumers() => {
+                Err(ErrorCode::NonEmptyGroup)
+            }
+            Some(Group::Share(_)) => Err(ErrorCode::GroupIdNotFound),
+            Some(_) => Ok(()),
+        }
+    }
+
+    /// Whether members of the group subscribe to the topic.
+    pub(super) fn is_subscribed(&self, group_id: &str, topic: &str) -> bool {
+        match self.groups.get(group_id) {
+            Some(Group::Classic(group)) => group.is_subscribed(topic),
+            other => other.and_then(Group::modern).is_some_and(|group| group.is_subscribed(topic)),
+        }
+    }
+}
+
+/// Writes the records of all offsets of a request.
+pub(super) fn write_offsets<R: CommitRequest>(
+    group_id: &str,
+    request: &R,
+    expire_timestamp: Option<Millis>,
+    step: &mut Step,
+) -> R::Response {
+    let mut response = request.refused(ErrorCode::None);
+    for (sent, code) in request.offsets().zip(response.codes()) {
+        let committed = Committed {
+            expire_timestamp,
+            topic_id: sent.topic_id,
+            ..Committed::now(sent.offset, sent.leader_epoch, sent.metadata, step.now)
+        };
+        *code = write_offset(group_id, sent, &committed, step).code();
+    }
+    response
+}
+
+/// Writes the record of an offset, unless its metadata is too long.
+fn write_offset(
+    group_id: &str,
+    sent: SentOffset<'_>,
+    committed: &Committed,
+    step: &mut Step,
+) -> ErrorCode {
+    // The limit counts UTF-16 units, as in Java. A text that no record can hold gets the same error.
+    let is_fitting = records::is_writable(&committed.metadata)
+        && is_within(&committed.metadata, step.settings.offset_metadata_len_max);
+    if !is_fitting {
+        return ErrorCode::OffsetMetadataTooLarge;
+    }
+    step.metrics.commits.add(1);
+    step.record(records::offset(group_id, sent.topic, sent.partition, committed));
+    ErrorCode::None
+}
+
+/// Whether `text` has at most `max` UTF-16 units.
+fn is_within(text: &str, max: usize) -> bool {
+    text.len() <= max || text.encode_utf16().count() <= max
+}
+
+/// An unknown id matches any.
+fn is_same_topic(known: TopicId, asked: TopicId) -> bool {
+    known.is_zero() || asked.is_zero() || known == asked
+}
+
+fn partition_response(
+    partition_index: i32,
+    found: Option<&Committed>,
+    code: ErrorCode,
+) -> OffsetFetchResponsePartitions {
+    const NOWHERE: Offset = -1;
+    OffsetFetchResponsePartitions {
+        partition_index,
+        committed_offset: found.map_or(NOWHERE, |committed| committed.offset),
+        committed_leader_epoch: found.map_or(-1, |committed| committed.leader_epoch),
+        metadata: Some(
+            found.map_or_else(String::new, |committed| committed.metadata.as_ref().into()),
+        ),
+        error_code: code.code(),
+        ..OffsetFetchResponsePartitions::default()
+    }
+}

@@ -1,0 +1,178 @@
+//! OffsetCommit and TxnOffsetCommit list their partitions in the same way, in types of their own. These traits let one
+//! piece of code serve both.
+
+use std::collections::HashMap;
+
+use vltava_metadata::topics::TopicImage;
+use vltava_protocol::error::ErrorCode;
+use vltava_protocol::types::{LeaderEpoch, Offset, PartitionId, TopicId};
+use vltava_protocol::wire::messages::offset_commit::{
+    OffsetCommitRequest, OffsetCommitResponse, OffsetCommitResponsePartition,
+    OffsetCommitResponseTopic,
+};
+use vltava_protocol::wire::messages::txn_offset_commit::{
+    TxnOffsetCommitRequest, TxnOffsetCommitResponse, TxnOffsetCommitResponsePartition,
+    TxnOffsetCommitResponseTopic,
+};
+
+/// The offset of one partition in a request.
+#[derive(Clone, Copy, Debug)]
+pub struct SentOffset<'a> {
+    pub(super) topic: &'a str,
+    /// Zero if it is not known.
+    pub(super) topic_id: TopicId,
+    pub(super) partition: PartitionId,
+    pub(super) offset: Offset,
+    pub(super) leader_epoch: LeaderEpoch,
+    pub(super) metadata: Option<&'a str>,
+}
+
+/// A request that commits offsets.
+pub trait CommitRequest {
+    /// Its response.
+    type Response: CommitResponse;
+
+    /// The offsets of all partitions.
+    fn offsets(&self) -> impl Iterator<Item = SentOffset<'_>>;
+
+    /// The same error for every partition.
+    fn refused(&self, code: ErrorCode) -> Self::Response;
+
+    /// Removes the partitions that cannot be committed, and returns their errors. `look_up` finds a topic and completes
+    /// its name and id, or refuses it.
+    fn remove_refused<'a>(
+        &mut self,
+        look_up: impl FnMut(&mut String, &mut TopicId) -> Result<&'a TopicImage, ErrorCode>,
+    ) -> Self::Response;
+}
+
+/// The response to a [`CommitRequest`].
+pub trait CommitResponse: Sized {
+    /// The error codes of all partitions.
+    fn codes(&mut self) -> impl Iterator<Item = &mut i16>;
+
+    /// Adds the results of other partitions, topic by topic.
+    fn merge(&mut self, other: Self);
+
+    /// The same partitions, all with this error.
+    fn with_code(mut self, code: ErrorCode) -> Self {
+        self.codes().for_each(|known| *known = code.code());
+        self
+    }
+}
+
+macro_rules! commit_messages {
+    ($request:ident => $response:ident, $topic:ident, $partition:ident) => {
+        impl CommitRequest for $request {
+            type Response = $response;
+
+            fn offsets(&self) -> impl Iterator<Item = SentOffset<'_>> {
+                self.topics.iter().flat_map(|topic| {
+                    topic.partitions.iter().map(move |partition| SentOffset {
+                        topic: &topic.name,
+                        topic_id: topic.topic_id,
+                        partition: partition.partition_index,
+                        offset: partition.committed_offset,
+                        leader_epoch: partition.committed_leader_epoch,
+                        metadata: partition.committed_metadata.as_deref(),
+                    })
+                })
+            }
+
+            fn refused(&self, code: ErrorCode) -> $response {
+                let topics = self.topics.iter().map(|topic| {
+                    let partitions = topic.partitions.iter().map(|one| one.partition_index);
+                    commit_messages!(@topic $topic, $partition, topic, partitions, code)
+                });
+                $response { topics: topics.collect(), ..Default::default() }
+            }
+
+            fn remove_refused<'a>(
+                &mut self,
+                mut look_up: impl FnMut(&mut String, &mut TopicId) -> Result<&'a TopicImage, ErrorCode>,
+            ) -> $response {
+                let mut response = $response::default();
+                self.topics.retain_mut(|topic| {
+                    let found = look_up(&mut topic.name, &mut topic.topic_id);
+                    let code = found.err().unwrap_or(ErrorCode::UnknownTopicOrPartition);
+                    let exists = |index| found.is_ok_and(|found| found.partition(index).is_some());
+                    let gone = topic.partitions.extract_if(.., |one| !exists(one.partition_index));
+                    let gone: Vec<PartitionId> = gone.map(|one| one.partition_index).collect();
+                    if !gone.is_empty() {
+                        let gone = gone.into_iter();
+                        response.topics.push(commit_messages!(@topic $topic, $partition, topic, gone, code));
+                    }
+                    !topic.partitions.is_empty()
+                });
+                response
+            }
+        }
+
+        impl CommitResponse for $response {
+            fn codes(&mut self) -> impl Iterator<Item = &mut i16> {
+                let partitions = self.topics.iter_mut().flat_map(|topic| &mut topic.partitions);
+                partitions.map(|partition| &mut partition.error_code)
+            }
+
+            fn merge(&mut self, other: Self) {
+                let named = |topic: &$topic| (topic.name.clone(), topic.topic_id);
+                let known = self.topics.iter().enumerate().rev();
+                let mut positions: HashMap<_, _> = known.map(|(at, topic)| (named(topic), at)).collect();
+                for topic in other.topics {
+                    let at = *positions.entry(named(&topic)).or_insert(self.topics.len());
+                    match self.topics.get_mut(at) {
+                        Some(known) => known.partitions.extend(topic.partitions),
+                        None => self.topics.push(topic),
+                    }
+                }
+            }
+        }
+    };
+    // A topic of the response, with one error for these partitions.
+    (@topic $topic:ident, $partition:ident, $sent:ident, $indexes:ident, $code:ident) => {{
+        let error_code = $code.code();
+        let refuse = |partition_index| $partition { partition_index, error_code, ..Default::default() };
+        let partitions = $indexes.map(refuse).collect();
+        $topic { name: $sent.name.clone(), topic_id: $sent.topic_id, partitions, ..Default::default() }
+    }};
+}
+
+commit_messages!(OffsetCommitRequest =>
+    OffsetCommitResponse, OffsetCommitResponseTopic, OffsetCommitResponsePartition);
+commit_messages!(TxnOffsetCommitRequest =>
+    TxnOffsetCommitResponse, TxnOffsetCommitResponseTopic, TxnOffsetCommitResponsePartition);
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use vltava_protocol::wire::messages::offset_commit::{
+        OffsetCommitRequestPartition, OffsetCommitRequestTopic,
+    };
+
+    #[test]
+    fn refused_partitions_leave_the_request_and_join_their_topic_in_the_response() {
+        let mut known = TopicImage::new("known", TopicId::ONE);
+        known.partitions.insert(0, Default::default());
+        let partition = |partition_index| OffsetCommitRequestPartition {
+            partition_index,
+            ..Default::default()
+        };
+        let topic = |name: &str| OffsetCommitRequestTopic {
+            name: name.into(),
+            partitions: vec![partition(0), partition(1)],
+            ..Default::default()
+        };
+        let topics = vec![topic("known"), topic("denied")];
+        let mut request = OffsetCommitRequest { topics, ..Default::default() };
+        let denied = ErrorCode::TopicAuthorizationFailed;
+        let mut response = request
+            .remove_refused(|name, _| if name == "known" { Ok(&known) } else { Err(denied) });
+        assert!(request.offsets().map(|sent| (sent.topic, sent.partition)).eq([("known", 0)]));
+        assert_eq!(request.topics.len(), 1);
+
+        response.merge(request.refused(ErrorCode::None));
+        assert!(response.topics.iter().map(|topic| &topic.name).eq(["known", "denied"]));
+        let codes = [ErrorCode::UnknownTopicOrPartition, ErrorCode::None, denied, denied];
+        assert!(response.codes().map(|code| *code).eq(codes.map(ErrorCode::code)));
+    }
+}

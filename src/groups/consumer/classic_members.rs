@@ -1,0 +1,342 @@
+//! Members of a consumer group that use the classic protocol: JoinGroup, SyncGroup, Heartbeat and LeaveGroup. A
+//! member's epoch is its generation. When it must move, it is told to rejoin.
+//!
+//! Such a group has no leader: JoinGroup responses list no other members, and assignments in SyncGroup requests are
+//! ignored. A classic member takes each step of `reconcile` with a JoinGroup instead of a heartbeat.
+
+use std::collections::HashSet;
+use std::sync::Arc;
+
+use tracing::info;
+
+use super::classic_protocol;
+use super::heartbeat::Inputs;
+use super::member::{ClassicProtocol, Member, Subscription};
+use super::protocol::ConsumerGroup;
+use crate::classic::CONSUMER;
+use crate::machine::{Group, GroupMachine, Timer};
+use crate::member::{keep, rebalance_timeout_ms};
+use crate::modern::group::State;
+use crate::modern::member::MemberState;
+use crate::request::{GroupReply, RequestContext};
+use crate::step::Step;
+use vltava_coordinator::Ticket;
+use vltava_protocol::error::ErrorCode;
+use vltava_protocol::types::Millis;
+use vltava_protocol::wire::messages::heartbeat::HeartbeatRequest;
+use vltava_protocol::wire::messages::join_group::{JoinGroupRequest, JoinGroupResponse};
+use vltava_protocol::wire::messages::leave_group::{
+    LeaveGroupRequest, LeaveGroupResponse, MemberIdentity, MemberResponse,
+};
+use vltava_protocol::wire::messages::sync_group::{SyncGroupRequest, SyncGroupResponse};
+
+impl GroupMachine {
+    /// A client joins a consumer group with the classic protocol.
+    pub(crate) fn join_consumer_group(
+        &mut self,
+        ticket: Ticket,
+        request: &JoinGroupRequest,
+        context: &RequestContext,
+        step: &mut Step,
+    ) {
+        let random_id = self.random_uuid();
+        let image = self.image.clone();
+        let settings = step.settings.consumer.of_group(&image, &request.group_id);
+        let inputs = Inputs { image: &image, settings };
+        let Some(Group::Consumer(group)) = self.groups.get_mut(request.group_id.as_str()) else {
+            return step.refuse_join(ticket, &request.member_id, ErrorCode::UnknownMemberId);
+        };
+        let epoch = group.epochs.group;
+        match group.join_classic(request, context, &random_id, inputs, step) {
+            Ok(response) => {
+                let is_settled = group.epochs.group == epoch && group.state() == State::Stable;
+                step.reply(ticket, GroupReply::Join(response));
+                // It may have replaced the last member of the consumer protocol.
+                self.downgrade_without(&request.group_id, &[], is_settled, step);
+            }
+            Err((code, member_id)) => step.refuse_join(ticket, &member_id, code),
+        }
+    }
+
+    /// A classic member of a consumer group fetches its assignment.
+    pub(crate) fn sync_consumer_group(
+        &mut self,
+        ticket: Ticket,
+        request: &SyncGroupRequest,
+        step: &mut Step,
+    ) {
+        let image = self.image.clone();
+        let Some(Group::Consumer(group)) = self.groups.get_mut(request.group_id.as_str()) else {
+            return step.refuse_sync(ticket, ErrorCode::UnknownMemberId);
+        };
+        let member = match group.check_sync(request, step) {
+            Ok(member) => member,
+            Err(code) => return step.refuse_sync(ticket, code),
+        };
+        let spoken = member.profile.classic.clone();
+        let metadata = spoken.as_ref().and_then(|spoken| spoken.protocols.first());
+        let metadata = metadata.map(|(_, metadata)| metadata.clone()).unwrap_or_default();
+        let target = classic_protocol::target_of(&member.current.assigned);
+        let assignment = classic_protocol::write_assignment(&target, &metadata, &image);
+        step.cancel(Timer::ClassicSync { group: group.id.clone(), member: member.id.clone() });
+        step.watch(&group.id, &member.id, session_ms(&member));
+        let response = SyncGroupResponse {
+            protocol_type: request.protocol_type.clone(),
+            protocol_name: request.protocol_name.clone(),
+            assignment,
+            ..SyncGroupResponse::default()
+        };
+        step.reply(ticket, GroupReply::Sync(response));
+    }
+
+    /// A heartbeat of a classic member in a consumer group.
+    pub(crate) fn beat_consumer_group(
+        &mut self,
+        request: &HeartbeatRequest,
+        step: &mut Step,
+    ) -> Result<(), ErrorCode> {
+        let settings = step.settings.consumer.of_group(&self.image, &request.group_id);
+        let Some(Group::Consumer(group)) = self.groups.get_mut(request.group_id.as_str()) else {
+            return Err(ErrorCode::UnknownMemberId);
+        };
+        let instance_id = request.group_instance_id.as_deref();
+        let member = group.classic_member(&request.member_id, instance_id)?.clone();
+        if member.current.epoch != request.generation_id {
+            return Err(ErrorCode::IllegalGeneration);
+        }
+        step.watch(&group.id, &member.id, session_ms(&member));
+        // Rejoining is useless before there can be another assignment, and a client that rejoins reads nothing.
+        let must_rejoin = member.current.epoch < group.epochs.assignment
+            || group.can_assign(settings, step.now)
+            || match member.current.state {
+                // The next JoinGroup reports the revoked partitions.
+                MemberState::Unrevoked => true,
+                // Rejoining is useless until another member has revoked a partition.
+                MemberState::Unreleased => !group.waits_for_others(&member),
+                _ => false,
+            };
+        if must_rejoin {
+            group.expect_rejoin(&member, step);
+            return Err(ErrorCode::RebalanceInProgress);
+        }
+        Ok(())
+    }
+
+    /// Removes members of either protocol. All are removed in one step, and duplicates are ignored, so that the others
+    /// see one change.
+    pub(crate) fn leave_consumer_group(
+        &mut self,
+        request: &LeaveGroupRequest,
+        step: &mut Step,
+    ) -> LeaveGroupResponse {
+        let group_id = &request.group_id;
+        let mut response = LeaveGroupResponse::default();
+        let mut gone: Vec<Arc<str>> = Vec::new();
+        for identity in &request.members {
+            let found = match self.groups.get(group_id.as_str()) {
+                Some(Group::Consumer(group)) => group.leaver(identity),
+                _ => Err(ErrorCode::UnknownMemberId),
+            };
+            response.members.push(MemberResponse {
+                member_id: identity.member_id.clone(),
+                group_instance_id: identity.group_instance_id.clone(),
+                error_code: found.as_ref().err().map_or(0, |code| code.code()),
+                ..MemberResponse::default()
+            });
+            if let Ok(member_id) = found {
+                let reason = identity.reason.as_deref().unwrap_or("not provided");
+                info!(group = %group_id, member = %member_id, reason, "a member leaves");
+                gone.push(member_id);
+            }
+        }
+        gone.sort_unstable();
+        gone.dedup();
+        self.fence(group_id, &gone, step);
+        response
+    }
+}
+
+fn session_ms(member: &Member) -> Millis {
+    member.profile.classic.as_ref().map_or(0, |spoken| Millis::from(spoken.session_timeout_ms))
+}
+
+impl ConsumerGroup {
+    fn classic_member(
+        &self,
+        member_id: &str,
+        instance_id: Option<&str>,
+    ) -> Result<&Member, ErrorCode> {
+        let member = match instance_id {
+            None => self.members.get(member_id),
+            Some(instance) => match self.static_member(instance) {
+                Some(known) if known.id.as_ref() != member_id => {
+                    return Err(ErrorCode::FencedInstanceId);
+                }
+                known => known,
+            },
+        };
+        member.filter(|member| member.is_classic()).ok_or(ErrorCode::UnknownMemberId)
+    }
+
+    fn leaver(&self, identity: &MemberIdentity) -> Result<Arc<str>, ErrorCode> {
+        let member_id = identity.member_id.as_str();
+        let member = match identity.group_instance_id.as_deref() {
+            None => self.members.get(member_id),
+            Some(instance) => self.static_member(instance),
+        };
+        let id = member.ok_or(ErrorCode::UnknownMemberId)?.id.clone();
+        // Tools remove static members by their instance id alone.
+        let is_named = identity.group_instance_id.is_none() || !member_id.is_empty();
+        if is_named && id.as_ref() != member_id { Err(ErrorCode::FencedInstanceId) } else { Ok(id) }
+    }
+
+    /// Whether all partitions that the member waits for still belong to others.
+    fn waits_for_others(&self, member: &Member) -> bool {
+        let has = |topic, partition| {
+            member.current.assigned.get(topic).is_some_and(|held| held.contains_key(partition))
+        };
+        self.target(&member.id).is_some_and(|target| {
+            target.iter().any(|(topic, partitions)| {
+                partitions.iter().any(|id| !has(topic, id) && self.is_owned(*topic, *id))
+            })
+        })
+    }
+
+    /// Starts the time limit for rejoining. Repeated calls do not extend it.
+    fn expect_rejoin(&mut self, member: &Member, step: &mut Step) {
+        if self.volatile.called.insert(member.id.clone()) {
+            let after_ms = Millis::from(member.profile.rebalance_timeout_ms);
+            let timer = Timer::ClassicJoin { group: self.id.clone(), member: member.id.clone() };
+            step.wake(timer, after_ms);
+        }
+    }
+
+    fn check_sync(
+        &mut self,
+        request: &SyncGroupRequest,
+        step: &mut Step,
+    ) -> Result<Member, ErrorCode> {
+        let instance_id = request.group_instance_id.as_deref();
+        let member = self.classic_member(&request.member_id, instance_id)?.clone();
+        if member.current.epoch != request.generation_id {
+            return Err(ErrorCode::IllegalGeneration);
+        }
+        let spoken = member.profile.classic.as_ref();
+        let protocol = spoken.and_then(|spoken| spoken.protocols.first()).map(|(name, _)| name);
+        let is_other_type = request.protocol_type.as_deref().is_some_and(|kind| kind != CONSUMER);
+        let is_other_name =
+            request.protocol_name.as_ref().is_some_and(|name| Some(name) != protocol);
+        if is_other_type || is_other_name {
+            return Err(ErrorCode::InconsistentGroupProtocol);
+        }
+        // A member that must revoke partitions needs its assignment first, to know the others.
+        if self.epochs.assignment > member.current.epoch
+            && member.current.state != MemberState::Unrevoked
+        {
+            self.expect_rejoin(&member, step);
+            return Err(ErrorCode::RebalanceInProgress);
+        }
+        Ok(member)
+    }
+
+    /// Whether the classic members would still have a common protocol with this one.
+    fn supports(&self, request: &JoinGroupRequest) -> bool {
+        let spoken = || self.members.values().filter_map(|m| m.profile.classic.as_ref());
+        let mut common: HashSet<&str> =
+            request.protocols.iter().map(|protocol| protocol.name.as_str()).collect();
+        for classic in spoken() {
+            let names: HashSet<&str> =
+                classic.protocols.iter().map(|(name, _)| name.as_str()).collect();
+            common.retain(|name| names.contains(name));
+        }
+        request.protocol_type == CONSUMER && !common.is_empty()
+    }
+
+    fn join_classic(
+        &mut self,
+        request: &JoinGroupRequest,
+        context: &RequestContext,
+        random_id: &str,
+        inputs: Inputs<'_>,
+        step: &mut Step,
+    ) -> Result<JoinGroupResponse, (ErrorCode, String)> {
+        let is_unnamed = request.member_id.is_empty();
+        let member_id: Arc<str> = if is_unnamed { random_id } else { &request.member_id }.into();
+        let refuse = |code| (code, request.member_id.clone());
+        if inputs.settings.migration.is_disabled() {
+            return Err(refuse(ErrorCode::InconsistentGroupProtocol));
+        }
+        let instance_id = request.group_instance_id.as_deref();
+        self.check_room(&member_id, instance_id, inputs.settings.common.size_max)
+            .map_err(|error| (error.code, String::new()))?;
+        if !self.supports(request) {
+            return Err(refuse(ErrorCode::InconsistentGroupProtocol));
+        }
+        if is_unnamed && context.version >= 4 && instance_id.is_none() {
+            return Err((ErrorCode::MemberIdRequired, member_id.as_ref().into()));
+        }
+        let first = request.protocols.first().map(|protocol| protocol.metadata.clone());
+        let wanted = classic_protocol::subscription(&first.unwrap_or_default())
+            .map_err(|_| refuse(ErrorCode::InconsistentGroupProtocol))?;
+        let replaced = match instance_id.map(|instance| (instance, self.static_member(instance))) {
+            Some((_, Some(old))) if is_unnamed => Some(old.id.clone()),
+            Some((_, None)) if !is_unnamed => return Err(refuse(ErrorCode::UnknownMemberId)),
+            Some((_, Some(old))) if old.id != member_id => {
+                return Err(refuse(ErrorCode::FencedInstanceId));
+            }
+            _ => None,
+        };
+        if let Some(old) = replaced {
+            self.replace_member(&old, &member_id, step);
+        }
+        let before = self.member_or_new(&member_id);
+        let subscription = updated_subscription(&before.profile, request, context, &wanted);
+        // The member has no regular expression, but those of others may be due.
+        let changed = self.subscribe_anew(&before, subscription, &context.filter, inputs, step);
+        self.assign_if_due(inputs, step);
+        let owned = classic_protocol::owned(&wanted, inputs.image);
+        self.reconcile(&member_id, changed, Some(&owned), inputs, step)
+            .map_err(|error| refuse(error.code))?;
+        self.volatile.called.remove(&member_id);
+        step.cancel(Timer::ClassicJoin { group: self.id.clone(), member: member_id.clone() });
+        step.watch(&self.id, &member_id, Millis::from(request.session_timeout_ms));
+        // Other members may be waiting for partitions that this one revokes with its SyncGroup.
+        let sync = Timer::ClassicSync { group: self.id.clone(), member: member_id.clone() };
+        let timeout_ms = rebalance_timeout_ms(request, context.version);
+        step.wake(sync, Millis::from(timeout_ms));
+        Ok(JoinGroupResponse {
+            member_id: member_id.as_ref().into(),
+            generation_id: self.members.get(&member_id).map_or(-1, |member| member.current.epoch),
+            protocol_type: Some(CONSUMER.into()),
+            protocol_name: request.protocols.first().map(|protocol| protocol.name.clone()),
+            ..JoinGroupResponse::default()
+        })
+    }
+}
+
+fn updated_subscription(
+    before: &Subscription,
+    request: &JoinGroupRequest,
+    context: &RequestContext,
+    wanted: &vltava_protocol::wire::stored::consumer_protocol::ConsumerProtocolSubscription,
+) -> Subscription {
+    let protocols = keep(&request.protocols).into_iter();
+    let mut subscription = before.clone();
+    if let Some(instance) = &request.group_instance_id {
+        subscription.instance_id = Some(instance.as_str().into());
+    }
+    if wanted.rack_id.is_some() {
+        subscription.rack_id.clone_from(&wanted.rack_id);
+    }
+    subscription.rebalance_timeout_ms = rebalance_timeout_ms(request, context.version);
+    subscription.topics = wanted.topics.iter().cloned().collect();
+    // Classic members subscribe only by name. A static member may have replaced one with an expression.
+    subscription.regex.clear();
+    subscription.client_id.clone_from(&context.client_id);
+    subscription.client_host.clone_from(&context.client_host);
+    subscription.classic = Some(ClassicProtocol {
+        session_timeout_ms: request.session_timeout_ms,
+        protocols: protocols.map(|protocol| (protocol.name, protocol.metadata)).collect(),
+    });
+    subscription
+}

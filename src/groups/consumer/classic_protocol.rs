@@ -1,0 +1,94 @@
+//! The consumer protocol within the classic protocol: decodes and encodes the members' metadata and assignments.
+//!
+//! The bytes are `ConsumerProtocolSubscription` and `ConsumerProtocolAssignment`, each after an i16 with its version.
+//! They come from clients, and invalid ones never cause a panic. Only groups with members of both protocols need to
+//! look into them.
+
+use bytes::Bytes;
+
+use super::member::Owned;
+use crate::modern::assign::Target;
+use vltava_metadata::Image;
+use vltava_protocol::wire::codec::{DecodeError, Reader, Writer};
+use vltava_protocol::wire::message::Message;
+use vltava_protocol::wire::messages::consumer_group_heartbeat::TopicPartitions;
+use vltava_protocol::wire::stored::consumer_protocol::{
+    ConsumerProtocolAssignment, ConsumerProtocolSubscription, TopicPartition,
+};
+
+/// The newest known version. Later versions are read like this one.
+const NEWEST: i16 = 3;
+
+fn version(reader: &mut Reader) -> Result<i16, DecodeError> {
+    Ok(reader.i16()?.clamp(0, NEWEST))
+}
+
+/// A member's subscription.
+pub(super) fn subscription(metadata: &Bytes) -> Result<ConsumerProtocolSubscription, DecodeError> {
+    let mut reader = Reader::new(metadata.clone());
+    let version = version(&mut reader)?;
+    ConsumerProtocolSubscription::decode(&mut reader, version)
+}
+
+/// A member's assignment; empty if it has never fetched one.
+pub(super) fn assignment(bytes: &Bytes) -> Result<ConsumerProtocolAssignment, DecodeError> {
+    if bytes.is_empty() {
+        return Ok(ConsumerProtocolAssignment::default());
+    }
+    let mut reader = Reader::new(bytes.clone());
+    let version = version(&mut reader)?;
+    ConsumerProtocolAssignment::decode(&mut reader, version)
+}
+
+/// The partitions of an assignment, without deleted topics, as of an epoch.
+pub(super) fn assigned(assignment: ConsumerProtocolAssignment, epoch: i32, image: &Image) -> Owned {
+    let mut owned = Owned::new();
+    for topic in assignment.assigned_partitions {
+        if let Some(id) = image.topics.id(&topic.topic) {
+            owned.insert(id, topic.partitions.into_iter().map(|id| (id, epoch)).collect());
+        }
+    }
+    owned
+}
+
+/// A member's partitions, as it would report them in a heartbeat.
+pub(super) fn owned(
+    subscription: &ConsumerProtocolSubscription,
+    image: &Image,
+) -> Vec<TopicPartitions> {
+    let topic = |topic: &TopicPartition| {
+        Some(TopicPartitions {
+            topic_id: image.topics.id(&topic.topic)?,
+            partitions: topic.partitions.clone(),
+            ..TopicPartitions::default()
+        })
+    };
+    subscription.owned_partitions.iter().filter_map(topic).collect()
+}
+
+/// Encodes an assignment, in the version of the member's metadata.
+pub(super) fn write_assignment(target: &Target, metadata: &Bytes, image: &Image) -> Bytes {
+    let version = version(&mut Reader::new(metadata.clone())).unwrap_or(0);
+    let topic =
+        |(id, partitions): (&vltava_protocol::types::TopicId, &std::collections::BTreeSet<i32>)| {
+            let name = image.topics.name(*id)?;
+            Some(TopicPartition {
+                topic: name.as_ref().into(),
+                partitions: partitions.iter().copied().collect(),
+                ..TopicPartition::default()
+            })
+        };
+    let assignment = ConsumerProtocolAssignment {
+        assigned_partitions: target.iter().filter_map(topic).collect(),
+        ..ConsumerProtocolAssignment::default()
+    };
+    let mut writer = Writer::new();
+    writer.i16(version);
+    assignment.encode(&mut writer, version).expect("names of topics fit");
+    writer.freeze()
+}
+
+/// The partitions without their epochs.
+pub(super) fn target_of(owned: &Owned) -> Target {
+    owned.iter().map(|(topic, ids)| (*topic, ids.keys().copied().collect())).collect()
+}

@@ -1,0 +1,80 @@
+//! ConsumerGroupDescribe.
+
+use crate::machine::GroupMachine;
+use vltava_metadata::Image;
+use vltava_protocol::types::{PartitionId, TopicId};
+use vltava_protocol::wire::messages::consumer_group_describe::{
+    Assignment, DescribedGroup, Member as DescribedMember, TopicPartitions,
+};
+
+use super::member::Member;
+use super::protocol::{Consumer, ConsumerGroup};
+
+impl GroupMachine {
+    /// Describes one group.
+    pub(crate) fn describe_consumer(&self, group_id: &str) -> DescribedGroup {
+        match self.group::<Consumer>(group_id) {
+            Ok(group) => described(group, &self.image, self.settings.consumer.assignor().name()),
+            Err(error) => DescribedGroup {
+                group_id: group_id.into(),
+                error_code: error.code.code(),
+                error_message: Some(error.text().into()),
+                ..DescribedGroup::default()
+            },
+        }
+    }
+}
+
+fn described(group: &ConsumerGroup, image: &Image, default: &str) -> DescribedGroup {
+    DescribedGroup {
+        group_id: group.id.as_ref().into(),
+        group_state: group.state().name().into(),
+        group_epoch: group.epochs.group,
+        assignment_epoch: group.epochs.assignment,
+        assignor_name: group.assignor_name().unwrap_or(default).into(),
+        members: group.members.values().map(|member| member_of(group, member, image)).collect(),
+        ..DescribedGroup::default()
+    }
+}
+
+fn member_of(group: &ConsumerGroup, member: &Member, image: &Image) -> DescribedMember {
+    let subscription = &member.profile;
+    let assigned = member
+        .current
+        .assigned
+        .iter()
+        .map(|(topic, partitions)| (*topic, partitions.keys().copied().collect()));
+    let target = group.target(&member.id).into_iter().flatten();
+    let target = target.map(|(topic, partitions)| (*topic, partitions.iter().copied().collect()));
+    DescribedMember {
+        member_id: member.id.as_ref().into(),
+        instance_id: subscription.instance_id.as_deref().map(Into::into),
+        rack_id: subscription.rack_id.clone(),
+        member_epoch: member.current.epoch,
+        client_id: subscription.client_id.clone(),
+        client_host: subscription.client_host.clone(),
+        subscribed_topic_names: subscription.topics.iter().cloned().collect(),
+        subscribed_topic_regex: Some(subscription.regex.clone()).filter(|regex| !regex.is_empty()),
+        assignment: assignment(assigned, image),
+        target_assignment: assignment(target, image),
+        member_type: i8::from(!member.is_classic()),
+        ..DescribedMember::default()
+    }
+}
+
+/// The partitions of an assignment, without deleted topics.
+fn assignment(
+    topics: impl Iterator<Item = (TopicId, Vec<PartitionId>)>,
+    image: &Image,
+) -> Assignment {
+    let topic = |(topic_id, partitions): (TopicId, Vec<PartitionId>)| {
+        let name = image.topics.name(topic_id)?;
+        Some(TopicPartitions {
+            topic_id,
+            topic_name: name.as_ref().into(),
+            partitions,
+            ..TopicPartitions::default()
+        })
+    };
+    Assignment { topic_partitions: topics.filter_map(topic).collect(), ..Assignment::default() }
+}

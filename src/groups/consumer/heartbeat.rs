@@ -1,0 +1,226 @@
+//! ConsumerGroupHeartbeat: a member joins, stays, changes its subscription or leaves, and gets its assignment.
+//!
+//! The request is checked completely before anything is changed.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Arc;
+
+use super::checks::{check, claims_only, sender};
+use super::member::{Member, partitions};
+use super::protocol::{Consumer, ConsumerGroup};
+use super::reconcile::Reconciler;
+use super::regex;
+use super::subscription::updated;
+use crate::machine::GroupMachine;
+use crate::modern::assign::Target;
+use crate::modern::member::LEAVING;
+use crate::modern::settings::is_restless;
+use crate::request::RequestContext;
+use crate::settings::ConsumerSettings;
+use crate::step::Step;
+use vltava_metadata::Image;
+use vltava_protocol::error::ApiError;
+use vltava_protocol::types::TopicId;
+use vltava_protocol::wire::messages::consumer_group_heartbeat::{
+    Assignment, ConsumerGroupHeartbeatRequest, ConsumerGroupHeartbeatResponse, TopicPartitions,
+};
+
+/// A heartbeat with the client's data.
+#[derive(Clone, Debug, Default)]
+pub struct ConsumerHeartbeat {
+    /// The request.
+    pub request: ConsumerGroupHeartbeatRequest,
+    /// The client and the version.
+    pub context: RequestContext,
+}
+
+/// The metadata and the settings that a decision is based on.
+#[derive(Clone, Copy)]
+pub(super) struct Inputs<'a> {
+    pub(super) image: &'a Image,
+    pub(super) settings: ConsumerSettings,
+}
+
+impl GroupMachine {
+    /// Answers a heartbeat.
+    pub(crate) fn consumer_heartbeat(
+        &mut self,
+        heartbeat: &ConsumerHeartbeat,
+        step: &mut Step,
+    ) -> ConsumerGroupHeartbeatResponse {
+        let request = &heartbeat.request;
+        let response = match check(request, heartbeat.context.version, &step.settings.consumer) {
+            Err(error) => Err(error),
+            Ok(()) if request.member_epoch < 0 => self.consumer_leave(request, step),
+            Ok(()) => self.consumer_stay(heartbeat, step),
+        };
+        response.unwrap_or_else(|error| ConsumerGroupHeartbeatResponse {
+            error_code: error.code.code(),
+            error_message: Some(error.text().into()),
+            ..ConsumerGroupHeartbeatResponse::default()
+        })
+    }
+
+    fn consumer_stay(
+        &mut self,
+        heartbeat: &ConsumerHeartbeat,
+        step: &mut Step,
+    ) -> Result<ConsumerGroupHeartbeatResponse, ApiError> {
+        let request = &heartbeat.request;
+        // Checked first: an invalid expression must not create a group.
+        if let Some(regex) = &request.subscribed_topic_regex
+            && !regex.is_empty()
+            && self.is_new_regex(&request.group_id, regex)
+        {
+            regex::compile(regex)?;
+        }
+        self.ensure_consumer_group(request, step)?;
+        let random_id =
+            if request.member_id.is_empty() { self.random_uuid() } else { String::new() };
+        let members_on_node = self.members_on_node(step.now);
+        let image = self.image.clone();
+        let settings = step.settings.consumer.of_group(&image, &request.group_id);
+        let idle_ms = settings.common.idle_ms(members_on_node);
+        let group = self.group_mut::<Consumer>(&request.group_id)?;
+        let inputs = Inputs { image: &image, settings };
+        let response = group.heartbeat(heartbeat, &random_id, inputs, idle_ms, step);
+        // The group was created for this member, and has no records yet.
+        if response.is_err() && group.epochs.group == 0 && group.members.is_empty() {
+            self.groups.remove(request.group_id.as_str());
+        }
+        response
+    }
+
+    fn is_new_regex(&self, group_id: &str, regex: &str) -> bool {
+        !self.group::<Consumer>(group_id).is_ok_and(|group| group.own.regexes.contains_key(regex))
+    }
+
+    fn consumer_leave(
+        &mut self,
+        request: &ConsumerGroupHeartbeatRequest,
+        step: &mut Step,
+    ) -> Result<ConsumerGroupHeartbeatResponse, ApiError> {
+        self.leave_by_heartbeat::<Consumer>(sender(request), step)?;
+        if request.member_epoch == LEAVING
+            && let Ok(group) = self.group_mut::<Consumer>(&request.group_id)
+        {
+            group.expect_more_to_leave(step.now);
+        }
+        Ok(ConsumerGroupHeartbeatResponse {
+            member_id: Some(request.member_id.clone()),
+            member_epoch: request.member_epoch,
+            ..ConsumerGroupHeartbeatResponse::default()
+        })
+    }
+}
+
+impl ConsumerGroup {
+    fn heartbeat(
+        &mut self,
+        heartbeat: &ConsumerHeartbeat,
+        random_id: &str,
+        inputs: Inputs<'_>,
+        idle_ms: i32,
+        step: &mut Step,
+    ) -> Result<ConsumerGroupHeartbeatResponse, ApiError> {
+        let request = &heartbeat.request;
+        let sender = sender(request);
+        self.check_room(sender.member_id, sender.instance_id, inputs.settings.common.size_max)?;
+        let replaced = self.check_sender(sender, |assigned| claims_only(request, assigned))?;
+        // From here on the only possible error is a member with an unknown state.
+        let member_id: Arc<str> =
+            if sender.member_id.is_empty() { random_id } else { sender.member_id }.into();
+        if let Some(old) = replaced {
+            self.replace_member(&old, &member_id, step);
+        }
+        let before = self.member_or_new(&member_id);
+        let subscription = updated(&before.profile, request, &heartbeat.context);
+        let changed =
+            self.subscribe_anew(&before, subscription, &heartbeat.context.filter, inputs, step);
+        self.assign_if_due(inputs, step);
+        self.reconcile(&member_id, changed, request.topic_partitions.as_deref(), inputs, step)?;
+        step.watch(&self.id, &member_id, inputs.settings.common.session_ms());
+        let member = self.member(&member_id)?;
+        // A member that joins, or sends all its fields because it has lost a response, gets its whole assignment.
+        // Others get it only after a change.
+        let is_full = request.member_epoch == 0
+            || request.rebalance_timeout_ms != -1
+                && (request.subscribed_topic_names.is_some()
+                    || request.subscribed_topic_regex.is_some())
+                && request.topic_partitions.is_some();
+        let has_changed = member.current.assigned != before.current.assigned;
+        Ok(ConsumerGroupHeartbeatResponse {
+            member_id: Some(member_id.as_ref().into()),
+            member_epoch: member.current.epoch,
+            heartbeat_interval_ms: self.interval_ms(
+                member,
+                idle_ms,
+                is_restless(self.changed_at, step.now),
+            ),
+            assignment: (is_full || has_changed).then(|| answer(member)),
+            ..ConsumerGroupHeartbeatResponse::default()
+        })
+    }
+
+    /// A static member replaces its earlier member id, and keeps the topics of its regular expression.
+    pub(super) fn replace_member(&mut self, old: &Arc<str>, new: &Arc<str>, step: &mut Step) {
+        let resolved = self.own.resolved.clone();
+        self.replace(old, new, step, |group, out| {
+            for (expression, resolved) in resolved {
+                if !group.own.resolved.contains_key(&expression) {
+                    group.write_regex(expression, resolved, out);
+                }
+            }
+        });
+    }
+
+    /// Moves a member one step towards its target assignment.
+    pub(super) fn reconcile(
+        &mut self,
+        member_id: &Arc<str>,
+        has_subscription_changed: bool,
+        owned: Option<&[TopicPartitions]>,
+        inputs: Inputs<'_>,
+        step: &mut Step,
+    ) -> Result<(), ApiError> {
+        let member = self.member(member_id)?;
+        if !has_subscription_changed && member.is_reconciled_to(self.epochs.assignment) {
+            return Ok(());
+        }
+        let empty = Target::new();
+        let subscribed: BTreeSet<TopicId> = self
+            .topics_of(&member.profile)
+            .filter_map(|name| inputs.image.topics.id(name))
+            .collect();
+        let next = Reconciler {
+            current: &member.current,
+            target_epoch: self.epochs.assignment,
+            target: self.target(member_id).unwrap_or(&empty),
+            has_subscription_changed,
+            subscribed: &subscribed,
+            is_owned: &|topic, partition| self.is_owned(topic, partition),
+            owned,
+        }
+        .step()?;
+        debug_assert!(
+            partitions(&next.assigned)
+                .all(|(topic, id)| { member.current.has(topic, id) || !self.is_owned(topic, id) }),
+            "{}: {member_id} is given what another has",
+            self.id
+        );
+        self.store_current(member_id, next, step);
+        Ok(())
+    }
+}
+
+fn answer(member: &Member) -> Assignment {
+    let topic = |(topic_id, partitions): (&TopicId, &BTreeMap<i32, i32>)| TopicPartitions {
+        topic_id: *topic_id,
+        partitions: partitions.keys().copied().collect(),
+        ..TopicPartitions::default()
+    };
+    Assignment {
+        topic_partitions: member.current.assigned.iter().map(topic).collect(),
+        ..Assignment::default()
+    }
+}

@@ -1,0 +1,285 @@
+//! Changes the protocol of a group: an upgrade when a member of the consumer protocol joins a classic group, a
+//! downgrade when the last such member leaves. `group.consumer.migration.policy` enables them.
+//!
+//! In an upgrade each member keeps its partitions, and the old generation becomes its epoch. A downgrade is a
+//! rebalance, because classic members cannot get a new assignment otherwise. Each is one batch with the tombstones of
+//! the old group and the records of the new one, so that a new shard finds exactly one of them.
+
+use std::collections::HashSet;
+use std::sync::Arc;
+
+use bytes::Bytes;
+use tracing::info;
+
+use super::classic_protocol;
+use super::member::{ClassicProtocol, Current, Subscription};
+use super::protocol::ConsumerGroup;
+use crate::classic::{CONSUMER, ClassicGroup, State};
+use crate::kind::GroupKind;
+use crate::machine::{Group, GroupMachine, Timer};
+use crate::member::Member as ClassicMember;
+use crate::modern::any::{ModernGroup, other_kind};
+use crate::modern::checks::{check_size, not_found};
+use crate::modern::member::MemberState;
+use crate::modern::records::Change;
+use crate::records;
+use crate::settings::ConsumerSettings;
+use crate::step::Step;
+use vltava_metadata::Image;
+use vltava_protocol::error::{ApiError, ErrorCode};
+use vltava_protocol::wire::messages::consumer_group_heartbeat::ConsumerGroupHeartbeatRequest;
+use vltava_protocol::wire::messages::join_group::JoinGroupRequestProtocol;
+use vltava_protocol::wire::stored::consumer_protocol::ConsumerProtocolSubscription;
+
+impl GroupMachine {
+    /// Makes sure that there is a consumer group with this name, if that is allowed.
+    pub(super) fn ensure_consumer_group(
+        &mut self,
+        request: &ConsumerGroupHeartbeatRequest,
+        step: &mut Step,
+    ) -> Result<(), ApiError> {
+        let (group_id, is_joining) = (request.group_id.as_str(), request.member_epoch == 0);
+        let id: Arc<str> = group_id.into();
+        let made = match self.groups.get_mut(group_id) {
+            Some(Group::Consumer(_)) => return Ok(()),
+            None if is_joining => ConsumerGroup::new(id.clone()),
+            None => return Err(not_found(format!("Consumer group {group_id} not found."))),
+            Some(Group::Classic(group)) if is_joining && group.state == State::Empty => {
+                info!(group = group_id, "an empty classic group becomes a consumer group");
+                step.record(records::group_tombstone(group_id));
+                ConsumerGroup::new(id.clone())
+            }
+            Some(Group::Classic(group)) if is_joining => {
+                check_upgrade(group, &step.settings.consumer)?;
+                let made = upgraded(group, request, &self.image, step)?;
+                info!(group = group_id, "a classic group becomes a consumer group");
+                made
+            }
+            Some(_) => return Err(other_kind(GroupKind::Consumer, group_id)),
+        };
+        self.groups.insert(id, Group::Consumer(Box::new(made)));
+        Ok(())
+    }
+
+    /// Downgrades the group if only classic members remain without the members `without`, which are sorted. Returns
+    /// false if the group stays as it is. The remaining members must rejoin, unless `is_settled`: then they already
+    /// have their target assignments.
+    pub(crate) fn downgrade_without(
+        &mut self,
+        group_id: &str,
+        members: &[Arc<str>],
+        is_settled: bool,
+        step: &mut Step,
+    ) -> bool {
+        let Some(Group::Consumer(group)) = self.groups.get(group_id) else { return false };
+        let mut others =
+            group.members.values().filter(|other| members.binary_search(&other.id).is_err());
+        let left = group.members.len().saturating_sub(members.len());
+        // An empty group is not downgraded.
+        let is_possible = left > 0
+            && others.all(super::member::Member::is_classic)
+            && step.settings.consumer.migration.may_downgrade
+            && left <= step.settings.max_size;
+        if !is_possible {
+            return false;
+        }
+        self.downgrade(group_id, members, step);
+        if let Some(group) = self.classic(group_id).filter(|_| !is_settled) {
+            group.prepare_rebalance("the group has become a classic one", step);
+        }
+        true
+    }
+
+    /// Converts a consumer group into a classic group, without some of its members.
+    fn downgrade(&mut self, group_id: &str, without: &[Arc<str>], step: &mut Step) {
+        let image = self.image.clone();
+        let Some(Group::Consumer(group)) = self.groups.get(group_id) else { return };
+        info!(group = group_id, "a consumer group becomes a classic group");
+        group.tombstones(&mut step.out.records);
+        for member in group.members.keys() {
+            step.cancel_all(&group.id, member);
+        }
+        let classic = downgraded(group, without, &image, step);
+        step.record(records::group(&classic));
+        for member in classic.members.values() {
+            step.watch(&classic.id, &member.id, member.session_ms());
+        }
+        self.groups.insert(classic.id.clone(), Group::Classic(Box::new(classic)));
+    }
+}
+
+fn check_upgrade(group: &ClassicGroup, settings: &ConsumerSettings) -> Result<(), ApiError> {
+    let why = if !settings.migration.may_upgrade {
+        "online upgrade is disabled"
+    } else if !group.is_consumers() {
+        "the group does not use the consumer embedded protocol"
+    } else if group.members.len() > settings.common.size_max {
+        "the group size exceeds the consumer group maximum size"
+    } else {
+        return Ok(());
+    };
+    Err(refused(group, &format!("because {why}.")))
+}
+
+fn refused(group: &ClassicGroup, why: &str) -> ApiError {
+    not_found(format!("Cannot upgrade classic group {} to consumer group {why}", group.id))
+}
+
+/// Converts a classic group into a consumer group with room for the new member. All members keep their partitions.
+/// Waiting members must rejoin.
+fn upgraded(
+    classic: &mut ClassicGroup,
+    newcomer: &ConsumerGroupHeartbeatRequest,
+    image: &Image,
+    step: &mut Step,
+) -> Result<ConsumerGroup, ApiError> {
+    let protocol = classic.protocol.clone().unwrap_or_default();
+    let generation = classic.generation;
+    let malformed = |_| refused(classic, "because the embedded consumer protocol is malformed.");
+    let mut members = Vec::new();
+    for member in classic.members.values() {
+        let metadata = metadata_of(member, &protocol);
+        let wanted = classic_protocol::subscription(&metadata).map_err(malformed)?;
+        let assignment = classic_protocol::assignment(&member.assignment).map_err(malformed)?;
+        // Assignors of clients can send user data with the partitions. The coordinator's assignors cannot.
+        if assignment.user_data.as_ref().is_some_and(|data| !data.is_empty()) {
+            return Err(refused(
+                classic,
+                "because an unsupported custom assignor is in use. Please refer to the documentation or switch to a \
+                 default assignor before re-attempting the upgrade.",
+            ));
+        }
+        let assigned = classic_protocol::assigned(assignment, generation, image);
+        members.push((member.id.clone(), subscription_of(member, wanted), assigned));
+    }
+    let instance_id = newcomer.instance_id.as_deref();
+    if !instance_id.is_some_and(|instance| classic.instances.contains_key(instance)) {
+        let size_max = step.settings.consumer.common.size_max;
+        check_size(GroupKind::Consumer, &classic.members, &newcomer.member_id, size_max)?;
+    }
+    // All checks are done. Up to here the classic group is unchanged.
+    answer_waiting(classic, step);
+    let mut group = ConsumerGroup::new(classic.id.clone());
+    let out = &mut step.out.records;
+    out.push(records::group_tombstone(&classic.id));
+    for (id, subscription, _) in &members {
+        group.write(Change::Profile(id.clone(), Some(Arc::new(subscription.clone()))), out);
+    }
+    group.write_epoch(generation, 0, out);
+    // An assignor of clients may have given a partition to several members. The first one keeps it.
+    let mut taken = HashSet::new();
+    for (id, _, assigned) in &members {
+        let mut target = classic_protocol::target_of(assigned);
+        for (topic, partitions) in &mut target {
+            partitions.retain(|partition| taken.insert((*topic, *partition)));
+        }
+        target.retain(|_, partitions| !partitions.is_empty());
+        group.write(Change::Target(id.clone(), Some(target)), out);
+    }
+    group.write_target_epoch(0, out);
+    for (id, _, assigned) in members {
+        let current = Current {
+            epoch: generation,
+            previous_epoch: generation,
+            state: MemberState::Stable,
+            assigned,
+            ..Current::default()
+        };
+        group.write(Change::Current(id, Some(current)), out);
+    }
+    debug_assert_eq!(group.members.len(), classic.members.len(), "{}: somebody is lost", group.id);
+    Ok(group)
+}
+
+/// The consumer protocol's subscription of a classic member.
+fn subscription_of(member: &ClassicMember, wanted: ConsumerProtocolSubscription) -> Subscription {
+    let protocols = member.protocols.iter();
+    Subscription {
+        instance_id: member.instance_id.clone(),
+        rack_id: wanted.rack_id,
+        client_id: member.client_id.clone(),
+        client_host: member.client_host.clone(),
+        topics: wanted.topics.into_iter().collect(),
+        regex: String::new(),
+        rebalance_timeout_ms: member.rebalance_timeout_ms,
+        assignor: None,
+        classic: Some(ClassicProtocol {
+            session_timeout_ms: member.session_timeout_ms,
+            protocols: protocols
+                .map(|protocol| (protocol.name.clone(), protocol.metadata.clone()))
+                .collect(),
+        }),
+    }
+}
+
+/// A member's metadata. A new group has no protocol yet; then it is the metadata for the member's first protocol.
+fn metadata_of(member: &ClassicMember, protocol: &str) -> Bytes {
+    let metadata = member.metadata(protocol);
+    if !metadata.is_empty() {
+        return metadata;
+    }
+    member.protocols.first().map_or_else(Bytes::new, |first| first.metadata.clone())
+}
+
+/// Answers all waiting requests, and starts all sessions.
+fn answer_waiting(classic: &mut ClassicGroup, step: &mut Step) {
+    // These timers belong to the classic protocol.
+    step.cancel(Timer::Join(classic.id.clone()));
+    step.cancel(Timer::Sync(classic.id.clone()));
+    for pending in &classic.pending_joins {
+        step.unwatch(&classic.id, pending);
+    }
+    for member in classic.members.values_mut() {
+        if let Some(ticket) = member.joining.take() {
+            step.refuse_join(ticket, &member.id, ErrorCode::RebalanceInProgress);
+        }
+        if let Some(ticket) = member.syncing.take() {
+            step.refuse_sync(ticket, ErrorCode::RebalanceInProgress);
+        }
+        step.watch(&classic.id, &member.id, member.session_ms());
+    }
+}
+
+fn downgraded(
+    group: &ConsumerGroup,
+    without: &[Arc<str>],
+    image: &Image,
+    step: &Step,
+) -> ClassicGroup {
+    let mut classic = ClassicGroup::new(group.id.clone(), step.now);
+    // The state in the group's record. The caller starts a rebalance, which begins a new generation.
+    classic.state = State::Stable;
+    classic.generation = group.epochs.group;
+    for member in group.members.values().filter(|member| without.binary_search(&member.id).is_err())
+    {
+        let Some(spoken) = &member.profile.classic else { continue };
+        let protocol = |(name, metadata): &(String, Bytes)| JoinGroupRequestProtocol {
+            name: name.clone(),
+            metadata: metadata.clone(),
+            ..JoinGroupRequestProtocol::default()
+        };
+        let member = ClassicMember {
+            id: member.id.clone(),
+            instance_id: member.profile.instance_id.clone(),
+            client_id: member.profile.client_id.clone(),
+            client_host: member.profile.client_host.clone(),
+            rebalance_timeout_ms: member.profile.rebalance_timeout_ms,
+            session_timeout_ms: spoken.session_timeout_ms,
+            protocols: spoken.protocols.iter().map(protocol).collect(),
+            assignment: Bytes::new(),
+            joining: None,
+            syncing: None,
+            is_new: false,
+        };
+        classic.add(member, CONSUMER);
+    }
+    classic.protocol = classic.select_protocol();
+    classic.subscribed = classic.subscriptions();
+    let protocol = classic.protocol.clone().unwrap_or_default();
+    for member in classic.members.values_mut() {
+        let target = group.target(&member.id).cloned().unwrap_or_default();
+        let metadata = member.metadata(&protocol);
+        member.assignment = classic_protocol::write_assignment(&target, &metadata, image);
+    }
+    classic
+}

@@ -1,0 +1,201 @@
+//! The state that only consumer groups have, and their place in the skeleton of [`crate::modern`].
+//!
+//! Decides nothing.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Arc;
+
+use super::member::{Owned, Subscription, partitions};
+use super::records;
+use super::regex::Resolved;
+use crate::kind::GroupKind;
+use crate::modern::assign::Target;
+use crate::modern::group::GroupOf;
+use crate::modern::offsets::Read;
+use crate::modern::protocol::Protocol;
+use crate::modern::records::Change;
+use crate::modern::settings::CommonSettings;
+use crate::modern::subscribers::{Subscribers, recount};
+use crate::settings::GroupSettings;
+use crate::step::Step;
+use vltava_coordinator::StoredRecord;
+use vltava_metadata::Image;
+use vltava_protocol::types::{Millis, PartitionId, TopicId};
+use vltava_protocol::wire::stored::group::{ConsumerGroupMetadataValue, GroupKey, GroupValue};
+
+/// A consumer group.
+pub(crate) type ConsumerGroup = GroupOf<Consumer>;
+
+/// The stored state that only consumer groups have.
+#[derive(Clone, Debug, Default, PartialEq)]
+pub(crate) struct Consumer {
+    /// The number of members that subscribe to each topic by name.
+    pub(crate) topics: Subscribers,
+    /// The number of members that subscribe by each regular expression.
+    pub(crate) regexes: Subscribers,
+    /// The topics of each regular expression.
+    pub(crate) resolved: BTreeMap<String, Resolved>,
+    /// Whether there is a record with the topics' partitions, as Kafka wrote before 4.1.
+    has_partition_metadata: bool,
+}
+
+/// The state without records that only consumer groups have.
+#[derive(Clone, Default)]
+pub(crate) struct Volatile {
+    /// Classic members that were told to rejoin.
+    pub(crate) called: BTreeSet<Arc<str>>,
+    /// When the first and the last of the members left that the target assignment still includes.
+    pub(super) leaving: Option<(Millis, Millis)>,
+}
+
+impl ConsumerGroup {
+    /// Whether a member owns the partition.
+    pub(crate) fn is_owned(&self, topic: TopicId, partition: PartitionId) -> bool {
+        self.owner(&(topic, partition)).is_some()
+    }
+
+    /// All topics that members subscribe to.
+    pub(crate) fn subscribed(&self) -> BTreeSet<&str> {
+        let by_regex = self.own.resolved.values().flat_map(|resolved| &resolved.topics);
+        self.own.topics.keys().chain(by_regex).map(String::as_str).collect()
+    }
+
+    /// Whether all members subscribe to the same topics, by Kafka's criteria.
+    pub(crate) fn is_homogeneous(&self) -> bool {
+        let (members, Consumer { topics, regexes, .. }) = (self.members.len(), &self.own);
+        match regexes.values().next() {
+            None => topics.values().all(|count| *count == members),
+            Some(count) => *count == members && regexes.len() == 1 && topics.is_empty(),
+        }
+    }
+
+    pub(super) fn write_epoch(&mut self, epoch: i32, hash: i64, out: &mut Vec<StoredRecord>) {
+        if std::mem::take(&mut self.own.has_partition_metadata) {
+            out.push(records::partition_metadata(&self.id, None));
+        }
+        let value = ConsumerGroupMetadataValue { epoch, metadata_hash: hash, ..Default::default() };
+        out.push(records::metadata(&self.id, Some(value)));
+        self.epochs.raise(epoch, hash);
+    }
+
+    pub(super) fn write_regex(
+        &mut self,
+        expression: String,
+        resolved: Resolved,
+        out: &mut Vec<StoredRecord>,
+    ) {
+        out.push(records::regex(&self.id, &expression, Some(records::write_regex(&resolved))));
+        self.own.resolved.insert(expression, resolved);
+    }
+
+    /// Removes regular expressions without members.
+    pub(super) fn write_unused_regexes(&mut self, out: &mut Vec<StoredRecord>) {
+        self.own.resolved.retain(|expression, _| {
+            let is_used = self.own.regexes.contains_key(expression);
+            if !is_used {
+                out.push(records::regex(&self.id, expression, None));
+            }
+            is_used
+        });
+    }
+}
+
+impl Protocol for Consumer {
+    const KIND: GroupKind = GroupKind::Consumer;
+    const FIRST_EPOCH: i32 = 0;
+
+    type Profile = Subscription;
+    type Target = Target;
+    type Assigned = Owned;
+    type Part = (TopicId, PartitionId);
+    type Volatile = Volatile;
+
+    fn settings(all: &GroupSettings) -> CommonSettings {
+        all.consumer.common
+    }
+
+    fn instance_id(profile: &Subscription) -> Option<&Arc<str>> {
+        profile.instance_id.as_ref()
+    }
+
+    fn rebalance_timeout_ms(profile: &Subscription) -> i32 {
+        profile.rebalance_timeout_ms
+    }
+
+    fn classic_session_ms(profile: &Subscription) -> Option<Millis> {
+        profile.classic.as_ref().map(|classic| Millis::from(classic.session_timeout_ms))
+    }
+
+    fn exclusive(assigned: &Owned) -> impl Iterator<Item = Self::Part> {
+        partitions(assigned)
+    }
+
+    fn count(&mut self, profile: &Subscription, is_more: bool) {
+        for name in &profile.topics {
+            recount(&mut self.topics, name, is_more);
+        }
+        if !profile.regex.is_empty() {
+            recount(&mut self.regexes, &profile.regex, is_more);
+        }
+    }
+
+    fn is_subscribed(group: &ConsumerGroup, topic: &str) -> bool {
+        let Self { topics, resolved, .. } = &group.own;
+        topics.contains_key(topic) || resolved.values().any(|one| one.topics.contains(topic))
+    }
+
+    fn reads_since(&self, assigned: &Owned, (_, topic, partition): Read<'_>) -> Option<i32> {
+        assigned.get(&topic)?.get(&partition).copied()
+    }
+
+    fn member_removed(group: &mut ConsumerGroup, member_id: &str, out: &mut Vec<StoredRecord>) {
+        group.volatile.called.remove(member_id);
+        group.write_unused_regexes(out);
+    }
+
+    fn members_left(group: &mut ConsumerGroup, image: &Image, step: &mut Step) {
+        group.bump_if(true, image, step);
+    }
+
+    fn record(group_id: &str, change: &Change<Self>) -> StoredRecord {
+        records::encode(group_id, change)
+    }
+
+    fn tombstones(&self, group_id: &str, out: &mut Vec<StoredRecord>) {
+        out.extend(self.resolved.keys().map(|regex| records::regex(group_id, regex, None)));
+        if self.has_partition_metadata {
+            out.push(records::partition_metadata(group_id, None));
+        }
+        out.push(records::metadata(group_id, None));
+    }
+
+    fn replay(
+        group: &mut ConsumerGroup,
+        key: GroupKey,
+        value: Option<GroupValue>,
+        written: Millis,
+    ) -> bool {
+        match (key, value) {
+            (_, Some(GroupValue::ConsumerGroupMetadata(value))) => {
+                (group.epochs.group, group.epochs.metadata_hash) =
+                    (value.epoch, value.metadata_hash);
+                group.changed_at = written;
+            }
+            (GroupKey::ConsumerGroupMetadata(_), None) => return false,
+            (GroupKey::ConsumerGroupPartitionMetadata(_), value) => {
+                group.own.has_partition_metadata = value.is_some();
+            }
+            (
+                GroupKey::ConsumerGroupRegularExpression(key),
+                Some(GroupValue::ConsumerGroupRegularExpression(value)),
+            ) => {
+                group.own.resolved.insert(key.regular_expression, records::read_regex(value));
+            }
+            (GroupKey::ConsumerGroupRegularExpression(key), None) => {
+                group.own.resolved.remove(&key.regular_expression);
+            }
+            (key, value) => records::decode(key, value).into_iter().for_each(|it| group.apply(it)),
+        }
+        true
+    }
+}

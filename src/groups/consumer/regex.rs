@@ -1,0 +1,72 @@
+//! Subscriptions by regular expression.
+
+use std::collections::BTreeSet;
+use std::fmt;
+use std::sync::Arc;
+
+use vltava_metadata::Image;
+use vltava_protocol::error::{ApiError, ErrorCode};
+use vltava_protocol::re2::{self, Pattern};
+use vltava_protocol::types::{Millis, Offset};
+
+/// Whether the client may see a topic, by the topic's name.
+#[derive(Clone)]
+pub struct TopicFilter(pub Arc<dyn Fn(&str) -> bool + Send + Sync>);
+
+impl fmt::Debug for TopicFilter {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.write_str("TopicFilter")
+    }
+}
+
+impl Default for TopicFilter {
+    /// The client may see all topics.
+    fn default() -> Self {
+        Self(Arc::new(|_| true))
+    }
+}
+
+/// The result of resolving an expression.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub(crate) struct Resolved {
+    /// The matching topics.
+    pub(crate) topics: BTreeSet<String>,
+    /// The offset of the metadata.
+    pub(crate) version: Offset,
+    /// The time.
+    pub(crate) timestamp: Millis,
+}
+
+/// Compiles an expression.
+///
+/// # Errors
+/// `INVALID_REGULAR_EXPRESSION`, with Kafka's text.
+pub(crate) fn compile(expression: &str) -> Result<Pattern, ApiError> {
+    let refuse = |why: &str| {
+        ApiError::new(
+            ErrorCode::InvalidRegularExpression,
+            format!(
+                "SubscribedTopicRegex `{expression}` is not a valid regular expression: {why}."
+            ),
+        )
+    };
+    re2::compile(expression).map_err(refuse)
+}
+
+/// The matching topics that the client may see. Empty if the expression cannot be compiled (an earlier release may have
+/// accepted it) or needs too much memory.
+pub(crate) fn resolve(expression: &str, filter: &TopicFilter, image: &Image) -> BTreeSet<String> {
+    let Ok(pattern) = re2::compile(expression) else { return BTreeSet::new() };
+    let mut topics = BTreeSet::new();
+    for name in image.topics.iter().map(|topic| &*topic.name) {
+        match pattern.is_match(name) {
+            Ok(true) if (filter.0)(name) => drop(topics.insert(name.to_owned())),
+            Ok(_) => {}
+            Err(why) => {
+                tracing::warn!(expression, why, "a subscription stands for no topics");
+                return BTreeSet::new();
+            }
+        }
+    }
+    topics
+}

@@ -1,0 +1,122 @@
+//! Computes the target assignment of a consumer group. Moving the members is for `reconcile`.
+//!
+//! It is computed within the heartbeat that finds it due. It is based on the previous target and not on the members'
+//! current partitions, so that few partitions move even if one rebalance follows another.
+
+use std::collections::{BTreeMap, BTreeSet, HashMap};
+use std::sync::Arc;
+
+use super::assign::Assignor;
+use super::heartbeat::Inputs;
+use super::member::{Member, Subscription};
+use super::protocol::ConsumerGroup;
+use crate::modern::assign::{Spec, SpecMember, Target, java_order};
+use crate::modern::java::java_set_of_names;
+use crate::settings::ConsumerSettings;
+use crate::step::Step;
+use vltava_metadata::Image;
+use vltava_protocol::types::{Millis, TopicId};
+
+/// How long a small group waits for more members to leave before the next assignment, in milliseconds.
+const LULL_MS: Millis = 60;
+
+impl ConsumerGroup {
+    /// A member has left, and others may follow, if there are any.
+    pub(super) fn expect_more_to_leave(&mut self, now: Millis) {
+        let first = self.volatile.leaving.map_or(now, |(first, _)| first);
+        self.volatile.leaving = (!self.members.is_empty()).then_some((first, now));
+    }
+
+    /// Whether more members may be about to leave. Applications stop their consumers one after the other, and an
+    /// assignment between two of them would give partitions to members that are about to leave. Large groups do not
+    /// wait, and neither does a group whose clock was set back.
+    fn is_emptying(&self, now: Millis) -> bool {
+        let half = Millis::try_from(self.members.len() / 2).unwrap_or(LULL_MS);
+        let lull_ms = LULL_MS - half.min(LULL_MS);
+        self.volatile.leaving.is_some_and(|(first, last)| {
+            (last..last + lull_ms).contains(&now) && (first..first + 5 * lull_ms).contains(&now)
+        })
+    }
+
+    /// Whether a new target assignment is due, and the last one is not too recent. Until then the group stays between
+    /// two epochs, and a later heartbeat computes the assignment.
+    pub(super) fn can_assign(&self, settings: ConsumerSettings, now: Millis) -> bool {
+        let interval_ms = settings.common.assignment_ms(self.members.len());
+        self.epochs.is_assignment_due()
+            && !self.epochs.is_assignment_recent(interval_ms, now)
+            && (settings.common.assignment_interval_ms.is_own || !self.is_emptying(now))
+    }
+
+    /// Computes the target assignment for the current epoch, unless the last one is too recent.
+    pub(super) fn assign_if_due(&mut self, inputs: Inputs<'_>, step: &mut Step) {
+        if !self.can_assign(inputs.settings, step.now) {
+            return;
+        }
+        let assignor = self.preferred_assignor(inputs.settings.assignor());
+        let empty = Target::new();
+        let spec = self.spec(inputs.image, &empty);
+        let ids: Vec<Arc<str>> = spec.members.iter().map(|member| member.id.into()).collect();
+        let targets = assignor.assign(&spec);
+        self.store_targets(ids.into_iter().zip(targets), assignor.name(), step);
+        self.volatile.leaving = None;
+    }
+
+    /// The name of the assignor that most members prefer.
+    pub(super) fn assignor_name(&self) -> Option<&'static str> {
+        self.voted_assignor().map(Assignor::name)
+    }
+
+    /// The assignor that most members prefer; the default one if none has said which.
+    pub(super) fn preferred_assignor(&self, default: Assignor) -> Assignor {
+        self.voted_assignor().unwrap_or(default)
+    }
+
+    fn voted_assignor(&self) -> Option<Assignor> {
+        let mut votes: BTreeMap<&str, usize> = BTreeMap::new();
+        for name in self.members.values().filter_map(|member| member.profile.assignor.as_deref()) {
+            *votes.entry(name).or_default() += 1;
+        }
+        // `max_by_key` returns the last of equal elements. In reverse order that is the first by name.
+        let most = votes.iter().rev().max_by_key(|(_, count)| **count);
+        most.and_then(|(name, _)| Assignor::find(name))
+    }
+
+    /// The names of all topics that a member subscribes to.
+    pub(super) fn topics_of<'a>(
+        &'a self,
+        subscription: &'a Subscription,
+    ) -> impl Iterator<Item = &'a String> {
+        let resolved = self.own.resolved.get(&subscription.regex).into_iter();
+        subscription.topics.iter().chain(resolved.flat_map(|resolved| &resolved.topics))
+    }
+
+    fn spec<'a>(&'a self, image: &Image, empty: &'a Target) -> Spec<'a> {
+        let mut partitions = HashMap::new();
+        let mut known: HashMap<&str, Option<TopicId>> = HashMap::new();
+        for name in self.subscribed() {
+            let topic = image.topics.by_name(name);
+            known.insert(name, topic.map(|topic| topic.id));
+            if let Some(topic) = topic {
+                let count = i32::try_from(topic.partitions.len()).unwrap_or(i32::MAX);
+                partitions.insert(topic.id, count);
+            }
+        }
+        let member = |member: &'a Member| {
+            let mut seen = BTreeSet::new();
+            let topics: Vec<TopicId> = java_set_of_names(self.topics_of(&member.profile))
+                .into_iter()
+                .filter_map(|name| known.get(name).copied().flatten())
+                .filter(|topic| seen.insert(*topic))
+                .collect();
+            SpecMember {
+                id: &member.id,
+                instance_id: member.profile.instance_id.as_deref(),
+                topics,
+                current: self.target(&member.id).unwrap_or(empty),
+            }
+        };
+        let mut members: Vec<SpecMember<'a>> = self.members.values().map(member).collect();
+        java_order(&mut members);
+        Spec { members, is_homogeneous: self.is_homogeneous(), partitions }
+    }
+}

@@ -1,0 +1,349 @@
+//! JoinGroup: admits members, gives them their ids, and decides whether the others must rejoin.
+//!
+//! From version 4 on, a new client first gets a member id and joins again with it (KIP-394), so that a lost response
+//! does not leave a dead member behind. A static member (KIP-345) takes its old place, and its old member id is fenced.
+//!
+//! | client | response |
+//! |---|---|
+//! | new, version 4 or later | `MEMBER_ID_REQUIRED` and a member id |
+//! | new in an earlier version, or new and static | waits until the generation begins |
+//! | member, unchanged, the generation has begun | the same response again: the first was lost |
+//! | leader of other members, unchanged, before its first heartbeat | the same response again: see below |
+//! | member with changes; any other leader of a stable group | waits: all members must rejoin |
+//! | static member without its id | its old place with a new id, and no rebalance if the protocol stays (KIP-814) |
+//! | any, if the group is full | `GROUP_MAX_SIZE_REACHED` |
+//!
+//! Some clients forget their assignment while the application does not poll, and rejoin. If that client is the leader,
+//! Kafka starts a rebalance, and this can go on for ever (kafka-python 3, if the members poll in turn). Here such a
+//! leader is asked for its assignments again, and the others must rejoin only if those differ.
+
+use std::sync::Arc;
+
+use bytes::Bytes;
+use tracing::warn;
+
+use crate::classic::{ClassicGroup, State};
+use crate::machine::{Group, GroupMachine};
+use crate::member::{Member, keep, metadata_bytes, rebalance_timeout_ms};
+use crate::records;
+use crate::request::{GroupReply, RequestContext};
+use crate::step::Step;
+use vltava_coordinator::Ticket;
+use vltava_protocol::error::ErrorCode;
+use vltava_protocol::types::Millis;
+use vltava_protocol::wire::messages::join_group::{JoinGroupRequest, JoinGroupResponse};
+
+/// The limit for the metadata of all members in a shard, in bytes. Kafka has none.
+const METADATA_BYTES_MAX: usize = 16 << 20;
+/// Metadata up to this size is always accepted, in bytes. A consumer of a hundred topics sends less.
+const SMALL_METADATA_BYTES: usize = 8 << 10;
+
+/// A JoinGroup request that is being handled.
+pub(super) struct Joiner {
+    pub(super) ticket: Ticket,
+    pub(super) request: JoinGroupRequest,
+    pub(super) context: RequestContext,
+    /// The member id for a client without one.
+    pub(super) new_id: Arc<str>,
+}
+
+impl Joiner {
+    fn timeouts_ms(&self) -> (i32, i32) {
+        (rebalance_timeout_ms(&self.request, self.context.version), self.request.session_timeout_ms)
+    }
+
+    fn reason(&self) -> &str {
+        self.request.reason.as_deref().filter(|reason| !reason.is_empty()).unwrap_or("not provided")
+    }
+}
+
+impl GroupMachine {
+    pub(super) fn join(
+        &mut self,
+        ticket: Ticket,
+        request: JoinGroupRequest,
+        context: RequestContext,
+        step: &mut Step,
+    ) {
+        let session_ms = request.session_timeout_ms;
+        if request.group_id.is_empty() {
+            return step.refuse_join(ticket, &request.member_id, ErrorCode::InvalidGroupId);
+        }
+        if !is_writable(&request, &context) {
+            return step.refuse_join(ticket, &request.member_id, ErrorCode::UnknownServerError);
+        }
+        if session_ms < self.settings.session_timeout_ms_min
+            || session_ms > self.settings.session_timeout_ms_max
+        {
+            return step.refuse_join(ticket, &request.member_id, ErrorCode::InvalidSessionTimeout);
+        }
+        if !self.has_room_for(&request) {
+            warn!(group = request.group_id, "a member is refused: its metadata are too large");
+            return step.refuse_join(ticket, &request.member_id, ErrorCode::GroupMaxSizeReached);
+        }
+        let is_new = match self.groups.get(request.group_id.as_str()) {
+            Some(Group::Classic(_)) => false,
+            Some(Group::Consumer(group)) if !group.members.is_empty() => {
+                return self.join_consumer_group(ticket, &request, &context, step);
+            }
+            Some(Group::Streams(group)) if !group.members.is_empty() => {
+                return step.refuse_join(ticket, "", ErrorCode::InconsistentGroupProtocol);
+            }
+            // Even an empty share group has state, at the share coordinator.
+            Some(Group::Share(_)) => {
+                return step.refuse_join(ticket, "", ErrorCode::InconsistentGroupProtocol);
+            }
+            Some(_) | None if !request.member_id.is_empty() => {
+                return step.refuse_join(ticket, &request.member_id, ErrorCode::UnknownMemberId);
+            }
+            Some(_) | None => true,
+        };
+        if is_new {
+            self.create_group(&request.group_id, step);
+        }
+        let new_id = self.name_member(&request, &context);
+        let Some(group) = self.classic(&request.group_id) else { return };
+        group.join(Joiner { ticket, request, context, new_id }, step);
+    }
+
+    /// Whether there is memory for the member's metadata. Small metadata is always accepted, because `group.max.size`
+    /// limits the number of members.
+    fn has_room_for(&self, request: &JoinGroupRequest) -> bool {
+        let bytes = metadata_bytes(&request.protocols);
+        if bytes <= SMALL_METADATA_BYTES {
+            return true;
+        }
+        let held = self.groups.values().map(|group| match group {
+            Group::Classic(group) => group.metadata_bytes,
+            _ => 0,
+        });
+        held.sum::<usize>() + bytes <= METADATA_BYTES_MAX
+    }
+
+    /// Creates a group, and writes its first snapshot. It replaces an empty group of another protocol.
+    fn create_group(&mut self, group_id: &str, step: &mut Step) {
+        self.write_tombstones(group_id, step);
+        let id: Arc<str> = group_id.into();
+        let group = ClassicGroup::new(id.clone(), step.now);
+        step.record(records::group(&group));
+        self.groups.insert(id, Group::Classic(Box::new(group)));
+    }
+
+    /// `client-<random uuid>`, or `instance-<random uuid>`.
+    fn name_member(&mut self, request: &JoinGroupRequest, context: &RequestContext) -> Arc<str> {
+        if !request.member_id.is_empty() {
+            return "".into();
+        }
+        let mut bytes = (self.randomness)();
+        bytes[6] = bytes[6] & 0x0f | 0x40;
+        bytes[8] = bytes[8] & 0x3f | 0x80;
+        let hex: String = bytes.iter().map(|byte| format!("{byte:02x}")).collect();
+        let prefix = request.group_instance_id.as_deref().unwrap_or(&context.client_id);
+        let (a, b, c, d, e) = (&hex[..8], &hex[8..12], &hex[12..16], &hex[16..20], &hex[20..]);
+        format!("{prefix}-{a}-{b}-{c}-{d}-{e}").into()
+    }
+}
+
+/// Whether the member fits into a record.
+fn is_writable(request: &JoinGroupRequest, context: &RequestContext) -> bool {
+    let names = [request.group_instance_id.as_deref().unwrap_or_default(), &context.client_id];
+    records::is_writable(&request.group_id)
+        && records::is_writable(&request.protocol_type)
+        && request.protocols.iter().all(|protocol| records::is_writable(&protocol.name))
+        && names.into_iter().all(records::is_nameable)
+}
+
+impl ClassicGroup {
+    /// A client joins, or joins again.
+    pub(super) fn join(&mut self, joiner: Joiner, step: &mut Step) {
+        let member_id = &joiner.request.member_id;
+        if !self.accepts(member_id, step.settings.max_size) {
+            self.dismiss(&joiner.request.member_id, step);
+            step.refuse_join(joiner.ticket, "", ErrorCode::GroupMaxSizeReached);
+        } else if !self.supports(&joiner.request.protocol_type, &joiner.request.protocols) {
+            step.refuse_join(joiner.ticket, member_id, ErrorCode::InconsistentGroupProtocol);
+        } else if !member_id.is_empty() {
+            self.join_known(joiner, step);
+        } else if let Some(instance) = joiner.request.group_instance_id.clone() {
+            match self.instances.get(instance.as_str()).cloned() {
+                Some(old) => self.replace_static(&old, joiner, step),
+                None => self.admit(joiner.new_id.clone(), joiner, step),
+            }
+        } else if joiner.context.version >= 4 {
+            self.pending_joins.insert(joiner.new_id.clone());
+            step.watch(&self.id, &joiner.new_id, Millis::from(joiner.request.session_timeout_ms));
+            step.refuse_join(joiner.ticket, &joiner.new_id, ErrorCode::MemberIdRequired);
+        } else {
+            self.admit(joiner.new_id.clone(), joiner, step);
+        }
+    }
+
+    /// Whether there is room for the member. During a rebalance only members that have rejoined count, so that the last
+    /// ones are refused.
+    fn accepts(&self, member_id: &str, size_max: usize) -> bool {
+        let member = self.members.get(member_id);
+        match self.state {
+            State::Empty => true,
+            State::PreparingRebalance => {
+                member.is_some_and(|member| member.joining.is_some()) || self.joining < size_max
+            }
+            State::CompletingRebalance | State::Stable => {
+                member.is_some() || self.members.len() < size_max
+            }
+        }
+    }
+
+    /// A client with a member id.
+    fn join_known(&mut self, joiner: Joiner, step: &mut Step) {
+        let member_id = joiner.request.member_id.as_str();
+        let instance_id = joiner.request.group_instance_id.as_deref();
+        if let Some(name) = self.pending_joins.get(member_id).cloned() {
+            // Only dynamic members get an id in advance.
+            match instance_id {
+                None => self.admit(name, joiner, step),
+                Some(_) => {
+                    step.refuse_join(joiner.ticket, member_id, ErrorCode::UnknownServerError)
+                }
+            }
+            return;
+        }
+        if let Err(code) = self.check_member(member_id, instance_id) {
+            return step.refuse_join(joiner.ticket, member_id, code);
+        }
+        let unchanged = self
+            .members
+            .get(member_id)
+            .is_some_and(|member| member.matches(&joiner.request.protocols));
+        match self.state {
+            State::PreparingRebalance => self.rejoin(joiner, step),
+            // The first response may have been lost.
+            State::CompletingRebalance if unchanged => self.answer_current(&joiner, step),
+            // The leader may know of changes that its metadata does not show, such as new partitions.
+            State::Stable
+                if unchanged && (!self.is_leader(member_id) || self.may_ask_leader_again()) =>
+            {
+                self.answer_current(&joiner, step)
+            }
+            State::CompletingRebalance | State::Stable => self.rejoin(joiner, step),
+            State::Empty => step.refuse_join(joiner.ticket, member_id, ErrorCode::UnknownMemberId),
+        }
+    }
+
+    /// Whether a leader that rejoins unchanged is only asked for its assignments again. That spares the other members a
+    /// rebalance; a leader without others gets a new generation, as in Kafka.
+    pub(super) fn may_ask_leader_again(&self) -> bool {
+        !self.leader_sent_heartbeat && self.members.len() > 1
+    }
+
+    fn answer_current(&self, joiner: &Joiner, step: &mut Step) {
+        let mut reply = self.join_reply(&joiner.request.member_id);
+        if self.is_leader(&joiner.request.member_id) {
+            reply.members = self.for_leader();
+        }
+        step.reply(joiner.ticket, GroupReply::Join(reply));
+    }
+
+    /// The response for a member of the current generation. While assignments are due, the leader's includes all
+    /// members.
+    pub(super) fn join_reply(&self, member_id: &str) -> JoinGroupResponse {
+        let is_leader = self.is_leader(member_id) && self.state == State::CompletingRebalance;
+        JoinGroupResponse {
+            generation_id: self.generation,
+            protocol_type: self.protocol_type.clone(),
+            protocol_name: self.protocol.clone(),
+            leader: self.leader.as_deref().unwrap_or_default().into(),
+            member_id: member_id.into(),
+            members: if is_leader { self.for_leader() } else { Vec::new() },
+            ..JoinGroupResponse::default()
+        }
+    }
+
+    /// A member rejoins, possibly changed, so all members must.
+    fn rejoin(&mut self, joiner: Joiner, step: &mut Step) {
+        let request = &joiner.request;
+        let timeouts_ms = joiner.timeouts_ms();
+        let before =
+            self.update(&request.member_id, &request.protocols, timeouts_ms, Some(joiner.ticket));
+        if let Some(ticket) = before {
+            step.refuse_join(ticket, &request.member_id, ErrorCode::RebalanceInProgress);
+        }
+        self.rebalance_or_complete(joiner.reason(), step);
+    }
+
+    /// Adds a new member.
+    fn admit(&mut self, name: Arc<str>, joiner: Joiner, step: &mut Step) {
+        let request = &joiner.request;
+        let (rebalance_timeout_ms, session_timeout_ms) = joiner.timeouts_ms();
+        if self.state == State::PreparingRebalance && self.previous == Some(State::Empty) {
+            self.new_member_added = true;
+        }
+        let member = Member {
+            id: name.clone(),
+            instance_id: request.group_instance_id.as_deref().map(Into::into),
+            client_id: joiner.context.client_id.clone(),
+            client_host: joiner.context.client_host.clone(),
+            rebalance_timeout_ms,
+            session_timeout_ms,
+            protocols: keep(&request.protocols),
+            assignment: Bytes::new(),
+            joining: Some(joiner.ticket),
+            syncing: None,
+            is_new: true,
+        };
+        self.add(member, &request.protocol_type);
+        // The member does not know its id yet, and cannot send heartbeats. Without this limit, clients that give up and
+        // return under new ids would fill the group.
+        step.watch(&self.id, &name, step.settings.new_member_join_timeout_ms);
+        self.rebalance_or_complete(joiner.reason(), step);
+    }
+
+    /// A static member returns without its member id. It takes its old place with a new id, and the old id is fenced.
+    fn replace_static(&mut self, old: &Arc<str>, joiner: Joiner, step: &mut Step) {
+        let leader_before = self.leader.clone();
+        let name = joiner.new_id.clone();
+        if let Some((joining, syncing)) = self.rename(old, &name) {
+            if let Some(ticket) = joining {
+                step.refuse_join(ticket, old, ErrorCode::FencedInstanceId);
+            }
+            if let Some(ticket) = syncing {
+                step.refuse_sync(ticket, ErrorCode::FencedInstanceId);
+            }
+        }
+        step.unwatch(&self.id, old);
+        step.watch(&self.id, &name, Millis::from(joiner.request.session_timeout_ms));
+        self.update(&name, &joiner.request.protocols, joiner.timeouts_ms(), Some(joiner.ticket));
+        match self.state {
+            State::Stable if self.protocol.is_some() && self.select_protocol() == self.protocol => {
+                self.take_joining(&name);
+                self.resume_static(&name, leader_before.as_deref(), &joiner, step);
+            }
+            State::Stable => self.rebalance_or_complete(joiner.reason(), step),
+            // The leader may already be preparing an assignment for the old id.
+            State::CompletingRebalance => self.prepare_rebalance(joiner.reason(), step),
+            State::PreparingRebalance | State::Empty => self.maybe_complete_join(step),
+        }
+    }
+
+    /// The others are not affected: the new id is written, and the member keeps its assignment (KIP-814).
+    fn resume_static(
+        &self,
+        name: &str,
+        leader_before: Option<&str>,
+        joiner: &Joiner,
+        step: &mut Step,
+    ) {
+        step.record(records::group(self));
+        let mut reply = self.join_reply(name);
+        if joiner.context.version >= 9 {
+            reply.skip_assignment = self.is_leader(name);
+            if reply.skip_assignment {
+                reply.members = self.for_leader();
+            }
+        } else {
+            // An older client would make new assignments if it saw that it leads, so the response names its old id as
+            // the leader.
+            reply.leader = leader_before.unwrap_or_default().into();
+        }
+        step.reply(joiner.ticket, GroupReply::Join(reply));
+    }
+}

@@ -1,0 +1,426 @@
+//! One shard of the group coordinator: all groups whose names hash to one partition of `__consumer_offsets`.
+//!
+//! The records of classic groups are snapshots. While the shard runs, the group in memory is ahead of its snapshot, and
+//! a committed snapshot changes nothing. A new shard loads the snapshots. Offsets change only by their records.
+
+use std::collections::{BTreeMap, HashMap};
+use std::sync::Arc;
+
+use tracing::info;
+
+use crate::classic::{ClassicGroup, State};
+use crate::consumer::protocol::ConsumerGroup;
+use crate::expiry::{DeletedTopic, PAUSE_MS};
+use crate::kind::GroupKind;
+use crate::member_count::MemberCount;
+use crate::modern::any::ModernGroup;
+use crate::offsets::{Offsets, ProducerId};
+use crate::request::{GroupReply, GroupRequest};
+use crate::settings::GroupSettings;
+use crate::share::protocol::ShareGroup;
+use crate::step::Step;
+use crate::streams::protocol::StreamsGroup;
+use vltava_coordinator::{Decision, Machine, SettingsNow, StoredRecord, Ticket};
+use vltava_metadata::Image;
+use vltava_metadata::configs::ResourceType;
+use vltava_metrics::GroupMetrics;
+use vltava_protocol::error::ErrorCode;
+use vltava_protocol::types::{Millis, OFFSETS_TOPIC, Offset, Uuid};
+use vltava_protocol::wire::messages::offset_delete::OffsetDeleteResponse;
+
+/// A source of sixteen random bytes.
+pub type Randomness = Box<dyn FnMut() -> [u8; 16] + Send>;
+
+/// The timers of a shard.
+#[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub enum Timer {
+    /// The end of a member's session, unless it sends a heartbeat.
+    Session {
+        /// The group.
+        group: Arc<str>,
+        /// The member, or a client that has a member id and has not joined with it yet.
+        member: Arc<str>,
+    },
+    /// The deadline for a member to revoke partitions.
+    Revocation {
+        /// The group.
+        group: Arc<str>,
+        /// The member.
+        member: Arc<str>,
+    },
+    /// The deadline for a classic member of a consumer group to rejoin.
+    ClassicJoin {
+        /// The group.
+        group: Arc<str>,
+        /// The member.
+        member: Arc<str>,
+    },
+    /// The deadline for a classic member of a consumer group to fetch its assignment.
+    ClassicSync {
+        /// The group.
+        group: Arc<str>,
+        /// The member.
+        member: Arc<str>,
+    },
+    /// The end of the wait of a streams group for its first members.
+    StreamsDelay(Arc<str>),
+    /// The end of the wait for members to join.
+    Join(Arc<str>),
+    /// The end of the wait for members to fetch their assignments.
+    Sync(Arc<str>),
+    /// The next check for expired offsets.
+    Expiry,
+    /// The next batch of offsets of deleted topics.
+    DeletedTopics,
+}
+
+/// A group of any protocol.
+#[derive(Clone, Debug)]
+pub(super) enum Group {
+    Classic(Box<ClassicGroup>),
+    Consumer(Box<ConsumerGroup>),
+    Share(Box<ShareGroup>),
+    Streams(Box<StreamsGroup>),
+}
+
+impl Group {
+    /// A group without members, of a protocol in which the coordinator assigns. None for the classic protocol.
+    pub(super) fn new_modern(kind: GroupKind, id: Arc<str>) -> Option<Self> {
+        match kind {
+            GroupKind::Consumer => Some(Self::Consumer(Box::new(ConsumerGroup::new(id)))),
+            GroupKind::Share => Some(Self::Share(Box::new(ShareGroup::new(id)))),
+            GroupKind::Streams => Some(Self::Streams(Box::new(StreamsGroup::new(id)))),
+            GroupKind::Classic => None,
+        }
+    }
+
+    /// The group, if its coordinator assigns.
+    pub(super) fn modern(&self) -> Option<&dyn ModernGroup> {
+        match self {
+            Self::Consumer(group) => Some(group.as_ref()),
+            Self::Share(group) => Some(group.as_ref()),
+            Self::Streams(group) => Some(group.as_ref()),
+            Self::Classic(_) => None,
+        }
+    }
+
+    pub(super) fn modern_mut(&mut self) -> Option<&mut dyn ModernGroup> {
+        match self {
+            Self::Consumer(group) => Some(group.as_mut()),
+            Self::Share(group) => Some(group.as_mut()),
+            Self::Streams(group) => Some(group.as_mut()),
+            Self::Classic(_) => None,
+        }
+    }
+
+    pub(super) fn kind(&self) -> GroupKind {
+        self.modern().map_or(GroupKind::Classic, ModernGroup::kind)
+    }
+
+    pub(super) fn is_empty(&self) -> bool {
+        match self {
+            Self::Classic(group) => group.state == State::Empty,
+            other => other.member_count() == 0,
+        }
+    }
+
+    /// Whether it is a classic group without members, which a group of another protocol may replace.
+    pub(super) fn is_empty_classic(&self) -> bool {
+        matches!(self, Self::Classic(group) if group.state == State::Empty)
+    }
+
+    pub(super) fn member_count(&self) -> usize {
+        match self {
+            Self::Classic(group) => group.members.len(),
+            other => other.modern().map_or(0, ModernGroup::member_count),
+        }
+    }
+
+    pub(super) fn state_name(&self) -> &'static str {
+        match self {
+            Self::Classic(group) => group.state.name(),
+            other => other.modern().map_or("", ModernGroup::state_name),
+        }
+    }
+}
+
+/// The groups of one shard, and their offsets.
+pub struct GroupMachine {
+    pub(super) settings: GroupSettings,
+    settings_now: Option<SettingsNow<GroupSettings>>,
+    pub(super) randomness: Randomness,
+    metrics: Arc<GroupMetrics>,
+    pub(super) groups: HashMap<Arc<str>, Group>,
+    pub(super) offsets: Offsets,
+    /// True while the log is replayed.
+    pub(super) is_loading: bool,
+    pub(super) image: Arc<Image>,
+    /// Deleted topics that still have offsets.
+    pub(super) deleted_topics: BTreeMap<Arc<str>, DeletedTopic>,
+    member_count: MemberCount,
+}
+
+impl GroupMachine {
+    /// A shard that is about to be loaded, with the current metadata. `randomness` is used for member ids.
+    pub fn new(settings: GroupSettings, image: Arc<Image>, randomness: Randomness) -> Self {
+        Self {
+            settings,
+            settings_now: None,
+            randomness,
+            metrics: Arc::default(),
+            groups: HashMap::new(),
+            offsets: Offsets::default(),
+            is_loading: true,
+            image,
+            deleted_topics: BTreeMap::new(),
+            member_count: MemberCount::default(),
+        }
+    }
+
+    /// The same shard, with settings that can change.
+    pub fn with_live_settings(self, settings: SettingsNow<GroupSettings>) -> Self {
+        Self { settings: settings(), settings_now: Some(settings), ..self }
+    }
+
+    /// The same shard, with metrics.
+    pub fn with_metrics(self, metrics: Arc<GroupMetrics>) -> Self {
+        Self { metrics, ..self }
+    }
+
+    /// The same shard, counted together with the other shards of the node.
+    pub fn with_member_count(self, member_count: MemberCount) -> Self {
+        Self { member_count, ..self }
+    }
+
+    /// The number of members on the node whose coordinator assigns, up to a second old.
+    pub(super) fn members_on_node(&mut self, now: Millis) -> usize {
+        let members = |group: &Group| group.modern().map_or(0, ModernGroup::member_count);
+        self.member_count.total(now, || self.groups.values().map(members).sum())
+    }
+
+    /// A random uuid in Kafka's notation.
+    pub(super) fn random_uuid(&mut self) -> String {
+        loop {
+            if let Some(uuid) = Uuid::from_random((self.randomness)()) {
+                return uuid.to_string();
+            }
+        }
+    }
+
+    pub(super) fn classic(&mut self, group_id: &str) -> Option<&mut ClassicGroup> {
+        match self.groups.get_mut(group_id) {
+            Some(Group::Classic(group)) => Some(group),
+            _ => None,
+        }
+    }
+
+    fn step(&self, now: Millis) -> Step {
+        let mut settings = self.settings.clone();
+        let own = self.image.configs.value(ResourceType::TOPIC, OFFSETS_TOPIC, "max.message.bytes");
+        let bytes_max = own.and_then(|own| own.trim().parse().ok());
+        settings.batch_bytes_max = bytes_max.unwrap_or(settings.batch_bytes_max);
+        Step::new(settings, now, self.metrics.clone())
+    }
+}
+
+impl Machine for GroupMachine {
+    type Request = GroupRequest;
+    type Reply = GroupReply;
+    type Timer = Timer;
+
+    fn surveys(request: &GroupRequest) -> bool {
+        matches!(request, GroupRequest::Survey)
+    }
+
+    fn writes(request: &GroupRequest) -> bool {
+        match request {
+            GroupRequest::CommitOffsets { .. }
+            | GroupRequest::CommitInTransaction { .. }
+            | GroupRequest::Delete { .. }
+            | GroupRequest::DeleteOffsets(_) => true,
+            // The leader's request, with the assignments of all members.
+            GroupRequest::Sync(request) => !request.assignments.is_empty(),
+            GroupRequest::Share(request) => request.writes(),
+            _ => false,
+        }
+    }
+
+    fn decide(&mut self, ticket: Ticket, request: GroupRequest, now: Millis) -> Decision<Self> {
+        let mut step = self.step(now);
+        // Checked first: a decision with more records than a batch holds would have to be undone.
+        if request.written_bytes() > step.settings.batch_bytes_max {
+            step.reply(ticket, request.refused(ErrorCode::MessageTooLarge));
+            return step.out;
+        }
+        let reply = match request {
+            GroupRequest::Join { request, context } => {
+                self.join(ticket, request, context, &mut step);
+                return step.out;
+            }
+            GroupRequest::Sync(request) => {
+                self.sync(ticket, request, &mut step);
+                return step.out;
+            }
+            GroupRequest::ConsumerHeartbeat(heartbeat) => {
+                GroupReply::ConsumerHeartbeat(self.consumer_heartbeat(&heartbeat, &mut step))
+            }
+            GroupRequest::Share(request) => {
+                GroupReply::Share(Box::new(self.share(*request, &mut step)))
+            }
+            GroupRequest::StreamsHeartbeat(heartbeat) => GroupReply::StreamsHeartbeat(Box::new(
+                self.streams_heartbeat(&heartbeat, &mut step),
+            )),
+            GroupRequest::DescribeStreams { group_ids } => GroupReply::DescribeStreams(
+                group_ids.iter().map(|group| self.describe_streams(group)).collect(),
+            ),
+            GroupRequest::DescribeConsumers { group_ids } => GroupReply::DescribeConsumers(
+                group_ids.iter().map(|group| self.describe_consumer(group)).collect(),
+            ),
+            GroupRequest::CommitOffsets { request, version } => {
+                self.commit_offsets(ticket, &request, version, &mut step);
+                return step.out;
+            }
+            GroupRequest::CommitInTransaction { request, version, voucher } => {
+                self.commit_in_transaction(ticket, (&request, version), voucher, &mut step);
+                return step.out;
+            }
+            GroupRequest::Heartbeat(request) => {
+                GroupReply::Heartbeat(self.heartbeat(&request, &mut step))
+            }
+            GroupRequest::Leave(request) => GroupReply::Leave(self.leave(&request, &mut step)),
+            GroupRequest::List(request) => GroupReply::List(self.list(&request)),
+            GroupRequest::Survey => GroupReply::Survey(self.survey()),
+            GroupRequest::Describe { group_ids, version } => GroupReply::Describe(
+                group_ids.iter().map(|group| self.describe(group, version)).collect(),
+            ),
+            GroupRequest::Delete { group_ids } => GroupReply::Delete(
+                group_ids.iter().map(|group| self.delete(group, &mut step)).collect(),
+            ),
+            GroupRequest::FetchOffsets { request, require_stable } => {
+                GroupReply::FetchOffsets(self.fetch_offsets(&request, require_stable))
+            }
+            GroupRequest::DeleteOffsets(request) if request.group_id.is_empty() => {
+                let error_code = ErrorCode::InvalidGroupId.code();
+                GroupReply::DeleteOffsets(OffsetDeleteResponse {
+                    error_code,
+                    ..OffsetDeleteResponse::default()
+                })
+            }
+            GroupRequest::DeleteOffsets(request) => {
+                GroupReply::DeleteOffsets(self.delete_offsets(&request, &mut step))
+            }
+        };
+        step.reply(ticket, reply);
+        step.out
+    }
+
+    fn fire(&mut self, timer: Timer, now: Millis) -> Decision<Self> {
+        let mut step = self.step(now);
+        match &timer {
+            Timer::Session { group, member } => {
+                if let Some(group) = self.classic(group) {
+                    group.session_ended(member, &mut step);
+                } else {
+                    self.member_timed_out(group, member, "the session timeout", &mut step);
+                }
+            }
+            Timer::Revocation { group, member } => {
+                self.revocation_timed_out(group, member, &mut step);
+            }
+            Timer::ClassicJoin { group, member } => {
+                self.member_timed_out(group, member, "it has not joined again in time", &mut step);
+            }
+            Timer::ClassicSync { group, member } => {
+                self.member_timed_out(group, member, "it has not synced in time", &mut step);
+            }
+            Timer::StreamsDelay(group) => self.streams_delay_ended(group, &mut step),
+            Timer::Join(group) => {
+                if let Some(group) = self.classic(group) {
+                    group.join_timed_out(&mut step);
+                }
+            }
+            Timer::Sync(group) => {
+                if let Some(group) = self.classic(group) {
+                    group.sync_timed_out(&mut step);
+                }
+            }
+            Timer::Expiry => {
+                self.expire(&mut step);
+                let interval_ms = self.settings.retention_check_interval_ms;
+                step.wake(Timer::Expiry, if step.is_full() { PAUSE_MS } else { interval_ms });
+            }
+            Timer::DeletedTopics => self.expire_deleted_topics(&mut step),
+        }
+        step.out
+    }
+
+    fn apply(&mut self, offset: Offset, timestamp: Millis, record: &StoredRecord) {
+        self.replay(offset, timestamp, record);
+    }
+
+    fn apply_transactional(
+        &mut self,
+        offset: Offset,
+        timestamp: Millis,
+        producer_id: ProducerId,
+        record: &StoredRecord,
+    ) {
+        self.replay_transactional(offset, timestamp, producer_id, record);
+    }
+
+    fn end_transaction(&mut self, producer_id: ProducerId, is_committed: bool) {
+        self.offsets.end_transaction(producer_id, is_committed);
+    }
+
+    fn append_refused(reply: &mut GroupReply, code: ErrorCode) {
+        crate::transactional::append_refused(reply, code);
+    }
+
+    fn loaded(&mut self, since: &Image, now: Millis) -> Decision<Self> {
+        self.is_loading = false;
+        // Records do not contain sessions: every member gets a full session from now.
+        let mut step = self.step(now);
+        let size_max = self.settings.max_size;
+        for group_id in self.group_ids() {
+            if let Some(group) = self.groups.get_mut(&group_id).and_then(Group::modern_mut) {
+                group.watch_all(&self.image, &mut step);
+                group.topics_changed(since, &self.image, &mut step);
+            }
+            let Some(group) = self.classic(&group_id) else { continue };
+            for member in group.members.values() {
+                step.watch(&group_id, &member.id, member.session_ms());
+            }
+            if group.members.len() > size_max {
+                info!(group = %group_id, members = group.members.len(), "a group is larger than is allowed now");
+                group.prepare_rebalance("the group is over capacity", &mut step);
+            }
+        }
+        step.wake(Timer::Expiry, self.settings.retention_check_interval_ms);
+        self.find_topics_deleted_before();
+        self.find_deleted_topics(since);
+        self.expire_deleted_topics(&mut step);
+        step.out
+    }
+
+    fn image_changed(&mut self, image: &Arc<Image>, now: Millis) -> Decision<Self> {
+        self.settings =
+            self.settings_now.as_ref().map_or_else(|| self.settings.clone(), |now| now());
+        let mut step = self.step(now);
+        let before = std::mem::replace(&mut self.image, image.clone());
+        let racks_are_same = image.cluster.brokers.ptr_eq(&before.cluster.brokers);
+        if image.topics.is_same(&before.topics) && racks_are_same {
+            // A new image arrives every half second, and most have no changes for groups.
+            return step.out;
+        }
+        self.find_deleted_topics(&before);
+        for group in self.groups.values_mut().filter_map(Group::modern_mut) {
+            group.topics_changed(&before, image, &mut step);
+        }
+        self.expire_deleted_topics(&mut step);
+        step.out
+    }
+
+    fn refused(request: &GroupRequest, code: ErrorCode) -> GroupReply {
+        request.refused(code)
+    }
+}

@@ -1,0 +1,172 @@
+//! A group of any protocol in which the coordinator assigns, as the machine sees it.
+
+use std::any::Any;
+use std::sync::Arc;
+
+use super::checks::not_found;
+use super::group::GroupOf;
+use super::member::{LEFT_FOR_A_WHILE, MemberState};
+use super::offsets::{Read, Reader};
+use super::protocol::Protocol;
+use super::records::Change;
+use crate::kind::GroupKind;
+use crate::machine::GroupMachine;
+use crate::step::Step;
+use vltava_coordinator::StoredRecord;
+use vltava_metadata::Image;
+use vltava_protocol::error::ApiError;
+use vltava_protocol::types::Millis;
+use vltava_protocol::wire::stored::group::{GroupKey, GroupValue};
+
+/// A [`GroupOf`] without the type of its protocol.
+pub(crate) trait ModernGroup: Any {
+    /// The protocol.
+    fn kind(&self) -> GroupKind;
+
+    /// Kafka's name of the group's state.
+    fn state_name(&self) -> &'static str;
+
+    /// The number of members.
+    fn member_count(&self) -> usize;
+
+    /// Whether members subscribe to the topic.
+    fn is_subscribed(&self, topic: &str) -> bool;
+
+    /// The member with this id.
+    fn reader(&self, member_id: &str) -> Option<Reader>;
+
+    /// The epoch since which the member has read the partition; none if it no longer does.
+    fn reads_since(&self, member_id: &str, read: Read<'_>) -> Option<i32>;
+
+    /// Whether the member must revoke within its rebalance timeout. One that has left for a while has the time of its
+    /// session.
+    fn is_revoking(&self, member_id: &str) -> bool;
+
+    /// When the last member left a group whose offsets expire; none if it has members.
+    fn empty_since(&self) -> Option<Millis>;
+
+    /// Removes members, so that the others get their partitions or tasks.
+    fn fence(&mut self, members: &[Arc<str>], image: &Image, step: &mut Step);
+
+    /// Writes the tombstones of the whole group, in reverse order of creation.
+    fn tombstones(&self, out: &mut Vec<StoredRecord>);
+
+    /// Replays a record of the time `written` while the shard is loading. False if it deletes the group.
+    fn replay(&mut self, key: GroupKey, value: Option<GroupValue>, written: Millis) -> bool;
+
+    /// Starts the timers of all members after loading.
+    fn watch_all(&self, image: &Image, step: &mut Step);
+
+    /// Topics or racks have changed since the image `before`. The group looks at its next heartbeat whether it needs a
+    /// new assignment.
+    fn topics_changed(&mut self, before: &Image, image: &Image, step: &mut Step);
+}
+
+impl<P: Protocol> ModernGroup for GroupOf<P> {
+    fn kind(&self) -> GroupKind {
+        P::KIND
+    }
+
+    fn state_name(&self) -> &'static str {
+        self.state().name()
+    }
+
+    fn member_count(&self) -> usize {
+        self.members.len()
+    }
+
+    fn is_subscribed(&self, topic: &str) -> bool {
+        P::is_subscribed(self, topic)
+    }
+
+    fn reader(&self, member_id: &str) -> Option<Reader> {
+        let member = self.members.get(member_id)?;
+        Some(Reader { epoch: member.current.epoch, is_classic: member.is_classic() })
+    }
+
+    fn reads_since(&self, member_id: &str, read: Read<'_>) -> Option<i32> {
+        let current = &self.members.get(member_id)?.current;
+        let since = |assigned| self.own.reads_since(assigned, read);
+        since(&current.assigned).or_else(|| since(&current.revoking))
+    }
+
+    fn is_revoking(&self, member_id: &str) -> bool {
+        self.members.get(member_id).is_some_and(|member| {
+            member.current.state == MemberState::Unrevoked
+                && member.current.epoch != LEFT_FOR_A_WHILE
+        })
+    }
+
+    fn empty_since(&self) -> Option<Millis> {
+        // The last change was that nobody is left.
+        (self.members.is_empty() && P::KIND != GroupKind::Share).then_some(self.changed_at)
+    }
+
+    fn fence(&mut self, members: &[Arc<str>], image: &Image, step: &mut Step) {
+        for member_id in members {
+            self.write_removal(member_id, &mut step.out.records);
+            step.cancel_all(&self.id, member_id);
+        }
+        P::members_left(self, image, step);
+        if self.members.is_empty() {
+            // An empty group has nothing to assign, so its next member need not wait for an assignment.
+            self.write_target_epoch(0, &mut step.out.records);
+        }
+    }
+
+    fn tombstones(&self, out: &mut Vec<StoredRecord>) {
+        let members = || self.members.keys().cloned();
+        let changes = members()
+            .map(|id| Change::Current(id, None))
+            .chain(self.targets.keys().map(|id| Change::Target(id.clone(), None)))
+            .chain([Change::TargetEpoch(None)])
+            .chain(members().map(|id| Change::Profile(id, None)));
+        out.extend(changes.map(|change| P::record(&self.id, &change)));
+        self.own.tombstones(&self.id, out);
+    }
+
+    fn replay(&mut self, key: GroupKey, value: Option<GroupValue>, written: Millis) -> bool {
+        P::replay(self, key, value, written)
+    }
+
+    fn watch_all(&self, image: &Image, step: &mut Step) {
+        let settings = P::settings(&step.settings).of_group(P::KIND, image, &self.id);
+        for member in self.members.values() {
+            let classic_ms = P::classic_session_ms(&member.profile);
+            step.watch(&self.id, &member.id, classic_ms.unwrap_or(settings.session_ms()));
+            if member.current.state == MemberState::Unrevoked && classic_ms.is_none() {
+                self.watch_revocation(member, step);
+            }
+        }
+    }
+
+    fn topics_changed(&mut self, before: &Image, image: &Image, step: &mut Step) {
+        self.is_fresh = false;
+        P::topics_changed(self, before, image, step);
+    }
+}
+
+impl GroupMachine {
+    /// The group with this id, if it has the protocol `P`. Error: `GROUP_ID_NOT_FOUND`.
+    pub(crate) fn group<P: Protocol>(&self, id: &str) -> Result<&GroupOf<P>, ApiError> {
+        let group = self.groups.get(id).ok_or_else(|| no_such_group(id))?;
+        let group = group.modern().and_then(|group| (group as &dyn Any).downcast_ref());
+        group.ok_or_else(|| other_kind(P::KIND, id))
+    }
+
+    /// The same as [`Self::group`], for a change.
+    pub(crate) fn group_mut<P: Protocol>(&mut self, id: &str) -> Result<&mut GroupOf<P>, ApiError> {
+        let group = self.groups.get_mut(id).ok_or_else(|| no_such_group(id))?;
+        let group = group.modern_mut().and_then(|group| (group as &mut dyn Any).downcast_mut());
+        group.ok_or_else(|| other_kind(P::KIND, id))
+    }
+}
+
+fn no_such_group(group_id: &str) -> ApiError {
+    not_found(format!("Group {group_id} not found."))
+}
+
+/// The error for a group that has another protocol than the one `wanted`.
+pub(crate) fn other_kind(wanted: GroupKind, group_id: &str) -> ApiError {
+    not_found(format!("Group {group_id} is not a {} group.", wanted.name()))
+}

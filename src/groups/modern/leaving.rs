@@ -1,0 +1,75 @@
+//! Members that leave their group, or are removed because they were not heard of in time.
+
+use std::slice;
+use std::sync::Arc;
+
+use tracing::info;
+
+use super::checks::Sender;
+use super::member::{Current, LEFT_FOR_A_WHILE};
+use super::protocol::Protocol;
+use super::records::Change;
+use crate::machine::{Group, GroupMachine};
+use crate::step::Step;
+use vltava_protocol::error::ApiError;
+
+impl GroupMachine {
+    /// Handles a heartbeat with a negative epoch.
+    pub(crate) fn leave_by_heartbeat<P: Protocol>(
+        &mut self,
+        sender: Sender<'_>,
+        step: &mut Step,
+    ) -> Result<(), ApiError> {
+        let group = self.group_mut::<P>(sender.group_id)?;
+        let member = group.find(sender)?.clone();
+        info!(group = %group.id, member = %member.id, epoch = sender.epoch, "a member leaves");
+        // A static member that leaves temporarily keeps its assignment, so that a restart does not affect the others.
+        if sender.epoch == LEFT_FOR_A_WHILE {
+            let revoking = Default::default();
+            let mut left = Current { epoch: LEFT_FOR_A_WHILE, revoking, ..member.current };
+            P::suspend(&mut left.assigned);
+            group.write(Change::Current(member.id, Some(left)), &mut step.out.records);
+        } else {
+            self.fence(sender.group_id, &[member.id], step);
+        }
+        Ok(())
+    }
+
+    /// Removes members, for whatever reason. They are sorted.
+    pub(crate) fn fence(&mut self, group_id: &str, members: &[Arc<str>], step: &mut Step) {
+        if members.is_empty() || self.downgrade_without(group_id, members, false, step) {
+            return;
+        }
+        if let Some(group) = self.groups.get_mut(group_id).and_then(Group::modern_mut) {
+            group.fence(members, &self.image, step);
+        }
+    }
+
+    /// Removes a member whose timer has come due.
+    pub(crate) fn member_timed_out(
+        &mut self,
+        group_id: &str,
+        member_id: &Arc<str>,
+        why: &str,
+        step: &mut Step,
+    ) {
+        let group = self.groups.get(group_id).and_then(Group::modern);
+        if group.is_some_and(|group| group.reader(member_id).is_some()) {
+            info!(group = group_id, member = %member_id, why, "a member is fenced");
+            self.fence(group_id, slice::from_ref(member_id), step);
+        }
+    }
+
+    /// The member's time to revoke partitions or tasks is over.
+    pub(crate) fn revocation_timed_out(
+        &mut self,
+        group_id: &str,
+        member_id: &Arc<str>,
+        step: &mut Step,
+    ) {
+        let group = self.groups.get(group_id).and_then(Group::modern);
+        if group.is_some_and(|group| group.is_revoking(member_id)) {
+            self.member_timed_out(group_id, member_id, "the rebalance timeout", step);
+        }
+    }
+}

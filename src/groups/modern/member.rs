@@ -1,0 +1,105 @@
+//! One member: its profile and its current assignment. Decides nothing.
+
+use std::sync::Arc;
+
+use super::protocol::Protocol;
+use crate::kind::GroupKind;
+
+/// The epoch of a static member that has left temporarily.
+pub(crate) const LEFT_FOR_A_WHILE: i32 = -2;
+/// The epoch of a heartbeat that leaves the group.
+pub(crate) const LEAVING: i32 = -1;
+
+/// The state of a member between two assignments.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum MemberState {
+    /// It has the assignment of its epoch.
+    Stable,
+    /// It must revoke partitions or tasks first.
+    Unrevoked,
+    /// It waits for partitions or tasks that other members have not revoked yet.
+    Unreleased,
+    /// A state of a later Kafka version.
+    Unknown,
+}
+
+impl MemberState {
+    /// Kafka's number. Streams groups count from 1, the others from 0.
+    pub(crate) fn code(self, kind: GroupKind) -> i8 {
+        let first = i8::from(kind == GroupKind::Streams);
+        match self {
+            Self::Stable => first,
+            Self::Unrevoked => first + 1,
+            Self::Unreleased => first + 2,
+            Self::Unknown => 127,
+        }
+    }
+
+    /// The state with Kafka's number.
+    pub(crate) fn from_code(code: i8, kind: GroupKind) -> Self {
+        let known = [Self::Stable, Self::Unrevoked, Self::Unreleased];
+        known.into_iter().find(|state| state.code(kind) == code).unwrap_or(Self::Unknown)
+    }
+}
+
+/// The current assignment of a member.
+#[derive(Clone, Debug, PartialEq)]
+pub(crate) struct Current<P: Protocol> {
+    /// The epoch of its assignment.
+    pub(crate) epoch: i32,
+    /// The epoch before that one.
+    pub(crate) previous_epoch: i32,
+    /// The member's state.
+    pub(crate) state: MemberState,
+    /// Its partitions or tasks.
+    pub(crate) assigned: P::Assigned,
+    /// The partitions or tasks that it must revoke.
+    pub(crate) revoking: P::Assigned,
+}
+
+impl<P: Protocol> Default for Current<P> {
+    fn default() -> Self {
+        Self {
+            epoch: 0,
+            previous_epoch: P::NO_PREVIOUS_EPOCH,
+            state: MemberState::Stable,
+            assigned: Default::default(),
+            revoking: Default::default(),
+        }
+    }
+}
+
+impl<P: Protocol> Current<P> {
+    /// The parts that no other member may have: those that this one has, or must still revoke.
+    pub(crate) fn exclusive(&self) -> impl Iterator<Item = P::Part> {
+        P::exclusive(&self.assigned).chain(P::exclusive(&self.revoking))
+    }
+}
+
+/// A member of a group.
+#[derive(Clone, Debug)]
+pub(crate) struct Member<P: Protocol> {
+    /// Its member id.
+    pub(crate) id: Arc<str>,
+    /// Its description of itself.
+    pub(crate) profile: Arc<P::Profile>,
+    /// Its current assignment.
+    pub(crate) current: Current<P>,
+}
+
+impl<P: Protocol> Member<P> {
+    /// A new member.
+    pub(crate) fn new(id: Arc<str>) -> Self {
+        Self { id, profile: Arc::default(), current: Current::default() }
+    }
+
+    /// Whether it has its whole assignment of this epoch.
+    pub(crate) fn is_reconciled_to(&self, epoch: i32) -> bool {
+        self.current.state == MemberState::Stable && self.current.epoch == epoch
+    }
+
+    /// Whether it uses the classic protocol.
+    pub(crate) fn is_classic(&self) -> bool {
+        P::classic_session_ms(&self.profile).is_some()
+    }
+}

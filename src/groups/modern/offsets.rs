@@ -1,0 +1,76 @@
+//! The checks of OffsetCommit and OffsetFetch for groups whose coordinator assigns.
+//!
+//! A member can commit before it learns its new epoch. The old epoch is then accepted for partitions that it had in
+//! that epoch and still has, because no other member can have read them in between (KIP-1251).
+
+use super::any::ModernGroup;
+use vltava_protocol::error::ErrorCode;
+use vltava_protocol::types::{PartitionId, TopicId};
+
+/// A client that commits offsets.
+#[derive(Clone, Copy, Debug)]
+pub(crate) struct Committer<'a> {
+    pub(crate) member_id: &'a str,
+    pub(crate) instance_id: Option<&'a str>,
+    pub(crate) epoch: i32,
+    /// The version of OffsetCommit; none in a transaction.
+    pub(crate) version: Option<i16>,
+}
+
+/// A partition, with the name and the id of its topic. The id is zero if it is not known.
+pub(crate) type Read<'a> = (&'a str, TopicId, PartitionId);
+
+/// A member that reads partitions.
+#[derive(Clone, Copy, Debug)]
+pub(crate) struct Reader {
+    pub(crate) epoch: i32,
+    /// Whether it uses the classic protocol.
+    pub(crate) is_classic: bool,
+}
+
+impl Reader {
+    const fn stale(self) -> ErrorCode {
+        if self.is_classic { ErrorCode::IllegalGeneration } else { ErrorCode::StaleMemberEpoch }
+    }
+}
+
+/// Checks that a client may commit offsets for all of these partitions. If the member has lost one of them, the whole
+/// request is refused, because the member must learn that it is behind.
+pub(crate) fn check_commit<'a>(
+    group: &dyn ModernGroup,
+    by: Committer<'_>,
+    mut partitions: impl Iterator<Item = Read<'a>>,
+) -> Result<(), ErrorCode> {
+    if by.epoch < 0 && group.member_count() == 0 {
+        return Ok(());
+    }
+    // Before version 3 of TxnOffsetCommit the request does not name the member.
+    let is_unnamed = by.epoch == -1 && by.member_id.is_empty() && by.instance_id.is_none();
+    if by.version.is_none() && is_unnamed {
+        return Ok(());
+    }
+    let member = group.reader(by.member_id).ok_or(ErrorCode::UnknownMemberId)?;
+    if !member.is_classic && by.version.is_some_and(|version| version < 9) {
+        return Err(ErrorCode::UnsupportedVersion);
+    }
+    let had = |read| group.reads_since(by.member_id, read).is_some_and(|since| by.epoch >= since);
+    if by.epoch == member.epoch || by.epoch < member.epoch && partitions.all(had) {
+        Ok(())
+    } else {
+        Err(member.stale())
+    }
+}
+
+/// Checks that a client may fetch offsets.
+pub(crate) fn check_fetch(
+    group: &dyn ModernGroup,
+    member_id: Option<&str>,
+    epoch: i32,
+) -> Result<(), ErrorCode> {
+    // Tools name no member.
+    if member_id.is_none() && epoch < 0 {
+        return Ok(());
+    }
+    let member = group.reader(member_id.unwrap_or_default()).ok_or(ErrorCode::UnknownMemberId)?;
+    if member.epoch == epoch { Ok(()) } else { Err(member.stale()) }
+}

@@ -1,0 +1,132 @@
+//! The settings that all protocols have: the broker's for all groups, and a group's own within the broker's limits.
+
+use std::str::FromStr;
+
+use crate::kind::GroupKind;
+use vltava_metadata::Image;
+use vltava_metadata::configs::{ConfigMap, ResourceType};
+use vltava_protocol::types::Millis;
+
+/// After a change members send heartbeats more often for this time, in milliseconds, because changes seldom come alone.
+pub(crate) const RESTLESS_MS: Millis = 1_000;
+
+/// Whether a group has changed a moment ago. A clock that was set back makes none seem so.
+pub(crate) fn is_restless(changed_at: Millis, now: Millis) -> bool {
+    (changed_at..changed_at.saturating_add(RESTLESS_MS)).contains(&now)
+}
+
+/// A number of the broker, which a group may replace by its own within limits.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct Bounded<N = i32> {
+    /// The number in effect.
+    pub value: N,
+    /// Whether it is the group's own.
+    pub(crate) is_own: bool,
+    min: N,
+    max: N,
+}
+
+/// The broker's `value`, and its limits for groups.
+pub(crate) const fn bounded<N>(value: N, min: N, max: N) -> Bounded<N> {
+    Bounded { value, is_own: false, min, max }
+}
+
+impl<N: Copy + Ord + FromStr> Bounded<N> {
+    /// Takes the group's own value, if it has one under this name.
+    pub(crate) fn read(&mut self, own: &ConfigMap, name: &str) {
+        if let Some(value) = own.get(name).and_then(|text| text.trim().parse::<N>().ok()) {
+            (self.value, self.is_own) = (value.min(self.max).max(self.min), true);
+        }
+    }
+}
+
+/// The settings that all protocols have. A group's keys begin with the protocol's name, the broker's with `group.` and
+/// that name.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) struct CommonSettings {
+    /// `session.timeout.ms`: without a heartbeat for this long a member is removed.
+    pub(crate) session_timeout_ms: Bounded,
+    /// `heartbeat.interval.ms`, for members without pending changes.
+    pub(crate) heartbeat_interval_ms: Bounded,
+    /// `assignment.interval.ms`: the least time between two assignments.
+    pub(crate) assignment_interval_ms: Bounded,
+    /// `max.size`.
+    pub(crate) size_max: usize,
+}
+
+impl CommonSettings {
+    /// These settings with the group's own values.
+    pub(crate) fn of_group(mut self, kind: GroupKind, image: &Image, group_id: &str) -> Self {
+        if let Some(own) = image.configs.get(ResourceType::GROUP, group_id) {
+            let kind = kind.name();
+            self.session_timeout_ms.read(own, &format!("{kind}.session.timeout.ms"));
+            self.heartbeat_interval_ms.read(own, &format!("{kind}.heartbeat.interval.ms"));
+            self.assignment_interval_ms.read(own, &format!("{kind}.assignment.interval.ms"));
+        }
+        self
+    }
+
+    /// The length of a session.
+    pub(crate) fn session_ms(&self) -> Millis {
+        Millis::from(self.session_timeout_ms.value)
+    }
+
+    /// The heartbeat interval of members without pending changes, on a node with this many members. They send
+    /// heartbeats often, so that one that leaves is noticed soon, but all together no more than the node can answer.
+    /// The broker's interval is the upper limit, and a group's own is used as it is.
+    pub(crate) fn idle_ms(&self, members_on_node: usize) -> i32 {
+        const IDLE_MS_MIN: i32 = 200;
+        let Bounded { value, is_own, .. } = self.heartbeat_interval_ms;
+        // Three heartbeats per millisecond.
+        let fair = i32::try_from(members_on_node / 3).unwrap_or(i32::MAX);
+        if is_own { value } else { value.min(fair.max(IDLE_MS_MIN)) }
+    }
+
+    /// The least time between two assignments of a group with this many members. Kafka's default fits the cost of an
+    /// assignment there; here it is the limit of a time that grows with the group. A group's own is used as it is.
+    pub(crate) fn assignment_ms(&self, members: usize) -> Millis {
+        let Bounded { value, is_own, .. } = self.assignment_interval_ms;
+        let fair = i32::try_from(members / 8).unwrap_or(i32::MAX);
+        Millis::from(if is_own { value } else { value.min(fair) })
+    }
+}
+
+impl Default for CommonSettings {
+    /// Kafka's defaults.
+    fn default() -> Self {
+        Self {
+            session_timeout_ms: bounded(45_000, 45_000, 60_000),
+            heartbeat_interval_ms: bounded(5_000, 5_000, 15_000),
+            assignment_interval_ms: bounded(1_000, 0, 15_000),
+            size_max: i32::MAX as usize,
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn idle_members_send_heartbeats_as_often_as_the_node_can_answer() {
+        let mut settings = CommonSettings::default();
+        let idle_ms = |members| settings.idle_ms(members);
+        assert_eq!([0, 100, 600, 1_000, 9_000].map(idle_ms), [200, 200, 200, 333, 3_000]);
+        assert_eq!([15_000, usize::MAX].map(idle_ms), [5_000; 2], "the setting is the bound");
+        settings.heartbeat_interval_ms.is_own = true;
+        assert_eq!(settings.idle_ms(100), 5_000, "a group's own is kept to");
+    }
+
+    #[test]
+    fn the_value_of_a_group_stays_within_the_limits_of_the_broker() {
+        let read = |text: &str| {
+            let mut number = bounded(5, 2, 10);
+            number.read(&[("key".to_owned(), text.to_owned())].into(), "key");
+            (number.value, number.is_own)
+        };
+        assert_eq!(
+            ["1", " 7 ", "11", "x"].map(read),
+            [(2, true), (7, true), (10, true), (5, false)]
+        );
+    }
+}

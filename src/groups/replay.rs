@@ -1,0 +1,110 @@
+//! Loads records into memory, one by one. After loading, committed records of classic groups bring nothing new.
+//!
+//! Decides nothing, replies to nobody and writes nothing: the result depends only on the log.
+
+use std::sync::Arc;
+
+use tracing::warn;
+
+use crate::classic::ClassicGroup;
+use crate::kind::GroupKind;
+use crate::machine::{Group, GroupMachine};
+use crate::offsets::ProducerId;
+use crate::records::{self, Entry};
+use vltava_coordinator::StoredRecord;
+use vltava_protocol::types::{Millis, Offset};
+use vltava_protocol::wire::stored::group::{GroupKey, GroupValue};
+
+impl GroupMachine {
+    /// Applies a committed record.
+    pub(super) fn replay(&mut self, offset: Offset, timestamp: Millis, record: &StoredRecord) {
+        match records::parse(record) {
+            Ok(Entry::Offset { group, topic, partition, value: Some(value) }) => {
+                self.ensure_group(&group, timestamp);
+                self.offsets.put(&group, &topic, partition, value.at(offset));
+            }
+            Ok(Entry::Offset { group, topic, partition, value: None }) => {
+                self.offsets.remove(&group, &topic, partition);
+            }
+            Ok(Entry::Group { group, picture }) => {
+                self.apply_group(&group, picture.map(|picture| *picture))
+            }
+            Ok(Entry::Modern { kind, group, key, value }) => {
+                self.apply_modern(kind, &group, (key, value), timestamp);
+            }
+            Ok(Entry::Unknown(record_type)) => {
+                warn!(offset, record_type, "a record of an unknown type is left alone")
+            }
+            Err(error) => warn!(offset, %error, "a record that cannot be read is left alone"),
+        }
+    }
+
+    /// Applies a record of an open transaction. Only offsets are written in transactions.
+    pub(super) fn replay_transactional(
+        &mut self,
+        offset: Offset,
+        timestamp: Millis,
+        producer_id: ProducerId,
+        record: &StoredRecord,
+    ) {
+        match records::parse(record) {
+            Ok(Entry::Offset { group, topic, partition, value: Some(value) }) => {
+                self.ensure_group(&group, timestamp);
+                self.offsets.put_pending(producer_id, &group, &topic, partition, value.at(offset));
+            }
+            _ => self.replay(offset, timestamp, record),
+        }
+    }
+
+    /// Creates the group of an offset if there is none.
+    fn ensure_group(&mut self, group_id: &str, now: Millis) {
+        if !self.groups.contains_key(group_id) {
+            let id: Arc<str> = group_id.into();
+            self.groups.insert(id.clone(), Group::Classic(Box::new(ClassicGroup::new(id, now))));
+        }
+    }
+
+    fn apply_group(&mut self, group_id: &str, picture: Option<ClassicGroup>) {
+        match picture {
+            // A tombstone belongs to one protocol. The group may have been upgraded since, and must stay.
+            None => {
+                if let Some(Group::Classic(_)) = self.groups.get(group_id) {
+                    self.groups.remove(group_id);
+                }
+            }
+            Some(picture) => {
+                // While the shard runs, the group is ahead of its snapshot, which must not replace it.
+                let is_known = matches!(self.groups.get(group_id), Some(Group::Classic(_)));
+                if self.is_loading || !is_known {
+                    self.groups.insert(picture.id.clone(), Group::Classic(Box::new(picture)));
+                }
+            }
+        }
+    }
+
+    /// Applies a record of a group whose coordinator assigns, while loading. Later ones are known already.
+    fn apply_modern(
+        &mut self,
+        kind: GroupKind,
+        group_id: &str,
+        (key, value): (GroupKey, Option<GroupValue>),
+        written: Millis,
+    ) {
+        if !self.is_loading {
+            return;
+        }
+        if self.groups.get(group_id).is_none_or(|group| group.kind() != kind) {
+            // A tombstone of a group that was replaced by one of another protocol.
+            if value.is_none() {
+                return;
+            }
+            let id: Arc<str> = group_id.into();
+            let Some(group) = Group::new_modern(kind, id.clone()) else { return };
+            self.groups.insert(id, group);
+        }
+        let group = self.groups.get_mut(group_id).and_then(Group::modern_mut);
+        if group.is_some_and(|group| !group.replay(key, value, written)) {
+            self.groups.remove(group_id);
+        }
+    }
+}

@@ -1,0 +1,354 @@
+//! The requests to a shard of the group coordinator, and their replies.
+//!
+//! The API handlers have converted them to one form: requests for several groups are split by shard, topic ids have
+//! names, and fields of older versions are where the newest version has them.
+
+use std::sync::Arc;
+
+use crate::commit_messages::{CommitRequest, SentOffset};
+use crate::consumer::heartbeat::ConsumerHeartbeat;
+use crate::consumer::regex::TopicFilter;
+use crate::describe::Filters;
+use crate::share::request::{ShareReply, ShareRequest};
+use crate::streams::heartbeat::{StreamsAnswer, StreamsHeartbeat};
+use vltava_log::producers::Voucher;
+use vltava_protocol::error::ErrorCode;
+use vltava_protocol::types::{Offset, PartitionId};
+use vltava_protocol::wire::messages::consumer_group_describe::DescribedGroup as DescribedConsumerGroup;
+use vltava_protocol::wire::messages::consumer_group_heartbeat::ConsumerGroupHeartbeatResponse;
+use vltava_protocol::wire::messages::delete_groups::DeletableGroupResult;
+use vltava_protocol::wire::messages::describe_groups::DescribedGroup;
+use vltava_protocol::wire::messages::heartbeat::{HeartbeatRequest, HeartbeatResponse};
+use vltava_protocol::wire::messages::join_group::{JoinGroupRequest, JoinGroupResponse};
+use vltava_protocol::wire::messages::leave_group::{
+    LeaveGroupRequest, LeaveGroupResponse, MemberIdentity, MemberResponse,
+};
+use vltava_protocol::wire::messages::list_groups::ListGroupsResponse;
+use vltava_protocol::wire::messages::offset_commit::{OffsetCommitRequest, OffsetCommitResponse};
+use vltava_protocol::wire::messages::offset_delete::{OffsetDeleteRequest, OffsetDeleteResponse};
+use vltava_protocol::wire::messages::offset_fetch::{
+    OffsetFetchRequestGroup, OffsetFetchResponseGroup,
+};
+use vltava_protocol::wire::messages::streams_group_describe::DescribedGroup as DescribedStreamsGroup;
+use vltava_protocol::wire::messages::sync_group::{SyncGroupRequest, SyncGroupResponse};
+use vltava_protocol::wire::messages::txn_offset_commit::{
+    TxnOffsetCommitRequest, TxnOffsetCommitResponse,
+};
+
+/// The client and the version of a JoinGroup request.
+#[derive(Clone, Debug, Default)]
+pub struct RequestContext {
+    /// The version of the request.
+    pub version: i16,
+    /// The client id. Member ids begin with it.
+    pub client_id: String,
+    /// The client's address, with a leading slash as Kafka writes it.
+    pub client_host: String,
+    /// The topics that the client may see.
+    pub filter: TopicFilter,
+}
+
+/// One request to one shard.
+#[derive(Clone, Debug)]
+pub enum GroupRequest {
+    /// Join a group, or rejoin it.
+    Join {
+        /// The request.
+        request: JoinGroupRequest,
+        /// The client and the version.
+        context: RequestContext,
+    },
+    /// Fetch the assignment. The leader's request has the assignments of all members.
+    Sync(SyncGroupRequest),
+    /// Stay a member.
+    Heartbeat(HeartbeatRequest),
+    /// Join a consumer group, stay a member, or leave.
+    ConsumerHeartbeat(Box<ConsumerHeartbeat>),
+    /// Describe consumer groups.
+    DescribeConsumers {
+        /// The groups, all of this shard.
+        group_ids: Vec<String>,
+    },
+    /// Anything about a share group.
+    Share(Box<ShareRequest>),
+    /// Join a streams group, stay a member, or leave.
+    StreamsHeartbeat(Box<StreamsHeartbeat>),
+    /// Describe streams groups.
+    DescribeStreams {
+        /// The groups, all of this shard.
+        group_ids: Vec<String>,
+    },
+    /// Leave. The leaving members are in `members`, whatever the version.
+    Leave(LeaveGroupRequest),
+    /// List the groups of this shard that match the filters.
+    List(Arc<Filters>),
+    /// The state of every group in this shard, for metrics.
+    Survey,
+    /// Describe classic groups.
+    Describe {
+        /// The groups, all of this shard.
+        group_ids: Vec<String>,
+        /// The version of the request: from 6, an unknown group is an error.
+        version: i16,
+    },
+    /// Delete empty groups and their offsets.
+    Delete {
+        /// The groups, all of this shard.
+        group_ids: Vec<String>,
+    },
+    /// Commit offsets. The topics exist and have names, whatever the version.
+    CommitOffsets {
+        /// The request.
+        request: OffsetCommitRequest,
+        /// Its version. From 9 on, an unknown group has an error of its own.
+        version: i16,
+    },
+    /// Commit offsets in a transaction. The topics and partitions exist.
+    CommitInTransaction {
+        /// The request.
+        request: TxnOffsetCommitRequest,
+        /// The version of the request.
+        version: i16,
+        /// Proof that the transaction may begin with this write.
+        voucher: Voucher,
+    },
+    /// Fetch the offsets of one group. The topics have names, whatever the version; none means all topics.
+    FetchOffsets {
+        /// The group and the partitions.
+        request: OffsetFetchRequestGroup,
+        /// Whether offsets with an open transaction are an error.
+        require_stable: bool,
+    },
+    /// Delete offsets. The topics and partitions exist.
+    DeleteOffsets(OffsetDeleteRequest),
+}
+
+/// The state of one group.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct Surveyed {
+    /// The group.
+    pub group_id: Arc<str>,
+    /// Kafka's name of its state.
+    pub state: &'static str,
+    /// Kafka's name of its protocol, in lower case.
+    pub protocol: &'static str,
+    /// The number of its members.
+    pub members: usize,
+    /// Its committed offsets by topic and partition: the next offset to read.
+    pub offsets: Vec<(Arc<str>, PartitionId, Offset)>,
+}
+
+/// The reply to the [`GroupRequest`] of the same name.
+#[derive(Clone, Debug, PartialEq)]
+pub enum GroupReply {
+    /// To [`GroupRequest::Join`].
+    Join(JoinGroupResponse),
+    /// To [`GroupRequest::Sync`].
+    Sync(SyncGroupResponse),
+    /// To [`GroupRequest::Heartbeat`].
+    Heartbeat(HeartbeatResponse),
+    /// To [`GroupRequest::ConsumerHeartbeat`].
+    ConsumerHeartbeat(ConsumerGroupHeartbeatResponse),
+    /// To [`GroupRequest::DescribeConsumers`], one for each group.
+    DescribeConsumers(Vec<DescribedConsumerGroup>),
+    /// To [`GroupRequest::Share`].
+    Share(Box<ShareReply>),
+    /// To [`GroupRequest::StreamsHeartbeat`].
+    StreamsHeartbeat(Box<StreamsAnswer>),
+    /// To [`GroupRequest::DescribeStreams`], one for each group.
+    DescribeStreams(Vec<DescribedStreamsGroup>),
+    /// To [`GroupRequest::Leave`].
+    Leave(LeaveGroupResponse),
+    /// To [`GroupRequest::List`].
+    List(ListGroupsResponse),
+    /// To [`GroupRequest::Survey`], one for each group.
+    Survey(Vec<Surveyed>),
+    /// To [`GroupRequest::Describe`], one for each group.
+    Describe(Vec<DescribedGroup>),
+    /// To [`GroupRequest::Delete`], one for each group.
+    Delete(Vec<DeletableGroupResult>),
+    /// To [`GroupRequest::CommitOffsets`].
+    CommitOffsets(OffsetCommitResponse),
+    /// To [`GroupRequest::CommitInTransaction`].
+    CommitInTransaction(TxnOffsetCommitResponse),
+    /// To [`GroupRequest::FetchOffsets`].
+    FetchOffsets(OffsetFetchResponseGroup),
+    /// To [`GroupRequest::DeleteOffsets`].
+    DeleteOffsets(OffsetDeleteResponse),
+}
+
+impl GroupRequest {
+    /// The minimal size of the records that the request writes, for requests that can exceed a batch. Those are refused
+    /// before they change anything.
+    pub(super) fn written_bytes(&self) -> usize {
+        match self {
+            Self::CommitOffsets { request, .. } => offset_bytes(&request.group_id, request),
+            Self::CommitInTransaction { request, .. } => offset_bytes(&request.group_id, request),
+            Self::ConsumerHeartbeat(heartbeat) => {
+                let topics = heartbeat.request.subscribed_topic_names.iter().flatten();
+                topics.map(|topic| topic.len() + size_of::<i16>()).sum()
+            }
+            Self::Share(request) => request.written_bytes(),
+            Self::StreamsHeartbeat(heartbeat) => heartbeat.written_bytes(),
+            _ => 0,
+        }
+    }
+
+    /// The reply to this request if it fails.
+    pub fn refused(&self, code: ErrorCode) -> GroupReply {
+        let code = match self {
+            Self::FetchOffsets { .. } => fetch_code(code),
+            Self::Heartbeat(_) => heartbeat_code(code),
+            _ => coordinator_code(code),
+        };
+        let error_code = code.code();
+        match self {
+            Self::Join { .. } => GroupReply::Join(JoinGroupResponse {
+                error_code,
+                generation_id: -1,
+                ..JoinGroupResponse::default()
+            }),
+            Self::Sync(_) => {
+                GroupReply::Sync(SyncGroupResponse { error_code, ..SyncGroupResponse::default() })
+            }
+            Self::Heartbeat(_) => {
+                let response = HeartbeatResponse { error_code, ..HeartbeatResponse::default() };
+                GroupReply::Heartbeat(response)
+            }
+            Self::ConsumerHeartbeat(_) => heartbeat_refused(code),
+            Self::DescribeConsumers { group_ids } => describe_refused(group_ids, code),
+            Self::Share(_) => GroupReply::Share(Box::new(ShareReply::Refused(code))),
+            Self::StreamsHeartbeat(_) => streams_heartbeat_refused(code),
+            Self::DescribeStreams { group_ids } => describe_streams_refused(group_ids, code),
+            Self::Leave(request) if code == ErrorCode::UnknownMemberId => {
+                GroupReply::Leave(nobody_left(request))
+            }
+            Self::Leave(_) => GroupReply::Leave(LeaveGroupResponse {
+                error_code,
+                ..LeaveGroupResponse::default()
+            }),
+            Self::List(_) => {
+                GroupReply::List(ListGroupsResponse { error_code, ..ListGroupsResponse::default() })
+            }
+            Self::Survey => GroupReply::Survey(Vec::new()),
+            Self::Describe { group_ids, .. } => {
+                let describe = |group_id: &String| DescribedGroup {
+                    error_code,
+                    group_id: group_id.clone(),
+                    ..DescribedGroup::default()
+                };
+                GroupReply::Describe(group_ids.iter().map(describe).collect())
+            }
+            Self::Delete { group_ids } => delete_refused(group_ids, code),
+            Self::CommitOffsets { request, .. } => GroupReply::CommitOffsets(request.refused(code)),
+            Self::CommitInTransaction { request, .. } => {
+                GroupReply::CommitInTransaction(request.refused(code))
+            }
+            Self::FetchOffsets { request, .. } => {
+                GroupReply::FetchOffsets(OffsetFetchResponseGroup {
+                    group_id: request.group_id.clone(),
+                    error_code,
+                    ..OffsetFetchResponseGroup::default()
+                })
+            }
+            Self::DeleteOffsets(_) => GroupReply::DeleteOffsets(OffsetDeleteResponse {
+                error_code,
+                ..OffsetDeleteResponse::default()
+            }),
+        }
+    }
+}
+
+/// The minimal size of the records of a commit.
+fn offset_bytes(group_id: &str, request: &impl CommitRequest) -> usize {
+    const OFFSET_BYTES_MIN: usize = 41;
+    let bytes = |sent: SentOffset<'_>| {
+        OFFSET_BYTES_MIN + group_id.len() + sent.topic.len() + sent.metadata.map_or(0, str::len)
+    };
+    request.offsets().map(bytes).sum()
+}
+
+fn heartbeat_refused(code: ErrorCode) -> GroupReply {
+    GroupReply::ConsumerHeartbeat(ConsumerGroupHeartbeatResponse {
+        error_code: code.code(),
+        error_message: Some(code.message().into()),
+        ..ConsumerGroupHeartbeatResponse::default()
+    })
+}
+
+fn describe_refused(group_ids: &[String], code: ErrorCode) -> GroupReply {
+    let describe = |group_id: &String| DescribedConsumerGroup {
+        error_code: code.code(),
+        group_id: group_id.clone(),
+        ..DescribedConsumerGroup::default()
+    };
+    GroupReply::DescribeConsumers(group_ids.iter().map(describe).collect())
+}
+
+fn streams_heartbeat_refused(code: ErrorCode) -> GroupReply {
+    GroupReply::StreamsHeartbeat(Box::new(StreamsAnswer::refused(&code.into())))
+}
+
+fn describe_streams_refused(group_ids: &[String], code: ErrorCode) -> GroupReply {
+    let describe = |group_id: &String| DescribedStreamsGroup {
+        error_code: code.code(),
+        group_id: group_id.clone(),
+        ..DescribedStreamsGroup::default()
+    };
+    GroupReply::DescribeStreams(group_ids.iter().map(describe).collect())
+}
+
+fn delete_refused(group_ids: &[String], code: ErrorCode) -> GroupReply {
+    let result = |group_id: &String| DeletableGroupResult {
+        error_code: code.code(),
+        group_id: group_id.clone(),
+        ..DeletableGroupResult::default()
+    };
+    GroupReply::Delete(group_ids.iter().map(result).collect())
+}
+
+/// The response to a leave request in which no member is known.
+pub(super) fn nobody_left(request: &LeaveGroupRequest) -> LeaveGroupResponse {
+    let unknown = |member: &MemberIdentity| MemberResponse {
+        member_id: member.member_id.clone(),
+        group_instance_id: member.group_instance_id.clone(),
+        error_code: ErrorCode::UnknownMemberId.code(),
+        ..MemberResponse::default()
+    };
+    LeaveGroupResponse {
+        members: request.members.iter().map(unknown).collect(),
+        ..LeaveGroupResponse::default()
+    }
+}
+
+/// The error code for clients of a coordinator when an append has failed.
+pub(super) fn coordinator_code(code: ErrorCode) -> ErrorCode {
+    match code {
+        ErrorCode::UnknownTopicOrPartition
+        | ErrorCode::NotEnoughReplicas
+        | ErrorCode::RequestTimedOut => ErrorCode::CoordinatorNotAvailable,
+        ErrorCode::NotLeaderOrFollower | ErrorCode::KafkaStorageError => ErrorCode::NotCoordinator,
+        ErrorCode::MessageTooLarge
+        | ErrorCode::RecordListTooLarge
+        | ErrorCode::InvalidFetchSize => ErrorCode::UnknownServerError,
+        other => other,
+    }
+}
+
+/// Consumers before 3.9 retry OffsetFetch on NOT_COORDINATOR, not on COORDINATOR_NOT_AVAILABLE.
+fn fetch_code(code: ErrorCode) -> ErrorCode {
+    match code {
+        ErrorCode::UnknownTopicOrPartition
+        | ErrorCode::NotEnoughReplicas
+        | ErrorCode::RequestTimedOut => ErrorCode::NotCoordinator,
+        other => coordinator_code(other),
+    }
+}
+
+/// A heartbeat to a group that is still loading succeeds: the member has nothing to do.
+fn heartbeat_code(code: ErrorCode) -> ErrorCode {
+    match code {
+        ErrorCode::CoordinatorLoadInProgress => ErrorCode::None,
+        other => coordinator_code(other),
+    }
+}

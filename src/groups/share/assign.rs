@@ -1,0 +1,173 @@
+//! The assignor of share groups: Kafka's `SimpleAssignor`.
+//!
+//! With fewer members than partitions each partition has one member. With more, members share partitions, so that none
+//! is idle. Members keep their partitions if they can.
+//!
+//! If all members subscribe to the same topics, their partitions are spread together, otherwise topic by topic. The
+//! order in which members and partitions are taken is Kafka's ([`crate::modern::java`]).
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use super::states::Partitions;
+use crate::modern::assign::{SpecMember, Target};
+use crate::modern::java::{grown_capacity, java_keys, java_partitions, sized_capacity, uuid_hash};
+use vltava_protocol::java::bucket;
+use vltava_protocol::types::{PartitionId, TopicId};
+
+/// The assignor's name.
+pub(crate) const NAME: &str = "simple";
+
+/// Returns one target for each of `members`, in their order. Only partitions in `assignable` are assigned.
+pub(crate) fn assign(
+    members: &[SpecMember<'_>],
+    is_homogeneous: bool,
+    assignable: &Partitions,
+) -> Vec<Target> {
+    let mut targets = vec![Target::new(); members.len()];
+    if is_homogeneous {
+        let topics = members.first().map_or(&[][..], |member| &member.topics);
+        let parts: Vec<Part> =
+            topics.iter().flat_map(|topic| parts_of(*topic, assignable)).collect();
+        let wanted: BTreeSet<Part> = parts.iter().copied().collect();
+        let held = members.iter().map(|member| {
+            let held = java_keys(member.current).into_iter().flat_map(|topic| {
+                let partitions = member.current[&topic].iter().copied();
+                java_partitions(partitions).into_iter().map(move |partition| (topic, partition))
+            });
+            held.filter(|part| wanted.contains(part)).collect()
+        });
+        let subscribers: Vec<usize> = (0..members.len()).collect();
+        // The hash code of a record with these two fields.
+        let hash =
+            |(topic, partition): &Part| uuid_hash(topic).wrapping_mul(31).wrapping_add(*partition);
+        let found = spread(&parts, &subscribers, held.collect(), hash);
+        for (target, parts) in targets.iter_mut().zip(found) {
+            for (topic, partition) in parts {
+                target.entry(topic).or_default().insert(partition);
+            }
+        }
+        return targets;
+    }
+    for (topic, partitions) in assignable {
+        let is_subscriber = |at: &usize| members[*at].topics.contains(topic);
+        let subscribers: Vec<usize> = (0..members.len()).filter(is_subscriber).collect();
+        let parts: Vec<PartitionId> = partitions.iter().copied().collect();
+        let held = members.iter().map(|member| {
+            let held = member.current.get(topic).into_iter().flatten().copied();
+            java_partitions(held).into_iter().filter(|part| partitions.contains(part)).collect()
+        });
+        let found = spread(&parts, &subscribers, held.collect(), |part| *part);
+        for (target, parts) in targets.iter_mut().zip(found).filter(|(_, parts)| !parts.is_empty())
+        {
+            target.insert(*topic, parts.into_iter().collect());
+        }
+    }
+    targets
+}
+
+/// A partition of a topic.
+type Part = (TopicId, PartitionId);
+
+fn parts_of(topic: TopicId, assignable: &Partitions) -> impl Iterator<Item = Part> {
+    let partitions = assignable.get(&topic).into_iter().flatten();
+    partitions.map(move |partition| (topic, *partition))
+}
+
+/// Spreads `parts` over the members in `subscribers`. `held` has what each member holds, in Java's order, and so has
+/// the result.
+fn spread<P: Copy + Ord>(
+    parts: &[P],
+    subscribers: &[usize],
+    mut held: Vec<Vec<P>>,
+    hash: impl Fn(&P) -> i32,
+) -> Vec<Vec<P>> {
+    if parts.is_empty() || subscribers.is_empty() {
+        return vec![Vec::new(); held.len()];
+    }
+    // How many members share a partition, and how many partitions each member gets.
+    let sharing = subscribers.len().div_ceil(parts.len());
+    let each = (sharing * parts.len()) as f64 / subscribers.len() as f64;
+    let mut quotas = vec![0; held.len()];
+    for (at, member) in subscribers.iter().enumerate() {
+        let before = |at: usize| (each * at as f64).ceil() as usize;
+        quotas[*member] = before(at + 1) - before(at);
+    }
+    // All parts in the order in which a hash table learns of them.
+    let mut known: Vec<P> = Vec::with_capacity(parts.len());
+    let mut sharers: BTreeMap<P, BTreeSet<usize>> = BTreeMap::new();
+    let all =
+        held.iter().enumerate().flat_map(|(at, held)| held.iter().map(move |part| (at, part)));
+    for (member, part) in all {
+        let members = sharers.entry(*part).or_default();
+        if members.is_empty() {
+            known.push(*part);
+        }
+        members.insert(member);
+    }
+    known.extend(parts.iter().filter(|part| !sharers.contains_key(*part)));
+    for (member, held) in held.iter_mut().enumerate() {
+        let excess = held.len().saturating_sub(quotas[member]);
+        let order = in_java_order(held.iter().copied(), grown_capacity(held.len()), &hash);
+        for part in &order[..excess] {
+            held.retain(|other| other != part);
+            sharers.entry(*part).or_default().remove(&member);
+        }
+    }
+    for (part, members) in &mut sharers {
+        let excess = members.len().saturating_sub(sharing);
+        let capacity = grown_capacity(members.len());
+        let order = in_java_order(members.iter().copied(), capacity, |member| *member as i32);
+        for member in &order[..excess] {
+            members.remove(member);
+            held[*member].retain(|other| other != part);
+        }
+    }
+    // Kafka's calls put later elements of a bucket before earlier ones.
+    let capacity = sized_capacity(parts.len(), known.len());
+    let order = in_java_order(known.into_iter().rev(), capacity, &hash);
+    fill(&order, sharing, &quotas, &mut sharers, &mut held);
+    held
+}
+
+/// Gives each part that has too few members more of those that have too few parts, one after the other.
+fn fill<P: Copy + Ord>(
+    parts: &[P],
+    sharing: usize,
+    quotas: &[usize],
+    sharers: &mut BTreeMap<P, BTreeSet<usize>>,
+    held: &mut [Vec<P>],
+) {
+    let mut unfilled: Vec<usize> =
+        (0..held.len()).filter(|member| held[*member].len() < quotas[*member]).collect();
+    let mut next = 0;
+    for part in parts {
+        let members = sharers.entry(*part).or_default();
+        // Each unfilled member is asked once. Those that have the part already are passed over.
+        let mut asked = 0;
+        while members.len() < sharing && asked < unfilled.len() {
+            next %= unfilled.len();
+            let member = unfilled[next];
+            if !members.insert(member) {
+                (next, asked) = (next + 1, asked + 1);
+                continue;
+            }
+            held[member].push(*part);
+            if held[member].len() >= quotas[member] {
+                unfilled.remove(next);
+            } else {
+                (next, asked) = (next + 1, asked + 1);
+            }
+        }
+    }
+}
+
+/// Sorts elements like a hash table of this capacity.
+fn in_java_order<T>(
+    elements: impl Iterator<Item = T>,
+    capacity: usize,
+    hash: impl Fn(&T) -> i32,
+) -> Vec<T> {
+    let mut elements: Vec<T> = elements.collect();
+    elements.sort_by_key(|element| bucket(hash(element), capacity));
+    elements
+}

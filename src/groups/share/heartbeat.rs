@@ -1,0 +1,291 @@
+//! ShareGroupHeartbeat: a member joins, stays, changes its topics or leaves, and gets its assignment.
+//!
+//! The request is checked completely before anything is changed. The reply also says for which partitions the share
+//! coordinator must begin state; the caller asks for it, and tells the group the result ([`super::request`]).
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Arc;
+
+use super::assign;
+use super::protocol::{Current, Member, Share, ShareGroup, Subscription};
+use super::request::{ShareHeartbeat, ShareReply};
+use super::settings::ShareSettings;
+use super::states::Partitions;
+use crate::machine::{Group, GroupMachine};
+use crate::modern::assign::{SpecMember, Target, java_order};
+use crate::modern::checks::{Sender, invalid, not_found};
+use crate::modern::hash::hash_of;
+use crate::modern::java::java_set_of_names;
+use crate::modern::member::LEAVING;
+use crate::modern::records::Change;
+use crate::modern::settings::RESTLESS_MS;
+use crate::step::Step;
+use vltava_metadata::Image;
+use vltava_protocol::error::ApiError;
+use vltava_protocol::types::{Millis, TopicId};
+use vltava_protocol::wire::messages::initialize_share_group_state::InitializeShareGroupStateRequest;
+use vltava_protocol::wire::messages::share_group_heartbeat::{
+    Assignment, ShareGroupHeartbeatRequest, ShareGroupHeartbeatResponse, TopicPartitions,
+};
+
+/// The metadata and the settings that a decision is based on.
+#[derive(Clone, Copy)]
+pub(super) struct Inputs<'a> {
+    pub(super) image: &'a Image,
+    pub(super) settings: ShareSettings,
+}
+
+/// A response, and the state that must be begun at the share coordinator.
+type Answer = (ShareGroupHeartbeatResponse, Option<InitializeShareGroupStateRequest>);
+
+fn sender(request: &ShareGroupHeartbeatRequest) -> Sender<'_> {
+    let (group_id, member_id) = (&request.group_id, &request.member_id);
+    Sender { group_id, member_id, instance_id: None, epoch: request.member_epoch }
+}
+
+/// Checks the fields of the request, with Kafka's errors in Kafka's order.
+fn check(request: &ShareGroupHeartbeatRequest) -> Result<(), ApiError> {
+    sender(request).check(true, request.rack_id.as_deref())?;
+    if request.member_epoch == 0 {
+        if request.subscribed_topic_names.as_ref().is_none_or(Vec::is_empty) {
+            return Err(invalid("SubscribedTopicNames must be set in first request."));
+        }
+    } else if request.member_epoch < LEAVING {
+        return Err(invalid("MemberEpoch is invalid."));
+    }
+    Ok(())
+}
+
+impl GroupMachine {
+    /// Answers a heartbeat.
+    pub(super) fn share_heartbeat(
+        &mut self,
+        heartbeat: &ShareHeartbeat,
+        step: &mut Step,
+    ) -> ShareReply {
+        let request = &heartbeat.request;
+        let answer = match check(request) {
+            Err(error) => Err(error),
+            Ok(()) if request.member_epoch == LEAVING => self.share_leave(request, step),
+            Ok(()) => self.share_stay(heartbeat, step),
+        };
+        let (response, initialize) = answer.unwrap_or_else(|error| {
+            let response = ShareGroupHeartbeatResponse {
+                error_code: error.code.code(),
+                error_message: Some(error.text().into()),
+                ..ShareGroupHeartbeatResponse::default()
+            };
+            (response, None)
+        });
+        ShareReply::Heartbeat { response, initialize }
+    }
+
+    fn share_stay(
+        &mut self,
+        heartbeat: &ShareHeartbeat,
+        step: &mut Step,
+    ) -> Result<Answer, ApiError> {
+        let request = &heartbeat.request;
+        let group_id = request.group_id.as_str();
+        let is_new = !self.groups.contains_key(group_id);
+        if is_new {
+            if request.member_epoch != 0 {
+                return Err(not_found(format!("Share group {group_id} not found.")));
+            }
+            let id: Arc<str> = group_id.into();
+            self.groups.insert(id.clone(), Group::Share(Box::new(ShareGroup::new(id))));
+        }
+        let members_on_node = self.members_on_node(step.now);
+        let image = self.image.clone();
+        let settings = step.settings.share.of_group(&image, group_id);
+        let idle_ms = settings.common.idle_ms(members_on_node);
+        let group = self.group_mut::<Share>(group_id)?;
+        let answer = group.heartbeat(heartbeat, Inputs { image: &image, settings }, idle_ms, step);
+        // The group was created for this member, and has no records yet.
+        if is_new && answer.is_err() {
+            self.groups.remove(group_id);
+        }
+        answer
+    }
+
+    fn share_leave(
+        &mut self,
+        request: &ShareGroupHeartbeatRequest,
+        step: &mut Step,
+    ) -> Result<Answer, ApiError> {
+        self.leave_by_heartbeat::<Share>(sender(request), step)?;
+        let response = ShareGroupHeartbeatResponse {
+            member_id: Some(request.member_id.clone()),
+            member_epoch: request.member_epoch,
+            ..ShareGroupHeartbeatResponse::default()
+        };
+        Ok((response, None))
+    }
+}
+
+impl ShareGroup {
+    fn heartbeat(
+        &mut self,
+        heartbeat: &ShareHeartbeat,
+        inputs: Inputs<'_>,
+        idle_ms: i32,
+        step: &mut Step,
+    ) -> Result<Answer, ApiError> {
+        let request = &heartbeat.request;
+        self.check_room(&request.member_id, None, inputs.settings.common.size_max)?;
+        // Members report no partitions.
+        self.check_sender(sender(request), |_| true)?;
+        let before = self.member_or_new(&request.member_id);
+        let subscription = updated(&before.profile, heartbeat);
+        let has_changed = subscription.topics != before.profile.topics;
+        self.store_profile(&before.id, subscription, step);
+        let is_settled = !self.epochs.is_assignment_due();
+        let stateless = self.stateless(inputs, step.now);
+        let must_bump = has_changed
+            || self.was_asked_about(&stateless)
+            || is_settled && self.has_unassigned(inputs.image, step.now);
+        let has_bumped = self.bump_if(must_bump, inputs.image, step);
+        self.assign_if_due(inputs, step);
+        self.reconcile(&before.id, has_bumped, inputs.image, step);
+        let initialize = self.initialize(stateless, step);
+        step.watch(&self.id, &before.id, inputs.settings.common.session_ms());
+        let member = self.member(&before.id)?;
+        let is_restless = self.volatile.calls.are_open(step.now)
+            || step.now.saturating_sub(self.changed_at) < RESTLESS_MS;
+        let is_full = request.member_epoch == 0 || request.subscribed_topic_names.is_some();
+        let response = ShareGroupHeartbeatResponse {
+            member_id: Some(member.id.as_ref().into()),
+            member_epoch: member.current.epoch,
+            heartbeat_interval_ms: self.interval_ms(member, idle_ms, is_restless),
+            assignment: (is_full || member.current.assigned != before.current.assigned)
+                .then(|| answer(member)),
+            ..ShareGroupHeartbeatResponse::default()
+        };
+        Ok((response, initialize))
+    }
+
+    /// The partitions that can be assigned: they exist, members subscribe to them, and they have state that does not
+    /// begin anew.
+    fn assignable(&self, image: &Image, now: Millis) -> Partitions {
+        let calls = &self.volatile.calls;
+        let topic = |name: &String| {
+            let topic = image.topics.by_name(name)?;
+            let state = self.own.states.initialized.get(&topic.id)?;
+            let is_free = |id: &i32| {
+                topic.partitions.get(*id).is_some() && !calls.may_begin((topic.id, *id), now)
+            };
+            Some((topic.id, state.partitions.iter().copied().filter(is_free).collect()))
+        };
+        self.own.topics.keys().filter_map(topic).collect()
+    }
+
+    /// Whether partitions can be assigned that the target assignment does not have.
+    fn has_unassigned(&self, image: &Image, now: Millis) -> bool {
+        let mut assigned = Partitions::new();
+        for (topic, partitions) in self.targets.values().flatten() {
+            assigned.entry(*topic).or_default().extend(partitions);
+        }
+        let is_assigned = |(topic, partitions): (&TopicId, &BTreeSet<i32>)| {
+            partitions.is_empty()
+                || assigned.get(topic).is_some_and(|known| partitions.is_subset(known))
+        };
+        !self.assignable(image, now).iter().all(is_assigned)
+    }
+
+    /// Raises the group's epoch if `must` is set, or if its topics have changed. Returns whether it did.
+    pub(super) fn bump_if(&mut self, must: bool, image: &Image, step: &mut Step) -> bool {
+        if !must && self.is_fresh {
+            return false;
+        }
+        self.is_fresh = true;
+        let hash = hash_of(self.own.topics.keys().map(String::as_str), image);
+        if !must && hash == self.epochs.metadata_hash {
+            return false;
+        }
+        self.write_epoch(self.epochs.group.saturating_add(1), hash, &mut step.out.records);
+        self.changed_at = step.now;
+        step.metrics.share_rebalances.add(1);
+        true
+    }
+
+    /// Computes the target assignment for the current epoch, unless the last one is too recent.
+    fn assign_if_due(&mut self, inputs: Inputs<'_>, step: &mut Step) {
+        let interval_ms = inputs.settings.common.assignment_ms(self.members.len());
+        if !self.epochs.is_assignment_due()
+            || self.epochs.is_assignment_recent(interval_ms, step.now)
+        {
+            return;
+        }
+        let empty = Target::new();
+        let member = |member| spec_member(member, &self.targets, &empty, inputs.image);
+        let mut members: Vec<SpecMember<'_>> = self.members.values().map(member).collect();
+        java_order(&mut members);
+        let is_homogeneous = self.own.topics.values().all(|count| *count == members.len());
+        let assignable = self.assignable(inputs.image, step.now);
+        let targets = assign::assign(&members, is_homogeneous, &assignable);
+        let ids: Vec<Arc<str>> = members.iter().map(|member| member.id.into()).collect();
+        self.store_targets(ids.into_iter().zip(targets), assign::NAME, step);
+    }
+
+    /// Gives a member its target assignment.
+    fn reconcile(&mut self, member_id: &str, has_bumped: bool, image: &Image, step: &mut Step) {
+        let epoch = self.epochs.assignment;
+        let Some(member) = self.members.get(member_id) else { return };
+        if !has_bumped && member.current.epoch == epoch {
+            return;
+        }
+        let is_subscribed = |topic: &TopicId| {
+            let name = image.topics.name(*topic);
+            name.is_some_and(|name| member.profile.topics.contains(name.as_ref()))
+        };
+        let mut assigned = self.targets.get(member_id).cloned().unwrap_or_default();
+        assigned.retain(|topic, _| is_subscribed(topic));
+        let mut next = Current { assigned, ..member.current.clone() };
+        if next.epoch != epoch {
+            (next.epoch, next.previous_epoch) = (epoch, next.epoch);
+        }
+        if next != member.current {
+            self.write(Change::Current(member.id.clone(), Some(next)), &mut step.out.records);
+        }
+    }
+}
+
+fn spec_member<'a>(
+    member: &'a Member,
+    targets: &'a BTreeMap<Arc<str>, Target>,
+    empty: &'a Target,
+    image: &Image,
+) -> SpecMember<'a> {
+    let names = java_set_of_names(member.profile.topics.iter()).into_iter();
+    SpecMember {
+        id: &member.id,
+        instance_id: None,
+        topics: names.filter_map(|name| image.topics.id(name)).collect(),
+        current: targets.get(&member.id).unwrap_or(empty),
+    }
+}
+
+/// The subscription after this request. Missing fields keep their value.
+fn updated(before: &Subscription, heartbeat: &ShareHeartbeat) -> Subscription {
+    let (request, context) = (&heartbeat.request, &heartbeat.context);
+    let names = request.subscribed_topic_names.as_ref();
+    Subscription {
+        rack_id: request.rack_id.clone().or_else(|| before.rack_id.clone()),
+        client_id: context.client_id.clone(),
+        client_host: context.client_host.clone(),
+        topics: names
+            .map_or_else(|| before.topics.clone(), |names| names.iter().cloned().collect()),
+    }
+}
+
+fn answer(member: &Member) -> Assignment {
+    let topic = |(topic_id, partitions): (&TopicId, &BTreeSet<i32>)| TopicPartitions {
+        topic_id: *topic_id,
+        partitions: partitions.iter().copied().collect(),
+        ..TopicPartitions::default()
+    };
+    Assignment {
+        topic_partitions: member.current.assigned.iter().map(topic).collect(),
+        ..Assignment::default()
+    }
+}

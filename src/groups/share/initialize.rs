@@ -1,0 +1,146 @@
+//! Begins the state of partitions at the share coordinator. Partitions are assigned only when they have it.
+
+use std::collections::BTreeMap;
+
+use super::heartbeat::Inputs;
+use super::protocol::{Share, ShareGroup};
+use super::states::{Partitions, TopicState};
+use crate::machine::GroupMachine;
+use crate::step::Step;
+use vltava_protocol::types::{Millis, Offset, PartitionId, TopicId};
+use vltava_protocol::wire::messages::initialize_share_group_state::{
+    InitializeShareGroupStateRequest, InitializeStateData, PartitionData,
+};
+
+/// How long nothing is asked after the share coordinator has refused, in milliseconds.
+const PAUSE_MS: Millis = 1_000;
+/// The start offset of a partition whose first reader finds it by `share.auto.offset.reset`.
+const UNKNOWN_START: Offset = -1;
+
+/// The answer of the share coordinator to an [`InitializeShareGroupStateRequest`].
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub struct Outcome {
+    /// The epoch of the request.
+    pub epoch: i32,
+    /// The partitions that have state.
+    pub begun: Partitions,
+    /// The partitions whose state was not begun.
+    pub refused: Partitions,
+    /// The highest epoch of states for which the request's epoch is too low: a former group of this name has left them.
+    pub fenced_by: Option<i32>,
+}
+
+impl ShareGroup {
+    /// The partitions of the members' topics for which the share coordinator must begin state now.
+    pub(super) fn stateless(
+        &self,
+        inputs: Inputs<'_>,
+        now: Millis,
+    ) -> BTreeMap<TopicId, TopicState> {
+        let paused_until = self.volatile.paused_until;
+        let is_paused = (paused_until.saturating_sub(PAUSE_MS)..paused_until).contains(&now);
+        let (calls, image) = (&self.volatile.calls, inputs.image);
+        // State that is begun during a deletion may be deleted too, or outlive its group.
+        if is_paused || calls.may_delete(now) {
+            return BTreeMap::new();
+        }
+        let retry_ms = Millis::from(inputs.settings.initialize_retry_interval_ms);
+        let topics = self.own.topics.keys().filter_map(|name| image.topics.by_name(name));
+        let missing = topics.filter_map(|topic| {
+            let is_waiting = |id| calls.awaits((topic.id, id), retry_ms, now);
+            Some((topic.id, self.own.states.missing(topic, is_waiting)?))
+        });
+        missing.collect()
+    }
+
+    /// Whether the share coordinator was asked about one of these partitions in the group's present epoch. The next
+    /// request needs a higher one, so that the two cannot be mistaken for each other.
+    pub(super) fn was_asked_about(&self, topics: &BTreeMap<TopicId, TopicState>) -> bool {
+        self.volatile.calls.had_epoch(&partitions_in(topics), self.epochs.group)
+    }
+
+    /// Asks the share coordinator to begin the state of these partitions.
+    pub(super) fn initialize(
+        &mut self,
+        stateless: BTreeMap<TopicId, TopicState>,
+        step: &mut Step,
+    ) -> Option<InitializeShareGroupStateRequest> {
+        if stateless.is_empty() {
+            return None;
+        }
+        let starts = stateless.iter().map(|(id, topic)| {
+            // Records must not be lost that were written to a new partition of a known topic, or since the group has
+            // asked first. So Kafka too begins with the first record in these cases.
+            let start = if self.own.states.has_begun(*id) { 0 } else { UNKNOWN_START };
+            (*id, topic.partitions.iter().map(|partition| (*partition, start)).collect())
+        });
+        let starts = starts.collect();
+        Some(self.ask_for(stateless, starts, step))
+    }
+
+    /// Asks the share coordinator to begin the state of partitions with these start offsets.
+    pub(super) fn ask_for(
+        &mut self,
+        topics: BTreeMap<TopicId, TopicState>,
+        starts: BTreeMap<TopicId, BTreeMap<PartitionId, Offset>>,
+        step: &mut Step,
+    ) -> InitializeShareGroupStateRequest {
+        self.volatile.calls.begin(&partitions_in(&topics), self.epochs.group, step.now);
+        self.own.states.ask_for(topics);
+        self.write_states(&mut step.out.records);
+        initialize_request(&self.id, self.epochs.group, starts)
+    }
+}
+
+impl GroupMachine {
+    /// The share coordinator has begun the state of partitions, or has refused.
+    pub(super) fn share_initialized(&mut self, group_id: &str, outcome: Outcome, step: &mut Step) {
+        // The group may have been deleted since.
+        let Ok(group) = self.group_mut::<Share>(group_id) else { return };
+        let Outcome { epoch, begun, refused, fenced_by } = outcome;
+        let group_epoch = group.epochs.group;
+        let begun = group.volatile.calls.answered(begun, epoch, group_epoch);
+        let refused = group.volatile.calls.answered(refused, epoch, group_epoch);
+        let before = group.own.states.clone();
+        group.own.states.begin(&begun);
+        group.own.states.give_up(&refused);
+        if group.own.states != before {
+            group.write_states(&mut step.out.records);
+        }
+        if refused.is_empty() {
+            return;
+        }
+        group.volatile.paused_until = step.now.saturating_add(PAUSE_MS);
+        if let Some(state_epoch) = fenced_by.filter(|epoch| *epoch >= group.epochs.group) {
+            group.raise_epoch(state_epoch.saturating_add(1), step);
+        }
+    }
+}
+
+fn partitions_in(topics: &BTreeMap<TopicId, TopicState>) -> Partitions {
+    topics.iter().map(|(id, topic)| (*id, topic.partitions.clone())).collect()
+}
+
+/// Asks the share coordinator to begin the state of partitions with these start offsets.
+fn initialize_request(
+    group_id: &str,
+    state_epoch: i32,
+    starts: BTreeMap<TopicId, BTreeMap<PartitionId, Offset>>,
+) -> InitializeShareGroupStateRequest {
+    let partition = |(partition, start_offset)| PartitionData {
+        partition,
+        state_epoch,
+        start_offset,
+        ..PartitionData::default()
+    };
+    let topic = |(topic_id, partitions): (_, BTreeMap<PartitionId, Offset>)| InitializeStateData {
+        topic_id,
+        partitions: partitions.into_iter().map(partition).collect(),
+        ..InitializeStateData::default()
+    };
+    InitializeShareGroupStateRequest {
+        group_id: group_id.into(),
+        topics: starts.into_iter().map(topic).collect(),
+        ..InitializeShareGroupStateRequest::default()
+    }
+}

@@ -1,0 +1,51 @@
+//! Share groups (KIP-932). Their members read the same partitions, and each record goes to one of them. The coordinator
+//! assigns partitions. Who gets which record is decided by the partition's leader.
+//!
+//! A partition is assigned only when it has state at the share coordinator. A heartbeat finds out which partitions need
+//! some, and the caller has it begun:
+//!
+//! ```text
+//! heartbeat ──▶ machine ──▶ response, and partitions without state
+//!                  ▲                        │
+//!                  ╰── the result ── share coordinator
+//! ```
+//!
+//! Never reads a clock, never waits, never does input or output.
+//!
+//! # Reading order
+//!
+//! 1. [`request`]: all requests about share groups, and their replies.
+//! 2. [`crate::modern`], then `protocol` and `states`: the state.
+//! 3. `heartbeat`, with the assignor in `assign`. [`initialize`]: state at the share coordinator. `calls`: why a late
+//!    request for it does no harm.
+//! 4. `offsets`, `describe`, `records`, [`settings`].
+//!
+//! # Invariants
+//!
+//! * A member's epoch is never ahead of the assignment, and the assignment never ahead of the group.
+//! * Only partitions with state are assigned, and each of them has a member if anybody subscribes to its topic.
+//! * The share coordinator neither begins nor deletes the state of a partition that a member has.
+//! * Replaying a group's records gives the same group, except for volatile state.
+
+// The assignor.
+pub(crate) mod assign;
+// Open requests to the share coordinator.
+pub(crate) mod calls;
+// ShareGroupDescribe.
+mod describe;
+// ShareGroupHeartbeat.
+mod heartbeat;
+// The state of partitions at the share coordinator.
+pub mod initialize;
+// Offsets, and the deletion of groups.
+mod offsets;
+// The state of one group.
+pub(crate) mod protocol;
+// Keys and values of share groups.
+mod records;
+// Requests, and their replies.
+pub mod request;
+// The settings of share groups.
+pub mod settings;
+// The partitions with state at the share coordinator.
+pub(crate) mod states;

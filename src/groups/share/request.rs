@@ -1,0 +1,154 @@
+//! The requests to a shard about share groups, and their replies.
+//!
+//! Some replies name partitions whose state the share coordinator must begin or delete. The caller asks for that, and
+//! sends the result as another request: a machine never waits for anybody.
+
+use crate::machine::GroupMachine;
+use crate::request::RequestContext;
+use crate::step::Step;
+use vltava_protocol::error::ErrorCode;
+use vltava_protocol::types::TopicId;
+use vltava_protocol::wire::messages::alter_share_group_offsets::{
+    AlterShareGroupOffsetsRequest, AlterShareGroupOffsetsResponse,
+};
+use vltava_protocol::wire::messages::delete_share_group_offsets::{
+    DeleteShareGroupOffsetsRequest, DeleteShareGroupOffsetsResponse,
+};
+use vltava_protocol::wire::messages::delete_share_group_state::DeleteShareGroupStateRequest;
+use vltava_protocol::wire::messages::initialize_share_group_state::InitializeShareGroupStateRequest;
+use vltava_protocol::wire::messages::share_group_describe::DescribedGroup;
+use vltava_protocol::wire::messages::share_group_heartbeat::{
+    ShareGroupHeartbeatRequest, ShareGroupHeartbeatResponse,
+};
+
+use super::initialize::Outcome;
+use super::states::Partitions;
+
+/// A heartbeat with the client's data.
+#[derive(Clone, Debug, Default)]
+pub struct ShareHeartbeat {
+    /// The request.
+    pub request: ShareGroupHeartbeatRequest,
+    /// The client.
+    pub context: RequestContext,
+}
+
+/// One request about a share group.
+#[derive(Clone, Debug)]
+pub enum ShareRequest {
+    /// Join a group, stay a member, or leave.
+    Heartbeat(Box<ShareHeartbeat>),
+    /// Describe a group.
+    Describe {
+        /// The group.
+        group_id: String,
+    },
+    /// The share coordinator was asked to begin the state of partitions.
+    Initialized {
+        /// The group.
+        group_id: String,
+        /// Its answer.
+        outcome: Outcome,
+    },
+    /// Find the partitions with state.
+    Partitions {
+        /// The group.
+        group_id: String,
+    },
+    /// Set where the group begins to read. The topics exist.
+    AlterOffsets(AlterShareGroupOffsetsRequest),
+    /// Delete where the group begins to read.
+    DeleteOffsets(DeleteShareGroupOffsetsRequest),
+    /// The share coordinator was asked to delete the state of topics.
+    OffsetsDeleted {
+        /// The group.
+        group_id: String,
+        /// The topics without state.
+        deleted: Vec<TopicId>,
+        /// The topics whose state may still be there.
+        kept: Vec<TopicId>,
+    },
+    /// Find the state that must be deleted before the group can be deleted.
+    PrepareDeletion {
+        /// The group.
+        group_id: String,
+    },
+}
+
+/// The reply to the [`ShareRequest`] of the same name.
+#[derive(Clone, Debug, PartialEq)]
+pub enum ShareReply {
+    /// To [`ShareRequest::Heartbeat`].
+    Heartbeat {
+        /// The response.
+        response: ShareGroupHeartbeatResponse,
+        /// The state that the share coordinator must begin.
+        initialize: Option<InitializeShareGroupStateRequest>,
+    },
+    /// To [`ShareRequest::Describe`].
+    Describe(DescribedGroup),
+    /// To [`ShareRequest::Initialized`] and [`ShareRequest::OffsetsDeleted`].
+    Done,
+    /// To [`ShareRequest::Partitions`].
+    Partitions(Partitions),
+    /// To [`ShareRequest::AlterOffsets`].
+    AlterOffsets {
+        /// The response, unless the share coordinator refuses.
+        response: AlterShareGroupOffsetsResponse,
+        /// The state that the share coordinator must begin.
+        initialize: Option<InitializeShareGroupStateRequest>,
+    },
+    /// To [`ShareRequest::DeleteOffsets`].
+    DeleteOffsets {
+        /// The response, without the topics whose state must be deleted first.
+        response: DeleteShareGroupOffsetsResponse,
+        /// The state that the share coordinator must delete.
+        delete: Option<DeleteShareGroupStateRequest>,
+    },
+    /// To [`ShareRequest::PrepareDeletion`]: the state that the share coordinator must delete.
+    PrepareDeletion(Option<DeleteShareGroupStateRequest>),
+    /// The shard, or the group, cannot handle the request.
+    Refused(ErrorCode),
+}
+
+impl ShareRequest {
+    /// Whether the request leads to a record.
+    pub(crate) const fn writes(&self) -> bool {
+        matches!(self, Self::AlterOffsets(_) | Self::DeleteOffsets(_))
+    }
+
+    /// The minimal size of the records that the request writes.
+    pub(crate) fn written_bytes(&self) -> usize {
+        let Self::Heartbeat(heartbeat) = self else { return 0 };
+        let topics = heartbeat.request.subscribed_topic_names.iter().flatten();
+        topics.map(|topic| topic.len() + size_of::<i16>()).sum()
+    }
+}
+
+impl GroupMachine {
+    /// Decides on a request about a share group.
+    pub(crate) fn share(&mut self, request: ShareRequest, step: &mut Step) -> ShareReply {
+        match request {
+            ShareRequest::Heartbeat(heartbeat) => self.share_heartbeat(&heartbeat, step),
+            ShareRequest::Describe { group_id } => {
+                ShareReply::Describe(self.describe_share(&group_id))
+            }
+            ShareRequest::Initialized { group_id, outcome } => {
+                self.share_initialized(&group_id, outcome, step);
+                ShareReply::Done
+            }
+            ShareRequest::Partitions { group_id } => {
+                ShareReply::Partitions(self.share_partitions(&group_id))
+            }
+            ShareRequest::AlterOffsets(request) => self.alter_share_offsets(&request, step),
+            ShareRequest::DeleteOffsets(request) => self.delete_share_offsets(&request, step),
+            ShareRequest::OffsetsDeleted { group_id, deleted, kept } => {
+                self.share_offsets_deleted(&group_id, (&deleted, &kept), step);
+                ShareReply::Done
+            }
+            ShareRequest::PrepareDeletion { group_id } => {
+                self.prepare_share_deletion(&group_id, step)
+            }
+        }
+    }
+}

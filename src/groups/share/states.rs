@@ -1,0 +1,150 @@
+//! The partitions of a group that have state at the share coordinator: which are to get one, have one, or lose it.
+//!
+//! ```text
+//!              a member subscribes                the coordinator has it
+//!   (nothing) ─────────────────────▶ initializing ───────────────────────▶ initialized
+//!       ▲ ◀──────────────────────────────╯ it has refused                      │ offsets or the group are deleted
+//!       ╰──────────────────────────────── deleting ◀───────────────────────────╯
+//! ```
+//!
+//! Only initialized partitions are assigned. Decides nothing about members.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use vltava_metadata::Image;
+use vltava_metadata::topics::TopicImage;
+use vltava_protocol::types::{OFFSETS_TOPIC, PartitionId, TopicId};
+
+/// Partitions by topic.
+pub(crate) type Partitions = BTreeMap<TopicId, BTreeSet<PartitionId>>;
+
+/// The partitions of one topic.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub(crate) struct TopicState {
+    /// The topic's name.
+    pub(crate) name: String,
+    /// The partitions.
+    pub(crate) partitions: BTreeSet<PartitionId>,
+}
+
+/// The partitions of a group with state at the share coordinator.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub(crate) struct States {
+    /// The share coordinator has been asked to begin the state of these.
+    pub(crate) initializing: BTreeMap<TopicId, TopicState>,
+    /// These have state.
+    pub(crate) initialized: BTreeMap<TopicId, TopicState>,
+    /// The names of topics whose state is to be deleted.
+    pub(crate) deleting: BTreeMap<TopicId, String>,
+}
+
+impl States {
+    /// The partitions of `topic` that have no state, and do not wait for it.
+    pub(crate) fn missing(
+        &self,
+        topic: &TopicImage,
+        is_waiting: impl Fn(PartitionId) -> bool,
+    ) -> Option<TopicState> {
+        let known = self.initialized.get(&topic.id);
+        let has_state = |id: &PartitionId| known.is_some_and(|known| known.partitions.contains(id));
+        let is_missing = |id: &PartitionId| !has_state(id) && !is_waiting(*id);
+        let partitions: BTreeSet<PartitionId> =
+            topic.partitions.iter().map(|(id, _)| id).filter(is_missing).collect();
+        let name = topic.name.as_ref().into();
+        (!partitions.is_empty()).then_some(TopicState { name, partitions })
+    }
+
+    /// Whether the group reads the topic, or the share coordinator was asked about it and has not answered.
+    pub(crate) fn has_begun(&self, topic: TopicId) -> bool {
+        self.initialized.contains_key(&topic) || self.initializing.contains_key(&topic)
+    }
+
+    /// The share coordinator is asked to begin the state of these partitions.
+    pub(crate) fn ask_for(&mut self, topics: BTreeMap<TopicId, TopicState>) {
+        for (id, topic) in topics {
+            self.deleting.remove(&id);
+            add(&mut self.initializing, id, topic);
+        }
+    }
+
+    /// The share coordinator has begun the state of these partitions. Those that do not wait for it are left out: their
+    /// state may have been deleted since.
+    pub(crate) fn begin(&mut self, partitions: &Partitions) {
+        for (id, partitions) in partitions {
+            let Some(waiting) = self.initializing.get(id) else { continue };
+            let begun = waiting.partitions.intersection(partitions).copied().collect();
+            let begun = TopicState { name: waiting.name.clone(), partitions: begun };
+            if !begun.partitions.is_empty() {
+                add(&mut self.initialized, *id, begun);
+            }
+        }
+        self.give_up(partitions);
+    }
+
+    /// Nobody waits for the state of these partitions any more.
+    pub(crate) fn give_up(&mut self, partitions: &Partitions) {
+        for (id, partitions) in partitions {
+            if let Some(topic) = self.initializing.get_mut(id) {
+                topic.partitions.retain(|partition| !partitions.contains(partition));
+            }
+        }
+        self.initializing.retain(|_, topic| !topic.partitions.is_empty());
+    }
+
+    /// Forgets deleted topics. Returns whether there were any. Metadata without the offsets topic are older than the
+    /// group. Then only topics that were in the image `before` are known to be deleted.
+    pub(crate) fn forget_deleted(&mut self, before: &Image, image: &Image) -> bool {
+        let is_old = image.topics.id(OFFSETS_TOPIC).is_none();
+        let exists = |id: &TopicId| {
+            image.topics.by_id(*id).is_some() || is_old && before.topics.by_id(*id).is_none()
+        };
+        let before = self.initializing.len() + self.initialized.len() + self.deleting.len();
+        self.initializing.retain(|id, _| exists(id));
+        self.initialized.retain(|id, _| exists(id));
+        self.deleting.retain(|id, _| exists(id));
+        before != self.initializing.len() + self.initialized.len() + self.deleting.len()
+    }
+
+    /// All partitions that have or may have state, for a group that is deleted. From then on the state is to be
+    /// deleted.
+    pub(crate) fn delete_all(&mut self, image: &Image) -> Partitions {
+        let mut all = Partitions::new();
+        for (id, topic) in self.initialized.iter().chain(&self.initializing) {
+            all.entry(*id).or_default().extend(&topic.partitions);
+        }
+        for id in self.deleting.keys() {
+            all.entry(*id).or_default().extend(partitions_of(*id, image));
+        }
+        let known = std::mem::take(&mut self.initialized).into_iter();
+        let known = known.chain(std::mem::take(&mut self.initializing));
+        self.deleting.extend(known.map(|(id, topic)| (id, topic.name)));
+        all.retain(|_, partitions| !partitions.is_empty());
+        all
+    }
+
+    /// The partitions of one topic whose state is to be deleted; none if it has no state.
+    pub(crate) fn delete(
+        &mut self,
+        topic: TopicId,
+        image: &Image,
+    ) -> Option<BTreeSet<PartitionId>> {
+        if let Some(mut known) = self.initialized.remove(&topic) {
+            let waiting = self.initializing.remove(&topic);
+            known.partitions.extend(waiting.into_iter().flat_map(|waiting| waiting.partitions));
+            self.deleting.insert(topic, known.name);
+            return Some(known.partitions);
+        }
+        self.deleting.contains_key(&topic).then(|| partitions_of(topic, image).collect())
+    }
+}
+
+fn partitions_of(topic: TopicId, image: &Image) -> impl Iterator<Item = PartitionId> {
+    let found = image.topics.by_id(topic);
+    found.into_iter().flat_map(|topic| topic.partitions.iter().map(|(id, _)| id))
+}
+
+fn add(topics: &mut BTreeMap<TopicId, TopicState>, id: TopicId, more: TopicState) {
+    let topic = topics.entry(id).or_default();
+    topic.name = more.name;
+    topic.partitions.extend(more.partitions);
+}

@@ -1,0 +1,122 @@
+//! Collects the results of one decision: records, replies and timers.
+//!
+//! All replies of a decision wait until its records are committed, so the order in which records and replies are added
+//! does not matter.
+
+use std::sync::Arc;
+
+use bytes::Bytes;
+
+use crate::machine::{GroupMachine, Timer};
+use crate::request::GroupReply;
+use crate::settings::GroupSettings;
+use vltava_coordinator::{Decision, StoredRecord, Ticket};
+use vltava_metrics::GroupMetrics;
+use vltava_protocol::error::ErrorCode;
+use vltava_protocol::types::Millis;
+use vltava_protocol::wire::messages::join_group::JoinGroupResponse;
+use vltava_protocol::wire::messages::sync_group::SyncGroupResponse;
+
+/// The size of an empty batch.
+const BATCH_HEADER_BYTES: usize = 61;
+
+/// One decision that is being made.
+pub(crate) struct Step {
+    /// The broker's settings.
+    pub(super) settings: GroupSettings,
+    /// Now.
+    pub(super) now: Millis,
+    /// Metrics.
+    pub(super) metrics: Arc<GroupMetrics>,
+    /// The size of the records so far.
+    bytes: usize,
+    /// The results.
+    pub(super) out: Decision<GroupMachine>,
+}
+
+impl Step {
+    pub(super) fn new(settings: GroupSettings, now: Millis, metrics: Arc<GroupMetrics>) -> Self {
+        Self { settings, now, metrics, bytes: 0, out: Decision::default() }
+    }
+
+    pub(super) fn reply(&mut self, ticket: Ticket, reply: GroupReply) {
+        self.out.replies.push((ticket, reply));
+    }
+
+    /// Whether there are as many records as one batch should hold. The rest can wait for the next decision.
+    pub(super) fn is_full(&self) -> bool {
+        const RECORDS_MAX: usize = 4_096;
+        let records = self.out.records.len();
+        records >= RECORDS_MAX || records > 0 && self.bytes >= self.settings.batch_bytes_max / 2
+    }
+
+    /// Whether the records exceed a batch. The caller must then undo its part ([`Step::go_back_to`]).
+    pub(super) fn is_too_large(&self) -> bool {
+        self.bytes + BATCH_HEADER_BYTES > self.settings.batch_bytes_max
+    }
+
+    /// Removes all records but the first `records`.
+    pub(super) fn go_back_to(&mut self, records: usize) {
+        let gone: usize = self.out.records.drain(records..).map(|record| record.bytes()).sum();
+        self.bytes = self.bytes.saturating_sub(gone);
+    }
+
+    /// Whether the batch still fits with one more record.
+    pub(super) fn has_room_for(&self, record: &StoredRecord) -> bool {
+        let bytes: usize = self.out.records.iter().chain([record]).map(StoredRecord::bytes).sum();
+        bytes + BATCH_HEADER_BYTES <= self.settings.batch_bytes_max
+    }
+
+    pub(super) fn record(&mut self, record: StoredRecord) {
+        self.bytes += record.bytes();
+        self.out.records.push(record);
+    }
+
+    /// Sets a timer that comes due in `after_ms`.
+    pub(super) fn wake(&mut self, timer: Timer, after_ms: Millis) {
+        self.out.timers.push((timer, Some(self.now.saturating_add(after_ms.max(0)))));
+    }
+
+    pub(super) fn cancel(&mut self, timer: Timer) {
+        self.out.timers.push((timer, None));
+    }
+
+    /// Sets the end of a member's session.
+    pub(super) fn watch(&mut self, group: &Arc<str>, member: &Arc<str>, after_ms: Millis) {
+        self.wake(Timer::Session { group: group.clone(), member: member.clone() }, after_ms);
+    }
+
+    /// Cancels a member's session timer.
+    pub(super) fn unwatch(&mut self, group: &Arc<str>, member: &Arc<str>) {
+        self.cancel(Timer::Session { group: group.clone(), member: member.clone() });
+    }
+
+    /// Cancels all timers of a member whose coordinator assigns.
+    pub(super) fn cancel_all(&mut self, group: &Arc<str>, member: &Arc<str>) {
+        self.unwatch(group, member);
+        self.cancel(Timer::Revocation { group: group.clone(), member: member.clone() });
+        self.cancel(Timer::ClassicJoin { group: group.clone(), member: member.clone() });
+        self.cancel(Timer::ClassicSync { group: group.clone(), member: member.clone() });
+    }
+
+    /// Answers a JoinGroup with an error. `member_id` is the client's new member id.
+    pub(super) fn refuse_join(&mut self, ticket: Ticket, member_id: &str, code: ErrorCode) {
+        let reply = JoinGroupResponse {
+            error_code: code.code(),
+            generation_id: -1,
+            member_id: member_id.into(),
+            ..JoinGroupResponse::default()
+        };
+        self.reply(ticket, GroupReply::Join(reply));
+    }
+
+    /// Answers a SyncGroup with an error.
+    pub(super) fn refuse_sync(&mut self, ticket: Ticket, code: ErrorCode) {
+        let reply = SyncGroupResponse {
+            error_code: code.code(),
+            assignment: Bytes::new(),
+            ..SyncGroupResponse::default()
+        };
+        self.reply(ticket, GroupReply::Sync(reply));
+    }
+}

@@ -1,0 +1,101 @@
+//! Checks a heartbeat against its group: its sender, its topology and its tasks. Changes nothing, so a refused
+//! request leaves no trace.
+
+use std::sync::Arc;
+
+use super::checks::{check_tasks, claims_only, read_offsets, sender};
+use super::configure::{ConfiguredTopology, configure};
+use super::heartbeat::Inputs;
+use super::protocol::{StreamsGroup, TaskOffsets};
+use super::topology::Topology;
+use crate::modern::hash::hash_of;
+use vltava_protocol::error::{ApiError, ErrorCode};
+use vltava_protocol::wire::messages::streams_group_heartbeat::StreamsGroupHeartbeatRequest;
+
+/// A request that has passed its checks, with what was found out on the way.
+pub(super) struct Checked {
+    /// The earlier member id of a static member that comes back.
+    pub(super) replaced: Option<Arc<str>>,
+    /// The group's topology, or the one that its first member brings.
+    pub(super) topology: Arc<Topology>,
+    /// The topology as it fits the topics of today.
+    pub(super) configured: Arc<ConfiguredTopology>,
+    /// The hash of the topics.
+    pub(super) metadata_hash: i64,
+    /// The member's reports about its state, if this request has any.
+    pub(super) offsets: Option<TaskOffsets>,
+}
+
+impl StreamsGroup {
+    /// Checks a request against the group.
+    pub(super) fn check(
+        &self,
+        request: &StreamsGroupHeartbeatRequest,
+        inputs: Inputs<'_>,
+    ) -> Result<Checked, ApiError> {
+        let sender = sender(request);
+        if sender.epoch == 0 {
+            self.check_room(sender.member_id, sender.instance_id, inputs.settings.common.size_max)?;
+        }
+        let replaced = self.check_sender(sender, |assigned| claims_only(request, assigned))?;
+        let topology = self.agreed_topology(request)?;
+        let is_known = self.has_topology(&topology);
+        let fresh = self.configured().filter(|_| self.is_fresh && is_known);
+        let (configured, metadata_hash) = match fresh {
+            Some(configured) => (configured.clone(), self.epochs.metadata_hash),
+            None => {
+                let hash = hash_of(topology.required_topics().into_iter(), inputs.image);
+                (Arc::new(configure(&topology, inputs.image)?), hash)
+            }
+        };
+        check_tasks(request, &configured)?;
+        let offsets = self.updated_offsets(request, &configured)?;
+        Ok(Checked { replaced, topology, configured, metadata_hash, offsets })
+    }
+
+    /// Whether this is the group's own topology, and not one that a request brings.
+    pub(super) fn has_topology(&self, topology: &Arc<Topology>) -> bool {
+        self.own.topology.as_ref().is_some_and(|known| Arc::ptr_eq(known, topology))
+    }
+
+    /// The group's topology, or that of its first member. If nobody runs the old one, another may take its place: the
+    /// application has new code.
+    fn agreed_topology(
+        &self,
+        request: &StreamsGroupHeartbeatRequest,
+    ) -> Result<Arc<Topology>, ApiError> {
+        let sent = request.topology.as_ref().map(Topology::of_request).transpose()?;
+        match (&self.own.topology, sent) {
+            (None, Some(sent)) => Ok(Arc::new(sent)),
+            (Some(known), Some(sent)) if self.members.is_empty() && **known != sent => {
+                Ok(Arc::new(sent))
+            }
+            (Some(known), Some(sent)) if known.epoch <= sent.epoch && **known != sent => Err(
+                ApiError::new(ErrorCode::InvalidRequest, "Topology updates are not supported yet."),
+            ),
+            (Some(known), _) => Ok(known.clone()),
+            // Every group gets its topology with its first member.
+            (None, None) => Err(ErrorCode::UnknownServerError.into()),
+        }
+    }
+
+    /// The member's reports with those of this request; none if it has none.
+    fn updated_offsets(
+        &self,
+        request: &StreamsGroupHeartbeatRequest,
+        configured: &ConfiguredTopology,
+    ) -> Result<Option<TaskOffsets>, ApiError> {
+        if request.task_offsets.is_none() && request.task_end_offsets.is_none() {
+            return Ok(None);
+        }
+        let known = self.volatile.offsets.get(request.member_id.as_str());
+        let mut offsets = known.cloned().unwrap_or_default();
+        if let Some(reported) = &request.task_offsets {
+            offsets.offsets = read_offsets(reported, configured)?;
+        }
+        if let Some(reported) = &request.task_end_offsets {
+            offsets.end_offsets = read_offsets(reported, configured)?;
+        }
+        Ok(Some(offsets))
+    }
+}

@@ -1,0 +1,186 @@
+//! The response to a heartbeat: the member's tasks, what stands in the way of the application, and where it answers
+//! queries.
+
+use std::collections::BTreeSet;
+
+use super::checks::owned;
+use super::configure::{Problem, Status};
+use super::heartbeat::{Inputs, StreamsAnswer, StreamsHeartbeat};
+use super::member::Member;
+use super::protocol::StreamsGroup;
+use super::tasks::{TaskId, grouped};
+use crate::modern::group::State;
+use crate::modern::settings::is_restless;
+use vltava_metadata::Image;
+use vltava_protocol::error::ApiError;
+use vltava_protocol::types::Millis;
+use vltava_protocol::wire::messages::streams_group_heartbeat::{
+    Endpoint, EndpointToPartitions, Status as SentStatus, StreamsGroupHeartbeatResponse, TaskIds,
+    TopicPartition,
+};
+
+/// The results of a heartbeat that the response depends on and the group does not keep.
+pub(super) struct Outcome<'a> {
+    /// The member before this heartbeat.
+    pub(super) before: &'a Member,
+    /// Whether the member has just replaced an earlier one.
+    pub(super) is_replaced: bool,
+    /// Why there is no new assignment yet.
+    pub(super) delay: Option<&'static str>,
+}
+
+/// Answers a heartbeat. Counts changes of endpoints.
+pub(super) fn answer(
+    group: &mut StreamsGroup,
+    heartbeat: &StreamsHeartbeat,
+    outcome: &Outcome<'_>,
+    inputs: Inputs<'_>,
+    now: Millis,
+) -> Result<StreamsAnswer, ApiError> {
+    let request = &heartbeat.request;
+    let member = group.member(&request.member_id)?;
+    let has_moved = member.current.assigned != outcome.before.current.assigned;
+    let has_new_endpoint = member.profile.endpoint != outcome.before.profile.endpoint;
+    if has_new_endpoint || (has_moved || outcome.is_replaced) && member.profile.endpoint.is_some() {
+        group.volatile.endpoint_epoch = group.volatile.endpoint_epoch.wrapping_add(1);
+    }
+    let member = group.member(&request.member_id)?;
+    let endpoint_epoch = group.volatile.endpoint_epoch;
+    let mut response = StreamsGroupHeartbeatResponse {
+        member_id: member.id.as_ref().into(),
+        member_epoch: member.current.epoch,
+        heartbeat_interval_ms: interval_ms(group, member, inputs, now),
+        task_offset_interval_ms: inputs.settings.task_offset_interval_ms.value,
+        acceptable_recovery_lag: inputs.settings.acceptable_recovery_lag.value,
+        status: Some(statuses(group, member, outcome, heartbeat.context.version, inputs)),
+        endpoint_information_epoch: endpoint_epoch,
+        partitions_by_user_endpoint: (endpoint_epoch != request.endpoint_information_epoch)
+            .then(|| endpoints(group, inputs.image)),
+        ..StreamsGroupHeartbeatResponse::default()
+    };
+    // A member that joins gets its whole assignment. Others get it after a change. After a lost response a member
+    // reports its tasks, and they are not those of its epoch: it gets its assignment again.
+    let assigned = &member.current.assigned;
+    let is_behind = owned(request).is_some_and(|reported| !assigned.is(&reported));
+    if request.member_epoch == 0 || has_moved || is_behind {
+        response.active_tasks = Some(task_ids(assigned.active.keys()));
+        response.standby_tasks = Some(task_ids(&assigned.standby));
+        response.warmup_tasks = Some(task_ids(&assigned.warmup));
+    }
+    let missing = group.configured().map(|configured| configured.missing.clone());
+    Ok(StreamsAnswer { response, missing: missing.unwrap_or_default() })
+}
+
+fn task_ids<'a>(tasks: impl IntoIterator<Item = &'a TaskId>) -> Vec<TaskIds> {
+    let ids =
+        |(subtopology_id, partitions)| TaskIds { subtopology_id, partitions, ..TaskIds::default() };
+    grouped(tasks).into_iter().map(ids).collect()
+}
+
+/// Members with a pending change, and all members just after a change, get a short interval. Others get the configured
+/// one. So do members of an application whose source topics are missing: they give up after two intervals.
+fn interval_ms(group: &StreamsGroup, member: &Member, inputs: Inputs<'_>, now: Millis) -> i32 {
+    const SOON_MS: (i32, i32) = (100, 500);
+    let configured_ms = inputs.settings.common.heartbeat_interval_ms.value;
+    let problem = group.configured().and_then(|configured| configured.problem.as_ref());
+    let is_hopeless = problem.is_some_and(|one| one.status != Status::MissingInternalTopics);
+    let is_settled = !group.volatile.is_delayed
+        && group.state() != State::NotReady
+        && group.is_settled(member)
+        && !is_restless(group.changed_at, now);
+    if is_hopeless || is_settled {
+        return configured_ms;
+    }
+    let fair = i32::try_from(group.members.len()).unwrap_or(i32::MAX);
+    fair.clamp(SOON_MS.0, SOON_MS.1).min(configured_ms)
+}
+
+fn statuses(
+    group: &StreamsGroup,
+    member: &Member,
+    outcome: &Outcome<'_>,
+    version: i16,
+    inputs: Inputs<'_>,
+) -> Vec<SentStatus> {
+    let mut all = Vec::new();
+    let mut add = |status: Status, status_detail: String| {
+        let status_code = status.code();
+        all.push(SentStatus { status_code, status_detail, ..SentStatus::default() });
+    };
+    let epoch = member.profile.topology_epoch;
+    if let Some(topology) = group.own.topology.as_ref().filter(|topology| epoch < topology.epoch) {
+        let text = format!(
+            "The member's topology epoch {epoch} is behind the group's topology epoch {}.",
+            topology.epoch
+        );
+        add(Status::StaleTopology, text);
+    }
+    if let Some(why) = outcome.delay {
+        add(Status::AssignmentDelayed, why.into());
+    }
+    let problem = group.configured().and_then(|configured| configured.problem.clone());
+    if let Some(Problem { status, text }) = problem {
+        add(status, text);
+    }
+    if let Some(requester) = &group.volatile.shutdown {
+        let text = format!(
+            "Streams group member {requester} encountered a fatal error and requested a shutdown for the entire \
+             application."
+        );
+        add(Status::ShutdownApplication, text);
+    }
+    let tags = inputs.settings.rack_aware_tags.iter().filter(|_| version >= 1);
+    let missing: Vec<&str> = tags
+        .filter(|tag| !member.profile.client_tags.contains_key(*tag))
+        .map(String::as_str)
+        .collect();
+    if !missing.is_empty() {
+        let text = format!(
+            "Missing required client tags for rack-aware standby assignment: [{}]. Configure them via \
+             'client.tag.<tagKey>' in your Streams config.",
+            missing.join(", ")
+        );
+        add(Status::MissingClientTags, text);
+    }
+    all
+}
+
+/// The partitions whose records each instance of the application can answer for.
+fn endpoints(group: &StreamsGroup, image: &Image) -> Vec<EndpointToPartitions> {
+    let members = group.members.values();
+    let of_member = |member: &Member| {
+        let (host, port) = member.profile.endpoint.clone()?;
+        let assigned = &member.current.assigned;
+        let copies: BTreeSet<&TaskId> = assigned.standby.union(&assigned.warmup).collect();
+        Some(EndpointToPartitions {
+            user_endpoint: Endpoint { host, port, ..Endpoint::default() },
+            active_partitions: partitions(group, image, assigned.active.keys()),
+            standby_partitions: partitions(group, image, copies),
+            ..EndpointToPartitions::default()
+        })
+    };
+    members.filter_map(of_member).collect()
+}
+
+/// The input partitions of some tasks.
+fn partitions<'a>(
+    group: &StreamsGroup,
+    image: &Image,
+    tasks: impl IntoIterator<Item = &'a TaskId>,
+) -> Vec<TopicPartition> {
+    let mut found = Vec::new();
+    for (subtopology, tasks) in grouped(tasks) {
+        let configured = group.configured();
+        let known = configured.and_then(|one| one.subtopologies.get(subtopology.as_str()));
+        for name in known.into_iter().flat_map(|one| &one.inputs) {
+            let Some(topic) = image.topics.by_name(name) else { continue };
+            let exists = |task: &&i32| topic.partition(**task).is_some();
+            let partitions: Vec<i32> = tasks.iter().filter(exists).copied().collect();
+            if !partitions.is_empty() {
+                let topic = name.clone();
+                found.push(TopicPartition { topic, partitions, ..TopicPartition::default() });
+            }
+        }
+    }
+    found
+}

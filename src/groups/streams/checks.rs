@@ -1,0 +1,152 @@
+//! Checks heartbeats, with Kafka's errors in Kafka's order. Changes nothing.
+
+use std::collections::BTreeMap;
+
+use super::configure::ConfiguredTopology;
+use super::tasks::{AssignedTasks, TaskId, Tasks, of_subtopology};
+use super::topology::invalid as invalid_topology;
+use crate::modern::checks::{Sender, invalid};
+use crate::modern::member::LEFT_FOR_A_WHILE;
+use vltava_protocol::error::ApiError;
+use vltava_protocol::wire::messages::streams_group_heartbeat::{
+    StreamsGroupHeartbeatRequest, TaskIds, TaskOffset, Topology,
+};
+
+/// The sender of the request.
+pub(super) fn sender(request: &StreamsGroupHeartbeatRequest) -> Sender<'_> {
+    Sender {
+        group_id: &request.group_id,
+        member_id: &request.member_id,
+        instance_id: request.instance_id.as_deref(),
+        epoch: request.member_epoch,
+    }
+}
+
+/// Checks the fields of the request.
+pub(super) fn check(request: &StreamsGroupHeartbeatRequest) -> Result<(), ApiError> {
+    let subtopologies = request.topology.iter().flat_map(|topology| &topology.subtopologies);
+    if subtopologies.into_iter().any(|one| !one.source_topic_regex.is_empty()) {
+        return Err(invalid("Regular expressions for source topics are not supported yet."));
+    }
+    sender(request).check(true, request.rack_id.as_deref())?;
+    match request.member_epoch {
+        0 => check_join(request)?,
+        LEFT_FOR_A_WHILE if request.instance_id.is_none() => {
+            return Err(invalid("InstanceId can't be null."));
+        }
+        epoch if epoch < LEFT_FOR_A_WHILE => {
+            let text = format!("MemberEpoch is {epoch}, but must be greater than or equal to -2.");
+            return Err(invalid(text));
+        }
+        _ => {}
+    }
+    let roles = [&request.active_tasks, &request.standby_tasks, &request.warmup_tasks];
+    if roles.iter().any(|tasks| tasks.is_some()) && roles.iter().any(|tasks| tasks.is_none()) {
+        return Err(invalid("If one task-type is non-null, all must be non-null."));
+    }
+    if request.member_epoch != 0 && request.topology.is_some() {
+        return Err(invalid("Topology can only be provided when (re-)joining."));
+    }
+    Ok(())
+}
+
+fn check_join(request: &StreamsGroupHeartbeatRequest) -> Result<(), ApiError> {
+    if request.rebalance_timeout_ms == -1 {
+        return Err(invalid("RebalanceTimeoutMs must be provided in first request."));
+    }
+    let roles = [
+        ("Active", &request.active_tasks),
+        ("Standby", &request.standby_tasks),
+        ("Warmup", &request.warmup_tasks),
+    ];
+    for (role, tasks) in roles {
+        if tasks.as_ref().is_none_or(|tasks| !tasks.is_empty()) {
+            return Err(invalid(format!("{role}Tasks must be empty when (re-)joining.")));
+        }
+    }
+    match &request.topology {
+        Some(topology) => check_changelogs(topology),
+        None => Err(invalid("Topology must be non-null when (re-)joining.")),
+    }
+}
+
+fn check_changelogs(topology: &Topology) -> Result<(), ApiError> {
+    let mut topics = topology.subtopologies.iter().flat_map(|one| &one.state_changelog_topics);
+    let Some(topic) = topics.find(|topic| topic.partitions != 0) else { return Ok(()) };
+    Err(invalid_topology(format!(
+        "Changelog topic {} must have an undefined partition count, but it is set to {}.",
+        topic.name, topic.partitions
+    )))
+}
+
+/// Whether the request reports the member's tasks, and all of them are `assigned`.
+pub(super) fn claims_only(
+    request: &StreamsGroupHeartbeatRequest,
+    assigned: &AssignedTasks,
+) -> bool {
+    owned(request).is_some_and(|owned| {
+        owned.active.iter().all(|task| assigned.active.contains_key(task))
+            && owned.standby.is_subset(&assigned.standby)
+            && owned.warmup.is_subset(&assigned.warmup)
+    })
+}
+
+/// The tasks that the member reports; none without a report.
+pub(super) fn owned(request: &StreamsGroupHeartbeatRequest) -> Option<Tasks> {
+    let read = |tasks: &Option<Vec<TaskIds>>| {
+        let tasks = tasks.as_ref()?.iter();
+        Some(tasks.flat_map(|ids| of_subtopology(&ids.subtopology_id, &ids.partitions)).collect())
+    };
+    Some(Tasks {
+        active: read(&request.active_tasks)?,
+        standby: read(&request.standby_tasks)?,
+        warmup: read(&request.warmup_tasks)?,
+    })
+}
+
+/// Checks that the reported tasks exist.
+pub(super) fn check_tasks(
+    request: &StreamsGroupHeartbeatRequest,
+    configured: &ConfiguredTopology,
+) -> Result<(), ApiError> {
+    if configured.problem.is_some() {
+        return Ok(());
+    }
+    let roles = [&request.active_tasks, &request.standby_tasks, &request.warmup_tasks];
+    for ids in roles.into_iter().flatten().flatten() {
+        let id = &ids.subtopology_id;
+        let Some(subtopology) = configured.subtopologies.get(id.as_str()) else {
+            return Err(invalid(format!("Subtopology {id} does not exist in the topology.")));
+        };
+        let tasks = subtopology.tasks;
+        if let Some(task) = ids.partitions.iter().find(|task| !(0..tasks).contains(*task)) {
+            return Err(invalid(format!(
+                "Task {task} for subtopology {id} is invalid. Number of tasks for this subtopology: {tasks}"
+            )));
+        }
+    }
+    Ok(())
+}
+
+/// Reads the offsets that a member reports for tasks. Those of unknown tasks are left out, so that their number is
+/// bounded.
+pub(super) fn read_offsets(
+    reported: &[TaskOffset],
+    configured: &ConfiguredTopology,
+) -> Result<BTreeMap<TaskId, i64>, ApiError> {
+    let mut offsets = BTreeMap::new();
+    for one in reported {
+        let (id, partition) = (&one.subtopology_id, one.partition);
+        let Some((id, subtopology)) = configured.subtopologies.get_key_value(id.as_str()) else {
+            continue;
+        };
+        let is_new = !(0..subtopology.tasks).contains(&partition)
+            || offsets.insert(TaskId::new(id, partition), one.offset).is_none();
+        if !is_new {
+            return Err(invalid(format!(
+                "Task offsets contain a duplicate entry for subtopology {id} and partition {partition}."
+            )));
+        }
+    }
+    Ok(offsets)
+}

@@ -1,0 +1,216 @@
+//! Fits a topology to the topics that exist: checks its source topics, and finds the number of its tasks and its
+//! missing internal topics.
+//!
+//! The checks, their order and their texts are Kafka's, because applications show them. Pure.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Arc;
+
+use super::partitions;
+use super::topology::{Topology, input_topics};
+use vltava_metadata::Image;
+use vltava_protocol::error::ApiError;
+use vltava_protocol::types::PartitionId;
+use vltava_protocol::wire::messages::create_topics::{CreatableTopic, CreatableTopicConfig};
+use vltava_protocol::wire::stored::group::TopicInfo;
+
+/// The state of a group as its members learn it.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Status {
+    /// Its topology is older than that of the group.
+    StaleTopology,
+    /// A source topic does not exist.
+    MissingSourceTopics,
+    /// Topics that are read together have different numbers of partitions.
+    IncorrectlyPartitionedTopics,
+    /// Repartition or changelog topics do not exist yet.
+    MissingInternalTopics,
+    /// A member wants the whole application to stop.
+    ShutdownApplication,
+    /// The group waits before it assigns tasks.
+    AssignmentDelayed,
+    /// The member lacks client tags that standby tasks are to be spread by.
+    MissingClientTags,
+}
+
+impl Status {
+    /// Kafka's number.
+    pub const fn code(self) -> i8 {
+        match self {
+            Self::StaleTopology => 0,
+            Self::MissingSourceTopics => 1,
+            Self::IncorrectlyPartitionedTopics => 2,
+            Self::MissingInternalTopics => 3,
+            Self::ShutdownApplication => 4,
+            Self::AssignmentDelayed => 5,
+            Self::MissingClientTags => 6,
+        }
+    }
+}
+
+/// The reason why no tasks can be assigned.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub(crate) struct Problem {
+    pub(crate) status: Status,
+    pub(crate) text: String,
+}
+
+impl Problem {
+    pub(super) fn partitioned(text: String) -> Self {
+        Self { status: Status::IncorrectlyPartitionedTopics, text }
+    }
+}
+
+/// A failure to configure a topology: a problem that a new topic may solve, or an invalid topology.
+#[derive(Debug)]
+pub(super) enum Failure {
+    Problem(Problem),
+    Invalid(ApiError),
+}
+
+impl From<Problem> for Failure {
+    fn from(problem: Problem) -> Self {
+        Self::Problem(problem)
+    }
+}
+
+impl From<ApiError> for Failure {
+    fn from(error: ApiError) -> Self {
+        Self::Invalid(error)
+    }
+}
+
+/// A subtopology with the number of its tasks.
+#[derive(Clone, Debug, PartialEq)]
+pub(crate) struct Configured {
+    /// The number of its tasks: that of the partitions of its largest input topic.
+    pub(crate) tasks: PartitionId,
+    /// Whether it has state, so that standby tasks make sense.
+    pub(crate) is_stateful: bool,
+    /// The topics that it reads.
+    pub(crate) inputs: BTreeSet<String>,
+}
+
+/// A topology that was fitted to the topics.
+#[derive(Clone, Debug, Default, PartialEq)]
+pub(crate) struct ConfiguredTopology {
+    /// The subtopologies; none with a problem other than missing internal topics.
+    pub(crate) subtopologies: BTreeMap<Arc<str>, Configured>,
+    /// The number of partitions of each internal topic.
+    pub(crate) internal: BTreeMap<String, PartitionId>,
+    /// The internal topics that must be created.
+    pub(crate) missing: Vec<CreatableTopic>,
+    /// Set while no tasks can be assigned.
+    pub(crate) problem: Option<Problem>,
+}
+
+/// Fits a topology to the topics of an image.
+///
+/// # Errors
+/// `STREAMS_INVALID_TOPOLOGY` if no topics could make it run.
+pub(crate) fn configure(
+    topology: &Topology,
+    image: &Image,
+) -> Result<ConfiguredTopology, ApiError> {
+    match fit(topology, image) {
+        Ok(configured) => Ok(configured),
+        Err(Failure::Problem(problem)) => {
+            Ok(ConfiguredTopology { problem: Some(problem), ..Default::default() })
+        }
+        Err(Failure::Invalid(error)) => Err(error),
+    }
+}
+
+fn fit(topology: &Topology, image: &Image) -> Result<ConfiguredTopology, Failure> {
+    check_source_topics(topology, image)?;
+    let internal = partitions::decide(topology, image)?;
+    let count = |topic: &str| partitions::count(image, &internal, topic);
+    let configured = topology.subtopologies.iter().map(|(id, subtopology)| {
+        let configured = Configured {
+            tasks: input_topics(subtopology).filter_map(count).max().unwrap_or(0),
+            is_stateful: !subtopology.state_changelog_topics.is_empty(),
+            inputs: input_topics(subtopology).map(Into::into).collect(),
+        };
+        (id.clone(), configured)
+    });
+    let subtopologies = configured.collect();
+    let missing = missing_topics(topology, image, &internal)?;
+    let problem = (!missing.is_empty()).then(|| {
+        let names: Vec<&str> = missing.iter().map(|topic| topic.name.as_str()).collect();
+        let text = format!("Internal topics are missing: {}", summary(&names));
+        Problem { status: Status::MissingInternalTopics, text }
+    });
+    Ok(ConfiguredTopology { subtopologies, internal, missing, problem })
+}
+
+fn check_source_topics(topology: &Topology, image: &Image) -> Result<(), Problem> {
+    let sources = topology.subtopologies.values().flat_map(|one| &one.source_topics);
+    let missing = sources.filter(|topic| image.topics.by_name(topic).is_none());
+    let missing: BTreeSet<&str> = missing.map(String::as_str).collect();
+    if missing.is_empty() {
+        return Ok(());
+    }
+    let names: Vec<&str> = missing.into_iter().collect();
+    let text = format!("Source topics {} are missing.", summary(&names));
+    Err(Problem { status: Status::MissingSourceTopics, text })
+}
+
+/// The internal topics that do not exist yet. Existing ones must have the right number of partitions.
+fn missing_topics(
+    topology: &Topology,
+    image: &Image,
+    internal: &BTreeMap<String, PartitionId>,
+) -> Result<Vec<CreatableTopic>, Problem> {
+    let topics = topology.subtopologies.values();
+    let topics = topics
+        .flat_map(|one| one.repartition_source_topics.iter().chain(&one.state_changelog_topics));
+    let mut missing = BTreeMap::new();
+    for topic in topics {
+        let wanted = match topic.partitions {
+            0 => internal.get(&topic.name).copied().unwrap_or(0),
+            fixed => fixed,
+        };
+        let Some(existing) = image.topics.by_name(&topic.name) else {
+            missing.insert(&topic.name, creatable(topic, wanted));
+            continue;
+        };
+        let found = existing.partitions.len();
+        if PartitionId::try_from(found) != Ok(wanted) {
+            return Err(Problem::partitioned(format!(
+                "Existing topic {} has different number of partitions: expected {wanted}, found {found}",
+                topic.name
+            )));
+        }
+    }
+    Ok(missing.into_values().collect())
+}
+
+fn creatable(topic: &TopicInfo, num_partitions: PartitionId) -> CreatableTopic {
+    const CLUSTER_DEFAULT: i16 = -1;
+    let config =
+        |config: &vltava_protocol::wire::stored::group::TopicConfig| CreatableTopicConfig {
+            name: config.key.clone(),
+            value: Some(config.value.clone()),
+            ..Default::default()
+        };
+    CreatableTopic {
+        name: topic.name.clone(),
+        num_partitions,
+        replication_factor: match topic.replication_factor {
+            0 => CLUSTER_DEFAULT,
+            given => given,
+        },
+        configs: topic.topic_configs.iter().map(config).collect(),
+        ..Default::default()
+    }
+}
+
+/// The first names, and the number of the others.
+fn summary(names: &[&str]) -> String {
+    const SHOWN_MAX: usize = 3;
+    let shown = names[..names.len().min(SHOWN_MAX)].join(", ");
+    match names.len().saturating_sub(SHOWN_MAX) {
+        0 => shown,
+        others => format!("{shown} and {others} additional topics"),
+    }
+}

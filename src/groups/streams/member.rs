@@ -1,0 +1,51 @@
+//! One member of a streams group: its profile and its tasks. Decides nothing.
+
+use std::collections::BTreeMap;
+use std::sync::Arc;
+
+use super::protocol::Streams;
+use crate::modern::member;
+
+/// A member of a streams group.
+pub(crate) type Member = member::Member<Streams>;
+/// The current assignment of a member.
+pub(crate) type Current = member::Current<Streams>;
+
+/// A member's description of itself.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub(crate) struct Profile {
+    /// The `group.instance.id` of a static member.
+    pub(crate) instance_id: Option<Arc<str>>,
+    /// Its rack.
+    pub(crate) rack_id: Option<String>,
+    /// The client id.
+    pub(crate) client_id: String,
+    /// The client's address, with a leading slash.
+    pub(crate) client_host: String,
+    /// The time limit for giving up tasks.
+    pub(crate) rebalance_timeout_ms: i32,
+    /// The epoch of its topology.
+    pub(crate) topology_epoch: i32,
+    /// The process that runs it, perhaps together with other members.
+    pub(crate) process_id: Arc<str>,
+    /// The host and port where the application answers queries about its state.
+    pub(crate) endpoint: Option<(String, u16)>,
+    /// Where the process runs, in the application's own terms.
+    pub(crate) client_tags: BTreeMap<String, String>,
+}
+
+impl Default for Profile {
+    fn default() -> Self {
+        Self {
+            instance_id: None,
+            rack_id: None,
+            client_id: String::new(),
+            client_host: String::new(),
+            rebalance_timeout_ms: -1,
+            topology_epoch: -1,
+            process_id: "".into(),
+            endpoint: None,
+            client_tags: BTreeMap::new(),
+        }
+    }
+}

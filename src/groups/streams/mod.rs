@@ -1,0 +1,69 @@
+//! Streams groups (KIP-1071): the instances of a Kafka Streams application. The coordinator knows the application's
+//! topology, has its internal topics created, and assigns its tasks.
+//!
+//! A request goes through `heartbeat`: check it (`checks`, `admission`), fit the topology to the topics that exist
+//! ([`configure`], `partitions`), raise the group's epoch if something has changed, compute the target assignment
+//! (`target`, [`assign`]), and move the member towards it ([`reconcile`]). Each step changes the group in memory
+//! and writes a record (`records`). A new shard replays the records and gets the same group. While the shard runs,
+//! committed records change nothing.
+//!
+//! Never reads a clock, never waits, never does input or output. The API handler creates missing topics.
+//!
+//! # Reading order
+//!
+//! 1. [`crate::modern`], then [`tasks`], [`topology`], `member` and `protocol`: the state.
+//! 2. [`heartbeat`] with `checks` and `admission`; `answer` makes the response.
+//! 3. [`configure`] and `partitions`; `target` and [`assign`]; [`reconcile`].
+//! 4. `settings`, `describe`, `records`.
+//!
+//! Epochs and states of members are those of consumer groups ([`crate::consumer`]), with tasks in place of partitions.
+//!
+//! # The states of a group
+//!
+//! *NotReady* while topics are missing or do not fit; then nobody has tasks. Otherwise as a consumer group:
+//! *Assigning*, *Reconciling*, *Stable*.
+//!
+//! # Invariants
+//!
+//! * An active task has one owner. It is not given to another member until its owner has given it up.
+//! * No two members of a process have the same task in any role, because they share a state directory.
+//! * A refused heartbeat changes nothing.
+//!
+//! # Different from Kafka
+//!
+//! During a change members get a heartbeat interval of 100 to 500 ms. A static member may repeat its first heartbeat
+//! if the response was lost; Kafka answers `UNRELEASED_INSTANCE_ID`. A member that reports other tasks than it should
+//! have is told its tasks again. A group without members accepts another topology.
+
+// Checks of a heartbeat against its group.
+mod admission;
+// The response to a heartbeat.
+mod answer;
+// The assignor.
+pub(crate) mod assign;
+// The checks of a heartbeat alone.
+mod checks;
+// Fits a topology to the topics.
+pub mod configure;
+// StreamsGroupDescribe.
+mod describe;
+// StreamsGroupHeartbeat.
+pub mod heartbeat;
+// One member.
+pub(crate) mod member;
+// The numbers of partitions of internal topics.
+mod partitions;
+// The state of one group.
+pub(crate) mod protocol;
+// The steps of a member towards its target assignment.
+pub(crate) mod reconcile;
+// Keys and values of streams groups.
+mod records;
+// The settings of streams groups.
+pub(crate) mod settings;
+// The target assignment.
+mod target;
+// Tasks.
+pub(crate) mod tasks;
+// The topology of an application.
+pub(crate) mod topology;

@@ -1,0 +1,207 @@
+//! The state that only streams groups have, and their place in the skeleton of [`crate::modern`].
+//!
+//! Decides nothing.
+
+use std::collections::BTreeMap;
+use std::sync::Arc;
+
+use tracing::debug;
+
+use super::configure::ConfiguredTopology;
+use super::member::Profile;
+use super::records;
+use super::tasks::{AssignedTasks, TaskId, Tasks};
+use super::topology::Topology;
+use crate::kind::GroupKind;
+use crate::modern::group::{GroupOf, State};
+use crate::modern::offsets::Read;
+use crate::modern::protocol::Protocol;
+use crate::modern::records::Change;
+use crate::modern::settings::CommonSettings;
+use crate::settings::GroupSettings;
+use crate::step::Step;
+use vltava_coordinator::StoredRecord;
+use vltava_metadata::Image;
+use vltava_protocol::types::Millis;
+use vltava_protocol::wire::stored::group::{
+    GroupKey, GroupValue, LastAssignmentConfig, StreamsGroupMetadataValue,
+};
+
+/// A streams group.
+pub(crate) type StreamsGroup = GroupOf<Streams>;
+
+/// The stored state that only streams groups have.
+#[derive(Clone, Debug, Default, PartialEq)]
+pub(crate) struct Streams {
+    pub(crate) basis: Basis,
+    /// The last record of the group, with fields that only Kafka uses.
+    stored: StreamsGroupMetadataValue,
+    pub(crate) topology: Option<Arc<Topology>>,
+}
+
+/// The basis of the group's epoch, besides its topics. A change of any of it raises the epoch.
+#[derive(Clone, Debug, PartialEq)]
+pub(crate) struct Basis {
+    /// The epoch of the topology if its topics fit, or -1.
+    pub(crate) validated_topology_epoch: i32,
+    /// The settings of the assignment.
+    pub(crate) configs: BTreeMap<String, String>,
+}
+
+impl Default for Basis {
+    fn default() -> Self {
+        Self { validated_topology_epoch: -1, configs: BTreeMap::new() }
+    }
+}
+
+/// How far a member has restored the state of its tasks, and how far that state goes, as it reports.
+#[derive(Clone, Debug, Default, PartialEq)]
+pub(crate) struct TaskOffsets {
+    pub(crate) offsets: BTreeMap<TaskId, i64>,
+    pub(crate) end_offsets: BTreeMap<TaskId, i64>,
+}
+
+/// The state without records that only streams groups have.
+#[derive(Clone, Default)]
+pub(crate) struct Volatile {
+    /// The topology as it fits the topics.
+    pub(crate) configured: Option<Arc<ConfiguredTopology>>,
+    /// Whether a group that was empty waits for more members.
+    pub(crate) is_delayed: bool,
+    /// The member that wants the whole application to stop.
+    pub(crate) shutdown: Option<Arc<str>>,
+    /// Raised whenever the application's endpoints or their partitions change.
+    pub(crate) endpoint_epoch: i32,
+    /// The reports of members.
+    pub(crate) offsets: BTreeMap<Arc<str>, TaskOffsets>,
+}
+
+impl StreamsGroup {
+    /// The topology as it fits the topics; none until a heartbeat has looked at them.
+    pub(crate) fn configured(&self) -> Option<&Arc<ConfiguredTopology>> {
+        self.volatile.configured.as_ref()
+    }
+
+    pub(super) fn raise_epoch(&mut self, metadata_hash: i64, basis: Basis, step: &mut Step) {
+        let epoch = self.epochs.group.saturating_add(1);
+        let config = |(key, value): (&String, &String)| LastAssignmentConfig {
+            key: key.clone(),
+            value: value.clone(),
+            ..Default::default()
+        };
+        self.own.stored = StreamsGroupMetadataValue {
+            epoch,
+            metadata_hash,
+            validated_topology_epoch: basis.validated_topology_epoch,
+            last_assignment_configs: Some(basis.configs.iter().map(config).collect()),
+            ..self.own.stored.clone()
+        };
+        step.out.records.push(records::metadata(&self.id, Some(self.own.stored.clone())));
+        self.epochs.raise(epoch, metadata_hash);
+        (self.own.basis, self.changed_at) = (basis, step.now);
+        debug!(group = %self.id, epoch, "the group is to be assigned anew");
+    }
+
+    pub(super) fn write_topology(&mut self, topology: Arc<Topology>, out: &mut Vec<StoredRecord>) {
+        out.push(records::topology(&self.id, Some(topology.write())));
+        self.own.topology = Some(topology);
+    }
+}
+
+impl Protocol for Streams {
+    const KIND: GroupKind = GroupKind::Streams;
+    // As in Kafka. Members that wait for the first assignment get epoch 1: with 0 they would have to join again.
+    const FIRST_EPOCH: i32 = 1;
+    const NO_PREVIOUS_EPOCH: i32 = 0;
+
+    type Profile = Profile;
+    type Target = Tasks;
+    type Assigned = AssignedTasks;
+    type Part = TaskId;
+    type Volatile = Volatile;
+
+    fn settings(all: &GroupSettings) -> CommonSettings {
+        all.streams.common
+    }
+
+    fn instance_id(profile: &Profile) -> Option<&Arc<str>> {
+        profile.instance_id.as_ref()
+    }
+
+    fn rebalance_timeout_ms(profile: &Profile) -> i32 {
+        profile.rebalance_timeout_ms
+    }
+
+    fn exclusive(assigned: &AssignedTasks) -> impl Iterator<Item = TaskId> {
+        assigned.active.keys().cloned()
+    }
+
+    /// The member begins with epoch 0 when it is back.
+    fn suspend(assigned: &mut AssignedTasks) {
+        assigned.active.values_mut().for_each(|since| *since = 0);
+    }
+
+    fn state(group: &StreamsGroup) -> State {
+        let Self { topology, basis, .. } = &group.own;
+        let is_ready =
+            topology.as_ref().is_some_and(|it| it.epoch == basis.validated_topology_epoch);
+        if is_ready || group.members.is_empty() { group.progress() } else { State::NotReady }
+    }
+
+    fn is_subscribed(group: &StreamsGroup, topic: &str) -> bool {
+        let topology = group.own.topology.as_ref().filter(|_| !group.members.is_empty());
+        topology.is_some_and(|topology| topology.reader_of(topic).is_some())
+    }
+
+    fn reads_since(
+        &self,
+        assigned: &AssignedTasks,
+        (topic, _, partition): Read<'_>,
+    ) -> Option<i32> {
+        let task = TaskId::new(self.topology.as_ref()?.reader_of(topic)?, partition);
+        assigned.active.get(&task).copied()
+    }
+
+    fn member_removed(group: &mut StreamsGroup, member_id: &str, _: &mut Vec<StoredRecord>) {
+        group.volatile.offsets.remove(member_id);
+    }
+
+    fn members_left(group: &mut StreamsGroup, _: &Image, step: &mut Step) {
+        group.raise_epoch(group.epochs.metadata_hash, group.own.basis.clone(), step);
+    }
+
+    fn record(group_id: &str, change: &Change<Self>) -> StoredRecord {
+        records::encode(group_id, change)
+    }
+
+    fn tombstones(&self, group_id: &str, out: &mut Vec<StoredRecord>) {
+        out.extend([records::metadata(group_id, None), records::topology(group_id, None)]);
+    }
+
+    fn replay(
+        group: &mut StreamsGroup,
+        key: GroupKey,
+        value: Option<GroupValue>,
+        written: Millis,
+    ) -> bool {
+        match (key, value) {
+            (_, Some(GroupValue::StreamsGroupMetadata(value))) => {
+                let configs = value.last_assignment_configs.iter().flatten();
+                (group.epochs.group, group.epochs.metadata_hash) =
+                    (value.epoch, value.metadata_hash);
+                group.own.basis = Basis {
+                    validated_topology_epoch: value.validated_topology_epoch,
+                    configs: configs.map(|one| (one.key.clone(), one.value.clone())).collect(),
+                };
+                (group.own.stored, group.changed_at) = (value, written);
+            }
+            (GroupKey::StreamsGroupMetadata(_), None) => return false,
+            (_, Some(GroupValue::StreamsGroupTopology(value))) => {
+                group.own.topology = Some(Arc::new(Topology::read(value)));
+            }
+            (GroupKey::StreamsGroupTopology(_), None) => group.own.topology = None,
+            (key, value) => records::decode(key, value).into_iter().for_each(|it| group.apply(it)),
+        }
+        true
+    }
+}

@@ -1,0 +1,202 @@
+//! Moves a member towards its target assignment: first it gives up tasks, then it gets those that are free.
+//!
+//! Kafka's rules. A task has one active owner. A process has one copy of a task's state, so none of its members gets a
+//! task that another of them still has in any role. A member that changes its own role for a task does so in one step:
+//! the state stays where it is. Pure.
+
+use super::member::Current;
+use super::tasks::{AssignedTasks, TaskId, TaskSet, Tasks};
+use crate::modern::member::MemberState;
+use vltava_protocol::error::{ApiError, ErrorCode};
+
+/// The inputs for the next step of one member.
+pub(crate) struct Reconciler<'a> {
+    /// Its current assignment.
+    pub(crate) current: &'a Current,
+    /// The epoch of the target assignment.
+    pub(crate) target_epoch: i32,
+    /// Its target assignment.
+    pub(crate) target: &'a Tasks,
+    /// The tasks that it reports; none without a report.
+    pub(crate) owned: Option<&'a Tasks>,
+    /// The member that has an active task, and whether it runs in the same process.
+    pub(crate) owner: &'a dyn Fn(&TaskId) -> Option<bool>,
+    /// All members of the same process, with this one.
+    pub(crate) process: &'a [&'a Current],
+}
+
+/// The next assignment while it is being made: what stays, what goes, and what comes.
+#[derive(Default)]
+struct Next {
+    assigned: AssignedTasks,
+    revoking: AssignedTasks,
+    coming: AssignedTasks,
+    waits: bool,
+}
+
+impl Reconciler<'_> {
+    /// The next assignment; the current one if the member cannot move.
+    ///
+    /// # Errors
+    /// `FENCED_MEMBER_EPOCH` if the member's state is unknown.
+    pub(crate) fn step(&self) -> Result<Current, ApiError> {
+        let current = self.current;
+        Ok(match current.state {
+            MemberState::Stable if current.epoch == self.target_epoch => current.clone(),
+            MemberState::Stable | MemberState::Unreleased => self.next(current.epoch),
+            MemberState::Unrevoked if self.may_have(&current.revoking) => current.clone(),
+            MemberState::Unrevoked => self.next(current.epoch.saturating_add(1)),
+            MemberState::Unknown if self.owned.is_some_and(Tasks::is_empty) => {
+                self.next(self.target_epoch)
+            }
+            MemberState::Unknown => {
+                return Err(ApiError::new(
+                    ErrorCode::FencedMemberEpoch,
+                    "The streams group member is in a unknown state. The member must abandon all its tasks and rejoin.",
+                ));
+            }
+        })
+    }
+
+    /// Whether the member still has some of these tasks. Without a report it may.
+    fn may_have(&self, tasks: &AssignedTasks) -> bool {
+        self.owned.is_none_or(|owned| tasks.overlaps(owned))
+    }
+
+    fn next(&self, epoch: i32) -> Current {
+        let mut next = Next::default();
+        self.sort_active(&mut next);
+        self.sort_standby(&mut next);
+        self.sort_warmup(&mut next);
+        self.change_roles(&mut next);
+        let must_revoke = !next.revoking.is_empty() && self.may_have(&next.revoking);
+        self.keep_copies_until_promoted(&mut next, must_revoke);
+        let previous_epoch = self.current.epoch;
+        if must_revoke {
+            let (assigned, revoking) = (next.assigned, next.revoking);
+            let state = MemberState::Unrevoked;
+            return Current { epoch, previous_epoch, state, assigned, revoking };
+        }
+        next.assigned.active.extend(next.coming.active);
+        next.assigned.standby.extend(next.coming.standby);
+        next.assigned.warmup.extend(next.coming.warmup);
+        let state = if next.waits { MemberState::Unreleased } else { MemberState::Stable };
+        let revoking = AssignedTasks::default();
+        Current {
+            epoch: self.target_epoch,
+            previous_epoch,
+            state,
+            assigned: next.assigned,
+            revoking,
+        }
+    }
+
+    fn sort_active(&self, next: &mut Next) {
+        for (task, since) in &self.current.assigned.active {
+            let is_wanted = self.target.active.contains(task);
+            let into = if is_wanted { &mut next.assigned } else { &mut next.revoking };
+            into.active.insert(task.clone(), *since);
+        }
+        for task in &self.target.active {
+            if next.assigned.active.contains_key(task) {
+                continue;
+            }
+            let is_taken = (self.owner)(task).is_some()
+                || self.other_has(task, |tasks| &tasks.standby)
+                || self.other_has(task, |tasks| &tasks.warmup);
+            if is_taken {
+                next.waits = true;
+            } else {
+                next.coming.active.insert(task.clone(), self.target_epoch);
+            }
+        }
+    }
+
+    fn sort_standby(&self, next: &mut Next) {
+        let (kept, gone) = split(&self.current.assigned.standby, &self.target.standby);
+        for task in self.target.standby.difference(&kept) {
+            let is_active_here = (self.owner)(task) == Some(true)
+                && !self.current.assigned.active.contains_key(task);
+            if is_active_here
+                || self.process_has(task, |tasks| &tasks.standby)
+                || self.other_has(task, |tasks| &tasks.warmup)
+            {
+                next.waits = true;
+            } else {
+                next.coming.standby.insert(task.clone());
+            }
+        }
+        (next.assigned.standby, next.revoking.standby) = (kept, gone);
+    }
+
+    fn sort_warmup(&self, next: &mut Next) {
+        let (kept, gone) = split(&self.current.assigned.warmup, &self.target.warmup);
+        for task in self.target.warmup.difference(&kept) {
+            if (self.owner)(task) == Some(true)
+                || self.other_has(task, |tasks| &tasks.standby)
+                || self.process_has(task, |tasks| &tasks.warmup)
+            {
+                next.waits = true;
+            } else {
+                next.coming.warmup.insert(task.clone());
+            }
+        }
+        (next.assigned.warmup, next.revoking.warmup) = (kept, gone);
+    }
+
+    /// A task whose state is on the member already gets its new role at once: from active to standby, and between
+    /// standby and warm-up.
+    fn change_roles(&self, next: &mut Next) {
+        for task in self.current.assigned.active.keys() {
+            if next.coming.standby.remove(task) {
+                next.assigned.standby.insert(task.clone());
+            }
+        }
+        for task in &self.current.assigned.standby {
+            if next.coming.warmup.remove(task) {
+                next.assigned.warmup.insert(task.clone());
+                next.revoking.standby.remove(task);
+            }
+        }
+        for task in &self.current.assigned.warmup {
+            if next.coming.standby.remove(task) {
+                next.assigned.standby.insert(task.clone());
+                next.revoking.warmup.remove(task);
+            }
+        }
+        // A copy that becomes active need not be given up.
+        next.revoking.standby.retain(|task| !self.target.active.contains(task));
+        next.revoking.warmup.retain(|task| !self.target.active.contains(task));
+    }
+
+    /// The member keeps the copy of a task that it is to process, until it gets the task.
+    fn keep_copies_until_promoted(&self, next: &mut Next, must_revoke: bool) {
+        let is_kept = |task: &&TaskId| {
+            let comes_now = !must_revoke && next.coming.active.contains_key(*task);
+            self.target.active.contains(*task) && !comes_now
+        };
+        let standby: Vec<TaskId> =
+            self.current.assigned.standby.iter().filter(is_kept).cloned().collect();
+        let warmup: Vec<TaskId> =
+            self.current.assigned.warmup.iter().filter(is_kept).cloned().collect();
+        next.assigned.standby.extend(standby);
+        next.assigned.warmup.extend(warmup);
+    }
+
+    /// Whether a member of the process has the task in this role, or must still give it up.
+    fn process_has(&self, task: &TaskId, role: fn(&AssignedTasks) -> &TaskSet) -> bool {
+        self.process.iter().any(|member| {
+            role(&member.assigned).contains(task) || role(&member.revoking).contains(task)
+        })
+    }
+
+    /// The same for the other members of the process.
+    fn other_has(&self, task: &TaskId, role: fn(&AssignedTasks) -> &TaskSet) -> bool {
+        !role(&self.current.assigned).contains(task) && self.process_has(task, role)
+    }
+}
+
+/// The tasks that stay, and those that go.
+fn split(tasks: &TaskSet, target: &TaskSet) -> (TaskSet, TaskSet) {
+    tasks.iter().cloned().partition(|task| target.contains(task))
+}

@@ -1,0 +1,155 @@
+//! The topology of a streams application: its subtopologies with their topics. The first member of a group brings it.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Arc;
+
+use vltava_protocol::error::{ApiError, ErrorCode};
+use vltava_protocol::wire::messages::streams_group_heartbeat as heartbeat;
+use vltava_protocol::wire::stored::group::{
+    CopartitionGroup, StreamsGroupTopologyValue, Subtopology, TopicConfig, TopicInfo,
+};
+
+/// The topology of a group.
+#[derive(Clone, Debug, PartialEq)]
+pub(crate) struct Topology {
+    /// The version that the application gives it.
+    pub(crate) epoch: i32,
+    /// Its subtopologies, by id.
+    pub(crate) subtopologies: BTreeMap<Arc<str>, Subtopology>,
+}
+
+impl Topology {
+    /// Reads a record.
+    pub(crate) fn read(value: StreamsGroupTopologyValue) -> Self {
+        let subtopologies = value.subtopologies.into_iter();
+        Self {
+            epoch: value.epoch,
+            subtopologies: subtopologies
+                .map(|subtopology| (subtopology.subtopology_id.as_str().into(), subtopology))
+                .collect(),
+        }
+    }
+
+    /// The record.
+    pub(crate) fn write(&self) -> StreamsGroupTopologyValue {
+        StreamsGroupTopologyValue {
+            epoch: self.epoch,
+            subtopologies: self.subtopologies.values().cloned().collect(),
+            ..Default::default()
+        }
+    }
+
+    /// The topology of a heartbeat.
+    ///
+    /// # Errors
+    /// `STREAMS_INVALID_TOPOLOGY` if it contradicts itself.
+    pub(crate) fn of_request(topology: &heartbeat::Topology) -> Result<Self, ApiError> {
+        let mut subtopologies = BTreeMap::new();
+        for sent in &topology.subtopologies {
+            let subtopology = subtopology(sent);
+            check_topics(&subtopology)?;
+            if subtopologies.insert(sent.subtopology_id.as_str().into(), subtopology).is_some() {
+                let text = format!("Subtopology {} is there twice.", sent.subtopology_id);
+                return Err(invalid(text));
+            }
+        }
+        Ok(Self { epoch: topology.epoch, subtopologies })
+    }
+
+    /// The names of all topics that must exist before tasks can be assigned.
+    pub(crate) fn required_topics(&self) -> BTreeSet<&str> {
+        let mut names = BTreeSet::new();
+        for subtopology in self.subtopologies.values() {
+            names.extend(input_topics(subtopology));
+            names
+                .extend(subtopology.state_changelog_topics.iter().map(|topic| topic.name.as_str()));
+        }
+        names
+    }
+
+    /// The subtopology that reads a topic.
+    pub(crate) fn reader_of(&self, topic: &str) -> Option<&Arc<str>> {
+        let reads = |(_, subtopology): &(&Arc<str>, &Subtopology)| {
+            input_topics(subtopology).any(|input| input == topic)
+        };
+        self.subtopologies.iter().find(reads).map(|(id, _)| id)
+    }
+}
+
+pub(super) fn invalid(text: impl Into<String>) -> ApiError {
+    ApiError::new(ErrorCode::StreamsInvalidTopology, text.into())
+}
+
+/// The topics that a subtopology reads: those of users, and repartition topics.
+pub(super) fn input_topics(subtopology: &Subtopology) -> impl Iterator<Item = &str> {
+    let repartition = subtopology.repartition_source_topics.iter().map(|topic| topic.name.as_str());
+    subtopology.source_topics.iter().map(String::as_str).chain(repartition)
+}
+
+/// The topics of a copartition group: their partitions are processed together, so they must have the same number.
+pub(super) fn copartitioned<'a>(
+    subtopology: &'a Subtopology,
+    group: &'a CopartitionGroup,
+) -> BTreeSet<&'a str> {
+    let at = |index: &i16| usize::try_from(*index).ok();
+    let sources = group.source_topics.iter().filter_map(at);
+    let sources = sources.filter_map(|index| subtopology.source_topics.get(index));
+    let repartition = group.repartition_source_topics.iter().filter_map(at);
+    let repartition =
+        repartition.filter_map(|index| subtopology.repartition_source_topics.get(index));
+    sources.map(String::as_str).chain(repartition.map(|topic| topic.name.as_str())).collect()
+}
+
+fn check_topics(subtopology: &Subtopology) -> Result<(), ApiError> {
+    if subtopology.repartition_source_topics.iter().any(|topic| topic.partitions < 0) {
+        return Err(invalid("Number of partitions must be at least 1."));
+    }
+    let fits = |indexes: &[i16], topics: usize| {
+        indexes.iter().all(|index| usize::try_from(*index).is_ok_and(|index| index < topics))
+    };
+    let is_sound = |group: &CopartitionGroup| {
+        fits(&group.source_topics, subtopology.source_topics.len())
+            && fits(&group.repartition_source_topics, subtopology.repartition_source_topics.len())
+    };
+    if subtopology.copartition_groups.iter().all(is_sound) {
+        return Ok(());
+    }
+    let id = &subtopology.subtopology_id;
+    Err(invalid(format!(
+        "A copartition group of subtopology {id} names a topic that is not there."
+    )))
+}
+
+fn subtopology(sent: &heartbeat::Subtopology) -> Subtopology {
+    let group = |group: &heartbeat::CopartitionGroup| CopartitionGroup {
+        source_topics: group.source_topics.clone(),
+        source_topic_regex: group.source_topic_regex.clone(),
+        repartition_source_topics: group.repartition_source_topics.clone(),
+        ..Default::default()
+    };
+    Subtopology {
+        subtopology_id: sent.subtopology_id.clone(),
+        source_topics: sent.source_topics.clone(),
+        source_topic_regex: sent.source_topic_regex.clone(),
+        state_changelog_topics: sent.state_changelog_topics.iter().map(topic).collect(),
+        repartition_sink_topics: sent.repartition_sink_topics.clone(),
+        repartition_source_topics: sent.repartition_source_topics.iter().map(topic).collect(),
+        copartition_groups: sent.copartition_groups.iter().map(group).collect(),
+        ..Default::default()
+    }
+}
+
+fn topic(sent: &heartbeat::TopicInfo) -> TopicInfo {
+    let config = |config: &heartbeat::KeyValue| TopicConfig {
+        key: config.key.clone(),
+        value: config.value.clone(),
+        ..Default::default()
+    };
+    TopicInfo {
+        name: sent.name.clone(),
+        partitions: sent.partitions,
+        replication_factor: sent.replication_factor,
+        topic_configs: sent.topic_configs.iter().map(config).collect(),
+        ..Default::default()
+    }
+}

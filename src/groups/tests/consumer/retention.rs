@@ -1,0 +1,81 @@
+//! The offsets of a consumer group: when they expire, and when they are older than the group.
+
+use super::super::replies::recorded;
+use super::super::shard::Shard;
+use super::client::{Client, change, cluster};
+use crate::machine::Group;
+use crate::request::GroupRequest;
+use crate::settings::GroupSettings;
+use vltava_protocol::wire::messages::offset_commit::{
+    OffsetCommitRequest, OffsetCommitRequestPartition, OffsetCommitRequestTopic,
+};
+
+fn commit(client: &Client, shard: &mut Shard) {
+    let partition = OffsetCommitRequestPartition { committed_offset: 5, ..Default::default() };
+    let partitions = vec![partition];
+    let topic = OffsetCommitRequestTopic { name: "a".into(), partitions, ..Default::default() };
+    let request = OffsetCommitRequest {
+        group_id: "g".into(),
+        member_id: client.id.clone(),
+        generation_id_or_member_epoch: client.epoch,
+        retention_time_ms: -1,
+        topics: vec![topic],
+        ..Default::default()
+    };
+    shard.ask(GroupRequest::CommitOffsets { request, version: 9 });
+}
+
+fn has_offsets(shard: &Shard) -> bool {
+    shard.machine.offsets.of_group("g").is_some()
+}
+
+/// A consumer of a quiet topic has nothing to commit for long. Its group must not lose its place when it restarts.
+#[test]
+fn offsets_stay_until_the_group_has_been_empty_for_long() {
+    let settings = GroupSettings {
+        offsets_retention_ms: 60_000,
+        retention_check_interval_ms: 10_000,
+        ..GroupSettings::default()
+    };
+    let mut shard = Shard::new(settings);
+    change(&mut shard, cluster(&[("a", 1)]));
+    let mut client = Client::new("m", &["a"]);
+    client.beat("g", &mut shard);
+    commit(&client, &mut shard);
+    for _ in 0..4 {
+        shard.advance(20_000);
+        client.beat("g", &mut shard);
+    }
+    client.epoch = -1;
+    client.beat("g", &mut shard);
+    shard.advance(20_000);
+    assert!(has_offsets(&shard), "the group has just become empty");
+    shard.reload();
+    shard.advance(30_000);
+    assert!(has_offsets(&shard), "a new shard knows since when it is empty");
+    shard.advance(20_000);
+    assert!(!has_offsets(&shard));
+}
+
+/// The first commit of a name makes a classic group of it. Compaction leaves the offsets in front of everything that
+/// makes it a consumer group, and the deletions of what was there before.
+#[test]
+fn a_compacted_log_that_begins_with_the_offsets_of_a_group_can_be_loaded() {
+    let mut shard = Shard::new(GroupSettings::default());
+    change(&mut shard, cluster(&[("a", 1)]));
+    commit(&Client { epoch: -1, ..Client::default() }, &mut shard);
+    assert!(has_offsets(&shard));
+    for id in ["gone", "m"] {
+        let mut client = Client::new(id, &["a"]);
+        assert!(client.beat("g", &mut shard));
+        if id == "gone" {
+            client.epoch = -1;
+            client.beat("g", &mut shard);
+        }
+    }
+    let loaded = shard.successor_after_compaction();
+    let Some(Group::Consumer(group)) = loaded.groups.get("g") else { panic!("it is lost") };
+    assert_eq!(group.members.keys().map(|id| &**id).collect::<Vec<_>>(), ["m"]);
+    assert_eq!(recorded(&loaded), recorded(&shard.machine));
+    assert!(loaded.offsets.of_group("g").is_some());
+}

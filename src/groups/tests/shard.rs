@@ -1,0 +1,89 @@
+//! A shard of groups without an actor, and the short names of its members.
+
+use std::ops::{Deref, DerefMut};
+use std::sync::Arc;
+use std::sync::atomic::{AtomicU64, Ordering};
+
+use bytes::{BufMut, Bytes, BytesMut};
+
+use crate::machine::GroupMachine;
+use crate::settings::GroupSettings;
+pub(super) use vltava_coordinator::testing::BEGIN;
+use vltava_coordinator::testing::{self, Ground};
+use vltava_metadata::Image;
+
+pub(super) type Replies = testing::Replies<GroupMachine>;
+
+/// The runtime's shard, with methods for these tests.
+pub(super) struct Shard(testing::Shard<Groups>);
+
+impl Deref for Shard {
+    type Target = testing::Shard<Groups>;
+
+    fn deref(&self) -> &Self::Target {
+        &self.0
+    }
+}
+
+impl DerefMut for Shard {
+    fn deref_mut(&mut self) -> &mut Self::Target {
+        &mut self.0
+    }
+}
+
+/// The log that a new shard starts from.
+#[derive(Default)]
+pub(crate) struct Groups {
+    pub(super) settings: GroupSettings,
+    pub(super) image: Arc<Image>,
+    /// The number of member ids so far.
+    names: Arc<AtomicU64>,
+}
+
+impl Ground for Groups {
+    type Machine = GroupMachine;
+
+    fn empty(&self) -> GroupMachine {
+        let names = self.names.clone();
+        let next = move || u128::from(names.fetch_add(1, Ordering::Relaxed) + 1).to_be_bytes();
+        GroupMachine::new(self.settings.clone(), self.image.clone(), Box::new(next))
+    }
+}
+
+impl Shard {
+    pub(super) fn new(settings: GroupSettings) -> Self {
+        Self(testing::Shard::begin(Groups { settings, ..Groups::default() }))
+    }
+}
+
+const UUID: &str = "-00000000-0000-4000-8000-";
+
+/// `c-1` → the id of the first member of the client `c`.
+pub(super) fn full_name(short: &str) -> String {
+    match short.rsplit_once('-').map(|(client, number)| (client, number.parse::<u64>())) {
+        Some((client, Ok(number))) => format!("{client}{UUID}{number:012x}"),
+        _ => short.into(),
+    }
+}
+
+/// The inverse of [`full_name`].
+pub(super) fn short_name(full: &str) -> String {
+    match full.split_once(UUID).map(|(client, number)| (client, u64::from_str_radix(number, 16))) {
+        Some((client, Ok(number))) => format!("{client}-{number}"),
+        _ => full.into(),
+    }
+}
+
+/// The metadata of a consumer, version 1: topics, without user data and owned partitions.
+pub(super) fn subscription(topics: &[&str]) -> Bytes {
+    let mut bytes = BytesMut::new();
+    bytes.put_i16(1);
+    bytes.put_i32(topics.len() as i32);
+    for topic in topics {
+        bytes.put_i16(topic.len() as i16);
+        bytes.put_slice(topic.as_bytes());
+    }
+    bytes.put_i32(-1);
+    bytes.put_i32(0);
+    bytes.freeze()
+}

@@ -1,0 +1,112 @@
+//! Members that behave like real instances of an application.
+
+use super::super::shard::Shard;
+use super::scripting::topology;
+use crate::request::{GroupReply, GroupRequest, RequestContext};
+use crate::streams::heartbeat::{StreamsAnswer, StreamsHeartbeat};
+use crate::streams::tasks::{TaskId, TaskSet, Tasks, of_subtopology};
+use vltava_protocol::types::Millis;
+use vltava_protocol::wire::messages::streams_group_heartbeat::{
+    StreamsGroupHeartbeatRequest, TaskIds,
+};
+
+/// A joined stream and a table with state.
+pub(super) const TOPOLOGY: &str = "a >r | b <r b&r +s | c +t";
+
+#[derive(Clone, Debug, Default)]
+pub(super) struct Instance {
+    pub(super) id: String,
+    pub(super) epoch: i32,
+    pub(super) instance_id: Option<String>,
+    pub(super) process_id: String,
+    /// Its active, standby and warm-up tasks.
+    pub(super) tasks: [Vec<TaskIds>; 3],
+    /// The tasks that it reported last; none after a failure.
+    pub(super) reported: Option<[Vec<TaskIds>; 3]>,
+    pub(super) interval_ms: Millis,
+}
+
+impl Instance {
+    pub(super) fn new(id: &str, process_id: &str) -> Self {
+        Self { id: id.into(), process_id: process_id.into(), ..Self::default() }
+    }
+
+    /// The next heartbeat. It reports the tasks only if they have changed, or after a failure.
+    pub(super) fn heartbeat(&mut self) -> StreamsGroupHeartbeatRequest {
+        let is_new = self.epoch == 0;
+        let is_said = is_new || self.reported.as_ref() != Some(&self.tasks);
+        self.reported = Some(self.tasks.clone());
+        let said = |tasks: &Vec<TaskIds>| is_said.then(|| tasks.clone());
+        let [active, standby, warmup] = self.tasks.each_ref().map(said);
+        StreamsGroupHeartbeatRequest {
+            group_id: "g".into(),
+            member_id: self.id.clone(),
+            member_epoch: self.epoch,
+            instance_id: self.instance_id.clone(),
+            rebalance_timeout_ms: if is_new { 30_000 } else { -1 },
+            topology: is_new.then(|| topology(0, TOPOLOGY)),
+            process_id: is_new.then(|| self.process_id.clone()),
+            active_tasks: active,
+            standby_tasks: standby,
+            warmup_tasks: warmup,
+            ..StreamsGroupHeartbeatRequest::default()
+        }
+    }
+
+    /// Sends a heartbeat whose response gets lost.
+    pub(super) fn lose(&mut self, shard: &mut Shard) {
+        ask(shard, self.heartbeat());
+        self.reported = None;
+    }
+
+    /// Its tasks, as it knows them.
+    pub(super) fn known(&self) -> Tasks {
+        let set = |tasks: &Vec<TaskIds>| -> TaskSet {
+            let of = |ids: &TaskIds| of_subtopology(&ids.subtopology_id, &ids.partitions).collect();
+            tasks.iter().flat_map(|ids| -> Vec<TaskId> { of(ids) }).collect()
+        };
+        let [active, standby, warmup] = self.tasks.each_ref().map(set);
+        Tasks { active, standby, warmup }
+    }
+
+    /// Sends a heartbeat, and follows the response. Returns whether it succeeded.
+    pub(super) fn beat(&mut self, shard: &mut Shard) -> bool {
+        if self.epoch == 0 {
+            self.tasks = Default::default();
+        }
+        let Some(answer) = ask(shard, self.heartbeat()) else { return false };
+        let response = answer.response;
+        if response.error_code != 0 {
+            // The member is fenced: it gives up its tasks and joins anew.
+            self.epoch = 0;
+            self.tasks = Default::default();
+            self.reported = None;
+            return false;
+        }
+        self.epoch = response.member_epoch;
+        self.interval_ms = response.heartbeat_interval_ms.into();
+        if let (Some(active), Some(standby), Some(warmup)) =
+            (response.active_tasks, response.standby_tasks, response.warmup_tasks)
+        {
+            self.tasks = [active, standby, warmup];
+        }
+        true
+    }
+}
+
+pub(super) fn ask(
+    shard: &mut Shard,
+    request: StreamsGroupHeartbeatRequest,
+) -> Option<StreamsAnswer> {
+    let context = RequestContext {
+        version: 1,
+        client_id: "c".into(),
+        client_host: "/127.0.0.1".into(),
+        ..RequestContext::default()
+    };
+    let asked = GroupRequest::StreamsHeartbeat(Box::new(StreamsHeartbeat { request, context }));
+    shard.ask(asked).into_iter().find_map(|(_, reply)| match reply {
+        GroupReply::StreamsHeartbeat(answer) => Some(*answer),
+        _ => None,
+    })
+}

@@ -1,0 +1,78 @@
+//! TxnOffsetCommit: offsets that are committed together with their producer's transaction (KIP-98, KIP-447).
+//!
+//! The records are written at once, within the transaction, and are pending until its marker arrives
+//! ([`crate::offsets`]). So OffsetFetch never has to look for the outcome of a transaction, and an aborted one leaves
+//! only its markers.
+
+use crate::commit::write_offsets;
+use crate::commit_messages::{CommitRequest, CommitResponse};
+use crate::machine::{Group, GroupMachine};
+use crate::modern::offsets::Committer;
+use crate::records;
+use crate::request::{GroupReply, coordinator_code};
+use crate::step::Step;
+use vltava_coordinator::{Ticket, Transaction};
+use vltava_log::producers::Voucher;
+use vltava_protocol::error::ErrorCode;
+use vltava_protocol::wire::messages::txn_offset_commit::TxnOffsetCommitRequest;
+
+impl GroupMachine {
+    /// Writes offsets as part of a transaction. If the group does not exist, it is created, unless the request names a
+    /// member of it.
+    pub(super) fn commit_in_transaction(
+        &mut self,
+        ticket: Ticket,
+        (request, version): (&TxnOffsetCommitRequest, i16),
+        voucher: Voucher,
+        step: &mut Step,
+    ) {
+        let response = match self.check_commit_in_transaction(request, version) {
+            Ok(()) => write_offsets(&request.group_id, request, None, step),
+            Err(code) => request.refused(code),
+        };
+        let (producer_id, producer_epoch) = (request.producer_id, request.producer_epoch);
+        step.out.transaction = Some(Transaction { producer_id, producer_epoch, voucher });
+        step.reply(ticket, GroupReply::CommitInTransaction(response));
+    }
+
+    fn check_commit_in_transaction(
+        &self,
+        request: &TxnOffsetCommitRequest,
+        version: i16,
+    ) -> Result<(), ErrorCode> {
+        // Older clients know neither a group that is gone nor the epochs of members.
+        let for_version = |code| if version < 6 { ErrorCode::IllegalGeneration } else { code };
+        let stale = |code| match code {
+            ErrorCode::StaleMemberEpoch => for_version(code),
+            code => code,
+        };
+        let generation = request.generation_id_or_member_epoch;
+        if !records::is_writable(&request.group_id) {
+            return Err(ErrorCode::InvalidGroupId);
+        }
+        match self.groups.get(request.group_id.as_str()) {
+            Some(Group::Classic(group)) => group.check_commit_in_transaction(
+                &request.member_id,
+                request.group_instance_id.as_deref(),
+                generation,
+            ),
+            Some(group) => {
+                let by = Committer {
+                    member_id: &request.member_id,
+                    instance_id: request.group_instance_id.as_deref(),
+                    epoch: generation,
+                    version: None,
+                };
+                self.check_modern_commit(group, by, request).map_err(stale)
+            }
+            None if generation >= 0 => Err(for_version(ErrorCode::GroupIdNotFound)),
+            None => Ok(()),
+        }
+    }
+}
+
+/// The append has failed: none of the offsets is kept.
+pub(super) fn append_refused(reply: &mut GroupReply, code: ErrorCode) {
+    let GroupReply::CommitInTransaction(response) = reply else { return };
+    response.codes().for_each(|known| *known = coordinator_code(code).code());
+}

@@ -1,0 +1,41 @@
+//! A cluster of any size, to measure plans: `vltava sim --plans`.
+
+use crate::load::Load;
+use crate::settings::Settings;
+use crate::view::View;
+use vltava_config::Config;
+use vltava_planner::layout::{Broker, Partition};
+use vltava_protocol::types::{NodeId, TopicPartition};
+
+/// Brokers from 1 on in three racks, and partitions of three replicas with up to 2 GB. The last broker is new and
+/// empty. With `is_first_down` broker 1 does not serve.
+pub fn large_cluster(brokers: NodeId, partitions: i32, is_first_down: bool) -> View {
+    let mut view = View::default();
+    for id in 1..=brokers {
+        let (rack, serves) = (Some(format!("rack{}", id % 3)), id != 1 || !is_first_down);
+        view.layout.brokers.insert(id, Broker { host: String::new(), rack, serves });
+        view.loads.insert(id, Load { total: 4 << 40, used: 1 << 40, ..Load::default() });
+    }
+    let old = (brokers - 1).max(3);
+    for number in 0..partitions {
+        let replicas: Vec<NodeId> = (0..3).map(|at| 1 + (number + at) % old).collect();
+        let in_sync: Vec<NodeId> =
+            replicas.iter().copied().filter(|id| view.layout.serves(*id)).collect();
+        let partition = Partition {
+            leader: in_sync.first().copied(),
+            replicas,
+            in_sync,
+            min_in_sync: 2,
+            bytes: (u64::from(number.unsigned_abs()) * 7919 % 2000) << 20,
+            ..Partition::default()
+        };
+        let place = TopicPartition::new(format!("topic-{}", number / 50), number % 50);
+        view.layout.partitions.insert(place, partition);
+    }
+    view
+}
+
+/// The default settings, with which a broker is gone at once.
+pub fn impatient() -> Settings {
+    Settings { gone_ms: 0, ..Settings::of(&Config::combined([("log.dirs", "/data")])) }
+}

@@ -1,0 +1,159 @@
+//! The healer's work in progress, as the setting `healer.journal` of all brokers. Kafka's nodes keep and ignore it.
+//!
+//! ```text
+//! gone:3                  broker 3 has been away too long
+//! empty:5                 broker 5 is getting its share
+//! disk:orders:7:2:5       because of a disk, the replica of orders-7 moves from broker 2 to broker 5
+//! ```
+//!
+//! The next active controller goes on from it. A broker limits the rate of the replicas that it names.
+
+use std::collections::BTreeSet;
+
+use vltava_config::Config;
+use vltava_protocol::types::{NodeId, TopicPartition};
+
+/// The name of the setting.
+pub const KEY: &str = "healer.journal";
+
+/// The trigger of a move.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) enum Cause {
+    Gone,
+    Failed,
+    Disk,
+    Empty,
+    Load,
+}
+
+impl Cause {
+    const fn name(self) -> &'static str {
+        match self {
+            Self::Gone => "gone",
+            Self::Failed => "failed",
+            Self::Disk => "disk",
+            Self::Empty => "empty",
+            Self::Load => "load",
+        }
+    }
+}
+
+/// One replica on its way to another broker.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub(super) struct Move {
+    pub(super) cause: Cause,
+    pub(super) place: TopicPartition,
+    pub(super) from: NodeId,
+    pub(super) to: NodeId,
+}
+
+impl Move {
+    fn parse(entry: &str) -> Option<Self> {
+        let parts: Vec<&str> = entry.split(':').collect();
+        let [name, topic, partition, from, to] = parts[..] else { return None };
+        let causes = [Cause::Gone, Cause::Failed, Cause::Disk, Cause::Empty, Cause::Load];
+        Some(Self {
+            cause: causes.into_iter().find(|cause| cause.name() == name)?,
+            place: TopicPartition::new(topic, partition.parse().ok()?),
+            from: from.parse().ok()?,
+            to: to.parse().ok()?,
+        })
+    }
+
+    /// The reason, for people.
+    pub(super) fn reason(&self) -> String {
+        match self.cause {
+            Cause::Gone => format!("broker {} is gone", self.from),
+            Cause::Failed => format!("a log directory of broker {} has failed", self.from),
+            Cause::Disk => format!("a disk of broker {} is too full", self.from),
+            Cause::Empty => format!("broker {} lacks its share", self.to),
+            Cause::Load => format!("broker {} has much more traffic than the average", self.from),
+        }
+    }
+
+    /// The move, for people.
+    pub(super) fn text(&self) -> String {
+        format!("{} from broker {} to broker {}", self.place, self.from, self.to)
+    }
+}
+
+/// See the module.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub(super) struct Journal {
+    pub(super) moves: Vec<Move>,
+    pub(super) gone: BTreeSet<NodeId>,
+    pub(super) filling: BTreeSet<NodeId>,
+}
+
+impl Journal {
+    /// Reads the setting. Entries of another form are left out.
+    pub(super) fn parse(text: &str) -> Self {
+        let entries = || text.split(',').map(str::trim);
+        let brokers = |prefix: &str| -> BTreeSet<NodeId> {
+            entries().filter_map(|entry| entry.strip_prefix(prefix)?.parse().ok()).collect()
+        };
+        let moves = entries().filter_map(Move::parse).collect();
+        Self { moves, gone: brokers("gone:"), filling: brokers("empty:") }
+    }
+
+    /// The value of the setting; empty if there is no work.
+    pub(super) fn text(&self) -> String {
+        let mut entries: Vec<String> = self.gone.iter().map(|id| format!("gone:{id}")).collect();
+        entries.extend(self.filling.iter().map(|id| format!("empty:{id}")));
+        entries.extend(self.moves.iter().map(|Move { cause, place, from, to }| {
+            format!("{}:{}:{}:{from}:{to}", cause.name(), place.topic, place.partition)
+        }));
+        entries.join(",")
+    }
+}
+
+/// Whether the entries have a move of the partition to `broker`. Allocates nothing: fetchers ask for each response.
+pub fn moves_to(entries: &[String], place: &TopicPartition, broker: NodeId) -> bool {
+    entries.iter().any(|entry| {
+        let mut parts = entry.split(':').skip(1);
+        parts.next() == Some(place.topic.as_str())
+            && parts.next().and_then(|text| text.parse::<i32>().ok()) == Some(place.partition)
+            && parts.nth(1).and_then(|text| text.parse::<NodeId>().ok()) == Some(broker)
+    })
+}
+
+/// Whether two configurations differ in the journal and in no other dynamic setting.
+pub fn is_only_change(before: &Config, after: &Config) -> bool {
+    let (old, new) = (before.overlay_given(), after.overlay_given());
+    let is_other = |(key, _): &(&String, &String)| key.as_str() != KEY;
+    old.default.get(KEY) != new.default.get(KEY)
+        && old.broker == new.broker
+        && old.default.iter().filter(is_other).eq(new.default.iter().filter(is_other))
+}
+
+#[cfg(test)]
+mod tests {
+    use std::collections::BTreeMap;
+
+    use super::*;
+    use vltava_config::Overlay;
+
+    #[test]
+    fn a_change_of_the_journal_alone_is_told_from_others() {
+        let with = |journal: &str, bytes: &str| {
+            let settings = [(KEY, journal), ("log.retention.bytes", bytes)];
+            let settings =
+                BTreeMap::from(settings.map(|(key, value)| (key.to_owned(), value.to_owned())));
+            Config::combined([("log.dirs", "/data")])
+                .with_overlay(Overlay::new(Some(&settings), None))
+        };
+        let before = with("gone:1", "5");
+        assert!(is_only_change(&before, &with("gone:2", "5")));
+        assert!(!is_only_change(&before, &with("gone:2", "6")));
+        assert!(!is_only_change(&before, &with("gone:1", "6")));
+    }
+
+    #[test]
+    fn a_journal_survives_its_text_and_names_the_throttled_replicas() {
+        let text = "gone:3,empty:5,disk:orders:7:2:5";
+        assert_eq!(Journal::parse(&format!("{text},disk:a:b:c:d,,x")).text(), text);
+        let entries: Vec<String> = text.split(',').map(str::to_owned).collect();
+        let names = |number, id| moves_to(&entries, &TopicPartition::new("orders", number), id);
+        assert_eq!([names(7, 5), names(7, 2), names(5, 5)], [true, false, false]);
+    }
+}

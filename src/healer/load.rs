@@ -1,0 +1,127 @@
+//! A broker's report for the healer: its fullest disk, and the size and the traffic of its replicas.
+//!
+//! It travels as a tagged field of a heartbeat, because a controller may have no login for the listeners of brokers.
+//! Kafka's controllers skip the field, and Kafka's brokers send none.
+
+use std::cmp::Reverse;
+use std::collections::BTreeMap;
+
+use vltava_protocol::types::{Millis, TopicPartition};
+
+/// The most replicas in a report. The largest and busiest come first.
+const REPLICAS_MAX: usize = 20_000;
+
+/// One replica. Rates are in bytes a second.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub struct ReplicaLoad {
+    /// Its size.
+    pub bytes: u64,
+    /// The rate of producers.
+    pub rate_in: u64,
+    /// The rate of consumers.
+    pub rate_out: u64,
+    /// Whether it lies on the fullest disk.
+    pub is_on_fullest: bool,
+}
+
+/// See the module.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub struct Load {
+    /// The size of the fullest disk; 0 if it is not known.
+    pub total: u64,
+    /// The part of it that is not free.
+    pub used: u64,
+    /// The replicas that have bytes or traffic.
+    pub replicas: BTreeMap<TopicPartition, ReplicaLoad>,
+}
+
+impl Load {
+    /// The report as a line for the disk, and one for each replica.
+    pub fn encode(&self) -> String {
+        let mut replicas: Vec<_> = self.replicas.iter().collect();
+        if replicas.len() > REPLICAS_MAX {
+            // An hour of traffic weighs as much as the same bytes on the disk.
+            replicas.sort_by_key(|(_, one)| Reverse(one.bytes / 3600 + one.rate_in + one.rate_out));
+            replicas.truncate(REPLICAS_MAX);
+        }
+        let mut lines = vec![format!("{} {}", self.total, self.used)];
+        lines.extend(replicas.into_iter().map(|(place, one)| {
+            let ReplicaLoad { bytes, rate_in, rate_out, is_on_fullest } = *one;
+            let flag = u8::from(is_on_fullest);
+            format!("{} {} {bytes} {rate_in} {rate_out} {flag}", place.topic, place.partition)
+        }));
+        lines.join("\n")
+    }
+
+    /// None for a text of another form. Later fields of a line are for later releases.
+    pub(super) fn decode(text: &str) -> Option<Self> {
+        let mut lines = text.lines();
+        let mut disk = lines.next()?.split(' ');
+        let (total, used) = (number(disk.next(), 56)?, number(disk.next(), 56)?);
+        let replicas = lines.take(REPLICAS_MAX).map(replica).collect::<Option<_>>()?;
+        Some(Self { total, used, replicas })
+    }
+}
+
+/// A number of at most `bits` bits, so that no sum overflows.
+fn number(text: Option<&str>, bits: u32) -> Option<u64> {
+    Some(text?.parse::<u64>().ok()?.min(1 << bits))
+}
+
+fn replica(line: &str) -> Option<(TopicPartition, ReplicaLoad)> {
+    let mut parts = line.split(' ');
+    let place = TopicPartition::new(parts.next()?, parts.next()?.parse().ok()?);
+    let load = ReplicaLoad {
+        bytes: number(parts.next(), 44)?,
+        rate_in: number(parts.next(), 34)?,
+        rate_out: number(parts.next(), 34)?,
+        is_on_fullest: parts.next()? == "1",
+    };
+    Some((place, load))
+}
+
+/// The rate of a counter of bytes, smoothed so that a change has almost arrived after one window.
+#[derive(Clone, Copy, Debug, Default)]
+pub struct Smoothed {
+    /// The time and the value of the last reading.
+    last: Option<(Millis, u64)>,
+    rate: f64,
+}
+
+impl Smoothed {
+    /// Takes a reading, and returns the rate in bytes a second.
+    pub fn read(&mut self, count: u64, now: Millis, window_ms: Millis) -> u64 {
+        if let Some((then, before)) = self.last.replace((now, count)) {
+            let passed_ms = (now - then).max(1) as f64;
+            let rate = count.saturating_sub(before) as f64 * 1000.0 / passed_ms;
+            let weight = 1.0 - (-3.0 * passed_ms / window_ms.max(1) as f64).exp();
+            self.rate += (rate - self.rate) * weight;
+        }
+        self.rate as u64
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_report_survives_its_text_and_other_texts_are_refused() {
+        let one = ReplicaLoad { bytes: 5, rate_in: 6, rate_out: 7, is_on_fullest: true };
+        let load =
+            Load { total: 9, used: 8, replicas: [(TopicPartition::new("t", 1), one)].into() };
+        assert_eq!(Load::decode(&load.encode()), Some(load));
+        for text in ["", "1", "1 x", "1 2\nt", "1 2\nt 1 -5 0 0 0"] {
+            assert_eq!(Load::decode(text), None, "{text}");
+        }
+    }
+
+    #[test]
+    fn a_rate_arrives_within_its_window() {
+        let mut smoothed = Smoothed::default();
+        let read =
+            |second: u32| smoothed.read(u64::from(second) * 1000, i64::from(second) * 1000, 60_000);
+        let rates: Vec<u64> = (0..=60).map(read).collect();
+        assert!(rates[1] < 100 && (940..=1000).contains(&rates[60]), "{rates:?}");
+    }
+}

@@ -1,0 +1,333 @@
+//! Chooses the next moves on the planner's board, for one trigger after the other.
+//!
+//! A partition has one move at a time, within the rules of `planner::racks`. It goes back to a broker that it has left
+//! only if it lacks a replica and no other broker can take one.
+
+use std::cmp::Reverse;
+use std::collections::{BTreeMap, BTreeSet};
+
+use super::disks::Disks;
+use super::memory::Memory;
+use super::traffic::Traffic;
+use crate::journal::{Cause, Move};
+use crate::settings::Settings;
+use crate::view::View;
+use vltava_client::healer::{Kind, Line};
+use vltava_planner::board::Board;
+use vltava_planner::layout::Partition;
+use vltava_protocol::types::{NodeId, TopicPartition};
+
+/// How many of the quietest brokers are tried as targets for traffic.
+const QUIET_MAX: usize = 8;
+
+/// A move, and the replicas after it.
+#[derive(Debug)]
+pub(super) struct Choice {
+    pub(super) planned: Move,
+    pub(super) replicas: Vec<NodeId>,
+    /// Whether only the leadership moves, to a broker that has a replica.
+    pub(super) is_handover: bool,
+}
+
+/// See the module.
+#[derive(Debug)]
+pub(super) struct Chooser<'a> {
+    view: &'a View,
+    settings: &'a Settings,
+    memory: &'a Memory,
+    disks: Disks,
+    board: Board<'a>,
+    /// By their indices on the board.
+    partitions: Vec<(&'a TopicPartition, &'a Partition)>,
+    /// The brokers that take replicas.
+    open: BTreeSet<NodeId>,
+    taken: BTreeSet<usize>,
+    /// The rate of producers for the replicas that are on their way to each broker.
+    inflow: BTreeMap<NodeId, u64>,
+    limit: usize,
+    pub(super) choices: Vec<Choice>,
+    /// The troubles that no move mends.
+    pub(super) stuck: Vec<Line>,
+}
+
+impl<'a> Chooser<'a> {
+    /// A chooser of at most `limit` moves.
+    pub(super) fn new(
+        view: &'a View,
+        settings: &'a Settings,
+        memory: &'a Memory,
+        disks: Disks,
+        limit: usize,
+    ) -> Self {
+        let layout = &view.layout;
+        let takes = |id: &NodeId| {
+            layout.serves(*id) && !layout.cordoned.contains(id) && disks.has_room(*id, 0)
+        };
+        let open: BTreeSet<NodeId> = layout.brokers.keys().copied().filter(takes).collect();
+        let mut inflow: BTreeMap<NodeId, u64> = BTreeMap::new();
+        for (place, moving) in &view.moving {
+            for to in &moving.adding {
+                *inflow.entry(*to).or_default() += view.rate_in(place);
+            }
+        }
+        Self {
+            view,
+            settings,
+            memory,
+            disks,
+            board: Board::new(layout, open.clone()),
+            partitions: layout.partitions.iter().collect(),
+            open,
+            taken: BTreeSet::new(),
+            inflow,
+            limit,
+            choices: Vec::new(),
+            stuck: Vec::new(),
+        }
+    }
+
+    fn is_spent(&self) -> bool {
+        self.choices.len() >= self.limit
+    }
+
+    fn is_free(&self, index: usize) -> bool {
+        let (place, _) = self.partitions[index];
+        !self.taken.contains(&index)
+            && !self.view.moving.contains_key(place)
+            && !self.settings.excludes(&place.topic)
+            && !self.memory.is_resting(place)
+    }
+
+    /// Whether a partition can bear a move that is only a matter of balance.
+    fn is_well(&self, index: usize) -> bool {
+        let (_, Partition { replicas, in_sync, leader, .. }) = self.partitions[index];
+        leader.is_some() && replicas.iter().all(|id| in_sync.contains(id)) && self.is_free(index)
+    }
+
+    fn admits(&self, index: usize, to: NodeId) -> bool {
+        let (place, partition) = self.partitions[index];
+        self.disks.has_room(to, partition.bytes) && !self.memory.has_left(place, to)
+    }
+
+    /// Whether a new replica would never catch up, even with the whole rate for itself.
+    fn is_too_busy(&self, index: usize) -> bool {
+        self.view.rate_in(self.partitions[index].0) >= self.settings.bytes_per_second
+    }
+
+    /// Whether a move that begins now can end. The moves to a broker share one rate: together they leave half of it for
+    /// old records.
+    fn catches_up(&self, index: usize, to: NodeId) -> bool {
+        let (rate, budget) =
+            (self.view.rate_in(self.partitions[index].0), self.settings.bytes_per_second);
+        match self.inflow.get(&to).copied().unwrap_or(0) {
+            0 => rate < budget,
+            inflow => inflow + rate <= budget / 2,
+        }
+    }
+
+    fn take(&mut self, cause: Cause, index: usize, from: NodeId, to: NodeId) {
+        let (place, partition) = self.partitions[index];
+        let is_handover = partition.replicas.contains(&to);
+        let exchanged = |id: &NodeId| match *id {
+            id if id == from => to,
+            id if id == to => from,
+            id => id,
+        };
+        let replicas = partition.replicas.iter().map(exchanged).collect();
+        if !is_handover {
+            self.board.replace(index, from, to);
+            self.disks.add(self.view, place, from, to);
+            *self.inflow.entry(to).or_default() += self.view.rate_in(place);
+        }
+        self.taken.insert(index);
+        let planned = Move { cause, place: place.clone(), from, to };
+        self.choices.push(Choice { planned, replicas, is_handover });
+    }
+
+    /// Replaces the replicas of brokers that are gone, and those in the failed log directories of `failed`. The
+    /// partitions nearest to `min.insync.replicas` come first.
+    pub(super) fn replace_lost(&mut self, gone: &BTreeSet<NodeId>, failed: &BTreeSet<NodeId>) {
+        let mut lost: Vec<(usize, NodeId, Cause)> = Vec::new();
+        for id in gone {
+            lost.extend(self.board.indices(*id).into_iter().map(|index| (index, *id, Cause::Gone)));
+        }
+        for id in failed {
+            let indices = self.board.indices(*id).into_iter();
+            let offline = indices.filter(|index| self.partitions[*index].1.offline.contains(id));
+            lost.extend(offline.map(|index| (index, *id, Cause::Failed)));
+        }
+        lost.sort_by_key(|(index, from, _)| {
+            let (_, partition) = self.partitions[*index];
+            let spare = partition.in_sync.len() as i64 - partition.min_in_sync as i64;
+            // No other replica can move while a partition names a broker that is not registered.
+            (spare, partition.bytes, self.is_registered(*from))
+        });
+        for (index, from, cause) in lost {
+            if self.is_spent() || !self.is_free(index) {
+                continue;
+            }
+            match self.replacement(index, from) {
+                Ok(to) if self.catches_up(index, to) => self.take(cause, index, from, to),
+                // Its turn comes when the target has ended other moves.
+                Ok(_) => {}
+                Err(why) => {
+                    let place = self.partitions[index].0;
+                    let trouble = Move { cause, place: place.clone(), from, to: from }.reason();
+                    let reason = format!("{trouble}, and {why}");
+                    self.stuck.push(Line::new(Kind::Stuck, reason, place.to_string()));
+                }
+            }
+        }
+    }
+
+    fn is_registered(&self, id: NodeId) -> bool {
+        self.view.layout.brokers.contains_key(&id)
+    }
+
+    /// The broker for a lost replica, or why there is none.
+    fn replacement(&self, index: usize, from: NodeId) -> Result<NodeId, &'static str> {
+        let (_, partition) = self.partitions[index];
+        if partition.leader.is_none() {
+            return Err("partitions without a leader cannot be copied");
+        }
+        if self.is_too_busy(index) {
+            return Err("partitions get records faster than healer.bytes.per.second");
+        }
+        let fits = |to: NodeId| {
+            self.disks.has_room(to, partition.bytes) && self.board.may_replace(index, from, to)
+        };
+        let best = self.board.destination(index, from, |to| fits(to) && self.admits(index, to));
+        let best = best.or_else(|| self.board.destination(index, from, fits));
+        let to =
+            best.ok_or("no other broker with room and a fitting rack can take its replicas")?;
+        let strangers = partition.replicas.iter().filter(|id| !self.is_registered(**id));
+        if strangers.count() > 1 {
+            return Err(
+                "partitions with two brokers that are not registered need vltava rebalance",
+            );
+        }
+        Ok(to)
+    }
+
+    /// Takes replicas off a broker's fullest disk, the largest first. Returns whether that is to go on.
+    pub(super) fn relieve(&mut self, from: NodeId) -> bool {
+        let Some(load) = self.view.loads.get(&from) else { return false };
+        let mut indices = self.board.indices(from);
+        indices.sort_by_key(|index| Reverse(self.partitions[*index].1.bytes));
+        for index in indices {
+            if !self.disks.needs_relief(from) || self.is_spent() {
+                return true;
+            }
+            let (place, partition) = self.partitions[index];
+            let helps =
+                load.replicas.get(place).is_some_and(|one| one.is_on_fullest && one.bytes > 0);
+            if !helps
+                || partition.leader.is_none()
+                || !self.is_free(index)
+                || self.is_too_busy(index)
+            {
+                continue;
+            }
+            let fits = |to| self.admits(index, to) && self.board.may_move(index, from, to);
+            if let Some(to) = self.board.destination(index, from, fits) {
+                if !self.catches_up(index, to) {
+                    return true;
+                }
+                self.take(Cause::Disk, index, from, to);
+            }
+        }
+        if self.disks.stays_full(from) && !self.is_spent() {
+            let reason =
+                format!("a disk of broker {from} is too full, and no replica can leave it");
+            let used = format!("{} % are used", load.used * 100 / load.total.max(1));
+            self.stuck.push(Line::new(Kind::Stuck, reason, used));
+        }
+        self.disks.is_settling(from)
+    }
+
+    /// Gives a broker replicas of those with the most. Returns whether there are any to give, now or later.
+    pub(super) fn fill(&mut self, to: NodeId) -> bool {
+        let all: usize = self.open.iter().map(|id| self.board.held(*id)).sum();
+        let (share, before) = (all / self.open.len().max(1), self.choices.len());
+        // A broker that has nothing to give is not searched again.
+        let mut givers = self.open.clone();
+        while self.open.contains(&to) && self.board.held(to) < share && !self.is_spent() {
+            let mut sources: Vec<_> = givers.iter().map(|id| (self.board.held(*id), *id)).collect();
+            sources.retain(|(count, _)| *count >= self.board.held(to) + 2);
+            sources.sort_unstable_by_key(|(count, id)| (Reverse(*count), *id));
+            let found = sources.into_iter().find_map(|(_, from)| {
+                let fits = |index: usize| {
+                    let past = self.memory.of(self.partitions[index].0);
+                    let has_just_come = past.iter().any(|past| past.reached == Some(from));
+                    !has_just_come
+                        && self.is_well(index)
+                        && self.admits(index, to)
+                        && self.catches_up(index, to)
+                };
+                let index = self.board.choose(from, to, fits);
+                if index.is_none() {
+                    givers.remove(&from);
+                }
+                Some((index?, from))
+            });
+            let Some((index, from)) = found else { break };
+            self.take(Cause::Empty, index, from, to);
+        }
+        let goes_on = self.is_spent() || self.choices.len() > before;
+        let brokers = &self.view.layout.brokers;
+        let lacks_rack = brokers.get(&to).is_some_and(|broker| broker.rack.is_none())
+            && brokers.values().any(|broker| broker.rack.is_some());
+        if !goes_on && lacks_rack && self.board.held(to) < share {
+            let reason = format!("broker {to} lacks its share, and has no rack, unlike others");
+            self.stuck.push(Line::new(Kind::Stuck, reason, "set its broker.rack"));
+        }
+        goes_on
+    }
+
+    /// Takes traffic off the busiest brokers, until they are half as far above the average as is allowed.
+    pub(super) fn even_out(&mut self, mut traffic: Traffic<'_>) {
+        while !self.is_spent() {
+            let busy = traffic.above(self.settings.imbalance_percent / 2);
+            // One partition alone may make a broker busy, and the next one can still be helped.
+            let mut tried = busy.into_iter().take(QUIET_MAX);
+            let found = tried.find_map(|from| Some((from, self.lightening(&traffic, from)?)));
+            let Some((from, (index, to, rate))) = found else { break };
+            traffic.shift(from, to, rate);
+            self.take(Cause::Load, index, from, to);
+        }
+    }
+
+    /// The partition, the target and the rate of the best move. A leadership goes first: it costs no bytes.
+    fn lightening(&self, traffic: &Traffic<'_>, from: NodeId) -> Option<(usize, NodeId, u64)> {
+        let mut quiet: Vec<NodeId> = self.open.iter().copied().collect();
+        quiet.sort_by_key(|id| traffic.brokers.get(id).copied());
+        quiet.truncate(QUIET_MAX);
+        let mut found: Vec<(bool, u64, usize, NodeId, u64)> = Vec::new();
+        for index in self.board.indices(from) {
+            let (place, partition) = self.partitions[index];
+            let (count, leads) =
+                (partition.replicas.len(), partition.replicas.first() == Some(&from));
+            let rate = traffic.of_replica(place, count, leads);
+            if rate == 0 || !self.is_well(index) || !self.memory.of(place).is_empty() {
+                continue;
+            }
+            let handed = rate - traffic.of_replica(place, count, false);
+            for to in partition.replicas.iter().filter(|id| **id != from && self.open.contains(id))
+            {
+                found.extend(
+                    traffic.gain(from, *to, handed).map(|gain| (true, gain, index, *to, handed)),
+                );
+            }
+            for to in quiet.iter().copied() {
+                let gain = traffic.gain(from, to, rate);
+                let fits = || {
+                    self.admits(index, to)
+                        && self.board.may_move(index, from, to)
+                        && self.catches_up(index, to)
+                };
+                found.extend(gain.filter(|_| fits()).map(|gain| (false, gain, index, to, rate)));
+            }
+        }
+        found.into_iter().max().map(|(_, _, index, to, rate)| (index, to, rate))
+    }
+}

@@ -1,0 +1,84 @@
+//! The fullest disk of each broker, as it will be when the moves have ended.
+
+use std::collections::BTreeMap;
+
+use crate::settings::Settings;
+use crate::view::View;
+use vltava_protocol::types::{NodeId, TopicPartition};
+
+/// A disk takes replicas only up to so many percent below the limit, and one above the limit is relieved down to there.
+/// So no move makes another one necessary.
+const MARGIN_PERCENT: u64 = 5;
+
+#[derive(Debug)]
+struct Disk {
+    total: u64,
+    used: u64,
+    coming: u64,
+    leaving: u64,
+}
+
+impl Disk {
+    const fn exceeds(&self, bytes: u64, percent: u64) -> bool {
+        self.total > 0 && bytes > self.total.saturating_mul(percent) / 100
+    }
+}
+
+/// See the module. A disk of unknown size has room.
+#[derive(Debug)]
+pub(super) struct Disks {
+    disks: BTreeMap<NodeId, Disk>,
+    limit: u64,
+}
+
+impl Disks {
+    /// The disks as their brokers have reported them.
+    pub(super) fn new(view: &View, settings: &Settings) -> Self {
+        let disks = view.loads.iter().map(|(id, load)| {
+            (*id, Disk { total: load.total, used: load.used, coming: 0, leaving: 0 })
+        });
+        Self { disks: disks.collect(), limit: settings.disk_percent }
+    }
+
+    /// Takes a move into account.
+    pub(super) fn add(&mut self, view: &View, place: &TopicPartition, from: NodeId, to: NodeId) {
+        if let Some(disk) = self.disks.get_mut(&from) {
+            disk.leaving += view.bytes(place);
+        }
+        if let Some(disk) = self.disks.get_mut(&to) {
+            disk.coming += view.lacking(place, to);
+        }
+    }
+
+    /// Whether the disk is above the limit now.
+    pub(super) fn is_full(&self, id: NodeId) -> bool {
+        self.disks.get(&id).is_some_and(|disk| disk.exceeds(disk.used, self.limit))
+    }
+
+    /// Whether it stays above the limit after the moves.
+    pub(super) fn stays_full(&self, id: NodeId) -> bool {
+        self.stays_above(id, self.limit)
+    }
+
+    /// Whether a disk that was above the limit needs more moves.
+    pub(super) fn needs_relief(&self, id: NodeId) -> bool {
+        self.stays_above(id, self.limit.saturating_sub(MARGIN_PERCENT))
+    }
+
+    /// Whether replicas are leaving the disk, so that its next reports may say more.
+    pub(super) fn is_settling(&self, id: NodeId) -> bool {
+        self.disks.get(&id).is_some_and(|disk| disk.leaving > 0)
+    }
+
+    fn stays_above(&self, id: NodeId, percent: u64) -> bool {
+        let disk = self.disks.get(&id);
+        disk.is_some_and(|disk| disk.exceeds(disk.used.saturating_sub(disk.leaving), percent))
+    }
+
+    /// Whether it can take so many more bytes. Those that leave do not count: they may stay for a while.
+    pub(super) fn has_room(&self, id: NodeId, bytes: u64) -> bool {
+        let percent = self.limit.saturating_sub(MARGIN_PERCENT);
+        let disk = self.disks.get(&id);
+        disk.is_none_or(|disk| !disk.exceeds(disk.used + disk.coming + bytes, percent))
+    }
+}

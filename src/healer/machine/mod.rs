@@ -1,0 +1,322 @@
+//! The healer's decisions. Each step looks at the whole cluster: it follows the moves that are under way
+//! (`following`), finds the reasons to wait, and chooses further moves (`choosing`). Pure.
+
+mod choosing;
+mod disks;
+mod following;
+mod memory;
+mod shares;
+mod traffic;
+
+use std::collections::{BTreeMap, BTreeSet, VecDeque};
+
+use crate::journal::{Cause, Journal, Move};
+use crate::settings::{Level, Settings};
+use crate::view::View;
+use choosing::{Choice, Chooser};
+use disks::Disks;
+use following::Progress;
+use memory::Memory;
+use shares::Shares;
+use traffic::Traffic;
+use vltava_client::healer::{Kind, Line};
+use vltava_protocol::types::{Millis, NodeId, TopicPartition};
+
+/// The most moves that are suggested at once, and the most troubles that are listed.
+const LISTED_MAX: usize = 100;
+/// The number of past events that the status has.
+const EVENTS_MAX: usize = 50;
+/// The pause after a broker's return: in a rolling restart the next one follows.
+const CALM_MS: Millis = 120_000;
+
+/// The healer's state, for people and for metrics.
+#[derive(Clone, Debug, Default)]
+pub struct Status {
+    /// The state in a sentence, then each decision with its reason.
+    pub lines: Vec<Line>,
+    /// The moves that this healer has completed.
+    pub done: u64,
+    /// The moves that it has cancelled.
+    pub cancelled: u64,
+}
+
+/// The outcome of a step. Its parts are carried out in this order, and none after one that has failed.
+#[derive(Debug, Default)]
+pub struct Step {
+    /// The new text of the journal, if it changes.
+    pub journal: Option<String>,
+    /// The new replicas of partitions; none cancels a move.
+    pub reassign: Vec<(TopicPartition, Option<Vec<NodeId>>)>,
+    /// The partitions whose preferred leader is to be elected.
+    pub elect: Vec<TopicPartition>,
+    /// Lines for the log.
+    pub events: Vec<String>,
+    /// The state after the step.
+    pub status: Status,
+    /// Whether moves are under way, so that the next step should come soon.
+    pub is_busy: bool,
+}
+
+/// See the module. One lives as long as its controller is active.
+#[derive(Debug, Default)]
+pub struct Healer {
+    now: Millis,
+    has_begun: bool,
+    /// The brokers that have replicas and do not serve.
+    down_since: BTreeMap<NodeId, Millis>,
+    gone: BTreeSet<NodeId>,
+    /// The brokers that serve, and have replicas in a failed log directory.
+    failed_since: BTreeMap<NodeId, Millis>,
+    /// The broker that has returned last, and when.
+    returned: Option<(NodeId, Millis)>,
+    shares: Shares,
+    filling: BTreeSet<NodeId>,
+    relieving: BTreeSet<NodeId>,
+    uneven_since: Option<Millis>,
+    progress: BTreeMap<TopicPartition, Progress>,
+    memory: Memory,
+    events: VecDeque<(Millis, Line)>,
+    unlogged: Vec<String>,
+    done: u64,
+    cancelled: u64,
+}
+
+impl Healer {
+    /// Decides on the cluster as it is. The view must show all that earlier steps have changed.
+    pub fn step(&mut self, view: &View, settings: &Settings, now: Millis) -> Step {
+        self.now = now;
+        self.memory.expire(now);
+        self.observe(view, settings);
+        let (mut step, mut disks) = (Step::default(), Disks::new(view, settings));
+        let mut moves = self.follow(view, &disks, &mut step);
+        let running = moves.iter().map(|one| (&one.place, one.from, one.to));
+        for (place, from, to) in running.chain(self.memory.latest(now - settings.lag_ms)) {
+            disks.add(view, place, from, to);
+        }
+        let looks = settings.level != Level::Off && view.layout.brokers.len() > 1;
+        let waits = if looks { self.waits(view, settings, &moves) } else { Vec::new() };
+        if looks && waits.is_empty() {
+            for choice in self.choose(view, settings, disks, &moves, &mut step.status.lines) {
+                moves.extend(self.begin(choice, settings.level, &mut step));
+            }
+        } else {
+            self.uneven_since = None;
+        }
+        step.status.lines.extend(waits);
+        step.is_busy = !moves.is_empty() || !step.reassign.is_empty();
+        let mut journal = Journal { moves, ..Journal::default() };
+        if settings.level == Level::On {
+            (journal.gone, journal.filling) = (self.gone.clone(), self.filling.clone());
+        }
+        step.journal = (journal != view.journal).then(|| journal.text());
+        self.sum_up(settings.level, &mut step);
+        step
+    }
+
+    /// The controller has refused to change a partition.
+    pub fn refused(&mut self, place: &TopicPartition, why: &str) {
+        self.skipped(place);
+        if !self.memory.is_resting(place) {
+            self.memory.rest(place, self.now);
+            self.note(why.to_owned(), format!("could not change {place}"));
+        }
+    }
+
+    /// The change of a partition was not sent, since the partition had changed meanwhile. It may be chosen again.
+    pub fn skipped(&mut self, place: &TopicPartition) {
+        self.progress.retain(|known, progress| known != place || progress.is_cancelled);
+    }
+
+    /// The moves of a step may not have begun, since the controller did not answer.
+    pub fn interrupted(&mut self, step: &Step) {
+        for (place, _) in step.reassign.iter().filter(|(_, replicas)| replicas.is_some()) {
+            self.skipped(place);
+        }
+    }
+
+    /// Notes which brokers are away, and which lack their share.
+    fn observe(&mut self, view: &View, settings: &Settings) {
+        let (layout, now) = (&view.layout, self.now);
+        let replicas = layout.partitions.values().flat_map(|partition| &partition.replicas);
+        let leaving = view.moving.values().flat_map(|moving| &moving.removing);
+        let holders: BTreeSet<NodeId> = replicas.chain(leaving).copied().collect();
+        if let Some(id) = self.down_since.keys().find(|id| layout.serves(**id)) {
+            self.returned = Some((*id, now));
+        }
+        let down = holders.iter().filter(|id| !layout.serves(**id));
+        let since = |id: &NodeId| (*id, self.down_since.get(id).copied().unwrap_or(now));
+        self.down_since = down.map(since).collect();
+        let gone = self.down_since.iter().filter(|(id, since)| {
+            now - **since >= settings.gone_ms || view.journal.gone.contains(id)
+        });
+        self.gone = gone.map(|(id, _)| *id).collect();
+        let offline = layout.partitions.values().flat_map(|partition| &partition.offline);
+        let noticed = |id: &NodeId| (*id, self.failed_since.get(id).copied().unwrap_or(now));
+        self.failed_since = offline.filter(|id| layout.serves(**id)).map(noticed).collect();
+
+        let takes = |id: &NodeId| layout.serves(*id) && !layout.cordoned.contains(id);
+        // Only a new healer needs the journal for this: it would bring back a broker that has got its share.
+        if !std::mem::replace(&mut self.has_begun, true) {
+            self.filling.extend(&view.journal.filling);
+        }
+        self.filling.extend(self.shares.far_below(layout));
+        // One that restarts halfway goes on afterwards.
+        let restarts = |id: &NodeId| self.down_since.contains_key(id) && !self.gone.contains(id);
+        self.filling.retain(|id| takes(id) || restarts(id));
+    }
+
+    /// The reasons to begin no move.
+    fn waits(&self, view: &View, settings: &Settings, own: &[Move]) -> Vec<Line> {
+        let (layout, mut lines) = (&view.layout, Vec::new());
+        let serving = || layout.brokers.keys().filter(|id| layout.serves(**id));
+        let all = serving().count() + self.down_since.len();
+        if self.gone.len() * 100 > all * settings.lost_percent {
+            let reason = "too much of the cluster is lost: this looks like a failure of the network or of a site";
+            let detail = format!(
+                "{} of {all} brokers are gone; see healer.lost.max.percent",
+                self.gone.len()
+            );
+            lines.push(Line::new(Kind::Stuck, reason, detail));
+        }
+        for (id, since) in self.down_since.iter().filter(|(id, _)| !self.gone.contains(id)) {
+            let left = (settings.gone_ms - (self.now - since)) / 1000;
+            let detail = format!("it counts as gone in {left} s");
+            lines.push(Line::new(Kind::Waits, format!("broker {id} may be restarting"), detail));
+        }
+        if let Some((id, at)) = self.returned
+            && self.now - at < CALM_MS.min(settings.gone_ms)
+        {
+            let reason = format!("broker {id} has just returned");
+            lines.push(Line::new(Kind::Waits, reason, "another one may restart next"));
+        }
+        let foreign = view.moving.keys().filter(|place| own.iter().all(|one| one.place != **place));
+        for place in foreign.take(LISTED_MAX) {
+            lines.push(Line::new(Kind::Waits, "somebody else moves partitions", place.to_string()));
+        }
+        for id in serving().filter(|id| !view.loads.contains_key(id)) {
+            let reason =
+                "brokers have not reported their disks: they have just started, or are Kafka's";
+            lines.push(Line::new(Kind::Waits, reason, format!("broker {id}")));
+        }
+        lines
+    }
+
+    /// The brokers whose log directories have failed long enough ago. For the others it says how long it waits.
+    fn failed(&self, settings: &Settings, lines: &mut Vec<Line>) -> BTreeSet<NodeId> {
+        let mut failed = BTreeSet::new();
+        for (id, since) in &self.failed_since {
+            let left_ms = settings.gone_ms - (self.now - since);
+            if left_ms > 0 {
+                let reason =
+                    format!("a log directory of broker {id} has failed, and may be mended");
+                let detail = format!("it counts as lost in {} s", left_ms / 1000);
+                lines.push(Line::new(Kind::Waits, reason, detail));
+            } else {
+                failed.insert(*id);
+            }
+        }
+        failed
+    }
+
+    /// The next moves, the most urgent first.
+    fn choose(
+        &mut self,
+        view: &View,
+        settings: &Settings,
+        disks: Disks,
+        running: &[Move],
+        lines: &mut Vec<Line>,
+    ) -> Vec<Choice> {
+        let ids = view.layout.brokers.keys().copied();
+        self.relieving.extend(ids.filter(|id| disks.stays_full(*id)));
+        self.relieving
+            .extend(running.iter().filter(|one| one.cause == Cause::Disk).map(|one| one.from));
+        self.relieving.retain(|id| {
+            view.layout.serves(*id) && (disks.needs_relief(*id) || disks.is_settling(*id))
+        });
+        let (traffic, now) = (Traffic::new(view), self.now);
+        let is_uneven = running.is_empty() && traffic.is_uneven(settings);
+        self.uneven_since = is_uneven.then_some(self.uneven_since.unwrap_or(now));
+        let is_uneven = self.uneven_since.is_some_and(|since| now - since >= settings.window_ms);
+        let limit = match settings.level {
+            Level::On => settings.moves_max.saturating_sub(running.len()),
+            _ => LISTED_MAX,
+        };
+        let failed = self.failed(settings, lines);
+        let is_whole = self.gone.is_empty() && failed.is_empty();
+        let is_well = is_whole && self.relieving.is_empty() && self.filling.is_empty();
+        if limit == 0 || is_well && !is_uneven {
+            return Vec::new();
+        }
+        let mut chooser = Chooser::new(view, settings, &self.memory, disks, limit);
+        chooser.replace_lost(&self.gone, &failed);
+        self.relieving.retain(|id| chooser.relieve(*id));
+        // A partition that moves now may be the one to give later.
+        let is_quiet = running.is_empty() && chooser.choices.is_empty();
+        self.filling.retain(|id| chooser.fill(*id) || !is_quiet);
+        if is_uneven && chooser.choices.is_empty() {
+            chooser.even_out(traffic);
+            // The reports need a window to show the effect.
+            if settings.level == Level::On {
+                self.uneven_since = None;
+            }
+        }
+        lines.extend(chooser.stuck.into_iter().take(LISTED_MAX));
+        chooser.choices
+    }
+
+    /// Begins or suggests a move. Returns it if it belongs into the journal.
+    fn begin(&mut self, choice: Choice, level: Level, step: &mut Step) -> Option<Move> {
+        let Choice { planned, replicas, is_handover } = choice;
+        let subject = if is_handover { "the leadership of " } else { "" };
+        let detail = format!("{subject}{}", planned.text());
+        if level != Level::On {
+            step.status.lines.push(Line::new(Kind::Suggests, planned.reason(), detail));
+            return None;
+        }
+        step.reassign.push((planned.place.clone(), Some(replicas)));
+        if is_handover {
+            step.elect.push(planned.place.clone());
+            self.finish(&planned, "moved the leadership of");
+            return None;
+        }
+        self.unlogged.push(format!("moves {detail}: {}", planned.reason()));
+        step.status.lines.push(Line::new(Kind::Moves, planned.reason(), detail));
+        self.progress.insert(planned.place.clone(), Progress::new(self.now));
+        Some(planned)
+    }
+
+    fn note(&mut self, reason: String, detail: String) {
+        self.unlogged.push(format!("{detail}: {reason}"));
+        self.events.push_front((self.now, Line::new(Kind::Did, reason, detail)));
+        self.events.truncate(EVENTS_MAX);
+    }
+
+    fn sum_up(&mut self, level: Level, step: &mut Step) {
+        let lines = &mut step.status.lines;
+        let has = |kind: Kind| lines.iter().any(|line| line.kind == kind);
+        let states = [
+            (Kind::Moves, "moves replicas"),
+            (Kind::Stuck, "cannot mend everything"),
+            (Kind::Waits, "waits"),
+            (Kind::Suggests, "suggests moves"),
+        ];
+        let state = states.into_iter().find(|(kind, _)| has(*kind));
+        let state = state.map_or("has nothing to do", |(_, state)| state);
+        let level = match level {
+            Level::Off => "off",
+            Level::Suggest => "suggest",
+            Level::On => "on",
+        };
+        lines.insert(
+            0,
+            Line::new(Kind::State, format!("the healer {state}"), format!("level {level}")),
+        );
+        lines.extend(self.events.iter().map(|(at, line)| Line {
+            detail: format!("{} s ago: {}", (self.now - at) / 1000, line.detail),
+            ..line.clone()
+        }));
+        (step.status.done, step.status.cancelled) = (self.done, self.cancelled);
+        step.events = std::mem::take(&mut self.unlogged);
+    }
+}

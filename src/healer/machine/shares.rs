@@ -1,0 +1,38 @@
+//! Finds the brokers that have far fewer replicas than their share.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use vltava_planner::layout::Layout;
+use vltava_protocol::types::NodeId;
+
+/// The counts of the last step.
+#[derive(Debug, Default)]
+pub(super) struct Shares {
+    held: BTreeMap<NodeId, usize>,
+    /// The brokers that have too few because replicas were moved away. That was meant, and holds until they restart.
+    emptied: BTreeSet<NodeId>,
+}
+
+impl Shares {
+    /// The brokers that take replicas and have less than half of the average.
+    pub(super) fn far_below(&mut self, layout: &Layout) -> Vec<NodeId> {
+        let mut held = BTreeMap::<NodeId, usize>::new();
+        for id in layout.partitions.values().flat_map(|partition| &partition.replicas) {
+            *held.entry(*id).or_default() += 1;
+        }
+        let all: usize = held.values().sum();
+        let share = all / layout.brokers.len().max(1);
+        let deleted = self.held.values().sum::<usize>().saturating_sub(all);
+        let before = std::mem::replace(&mut self.held, held);
+        let count = |held: &BTreeMap<NodeId, usize>, id: &NodeId| held.get(id).map_or(0, |it| *it);
+        let takes = |id: &NodeId| layout.serves(*id) && !layout.cordoned.contains(id);
+        let is_low = |id: &NodeId| takes(id) && count(&self.held, id) * 2 < share.max(1);
+        let mut low: Vec<_> = layout.brokers.keys().copied().filter(is_low).collect();
+        let has_given = |id: &&NodeId| count(&before, id) > count(&self.held, id) + deleted;
+        self.emptied.retain(|id| low.contains(id));
+        self.emptied.extend(low.iter().filter(has_given));
+        // With very few replicas a broker is empty by chance.
+        low.retain(|id| share >= 2 && !self.emptied.contains(id));
+        low
+    }
+}

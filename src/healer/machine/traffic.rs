@@ -1,0 +1,85 @@
+//! The traffic of brokers, from that of partitions. The preferred leader counts as the leader: it will be.
+
+use std::collections::BTreeMap;
+
+use crate::settings::Settings;
+use crate::view::View;
+use vltava_protocol::types::{NodeId, TopicPartition};
+
+/// Smaller differences between brokers are not worth a move, in bytes a second.
+const GAP_MIN: u64 = 1 << 20;
+
+/// See the module.
+#[derive(Debug)]
+pub(super) struct Traffic<'a> {
+    /// The rates of producers and of consumers.
+    partitions: BTreeMap<&'a TopicPartition, (u64, u64)>,
+    /// The bytes a second that each broker receives and sends, for those that serve and are not cordoned.
+    pub(super) brokers: BTreeMap<NodeId, u64>,
+}
+
+impl<'a> Traffic<'a> {
+    pub(super) fn new(view: &'a View) -> Self {
+        let layout = &view.layout;
+        let ids = layout.brokers.keys().copied();
+        let ids = ids.filter(|id| layout.serves(*id) && !layout.cordoned.contains(id));
+        let mut brokers: BTreeMap<NodeId, u64> = ids.map(|id| (id, 0)).collect();
+        let mut partitions: BTreeMap<&TopicPartition, (u64, u64)> = BTreeMap::new();
+        for (place, replica) in view.loads.values().flat_map(|load| &load.replicas) {
+            if replica.rate_in + replica.rate_out > 0 {
+                let rates = partitions.entry(place).or_default();
+                *rates = (rates.0 + replica.rate_in, rates.1 + replica.rate_out);
+            }
+        }
+        for (place, rates) in &partitions {
+            let Some(partition) = layout.partitions.get(*place) else { continue };
+            for (at, id) in partition.replicas.iter().enumerate() {
+                if let Some(sum) = brokers.get_mut(id) {
+                    *sum += weight(*rates, partition.replicas.len(), at == 0);
+                }
+            }
+        }
+        Self { partitions, brokers }
+    }
+
+    /// The traffic of one of a partition's `count` replicas.
+    pub(super) fn of_replica(&self, place: &TopicPartition, count: usize, leads: bool) -> u64 {
+        self.partitions.get(place).map_or(0, |rates| weight(*rates, count, leads))
+    }
+
+    pub(super) fn average(&self) -> u64 {
+        self.brokers.values().sum::<u64>() / self.brokers.len().max(1) as u64
+    }
+
+    /// The brokers that are more than `percent` above the average, the busiest first.
+    pub(super) fn above(&self, percent: u64) -> Vec<NodeId> {
+        let average = self.average();
+        let limit = average + GAP_MIN.max(average / 100 * percent);
+        let mut busy: Vec<_> = self.brokers.iter().filter(|(_, rate)| **rate > limit).collect();
+        busy.sort_by_key(|(id, rate)| (u64::MAX - **rate, **id));
+        busy.into_iter().map(|(id, _)| *id).collect()
+    }
+
+    pub(super) fn is_uneven(&self, settings: &Settings) -> bool {
+        settings.imbalance_percent > 0 && !self.above(settings.imbalance_percent).is_empty()
+    }
+
+    /// By how much the busier of two brokers is relieved if `rate` goes from one to the other; none if that is too
+    /// little to be worth a move.
+    pub(super) fn gain(&self, from: NodeId, to: NodeId, rate: u64) -> Option<u64> {
+        let (source, target) = (*self.brokers.get(&from)?, *self.brokers.get(&to)?);
+        let gain = source.saturating_sub(source.saturating_sub(rate).max(target + rate));
+        // A partition that merely makes another broker the busiest one would come back.
+        (gain > rate / 4 && gain >= source / 200).then_some(gain)
+    }
+
+    pub(super) fn shift(&mut self, from: NodeId, to: NodeId, rate: u64) {
+        self.brokers.entry(from).and_modify(|sum| *sum = sum.saturating_sub(rate));
+        self.brokers.entry(to).and_modify(|sum| *sum += rate);
+    }
+}
+
+/// A follower receives the records. The leader also sends them to each follower, and to the consumers.
+const fn weight((rate_in, rate_out): (u64, u64), count: usize, leads: bool) -> u64 {
+    if leads { rate_in * count as u64 + rate_out } else { rate_in }
+}

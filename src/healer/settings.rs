@@ -1,0 +1,68 @@
+//! The healer's settings, read anew for each step.
+
+use vltava_config::Config;
+use vltava_protocol::types::Millis;
+
+/// How far the healer goes.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Level {
+    /// It does not look.
+    Off,
+    /// It says which moves it would make.
+    Suggest,
+    /// It makes them.
+    On,
+}
+
+/// See the module.
+#[derive(Clone, Debug)]
+pub struct Settings {
+    /// `healer.level`.
+    pub level: Level,
+    /// `healer.interval.ms`.
+    pub interval_ms: Millis,
+    /// `healer.load.window.ms`.
+    pub window_ms: Millis,
+    pub(super) gone_ms: Millis,
+    /// How long the reports of disks may lag behind a move: a broker deletes a replica's files after a delay.
+    pub(super) lag_ms: Millis,
+    pub(super) disk_percent: u64,
+    pub(super) imbalance_percent: u64,
+    pub(super) lost_percent: usize,
+    pub(super) moves_max: usize,
+    pub(super) bytes_per_second: u64,
+    pub(super) excluded: Vec<String>,
+}
+
+impl Settings {
+    /// The settings of a configuration.
+    pub fn of(config: &Config) -> Self {
+        let delay = config.get("log.segment.delete.delay.ms");
+        let delay_ms = delay.and_then(|text| text.trim().parse::<i32>().ok()).unwrap_or(60_000);
+        Self {
+            level: match config.healer_level() {
+                "on" => Level::On,
+                "suggest" => Level::Suggest,
+                _ => Level::Off,
+            },
+            interval_ms: config.healer_interval_ms().into(),
+            window_ms: config.healer_load_window_ms().into(),
+            gone_ms: config.healer_broker_gone_ms(),
+            lag_ms: Millis::from(delay_ms) + 4 * Millis::from(config.healer_interval_ms()),
+            disk_percent: config.healer_disk_max_percent().unsigned_abs().into(),
+            imbalance_percent: config.healer_load_imbalance_percent().unsigned_abs().into(),
+            lost_percent: usize::try_from(config.healer_lost_max_percent()).unwrap_or(0),
+            moves_max: usize::try_from(config.healer_moves_max()).unwrap_or(1),
+            bytes_per_second: config.healer_bytes_per_second().unsigned_abs(),
+            excluded: config.healer_exclude_topics().to_vec(),
+        }
+    }
+
+    /// Whether a topic is left out, by its name or by a prefix with `*`.
+    pub(super) fn excludes(&self, topic: &str) -> bool {
+        self.excluded.iter().any(|one| match one.strip_suffix('*') {
+            Some(prefix) => topic.starts_with(prefix),
+            None => one == topic,
+        })
+    }
+}

@@ -1,0 +1,367 @@
+//! Appends as a leader: the batches of many producers in one write.
+//!
+//! A batch's crc does not cover its offset and leader epoch. So a batch gets them in a copy of its header, and its body
+//! is written from the memory in which it was received. The batches were checked before; their records are not read
+//! here.
+//!
+//! There are three steps for each write: *measure* (do the records end with a whole batch, do they fit), *place*
+//! (offsets, epoch, timestamp; the producers' state, staged only), *commit* (`commit`). Nothing is visible before the
+//! write, so a refusal in the second step leaves no trace.
+
+use bytes::Bytes;
+
+use crate::Log;
+use crate::producers::{
+    AppendedBatch, Beginning, Candidate, Guard, Origin, Staged, Verifications, Voucher, marker,
+};
+use crate::reference::bytes_elsewhere;
+use vltava_protocol::error::{ApiError, Error, ErrorCode};
+use vltava_protocol::types::{LeaderEpoch, Millis, Offset};
+use vltava_protocol::wire::records::{Batch, BatchHeader, NO_TIMESTAMP, TimestampType, split};
+
+/// One append of one producer, which is written together with others.
+#[derive(Debug)]
+pub struct PendingAppend {
+    /// Whole, checked batches. All of them are appended, or none.
+    pub records: Bytes,
+    /// The source of the records.
+    pub origin: Origin,
+    /// The permission to begin a transaction.
+    pub voucher: Voucher,
+    /// The transaction version of a request with markers; otherwise 0.
+    pub transaction_version: i16,
+    /// The result; none before the append was tried.
+    pub result: Option<Result<Appended, ApiError>>,
+}
+
+impl PendingAppend {
+    /// An append of `records` by `origin`.
+    pub const fn new(records: Bytes, origin: Origin) -> Self {
+        Self { records, origin, voucher: Voucher::Waived, transaction_version: 0, result: None }
+    }
+}
+
+/// The place of an append in the log.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct Appended {
+    /// The offset of the first record.
+    pub base_offset: Offset,
+    /// The offset of the last record.
+    pub last_offset: Offset,
+    /// The time of the append, if the topic uses `LogAppendTime`, and for a duplicate the time of its batch; otherwise
+    /// −1.
+    pub append_time: Millis,
+    /// The log start offset.
+    pub log_start_offset: Offset,
+    /// Whether the records were in the log before, and were not appended again.
+    pub duplicate: bool,
+}
+
+/// The effect of a call on the log.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub struct AppendSummary {
+    /// Bytes written.
+    pub bytes: u64,
+    /// Whether a segment was closed, which should be synced.
+    pub rolled: bool,
+    /// The offset behind the last record.
+    pub log_end_offset: Offset,
+}
+
+/// The size of an append, as far as it matters to the segment.
+#[derive(Clone, Copy, Debug)]
+pub(super) struct Size {
+    pub(super) bytes: u64,
+    pub(super) max_timestamp: Millis,
+    /// The number of offsets that it takes.
+    pub(super) offsets: Offset,
+}
+
+impl Log {
+    /// Appends the records of many producers in order, with as few writes as the segments allow: usually one. Each
+    /// append gets its own result. An error of the file system ends the call, and the remaining appends get
+    /// `KAFKA_STORAGE_ERROR`. A full disk leaves the log as it was before; any other error makes it unusable. Nothing
+    /// is synced: see [`Log::is_flush_due`].
+    pub fn append_as_leader(
+        &mut self,
+        appends: &mut [PendingAppend],
+        leader_epoch: LeaderEpoch,
+        now: Millis,
+    ) -> Result<AppendSummary, Error> {
+        let mut summary = AppendSummary::default();
+        // Nobody has what a leader may lack.
+        self.accept_gap();
+        self.buffer = self.place.cache.take_buffer();
+        let done = self.append_all(appends, leader_epoch, now, &mut summary);
+        self.place.cache.put_buffer(std::mem::take(&mut self.buffer));
+        let done = self.without_refusal(done, appends);
+        if done.is_err() {
+            // Records that are already written may be lost, because an earlier sync may have failed.
+            for append in appends.iter_mut() {
+                if append.result.as_ref().is_none_or(Result::is_ok) {
+                    append.result = Some(Err(ErrorCode::KafkaStorageError.into()));
+                }
+            }
+        }
+        summary.log_end_offset = self.log_end_offset();
+        self.assert_sound();
+        done.map(|()| summary)
+    }
+
+    /// Refuses the appends that were not tried, if the topic's master key is missing. That is no error of the log.
+    fn without_refusal(
+        &mut self,
+        done: Result<(), Error>,
+        appends: &mut [PendingAppend],
+    ) -> Result<(), Error> {
+        let refusal = match done {
+            Err(Error::Api(refusal)) if !self.is_failed() => refusal,
+            done => {
+                self.is_locked &= done.is_err();
+                return done;
+            }
+        };
+        // Producers repeat their appends, perhaps for hours.
+        if !std::mem::replace(&mut self.is_locked, true) {
+            tracing::error!(why = refusal.text(), "appends are refused");
+        }
+        let untried = appends.iter_mut().filter(|append| append.result.is_none());
+        untried.for_each(|append| append.result = Some(Err(refusal.clone())));
+        Ok(())
+    }
+
+    /// Begins to verify a transaction that may begin here: see [`crate::producers::Producers::verify`].
+    pub fn verify(
+        &mut self,
+        beginning: &Beginning,
+        now: Millis,
+    ) -> Result<Option<Guard>, ApiError> {
+        self.producers.verify(beginning, now)
+    }
+
+    /// The pending questions to transaction coordinators, for the log that replaces this one.
+    pub fn take_verifications(&mut self) -> Verifications {
+        self.producers.take_verifications()
+    }
+
+    /// Takes over the pending questions of the log before.
+    pub fn resume_verifications(&mut self, verifications: Verifications) {
+        self.producers.resume_verifications(verifications);
+    }
+
+    fn append_all(
+        &mut self,
+        appends: &mut [PendingAppend],
+        leader_epoch: LeaderEpoch,
+        now: Millis,
+        summary: &mut AppendSummary,
+    ) -> Result<(), Error> {
+        self.check_usable()?;
+        // Before the first batch of the epoch. If the process dies in between, the next start removes the epoch, which
+        // has no records. In the other order there could be batches of an epoch that the file does not have.
+        self.assign_epoch(leader_epoch, self.log_end_offset())?;
+        self.begin_buffer()?;
+        for index in 0..appends.len() {
+            let size = match self.measure(&appends[index].records) {
+                Ok(size) => size,
+                Err(error) => {
+                    appends[index].result = Some(Err(error));
+                    continue;
+                }
+            };
+            if self.should_roll(&size, self.buffer.next_offset, now) {
+                self.write_buffer(appends, now, summary)?;
+                self.roll(None, now)?;
+                summary.rolled = true;
+                self.begin_buffer()?;
+            }
+            match self.place(&appends[index], leader_epoch, now) {
+                Ok(appended) => self.buffer.results.push((index, appended)),
+                Err(error) => appends[index].result = Some(Err(error)),
+            }
+        }
+        self.write_buffer(appends, now, summary)
+    }
+
+    /// Prepares the buffer for batches behind the log's end. The first write after opening reads the details of the
+    /// active segment here, so that opening a log need not.
+    pub(super) fn begin_buffer(&mut self) -> Result<(), Error> {
+        self.buffer.clear();
+        self.buffer.next_offset = self.log_end_offset();
+        if self.active.first_timestamp.is_none() && self.active.segment.size() > 0 {
+            self.load_active()?;
+        }
+        self.buffer.index_bytes = self.active.segment.index_bytes();
+        self.choose_data_key()
+    }
+
+    /// Reads the details of a segment that was not written to since the log was opened.
+    pub(super) fn load_active(&mut self) -> Result<(), Error> {
+        let segment = &self.active.segment;
+        self.active.newest = segment.newest()?;
+        let first = segment.locate(segment.base_offset(), segment.size())?;
+        self.active.first_timestamp = first.map(|first| first.header.max_timestamp);
+        self.load_encryption()
+    }
+
+    /// The size of an append. Error: it does not consist of whole batches, or does not fit a segment.
+    fn measure(&mut self, records: &Bytes) -> Result<Size, ApiError> {
+        self.buffer.parsed.clear();
+        let mut size =
+            Size { bytes: records.len() as u64, max_timestamp: NO_TIMESTAMP, offsets: 0 };
+        let (mut batches, mut elsewhere) = (split(records), 0);
+        for batch in &mut batches {
+            let batch = batch.map_err(|error| ApiError::new(error.code(), error.to_string()))?;
+            let header = *batch.header();
+            elsewhere += bytes_elsewhere(&header, batch.bytes());
+            if header.last_offset_delta < 0 {
+                return Err(ErrorCode::InvalidRecord.into());
+            }
+            self.buffer.parsed.push(header);
+            size.max_timestamp = size.max_timestamp.max(header.max_timestamp);
+            size.offsets += Offset::from(header.last_offset_delta) + 1;
+        }
+        if batches.position() != records.len() || records.is_empty() {
+            return Err(ApiError::new(
+                ErrorCode::InvalidRecord,
+                "the records do not end with a whole batch",
+            ));
+        }
+        let overhead = self.buffer.overhead(self.buffer.parsed.len());
+        if size.bytes > u64::from(self.settings.segment_bytes)
+            || size.bytes + overhead > i32::MAX as u64
+        {
+            let text = format!(
+                "Message batch size is {} bytes in append to partition {}, which exceeds the maximum configured segment \
+                 size of {}.",
+                size.bytes, self.topic_partition, self.settings.segment_bytes
+            );
+            return Err(ApiError::new(ErrorCode::RecordListTooLarge, text));
+        }
+        size.bytes = (size.bytes + overhead).saturating_add_signed(elsewhere);
+        Ok(size)
+    }
+
+    /// Gives a measured append its offsets and adds it to the buffer, or finds out that it is in the log already.
+    fn place(
+        &mut self,
+        append: &PendingAppend,
+        leader_epoch: LeaderEpoch,
+        now: Millis,
+    ) -> Result<Appended, ApiError> {
+        let stamped = self.settings.log_append_time;
+        let mut parsed = std::mem::take(&mut self.buffer.parsed);
+        let mut next = self.buffer.next_offset;
+        for header in &mut parsed {
+            header.base_offset = next;
+            header.partition_leader_epoch = leader_epoch;
+            if stamped {
+                header.set_timestamp_type(TimestampType::LogAppendTime);
+                header.max_timestamp = now;
+            }
+            next = header.next_offset();
+        }
+        // The producers' state includes offsets, so the batches need theirs first.
+        let duplicate = self.stage_all(append, &parsed);
+        let (base_offset, log_start_offset) = (self.buffer.next_offset, self.log_start_offset());
+        if matches!(duplicate, Ok(None)) {
+            let mut at = 0;
+            for header in &parsed {
+                self.buffer.push(header, &append.records, at, stamped);
+                at += header.size_in_bytes();
+            }
+        }
+        let last_stamped =
+            parsed.last().filter(|last| last.timestamp_type() == TimestampType::LogAppendTime);
+        let append_time = last_stamped.map_or(NO_TIMESTAMP, |last| last.max_timestamp);
+        self.buffer.parsed = parsed;
+        Ok(match duplicate? {
+            Some(known) => Appended {
+                base_offset: known.first_offset(),
+                last_offset: known.last_offset,
+                append_time: known.timestamp,
+                log_start_offset,
+                duplicate: true,
+            },
+            None => Appended {
+                base_offset,
+                last_offset: next - 1,
+                append_time,
+                log_start_offset,
+                duplicate: false,
+            },
+        })
+    }
+
+    /// Stages the batches of an append that have a producer: all of them, or none if one is refused or a duplicate.
+    fn stage_all(
+        &mut self,
+        append: &PendingAppend,
+        headers: &[BatchHeader],
+    ) -> Result<Option<AppendedBatch>, ApiError> {
+        if !headers.iter().any(BatchHeader::has_producer_id) {
+            return Ok(None);
+        }
+        self.producers.begin();
+        let mut at = 0;
+        for header in headers {
+            let batch = append.records.get(at..).unwrap_or_default();
+            at += header.size_in_bytes();
+            if !header.has_producer_id() {
+                continue;
+            }
+            match self.stage(append, header, batch) {
+                Ok(Staged::Fresh) => {}
+                Ok(Staged::Duplicate(known)) => {
+                    self.producers.undo();
+                    return Ok(Some(known));
+                }
+                Err(error) => {
+                    self.producers.undo();
+                    return Err(error);
+                }
+            }
+        }
+        Ok(None)
+    }
+
+    /// Stages one batch. The record of a marker is the only one that the log reads.
+    pub(super) fn stage(
+        &mut self,
+        append: &PendingAppend,
+        header: &BatchHeader,
+        batch: &[u8],
+    ) -> Result<Staged, ApiError> {
+        let marker = || marker(&Batch::parse(batch).ok()??);
+        self.producers.stage(&Candidate {
+            header,
+            marker: if header.is_control() { marker() } else { None },
+            transaction_version: append.transaction_version,
+            voucher: append.voucher,
+            origin: append.origin,
+        })
+    }
+
+    /// Writes the buffer, and sets the results of its appends.
+    fn write_buffer(
+        &mut self,
+        appends: &mut [PendingAppend],
+        now: Millis,
+        summary: &mut AppendSummary,
+    ) -> Result<(), Error> {
+        summary.bytes += self.buffer.bytes;
+        self.commit_buffer(now)?;
+        for (index, appended) in self.buffer.results.drain(..) {
+            if let Some(append) = appends.get_mut(index) {
+                append.result = Some(Ok(appended));
+            }
+        }
+        self.buffer.clear();
+        Ok(())
+    }
+}
+
+/// Appends of `records` by `origin`, for one write.
+pub fn pending(records: impl IntoIterator<Item = Bytes>, origin: Origin) -> Vec<PendingAppend> {
+    records.into_iter().map(|records| PendingAppend::new(records, origin)).collect()
+}

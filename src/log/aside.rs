@@ -1,0 +1,181 @@
+//! Keeps the records that a mirror cuts from a log for a day, as segments that `dump-log` reads.
+//!
+//! ```text
+//! orders-0/
+//!   cut.1767225600000/               the time of the cut
+//!     00000000000000004711.log       batches as they were stored, so encrypted ones stay encrypted
+//!     encryption-keys
+//! ```
+//!
+//! Neither Kafka nor a start of this program looks into folders of a partition's directory, and they are deleted with
+//! it. A folder gets its name when all in it is durable. Segments that leave the log as a whole get a second name
+//! there, which takes neither time nor room.
+
+use std::io;
+use std::ops::Range;
+use std::path::{Path, PathBuf};
+use std::sync::Arc;
+
+use crate::files::{Durability, Files, read_exact_at, write_new};
+use crate::manager::LogManager;
+use crate::segment::Segment;
+use crate::{Log, names};
+use vltava_protocol::error::Error;
+use vltava_protocol::types::{Millis, Offset, TopicPartition};
+
+/// How long the records stay.
+pub const KEPT_MS: Millis = 24 * 60 * 60 * 1_000;
+const PREFIX: &str = "cut.";
+const UNFINISHED: &str = "cut.tmp";
+const CHUNK: u64 = 1 << 20;
+
+/// The time of the cut, if `name` is that of such a folder.
+pub(super) fn time_of(name: &str) -> Option<Millis> {
+    name.strip_prefix(PREFIX)?.parse().ok()
+}
+
+/// Whole batches of one segment.
+struct Piece {
+    segment: Arc<Segment>,
+    first_offset: Offset,
+    bytes: Range<u64>,
+    /// Whether the piece is all of a file that the log never writes to again.
+    may_link: bool,
+}
+
+impl Piece {
+    /// The batches of `segment` with `offsets`. The segment ends at `next`.
+    fn of(segment: &Arc<Segment>, next: Offset, offsets: &Range<Offset>) -> Result<Self, Error> {
+        let (mut first_offset, size) = (segment.base_offset(), segment.size());
+        let mut bytes = 0..size;
+        if offsets.start > first_offset {
+            let found = segment.locate(offsets.start, size)?;
+            bytes.start = found.map_or(size, |found| found.position);
+            first_offset = found.map_or(first_offset, |found| found.header.base_offset);
+        }
+        if offsets.end < next
+            && let Some(found) = segment.locate(offsets.end, size)?
+        {
+            let is_split = found.header.base_offset < offsets.end;
+            bytes.end = if is_split { found.end() } else { found.position };
+        }
+        Ok(Self { segment: segment.clone(), first_offset, bytes, may_link: false })
+    }
+
+    fn store(&self, files: &dyn Files, folder: &Path) -> io::Result<()> {
+        let path = folder.join(names::file(self.first_offset, names::LOG));
+        if self.may_link && files.link(&self.segment.path(names::LOG), &path).is_ok() {
+            return self.segment.file()?.fdatasync();
+        }
+        let size = self.bytes.end - self.bytes.start;
+        // An attempt would fill the disk for all other partitions.
+        if files.volume(folder).is_some_and(|volume| volume.free < size + size / 4) {
+            let text = format!("the disk has no room for {size} bytes");
+            return Err(io::Error::new(io::ErrorKind::StorageFull, text));
+        }
+        let (from, to, mut buffer) = (self.segment.file()?, files.create(&path)?, Vec::new());
+        for done in (0..size).step_by(CHUNK as usize) {
+            buffer.resize((size - done).min(CHUNK) as usize, 0);
+            read_exact_at(&*from, &mut buffer, self.bytes.start + done)?;
+            to.write_at(&buffer, done)?;
+        }
+        to.fdatasync()
+    }
+}
+
+impl Log {
+    /// Keeps the records before `head` and those from `tail` on, which the caller is about to remove. Returns their
+    /// folder when it is durable; none if there are no such records. The log does not change. Waits for the disk.
+    pub fn keep_aside(
+        &self,
+        head: Offset,
+        tail: Offset,
+        now: Millis,
+    ) -> Result<Option<PathBuf>, Error> {
+        self.check_usable()?;
+        let pieces = self.pieces(head, tail)?;
+        if pieces.is_empty() {
+            return Ok(None);
+        }
+        let (files, dir) = (&*self.place.files, self.dir());
+        let (unfinished, folder) = (dir.join(UNFINISHED), dir.join(format!("{PREFIX}{now}")));
+        let store = || -> io::Result<()> {
+            remove_folder(files, &unfinished)?;
+            files.create_dir(&unfinished)?;
+            pieces.iter().try_for_each(|piece| piece.store(files, &unfinished))?;
+            if self.place.data_keys.in_use() {
+                let keys = files.read(&dir.join(names::ENCRYPTION_KEYS))?;
+                write_new(files, &unfinished.join(names::ENCRYPTION_KEYS), &keys, Durability::All)?;
+            }
+            files.fsync_dir(&unfinished)?;
+            files.rename(&unfinished, &folder)?;
+            files.fsync_dir(&dir)?;
+            dir.parent().map_or(Ok(()), |parent| files.fsync_dir(parent))
+        };
+        store().map_err(|error| {
+            // If this fails too, the next attempt removes it, or its age does.
+            let _ = remove_folder(files, &unfinished);
+            Error::io(folder.display())(error)
+        })?;
+        Ok(Some(folder))
+    }
+
+    fn pieces(&self, head: Offset, tail: Offset) -> Result<Vec<Piece>, Error> {
+        let (start, end) = (self.log_start_offset(), self.log_end_offset());
+        let parts =
+            if head >= tail { [start..end, 0..0] } else { [start..head, tail.max(start)..end] };
+        let (segments, mut pieces) = (self.view.segments(), Vec::new());
+        for (at, segment) in segments.iter().enumerate() {
+            let (base, next) =
+                (segment.base_offset(), segments.get(at + 1).map(|it| it.base_offset()));
+            // A segment that begins at `tail` is emptied in place, unless the log loses everything.
+            let leaves = base > tail || tail <= start || next.is_some_and(|next| next <= head);
+            let next = next.unwrap_or(end);
+            for offsets in parts.iter().filter(|it| it.start.max(base) < it.end.min(next)) {
+                let piece = Piece::of(segment, next, offsets)?;
+                let may_link = leaves && piece.bytes == (0..segment.size());
+                pieces.extend((!piece.bytes.is_empty()).then_some(Piece { may_link, ..piece }));
+            }
+        }
+        Ok(pieces)
+    }
+}
+
+fn remove_folder(files: &dyn Files, path: &Path) -> io::Result<()> {
+    match files.remove_dir(path) {
+        Err(error) if error.kind() != io::ErrorKind::NotFound => Err(error),
+        _ => Ok(()),
+    }
+}
+
+/// Removes the folders of the partition's directory `dir` that are older than [`KEPT_MS`].
+pub(super) fn remove_expired(files: &dyn Files, dir: &Path, now: Millis) -> io::Result<()> {
+    let entries = match files.list(dir) {
+        Err(error) if error.kind() == io::ErrorKind::NotFound => return Ok(()),
+        entries => entries?,
+    };
+    for entry in entries.into_iter().filter(|entry| entry.is_dir) {
+        let path = dir.join(&entry.name);
+        let time = match entry.name == UNFINISHED {
+            true => files.modified(&path).ok(),
+            false => time_of(&entry.name),
+        };
+        if time.is_some_and(|time| now.saturating_sub(time) > KEPT_MS) {
+            remove_folder(files, &path)?;
+        }
+    }
+    Ok(())
+}
+
+impl LogManager {
+    /// Removes the records that were cut from a partition more than [`KEPT_MS`] ago. Opens no log.
+    pub fn remove_expired_cuts(
+        &self,
+        log_dir: usize,
+        at: &TopicPartition,
+        now: Millis,
+    ) -> io::Result<()> {
+        let dir = self.partition_path(log_dir, at);
+        dir.map_or(Ok(()), |dir| remove_expired(&**self.files(), &dir, now))
+    }
+}

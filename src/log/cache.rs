@@ -1,0 +1,180 @@
+//! Limits the open files and loaded indexes of all logs of a node. Beyond the limit the least recently used are closed.
+//!
+//! A segment opens its file and loads its indexes again when they are needed, so no other code knows about this.
+//!
+//! The algorithm is a clock, one for files and one for indexes: segments stand in a ring, and one that was used since
+//! the hand last passed it gets another round. Use is one relaxed flag in the segment, so appends and reads take no
+//! lock here.
+//!
+//! A file with unsynced records stays open if another can be closed instead: Linux reports a write error of the page
+//! cache to the descriptors that were open at that time, and to a later one only while it remembers the error.
+
+use std::collections::VecDeque;
+use std::fmt;
+use std::sync::atomic::AtomicU64;
+use std::sync::{Arc, Weak};
+
+use parking_lot::Mutex;
+
+use crate::reserve::Reserves;
+use crate::segment::Segment;
+use crate::write_buffer::WriteBuffer;
+
+/// How many unused write buffers are kept. Each thread that writes needs one at a time.
+const BUFFERS_MAX: usize = 16;
+
+/// How much may be open and loaded.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct Limits {
+    /// Open segment files.
+    pub files_max: usize,
+    /// Bytes of index entries.
+    pub index_bytes_max: usize,
+}
+
+impl Default for Limits {
+    fn default() -> Self {
+        Self { files_max: 4_096, index_bytes_max: 64 << 20 }
+    }
+}
+
+/// How many files with unsynced records are passed over for each file that is opened: if all have some, a longer search
+/// would only cost time.
+const UNSYNCED_PASSES_MAX: usize = 64;
+
+#[derive(Default)]
+struct Ring {
+    /// The segments, oldest first, and their costs: 1 for a file, the bytes of an index. Weak: a segment that its log
+    /// has dropped leaves the ring when the hand reaches it, or with a purge.
+    segments: VecDeque<(Weak<Segment>, usize)>,
+    /// The sum of the costs. A file that was closed otherwise is counted until the hand reaches it.
+    total: usize,
+    /// The length at which the segments that are gone are taken out. A weak reference keeps their memory, and the hand
+    /// does not move while the ring is within its limit.
+    purge_at: usize,
+}
+
+impl Ring {
+    /// Adds a segment that costs `cost`, and calls `give_back` on others until the total is at most `limit`. Passes
+    /// over segments that were used since the last time, and over some that `is_precious`.
+    fn admit(
+        &mut self,
+        segment: &Arc<Segment>,
+        cost: usize,
+        limit: usize,
+        is_precious: impl Fn(&Segment) -> bool,
+        give_back: impl Fn(&Segment),
+    ) {
+        if self.segments.len() >= self.purge_at {
+            self.segments.retain(|(segment, _)| segment.strong_count() > 0);
+            self.total = self.segments.iter().map(|(_, cost)| cost).sum();
+            self.purge_at = self.segments.len() * 2 + 16;
+        }
+        self.segments.push_back((Arc::downgrade(segment), cost));
+        self.total += cost;
+        // Each is passed over once at most: otherwise a ring in which all are used would turn for ever.
+        let mut chances = self.segments.len();
+        let mut precious_chances = chances.min(UNSYNCED_PASSES_MAX);
+        while self.total > limit
+            && self.segments.len() > 1
+            && let Some((oldest, cost)) = self.segments.pop_front()
+        {
+            match oldest.upgrade() {
+                Some(used) if chances > 0 && used.take_used() => {
+                    chances -= 1;
+                    self.segments.push_back((oldest, cost));
+                }
+                Some(precious) if precious_chances > 0 && is_precious(&precious) => {
+                    precious_chances -= 1;
+                    self.segments.push_back((oldest, cost));
+                }
+                Some(unused) => {
+                    give_back(&unused);
+                    self.total -= cost;
+                }
+                None => self.total -= cost,
+            }
+        }
+    }
+}
+
+/// The open files and loaded indexes of all logs of a node.
+#[derive(Default)]
+pub struct Cache {
+    limits: Limits,
+    files: Mutex<Ring>,
+    indexes: Mutex<Ring>,
+    /// Write buffers that are not in use. The logs share them: a node has many logs, and few write at once.
+    buffers: Mutex<Vec<WriteBuffer>>,
+    /// Room that is reserved for growing segments.
+    pub(super) reserves: Reserves,
+    /// The bytes that followers have appended so far: see [`crate::eviction`].
+    pub(super) followed_bytes: AtomicU64,
+}
+
+impl fmt::Debug for Cache {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.debug_struct("Cache").field("limits", &self.limits).finish_non_exhaustive()
+    }
+}
+
+impl Cache {
+    /// A cache that keeps within `limits`.
+    pub fn new(limits: Limits) -> Arc<Self> {
+        Arc::new(Self { limits, ..Self::default() })
+    }
+
+    /// A segment has opened its file.
+    pub(super) fn opened(&self, segment: &Arc<Segment>) {
+        let limit = self.limits.files_max;
+        let has_unsynced = Segment::has_unsynced_records;
+        self.files.lock().admit(segment, 1, limit, has_unsynced, Segment::close_file);
+    }
+
+    /// A segment has loaded `bytes` of index.
+    pub(super) fn loaded(&self, segment: &Arc<Segment>, bytes: usize) {
+        if bytes > 0 {
+            let limit = self.limits.index_bytes_max;
+            self.indexes.lock().admit(segment, bytes, limit, |_| false, Segment::rest);
+        }
+    }
+
+    /// A buffer for one write. The log gives it back afterwards.
+    pub(super) fn take_buffer(&self) -> WriteBuffer {
+        self.buffers.lock().pop().unwrap_or_default()
+    }
+
+    /// Takes back a buffer of [`Cache::take_buffer`].
+    pub(super) fn put_buffer(&self, mut buffer: WriteBuffer) {
+        buffer.clear();
+        let mut buffers = self.buffers.lock();
+        if buffers.len() < BUFFERS_MAX && buffer.is_modest() {
+            buffers.push(buffer);
+        }
+    }
+
+    /// Upper bounds of the number of open files and of the bytes of loaded indexes.
+    pub fn used(&self) -> (usize, usize) {
+        (self.files.lock().total, self.indexes.lock().total)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use std::path::Path;
+
+    use super::*;
+    use crate::files::memory::MemoryFiles;
+    use crate::{Log, OpenOptions};
+    use vltava_protocol::types::TopicPartition;
+
+    #[test]
+    fn the_segments_of_deleted_logs_do_not_pile_up() {
+        let options = OpenOptions::default();
+        for _ in 0..500 {
+            let (files, name) = (Arc::new(MemoryFiles::new()), TopicPartition::new("t", 0));
+            drop(Log::open(files, Path::new("/t-0"), name, Arc::default(), &options).unwrap());
+        }
+        assert!((1..=16).contains(&options.cache.files.lock().segments.len()));
+    }
+}

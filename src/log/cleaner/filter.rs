@@ -1,0 +1,103 @@
+//! Decides which part of a batch is kept: all of it unchanged, some records under the old header, or the header alone.
+//!
+//! If all records stay, the batch is copied byte for byte, so a clean log costs no compression. Otherwise it is built
+//! again under the old header: the same first and last offset, the same producer, the same last sequence number,
+//! another crc.
+
+use bytes::Bytes;
+
+use super::offset_map::OffsetMap;
+use super::records::each;
+use vltava_protocol::types::Millis;
+use vltava_protocol::wire::compression::Compression;
+use vltava_protocol::wire::records::{Batch, BatchBuilder, Record, RecordsError, empty_batch};
+
+/// The result for one batch.
+#[derive(Debug, PartialEq, Eq)]
+pub(super) enum Kept {
+    /// The unchanged batch.
+    Whole,
+    /// This batch instead.
+    Other(Bytes),
+    /// Nothing.
+    Nothing,
+}
+
+/// The decisions about a batch that do not depend on its records.
+#[derive(Clone, Copy, Debug, Default)]
+pub(super) struct Verdict {
+    /// All its records are removed.
+    pub(super) discard: bool,
+    /// Its header stays even without records: for its producer's last sequence number, or as the end of the compacted
+    /// part.
+    pub(super) keep_head: bool,
+    /// It is the marker of a transaction without records: its delete horizon begins now.
+    pub(super) idle_marker: bool,
+}
+
+/// The rules for all batches of a round.
+pub(super) struct Rules<'a> {
+    pub(super) map: &'a OffsetMap,
+    pub(super) now: Millis,
+    pub(super) delete_retention_ms: Millis,
+}
+
+impl Rules<'_> {
+    /// Whether a data record is kept. `expired` says that the delete horizon of its batch has passed.
+    fn keeps(&self, record: &Record<'_>, expired: bool) -> bool {
+        // The map was full before this offset, so later records of the key are not known.
+        if record.offset > self.map.latest() {
+            return true;
+        }
+        // A topic that is compacted accepts no records without a key.
+        let Some(key) = record.key else { return false };
+        // A key of the clean part without later records is in no map, and stays.
+        let is_latest = self.map.get(key).is_none_or(|latest| record.offset >= latest);
+        is_latest && (record.value.is_some() || !expired)
+    }
+
+    /// The kept part of a batch.
+    pub(super) fn filter(&self, batch: &Batch<'_>, verdict: Verdict) -> Result<Kept, RecordsError> {
+        let header = batch.header();
+        let nothing = || match verdict.keep_head {
+            true => Kept::Other(empty_batch(header)),
+            false => Kept::Nothing,
+        };
+        if verdict.discard {
+            return Ok(nothing());
+        }
+        let expired = header.delete_horizon_ms().is_some_and(|horizon| self.now >= horizon);
+        let keeps = |record: &Record<'_>| header.is_control() || self.keeps(record, expired);
+        let (mut kept, mut seen, mut tombstones) = (0, 0, false);
+        each(batch, |record| {
+            seen += 1;
+            if keeps(record) {
+                kept += 1;
+                tombstones |= record.value.is_none();
+            }
+            true
+        })?;
+        if kept == 0 {
+            return Ok(nothing());
+        }
+        // The horizon is set by the first round that finds the batch. Later rounds keep it.
+        let begins = (tombstones || verdict.idle_marker) && !header.has_delete_horizon();
+        if kept == seen && !begins {
+            return Ok(Kept::Whole);
+        }
+        let horizon = match begins {
+            true => Some(self.now.saturating_add(self.delete_retention_ms)),
+            false => header.delete_horizon_ms(),
+        };
+        let mut builder = BatchBuilder::like(header, Compression::from(header.codec()?))
+            .delete_horizon(horizon)
+            .last_offset(header.last_offset());
+        each(batch, |record| {
+            if keeps(record) {
+                builder.append_record(record);
+            }
+            true
+        })?;
+        Ok(Kept::Other(builder.build()))
+    }
+}

@@ -1,0 +1,80 @@
+//! Writes a closed segment of a diskless topic anew, with the real batches in the place of its references. The cleaner
+//! then finds records in it, as in any log. The caller brings the batches.
+
+use std::sync::Arc;
+
+use super::output::{Output, Replacement};
+use super::work::remove_leftovers;
+use crate::names::LOG;
+use crate::reference::Needs;
+use crate::segment::Segment;
+use crate::settings::LogSettings;
+use crate::view::PartitionView;
+use vltava_protocol::error::Error;
+use vltava_protocol::types::Offset;
+use vltava_protocol::wire::records::split;
+
+/// A segment that is being written. Its methods wait for the disk. If it is dropped, the next compaction or the next
+/// start removes its files.
+#[derive(Debug)]
+pub struct Inlining {
+    old: Arc<Segment>,
+    output: Output,
+    /// The first offset that is not written, and the offset behind the segment.
+    rest: (Offset, Offset),
+}
+
+impl Inlining {
+    /// Begins with the first closed segment before the offset `below` that has references; none if there is none.
+    pub fn begin(
+        view: &PartitionView,
+        settings: &LogSettings,
+        below: Offset,
+    ) -> Result<Option<Self>, Error> {
+        let segments = view.segments();
+        for pair in segments.windows(2).take_while(|pair| pair[0].base_offset() < below) {
+            let (old, mut needs) = (&pair[0], Needs::default());
+            old.add_needs(&mut needs)?;
+            if needs == Needs::default() {
+                continue;
+            }
+            let (place, base) = (old.place(), old.base_offset());
+            remove_leftovers(place)?;
+            let (interval, master) =
+                (settings.index_interval_bytes, place.master_for_copies(settings)?);
+            let output = Output::create(place, base, interval.into(), master.as_ref())?;
+            let rest = (base.max(view.log_start_offset()), pair[1].base_offset());
+            return Ok(Some(Self { old: old.clone(), output, rest }));
+        }
+        Ok(None)
+    }
+
+    /// The offsets whose batches are still wanted; none when the segment is whole.
+    pub fn rest(&self) -> Option<(Offset, Offset)> {
+        (self.rest.0 < self.rest.1).then_some(self.rest)
+    }
+
+    /// Takes the next real batches, which are checked. Empty bytes say that the segment has no more.
+    pub fn push(&mut self, batches: &[u8]) -> Result<(), Error> {
+        if batches.is_empty() {
+            self.rest.0 = self.rest.1;
+        }
+        for batch in split(batches) {
+            let batch = batch?;
+            self.output.push(batch.header(), batch.bytes())?;
+            self.rest.0 = batch.header().next_offset();
+        }
+        Ok(())
+    }
+
+    /// Completes the files.
+    pub fn finish(mut self) -> Result<Replacement, Error> {
+        // The new index of aborted transactions is trusted, so the old one must not be a lost one.
+        self.old.suspect_no_file();
+        for aborted in self.old.aborted()?.iter() {
+            self.output.aborted(*aborted)?;
+        }
+        self.output.finish(self.old.place().files.modified(&self.old.path(LOG))?)?;
+        Ok(self.output.replace(vec![self.old]))
+    }
+}

@@ -1,0 +1,72 @@
+//! Compaction: for each key the last value stays, in order, with its old offset (KIP-98, KIP-354, KIP-534).
+//!
+//! [`candidate`] finds the part of a log that may be compacted, and says whether that is worth it. [`Work`] does it,
+//! one group of segments at a time: it reads the segments like any other reader, and writes new files beside them,
+//! which the log's owner puts in their place ([`Replacement`]). This module reads no clock and changes no log; it keeps
+//! one batch and the map of keys in memory. A damaged batch ends the work: it would get a correct crc otherwise.
+//!
+//! # A round
+//!
+//! ```text
+//! offsets   0          first dirty          first uncleanable       active
+//!           ├── clean ──┤├── dirty: mapped ──┤├─ too young, undecided ─┤├──
+//!           ╰──── compacted, in groups   ────╯
+//! ```
+//!
+//! 1. [`candidate`] computes the three bounds from the checkpoint of the last round and the settings.
+//!    In a diskless topic, [`Inlining`] then puts the real batches into the segments before the last bound.
+//! 2. [`Work::begin`] reads the dirty part, and adds each key's last offset to the [`OffsetMap`](offset_map). If the
+//!    map is full before the end, the round ends there, and the next one continues: that is correct, only slower.
+//! 3. [`Work::next`] writes group by group: a record of the clean *or* the dirty part stays if the map has no later one
+//!    of its key (`filter`).
+//! 4. The log's owner replaces the segments (`log::replace`), and checkpoints [`Work::end`].
+//!
+//! # What must stay true
+//!
+//! * A reader that has read up to offset `n` finds the same records behind `n` as before, or later ones of their keys:
+//!   offsets and order never change.
+//! * A tombstone (a key without a value) stays for `delete.retention.ms` after the first round that finds it, so that
+//!   slow readers see it. The end of that time is in the batch (its delete horizon, KIP-534), and so does not depend on
+//!   how often rounds run.
+//! * A marker stays as long as any record of its transaction, and then as long as a tombstone.
+//! * The last batch of each active producer stays, without records if necessary: it has the last sequence number
+//!   (KIP-98), which a start without a snapshot needs.
+//! * The batch before the first uncleanable offset stays too, so that the segment's end does not change.
+
+mod filter;
+mod group;
+mod inlining;
+mod offset_map;
+mod output;
+mod plan;
+mod records;
+mod transactions;
+mod work;
+
+pub use inlining::Inlining;
+pub(super) use output::Output;
+pub use output::Replacement;
+pub use plan::{Candidate, candidate};
+pub use work::{Basis, Limits, Stats, Work};
+pub(super) use work::{LastRecord, remove_leftovers};
+
+use std::io;
+
+use vltava_protocol::error::Error;
+
+/// Called with a number of bytes before they are read and after they are written. It waits if there is a rate limit.
+/// False ends the work.
+pub type Pace<'a> = &'a mut dyn FnMut(u64) -> bool;
+
+/// The error if `Pace` has ended the work.
+fn stopped() -> Error {
+    Error::Io(io::ErrorKind::Interrupted.into())
+}
+
+/// Whether `Pace` has ended the work, and nothing has failed.
+pub fn is_stopped(error: &Error) -> bool {
+    matches!(error, Error::Io(error) if error.kind() == io::ErrorKind::Interrupted)
+}
+
+#[cfg(test)]
+mod tests;

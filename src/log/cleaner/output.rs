@@ -1,0 +1,309 @@
+//! Writes the files of the cleaner and of repairs, and renames them when they replace the old segments.
+//!
+//! ```text
+//! .cleaned   being written            a new start removes them
+//! .swap      whole and on the disk    a new start removes what they were made from, and finishes
+//! ```
+//!
+//! The file of records is renamed last to `.swap`, and first from there. So at each step it is clear which segment
+//! counts.
+//!
+//! The new file gets the time of the last old segment. Retention uses that time if no record has a timestamp.
+
+use std::io;
+use std::path::PathBuf;
+use std::sync::Arc;
+
+use crate::encryption::{DataKey, Nonces, OVERHEAD};
+use crate::files::{File, remove_if_there};
+use crate::index::{Index, OffsetEntry, TimeEntry};
+use crate::names::{self, CLEANED, INDEX, LOG, SWAP, TIME_INDEX, TXN_INDEX};
+use crate::segment::{Newest, Place, Segment};
+use crate::txn_index::{AbortedTxn, TxnIndex};
+use vltava_protocol::error::Error;
+use vltava_protocol::types::{Millis, Offset};
+use vltava_protocol::wire::records::{BatchHeader, NO_TIMESTAMP};
+use vltava_runtime::faults;
+
+/// Bytes that are collected before a write.
+const BUFFER: usize = 1 << 20;
+
+/// The largest file that Kafka opens. Records may take more room if they are compressed again, because the producer may
+/// have used a higher level.
+const SIZE_MAX: u64 = i32::MAX as u64;
+
+/// The limit for encrypted records, which Kafka does not open: the positions in an index have 32 bits.
+const ENCRYPTED_SIZE_MAX: u64 = u32::MAX as u64;
+
+/// The order in which the files become `.swap`.
+const SUFFIXES: [&str; 4] = [TXN_INDEX, TIME_INDEX, INDEX, LOG];
+
+fn path(place: &Place, base_offset: Offset, suffix: &str, stage: &str) -> PathBuf {
+    place.dir().join(format!("{}{stage}", names::file(base_offset, suffix)))
+}
+
+/// A segment that is being written.
+#[derive(Debug)]
+pub(in super::super) struct Output {
+    place: Arc<Place>,
+    base_offset: Offset,
+    interval: u64,
+    file: Arc<dyn File>,
+    buffer: Vec<u8>,
+    written: u64,
+    offsets: Index<OffsetEntry>,
+    times: Index<TimeEntry>,
+    aborted: TxnIndex,
+    newest: Newest,
+    since_index: u64,
+    encryption: Option<Encryption>,
+}
+
+/// The means to encrypt a segment.
+#[derive(Debug)]
+struct Encryption {
+    key: Arc<DataKey>,
+    nonces: Nonces,
+    /// Keeps the key from being removed as unused.
+    claim: Arc<()>,
+}
+
+impl Output {
+    /// Creates a segment at `base_offset`, with an index entry for each `interval` bytes. It is encrypted if there is a
+    /// master key.
+    pub(in super::super) fn create(
+        place: &Arc<Place>,
+        base_offset: Offset,
+        interval: u64,
+        master: Option<&Arc<str>>,
+    ) -> Result<Self, Error> {
+        let encryption = master.map(|master| {
+            let (key, claim) = place.claim_data_key(base_offset, master)?;
+            Ok::<_, Error>(Encryption { key, nonces: Nonces::random(), claim })
+        });
+        let encryption = encryption.transpose()?;
+        let log = path(place, base_offset, LOG, CLEANED);
+        let file = place.files.create(&log).map_err(Error::io(log.display()))?;
+        Ok(Self {
+            place: place.clone(),
+            base_offset,
+            interval,
+            file,
+            buffer: Vec::with_capacity(BUFFER),
+            written: 0,
+            offsets: Index::empty(),
+            times: Index::empty(),
+            aborted: TxnIndex::empty(),
+            newest: Newest { timestamp: NO_TIMESTAMP, offset: base_offset },
+            since_index: 0,
+            encryption,
+        })
+    }
+
+    fn path(&self, suffix: &str) -> PathBuf {
+        path(&self.place, self.base_offset, suffix, CLEANED)
+    }
+
+    fn relative(&self, offset: Offset) -> u32 {
+        u32::try_from((offset - self.base_offset).max(0)).unwrap_or(u32::MAX)
+    }
+
+    /// Appends a plain batch.
+    pub(in super::super) fn push(
+        &mut self,
+        header: &BatchHeader,
+        bytes: &[u8],
+    ) -> Result<(), Error> {
+        let (overhead, size_max) = match &self.encryption {
+            Some(_) => (OVERHEAD as u64, ENCRYPTED_SIZE_MAX),
+            None => (0, SIZE_MAX),
+        };
+        let size = bytes.len() as u64 + overhead;
+        if self.size() + size > size_max {
+            let log = self.path(LOG);
+            let text = format!("{}: compacted it would be larger than a segment", log.display());
+            return Err(Error::Corrupt(text));
+        }
+        if header.max_timestamp > self.newest.timestamp {
+            self.newest = Newest { timestamp: header.max_timestamp, offset: header.last_offset() };
+        }
+        if self.since_index > self.interval {
+            let position = u32::try_from(self.size()).unwrap_or(u32::MAX);
+            let entry = OffsetEntry { offset: self.relative(header.last_offset()), position };
+            self.offsets.push(&*self.place.files, || self.path(INDEX), entry)?;
+            self.index_newest()?;
+            self.since_index = 0;
+        }
+        self.since_index += size;
+        match &mut self.encryption {
+            Some(Encryption { key, nonces, .. }) => {
+                let records = bytes.get(BatchHeader::SIZE..).unwrap_or_default();
+                key.encrypt(header, records, nonces, &mut self.buffer);
+            }
+            None => self.buffer.extend_from_slice(bytes),
+        }
+        if self.buffer.len() >= BUFFER { self.write() } else { Ok(()) }
+    }
+
+    /// Adds the newest timestamp so far. The index ignores it if it has not changed.
+    fn index_newest(&self) -> io::Result<()> {
+        if self.newest.timestamp < 0 {
+            return Ok(());
+        }
+        let Newest { timestamp, offset } = self.newest;
+        let entry = TimeEntry { timestamp, offset: self.relative(offset) };
+        self.times.push(&*self.place.files, || self.path(TIME_INDEX), entry)
+    }
+
+    /// Adds an aborted transaction that still has records.
+    pub(in super::super) fn aborted(&self, entry: AbortedTxn) -> io::Result<()> {
+        self.aborted.append(&*self.place.files, &self.path(TXN_INDEX), entry)
+    }
+
+    /// The length of the records in bytes.
+    pub(super) fn size(&self) -> u64 {
+        self.written + self.buffer.len() as u64
+    }
+
+    fn write(&mut self) -> Result<(), Error> {
+        self.file
+            .write_at(&self.buffer, self.written)
+            .map_err(Error::io(self.path(LOG).display()))?;
+        self.written += self.buffer.len() as u64;
+        self.buffer.clear();
+        Ok(())
+    }
+
+    /// Writes and syncs everything. `modified` becomes the time of the file.
+    pub(in super::super) fn finish(&mut self, modified: Millis) -> Result<(), Error> {
+        self.write()?;
+        self.index_newest()?;
+        let files = &*self.place.files;
+        self.offsets.store(files, &self.path(INDEX))?;
+        self.times.store(files, &self.path(TIME_INDEX))?;
+        for suffix in [INDEX, TIME_INDEX] {
+            files.open(&self.path(suffix))?.fdatasync()?;
+        }
+        self.aborted.sync(files, || self.path(TXN_INDEX))?;
+        files.set_modified(&self.path(LOG), modified)?;
+        if !faults::is_planted("compacted-not-synced") {
+            self.file.fdatasync()?;
+        }
+        Ok(())
+    }
+
+    /// The finished segment, which will replace `segments`.
+    pub(in super::super) fn replace(self, segments: Vec<Arc<Segment>>) -> Replacement {
+        Replacement {
+            size: self.written,
+            newest: self.newest,
+            aborted: self.aborted.known().unwrap_or_default(),
+            is_repair: false,
+            place: self.place,
+            base_offset: self.base_offset,
+            segments,
+            _claim: self.encryption.map(|encryption| encryption.claim),
+        }
+    }
+
+    /// Removes the files.
+    pub(in super::super) fn discard(self) {
+        remove(&self.place, self.base_offset, CLEANED);
+    }
+}
+
+/// Removes the files of one stage. Files that cannot be removed are removed by the next compaction or the next start.
+fn remove(place: &Place, base_offset: Offset, stage: &str) {
+    for suffix in SUFFIXES {
+        let path = path(place, base_offset, suffix, stage);
+        if let Err(error) = remove_if_there(&*place.files, &path) {
+            tracing::warn!(path = %path.display(), %error, "unfinished work of the cleaner stays");
+        }
+    }
+}
+
+/// A finished segment, and the ones that it replaces.
+#[derive(Debug)]
+pub struct Replacement {
+    place: Arc<Place>,
+    base_offset: Offset,
+    size: u64,
+    newest: Newest,
+    /// Kept here, so that the first reader need not read all batches for it.
+    aborted: Arc<Vec<AbortedTxn>>,
+    /// Whether those are from a damaged segment, whose batches could not prove them.
+    is_repair: bool,
+    segments: Vec<Arc<Segment>>,
+    /// Keeps the data key until the segment is in its place.
+    _claim: Option<Arc<()>>,
+}
+
+impl Replacement {
+    /// The same for a damaged segment. Its index of aborted transactions may have been lost, or wrong behind the
+    /// damage, so the first reader looks at the new batches.
+    pub(in super::super) fn into_repair(self) -> Self {
+        Self { is_repair: true, ..self }
+    }
+
+    /// The segments that it replaces.
+    pub fn segments(&self) -> &[Arc<Segment>] {
+        &self.segments
+    }
+
+    /// Whether its files are in this directory.
+    pub(in super::super) fn is_in(&self, place: &Arc<Place>) -> bool {
+        Arc::ptr_eq(&self.place, place)
+    }
+
+    /// The length of its records in bytes.
+    pub const fn size(&self) -> u64 {
+        self.size
+    }
+
+    /// The new segment. Its files must have their final names.
+    pub(in super::super) fn segment(&self) -> Arc<Segment> {
+        let aborted = self.aborted.clone();
+        let segment =
+            Segment::cleaned(&self.place, self.base_offset, self.size, self.newest, aborted);
+        if self.is_repair {
+            segment.uncheck_aborted();
+        }
+        segment
+    }
+
+    /// Renames the files to `.swap`, which marks them as complete.
+    pub(in super::super) fn to_swap(&self) -> Result<(), Error> {
+        for suffix in SUFFIXES {
+            self.rename(suffix, CLEANED, SWAP)?;
+        }
+        Ok(())
+    }
+
+    /// Gives the files their final names. The old segments have other names by now.
+    pub(in super::super) fn to_segment(&self) -> Result<(), Error> {
+        for suffix in SUFFIXES.into_iter().rev() {
+            self.rename(suffix, SWAP, "")?;
+        }
+        Ok(())
+    }
+
+    fn rename(&self, suffix: &str, from: &str, to: &str) -> Result<(), Error> {
+        let path = |stage| path(&self.place, self.base_offset, suffix, stage);
+        match self.place.files.rename(&path(from), &path(to)) {
+            // Few segments have aborted transactions.
+            Err(error) if suffix == TXN_INDEX && error.kind() == io::ErrorKind::NotFound => Ok(()),
+            other => other.map_err(Error::io(path(from).display())),
+        }
+    }
+
+    /// Makes the names durable. Waits for the disk.
+    pub fn sync_names(&self) -> Result<(), Error> {
+        let dir = self.place.dir();
+        self.place.files.fsync_dir(&dir).map_err(Error::io(dir.display()))
+    }
+
+    /// Removes the files. Not to be called once they have become the segment.
+    pub fn discard(&self) {
+        [SWAP, CLEANED].into_iter().for_each(|stage| remove(&self.place, self.base_offset, stage));
+    }
+}

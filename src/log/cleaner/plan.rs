@@ -1,0 +1,124 @@
+//! Finds the part of a log that may be compacted, and decides whether it should be compacted now. Reads a few headers
+//! at most, and changes nothing.
+//!
+//! Kafka's names: `firstDirtyOffset` and `firstUncleanableDirtyOffset` in `LogCleanerManager.cleanableOffsets`, and
+//! `LogToClean.cleanableRatio`.
+
+use std::sync::Arc;
+
+use crate::segment::Segment;
+use crate::settings::LogSettings;
+use crate::view::PartitionView;
+use vltava_protocol::error::Error;
+use vltava_protocol::types::{Millis, Offset};
+
+/// The part of a log that may be compacted.
+#[derive(Clone, Copy, Debug, PartialEq)]
+pub struct Candidate {
+    /// The first offset that is not compacted.
+    pub first_dirty: Offset,
+    /// The first offset that may not be compacted yet. A segment begins there.
+    pub first_uncleanable: Offset,
+    /// Bytes of compacted segments.
+    pub clean_bytes: u64,
+    /// Bytes of segments that may be compacted.
+    pub cleanable_bytes: u64,
+    /// The time in ms since something should have been compacted (`max.compaction.lag.ms`).
+    pub overdue_ms: Millis,
+    /// Whether the checkpoint is wrong, and should be `first_dirty`.
+    pub reset: bool,
+}
+
+impl Candidate {
+    /// The cleanable share of all bytes that are clean or cleanable, from 0 to 1.
+    pub fn ratio(&self) -> f64 {
+        match self.clean_bytes + self.cleanable_bytes {
+            0 => 0.0,
+            total => self.cleanable_bytes as f64 / total as f64,
+        }
+    }
+
+    /// Whether the log should be compacted now.
+    pub fn is_due(&self, settings: &LogSettings) -> bool {
+        self.overdue_ms > 0 && self.cleanable_bytes > 0
+            || self.ratio() > settings.min_cleanable_dirty_ratio
+    }
+}
+
+/// The segments from the one with `from` up to `to`, where a segment begins.
+fn between(segments: &[Arc<Segment>], from: Offset, to: Offset) -> &[Arc<Segment>] {
+    let first = segments.partition_point(|segment| segment.base_offset() <= from).saturating_sub(1);
+    let end = segments.partition_point(|segment| segment.base_offset() < to).max(first);
+    &segments[first..end]
+}
+
+fn bytes(segments: &[Arc<Segment>], settings: &LogSettings) -> u64 {
+    segments.iter().map(|segment| settings.counted_size(segment)).sum()
+}
+
+/// The part that may be compacted of a log whose records below `checkpoint` are compacted: not the active segment, no
+/// records that are undecided, unsynced or too young.
+pub fn candidate(
+    view: &PartitionView,
+    settings: &LogSettings,
+    checkpoint: Option<Offset>,
+    now: Millis,
+) -> Result<Candidate, Error> {
+    let segments = view.segments();
+    let start = view.log_start_offset();
+    let known = checkpoint.unwrap_or(start);
+    // The log was truncated since the checkpoint was written, or its records were deleted.
+    let reset = known < start || known > view.log_end_offset();
+    let first_dirty = if reset { start } else { known };
+    let active = segments.last().map_or(first_dirty, |active| active.base_offset());
+    // Behind the last stable offset it is not decided which records count. And an old value may only be removed when
+    // the new one is synced: a power loss could take both. Closed segments are synced every few seconds.
+    let mut limit = view.last_stable_offset().min(view.recovery_point()).min(active);
+    let closed = match first_dirty > active {
+        true => &[],
+        false => between(&segments, first_dirty, active),
+    };
+    if settings.min_compaction_lag_ms > 0 {
+        for segment in closed {
+            if segment.newest_or_modified()? > now.saturating_sub(settings.min_compaction_lag_ms) {
+                limit = limit.min(segment.base_offset());
+                break;
+            }
+        }
+    }
+    let limit = limit.max(first_dirty);
+    let first_uncleanable = match limit > active {
+        true => active,
+        false => between(&segments, limit, active).first().map_or(active, |one| one.base_offset()),
+    };
+    let dirty = between(&segments, first_dirty.min(first_uncleanable), first_uncleanable);
+    let clean = segments.partition_point(|segment| segment.base_offset() < first_dirty);
+    Ok(Candidate {
+        first_dirty,
+        first_uncleanable,
+        clean_bytes: bytes(&segments[..clean], settings),
+        cleanable_bytes: match first_dirty < first_uncleanable {
+            true => bytes(dirty, settings),
+            false => 0,
+        },
+        overdue_ms: overdue(closed, settings, now)?,
+        reset,
+    })
+}
+
+/// The time since the oldest of the segments should have been compacted.
+fn overdue(
+    segments: &[Arc<Segment>],
+    settings: &LogSettings,
+    now: Millis,
+) -> Result<Millis, Error> {
+    let until = now.saturating_sub(settings.max_compaction_lag_ms.max(0));
+    let mut earliest = Millis::MAX;
+    // Most topics have no such limit, and then `until` is not above 0.
+    for segment in segments.iter().filter(|_| until > 0) {
+        let first = segment.locate(segment.base_offset(), segment.size())?;
+        let first = first.map(|first| first.header.max_timestamp).filter(|time| *time > 0);
+        earliest = earliest.min(first.unwrap_or(Millis::MAX));
+    }
+    Ok(if earliest < until { until - earliest } else { 0 })
+}

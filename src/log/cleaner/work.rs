@@ -1,0 +1,369 @@
+//! The compaction of one log: first the map of its dirty part, then one group of segments after the other.
+//!
+//! Everything is read through the view, so the writer continues meanwhile. Its new records are behind the bounds. If it
+//! deletes segments, the replacement for them is discarded.
+
+use std::collections::{HashMap, VecDeque};
+use std::sync::{Arc, OnceLock};
+
+use super::filter::{Kept, Rules, Verdict};
+use super::group::{self, Bounds};
+use super::offset_map::OffsetMap;
+use super::output::{Output, Replacement};
+use super::records::{control_type, each};
+use super::transactions::Transactions;
+use super::{Candidate, Pace, stopped};
+use crate::names::{self, CLEANED, INDEX, LOG, SWAP, TIME_INDEX};
+use crate::scan::Scanner;
+use crate::segment::{Place, Segment};
+use crate::settings::LogSettings;
+use crate::view::PartitionView;
+use vltava_protocol::error::Error;
+use vltava_protocol::types::{Millis, Offset};
+use vltava_protocol::wire::records::{Batch, BatchHeader};
+use vltava_runtime::faults;
+
+/// The last records of a producer.
+#[derive(Clone, Copy, Debug)]
+pub(in super::super) struct LastRecord {
+    /// The last offset of its last data batch, if that is known.
+    pub(in super::super) data_offset: Option<Offset>,
+    pub(in super::super) epoch: i16,
+}
+
+/// The details of the log that a compaction needs.
+#[derive(Debug)]
+pub struct Basis {
+    pub(in super::super) place: Arc<Place>,
+    pub(in super::super) view: Arc<PartitionView>,
+    pub(in super::super) settings: Arc<LogSettings>,
+    pub(in super::super) producers: HashMap<i64, LastRecord>,
+    /// See [`Basis::damaged_at`].
+    pub(in super::super) damaged_at: Arc<OnceLock<Offset>>,
+}
+
+impl Basis {
+    /// The first offset of the segment in which the compaction meets a damaged batch, as soon as it does.
+    pub fn damaged_at(&self) -> Arc<OnceLock<Offset>> {
+        self.damaged_at.clone()
+    }
+}
+
+/// The limits for the map of keys.
+#[derive(Clone, Copy, Debug)]
+pub struct Limits {
+    /// Memory in bytes.
+    pub map_bytes: u64,
+    /// The largest share of slots in use, from 0 to 1.
+    pub load_factor: f64,
+}
+
+/// Statistics of a compaction.
+#[derive(Clone, Copy, Debug, Default, PartialEq)]
+pub struct Stats {
+    /// Bytes read for the map of keys.
+    pub mapped_bytes: u64,
+    /// Bytes of old segments that were read to be compacted.
+    pub read_bytes: u64,
+    /// Bytes of new segments.
+    pub written_bytes: u64,
+    /// The number of old segments that were read to be compacted.
+    pub segments: usize,
+    /// The share of the map that was in use, from 0 to 1.
+    pub map_utilization: f64,
+}
+
+/// A compaction under way.
+pub struct Work {
+    basis: Basis,
+    first_uncleanable: Offset,
+    map: OffsetMap,
+    /// The segments that are still to be compacted, from the log's beginning.
+    groups: VecDeque<Vec<Arc<Segment>>>,
+    /// For the map, the transactions of the dirty part; then those of the whole log.
+    transactions: Transactions,
+    now: Millis,
+    stats: Stats,
+}
+
+impl Work {
+    /// Adds the dirty part of the log to the map, or as much of it as fits. Reads the disk.
+    pub fn begin(
+        basis: Basis,
+        candidate: &Candidate,
+        limits: Limits,
+        now: Millis,
+        pace: Pace<'_>,
+    ) -> Result<Self, Error> {
+        remove_leftovers(&basis.place)?;
+        let (from, end) = (candidate.first_dirty, candidate.first_uncleanable);
+        let keys_max = u64::try_from(end - from).unwrap_or(0);
+        let map = OffsetMap::new(keys_max, limits.map_bytes, limits.load_factor);
+        // With a lost index of aborted transactions, their records would replace committed ones.
+        let segments = basis.view.segments();
+        segments.iter().filter(|one| one.base_offset() < end).for_each(|one| one.suspect_no_file());
+        let transactions = Transactions::new(basis.view.aborted_transactions(from, end)?);
+        let mut work = Self {
+            basis,
+            first_uncleanable: end,
+            map,
+            groups: VecDeque::new(),
+            transactions,
+            now,
+            stats: Stats::default(),
+        };
+        work.build_map(from, pace)?;
+        work.stats.map_utilization = work.map.utilization();
+        work.plan_groups()?;
+        Ok(work)
+    }
+
+    /// All records below this offset are compacted when the work is done.
+    pub const fn end(&self) -> Offset {
+        self.map.latest() + 1
+    }
+
+    /// The statistics so far.
+    pub const fn stats(&self) -> Stats {
+        self.stats
+    }
+
+    fn build_map(&mut self, from: Offset, pace: Pace<'_>) -> Result<(), Error> {
+        let segments = self.basis.view.segments();
+        let first =
+            segments.partition_point(|segment| segment.base_offset() <= from).saturating_sub(1);
+        for (at, segment) in segments.iter().enumerate().skip(first) {
+            if segment.base_offset() >= self.first_uncleanable {
+                break;
+            }
+            let next = segments.get(at + 1).map_or(self.first_uncleanable, |one| one.base_offset());
+            if !self.map_segment(segment, from, pace)? {
+                return Ok(());
+            }
+            // The last offsets may be missing.
+            self.map.seen(next.min(self.first_uncleanable) - 1);
+        }
+        Ok(())
+    }
+
+    /// Adds the keys of one segment. False if the map is full.
+    fn map_segment(
+        &mut self,
+        segment: &Arc<Segment>,
+        from: Offset,
+        pace: Pace<'_>,
+    ) -> Result<bool, Error> {
+        let damaged_at = &self.basis.damaged_at;
+        let first = segment.locate(from, segment.size());
+        let first = first.map_err(|error| note_damage(damaged_at, segment, error))?;
+        let Some(first) = first else { return Ok(true) };
+        let (map, transactions) = (&mut self.map, &mut self.transactions);
+        let mut full = false;
+        let stats = &mut self.stats;
+        walk(segment, first.position, damaged_at, pace, |batch| {
+            let header = batch.header();
+            stats.mapped_bytes += batch.bytes().len() as u64;
+            if header.is_control() {
+                transactions.control(header, control_type(batch)?);
+            } else if !transactions.is_aborted(header)
+                || faults::is_planted("aborted-value-replaces")
+            {
+                each(batch, |record| {
+                    if let Some(key) = record.key.filter(|_| record.offset >= from) {
+                        full = !map.put(key, record.offset);
+                    }
+                    !full
+                })?;
+            }
+            if !full && header.last_offset() >= from {
+                map.seen(header.last_offset());
+            }
+            Ok(!full)
+        })?;
+        Ok(!full)
+    }
+
+    fn plan_groups(&mut self) -> Result<(), Error> {
+        let end = self.end();
+        let segments = self.basis.view.segments();
+        let count = segments.partition_point(|segment| segment.base_offset() < end);
+        let mut segments = segments.to_vec();
+        segments.truncate(count);
+        let settings = &self.basis.settings;
+        let bounds = Bounds {
+            segment_bytes: u64::from(settings.segment_bytes),
+            index_bytes: u64::from(settings.segment_index_bytes),
+            end: self.first_uncleanable,
+        };
+        let files = &self.basis.place.files;
+        let len = |segment: &Segment, suffix| files.len(&segment.path(suffix)).unwrap_or(0);
+        self.groups = group::group(&segments, bounds, |segment| {
+            (len(segment, INDEX), len(segment, TIME_INDEX))
+        });
+        let from = segments.first().map_or(end, |first| first.base_offset());
+        let until = self.first_uncleanable;
+        // From the log's beginning again, now with the clean part.
+        self.transactions = Transactions::new(self.basis.view.aborted_transactions(from, until)?);
+        Ok(())
+    }
+
+    /// Compacts the next group; none if all are done. Reads and writes the disk.
+    pub fn next(&mut self, pace: Pace<'_>) -> Result<Option<Replacement>, Error> {
+        let Some(segments) = self.groups.pop_front() else { return Ok(None) };
+        let (Some(first), Some(last)) = (segments.first(), segments.last()) else {
+            return Ok(None);
+        };
+        let interval = u64::from(self.basis.settings.index_interval_bytes);
+        let modified = self.basis.place.files.modified(&last.path(LOG))?;
+        let master = self.basis.place.master_for_copies(&self.basis.settings)?;
+        let mut output =
+            Output::create(&self.basis.place, first.base_offset(), interval, master.as_ref())?;
+        let cleaned =
+            segments.iter().try_for_each(|segment| self.clean_into(segment, &mut output, pace));
+        if let Err(error) = cleaned.and_then(|()| output.finish(modified)) {
+            output.discard();
+            return Err(error);
+        }
+        self.stats.segments += segments.len();
+        self.stats.written_bytes += output.size();
+        Ok(Some(output.replace(segments)))
+    }
+
+    fn clean_into(
+        &mut self,
+        segment: &Arc<Segment>,
+        output: &mut Output,
+        pace: Pace<'_>,
+    ) -> Result<(), Error> {
+        let Self { basis, map, transactions, stats, now, first_uncleanable, .. } = self;
+        let delete_retention_ms = basis.settings.delete_retention_ms;
+        let rules = Rules { map, now: *now, delete_retention_ms };
+        let mut written = 0;
+        let read = &mut stats.read_bytes;
+        walk(segment, 0, &basis.damaged_at, &mut |bytes| pace(bytes), |batch| {
+            let header = batch.header();
+            *read += batch.bytes().len() as u64;
+            let verdict = judge(basis, transactions, batch, *now, *first_uncleanable, output)?;
+            match rules.filter(batch, verdict)? {
+                Kept::Whole => {
+                    output.push(header, batch.bytes())?;
+                    written += batch.bytes().len() as u64;
+                }
+                Kept::Other(bytes) => {
+                    let header = BatchHeader::parse(&bytes)?.unwrap_or(*header);
+                    output.push(&header, &bytes)?;
+                    written += bytes.len() as u64;
+                }
+                Kept::Nothing => {}
+            }
+            Ok(true)
+        })?;
+        if pace(written) { Ok(()) } else { Err(stopped()) }
+    }
+}
+
+/// The decisions about a batch that do not depend on its records.
+fn judge(
+    basis: &Basis,
+    transactions: &mut Transactions,
+    batch: &Batch<'_>,
+    now: Millis,
+    first_uncleanable: Offset,
+    output: &Output,
+) -> Result<Verdict, Fault> {
+    let header = batch.header();
+    // If the producer's last data batch is not known, the marker of its present epoch is kept for it.
+    let is_last =
+        basis.producers.get(&header.producer_id).is_some_and(|last| match last.data_offset {
+            Some(offset) => header.last_offset() == offset,
+            None => header.is_control() && header.producer_epoch == last.epoch,
+        });
+    let keep_head =
+        header.has_producer_id() && is_last || header.next_offset() == first_uncleanable;
+    if !header.is_control() {
+        let discard = transactions.is_aborted(header);
+        return Ok(Verdict { discard, keep_head, idle_marker: false });
+    }
+    let control = transactions.control(header, control_type(batch)?);
+    if let Some(aborted) = control.aborted {
+        output.aborted(aborted).map_err(Error::from)?;
+    }
+    let expired = header.delete_horizon_ms().is_some_and(|horizon| horizon <= now);
+    Ok(Verdict { discard: control.discard && expired, keep_head, idle_marker: control.discard })
+}
+
+/// An error in a batch, or in its processing.
+enum Fault {
+    Records(vltava_protocol::wire::records::RecordsError),
+    Other(Error),
+}
+
+impl From<vltava_protocol::wire::records::RecordsError> for Fault {
+    fn from(error: vltava_protocol::wire::records::RecordsError) -> Self {
+        Self::Records(error)
+    }
+}
+
+impl From<Error> for Fault {
+    fn from(error: Error) -> Self {
+        Self::Other(error)
+    }
+}
+
+/// Notes the segment of an error that stands for a damaged batch.
+fn note_damage(damaged_at: &OnceLock<Offset>, segment: &Segment, error: Error) -> Error {
+    if matches!(error, Error::Corrupt(_)) {
+        // The first one counts.
+        let _ = damaged_at.set(segment.base_offset());
+    }
+    error
+}
+
+/// Calls `see` with the batches of a segment from `position` on, checked and in their plain form, until it returns
+/// false.
+fn walk(
+    segment: &Arc<Segment>,
+    position: u64,
+    damaged_at: &OnceLock<Offset>,
+    pace: Pace<'_>,
+    mut see: impl FnMut(&Batch<'_>) -> Result<bool, Fault>,
+) -> Result<(), Error> {
+    let file = segment.file()?;
+    let mut scanner = Scanner::batches(&*file, position, segment.size(), segment.base_offset());
+    let mut buffer = Vec::new();
+    let damaged = |error| note_damage(damaged_at, segment, error);
+    while let Some(found) =
+        scanner.next_header().map_err(|bad| damaged(segment.corrupt(scanner.position(), &bad)))?
+    {
+        if !pace(found.header.size_in_bytes() as u64) {
+            return Err(stopped());
+        }
+        let corrupt = |bad| segment.corrupt(found.position, &bad);
+        let batch = scanner.batch(&found).map_err(|bad| damaged(corrupt(bad)))?;
+        batch.check_crc().map_err(|error| damaged(corrupt(error.into())))?;
+        let batch = segment.place().plain(batch, &mut buffer)?;
+        match see(&batch) {
+            Ok(true) => {}
+            Ok(false) => break,
+            Err(Fault::Records(error)) => return Err(corrupt(error.into())),
+            Err(Fault::Other(error)) => return Err(error),
+        }
+    }
+    Ok(())
+}
+
+/// Removes the files of an interrupted compaction. No other one runs for this log, and a new start must not take the
+/// files for complete ones.
+pub(in super::super) fn remove_leftovers(place: &Place) -> Result<(), Error> {
+    let dir = place.dir();
+    for entry in place.files.list(&dir).map_err(Error::io(dir.display()))? {
+        let stage = [CLEANED, SWAP].into_iter().find_map(|stage| entry.name.strip_suffix(stage));
+        let is_ours = |name: &str| {
+            names::SEGMENT_SUFFIXES.iter().any(|suffix| names::offset(name, suffix).is_some())
+        };
+        if stage.is_some_and(is_ours) {
+            place.files.remove(&dir.join(&entry.name)).map_err(Error::io(&entry.name))?;
+        }
+    }
+    Ok(())
+}

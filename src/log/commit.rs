@@ -1,0 +1,170 @@
+//! The end of an append, a leader's or a follower's: one `pwritev`; then indexes and producers; then the end that
+//! readers see. The batches were checked before, and their leader epochs are known.
+//!
+//! A full disk leaves no trace. If the process dies within the write, a torn batch is left behind the published end.
+//! The next start cuts it off; no client has an answer for it.
+
+use std::io;
+
+use crate::Log;
+use crate::files::File;
+use crate::reserve::Reserve;
+use crate::segment::Newest;
+use crate::txn_index::AbortedTxn;
+use vltava_protocol::error::{Error, is_disk_full, is_shortage};
+use vltava_protocol::types::Millis;
+
+impl Log {
+    /// Writes the buffer, and only then lets anyone see it.
+    pub(super) fn commit_buffer(&mut self, now: Millis) -> Result<(), Error> {
+        if self.buffer.batches.is_empty() {
+            return Ok(());
+        }
+        debug_assert_eq!(
+            self.buffer.slices().iter().map(|slice| slice.len() as u64).sum::<u64>(),
+            self.buffer.bytes,
+            "the slices are the batches"
+        );
+        debug_assert!(
+            self.buffer.next_offset > self.log_end_offset(),
+            "a buffer that is written moves the end"
+        );
+        let position = match self.write_records(now) {
+            Ok(position) => position,
+            Err(error) => {
+                // No client learns of these batches, and their sequence numbers may be sent again.
+                self.producers.drop_staged();
+                return Err(error);
+            }
+        };
+        // If the indexes or the aborted transactions cannot be written now, memory and disk no longer agree.
+        let published = self.publish_batches(position);
+        if published.is_err() {
+            self.fail();
+        }
+        if self.unflushed == 0 {
+            self.last_flush = now;
+        }
+        let records = self.buffer.next_offset - self.log_end_offset();
+        self.unflushed += records;
+        published?;
+        // Last: a reader that sees this end finds the bytes, the indexes and the producers' state below it.
+        self.publish_end(self.buffer.next_offset);
+        Ok(())
+    }
+
+    /// Writes the buffer behind the records of the active segment, and gives its position there. Two errors have a
+    /// remedy, which is tried once each: a full disk gets the reserved room of all logs back, and a file that has
+    /// reached a limit on file sizes is followed by another segment.
+    fn write_records(&mut self, now: Millis) -> Result<u64, Error> {
+        let (mut may_release, mut may_roll) = (true, true);
+        loop {
+            let position = self.active.segment.size();
+            let Err(error) = self.write_at(position)? else { return Ok(position) };
+            if is_disk_full(&error) && std::mem::take(&mut may_release) {
+                if self.place.release_reserves() {
+                    continue;
+                }
+            } else if is_too_large(&error) && position > 0 && std::mem::take(&mut may_roll) {
+                self.begin_next_segment(self.log_end_offset(), now)?;
+                // The next segment gets a data key of its own, and the producers repeat the batches.
+                if !self.buffer.is_encrypted() {
+                    continue;
+                }
+            }
+            return Err(self.append_error(error));
+        }
+    }
+
+    fn append_error(&self, error: io::Error) -> Error {
+        Error::io(format_args!("appending to {}", self.topic_partition))(error)
+    }
+
+    /// One attempt to write the buffer. The inner error is one that leaves the file as it was before.
+    fn write_at(&mut self, position: u64) -> Result<io::Result<()>, Error> {
+        let file = match self.active.segment.file() {
+            Err(error) if is_shortage(&error) => return Ok(Err(error)),
+            Err(error) => {
+                self.fail();
+                return Err(self.append_error(error));
+            }
+            Ok(file) => file,
+        };
+        self.reserve(&*file);
+        let written = {
+            // Another log may give the reserved room back, but not during a write.
+            let _writing = self.active.reserve.as_ref().map(Reserve::lock);
+            file.pwritev(&mut self.buffer.slices(), position)
+        };
+        let Err(error) = written else {
+            self.active.segment.note_written();
+            return Ok(Ok(()));
+        };
+        // The file is as before once the half that was written is cut off. After any other error, or if the cut fails
+        // as well, its content is unknown.
+        let restored = file.truncate(position);
+        if restored.is_ok() && (is_disk_full(&error) || is_too_large(&error)) {
+            return Ok(Err(error));
+        }
+        self.fail();
+        Err(self.append_error(error))
+    }
+
+    /// Reserves the rest of the active segment if the topic asks for it (`preallocate`), once for each segment.
+    ///
+    /// Without that setting nothing is reserved. It would not pay: on ext4, appends and syncs of 1 and 16 KiB take the
+    /// same time with and without reserved room, because the file system allocates when it writes back. And the room
+    /// would be missing elsewhere: a disk would be full with a third of it unused.
+    fn reserve(&mut self, file: &dyn File) {
+        if !self.settings.preallocate || self.active.reserve.is_some() {
+            return;
+        }
+        let (size, up_to) = (self.active.segment.size(), u64::from(self.settings.segment_bytes));
+        // If there is no room, the write works without it or reports that. The truncation is necessary because ext4
+        // keeps the part that it had room for.
+        let is_reserved = size < up_to
+            && (file.allocate(size, up_to - size).is_ok() || file.truncate(size).is_err());
+        let segment = is_reserved.then(|| self.active.segment.clone());
+        self.active.reserve = Some(self.place.add_reserve(segment));
+    }
+
+    /// Enters the written batches into indexes and producers.
+    fn publish_batches(&mut self, mut position: u64) -> Result<(), Error> {
+        let batches = std::mem::take(&mut self.buffer.batches);
+        let segment = self.active.segment.clone();
+        let interval = u64::from(self.settings.index_interval_bytes);
+        for header in &batches {
+            if header.max_timestamp > self.active.newest.timestamp {
+                self.active.newest =
+                    Newest { timestamp: header.max_timestamp, offset: header.last_offset() };
+            }
+            self.active.first_timestamp.get_or_insert(header.max_timestamp);
+            if self.active.since_index > interval {
+                segment.index(header.last_offset(), position, self.active.newest)?;
+                self.active.since_index = 0;
+            }
+            let size = header.size_in_bytes() as u64;
+            self.active.since_index += size;
+            position += size;
+        }
+        self.buffer.batches = batches;
+        segment.set_newest(self.active.newest);
+        // The producers come behind the indexes: `keep` gives the last stable offset after each end, which goes into
+        // the entry.
+        let completed = self.producers.keep();
+        for aborted in completed.iter().filter_map(|(txn, stable)| AbortedTxn::of(txn, *stable)) {
+            segment.append_aborted(aborted)?;
+            // The file may be a new one.
+            self.unsynced.names_changed();
+        }
+        // Behind the entries: a reader that compares them with the batches must find one for each marker.
+        segment.set_size(position);
+        self.publish_unstable();
+        Ok(())
+    }
+}
+
+/// Whether the file has reached the limit of the process (`ulimit -f`) or of the file system.
+fn is_too_large(error: &io::Error) -> bool {
+    error.kind() == io::ErrorKind::FileTooLarge
+}

@@ -1,0 +1,210 @@
+//! Reads the bytes of a segment's copy in remote storage: its indexes and its batches. No input or output.
+//!
+//! The bytes come from a store that others can write to, so nothing in them is trusted. A batch is sound if its crc
+//! matches and its offsets, which the crc does not cover, fit between those of its neighbours.
+
+use std::ops::Range;
+
+use crate::encryption::is_encrypted;
+use crate::index::{IndexEntry, OffsetEntry, TimeEntry};
+use crate::lookup::{TimedOffset, first_record};
+use crate::reference::is_reference;
+use crate::txn_index::{self, AbortedTxn};
+use vltava_protocol::error::Error;
+use vltava_protocol::types::{Millis, Offset};
+use vltava_protocol::wire::records::{Batch, BatchHeader, PartialRecord, split};
+
+/// The last entry of an offset index whose batch ends before the relative `offset`. The batch at its position must be
+/// compared with it: an index has no checksum.
+pub fn entry_before(index: &[u8], offset: u32) -> Option<OffsetEntry> {
+    let entry = |at: usize| OffsetEntry::decode(&index[at * OffsetEntry::SIZE..]);
+    let (mut low, mut high, mut found) = (0, index.len() / OffsetEntry::SIZE, None);
+    while low < high {
+        let middle = low.midpoint(high);
+        match entry(middle).filter(|entry| entry.offset < offset) {
+            Some(before) => (low, found) = (middle + 1, Some(before)),
+            None => high = middle,
+        }
+    }
+    found
+}
+
+/// A relative offset before which all records are older than `timestamp`, by a time index.
+pub fn offset_before_time(index: &[u8], timestamp: Millis) -> u32 {
+    let mut last: Option<TimeEntry> = None;
+    for entry in index.chunks_exact(TimeEntry::SIZE).map_while(TimeEntry::decode) {
+        if last.is_some_and(|last| !entry.follows(last)) {
+            // Either of the two may be the damaged one.
+            return 0;
+        }
+        if entry.timestamp >= timestamp {
+            break;
+        }
+        last = Some(entry);
+    }
+    last.map_or(0, |last| last.offset)
+}
+
+/// The entries of a transaction index, for a segment with these offsets. Error: `Corrupt`. No entry may be left out,
+/// or consumers would get aborted records.
+pub fn aborted_in_index(index: &[u8], offsets: Range<Offset>) -> Result<Vec<AbortedTxn>, Error> {
+    let entries = txn_index::parse(index);
+    let fits = |entry: &AbortedTxn| {
+        offsets.contains(&entry.last_offset)
+            && (0..=entry.last_offset).contains(&entry.first_offset)
+            && entry.last_stable_offset <= entry.last_offset + 1
+    };
+    match entries.len() * txn_index::SIZE == index.len() && entries.iter().all(fits) {
+        true => Ok(entries),
+        false => Err(Error::Corrupt("its index of aborted transactions is damaged".to_owned())),
+    }
+}
+
+/// The sound batches at the beginning of some bytes.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub struct Checked {
+    /// Their length in bytes.
+    pub len: usize,
+    /// The damage behind them, if that has ended the check.
+    pub damage: Option<String>,
+}
+
+/// Checks the whole batches in `bytes`, which must lie within `offsets`. `is_end` says whether the segment ends with
+/// the bytes.
+///
+/// A batch that does not continue the one before it counts only when the next header or the segment's end confirms its
+/// offsets. So `bytes` should have one header more than the wanted batches.
+pub fn check_batches(bytes: &[u8], offsets: Range<Offset>, is_end: bool) -> Checked {
+    let (mut len, mut position, mut next) = (0, 0, offsets.start);
+    let damage = loop {
+        let rest = &bytes[position..];
+        let header = match BatchHeader::parse(rest) {
+            Ok(Some(header)) => header,
+            Ok(None) if is_end && !rest.is_empty() => break Some("a header is cut short".into()),
+            Ok(None) => {
+                len = if is_end { position } else { len };
+                break None;
+            }
+            Err(error) => {
+                len = position;
+                break Some(error.to_string());
+            }
+        };
+        let (base, delta) = (header.base_offset, Offset::from(header.last_offset_delta));
+        if base < next {
+            break Some(format!("the batch at offset {base} is out of order"));
+        }
+        len = position;
+        if delta < 0 || base.saturating_add(delta) >= offsets.end {
+            break Some(format!("the batch at offset {base} ends behind the segment"));
+        }
+        let Ok(Some(batch)) = Batch::parse(rest) else {
+            break is_end.then(|| format!("the batch at offset {base} is cut short"));
+        };
+        if let Err(error) = batch.check_crc() {
+            break Some(format!("the batch at offset {base}: {error}"));
+        }
+        if is_encrypted(&header) {
+            break Some(format!("the batch at offset {base} is encrypted with a node's key"));
+        }
+        if is_reference(&header) {
+            break Some(format!("the batch at offset {base} is a reference to a shared object"));
+        }
+        position += header.size_in_bytes();
+        if base == next {
+            len = position;
+        }
+        next = header.next_offset();
+    };
+    Checked { len, damage }
+}
+
+/// The first record from `from` on that is not older than `timestamp`, in sound batches.
+pub fn first_since_in(
+    batches: &[u8],
+    timestamp: Millis,
+    from: Offset,
+) -> Result<Option<TimedOffset>, Error> {
+    let wanted = |record: &PartialRecord| record.timestamp >= timestamp && record.offset >= from;
+    for batch in split(batches).flatten() {
+        if batch.header().max_timestamp >= timestamp
+            && let Some(PartialRecord { timestamp, offset, .. }) = first_record(&batch, wanted)?
+        {
+            let leader_epoch = batch.header().partition_leader_epoch;
+            return Ok(Some(TimedOffset { timestamp, offset, leader_epoch }));
+        }
+    }
+    Ok(None)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use vltava_protocol::wire::records::BatchBuilder;
+
+    /// Batches of two records at these offsets, and the size of one.
+    fn pairs(bases: &[Offset]) -> (Vec<u8>, usize) {
+        let pair = |base: &Offset| {
+            let mut batch = BatchBuilder::new().base_offset(*base);
+            (0..2).for_each(|at| batch.append(1_000 + base + at, None, Some(b"value")));
+            batch.build().to_vec()
+        };
+        (bases.iter().flat_map(pair).collect(), pair(&0).len())
+    }
+
+    #[test]
+    fn no_flipped_bit_but_that_of_an_epoch_passes_the_check() {
+        let (bytes, size) = pairs(&[10, 12, 14]);
+        assert_eq!(check_batches(&bytes, 10..16, true), Checked { len: 3 * size, damage: None });
+        for bit in 0..bytes.len() * 8 {
+            let mut damaged = bytes.clone();
+            damaged[bit / 8] ^= 1 << (bit % 8);
+            let checked = check_batches(&damaged, 10..16, true);
+            if !(12..16).contains(&(bit / 8 % size)) {
+                assert_eq!(checked.len, bit / 8 / size * size, "bit {bit}");
+                assert!(checked.damage.is_some(), "bit {bit}");
+            }
+        }
+    }
+
+    #[test]
+    fn a_batch_behind_a_gap_waits_for_the_next_header() {
+        let (bytes, size) = pairs(&[10, 20, 22]);
+        let sound = |len| check_batches(&bytes[..len], 10..30, false);
+        assert_eq!(sound(2 * size), Checked { len: size, damage: None });
+        assert_eq!(sound(2 * size + BatchHeader::SIZE).len, 2 * size);
+        assert_eq!(check_batches(&bytes[..2 * size], 10..30, true).len, 2 * size);
+    }
+
+    #[test]
+    fn indexes_lead_to_a_place_before_the_wanted_one() {
+        let mut offsets = Vec::new();
+        (1..4).for_each(|n| OffsetEntry { offset: n * 10, position: n * 100 }.encode(&mut offsets));
+        // Padding, and a torn entry.
+        offsets.extend([0; 43]);
+        let position = |offset| entry_before(&offsets, offset).map(|entry| entry.position);
+        assert_eq!([10, 11, 30, 99].map(position), [None, Some(100), Some(200), Some(300)]);
+        let mut times = Vec::new();
+        for (timestamp, offset) in [(5, 10), (9, 20), (7, 30)] {
+            TimeEntry { timestamp, offset }.encode(&mut times);
+        }
+        assert_eq!([5, 6, 9, 10].map(|time| offset_before_time(&times, time)), [0, 10, 10, 0]);
+    }
+
+    #[test]
+    fn a_damaged_index_of_transactions_is_an_error() {
+        let entry =
+            AbortedTxn { producer_id: 1, first_offset: 3, last_offset: 12, last_stable_offset: 13 };
+        let index = txn_index::encode(&[entry]);
+        assert_eq!(aborted_in_index(&index, 10..20).unwrap(), [entry]);
+        assert!(aborted_in_index(&index, 13..20).is_err());
+        assert!(aborted_in_index(&index[..33], 10..20).is_err());
+    }
+
+    #[test]
+    fn a_time_is_found_within_a_batch() {
+        let (bytes, _) = pairs(&[10, 12]);
+        let offset = |time, from| first_since_in(&bytes, time, from).unwrap().map(|at| at.offset);
+        assert_eq!([offset(1_011, 0), offset(0, 13), offset(1_014, 0)], [Some(11), Some(13), None]);
+    }
+}

@@ -1,0 +1,455 @@
+//! `encryption-keys`: the data keys of a partition's encrypted segments, wrapped by master keys.
+//!
+//! ```text
+//! 1 5be90a13 4711 9f3a01c2 CKr…Zw== orders-2026
+//! │ │        │    │        │        ╰ master key
+//! │ │        │    │        ╰ wrapped key
+//! │ │        │    ╰ id
+//! │ │        ╰ first offset of the segment
+//! │ ╰ crc of what follows
+//! ╰ format
+//! ```
+//!
+//! Each encrypted batch names the id of its key. A segment has one key, or none if it is plain. So a topic's setting
+//! may change at any time: the next append begins a new segment. Each line stands alone, and a damaged one concerns its
+//! own segment only.
+//!
+//! The writer appends a line before the first batch that needs it, and the next flush syncs it with the records. If a
+//! power loss takes the line, recovery takes the batches too, because nobody was promised them. All other changes write
+//! a new file, which is durable before it replaces the old one; that happens on threads that may wait for the disk.
+//!
+//! A log without encrypted batches has no such file, and pays one atomic load for each read.
+
+mod upkeep;
+
+use std::collections::HashMap;
+use std::fmt::Write;
+use std::io;
+use std::path::{Path, PathBuf};
+use std::sync::atomic::{AtomicBool, Ordering};
+use std::sync::{Arc, Weak};
+
+use base64::Engine;
+use base64::prelude::BASE64_STANDARD;
+use parking_lot::{MappedMutexGuard, Mutex, MutexGuard};
+
+pub use upkeep::KeysTask;
+
+use crate::encryption::{DataKey, MasterKeys, is_encrypted, key_id};
+use crate::files::disk::Disk;
+use crate::files::{Durability, page_cache, write_new};
+use crate::names::{self, Directory};
+use crate::scan::{Bad, Scanner};
+use crate::segment::{Place, Segment};
+use vltava_protocol::error::{ApiError, Error, ErrorCode};
+use vltava_protocol::random;
+use vltava_protocol::types::{Offset, TopicPartition};
+use vltava_protocol::wire::records::{Batch, BatchHeader, checksum, split};
+
+/// The beginning of a line in the only format.
+const FORMAT: &str = "1 ";
+/// Unwrapped keys that are kept for readers. Beyond that all are unwrapped again.
+const OPEN_MAX: usize = 64;
+
+/// A wrapped data key.
+#[derive(Clone, Debug)]
+struct Line {
+    base_offset: Offset,
+    id: u32,
+    wrapped: Vec<u8>,
+    master: Arc<str>,
+    /// The compaction that writes with the key. Until it has ended, no segment of the log names the key.
+    claim: Weak<()>,
+}
+
+impl Line {
+    fn parse(text: &str) -> Option<Self> {
+        let (crc, rest) = text.strip_prefix(FORMAT)?.split_once(' ')?;
+        // A power loss may leave any part of a line.
+        if u32::from_str_radix(crc, 16).ok()? != checksum(rest.as_bytes()) {
+            return None;
+        }
+        let mut words = rest.splitn(4, ' ');
+        let mut word = || words.next();
+        let base_offset = word()?.parse().ok()?;
+        let id = u32::from_str_radix(word()?, 16).ok()?;
+        let wrapped = BASE64_STANDARD.decode(word()?).ok()?;
+        let master = Arc::from(word()?);
+        Some(Self { base_offset, id, wrapped, master, claim: Weak::new() })
+    }
+
+    fn write(&self, text: &mut String) {
+        let (id, wrapped) = (self.id, BASE64_STANDARD.encode(&self.wrapped));
+        let rest = format!("{} {id:08x} {wrapped} {}", self.base_offset, self.master);
+        writeln!(text, "{FORMAT}{:08x} {rest}", checksum(rest.as_bytes()))
+            .expect("a string takes everything");
+    }
+}
+
+/// The content of the file.
+#[derive(Debug, Default)]
+struct Table {
+    lines: Vec<Line>,
+    /// Lines of another format, or damaged ones. They are kept byte for byte: their keys exist nowhere else, and a
+    /// flipped bit can be found again.
+    others: Vec<Vec<u8>>,
+    /// The length of the file, and whether its last line is whole.
+    len: u64,
+    is_whole: bool,
+    /// Counts changes of the lines.
+    changes: u64,
+    /// Keys that are unwrapped.
+    open: HashMap<u32, Arc<DataKey>>,
+}
+
+impl Table {
+    fn parse(bytes: &[u8]) -> Self {
+        let mut table =
+            Self { len: bytes.len() as u64, is_whole: bytes.ends_with(b"\n"), ..Self::default() };
+        for line in bytes.split(|byte| *byte == b'\n').filter(|line| !line.is_empty()) {
+            match std::str::from_utf8(line).ok().and_then(Line::parse) {
+                Some(line) => table.lines.push(line),
+                None => table.others.push(line.to_owned()),
+            }
+        }
+        table
+    }
+
+    fn bytes(&self) -> Vec<u8> {
+        let mut text = String::new();
+        self.lines.iter().for_each(|line| line.write(&mut text));
+        let others = self.others.iter().flat_map(|line| line.iter().chain(b"\n"));
+        others.copied().chain(text.bytes()).collect()
+    }
+
+    fn find(&self, id: u32) -> Option<&Line> {
+        self.lines.iter().find(|line| line.id == id)
+    }
+
+    /// An id that no key has.
+    fn unused_id(&self) -> u32 {
+        loop {
+            let [a, b, c, d, ..] = random::entropy();
+            let id = u32::from_be_bytes([a, b, c, d]);
+            if self.find(id).is_none() {
+                return id;
+            }
+        }
+    }
+}
+
+/// The log's latest encryption, as the file records it.
+#[derive(Debug)]
+pub(crate) struct LastKeys {
+    /// The master key of the newest data key.
+    pub(crate) master: Option<Arc<str>>,
+    /// The first offset of the last segment with a key.
+    pub(crate) base_offset: Option<Offset>,
+    /// Whether there are lines that cannot be read.
+    pub(crate) has_damaged: bool,
+}
+
+/// The data keys of one log.
+#[derive(Debug)]
+pub(crate) struct DataKeys {
+    masters: MasterKeys,
+    partition: String,
+    /// Whether the log may have encrypted batches.
+    in_use: AtomicBool,
+    /// None until the file is needed. Boxed, because most logs never need it.
+    table: Mutex<Option<Box<Table>>>,
+    /// Held while the file is written anew.
+    storing: Mutex<()>,
+}
+
+impl DataKeys {
+    pub(crate) fn new(masters: MasterKeys, partition: &TopicPartition) -> Self {
+        Self {
+            masters,
+            partition: names::partition(partition),
+            in_use: AtomicBool::new(false),
+            table: Mutex::default(),
+            storing: Mutex::default(),
+        }
+    }
+
+    /// Whether the log may have encrypted batches.
+    pub(crate) fn in_use(&self) -> bool {
+        self.in_use.load(Ordering::Acquire)
+    }
+
+    /// An encrypted batch, or the file, was found.
+    pub(crate) fn found(&self) {
+        self.in_use.store(true, Ordering::Release);
+    }
+
+    /// Whether the master keys are as they were when `key` was unwrapped.
+    pub(crate) fn is_current(&self, key: &DataKey) -> bool {
+        key.is_current(&self.masters)
+    }
+
+    /// The text that binds a wrapped key to its place: copied to another partition, it cannot be unwrapped.
+    fn context(&self, base_offset: Offset, id: u32) -> String {
+        format!("{} {base_offset} {id:08x}", self.partition)
+    }
+}
+
+impl Place {
+    fn keys_path(&self) -> PathBuf {
+        self.dir().join(names::ENCRYPTION_KEYS)
+    }
+
+    fn table(&self) -> Result<MappedMutexGuard<'_, Table>, Error> {
+        // The writer holds the lock while it adds a key to the file.
+        let mut table = match self.data_keys.table.try_lock() {
+            Some(table) => table,
+            None => page_cache::may_wait().map(|()| self.data_keys.table.lock())?,
+        };
+        if table.is_none() {
+            let path = self.keys_path();
+            let read = match self.files.read(&path) {
+                Ok(bytes) => Table::parse(&bytes),
+                Err(error) if error.kind() == io::ErrorKind::NotFound => Table::default(),
+                Err(error) => return Err(Error::io(path.display())(error)),
+            };
+            *table = Some(Box::new(read));
+        }
+        Ok(MutexGuard::map(table, |table| &mut **table.get_or_insert_default()))
+    }
+
+    /// None for a log without encrypted batches, which pays one atomic load.
+    pub(crate) fn last_keys(&self) -> Result<Option<LastKeys>, Error> {
+        if !self.data_keys.in_use() {
+            return Ok(None);
+        }
+        let table = self.table()?;
+        Ok(Some(LastKeys {
+            master: table.lines.last().map(|line| line.master.clone()),
+            base_offset: table.lines.iter().map(|line| line.base_offset).max(),
+            has_damaged: !table.others.is_empty(),
+        }))
+    }
+
+    /// Whether the file has a key of this id.
+    pub(crate) fn has_data_key(&self, id: u32) -> Result<bool, Error> {
+        Ok(self.table()?.find(id).is_some())
+    }
+
+    /// The data key `id`. Errors: `Io`; `Corrupt` if it is missing, or its master key is.
+    pub(crate) fn data_key(&self, id: u32) -> Result<Arc<DataKey>, Error> {
+        let keys = &self.data_keys;
+        let mut table = self.table()?;
+        if let Some(open) = table.open.get(&id).filter(|open| keys.is_current(open)) {
+            return Ok(open.clone());
+        }
+        // A key whose master key was destroyed must not stay in memory either.
+        table.open.retain(|_, open| keys.is_current(open));
+        let unreadable = |why: &str| {
+            let partition = &keys.partition;
+            Error::Corrupt(format!(
+                "records of {partition} are encrypted and cannot be read: {why}"
+            ))
+        };
+        let path = self.keys_path();
+        let line = table.find(id).ok_or_else(|| {
+            unreadable(&format!("there is no data key {id:08x} in {}", path.display()))
+        })?;
+        let context = keys.context(line.base_offset, id);
+        let opened = DataKey::open(&keys.masters, &line.master, id, &context, &line.wrapped);
+        let opened = Arc::new(opened.map_err(|why| unreadable(&why))?);
+        if table.open.len() >= OPEN_MAX {
+            table.open.clear();
+        }
+        table.open.insert(id, opened.clone());
+        Ok(opened)
+    }
+
+    /// Makes a data key for the segment at `base_offset`. The caller has the file synced with the records.
+    pub(crate) fn add_data_key(
+        &self,
+        base_offset: Offset,
+        master: &Arc<str>,
+    ) -> Result<Arc<DataKey>, Error> {
+        let mut table = self.table()?;
+        let (key, line) = self.new_line(&table, base_offset, master, Weak::new())?;
+        let mut text = String::from(if table.is_whole || table.len == 0 { "" } else { "\n" });
+        line.write(&mut text);
+        let path = self.keys_path();
+        let file = match self.files.open(&path) {
+            Err(error) if error.kind() == io::ErrorKind::NotFound => self.files.create(&path),
+            opened => opened,
+        };
+        let written = file.and_then(|file| {
+            let written = file.write_at(text.as_bytes(), table.len);
+            if written.is_err() {
+                // The next line is written there. If the rest of this one stays, it is skipped as damaged.
+                let _ = file.truncate(table.len);
+            }
+            written
+        });
+        written.map_err(Error::io(path.display()))?;
+        table.len += text.len() as u64;
+        table.is_whole = true;
+        Ok(self.add(&mut table, key, line))
+    }
+
+    /// Makes a data key for a compacted segment, and makes it durable. The caller keeps the second value until the
+    /// segment has replaced others, or is given up. Waits for the disk.
+    pub(crate) fn claim_data_key(
+        &self,
+        base_offset: Offset,
+        master: &Arc<str>,
+    ) -> Result<(Arc<DataKey>, Arc<()>), Error> {
+        let claim = Arc::new(());
+        let key = {
+            let mut table = self.table()?;
+            let (key, line) = self.new_line(&table, base_offset, master, Arc::downgrade(&claim))?;
+            self.add(&mut table, key, line)
+        };
+        self.store_keys()?;
+        Ok((key, claim))
+    }
+
+    fn new_line(
+        &self,
+        table: &Table,
+        base_offset: Offset,
+        master: &Arc<str>,
+        claim: Weak<()>,
+    ) -> Result<(DataKey, Line), Error> {
+        let (keys, id) = (&self.data_keys, table.unused_id());
+        let context = keys.context(base_offset, id);
+        let made = DataKey::create(&keys.masters, master, id, &context);
+        let (key, wrapped) = made.map_err(|why| {
+            let text = format!("{} is to be encrypted, and {why}", keys.partition);
+            Error::from(ApiError::new(ErrorCode::KafkaStorageError, text))
+        })?;
+        Ok((key, Line { base_offset, id, wrapped, master: master.clone(), claim }))
+    }
+
+    fn add(&self, table: &mut Table, key: DataKey, line: Line) -> Arc<DataKey> {
+        let key = Arc::new(key);
+        table.open.insert(line.id, key.clone());
+        table.lines.push(line);
+        table.changes += 1;
+        // Before the first batch: a reader that finds one knows that it may be encrypted.
+        self.data_keys.found();
+        key
+    }
+
+    /// Writes the file anew, and makes it durable. The writer may add keys meanwhile. Waits for the disk.
+    pub(crate) fn store_keys(&self) -> Result<(), Error> {
+        let _storing = self.data_keys.storing.lock();
+        loop {
+            let (bytes, changes) = {
+                let table = self.table()?;
+                (table.bytes(), table.changes)
+            };
+            let path = self.keys_path();
+            let new = path.with_extension("tmp");
+            let failed = |error| Error::io(path.display())(error);
+            write_new(&*self.files, &new, &bytes, Durability::Content).map_err(failed)?;
+            let mut table = self.table()?;
+            if table.changes == changes {
+                self.files.rename(&new, &path).map_err(failed)?;
+                (table.len, table.is_whole) = (bytes.len() as u64, true);
+                drop(table);
+                return self.files.fsync_dir(&self.dir()).map_err(failed);
+            }
+        }
+    }
+
+    /// Appends the plain form of stored batches to `out`. After an error, the batches before the unreadable one are in
+    /// `out`.
+    pub(crate) fn decrypt(&self, stored: &[u8], out: &mut Vec<u8>) -> Result<(), Error> {
+        let mut key: Option<Arc<DataKey>> = None;
+        for batch in split(stored) {
+            let batch = batch.map_err(|error| Error::Corrupt(error.to_string()))?;
+            if !is_encrypted(batch.header()) {
+                out.extend_from_slice(batch.bytes());
+                continue;
+            }
+            let id = key_id(batch.bytes()).unwrap_or_default();
+            let key = match &mut key {
+                Some(key) if key.id() == id => key,
+                other => other.insert(self.data_key(id)?),
+            };
+            if !key.decrypt(&batch, out) {
+                return Err(self.forged(batch.header()));
+            }
+        }
+        Ok(())
+    }
+
+    fn forged(&self, header: &BatchHeader) -> Error {
+        Error::Corrupt(format!(
+            "{}: the encrypted batch at offset {} was changed since it was written, and is not served",
+            self.dir().display(),
+            header.base_offset
+        ))
+    }
+
+    /// The plain form of a batch. `buffer` gets it if the stored one is encrypted.
+    pub(crate) fn plain<'b>(
+        &self,
+        stored: Batch<'b>,
+        buffer: &'b mut Vec<u8>,
+    ) -> Result<Batch<'b>, Error> {
+        if !is_encrypted(stored.header()) {
+            return Ok(stored);
+        }
+        buffer.clear();
+        self.decrypt(stored.bytes(), buffer)?;
+        let plain = Batch::parse(buffer).ok().flatten();
+        plain.ok_or_else(|| self.forged(stored.header()))
+    }
+}
+
+impl Segment {
+    /// The id of the data key that its batches are encrypted with; none if they are plain, or if there are none.
+    pub(crate) fn data_key_id(self: &Arc<Self>) -> io::Result<Option<u32>> {
+        let mut front = [0; BatchHeader::SIZE + 4];
+        let read = self.file()?.read_at(&mut front, 0)?;
+        let front = front.get(..read).filter(|_| self.size() > 0).unwrap_or_default();
+        let header = BatchHeader::parse(front).ok().flatten();
+        Ok(header.filter(is_encrypted).and_then(|_| key_id(front)))
+    }
+
+    /// Whether it has a first batch with a correct crc. Only then is [`Segment::data_key_id`] certain.
+    pub(crate) fn begins_sound(self: &Arc<Self>) -> io::Result<bool> {
+        let file = self.file()?;
+        let mut scanner = Scanner::headers(&*file, 0, self.size(), self.base_offset());
+        let first = scanner.next_header().and_then(|found| found.ok_or(Bad::Short));
+        match first.and_then(|found| Ok(scanner.batch(&found)?.check_crc()?)) {
+            Err(Bad::Io(error)) => Err(error),
+            checked => Ok(checked.is_ok()),
+        }
+    }
+}
+
+/// The data keys of a partition's directory, for a tool that reads files without opening the log.
+#[derive(Debug)]
+pub struct KeyReader(Arc<Place>);
+
+impl KeyReader {
+    /// The keys in `dir`; none if it is neither a partition's directory nor a folder of records that were cut from one.
+    pub fn open(dir: &Path, masters: MasterKeys) -> Option<Self> {
+        let is_aside = crate::aside::time_of(dir.file_name()?.to_str()?).is_some();
+        let named = if is_aside { dir.parent()? } else { dir };
+        let (Directory::Partition(at)
+        | Directory::Future(at)
+        | Directory::Stray(at)
+        | Directory::Deleted(at)) = names::directory(named.file_name()?.to_str()?)
+        else {
+            return None;
+        };
+        let data_keys = DataKeys::new(masters, &at);
+        Some(Self(Place::new(Arc::new(Disk), Arc::default(), dir.to_owned(), data_keys)))
+    }
+
+    /// The plain form of an encrypted batch.
+    pub fn decrypt(&self, stored: &Batch<'_>) -> Result<Vec<u8>, Error> {
+        let mut plain = Vec::new();
+        self.0.decrypt(stored.bytes(), &mut plain).map(|()| plain)
+    }
+}

@@ -1,0 +1,171 @@
+//! The data key that a log writes with, and the regular work on its keys.
+//!
+//! All batches of a segment have the same key, or none. If the topic's setting or the master key has changed, the next
+//! append begins a new segment.
+//!
+//! A setting may get lost: Kafka's controllers drop those that they do not know. So an encrypted log goes on with its
+//! last master key until the setting says `none`.
+
+use std::collections::BTreeSet;
+use std::sync::Arc;
+
+use crate::Log;
+use crate::data_keys::KeysTask;
+use crate::encryption::DataKey;
+use crate::names;
+use crate::segment::Place;
+use crate::settings::LogSettings;
+use crate::view::PartitionView;
+use vltava_protocol::error::{ApiError, Error, ErrorCode};
+
+/// How the batches of the active segment are encrypted.
+#[derive(Debug, Default)]
+pub(super) enum Encryption {
+    /// Not at all. Also a segment without batches.
+    #[default]
+    Plain,
+    /// With this key.
+    With(Arc<DataKey>),
+    /// With a key that cannot be unwrapped.
+    Locked,
+}
+
+impl Encryption {
+    fn by(place: &Place, id: Option<u32>) -> Result<Self, Error> {
+        let Some(id) = id else { return Ok(Self::Plain) };
+        match place.data_key(id) {
+            Ok(key) => Ok(Self::With(key)),
+            Err(error @ Error::Io(_)) => Err(error),
+            Err(_) => Ok(Self::Locked),
+        }
+    }
+}
+
+impl Place {
+    /// The master key for segments that are written from others.
+    pub(super) fn master_for_copies(
+        &self,
+        settings: &LogSettings,
+    ) -> Result<Option<Arc<str>>, Error> {
+        if settings.encryption_key.is_some() || settings.encryption_off {
+            return Ok(settings.encryption_key.clone());
+        }
+        Ok(self.last_keys()?.and_then(|keys| keys.master))
+    }
+}
+
+impl Log {
+    /// The master key for new records.
+    fn master(&self) -> Option<&Arc<str>> {
+        self.settings.encryption_key.as_ref().or(self.kept_master.as_ref())
+    }
+
+    /// The master key that the log goes on with for lack of a setting. Error: `KAFKA_STORAGE_ERROR` if the log is
+    /// encrypted, and nothing says with which.
+    fn find_kept_master(&self) -> Result<Option<Arc<str>>, Error> {
+        if self.settings.encryption_key.is_some() || self.settings.encryption_off {
+            return Ok(None);
+        }
+        let Some(keys) = self.place.last_keys()? else { return Ok(None) };
+        let segments = self.view.segments();
+        let newest = segments.iter().rfind(|segment| segment.size() > 0);
+        // Plain records follow all encrypted ones: the encryption was switched off before.
+        if let Some(newest) = newest
+            && keys.base_offset.is_none_or(|keyed| keyed < newest.base_offset())
+            && newest.data_key_id()?.is_none()
+        {
+            return Ok(None);
+        }
+        if keys.master.is_none() && (newest.is_some() || keys.has_damaged) {
+            let text = format!(
+                "{} is encrypted, and neither encryption.key nor its data keys name a master key: set encryption.key, to none for plain records",
+                self.topic_partition
+            );
+            return Err(ApiError::new(ErrorCode::KafkaStorageError, text).into());
+        }
+        Ok(keys.master)
+    }
+
+    /// Has a copy of `source` encrypted if that is, even if the topic's setting is missing.
+    pub fn encrypt_like(&mut self, source: &PartitionView) -> Result<(), Error> {
+        let segments = source.segments();
+        if self.settings.encryption_key.is_none()
+            && !self.place.data_keys.in_use()
+            && let Some(segment) = segments.last()
+            && let Some(master) = segment.place().master_for_copies(&self.settings)?
+        {
+            self.place.add_data_key(self.active.segment.base_offset(), &master)?;
+            self.unsynced.keys_changed();
+            self.unsynced.names_changed();
+        }
+        Ok(())
+    }
+
+    /// Whether the active segment is encrypted otherwise than the topic asks for.
+    pub(super) fn is_encrypted_otherwise(&self) -> bool {
+        match (self.master(), &self.active.encryption) {
+            (None, Encryption::Plain) => false,
+            (Some(master), Encryption::With(key)) => master != key.master(),
+            _ => true,
+        }
+    }
+
+    /// Finds out how the active segment is encrypted.
+    pub(super) fn load_encryption(&mut self) -> Result<(), Error> {
+        let (segment, keys) = (&self.active.segment, &self.place.data_keys);
+        let id = segment.data_key_id()?;
+        if id.is_some() && !keys.in_use() && segment.begins_sound()? {
+            // The file of data keys is lost.
+            keys.found();
+        }
+        let id = id.filter(|_| keys.in_use());
+        self.active.encryption = Encryption::by(&self.place, id)?;
+        Ok(())
+    }
+
+    /// Chooses the key for the next batches, and makes one if they are the first of their segment. Error:
+    /// `KAFKA_STORAGE_ERROR` if the topic's master key is missing.
+    pub(super) fn choose_data_key(&mut self) -> Result<(), Error> {
+        let kept = self.find_kept_master()?;
+        if let Some(master) = kept.as_ref().filter(|_| self.kept_master.is_none()) {
+            tracing::warn!(partition = %self.topic_partition, %master,
+                "encryption.key is missing, so the log keeps its master key: set it again, to none for plain records");
+        }
+        self.kept_master = kept;
+        let wanted = self.settings.encryption_key.as_ref().or(self.kept_master.as_ref());
+        if wanted.is_none() && matches!(self.active.encryption, Encryption::Plain) {
+            return Ok(());
+        }
+        if let Encryption::With(key) = &self.active.encryption
+            && !self.place.data_keys.is_current(key)
+        {
+            self.active.encryption = Encryption::by(&self.place, Some(key.id()))?;
+        }
+        if self.active.segment.size() == 0 && self.is_encrypted_otherwise() {
+            self.active.encryption = match wanted {
+                None => Encryption::Plain,
+                Some(master) => {
+                    let base_offset = self.active.segment.base_offset();
+                    let key = self.place.add_data_key(base_offset, master)?;
+                    self.unsynced.keys_changed();
+                    self.unsynced.names_changed();
+                    Encryption::With(key)
+                }
+            };
+        }
+        // If the segment has other batches already, the next one begins before this key is used.
+        if let Encryption::With(key) = &self.active.encryption {
+            self.buffer.encrypt_with(key.clone());
+        }
+        Ok(())
+    }
+
+    /// The regular work on the data keys: see [`KeysTask`]. None if there is nothing to do.
+    pub fn prepare_keys(&self) -> Result<Option<KeysTask>, Error> {
+        let paths = self.deletions.iter().flat_map(|deletion| &deletion.paths);
+        let names = paths.filter_map(|path| path.file_name()?.to_str());
+        let waiting: BTreeSet<_> = names.filter_map(names::leading_offset).collect();
+        let master = self.settings.encryption_key.clone().or(self.find_kept_master()?);
+        KeysTask::prepare(&self.place, self.view.segments(), &waiting, master)
+    }
+}

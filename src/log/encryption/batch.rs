@@ -1,0 +1,162 @@
+//! The stored form of an encrypted batch.
+//!
+//! ```text
+//! 0         61       65      77
+//! ├ header ─┼ key id ┼ nonce ┼ records ┬ attributes ┬ crc ┼ tag ┤
+//!   readable                  ╰─ encrypted ──────────────╯
+//! ```
+//!
+//! The header is that of the plain batch, with the length and the crc of the stored bytes. So a log finds, checks and
+//! removes batches without a key. The plain batch's own attributes and crc are encrypted with the records, because the
+//! crc would tell whether a guess of them is right.
+//!
+//! The codec in the stored attributes is 7, which Kafka does not have: a program that does not know this form refuses
+//! the batch instead of taking the encrypted bytes for records.
+//!
+//! The records of a control batch stay readable, because a log must know the ends of transactions without a key. They
+//! are authenticated like the header.
+
+use ring::aead::{Aad, NONCE_LEN, Nonce};
+
+use super::data_key::DataKey;
+use vltava_protocol::random;
+use vltava_protocol::wire::records::{Batch, BatchHeader, checksum};
+
+/// The codec of an encrypted batch. It also masks the codec in the attributes.
+const CODEC: i16 = 0x07;
+const TAG_BYTES: usize = 16;
+const NONCE_AT: usize = BatchHeader::SIZE + 4;
+const RECORDS_AT: usize = NONCE_AT + NONCE_LEN;
+/// The plain batch's attributes and crc.
+const OWN_BYTES: usize = 6;
+
+/// The bytes that the stored form has more than the plain batch.
+pub const OVERHEAD: usize = RECORDS_AT - BatchHeader::SIZE + OWN_BYTES + TAG_BYTES;
+
+/// Whether the batch with this header is encrypted.
+pub const fn is_encrypted(header: &BatchHeader) -> bool {
+    header.attributes & CODEC == CODEC
+}
+
+/// The number of the data key of an encrypted batch, given at least its first 65 bytes.
+pub(crate) fn key_id(bytes: &[u8]) -> Option<u32> {
+    Some(u32::from_be_bytes(bytes.get(BatchHeader::SIZE..NONCE_AT)?.try_into().ok()?))
+}
+
+/// The nonces of one write: a random one, and those after it. There are so many that two writes never meet.
+#[derive(Debug)]
+pub struct Nonces(u128);
+
+impl Nonces {
+    /// Nonces for a write.
+    pub fn random() -> Self {
+        Self(u128::from_be_bytes(random::entropy()))
+    }
+
+    fn next(&mut self) -> [u8; NONCE_LEN] {
+        self.0 = self.0.wrapping_add(1);
+        let mut nonce = [0; NONCE_LEN];
+        nonce.copy_from_slice(&self.0.to_be_bytes()[16 - NONCE_LEN..]);
+        nonce
+    }
+}
+
+/// The authenticated part of a stored batch: its readable bytes, without the crc of what is stored.
+fn authenticated(readable: &[u8]) -> Vec<u8> {
+    let mut bytes = readable.to_vec();
+    bytes[BatchHeader::CRC_AT..BatchHeader::ATTRIBUTES_AT].fill(0);
+    bytes
+}
+
+impl DataKey {
+    /// Appends the stored form of a batch to `out`, given its header and its packed records, and returns the stored
+    /// header.
+    pub fn encrypt(
+        &self,
+        plain: &BatchHeader,
+        records: &[u8],
+        nonces: &mut Nonces,
+        out: &mut Vec<u8>,
+    ) -> BatchHeader {
+        let mut stored = BatchHeader {
+            batch_length: plain.batch_length.wrapping_add(OVERHEAD as i32),
+            attributes: plain.attributes | CODEC,
+            ..*plain
+        };
+        let (from, nonce) = (out.len(), nonces.next());
+        out.reserve(BatchHeader::SIZE + records.len() + OVERHEAD);
+        out.extend_from_slice(&stored.encode());
+        out.extend_from_slice(&self.id().to_be_bytes());
+        out.extend_from_slice(&nonce);
+        let mut secret = out.len();
+        out.extend_from_slice(records);
+        if plain.is_control() {
+            secret = out.len();
+        }
+        out.extend_from_slice(&plain.attributes.to_be_bytes());
+        out.extend_from_slice(&plain.crc.to_be_bytes());
+        let (readable, hidden) = out.split_at_mut(secret);
+        let aad = Aad::from(authenticated(&readable[from..]));
+        let nonce = Nonce::assume_unique_for_key(nonce);
+        let tag = self.cipher.seal_in_place_separate_tag(nonce, aad, hidden);
+        out.extend_from_slice(tag.expect("a batch is far below the cipher's limit").as_ref());
+        stored.crc = checksum(&out[from + BatchHeader::ATTRIBUTES_AT..]);
+        out[from + BatchHeader::CRC_AT..from + BatchHeader::ATTRIBUTES_AT]
+            .copy_from_slice(&stored.crc.to_be_bytes());
+        stored
+    }
+
+    /// Appends the plain form of an encrypted batch to `out`. False, and no change of `out`, if the batch is not as
+    /// this key has encrypted it.
+    #[must_use]
+    pub fn decrypt(&self, stored: &Batch<'_>, out: &mut Vec<u8>) -> bool {
+        let (header, bytes) = (stored.header(), stored.bytes());
+        if bytes.len() < BatchHeader::SIZE + OVERHEAD {
+            return false;
+        }
+        let secret = match header.is_control() {
+            true => bytes.len() - TAG_BYTES - OWN_BYTES,
+            false => RECORDS_AT,
+        };
+        let (readable, hidden) = bytes.split_at(secret);
+        let mut nonce = [0; NONCE_LEN];
+        nonce.copy_from_slice(&readable[NONCE_AT..RECORDS_AT]);
+        let from = out.len();
+        out.reserve(bytes.len());
+        out.extend_from_slice(&[0; BatchHeader::SIZE]);
+        out.extend_from_slice(&readable[RECORDS_AT..]);
+        let begin = out.len();
+        out.extend_from_slice(hidden);
+        let (nonce, aad) =
+            (Nonce::assume_unique_for_key(nonce), Aad::from(authenticated(readable)));
+        if self.cipher.open_in_place(nonce, aad, &mut out[begin..]).is_err() {
+            out.truncate(from);
+            return false;
+        }
+        out.truncate(out.len() - TAG_BYTES);
+        let end = out.len() - OWN_BYTES;
+        let own = &out[end..];
+        let plain = BatchHeader {
+            batch_length: header.batch_length - OVERHEAD as i32,
+            attributes: i16::from_be_bytes([own[0], own[1]]),
+            crc: u32::from_be_bytes([own[2], own[3], own[4], own[5]]),
+            ..*header
+        };
+        out.truncate(end);
+        out[from..from + BatchHeader::SIZE].copy_from_slice(&plain.encode());
+        true
+    }
+}
+
+/// An encrypted control batch as it was, apart from its crc. This takes no key, and authenticates nothing.
+pub fn control_batch(stored: &Batch<'_>) -> Option<Vec<u8>> {
+    let (header, bytes) = (stored.header(), stored.bytes());
+    let end = bytes.len().checked_sub(TAG_BYTES + OWN_BYTES)?;
+    let records = bytes.get(RECORDS_AT..end).filter(|_| header.is_control())?;
+    let plain = BatchHeader {
+        batch_length: header.batch_length - OVERHEAD as i32,
+        attributes: header.attributes & !CODEC,
+        ..*header
+    };
+    Some([&plain.encode(), records].concat())
+}

@@ -1,0 +1,217 @@
+//! Master keys in a file that the operator writes: a name and a key a line, like the other settings.
+//!
+//! ```text
+//! # openssl rand -base64 32
+//! orders-2026 = 8pZ0hTZ4o6bYb1k0m2CqQ4yR9c7f0lWn3xUuKpVtE1A=
+//! ```
+//!
+//! The file is read again when it changes. A new key counts at once. One that is missing or different counts as changed
+//! only when the next look finds the same, because an editor may be writing the file. If the file cannot be read, the
+//! keys stay as they are.
+
+use std::collections::BTreeMap;
+use std::fmt;
+use std::fs::File;
+use std::io::Read;
+use std::os::unix::fs::PermissionsExt;
+use std::path::{Path, PathBuf};
+use std::sync::atomic::{AtomicU64, Ordering};
+
+use base64::Engine;
+use base64::alphabet;
+use base64::engine::{DecodePaddingMode, GeneralPurpose, GeneralPurposeConfig};
+use parking_lot::{Mutex, RwLock};
+use ring::aead::{Aad, LessSafeKey, NONCE_LEN, Nonce};
+
+use super::data_key::cipher;
+use super::provider::{KEY_BYTES, KeyProvider};
+use vltava_config::parse_properties;
+use vltava_protocol::random;
+
+/// The largest file that is read, in bytes.
+const SIZE_MAX: u64 = 1 << 20;
+
+type Key = [u8; KEY_BYTES];
+
+/// The master keys of a file.
+pub struct KeyFile {
+    path: PathBuf,
+    keys: RwLock<BTreeMap<String, Key>>,
+    changes: AtomicU64,
+    looks: Mutex<Looks>,
+}
+
+/// The findings of the last look that are not settled yet.
+#[derive(Default)]
+struct Looks {
+    /// Keys that lack or change present ones.
+    doubted: Option<BTreeMap<String, Key>>,
+    /// The reason why the file could not be read.
+    problem: Option<String>,
+}
+
+impl fmt::Debug for KeyFile {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.debug_struct("KeyFile").field("path", &self.path).finish_non_exhaustive()
+    }
+}
+
+impl KeyFile {
+    /// Reads the file. The error names the file, and the key that is wrong.
+    pub fn open(path: &Path) -> Result<Self, String> {
+        let keys = read(path)?;
+        if File::open(path)
+            .and_then(|file| file.metadata())
+            .is_ok_and(|metadata| metadata.permissions().mode() & 0o004 != 0)
+        {
+            tracing::warn!(path = %path.display(), "everyone may read the master keys: chmod o-r");
+        }
+        tracing::info!(path = %path.display(), keys = keys.len(), "read the master keys");
+        Ok(Self {
+            path: path.to_owned(),
+            keys: RwLock::new(keys),
+            changes: AtomicU64::new(0),
+            looks: Mutex::default(),
+        })
+    }
+
+    /// Keys without a file, for tests.
+    #[cfg(test)]
+    pub(crate) fn in_memory(text: &str) -> Self {
+        Self {
+            path: PathBuf::new(),
+            keys: RwLock::new(parse(text.as_bytes()).expect("keys")),
+            changes: AtomicU64::new(0),
+            looks: Mutex::default(),
+        }
+    }
+
+    /// Replaces the keys.
+    #[cfg(test)]
+    pub(crate) fn replace(&self, text: &str) {
+        *self.keys.write() = parse(text.as_bytes()).expect("keys");
+        self.changes.fetch_add(1, Ordering::AcqRel);
+    }
+
+    fn cipher(&self, master: &str) -> Result<LessSafeKey, String> {
+        let keys = self.keys.read();
+        let key = keys.get(master);
+        key.map(cipher)
+            .ok_or_else(|| format!("there is no master key {master} in {}", self.path.display()))
+    }
+}
+
+impl KeyProvider for KeyFile {
+    fn wrap(&self, master: &str, context: &str, data_key: &Key) -> Result<Vec<u8>, String> {
+        let cipher = self.cipher(master)?;
+        let mut wrapped = random::entropy()[..NONCE_LEN].to_vec();
+        let mut nonce = [0; NONCE_LEN];
+        nonce.copy_from_slice(&wrapped);
+        let mut key = *data_key;
+        let nonce = Nonce::assume_unique_for_key(nonce);
+        let tag = cipher
+            .seal_in_place_separate_tag(nonce, Aad::from(context), &mut key)
+            .expect("a key is far below the cipher's limit");
+        wrapped.extend_from_slice(&key);
+        wrapped.extend_from_slice(tag.as_ref());
+        Ok(wrapped)
+    }
+
+    fn unwrap(&self, master: &str, context: &str, wrapped: &[u8]) -> Result<Key, String> {
+        let cipher = self.cipher(master)?;
+        let bad =
+            || format!("the master key {master} is not the one that has wrapped the data key");
+        let (nonce, rest) = wrapped.split_first_chunk::<NONCE_LEN>().ok_or_else(bad)?;
+        let mut rest = rest.to_vec();
+        let nonce = Nonce::assume_unique_for_key(*nonce);
+        let key = cipher.open_in_place(nonce, Aad::from(context), &mut rest).map_err(|_| bad())?;
+        Key::try_from(&*key).map_err(|_| bad())
+    }
+
+    fn changes(&self) -> u64 {
+        self.changes.load(Ordering::Acquire)
+    }
+
+    fn look(&self) {
+        let mut looks = self.looks.lock();
+        let found = match read(&self.path) {
+            Ok(found) => found,
+            Err(why) => {
+                if looks.problem.as_ref() != Some(&why) {
+                    tracing::error!(%why, "the master keys stay as they were");
+                    looks.problem = Some(why);
+                }
+                return;
+            }
+        };
+        looks.problem = None;
+        let has_all = |found: &BTreeMap<String, Key>, keys: &BTreeMap<String, Key>| {
+            keys.iter().all(|(name, key)| found.get(name) == Some(key))
+        };
+        let known = self.keys.read().clone();
+        if found == known {
+            looks.doubted = None;
+            return;
+        }
+        if !has_all(&found, &known) && looks.doubted.as_ref() != Some(&found) {
+            looks.doubted = Some(found);
+            return;
+        }
+        looks.doubted = None;
+        let lacking = |of: &BTreeMap<String, Key>, keys: &BTreeMap<String, Key>| {
+            let names = keys.iter().filter(|(name, key)| of.get(*name) != Some(key));
+            names.map(|(name, _)| name.clone()).collect::<Vec<_>>().join(", ")
+        };
+        let (new, gone) = (lacking(&known, &found), lacking(&found, &known));
+        tracing::info!(path = %self.path.display(), new, gone, "the master keys have changed");
+        *self.keys.write() = found;
+        self.changes.fetch_add(1, Ordering::AcqRel);
+    }
+}
+
+fn read(path: &Path) -> Result<BTreeMap<String, Key>, String> {
+    let in_file = |why: &dyn fmt::Display| format!("{}: {why}", path.display());
+    let mut bytes = Vec::new();
+    let file = File::open(path).map_err(|error| in_file(&error))?;
+    file.take(SIZE_MAX + 1).read_to_end(&mut bytes).map_err(|error| in_file(&error))?;
+    if bytes.len() as u64 > SIZE_MAX {
+        return Err(in_file(&"too large for a file of keys"));
+    }
+    parse(&bytes).map_err(|why| in_file(&why))
+}
+
+pub(super) fn parse(bytes: &[u8]) -> Result<BTreeMap<String, Key>, String> {
+    let mut keys = BTreeMap::new();
+    for (name, text) in parse_properties(bytes)? {
+        if name.is_empty() || name.contains(char::is_control) {
+            return Err("a key has no name".to_owned());
+        }
+        let key = parse_key(&text).ok_or_else(|| {
+            format!("{name} is not a key of 32 bytes in base64 or hex: openssl rand -base64 32 makes one")
+        })?;
+        if keys.insert(name.clone(), key).is_some_and(|other| other != key) {
+            return Err(format!("there are two keys {name}"));
+        }
+    }
+    Ok(keys)
+}
+
+/// The key in `text`, in hex or in either alphabet of base64, with quotes or without.
+fn parse_key(text: &str) -> Option<Key> {
+    let text = text.trim();
+    let quoted = |mark| text.strip_prefix(mark).and_then(|rest: &str| rest.strip_suffix(mark));
+    let text = quoted('"').or_else(|| quoted('\'')).unwrap_or(text);
+    if text.len() == 2 * KEY_BYTES {
+        let byte = |at| u8::from_str_radix(text.get(at..at + 2)?, 16).ok();
+        let is_hex = text.bytes().all(|byte| byte.is_ascii_hexdigit());
+        let bytes = (0..text.len()).step_by(2).map(byte).collect::<Option<Vec<u8>>>();
+        return bytes.filter(|_| is_hex)?.try_into().ok();
+    }
+    let alphabet = match text.contains(['-', '_']) {
+        true => &alphabet::URL_SAFE,
+        false => &alphabet::STANDARD,
+    };
+    let config =
+        GeneralPurposeConfig::new().with_decode_padding_mode(DecodePaddingMode::Indifferent);
+    GeneralPurpose::new(alphabet, config).decode(text).ok()?.try_into().ok()
+}

@@ -1,0 +1,101 @@
+//! Takes older records of a log out of the page cache. It never changes a file.
+//!
+//! Nobody reads a follower's records, but with three replicas they fill two thirds of a broker's page cache, and push
+//! out the records that consumers of its own partitions read. New pages also cost more than used ones, above all in a
+//! virtual machine: see docs/performance.md.
+
+use std::num::NonZeroU64;
+use std::sync::Arc;
+use std::sync::atomic::Ordering;
+
+use rustix::fs::{Advice, fadvise};
+
+use crate::Log;
+use crate::segment::Segment;
+
+/// The least growth of a log between two of its evictions, and the least that it keeps.
+const STEP_BYTES_MIN: u64 = 1 << 20;
+/// The most that all followers must have grown in between.
+const STEP_BYTES_MAX: u64 = 16 << 20;
+
+/// The front of a segment, whose pages are not needed any more.
+#[derive(Debug)]
+pub struct Eviction {
+    segment: Arc<Segment>,
+    len: NonZeroU64,
+}
+
+impl Eviction {
+    /// Drops the pages that are on the disk, and starts writing the others: the next eviction drops those. May wait
+    /// for the disk. An error costs only memory; one of the disk comes again with the next sync.
+    pub fn run(self) {
+        let Ok(file) = self.segment.file() else { return };
+        if let Some(file) = file.as_std() {
+            let _ = fadvise(file, 0, Some(self.len), Advice::DontNeed);
+        }
+    }
+}
+
+/// The growth of one log since its last eviction.
+#[derive(Debug, Default)]
+pub(super) struct Growth {
+    bytes: u64,
+    /// The bytes that all followers of the node had appended when it began.
+    since: u64,
+}
+
+impl Growth {
+    /// Counts an append, after which all followers have appended `total` bytes. If an eviction is due, gives the newest
+    /// bytes that this log keeps: its share of `keep`, by its share of the traffic.
+    fn add(&mut self, appended: u64, total: u64, keep: u64) -> Option<u64> {
+        if self.bytes == 0 {
+            self.since = total - appended;
+        }
+        self.bytes += appended;
+        let of_all = total - self.since;
+        if self.bytes < STEP_BYTES_MIN || of_all < (keep / 4).min(STEP_BYTES_MAX) {
+            return None;
+        }
+        let share = std::mem::take(&mut self.bytes) as f64 / of_all as f64;
+        Some((keep as f64 * share) as u64)
+    }
+}
+
+impl Log {
+    /// The eviction that is due after an append of `appended` bytes, if the newest `keep` bytes of all followers are to
+    /// stay. A compacted log stays whole: the cleaner reads it again, and so does a new coordinator.
+    pub fn eviction(&mut self, appended: u64, keep: u64) -> Option<Eviction> {
+        if self.settings.compact || appended == 0 {
+            return None;
+        }
+        let total =
+            self.place.cache.followed_bytes.fetch_add(appended, Ordering::Relaxed) + appended;
+        let kept = self.growth.add(appended, total, keep)?.max(STEP_BYTES_MIN);
+        let segment = &self.active.segment;
+        Some(Eviction {
+            segment: segment.clone(),
+            len: NonZeroU64::new(segment.size().saturating_sub(kept))?,
+        })
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    const MIB: u64 = 1 << 20;
+
+    /// The MiB that the first of so many equal logs keeps at each eviction, while all of them grow by 256 MiB.
+    fn kept(logs: u64) -> Vec<u64> {
+        let mut growth = Growth::default();
+        let own =
+            (0..256 / logs).filter_map(|turn| growth.add(MIB, (turn * logs + 1) * MIB, 64 * MIB));
+        own.map(|kept| kept / MIB).collect()
+    }
+
+    #[test]
+    fn followers_share_the_page_cache_by_their_traffic() {
+        assert_eq!(kept(1), [64; 16]);
+        assert_eq!(kept(4), [18; 12]);
+    }
+}

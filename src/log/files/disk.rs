@@ -1,0 +1,244 @@
+//! The disk, through rustix. The page cache is the only buffer.
+//!
+//! Files are not mapped into memory, so an error of the disk is the error of a call and not a signal.
+
+use std::fs;
+use std::io::{self, IoSlice, IoSliceMut};
+use std::os::unix::fs::{FileExt, MetadataExt, PermissionsExt};
+use std::path::Path;
+use std::sync::Arc;
+use std::time::UNIX_EPOCH;
+
+use rustix::fs::{FallocateFlags, FlockOperation, OFlags};
+use rustix::io::{Errno, ReadWriteFlags};
+
+use super::{Entry, File, Files, Volume};
+use vltava_protocol::types::Millis;
+use vltava_runtime::blocking::DropAside;
+
+/// The most slices that one call of `pwritev` takes (`IOV_MAX`).
+const SLICES_MAX: usize = 1_024;
+
+/// A file may occupy this many bytes more than its length without having reserved room: the rest of its last block, and
+/// the blocks with its layout.
+const OVERHEAD: u64 = 64 << 10;
+
+/// The disk.
+#[derive(Clone, Copy, Debug, Default)]
+pub struct Disk;
+
+impl Disk {
+    /// Opens a file for reading alone, which needs no right to write it.
+    pub fn open_to_read(path: &Path) -> io::Result<Arc<dyn File>> {
+        fs::File::open(path).map(opened)
+    }
+}
+
+/// A file on the disk.
+#[derive(Debug)]
+struct DiskFile(DropAside<fs::File>);
+
+fn opened(file: fs::File) -> Arc<dyn File> {
+    // Otherwise each read behind a write changes the inode, and that waits for the file system's journal. Only the
+    // file's owner may ask for this.
+    let _ = rustix::fs::fcntl_setfl(&file, OFlags::NOATIME);
+    Arc::new(DiskFile(DropAside::new(file)))
+}
+
+impl File for DiskFile {
+    fn read_at(&self, buffer: &mut [u8], position: u64) -> io::Result<usize> {
+        let mut read = 0;
+        while read < buffer.len() {
+            match self.0.read_at(&mut buffer[read..], position + read as u64) {
+                Ok(0) => break,
+                Ok(more) => read += more,
+                Err(error) if error.kind() == io::ErrorKind::Interrupted => {}
+                Err(error) => return Err(error),
+            }
+        }
+        Ok(read)
+    }
+
+    fn read_cached_at(&self, buffer: &mut [u8], position: u64) -> io::Result<usize> {
+        let mut read = 0;
+        while read < buffer.len() {
+            let rest = &mut [IoSliceMut::new(&mut buffer[read..])];
+            match rustix::io::preadv2(
+                &*self.0,
+                rest,
+                position + read as u64,
+                ReadWriteFlags::NOWAIT,
+            ) {
+                Ok(0) => break,
+                Ok(more) => read += more,
+                Err(Errno::INTR) => {}
+                Err(Errno::OPNOTSUPP | Errno::NOSYS | Errno::INVAL | Errno::PERM) => {
+                    return Err(io::ErrorKind::Unsupported.into());
+                }
+                Err(error) => return Err(error.into()),
+            }
+        }
+        Ok(read)
+    }
+
+    fn write_at(&self, bytes: &[u8], position: u64) -> io::Result<()> {
+        self.0.write_all_at(bytes, position)
+    }
+
+    fn pwritev(&self, mut slices: &mut [IoSlice<'_>], mut position: u64) -> io::Result<()> {
+        IoSlice::advance_slices(&mut slices, 0);
+        while !slices.is_empty() {
+            let some = &slices[..slices.len().min(SLICES_MAX)];
+            match rustix::io::pwritev(&*self.0, some, position) {
+                Ok(0) => return Err(io::ErrorKind::WriteZero.into()),
+                Ok(written) => {
+                    position += written as u64;
+                    IoSlice::advance_slices(&mut slices, written);
+                }
+                Err(Errno::INTR) => {}
+                Err(error) => return Err(error.into()),
+            }
+        }
+        Ok(())
+    }
+
+    fn fdatasync(&self) -> io::Result<()> {
+        self.0.sync_data()
+    }
+
+    fn allocate(&self, position: u64, len: u64) -> io::Result<()> {
+        // The size stays the same, so that a reader never finds zeros behind the last batch.
+        match rustix::fs::fallocate(&*self.0, FallocateFlags::KEEP_SIZE, position, len) {
+            Err(Errno::OPNOTSUPP | Errno::NOSYS) => Ok(()),
+            other => Ok(other?),
+        }
+    }
+
+    fn truncate(&self, len: u64) -> io::Result<()> {
+        self.0.set_len(len)
+    }
+
+    fn len(&self) -> io::Result<u64> {
+        Ok(self.0.metadata()?.len())
+    }
+
+    fn as_std(&self) -> Option<&fs::File> {
+        Some(&self.0)
+    }
+}
+
+impl Files for Disk {
+    fn open(&self, path: &Path) -> io::Result<Arc<dyn File>> {
+        fs::OpenOptions::new().read(true).write(true).open(path).map(opened)
+    }
+
+    /// Needs no right to write, so that tools can read the files of a node.
+    fn read(&self, path: &Path) -> io::Result<Vec<u8>> {
+        fs::read(path)
+    }
+
+    fn create(&self, path: &Path) -> io::Result<Arc<dyn File>> {
+        fs::OpenOptions::new()
+            .read(true)
+            .write(true)
+            .create(true)
+            .truncate(true)
+            .open(path)
+            .map(opened)
+    }
+
+    fn rename(&self, from: &Path, to: &Path) -> io::Result<()> {
+        fs::rename(from, to)
+    }
+
+    fn link(&self, from: &Path, to: &Path) -> io::Result<()> {
+        fs::hard_link(from, to)
+    }
+
+    fn remove(&self, path: &Path) -> io::Result<()> {
+        fs::remove_file(path)
+    }
+
+    fn create_dir(&self, path: &Path) -> io::Result<()> {
+        fs::create_dir_all(path)
+    }
+
+    fn remove_dir(&self, path: &Path) -> io::Result<()> {
+        fs::remove_dir_all(path)
+    }
+
+    fn list(&self, dir: &Path) -> io::Result<Vec<Entry>> {
+        let mut entries = Vec::new();
+        for entry in fs::read_dir(dir)? {
+            let entry = entry?;
+            // The node creates no names that are not UTF-8.
+            let Ok(name) = entry.file_name().into_string() else { continue };
+            entries.push(Entry { name, is_dir: entry.file_type()?.is_dir() });
+        }
+        Ok(entries)
+    }
+
+    fn fsync_dir(&self, dir: &Path) -> io::Result<()> {
+        fs::File::open(dir)?.sync_all()
+    }
+
+    fn len(&self, path: &Path) -> io::Result<u64> {
+        Ok(fs::metadata(path)?.len())
+    }
+
+    fn release_reserve(&self, path: &Path) -> io::Result<()> {
+        let metadata = fs::metadata(path)?;
+        // `blocks` counts units of 512 bytes, whatever the block size.
+        if metadata.blocks() * 512 <= metadata.len() + OVERHEAD {
+            return Ok(());
+        }
+        fs::OpenOptions::new().write(true).open(path)?.set_len(metadata.len())
+    }
+
+    fn modified(&self, path: &Path) -> io::Result<Millis> {
+        let since = fs::metadata(path)?.modified()?.duration_since(UNIX_EPOCH).unwrap_or_default();
+        Ok(Millis::try_from(since.as_millis()).unwrap_or(Millis::MAX))
+    }
+
+    fn set_modified(&self, path: &Path, time: Millis) -> io::Result<()> {
+        let since = std::time::Duration::from_millis(u64::try_from(time).unwrap_or(0));
+        fs::OpenOptions::new().write(true).open(path)?.set_modified(UNIX_EPOCH + since)
+    }
+
+    fn volume(&self, dir: &Path) -> Option<Volume> {
+        let volume = rustix::fs::statvfs(dir).ok().filter(|volume| volume.f_blocks > 0)?;
+        // File systems keep a part for the superuser.
+        let is_root = rustix::process::geteuid().is_root();
+        let free = if is_root { volume.f_bfree } else { volume.f_bavail };
+        let bytes = |blocks: u64| blocks.saturating_mul(volume.f_frsize);
+        Some(Volume { total: bytes(volume.f_blocks), free: bytes(free) })
+    }
+
+    fn is_disk(&self) -> bool {
+        true
+    }
+
+    fn make_private(&self, dir: &Path) -> io::Result<()> {
+        let mode = fs::metadata(dir)?.mode() & 0o7777;
+        let closed = if mode & 0o020 == 0 { 0o077 } else { 0o007 };
+        if mode & closed == 0 {
+            return Ok(());
+        }
+        fs::set_permissions(dir, fs::Permissions::from_mode(mode & !closed))
+    }
+
+    fn lock(&self, path: &Path) -> io::Result<Option<Arc<dyn File>>> {
+        let file = fs::OpenOptions::new()
+            .read(true)
+            .write(true)
+            .create(true)
+            .truncate(false)
+            .open(path)?;
+        // Java takes the same kind of lock, so this node and an Apache Kafka cannot use the directory at the same time.
+        match rustix::fs::fcntl_lock(&file, FlockOperation::NonBlockingLockExclusive) {
+            Ok(()) => Ok(Some(opened(file))),
+            Err(Errno::AGAIN | Errno::ACCESS) => Ok(None),
+            Err(error) => Err(error.into()),
+        }
+    }
+}

@@ -1,0 +1,251 @@
+//! The calls of [`File`] and [`Files`] on memory, with their faults.
+
+use std::io::{self, IoSlice};
+use std::path::Path;
+use std::sync::Arc;
+
+use super::names::{Name, Renaming, sync};
+use super::{Call, Dirty, MemoryFile, MemoryFiles, Node, gone, write_into};
+use crate::files::{Entry, File, Files, Volume};
+use vltava_protocol::types::Millis;
+
+impl File for MemoryFile {
+    fn read_at(&self, buffer: &mut [u8], position: u64) -> io::Result<usize> {
+        let mut state = self.state.lock();
+        state.check_node(self.node)?;
+        state.check(Call::Read)?;
+        let data = &state.node(self.node).data;
+        let from = usize::try_from(position).unwrap_or(usize::MAX).min(data.len());
+        let read = buffer.len().min(data.len() - from);
+        buffer[..read].copy_from_slice(&data[from..from + read]);
+        Ok(read)
+    }
+
+    fn pwritev(&self, slices: &mut [IoSlice<'_>], position: u64) -> io::Result<()> {
+        let mut state = self.state.lock();
+        state.check_node(self.node)?;
+        let dying = state.change(Call::Write)?;
+        let parts: Vec<&[u8]> = slices.iter().map(|slice| &**slice).collect();
+        let mut bytes = parts.concat();
+        let position = usize::try_from(position).map_err(|_| io::ErrorKind::InvalidInput)?;
+        let whole = bytes.len();
+        if dying {
+            bytes.truncate(whole / 2);
+        }
+        let now = state.now;
+        let growth = (position + bytes.len()).saturating_sub(state.node(self.node).occupied());
+        bytes.truncate(bytes.len() - (growth - state.room(self.node, growth)).min(bytes.len()));
+        if let Some(death) = state.deaths.as_mut().and_then(|deaths| deaths.last_mut()) {
+            let half = bytes[..bytes.len() / 2].to_vec();
+            let node = death.node(self.node);
+            write_into(&mut node.data, position, &half);
+            node.dirty.push(Dirty::Write { position, bytes: half });
+        }
+        let node = state.node(self.node);
+        write_into(&mut node.data, position, &bytes);
+        let written = bytes.len();
+        node.dirty.push(Dirty::Write { position, bytes });
+        node.modified = now;
+        match (dying, written == whole) {
+            (true, _) => Err(gone()),
+            (false, true) => Ok(()),
+            (false, false) => Err(io::ErrorKind::StorageFull.into()),
+        }
+    }
+
+    fn fdatasync(&self) -> io::Result<()> {
+        let mut state = self.state.lock();
+        state.check_node(self.node)?;
+        if state.change(Call::Sync)? {
+            return Err(gone());
+        }
+        let is_full = state
+            .full_at_sync
+            .as_ref()
+            .is_some_and(|full| state.path(self.node).is_some_and(|path| path.starts_with(full)));
+        if is_full {
+            state.node(self.node).dirty.clear();
+            return Err(rustix::io::Errno::NOSPC.into());
+        }
+        let node = state.node(self.node);
+        for dirty in std::mem::take(&mut node.dirty) {
+            match dirty {
+                Dirty::Write { position, bytes } => write_into(&mut node.synced, position, &bytes),
+                Dirty::Truncate(len) => node.synced.resize(len, 0),
+            }
+        }
+        Ok(())
+    }
+
+    fn allocate(&self, position: u64, len: u64) -> io::Result<()> {
+        let mut state = self.state.lock();
+        let end = usize::try_from(position + len).map_err(|_| io::ErrorKind::InvalidInput)?;
+        let occupied = state.node(self.node).occupied();
+        let growth = end.saturating_sub(occupied);
+        let room = state.room(self.node, growth);
+        // Like ext4, which keeps the part that there was room for.
+        state.node(self.node).reserved = occupied + room;
+        if room < growth { Err(io::ErrorKind::StorageFull.into()) } else { Ok(()) }
+    }
+
+    fn truncate(&self, len: u64) -> io::Result<()> {
+        let mut state = self.state.lock();
+        if state.change(Call::Truncate)? {
+            return Err(gone());
+        }
+        let len = usize::try_from(len).map_err(|_| io::ErrorKind::InvalidInput)?;
+        let node = state.node(self.node);
+        node.reserved = 0;
+        node.data.resize(len, 0);
+        node.dirty.push(Dirty::Truncate(len));
+        Ok(())
+    }
+
+    fn len(&self) -> io::Result<u64> {
+        Ok(self.state.lock().node(self.node).data.len() as u64)
+    }
+}
+
+impl Files for MemoryFiles {
+    fn open(&self, path: &Path) -> io::Result<Arc<dyn File>> {
+        let mut state = self.0.lock();
+        state.check_device(path)?;
+        state.check(Call::Open)?;
+        let node = state.file(path)?;
+        drop(state);
+        Ok(self.handle(node))
+    }
+
+    fn create(&self, path: &Path) -> io::Result<Arc<dyn File>> {
+        let mut state = self.0.lock();
+        state.check_device(path)?;
+        let parent = path.parent().unwrap_or(Path::new(""));
+        if state.names.get(parent) != Some(&Name::Dir) {
+            return Err(io::ErrorKind::NotFound.into());
+        }
+        state.spring(Call::Create, path);
+        let id = match state.file(path) {
+            Ok(id) => {
+                if state.change(Call::Create)? {
+                    return Err(gone());
+                }
+                let node = state.node(id);
+                node.data.clear();
+                node.dirty.push(Dirty::Truncate(0));
+                id
+            }
+            Err(_) => {
+                let id = state.next_node;
+                state.rename(Call::Create, Renaming::Put(path.to_owned(), Name::File(id)))?;
+                state.next_node += 1;
+                let modified = state.now;
+                state.nodes.insert(id, Node { modified, ..Node::default() });
+                id
+            }
+        };
+        drop(state);
+        Ok(self.handle(id))
+    }
+
+    fn rename(&self, from: &Path, to: &Path) -> io::Result<()> {
+        let mut state = self.0.lock();
+        if !state.names.contains_key(from) {
+            return Err(io::ErrorKind::NotFound.into());
+        }
+        state.spring(Call::Rename, from);
+        state.rename(Call::Rename, Renaming::Move(from.to_owned(), to.to_owned()))
+    }
+
+    fn remove(&self, path: &Path) -> io::Result<()> {
+        let mut state = self.0.lock();
+        state.file(path)?;
+        state.rename(Call::Remove, Renaming::Remove(path.to_owned()))
+    }
+
+    fn create_dir(&self, path: &Path) -> io::Result<()> {
+        let mut state = self.0.lock();
+        let mut above: Vec<_> =
+            path.ancestors().filter(|dir| !dir.as_os_str().is_empty()).collect();
+        above.reverse();
+        for dir in above {
+            if !state.names.contains_key(dir) {
+                state.spring(Call::Create, dir);
+                state.rename(Call::Create, Renaming::Put(dir.to_owned(), Name::Dir))?;
+            }
+        }
+        Ok(())
+    }
+
+    fn remove_dir(&self, path: &Path) -> io::Result<()> {
+        let mut state = self.0.lock();
+        if state.names.get(path) != Some(&Name::Dir) {
+            return Err(io::ErrorKind::NotFound.into());
+        }
+        state.rename(Call::Remove, Renaming::Remove(path.to_owned()))
+    }
+
+    fn list(&self, dir: &Path) -> io::Result<Vec<Entry>> {
+        let mut state = self.0.lock();
+        state.check(Call::List)?;
+        if state.names.get(dir) != Some(&Name::Dir) {
+            return Err(io::ErrorKind::NotFound.into());
+        }
+        let inside = state.names.iter().filter(|(path, _)| path.parent() == Some(dir));
+        Ok(inside
+            .filter_map(|(path, name)| {
+                let is_dir = *name == Name::Dir;
+                path.file_name()?.to_str().map(|name| Entry { name: name.to_owned(), is_dir })
+            })
+            .collect())
+    }
+
+    fn fsync_dir(&self, dir: &Path) -> io::Result<()> {
+        let mut state = self.0.lock();
+        if state.names.get(dir) != Some(&Name::Dir) {
+            return Err(io::ErrorKind::NotFound.into());
+        }
+        if state.change(Call::SyncDir)? {
+            return Err(gone());
+        }
+        let renamings = std::mem::take(&mut state.renamings);
+        state.renamings = sync(&mut state.durable_names, renamings, dir);
+        Ok(())
+    }
+
+    fn len(&self, path: &Path) -> io::Result<u64> {
+        let mut state = self.0.lock();
+        let node = state.file(path)?;
+        Ok(state.node(node).data.len() as u64)
+    }
+
+    fn release_reserve(&self, path: &Path) -> io::Result<()> {
+        let mut state = self.0.lock();
+        let node = state.file(path)?;
+        state.node(node).reserved = 0;
+        Ok(())
+    }
+
+    fn modified(&self, path: &Path) -> io::Result<Millis> {
+        let mut state = self.0.lock();
+        let node = state.file(path)?;
+        Ok(state.node(node).modified)
+    }
+
+    fn set_modified(&self, path: &Path, time: Millis) -> io::Result<()> {
+        let mut state = self.0.lock();
+        let node = state.file(path)?;
+        if let Some(node) = state.nodes.get_mut(&node) {
+            node.modified = time;
+        }
+        Ok(())
+    }
+
+    fn volume(&self, _: &Path) -> Option<Volume> {
+        let total = self.0.lock().capacity?;
+        Some(Volume { total, free: total.saturating_sub(self.used()) })
+    }
+
+    fn lock(&self, path: &Path) -> io::Result<Option<Arc<dyn File>>> {
+        self.create(path).map(Some)
+    }
+}

@@ -1,0 +1,467 @@
+//! Files in memory with faults on request: failing calls, a process that is killed in the middle of a write, a power
+//! loss that drops or tears unsynced writes, a full disk, flipped bits.
+//!
+//! After a kill, all that was written is there. After a power loss, all that was synced is there, and any part of the
+//! rest.
+//!
+//! Content and names have two states each: the present one, and the last synced one with the changes since. A kill
+//! keeps the first. A power loss keeps the second and, by a seed, some of the changes.
+
+mod calls;
+mod names;
+
+use std::collections::{BTreeMap, BTreeSet, HashMap};
+use std::io;
+use std::path::{Path, PathBuf};
+use std::sync::Arc;
+
+use parking_lot::Mutex;
+
+use names::{Name, Renaming, apply};
+
+use super::File;
+use vltava_protocol::random::Random;
+use vltava_protocol::types::Millis;
+
+/// A kind of call, for [`MemoryFiles::fail_next`].
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
+pub enum Call {
+    /// Opening an existing file.
+    Open,
+    /// Creating a file or directory.
+    Create,
+    /// Reading from a file.
+    Read,
+    /// Writing to a file.
+    Write,
+    /// Changing a file's size.
+    Truncate,
+    /// Syncing a file.
+    Sync,
+    /// Syncing a directory.
+    SyncDir,
+    /// Renaming.
+    Rename,
+    /// Removing a file or directory.
+    Remove,
+    /// Listing a directory.
+    List,
+}
+
+/// An unsynced change of content.
+#[derive(Clone, Debug)]
+enum Dirty {
+    Write { position: usize, bytes: Vec<u8> },
+    Truncate(usize),
+}
+
+#[derive(Clone, Debug, Default)]
+struct Node {
+    /// The content that a living process reads.
+    data: Vec<u8>,
+    /// The content at the last sync.
+    synced: Vec<u8>,
+    /// The changes since then, in order.
+    dirty: Vec<Dirty>,
+    /// The size up to which room is reserved. Only counts if it is above the length.
+    reserved: usize,
+    modified: Millis,
+}
+
+impl Node {
+    fn occupied(&self) -> usize {
+        self.data.len().max(self.reserved)
+    }
+}
+
+/// A crash that waits for a call with a certain path.
+#[derive(Clone, Copy, Debug)]
+struct Trap {
+    call: Call,
+    is_it: fn(&Path) -> bool,
+    /// The changes that succeed from that call on.
+    changes: u64,
+}
+
+#[derive(Clone, Debug, Default)]
+struct State {
+    nodes: HashMap<u64, Node>,
+    names: BTreeMap<PathBuf, Name>,
+    durable_names: BTreeMap<PathBuf, Name>,
+    renamings: Vec<Renaming>,
+    next_node: u64,
+    /// The number of changing calls so far: a test lets the process die in each of them in turn.
+    changes: u64,
+    /// The process dies in the call after so many changes: half of that call is done, and every later one fails.
+    crash_at: Option<u64>,
+    crashed: bool,
+    trap: Option<Trap>,
+    /// For each kind of call, how many more succeed before one fails, and the error.
+    fail_next: HashMap<Call, (usize, Arc<io::Error>)>,
+    /// Every call below this path fails as on a broken device.
+    broken: Option<PathBuf>,
+    capacity: Option<u64>,
+    /// Files below this path cannot grow.
+    full: Option<PathBuf>,
+    /// A sync below this path finds no room.
+    full_at_sync: Option<PathBuf>,
+    now: Millis,
+    /// The remains of a process that died in each of the changes, while they are wanted.
+    deaths: Option<Vec<Self>>,
+}
+
+/// Files in memory. Clones share them.
+#[derive(Clone, Debug, Default)]
+pub struct MemoryFiles(Arc<Mutex<State>>);
+
+#[derive(Debug)]
+struct MemoryFile {
+    state: Arc<Mutex<State>>,
+    node: u64,
+}
+
+fn gone() -> io::Error {
+    io::Error::other("the process is dead")
+}
+
+fn write_into(data: &mut Vec<u8>, position: usize, bytes: &[u8]) {
+    let end = position + bytes.len();
+    if data.len() < end {
+        data.resize(end, 0);
+    }
+    data[position..end].copy_from_slice(bytes);
+}
+
+impl State {
+    /// Counts a changing call. True if the process dies in it.
+    fn change(&mut self, call: Call) -> io::Result<bool> {
+        self.check(call)?;
+        self.changes += 1;
+        if self.deaths.is_some() {
+            let remains = self.remains();
+            self.deaths.get_or_insert_default().push(remains);
+        }
+        self.crashed = self.crash_at.is_some_and(|at| self.changes > at);
+        Ok(self.crashed)
+    }
+
+    /// Begins to count down to the crash, if the trap waits for this call.
+    fn spring(&mut self, call: Call, path: &Path) {
+        if let Some(trap) = self.trap.take_if(|trap| trap.call == call && (trap.is_it)(path)) {
+            self.crash_at = Some(self.changes + trap.changes);
+        }
+    }
+
+    /// A copy without faults, and without files that have no name any more.
+    fn remains(&self) -> Self {
+        let put = |renaming: &Renaming| match renaming {
+            Renaming::Put(_, Name::File(node)) => Some(*node),
+            _ => None,
+        };
+        let named = |name: &Name| match name {
+            Name::File(node) => Some(*node),
+            Name::Dir => None,
+        };
+        let living: BTreeSet<u64> = self
+            .names
+            .values()
+            .chain(self.durable_names.values())
+            .filter_map(named)
+            .chain(self.renamings.iter().filter_map(put))
+            .collect();
+        let living = living.into_iter();
+        Self {
+            nodes: living.filter_map(|id| Some((id, self.nodes.get(&id)?.clone()))).collect(),
+            names: self.names.clone(),
+            durable_names: self.durable_names.clone(),
+            renamings: self.renamings.clone(),
+            next_node: self.next_node,
+            now: self.now,
+            ..Self::default()
+        }
+    }
+
+    fn check(&mut self, call: Call) -> io::Result<()> {
+        if self.crashed {
+            return Err(gone());
+        }
+        if let Some((passes @ 1.., _)) = self.fail_next.get_mut(&call) {
+            *passes -= 1;
+            return Ok(());
+        }
+        match self.fail_next.remove(&call) {
+            Some((_, error)) => Err(match error.raw_os_error() {
+                Some(errno) => io::Error::from_raw_os_error(errno),
+                None => io::Error::new(error.kind(), "injected"),
+            }),
+            None => Ok(()),
+        }
+    }
+
+    /// Error: `path` is on the broken device.
+    fn check_device(&self, path: &Path) -> io::Result<()> {
+        match &self.broken {
+            Some(broken) if path.starts_with(broken) => Err(rustix::io::Errno::IO.into()),
+            _ => Ok(()),
+        }
+    }
+
+    /// The same for an open file, by its present name.
+    fn check_node(&self, node: u64) -> io::Result<()> {
+        if self.broken.is_none() {
+            return Ok(());
+        }
+        self.path(node).map_or(Ok(()), |path| self.check_device(path))
+    }
+
+    fn path(&self, node: u64) -> Option<&Path> {
+        let is_it = |name: &Name| matches!(name, Name::File(id) if *id == node);
+        self.names.iter().find(|(_, name)| is_it(name)).map(|(path, _)| path.as_path())
+    }
+
+    /// Changes a name. Either all of it happens, or nothing.
+    fn rename(&mut self, call: Call, renaming: Renaming) -> io::Result<()> {
+        if self.change(call)? {
+            return Err(gone());
+        }
+        apply(&mut self.names, &renaming);
+        self.renamings.push(renaming);
+        Ok(())
+    }
+
+    fn file(&self, path: &Path) -> io::Result<u64> {
+        match self.names.get(path) {
+            Some(Name::File(node)) => Ok(*node),
+            Some(Name::Dir) => Err(io::ErrorKind::IsADirectory.into()),
+            None => Err(io::ErrorKind::NotFound.into()),
+        }
+    }
+
+    fn node(&mut self, node: u64) -> &mut Node {
+        self.nodes.entry(node).or_default()
+    }
+
+    /// How many of `wanted` more bytes there is room for.
+    fn room(&self, node: u64, wanted: usize) -> usize {
+        if let Some(full) = &self.full
+            && self.path(node).is_some_and(|path| path.starts_with(full))
+        {
+            return 0;
+        }
+        let Some(capacity) = self.capacity else { return wanted };
+        let used: u64 = self.nodes.values().map(|node| node.occupied() as u64).sum();
+        wanted.min(usize::try_from(capacity.saturating_sub(used)).unwrap_or(usize::MAX))
+    }
+}
+
+impl MemoryFiles {
+    /// An empty file system.
+    pub fn new() -> Self {
+        Self::default()
+    }
+
+    /// The number of changes (writes, creations, renames, syncs …) so far.
+    pub fn changes(&self) -> u64 {
+        self.0.lock().changes
+    }
+
+    /// Lets the process die in the middle of the call after `changes` changes in all. Every later call fails.
+    pub fn crash_at(&self, changes: u64) {
+        self.0.lock().crash_at = Some(changes);
+    }
+
+    /// The same after `changes` changes, counted from the next creation of a file or directory whose path `is_it`.
+    pub fn crash_after_creating(&self, is_it: fn(&Path) -> bool, changes: u64) {
+        self.0.lock().trap = Some(Trap { call: Call::Create, is_it, changes });
+    }
+
+    /// The same, counted from the next renaming of such a path.
+    pub fn crash_after_renaming(&self, is_it: fn(&Path) -> bool, changes: u64) {
+        self.0.lock().trap = Some(Trap { call: Call::Rename, is_it, changes });
+    }
+
+    /// Whether the process has died.
+    pub fn has_crashed(&self) -> bool {
+        self.0.lock().crashed
+    }
+
+    /// Removes a crash that has not happened yet.
+    pub fn forget_crash(&self) {
+        let mut state = self.0.lock();
+        (state.trap, state.crash_at) = (None, None);
+    }
+
+    /// Lets the next `call` fail with `error`, without effect.
+    pub fn fail_next(&self, call: Call, error: impl Into<io::Error>) {
+        self.fail_after(0, call, error);
+    }
+
+    /// The same, after `passes` successful calls.
+    pub fn fail_after(&self, passes: usize, call: Call, error: impl Into<io::Error>) {
+        self.0.lock().fail_next.insert(call, (passes, Arc::new(error.into())));
+    }
+
+    /// Lets every use of files below `path` fail as on a broken device; none repairs it.
+    pub fn break_under(&self, path: Option<&Path>) {
+        self.0.lock().broken = path.map(Path::to_owned);
+    }
+
+    /// Removes the planned failures, and gives their number.
+    pub fn forget_failures(&self) -> usize {
+        std::mem::take(&mut self.0.lock().fail_next).len()
+    }
+
+    /// Sets the disk's size (none for no limit), and gives the one before. Writes beyond it fail with `StorageFull`.
+    pub fn set_capacity(&self, capacity: Option<u64>) -> Option<u64> {
+        std::mem::replace(&mut self.0.lock().capacity, capacity)
+    }
+
+    /// Lets no file below `path` grow; none ends that.
+    pub fn fill_under(&self, path: Option<&Path>) {
+        self.0.lock().full = path.map(Path::to_owned);
+    }
+
+    /// Lets every sync of a file below `path` find no room; none ends that. As on a file system that allocates late,
+    /// the unsynced data can still be read, and later syncs do not cover it.
+    pub fn fill_at_sync_under(&self, path: Option<&Path>) {
+        self.0.lock().full_at_sync = path.map(Path::to_owned);
+    }
+
+    /// Sets the time for changed files.
+    #[cfg(test)]
+    pub(crate) fn set_now(&self, now: Millis) {
+        self.0.lock().now = now;
+    }
+
+    /// Flips one bit, counted from the file's start, as a failing disk would.
+    pub fn flip_bit(&self, path: &Path, bit: u64) -> io::Result<()> {
+        let mut state = self.0.lock();
+        let node = state.file(path)?;
+        let node = state.node(node);
+        let index = usize::try_from(bit / 8).map_err(|_| io::ErrorKind::InvalidInput)?;
+        for data in [&mut node.data, &mut node.synced] {
+            if let Some(byte) = data.get_mut(index) {
+                *byte ^= 1 << (bit % 8);
+            }
+        }
+        Ok(())
+    }
+
+    /// The file system that another process finds after this one was killed: a copy with everything that was written,
+    /// without faults.
+    pub fn after_kill(&self) -> Self {
+        Self(Arc::new(Mutex::new(self.0.lock().remains())))
+    }
+
+    /// From now on keeps, for each change, the remains of a process that died in the middle of it.
+    pub fn keep_deaths(&self) {
+        self.0.lock().deaths = Some(Vec::new());
+    }
+
+    /// The remains since the last call, in order.
+    pub fn take_deaths(&self) -> Vec<Self> {
+        let mut state = self.0.lock();
+        let deaths = state.deaths.as_mut().map(std::mem::take).unwrap_or_default();
+        deaths.into_iter().map(|state| Self(Arc::new(Mutex::new(state)))).collect()
+    }
+
+    /// Copies bytes of one file into another, or to another position of the same, as a misdirected write would.
+    #[cfg(test)]
+    pub(crate) fn misdirect(
+        &self,
+        from: (&Path, u64),
+        len: usize,
+        to: (&Path, u64),
+    ) -> io::Result<()> {
+        let mut state = self.0.lock();
+        let (source, target) = (state.file(from.0)?, state.file(to.0)?);
+        let start = usize::try_from(from.1).map_err(|_| io::ErrorKind::InvalidInput)?;
+        let data = &state.node(source).data;
+        let end = (start + len).min(data.len());
+        let bytes = data.get(start..end).unwrap_or_default().to_vec();
+        let at = usize::try_from(to.1).map_err(|_| io::ErrorKind::InvalidInput)?;
+        let node = state.node(target);
+        for data in [&mut node.data, &mut node.synced] {
+            let room = data.len().saturating_sub(at).min(bytes.len());
+            if room > 0 {
+                data[at..at + room].copy_from_slice(&bytes[..room]);
+            }
+        }
+        Ok(())
+    }
+
+    /// Marks the unsynced data of a file as written although the disk never got it, as a failed sync does.
+    #[cfg(test)]
+    pub(crate) fn lose_unsynced(&self, path: &Path) -> io::Result<()> {
+        let mut state = self.0.lock();
+        let node = state.file(path)?;
+        state.node(node).dirty.clear();
+        Ok(())
+    }
+
+    /// The bytes in use, including reserved room.
+    pub fn used(&self) -> u64 {
+        self.0.lock().nodes.values().map(|node| node.occupied() as u64).sum()
+    }
+
+    /// The file system after a power loss: everything that was synced, and of the rest the part that `seed` chooses,
+    /// torn or not.
+    pub fn after_power_loss(&self, seed: u64) -> Self {
+        let mut random = Random::new(seed);
+        let old = self.0.lock();
+        let mut names = old.durable_names.clone();
+        let kept = random.below(old.renamings.len() + 1);
+        old.renamings[..kept].iter().for_each(|renaming| apply(&mut names, renaming));
+        // A name is lost if its directory is.
+        let dirs: Vec<_> = names.keys().cloned().collect();
+        names.retain(|path, _| {
+            path.ancestors()
+                .skip(1)
+                .all(|dir| dir == Path::new("/") || dirs.binary_search(&dir.to_owned()).is_ok())
+        });
+        let mut nodes = HashMap::new();
+        let mut ids: Vec<_> = old.nodes.keys().copied().collect();
+        ids.sort_unstable();
+        for id in ids {
+            let node = &old.nodes[&id];
+            let mut data = node.synced.clone();
+            for dirty in &node.dirty {
+                match (random.below(3), dirty) {
+                    (0, _) => {}
+                    (1, Dirty::Write { position, bytes }) => {
+                        let torn = random.below(bytes.len() + 1);
+                        write_into(&mut data, *position, &bytes[..torn]);
+                    }
+                    (_, Dirty::Write { position, bytes }) => {
+                        write_into(&mut data, *position, bytes)
+                    }
+                    (_, Dirty::Truncate(len)) => data.resize(*len, 0),
+                }
+            }
+            nodes.insert(
+                id,
+                Node {
+                    synced: data.clone(),
+                    data,
+                    dirty: Vec::new(),
+                    reserved: node.reserved,
+                    modified: node.modified,
+                },
+            );
+        }
+        let durable_names = names.clone();
+        let state = State {
+            nodes,
+            names,
+            durable_names,
+            next_node: old.next_node,
+            now: old.now,
+            ..State::default()
+        };
+        Self(Arc::new(Mutex::new(state)))
+    }
+
+    fn handle(&self, node: u64) -> Arc<dyn File> {
+        Arc::new(MemoryFile { state: self.0.clone(), node })
+    }
+}

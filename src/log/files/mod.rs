@@ -1,0 +1,224 @@
+//! The file system as the log sees it: a trait with two implementations, the disk, and memory with faults for tests.
+//!
+//! The code above does not know which one it uses. There are no decisions about Kafka here.
+//!
+//! # The promises of a disk that the log relies on
+//!
+//! * A write is in the page cache once the call returns. If the process dies, nothing is lost. If the machine dies,
+//!   anything that was not synced may be lost, in any order, and torn anywhere.
+//! * `fdatasync` makes content and size durable, but not the name of a new file: that takes [`Files::fsync_dir`].
+//! * A rename is atomic: after a power loss the file has the old name or the new one.
+//! * The names in a directory change in order, as with a journal: a power loss undoes the last unsynced changes.
+//! * A failed sync may have dropped the data that it could not write, and the next sync may succeed all the same. So
+//!   the data must be written again before (`log::rewrite`).
+
+use std::fmt;
+use std::io::{self, IoSlice};
+use std::path::{Path, PathBuf};
+use std::sync::Arc;
+
+use vltava_protocol::types::Millis;
+
+// The disk.
+pub mod disk;
+
+// Memory with faults.
+pub mod memory;
+
+// Reads that must not wait, and the hints for the page cache.
+pub mod page_cache;
+
+// Reports broken devices, and calls that wait.
+pub mod watched;
+
+/// An entry of a directory.
+#[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub struct Entry {
+    /// The name within the directory.
+    pub name: String,
+    /// Whether it is a directory.
+    pub is_dir: bool,
+}
+
+/// The size of a file system.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct Volume {
+    /// All its bytes.
+    pub total: u64,
+    /// The bytes that this process may still use.
+    pub free: u64,
+}
+
+/// An open file. Reads and writes are at given positions, so many threads can share one handle.
+pub trait File: Send + Sync + fmt::Debug {
+    /// Reads into `buffer` from `position`; fewer bytes than asked only at the end of the file.
+    fn read_at(&self, buffer: &mut [u8], position: u64) -> io::Result<usize>;
+
+    /// As [`File::read_at`], without waiting for the disk. Errors: `WouldBlock` if some of the bytes are not in the
+    /// page cache; `Unsupported` if the file system cannot tell.
+    fn read_cached_at(&self, buffer: &mut [u8], position: u64) -> io::Result<usize> {
+        self.read_at(buffer, position)
+    }
+
+    /// Writes all of `bytes` at `position`.
+    fn write_at(&self, bytes: &[u8], position: u64) -> io::Result<()> {
+        self.pwritev(&mut [IoSlice::new(bytes)], position)
+    }
+
+    /// Writes all of `slices`, one after the other, from `position` on. The slices are consumed.
+    fn pwritev(&self, slices: &mut [IoSlice<'_>], position: u64) -> io::Result<()>;
+
+    /// Makes content and size durable.
+    fn fdatasync(&self) -> io::Result<()>;
+
+    /// Reserves room for `len` bytes from `position` on without changing the size. It is no error if the file system
+    /// cannot.
+    fn allocate(&self, position: u64, len: u64) -> io::Result<()>;
+
+    /// Cuts the file (or extends it with zeros) to `len` bytes, and gives back the room that is reserved behind them.
+    fn truncate(&self, len: u64) -> io::Result<()>;
+
+    /// The size in bytes.
+    fn len(&self) -> io::Result<u64>;
+
+    /// Whether the size is 0.
+    fn is_empty(&self) -> io::Result<bool> {
+        Ok(self.len()? == 0)
+    }
+
+    /// The file as the kernel knows it, for `sendfile`; none for a file in memory.
+    fn as_std(&self) -> Option<&std::fs::File> {
+        None
+    }
+}
+
+/// A file system.
+pub trait Files: Send + Sync + fmt::Debug {
+    /// Opens an existing file for reading and writing.
+    fn open(&self, path: &Path) -> io::Result<Arc<dyn File>>;
+
+    /// Opens a file for reading and writing after creating or emptying it.
+    fn create(&self, path: &Path) -> io::Result<Arc<dyn File>>;
+
+    /// Renames a file or directory. An existing file of the new name is replaced.
+    fn rename(&self, from: &Path, to: &Path) -> io::Result<()>;
+
+    /// Gives a file a second name. Not every file system can.
+    fn link(&self, _from: &Path, _to: &Path) -> io::Result<()> {
+        Err(io::ErrorKind::Unsupported.into())
+    }
+
+    /// Removes a file.
+    fn remove(&self, path: &Path) -> io::Result<()>;
+
+    /// Creates a directory and its parents, unless they exist.
+    fn create_dir(&self, path: &Path) -> io::Result<()>;
+
+    /// Removes a directory and its content.
+    fn remove_dir(&self, path: &Path) -> io::Result<()>;
+
+    /// The entries of a directory, in no particular order.
+    fn list(&self, dir: &Path) -> io::Result<Vec<Entry>>;
+
+    /// Makes the names in a directory durable.
+    fn fsync_dir(&self, dir: &Path) -> io::Result<()>;
+
+    /// The size of a file in bytes.
+    fn len(&self, path: &Path) -> io::Result<u64>;
+
+    /// Gives back the room that is reserved behind the end of a file. Nobody may write to the file meanwhile.
+    fn release_reserve(&self, path: &Path) -> io::Result<()>;
+
+    /// The time of a file's last change.
+    fn modified(&self, path: &Path) -> io::Result<Millis>;
+
+    /// Sets the time of a file's last change: the result of a compaction is as old as its source.
+    fn set_modified(&self, path: &Path, time: Millis) -> io::Result<()>;
+
+    /// The file system with the directory `dir`; none if its size is unknown.
+    fn volume(&self, dir: &Path) -> Option<Volume>;
+
+    /// Closes a directory to other users. A group that may write keeps its rights: containers share their files so.
+    fn make_private(&self, _dir: &Path) -> io::Result<()> {
+        Ok(())
+    }
+
+    /// Whether these are the system's files, which other programs see too.
+    fn is_disk(&self) -> bool {
+        false
+    }
+
+    /// Takes the lock file `path` for this process, as long as the handle lives; none if another process holds it.
+    fn lock(&self, path: &Path) -> io::Result<Option<Arc<dyn File>>>;
+
+    /// Reads a whole (small) file.
+    fn read(&self, path: &Path) -> io::Result<Vec<u8>> {
+        let file = self.open(path)?;
+        let len = usize::try_from(file.len()?).map_err(|_| io::ErrorKind::FileTooLarge)?;
+        let mut bytes = vec![0; len];
+        let read = file.read_at(&mut bytes, 0)?;
+        bytes.truncate(read);
+        Ok(bytes)
+    }
+}
+
+/// Reads exactly `buffer.len()` bytes from `position`; `UnexpectedEof` if the file ends before that.
+pub fn read_exact_at(file: &dyn File, buffer: &mut [u8], position: u64) -> io::Result<()> {
+    if file.read_at(buffer, position)? == buffer.len() {
+        Ok(())
+    } else {
+        Err(io::ErrorKind::UnexpectedEof.into())
+    }
+}
+
+/// How durable a replaced file is when the call returns.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Durability {
+    /// Not at all: after a power loss the file may have any content. For files that can be rebuilt.
+    None,
+    /// The content is: after a power loss there is the old file or the new one, or none if there was none.
+    Content,
+    /// Content and name are: after a power loss there is the new file.
+    All,
+}
+
+/// Replaces `path` atomically: a reader finds the old content or the new one, even after a crash.
+pub fn replace(
+    files: &dyn Files,
+    path: &Path,
+    bytes: &[u8],
+    durability: Durability,
+) -> io::Result<()> {
+    let mut temporary = path.as_os_str().to_owned();
+    temporary.push(".tmp");
+    let temporary = PathBuf::from(temporary);
+    write_new(files, &temporary, bytes, durability)?;
+    files.rename(&temporary, path)?;
+    match path.parent() {
+        Some(dir) if durability == Durability::All => files.fsync_dir(dir),
+        _ => Ok(()),
+    }
+}
+
+/// Writes a new file that has no readers yet: a crash may leave it torn. The caller syncs its name.
+pub(crate) fn write_new(
+    files: &dyn Files,
+    path: &Path,
+    bytes: &[u8],
+    durability: Durability,
+) -> io::Result<()> {
+    let file = files.create(path)?;
+    file.write_at(bytes, 0)?;
+    if durability == Durability::None { Ok(()) } else { file.fdatasync() }
+}
+
+/// Removes a file. It is no error if there is none.
+pub fn remove_if_there(files: &dyn Files, path: &Path) -> io::Result<()> {
+    match files.remove(path) {
+        Err(error) if error.kind() != io::ErrorKind::NotFound => Err(error),
+        _ => Ok(()),
+    }
+}
+
+#[cfg(test)]
+mod tests;

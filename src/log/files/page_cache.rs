@@ -1,0 +1,108 @@
+//! Tells the records in the page cache from those that need the disk, and loads the latter.
+//!
+//! A thread that serves sockets reads within [`cached_only`]. There every call that could wait fails instead, and the
+//! caller has another thread [`load`] the records.
+
+use std::cell::Cell;
+use std::io;
+use std::num::NonZeroU64;
+
+use rustix::fs::{Advice, fadvise};
+
+use super::{File, read_exact_at};
+
+/// The distance between two bytes by which a range is judged. The kernel reads and evicts neighbouring pages together.
+const PROBE_BYTES: u64 = 512 << 10;
+/// The size of one read or hint. The kernel cuts larger hints at its own limit for read-ahead.
+const STEP_BYTES: u64 = 128 << 10;
+/// The most that is read ahead of one reader.
+const AHEAD_BYTES_MAX: u64 = 8 << 20;
+/// So many old bytes stay behind a reader: its response is still being sent, and another reader may be close.
+const BEHIND_BYTES: u64 = 32 << 20;
+/// The largest unit of the page cache. One that a hint covers only in part stays.
+const FOLIO_BYTES: u64 = 2 << 20;
+
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum Mode {
+    MayWait,
+    CachedOnly,
+    /// Within [`cached_only`], after a call that needed the disk.
+    Missed,
+}
+
+thread_local! {
+    static MODE: Cell<Mode> = const { Cell::new(Mode::MayWait) };
+}
+
+/// Runs `read` without waiting for a disk. None if it needs one, whatever it has made of that error.
+pub fn cached_only<T>(read: impl FnOnce() -> T) -> Option<T> {
+    /// Restores the mode even after a panic.
+    struct Restore(Mode);
+    impl Drop for Restore {
+        fn drop(&mut self) {
+            MODE.set(self.0);
+        }
+    }
+    let _restore = Restore(MODE.replace(Mode::CachedOnly));
+    let read = read();
+    (!has_missed()).then_some(read)
+}
+
+/// Whether this thread is within [`cached_only`].
+pub(crate) fn is_cached_only() -> bool {
+    MODE.get() != Mode::MayWait
+}
+
+/// Whether the present [`cached_only`] has failed already.
+pub(crate) fn has_missed() -> bool {
+    MODE.get() == Mode::Missed
+}
+
+/// Called before something that may wait.
+///
+/// # Errors
+/// `WouldBlock` within [`cached_only`].
+pub(crate) fn may_wait() -> io::Result<()> {
+    if !is_cached_only() {
+        return Ok(());
+    }
+    MODE.set(Mode::Missed);
+    Err(io::ErrorKind::WouldBlock.into())
+}
+
+/// Whether the page cache has these bytes, as far as samples show. Never waits.
+pub fn is_cached(file: &dyn File, position: u64, len: usize) -> bool {
+    let end = position + len as u64;
+    let last = end.checked_sub(1).filter(|_| len > 1);
+    let mut samples = (position..end).step_by(PROBE_BYTES as usize).chain(last);
+    samples.all(|at| file.read_cached_at(&mut [0], at).is_ok())
+}
+
+/// Brings these bytes into the page cache, and starts the reads of the following ones. True if those were missing too:
+/// then the reader is in old records, and what it has left behind is evicted before it can push out the newest.
+///
+/// # Errors
+/// Those of the disk.
+pub fn load(file: &dyn File, position: u64, len: usize) -> io::Result<bool> {
+    let end = position + len as u64;
+    let ahead = end + (len as u64 * 4).min(AHEAD_BYTES_MAX);
+    let is_old = file
+        .read_cached_at(&mut [0], ahead)
+        .is_err_and(|it| it.kind() == io::ErrorKind::WouldBlock);
+    if let Some(file) = file.as_std().filter(|_| is_old) {
+        // A hint that fails costs only time or memory.
+        for from in (position..ahead).step_by(STEP_BYTES as usize) {
+            let _ = fadvise(file, from, NonZeroU64::new(STEP_BYTES), Advice::WillNeed);
+        }
+        let passed = |at: u64| at.saturating_sub(BEHIND_BYTES) / FOLIO_BYTES * FOLIO_BYTES;
+        let from = passed(position.saturating_sub(len as u64));
+        if let Some(len) = NonZeroU64::new(passed(position) - from) {
+            let _ = fadvise(file, from, Some(len), Advice::DontNeed);
+        }
+    }
+    let mut buffer = vec![0; len.min(STEP_BYTES as usize)];
+    for from in (position..end).step_by(STEP_BYTES as usize) {
+        read_exact_at(file, &mut buffer[..(end - from).min(STEP_BYTES) as usize], from)?;
+    }
+    Ok(is_old)
+}

@@ -1,0 +1,440 @@
+//! Files that report a broken device: its log directory goes offline at once, as with Kafka's `LogDirFailureChannel`,
+//! whichever part of the node read or wrote.
+//!
+//! Only errors of the device count. Too many open files or a missing file concern the caller alone. A full disk is
+//! reported to the directory's [`Room`], and records are refused while that is full. This layer never repeats a call.
+//!
+//! Each call is registered with the directory's [`Device`] while it runs, so that a disk which hangs is noticed.
+
+use std::fmt;
+use std::io::{self, IoSlice};
+use std::path::{Path, PathBuf};
+use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
+use std::sync::{Arc, OnceLock};
+
+use rustix::io::Errno;
+
+use super::{Entry, File, Files, Volume, page_cache};
+use crate::failed_sync;
+use crate::room::{Room, holds_records};
+use vltava_protocol::error::{is_disk_full, is_shortage};
+use vltava_protocol::types::Millis;
+use vltava_runtime::blocking::is_serving;
+use vltava_runtime::device::{Call, Device, Running};
+
+/// On a file system that cannot tell, so many bytes before the end of the last write count as being in the page cache.
+const RECENT_BYTES: u64 = 16 << 20;
+
+/// Called when a directory has failed.
+type Told = Box<dyn Fn() + Send + Sync>;
+
+/// The log directories, and whether each has failed. A failed one stays so until the next start.
+pub struct Failures {
+    dirs: Vec<(PathBuf, AtomicBool)>,
+    rooms: Vec<Room>,
+    devices: Arc<[Arc<Device>]>,
+    /// The file system, not watched.
+    files: Arc<dyn Files>,
+    told: OnceLock<Told>,
+}
+
+impl fmt::Debug for Failures {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.debug_list().entries(&self.dirs).finish()
+    }
+}
+
+/// Errors that only a broken device or a broken file system causes. The second line: Linux reports failures of the
+/// medium, the target and the transport by these (`blk_errors` in block/blk-core.c), and some file systems pass them on
+/// as they are.
+const BROKEN: [Errno; 13] = [
+    Errno::IO,
+    Errno::NXIO,
+    Errno::NODEV,
+    Errno::ROFS,
+    Errno::STALE,
+    Errno::UCLEAN,
+    Errno::BADMSG,
+    Errno::NODATA,
+    Errno::REMOTEIO,
+    Errno::NOLINK,
+    Errno::TIMEDOUT,
+    Errno::ILSEQ,
+    Errno::BADE,
+];
+
+/// Whether any call may fail with `error` because of the device alone.
+fn is_of_device(error: &io::Error) -> bool {
+    let code = error.raw_os_error();
+    BROKEN.iter().any(|errno| code == Some(errno.raw_os_error()))
+}
+
+/// Whether a sync has failed because of the device. A sync has no arguments that could be wrong, so everything counts
+/// but a shortage, a missing file and a missing permission.
+fn is_of_device_in_sync(error: &io::Error) -> bool {
+    let is_of_caller =
+        matches!(error.kind(), io::ErrorKind::NotFound | io::ErrorKind::PermissionDenied);
+    error.raw_os_error().is_some() && !is_of_caller && !is_shortage(error)
+}
+
+/// Whether a read from the page cache must be made again on the disk.
+fn is_miss(error: &io::Error) -> bool {
+    matches!(error.kind(), io::ErrorKind::WouldBlock | io::ErrorKind::Unsupported)
+}
+
+impl Failures {
+    /// The directories `dirs`, none of which has failed.
+    pub fn new(dirs: &[PathBuf], files: &Arc<dyn Files>) -> Arc<Self> {
+        let rooms = dirs.iter().map(|dir| Room::new(dir.clone(), files.clone())).collect();
+        let devices = dirs.iter().map(|_| Arc::default()).collect();
+        let dirs = dirs.iter().map(|dir| (dir.clone(), AtomicBool::new(false))).collect();
+        Arc::new(Self { dirs, rooms, devices, files: files.clone(), told: OnceLock::new() })
+    }
+
+    /// The room in the directory with the index `at`.
+    pub(crate) fn room(&self, at: usize) -> &Room {
+        &self.rooms[at]
+    }
+
+    /// The disks of all directories.
+    pub(crate) const fn devices(&self) -> &Arc<[Arc<Device>]> {
+        &self.devices
+    }
+
+    /// Registers a call in the directory `at`, unless this thread must not wait.
+    fn begin(&self, at: Option<usize>, call: Call) -> io::Result<Option<Running<'_>>> {
+        page_cache::may_wait()?;
+        Ok(at.map(|at| self.devices[at].begin(call)))
+    }
+
+    /// Whether the directory with the index `at` has failed.
+    pub fn has_failed(&self, at: usize) -> bool {
+        self.dirs.get(at).is_none_or(|(_, failed)| failed.load(Ordering::SeqCst))
+    }
+
+    /// Gives a directory up, and calls the function of [`Failures::on_failure`] the first time.
+    pub fn fail(&self, at: usize, why: &dyn fmt::Display) {
+        let Some((path, failed)) = self.dirs.get(at) else { return };
+        if failed.swap(true, Ordering::SeqCst) {
+            return;
+        }
+        tracing::error!(path = %path.display(), error = %why, "log directory is offline");
+        if let Some(told) = self.told.get() {
+            told();
+        }
+    }
+
+    /// Has `told` called whenever a directory fails, on the thread that notices. Only the first call counts.
+    pub fn on_failure(&self, told: impl Fn() + Send + Sync + 'static) {
+        // Only the first function is kept.
+        let _ = self.told.set(Box::new(told));
+    }
+
+    /// The directory that `path` is in: the innermost if one directory contains another.
+    fn holder(&self, path: &Path) -> Option<usize> {
+        let holders = self.dirs.iter().enumerate().filter(|(_, (dir, _))| path.starts_with(dir));
+        holders.max_by_key(|(_, (dir, _))| dir.as_os_str().len()).map(|(at, _)| at)
+    }
+
+    /// Gives the directory `at` up if `result` is an error that `is_of_device` blames on the device.
+    fn heed<T>(
+        &self,
+        at: Option<usize>,
+        result: io::Result<T>,
+        is_of_device: fn(&io::Error) -> bool,
+    ) -> io::Result<T> {
+        match (&result, at) {
+            (Err(error), Some(at)) if is_of_device(error) => self.fail(at, error),
+            (Err(error), Some(at)) if is_disk_full(error) => self.room(at).ran_out(0),
+            _ => {}
+        }
+        result
+    }
+}
+
+/// [`Files`] that report broken devices to [`Failures`].
+#[derive(Debug)]
+pub struct WatchedFiles {
+    files: Arc<dyn Files>,
+    failures: Arc<Failures>,
+}
+
+impl WatchedFiles {
+    /// Passes all calls on to `files`, and reports broken devices to `failures`.
+    pub fn new(files: Arc<dyn Files>, failures: Arc<Failures>) -> Self {
+        Self { files, failures }
+    }
+
+    fn call<T>(
+        &self,
+        (kind, path): (Call, &Path),
+        call: impl FnOnce(&dyn Files) -> io::Result<T>,
+    ) -> io::Result<T> {
+        let holder = self.failures.holder(path);
+        let _running = self.failures.begin(holder, kind)?;
+        self.failures.heed(holder, call(&*self.files), is_of_device)
+    }
+
+    fn watched(&self, path: &Path, file: Arc<dyn File>) -> Arc<dyn File> {
+        let (holder, failures) = (self.failures.holder(path), self.failures.clone());
+        let (holds_records, written_end) = (holds_records(path), AtomicU64::new(0));
+        Arc::new(WatchedFile { file, holder, holds_records, written_end, failures })
+    }
+}
+
+impl Files for WatchedFiles {
+    fn open(&self, path: &Path) -> io::Result<Arc<dyn File>> {
+        self.call((Call::Read, path), |files| files.open(path)).map(|file| self.watched(path, file))
+    }
+
+    fn create(&self, path: &Path) -> io::Result<Arc<dyn File>> {
+        self.call((Call::Write, path), |files| files.create(path))
+            .map(|file| self.watched(path, file))
+    }
+
+    fn rename(&self, from: &Path, to: &Path) -> io::Result<()> {
+        self.call((Call::Write, from), |files| files.rename(from, to))
+    }
+
+    fn link(&self, from: &Path, to: &Path) -> io::Result<()> {
+        // A refusal says nothing about the device.
+        self.files.link(from, to)
+    }
+
+    fn remove(&self, path: &Path) -> io::Result<()> {
+        self.call((Call::Long, path), |files| files.remove(path))
+    }
+
+    fn create_dir(&self, path: &Path) -> io::Result<()> {
+        self.call((Call::Write, path), |files| files.create_dir(path))
+    }
+
+    fn remove_dir(&self, path: &Path) -> io::Result<()> {
+        self.call((Call::Long, path), |files| files.remove_dir(path))
+    }
+
+    fn list(&self, dir: &Path) -> io::Result<Vec<Entry>> {
+        self.call((Call::Read, dir), |files| files.list(dir))
+    }
+
+    fn fsync_dir(&self, dir: &Path) -> io::Result<()> {
+        let holder = self.failures.holder(dir);
+        let _running = self.failures.begin(holder, Call::Long)?;
+        self.failures.heed(holder, self.files.fsync_dir(dir), is_of_device_in_sync)
+    }
+
+    fn len(&self, path: &Path) -> io::Result<u64> {
+        self.call((Call::Read, path), |files| files.len(path))
+    }
+
+    fn release_reserve(&self, path: &Path) -> io::Result<()> {
+        self.call((Call::Long, path), |files| files.release_reserve(path))
+    }
+
+    fn modified(&self, path: &Path) -> io::Result<Millis> {
+        self.call((Call::Read, path), |files| files.modified(path))
+    }
+
+    fn set_modified(&self, path: &Path, time: Millis) -> io::Result<()> {
+        self.call((Call::Write, path), |files| files.set_modified(path, time))
+    }
+
+    fn volume(&self, dir: &Path) -> Option<Volume> {
+        self.files.volume(dir)
+    }
+
+    fn make_private(&self, dir: &Path) -> io::Result<()> {
+        self.files.make_private(dir)
+    }
+
+    fn is_disk(&self) -> bool {
+        self.files.is_disk()
+    }
+
+    fn lock(&self, path: &Path) -> io::Result<Option<Arc<dyn File>>> {
+        self.call((Call::Write, path), |files| files.lock(path))
+    }
+
+    fn read(&self, path: &Path) -> io::Result<Vec<u8>> {
+        self.call((Call::Read, path), |files| files.read(path))
+    }
+}
+
+#[derive(Debug)]
+struct WatchedFile {
+    file: Arc<dyn File>,
+    holder: Option<usize>,
+    holds_records: bool,
+    /// The end of the last write.
+    written_end: AtomicU64,
+    failures: Arc<Failures>,
+}
+
+impl WatchedFile {
+    fn begin(&self, call: Call) -> io::Result<Option<Running<'_>>> {
+        self.failures.begin(self.holder, call)
+    }
+
+    fn heed<T>(&self, result: io::Result<T>) -> io::Result<T> {
+        self.failures.heed(self.holder, result, is_of_device)
+    }
+}
+
+impl File for WatchedFile {
+    fn read_at(&self, buffer: &mut [u8], position: u64) -> io::Result<usize> {
+        if (is_serving() || page_cache::is_cached_only()) && !page_cache::has_missed() {
+            match self.read_cached_at(buffer, position) {
+                Err(error) if is_miss(&error) => {}
+                read => return read,
+            }
+        }
+        let _running = self.begin(Call::Read)?;
+        self.heed(self.file.read_at(buffer, position))
+    }
+
+    fn read_cached_at(&self, buffer: &mut [u8], position: u64) -> io::Result<usize> {
+        if self.holder.is_some_and(|at| self.failures.devices[at].misses_cache()) {
+            return Err(io::ErrorKind::WouldBlock.into());
+        }
+        let end = self.written_end.load(Ordering::Relaxed);
+        let is_recent = (end.saturating_sub(RECENT_BYTES)..end).contains(&position);
+        self.heed(match self.file.read_cached_at(buffer, position) {
+            Err(error) if error.kind() == io::ErrorKind::Unsupported && is_recent => {
+                self.file.read_at(buffer, position)
+            }
+            read => read,
+        })
+    }
+
+    fn pwritev(&self, slices: &mut [IoSlice<'_>], position: u64) -> io::Result<()> {
+        let _running = self.begin(Call::Write)?;
+        let Some(room) = self.holder.map(|at| self.failures.room(at)) else {
+            return self.file.pwritev(slices, position);
+        };
+        let bytes: u64 = slices.iter().map(|slice| slice.len() as u64).sum();
+        // Any write may find that there is room again.
+        if room.is_full() && self.holds_records && position + bytes > self.len()? {
+            return Err(Errno::NOSPC.into());
+        }
+        let written = self.file.pwritev(slices, position);
+        if written.as_ref().is_err_and(is_disk_full) {
+            room.ran_out(bytes);
+        }
+        self.written_end.store(position + bytes, Ordering::Relaxed);
+        self.heed(written)
+    }
+
+    fn fdatasync(&self) -> io::Result<()> {
+        let _running = self.begin(Call::Long)?;
+        let (synced, failures) = (self.file.fdatasync(), &self.failures);
+        if let (Err(error), Some(at)) = (&synced, self.holder) {
+            // The note may need the reserve, and must be there before the failure ends the process.
+            if is_disk_full(error) {
+                failures.room(at).ran_out(0);
+            }
+            failed_sync::note(&*failures.files, &failures.dirs[at].0);
+        }
+        failures.heed(self.holder, synced, is_of_device_in_sync)
+    }
+
+    fn allocate(&self, position: u64, len: u64) -> io::Result<()> {
+        let _running = self.begin(Call::Long)?;
+        let is_full = self.holder.is_some_and(|at| self.failures.room(at).is_full());
+        match if is_full { Err(Errno::NOSPC.into()) } else { self.file.allocate(position, len) } {
+            // Much room may be left, though not that much.
+            Err(error) if is_disk_full(&error) => Err(error),
+            result => self.heed(result),
+        }
+    }
+
+    fn truncate(&self, len: u64) -> io::Result<()> {
+        let _running = self.begin(Call::Long)?;
+        self.heed(self.file.truncate(len))
+    }
+
+    fn len(&self) -> io::Result<u64> {
+        let _running = self.begin(Call::Read)?;
+        self.heed(self.file.len())
+    }
+
+    fn as_std(&self) -> Option<&std::fs::File> {
+        self.file.as_std()
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use std::sync::atomic::AtomicUsize;
+
+    use super::super::memory::{Call, MemoryFiles};
+    use super::*;
+
+    #[test]
+    fn only_an_error_of_the_device_takes_its_directory_offline_from_any_call() {
+        let memory = MemoryFiles::new();
+        let dirs = [PathBuf::from("/one"), PathBuf::from("/one/more")];
+        let failures = Failures::new(&dirs, &(Arc::new(memory.clone()) as Arc<dyn Files>));
+        let told = Arc::new(AtomicUsize::new(0));
+        let count = told.clone();
+        failures.on_failure(move || {
+            count.fetch_add(1, Ordering::SeqCst);
+        });
+        let files = WatchedFiles::new(Arc::new(memory.clone()), failures.clone());
+        dirs.iter().for_each(|dir| files.create_dir(dir).unwrap());
+        let file = files.create(Path::new("/one/more/file")).unwrap();
+        let has_failed = || [failures.has_failed(0), failures.has_failed(1)];
+
+        memory.fail_next(Call::Write, io::ErrorKind::StorageFull);
+        assert!(file.write_at(b"1", 0).is_err());
+        assert!(files.open(Path::new("/one/nothing")).is_err());
+        assert_eq!((has_failed(), told.load(Ordering::SeqCst)), ([false, false], 0));
+
+        memory.break_under(Some(&dirs[1]));
+        assert!(file.read_at(&mut [0], 0).is_err());
+        assert_eq!((has_failed(), told.load(Ordering::SeqCst)), ([false, true], 1));
+
+        memory.break_under(Some(&dirs[0]));
+        assert!(files.open(Path::new("/one/other")).is_err());
+        assert_eq!((has_failed(), told.load(Ordering::SeqCst)), ([true, true], 2));
+        assert!(files.open(Path::new("/one/other")).is_err());
+        assert_eq!(told.load(Ordering::SeqCst), 2);
+    }
+
+    /// Whether a directory fails when `call` fails with `errno` in it.
+    fn fails(call: Call, errno: Errno) -> bool {
+        let (memory, dir) = (MemoryFiles::new(), PathBuf::from("/one"));
+        let failures = Failures::new(
+            std::slice::from_ref(&dir),
+            &(Arc::new(memory.clone()) as Arc<dyn Files>),
+        );
+        let files = WatchedFiles::new(Arc::new(memory.clone()), failures.clone());
+        files.create_dir(&dir).unwrap();
+        let file = files.create(&dir.join("file")).unwrap();
+        memory.fail_next(call, errno);
+        let failed = match call {
+            Call::Write => file.write_at(b"1", 0),
+            Call::Sync => file.fdatasync(),
+            _ => files.fsync_dir(&dir),
+        };
+        assert!(failed.is_err());
+        failures.has_failed(0)
+    }
+
+    #[test]
+    fn every_error_of_a_bad_medium_takes_its_directory_offline() {
+        let media = [Errno::NODATA, Errno::REMOTEIO, Errno::NOLINK, Errno::TIMEDOUT, Errno::ILSEQ];
+        for errno in media {
+            for call in [Call::Write, Call::Sync, Call::SyncDir] {
+                assert!(fails(call, errno), "{call:?} {errno:?}");
+            }
+        }
+        // No argument of a sync can be wrong, that of a write can.
+        assert!(fails(Call::Sync, Errno::INVAL) && !fails(Call::Write, Errno::INVAL));
+        let of_caller = [Errno::NOSPC, Errno::DQUOT, Errno::NOMEM, Errno::MFILE, Errno::NOENT];
+        for errno in of_caller.into_iter().chain([Errno::ACCESS, Errno::PERM]) {
+            for call in [Call::Write, Call::Sync, Call::SyncDir] {
+                assert!(!fails(call, errno), "{call:?} {errno:?}");
+            }
+        }
+    }
+}

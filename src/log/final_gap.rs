@@ -1,0 +1,33 @@
+//! A log that ends in offsets without records: a power failure has left an empty segment behind lost records, or a
+//! compacted log was cut where it has none.
+//!
+//! No batch leads a reader over such a gap. Those that must reach the end of the log ask
+//! [`PartitionView::behind_gap`](crate::view::PartitionView::behind_gap).
+
+use crate::Log;
+use vltava_protocol::error::Error;
+use vltava_protocol::types::{Millis, Offset};
+
+impl Log {
+    /// Tells the view whether offsets without records precede the present end.
+    pub(super) fn find_final_gap(&self) {
+        let (segments, end) = (self.view.segments(), self.log_end_offset());
+        let first = match segments.iter().rfind(|segment| segment.size() > 0) {
+            // Records that cannot be read may reach the end.
+            Some(last) => last.read_next_offset().inspect(|_| last.close_file()).unwrap_or(end),
+            None => self.local_start_offset(),
+        };
+        self.view.set_final_gap(if first < end { first..end } else { 0..0 });
+    }
+
+    /// Moves the end of the log to `offset` without records, as it is in the log that this one copies.
+    pub fn skip_to(&mut self, offset: Offset, now: Millis) -> Result<(), Error> {
+        self.check_usable()?;
+        if offset > self.log_end_offset() {
+            self.roll(Some(offset), now)?;
+            self.publish_end(offset);
+            self.find_final_gap();
+        }
+        Ok(())
+    }
+}

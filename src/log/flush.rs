@@ -1,0 +1,371 @@
+//! Makes a log durable: which files to sync, when, and the orderly close.
+//!
+//! A flush has three steps, so that nobody waits for the disk: the log prepares a [`FlushTask`] (the files, and the
+//! offset up to which they are synced), any thread runs it, and the log is told ([`Log::flushed`]). Meanwhile the log
+//! may be appended to, rolled and truncated. Later records are not covered; a truncation is noticed by a counter.
+//! Nothing counts as synced before the log is told: a task may be dropped, and two may be under way.
+//!
+//! The order within a task: records first; then the files that can be rebuilt from them (indexes, producers, epochs);
+//! names last, because a name without its content would be worse than neither.
+//!
+//! # Failed syncs
+//!
+//! The kernel may drop the data that it could not write, and it reports that to one sync only. So after any failed sync
+//! no other one counts until the unsynced files were written again. There are two cases:
+//!
+//! * No room ([`Error::is_shortage`]): the log stays open, [`Log::rewrite_unsynced`] writes the files again, and the
+//!   caller repeats both until there is room.
+//! * Any other error: the log is unusable until it is opened again, which checks and rewrites its tail.
+
+use std::collections::BTreeMap;
+use std::io;
+use std::path::{Path, PathBuf};
+use std::sync::Arc;
+use std::sync::atomic::{AtomicU64, Ordering};
+
+use parking_lot::Mutex;
+
+use crate::files::File;
+use crate::segment::{Place, Segment};
+use crate::{Log, names};
+use vltava_protocol::error::Error;
+use vltava_protocol::types::{Millis, Offset};
+
+/// Files beside the records that may not be synced, each with the value of the counter at its last change.
+#[derive(Debug, Default)]
+pub(super) struct Unsynced {
+    changes: u64,
+    /// The names in the log's directory. Without them a power loss may remove a new segment whose records are synced.
+    names: Option<u64>,
+    /// The directory's own name.
+    dir: Option<u64>,
+    epochs: Option<u64>,
+    /// The file of data keys.
+    keys: Option<u64>,
+    pub(super) snapshots: BTreeMap<Offset, u64>,
+    /// Segments whose index files were completed, by their first offsets.
+    pub(super) indexes: BTreeMap<Offset, (u64, Arc<Segment>)>,
+}
+
+impl Unsynced {
+    fn change(&mut self) -> Option<u64> {
+        self.changes += 1;
+        Some(self.changes)
+    }
+
+    /// A file in the log's directory was created or renamed.
+    pub(super) fn names_changed(&mut self) {
+        self.names = self.change();
+    }
+
+    /// The directory may be new.
+    pub(super) fn dir_changed(&mut self) {
+        self.dir = self.change();
+    }
+
+    /// Whether the directory's own name may not be synced.
+    pub(super) const fn has_new_dir(&self) -> bool {
+        self.dir.is_some()
+    }
+
+    /// The file of leader epochs was written.
+    pub(super) fn epochs_changed(&mut self) {
+        self.epochs = self.change();
+    }
+
+    /// A data key was added to its file.
+    pub(super) fn keys_changed(&mut self) {
+        self.keys = self.change();
+    }
+
+    /// The producers' snapshot at `offset` was written.
+    pub(super) fn snapshot_taken(&mut self, offset: Offset) {
+        self.changes += 1;
+        self.snapshots.insert(offset, self.changes);
+    }
+
+    /// The index files of `segment` were completed.
+    pub(super) fn indexes_stored(&mut self, segment: &Arc<Segment>) {
+        self.changes += 1;
+        self.indexes.insert(segment.base_offset(), (self.changes, segment.clone()));
+    }
+
+    /// Whether any file was written.
+    fn has_content(&self) -> bool {
+        self.epochs.is_some()
+            || self.keys.is_some()
+            || !self.snapshots.is_empty()
+            || !self.indexes.is_empty()
+    }
+
+    /// Removes the files that were last changed when the counter was `changes` or lower: they are synced.
+    fn synced(&mut self, changes: u64) {
+        for changed in [&mut self.names, &mut self.dir, &mut self.epochs, &mut self.keys] {
+            changed.take_if(|changed| *changed <= changes);
+        }
+        self.snapshots.retain(|_, changed| *changed > changes);
+        self.indexes.retain(|_, (changed, _)| *changed > changes);
+    }
+}
+
+/// The failed syncs of one open log. Shared by the log and its tasks.
+#[derive(Debug, Default)]
+pub struct SyncFailures {
+    /// One sync runs at a time: of two, the kernel would report a lost write only to the first.
+    running: Mutex<()>,
+    count: AtomicU64,
+}
+
+impl SyncFailures {
+    pub(super) fn count(&self) -> u64 {
+        self.count.load(Ordering::Acquire)
+    }
+
+    /// Counts a failure: the unsynced files must be written again before a sync counts.
+    pub(super) fn add(&self) {
+        self.count.fetch_add(1, Ordering::AcqRel);
+    }
+}
+
+/// The error of a sync that cannot count, because an earlier one has failed.
+fn not_rewritten() -> Error {
+    let text = "the files of a sync that failed are not written again yet";
+    Error::Io(io::Error::new(io::ErrorKind::StorageFull, text))
+}
+
+/// The files of one sync. It runs on any thread, so that a slow disk delays no other work; then the log is told.
+#[derive(Debug)]
+pub struct FlushTask {
+    place: Arc<Place>,
+    /// The files of records with unsynced ones.
+    data: Vec<(Arc<Segment>, Arc<dyn File>)>,
+    /// Segments that were closed since the last sync. Their indexes are complete now, and are synced with the next
+    /// records, even if their own records were synced before.
+    sealed: Vec<Arc<Segment>>,
+    /// Its other index files are rebuilt if they are missing.
+    active: Arc<Segment>,
+    snapshots: Vec<PathBuf>,
+    /// The names of other small files that were written since the last sync.
+    written: Vec<&'static str>,
+    /// The log's directory, if names in it have changed; and the one above, if the log's directory is new.
+    dirs: Vec<PathBuf>,
+    up_to: Offset,
+    /// The counter of [`Unsynced`] when the task was prepared.
+    changes: u64,
+    /// The number of truncations when the task was prepared.
+    truncations: u64,
+    /// The number of failed syncs when the task was prepared.
+    failures: u64,
+}
+
+impl FlushTask {
+    /// All records below this offset are synced once the task has run.
+    pub const fn up_to(&self) -> Offset {
+        self.up_to
+    }
+
+    /// Syncs. After an error the files must be written again: see [`Log::rewrite_unsynced`].
+    pub fn run(&self) -> Result<(), Error> {
+        let failures = &self.place.sync_failures;
+        let _running = failures.running.lock();
+        if failures.count() != self.failures {
+            return Err(not_rewritten());
+        }
+        let synced = self.sync();
+        // A missing descriptor means that the sync was not tried.
+        if synced.as_ref().is_err_and(|error| !error.is_want_of_files()) {
+            failures.add();
+        }
+        synced
+    }
+
+    fn sync(&self) -> Result<(), Error> {
+        self.data.iter().try_for_each(|(segment, file)| segment.sync_records(&**file))?;
+        self.sealed.iter().try_for_each(|segment| segment.sync_indexes())?;
+        self.active.sync_aborted()?;
+        let dir = self.place.dir();
+        let written = self.written.iter().map(|name| dir.join(name));
+        for path in self.snapshots.iter().cloned().chain(written) {
+            match self.place.files.open(&path) {
+                Ok(file) => file.fdatasync()?,
+                Err(error) if error.kind() == io::ErrorKind::NotFound => {}
+                Err(error) => return Err(error.into()),
+            }
+        }
+        for dir in &self.dirs {
+            match self.place.files.fsync_dir(dir) {
+                // The log was deleted or has moved since the task was prepared.
+                Err(error) if error.kind() == io::ErrorKind::NotFound => {}
+                synced => synced?,
+            }
+        }
+        Ok(())
+    }
+}
+
+impl Log {
+    /// The task that makes everything below `up_to` durable; none if it is already. Errors: `KAFKA_STORAGE_ERROR` once
+    /// the log has failed; a shortage until [`Log::rewrite_unsynced`] has succeeded after a failed sync.
+    pub fn prepare_flush(&self, up_to: Offset) -> Result<Option<FlushTask>, Error> {
+        self.check_usable()?;
+        let up_to = up_to.min(self.log_end_offset());
+        let synced = self.recovery_point();
+        if up_to <= synced {
+            return Ok(None);
+        }
+        if self.needs_rewriting() {
+            return Err(not_rewritten());
+        }
+        self.prepare_task(up_to, synced).map(Some)
+    }
+
+    fn prepare_task(&self, up_to: Offset, synced: Offset) -> Result<FlushTask, Error> {
+        // The first one is the segment with the first unsynced offset. Earlier segments were synced before.
+        let segments = self.view.segments();
+        let first =
+            segments.partition_point(|segment| segment.base_offset() <= synced).saturating_sub(1);
+        let touched = segments.iter().skip(first).filter(|segment| segment.base_offset() < up_to);
+        let data = touched.map(|segment| Ok((segment.clone(), segment.file()?)));
+        let data = data.collect::<io::Result<Vec<_>>>()?;
+        let sealed = self.unsynced.indexes.values().map(|(_, segment)| segment.clone()).collect();
+        let dir = self.dir();
+        let mut dirs = Vec::new();
+        if self.unsynced.names.is_some() {
+            dirs.push(dir.to_path_buf());
+        }
+        if self.unsynced.dir.is_some() {
+            dirs.extend(dir.parent().map(Path::to_owned));
+        }
+        let snapshots = self.unsynced.snapshots.keys();
+        let snapshots =
+            snapshots.map(|offset| dir.join(names::file(*offset, names::SNAPSHOT))).collect();
+        let epochs = self.unsynced.epochs.map(|_| names::LEADER_EPOCHS);
+        let keys = self.unsynced.keys.filter(|_| self.place.data_keys.in_use());
+        let written = epochs.into_iter().chain(keys.map(|_| names::ENCRYPTION_KEYS)).collect();
+        Ok(FlushTask {
+            place: self.place.clone(),
+            data,
+            sealed,
+            active: self.active.segment.clone(),
+            snapshots,
+            written,
+            dirs,
+            up_to,
+            changes: self.unsynced.changes,
+            truncations: self.truncations,
+            failures: self.place.sync_failures.count(),
+        })
+    }
+
+    /// The task that makes all closed segments durable; none if they are already.
+    pub fn prepare_flush_sealed(&self) -> Result<Option<FlushTask>, Error> {
+        let base = self.active.segment.base_offset();
+        let task = self.prepare_flush(base)?;
+        // With `flush.messages` the records may have been synced before their segment was closed. It cannot leave the
+        // disk until the snapshot behind it is synced too.
+        let lacks_snapshot = self.view.is_tiered() && self.unsynced.snapshots.contains_key(&base);
+        match task {
+            None if lacks_snapshot && self.needs_rewriting() => Err(not_rewritten()),
+            None if lacks_snapshot => self.prepare_task(base, base).map(Some),
+            task => Ok(task),
+        }
+    }
+
+    /// Takes note of a task that has run. `now` is the time.
+    pub fn flushed(&mut self, task: &FlushTask, now: Millis) {
+        // After a truncation, the log may have new records that are not synced. The same holds if another sync has
+        // failed. And the task may belong to a log that this one has replaced.
+        let is_own = Arc::ptr_eq(&task.place, &self.place);
+        if !is_own || self.is_failed() || task.truncations != self.truncations {
+            return;
+        }
+        assert!(
+            task.up_to() <= self.log_end_offset(),
+            "{}: synced up to {}, behind the end",
+            self.topic_partition,
+            task.up_to()
+        );
+        self.unflushed = self.unflushed.min(self.log_end_offset() - task.up_to());
+        self.unsynced.synced(task.changes);
+        // The next start must find the gap again.
+        let synced = self.gap.map_or(task.up_to(), |gap| gap.min(task.up_to()));
+        self.view.set_recovery_point(self.recovery_point().max(synced));
+        self.last_flush = now;
+    }
+
+    /// Makes everything below `up_to` durable. After an error other than a shortage the log is unusable.
+    pub fn flush(&mut self, up_to: Offset, now: Millis) -> Result<(), Error> {
+        self.rewrite_unsynced()?;
+        match self.prepare_flush(up_to)? {
+            Some(task) => self.run(&task, now),
+            None => Ok(()),
+        }
+    }
+
+    fn run(&mut self, task: &FlushTask, now: Millis) -> Result<(), Error> {
+        if let Err(error) = task.run() {
+            if !error.is_shortage() {
+                self.fail();
+            }
+            return Err(error);
+        }
+        self.flushed(task, now);
+        Ok(())
+    }
+
+    /// Whether `flush.messages` or `flush.ms` asks for a sync before the records are acknowledged.
+    pub fn is_flush_due(&self, now: Millis) -> bool {
+        // Records that were found when the log was opened count too: a repeated batch is acknowledged as if it were
+        // written now.
+        let unsynced = self.log_end_offset() - self.recovery_point();
+        let waited_ms = now.saturating_sub(self.last_flush);
+        unsynced >= self.settings.flush_messages
+            || (unsynced > 0 && waited_ms >= self.settings.flush_ms)
+    }
+
+    /// The time until `flush.ms` asks for a sync; none if it does not, or if all records are synced.
+    pub fn flush_due_in(&self, now: Millis) -> Option<Millis> {
+        let wanted = self.settings.flush_ms < Millis::MAX
+            && self.log_end_offset() > self.recovery_point()
+            && !self.is_failed();
+        wanted.then(|| {
+            self.last_flush.saturating_add(self.settings.flush_ms).saturating_sub(now).max(0)
+        })
+    }
+
+    /// Whether the directory has the name of a deleted one.
+    fn is_deleted(&self) -> bool {
+        let dir = self.dir();
+        let name = dir.file_name().unwrap_or_default().to_string_lossy();
+        matches!(names::directory(&name), names::Directory::Deleted(_))
+    }
+
+    /// Completes and syncs all files, so that the next start is quick. The log can still be used.
+    pub fn close(&mut self, now: Millis) -> Result<(), Error> {
+        self.check_usable()?;
+        if self.is_deleted() {
+            // A new topic of the same name may wait for this, and the files will never be read again, so nothing is
+            // synced. The indexes are completed because Apache Kafka logs an error if it finds the directory without
+            // them.
+            let sealed = self.seal();
+            self.active.segment.close_file();
+            return sealed;
+        }
+        self.seal()?;
+        // At the end and not at the beginning of a segment, so that the next start reads no batches to know the
+        // producers.
+        self.take_snapshot(self.log_end_offset())?;
+        if !self.epochs_stored {
+            self.store_epochs()?;
+        }
+        let (end, synced) = (self.log_end_offset(), self.recovery_point());
+        // Even without new records there may be a new snapshot, and the next start takes the producers from that alone.
+        if end > synced || self.unsynced.has_content() {
+            self.rewrite_unsynced()?;
+            let task = self.prepare_task(end, synced)?;
+            self.run(&task, now)?;
+        }
+        self.active.segment.close_file();
+        Ok(())
+    }
+}

@@ -1,0 +1,141 @@
+//! Appends as a follower: the batches have their offsets and epochs already. No batch is refused because of its
+//! producer, since the leader has checked that.
+
+use bytes::Bytes;
+
+use crate::Log;
+use crate::append::{Appended, PendingAppend, Size};
+use crate::encryption::is_encrypted;
+use crate::epochs::Epochs;
+use crate::producers::Origin;
+use crate::reference::bytes_elsewhere;
+use vltava_protocol::error::{ApiError, Error, ErrorCode};
+use vltava_protocol::types::{LeaderEpoch, Millis, NONE, Offset};
+use vltava_protocol::wire::records::{BatchHeader, NO_TIMESTAMP, RecordsError, split};
+
+impl Log {
+    /// Appends batches that have their offsets and epochs already: from a leader, or from the quorum itself. Stops at a
+    /// batch with an epoch above `leader_epoch_max` (−1: no limit), whose leader is not known yet. None if no batch is
+    /// left. Errors: `CORRUPT_MESSAGE`, `INVALID_RECORD`, `OFFSET_OUT_OF_RANGE` if the batches do not continue the log.
+    pub fn append_as_follower(
+        &mut self,
+        records: &Bytes,
+        leader_epoch_max: LeaderEpoch,
+        now: Millis,
+    ) -> Result<Option<Appended>, Error> {
+        self.check_usable()?;
+        self.buffer = self.place.cache.take_buffer();
+        // If a batch is refused, the collected ones are dropped, except for those that a roll has written already.
+        // These are in the log, in order, and the leader continues behind them.
+        let first = self.collect(records, leader_epoch_max, now).and_then(|first| {
+            self.commit_buffer(now)?;
+            Ok(first)
+        });
+        let last_offset = self.buffer.next_offset - 1;
+        self.place.cache.put_buffer(std::mem::take(&mut self.buffer));
+        // Only an error leaves staged batches.
+        self.producers.drop_staged();
+        if first.is_err() {
+            self.drop_unwritten_epochs();
+        }
+        let Some(base_offset) = first? else { return Ok(None) };
+        if self.is_flush_due(now) {
+            self.flush(self.log_end_offset(), now)?;
+        }
+        let (append_time, log_start_offset) = (NO_TIMESTAMP, self.log_start_offset());
+        Ok(Some(Appended {
+            base_offset,
+            last_offset,
+            append_time,
+            log_start_offset,
+            duplicate: false,
+        }))
+    }
+
+    /// Takes the leader epochs of the log that this one is a whole copy of. The batches of a compacted log do not show
+    /// where an epoch began, and a leader that places it too late lets a follower keep records of the one before.
+    ///
+    /// # Errors
+    /// The file of the epochs cannot be written.
+    pub fn adopt_epochs(&mut self, adopted: Epochs) -> Result<(), Error> {
+        let before = self.view.epochs();
+        if adopted == before {
+            return Ok(());
+        }
+        self.change_epochs(|epochs| *epochs = adopted);
+        self.store_epochs().inspect_err(|_| self.change_epochs(|epochs| *epochs = before))
+    }
+
+    /// Adds a leader's batches to the buffer, and gives the offset of the first.
+    fn collect(
+        &mut self,
+        records: &Bytes,
+        epoch_max: LeaderEpoch,
+        now: Millis,
+    ) -> Result<Option<Offset>, Error> {
+        self.begin_buffer()?;
+        let refuse = |error: RecordsError| ApiError::new(error.code(), error.to_string());
+        let mut first = None;
+        let mut at = 0;
+        for batch in split(records) {
+            let batch = batch.map_err(refuse)?;
+            batch.check_crc().map_err(refuse)?;
+            let header = *batch.header();
+            if is_encrypted(&header) {
+                // By the leader's own key, which this node does not have.
+                let text = "the leader has sent a batch as it has stored it, encrypted";
+                return Err(ApiError::new(ErrorCode::CorruptMessage, text).into());
+            }
+            if epoch_max != NONE && header.partition_leader_epoch > epoch_max {
+                break;
+            }
+            if header.base_offset < self.buffer.next_offset || header.last_offset_delta < 0 {
+                let text = format!(
+                    "offset {} does not continue {}",
+                    header.base_offset, self.buffer.next_offset
+                );
+                return Err(ApiError::new(ErrorCode::OffsetOutOfRange, text).into());
+            }
+            if first.is_none() && (0..self.latest_epoch).contains(&header.partition_leader_epoch) {
+                // The leader of a mirror has a higher epoch than its batches. It may have noted it without records.
+                let (before, end) = (self.view.epochs(), self.log_end_offset());
+                if self.change_epochs(|epochs| epochs.truncate_from_end(end)) {
+                    self.store_epochs().inspect_err(|_| self.change_epochs(|it| *it = before))?;
+                }
+            }
+            self.make_room(&header, bytes_elsewhere(&header, batch.bytes()), now)?;
+            self.assign_epoch(header.partition_leader_epoch, header.base_offset)?;
+            if header.has_producer_id() {
+                let append = PendingAppend::new(Bytes::new(), Origin::Replication);
+                self.stage(&append, &header, batch.bytes())?;
+            }
+            first.get_or_insert(header.base_offset);
+            self.buffer.push(&header, records, at, false);
+            at += header.size_in_bytes();
+        }
+        Ok(first)
+    }
+
+    /// Rolls if the batch does not fit, after writing the batches before it.
+    fn make_room(
+        &mut self,
+        header: &BatchHeader,
+        elsewhere: i64,
+        now: Millis,
+    ) -> Result<(), Error> {
+        let stored = header.size_in_bytes() as u64 + self.buffer.overhead(1);
+        let size = Size {
+            bytes: stored.saturating_add_signed(elsewhere),
+            max_timestamp: header.max_timestamp,
+            offsets: Offset::from(header.last_offset_delta) + 1,
+        };
+        if self.should_roll(&size, header.base_offset, now) {
+            self.commit_buffer(now)?;
+            self.buffer.clear();
+            self.roll(Some(header.base_offset), now)?;
+            self.begin_buffer()?;
+            self.buffer.next_offset = header.base_offset;
+        }
+        Ok(())
+    }
+}

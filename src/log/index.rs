@@ -1,0 +1,475 @@
+//! The two sparse indexes of a segment: offsets to positions, and timestamps to offsets.
+//!
+//! ```text
+//! .index      relative offset u32 │ position u32         of a batch: its last offset, its first byte
+//! .timeindex  timestamp i64 │ relative offset u32        the newest so far, and an offset of its batch
+//! ```
+//!
+//! Offsets are relative to the segment's first. The files are neither mapped into memory nor preallocated. A growing
+//! index keeps the entries that are not in its file yet; an idle one keeps nothing, and is read when it is needed. A
+//! damaged index costs time, but gives no wrong answer: the index ends at the first entry that does not grow, and every
+//! batch that an entry leads to is checked.
+//!
+//! There is an entry for every `index.interval.bytes` (4 KiB) of records, but none for the first batch of a segment,
+//! where a search begins anyway. To find an offset, take the last entry that is not above it, and walk over the headers
+//! from there.
+
+use std::io;
+use std::path::{Path, PathBuf};
+use std::time::Duration;
+
+use parking_lot::RwLock;
+
+use crate::files::{Files, page_cache, read_exact_at};
+use vltava_protocol::error::is_shortage;
+use vltava_protocol::types::Millis;
+
+/// Entries that are collected in memory before they are written: one page of offset entries.
+const PENDING_MAX: usize = 512;
+
+/// How long a reader that must not wait for the disk waits for the lock: the writer holds it while it stores entries.
+const LOCK_WAIT_MAX: Duration = Duration::from_micros(100);
+
+/// One entry of an index.
+pub trait IndexEntry: Copy + std::fmt::Debug {
+    /// Its size in the file, in bytes.
+    const SIZE: usize;
+
+    /// Reads one from exactly [`IndexEntry::SIZE`] bytes; none for padding.
+    fn decode(bytes: &[u8]) -> Option<Self>;
+
+    /// Appends it to `out`.
+    fn encode(self, out: &mut Vec<u8>);
+
+    /// Whether it can come after `previous`.
+    fn follows(self, previous: Self) -> bool;
+}
+
+/// A batch, by its last offset.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct OffsetEntry {
+    /// The batch's last offset, counted from the segment's first.
+    pub offset: u32,
+    /// Where the batch begins in the segment, in bytes.
+    pub position: u32,
+}
+
+/// The newest timestamp up to a batch.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct TimeEntry {
+    /// The timestamp.
+    pub timestamp: Millis,
+    /// An offset of the batch that has it, counted from the segment's first.
+    pub offset: u32,
+}
+
+fn u32_at(bytes: &[u8], at: usize) -> Option<u32> {
+    Some(u32::from_be_bytes(bytes.get(at..at + 4)?.try_into().ok()?))
+}
+
+impl IndexEntry for OffsetEntry {
+    const SIZE: usize = 8;
+
+    fn decode(bytes: &[u8]) -> Option<Self> {
+        let entry = Self { offset: u32_at(bytes, 0)?, position: u32_at(bytes, 4)? };
+        // The first batch has no entry. Kafka leaves zeros in the file when it crashes.
+        (entry.position > 0).then_some(entry)
+    }
+
+    fn encode(self, out: &mut Vec<u8>) {
+        out.extend_from_slice(&self.offset.to_be_bytes());
+        out.extend_from_slice(&self.position.to_be_bytes());
+    }
+
+    fn follows(self, previous: Self) -> bool {
+        self.offset > previous.offset && self.position > previous.position
+    }
+}
+
+impl IndexEntry for TimeEntry {
+    const SIZE: usize = 12;
+
+    fn decode(bytes: &[u8]) -> Option<Self> {
+        let timestamp = Millis::from_be_bytes(bytes.get(..8)?.try_into().ok()?);
+        let entry = Self { timestamp, offset: u32_at(bytes, 8)? };
+        (timestamp > 0 || entry.offset > 0).then_some(entry)
+    }
+
+    fn encode(self, out: &mut Vec<u8>) {
+        out.extend_from_slice(&self.timestamp.to_be_bytes());
+        out.extend_from_slice(&self.offset.to_be_bytes());
+    }
+
+    fn follows(self, previous: Self) -> bool {
+        self.timestamp > previous.timestamp && self.offset >= previous.offset
+    }
+}
+
+#[derive(Debug)]
+struct State<E> {
+    /// How many entries the file has; none before the file was read.
+    stored: Option<usize>,
+    /// Whether `entries` includes the entries of the file, or only those that are not written yet.
+    loaded: bool,
+    entries: Vec<E>,
+    last: Option<E>,
+    /// The file has more bytes than its valid entries take.
+    cut: bool,
+    /// The file was changed since the index was opened.
+    written: bool,
+}
+
+/// An index, with the entries that are in memory. The caller gives the path of the file with each call.
+#[derive(Debug)]
+pub struct Index<E>(RwLock<State<E>>);
+
+impl<E: IndexEntry> Index<E> {
+    /// The index of a new segment: no entries, and no file yet.
+    pub fn empty() -> Self {
+        Self(RwLock::new(State {
+            stored: Some(0),
+            loaded: true,
+            entries: Vec::new(),
+            last: None,
+            cut: true,
+            written: false,
+        }))
+    }
+
+    /// An index whose file is read when it is needed.
+    pub(crate) fn resting() -> Self {
+        Self(RwLock::new(State {
+            stored: None,
+            loaded: false,
+            entries: Vec::new(),
+            last: None,
+            cut: false,
+            written: false,
+        }))
+    }
+
+    /// Calls `question` with all entries, after reading the file at `path` if they are not in memory. The second result
+    /// is the number of bytes that were loaded.
+    pub fn ask<R>(
+        &self,
+        files: &dyn Files,
+        path: impl FnOnce() -> PathBuf,
+        question: impl FnOnce(&[E]) -> R,
+    ) -> io::Result<(R, usize)> {
+        if let Some(state) = self.0.try_read_for(LOCK_WAIT_MAX).filter(|state| state.loaded) {
+            return Ok((question(&state.entries), 0));
+        }
+        page_cache::may_wait()?;
+        let mut state = self.0.write();
+        let before = state.entries.capacity();
+        state.load(files, &path())?;
+        let grown = state.entries.capacity().saturating_sub(before) * size_of::<E>();
+        Ok((question(&state.entries), grown))
+    }
+
+    /// The last entry of the file, without reading the others. Like any entry, it may be wrong.
+    pub(crate) fn peek_last(&self, files: &dyn Files, path: &Path) -> io::Result<Option<E>> {
+        if self.len().is_none()
+            && let Ok(file) = files.open(path)
+            && let Some(last) = (file.len()? / E::SIZE as u64).checked_sub(1)
+        {
+            let mut bytes = vec![0; E::SIZE];
+            read_exact_at(&*file, &mut bytes, last * E::SIZE as u64)?;
+            if let Some(entry) = E::decode(&bytes) {
+                return Ok(Some(entry));
+            }
+        }
+        self.last(files, path)
+    }
+
+    /// The newest entry. The others do not stay in memory for it, because no cache would know of them.
+    pub fn last(&self, files: &dyn Files, path: &Path) -> io::Result<Option<E>> {
+        let state = self.0.read();
+        if state.stored.is_some() {
+            return Ok(state.last);
+        }
+        drop(state);
+        let mut state = self.0.write();
+        state.load(files, path)?;
+        let last = state.last;
+        drop(state);
+        self.rest();
+        Ok(last)
+    }
+
+    /// Appends an entry. It is written to the file later, and kept in memory while the disk is full. An entry that does
+    /// not grow is ignored: the newest timestamp is added with each batch's entry, and has often not changed.
+    pub fn push(&self, files: &dyn Files, path: impl Fn() -> PathBuf, entry: E) -> io::Result<()> {
+        let mut state = self.0.write();
+        if state.stored.is_none() {
+            state.load(files, &path())?;
+        }
+        if state.last.is_some_and(|last| !entry.follows(last)) {
+            return Ok(());
+        }
+        state.entries.push(entry);
+        state.last = Some(entry);
+        if !state.pending().len().is_multiple_of(PENDING_MAX) {
+            return Ok(());
+        }
+        match state.store(files, &path()) {
+            Err(error) if is_shortage(&error) => Ok(()),
+            stored => stored,
+        }
+    }
+
+    /// Writes the entries that are not in the file yet, and cuts off invalid bytes. Creates the file if it does not
+    /// exist.
+    pub fn store(&self, files: &dyn Files, path: &Path) -> io::Result<()> {
+        self.0.write().store(files, path)
+    }
+
+    /// Whether the file has all entries.
+    pub fn is_stored(&self) -> bool {
+        let state = self.0.read();
+        state.stored.is_none() || (state.pending().is_empty() && !state.cut)
+    }
+
+    /// Whether the file was changed since the index was opened, and so may not be synced.
+    pub(crate) fn is_written(&self) -> bool {
+        self.0.read().written
+    }
+
+    /// Frees the memory of the entries that are in the file, and gives the number of bytes. Entries that are not
+    /// written yet stay in memory. So does an index that is in use: its user may be waiting for another disk.
+    pub fn rest(&self) -> usize {
+        let Some(mut state) = self.0.try_write_for(LOCK_WAIT_MAX) else { return 0 };
+        if !state.loaded {
+            return 0;
+        }
+        let Some(stored) = state.stored else { return 0 };
+        let before = state.entries.capacity();
+        state.entries.drain(..stored);
+        state.entries.shrink_to_fit();
+        state.loaded = stored == 0;
+        before.saturating_sub(state.entries.capacity()) * size_of::<E>()
+    }
+
+    /// The number of entries; none before the file was read.
+    pub fn len(&self) -> Option<usize> {
+        let state = self.0.read();
+        let stored = state.stored?;
+        Some(if state.loaded { state.entries.len() } else { stored + state.entries.len() })
+    }
+
+    /// Whether there are no known entries.
+    pub fn is_empty(&self) -> bool {
+        self.len().is_none_or(|len| len == 0)
+    }
+
+    /// Keeps the leading entries for which `keep` is true.
+    pub(crate) fn keep_while(
+        &self,
+        files: &dyn Files,
+        path: &Path,
+        keep: impl Fn(&E) -> bool,
+    ) -> io::Result<()> {
+        let mut state = self.0.write();
+        state.load(files, path)?;
+        let kept = state.entries.partition_point(keep);
+        if kept < state.entries.len() {
+            state.entries.truncate(kept);
+            state.last = state.entries.last().copied();
+            state.cut = true;
+            state.stored = state.stored.map(|stored| stored.min(kept));
+        }
+        Ok(())
+    }
+
+    /// Removes all entries.
+    pub fn clear(&self) {
+        let mut state = self.0.write();
+        (state.stored, state.loaded, state.last, state.cut) = (Some(0), true, None, true);
+        state.entries = Vec::new();
+    }
+
+    #[cfg(test)]
+    pub(crate) fn guard(&self) -> impl std::ops::Deref<Target = [E]> + '_ {
+        parking_lot::RwLockReadGuard::map(self.0.read(), |state| state.entries.as_slice())
+    }
+}
+
+impl<E: IndexEntry> State<E> {
+    fn pending(&self) -> &[E] {
+        let stored = if self.loaded { self.stored.unwrap_or(0) } else { 0 };
+        self.entries.get(stored..).unwrap_or_default()
+    }
+
+    fn load(&mut self, files: &dyn Files, path: &Path) -> io::Result<()> {
+        if self.loaded {
+            return Ok(());
+        }
+        let bytes = match files.read(path) {
+            Ok(bytes) => bytes,
+            Err(error) if error.kind() == io::ErrorKind::NotFound => Vec::new(),
+            Err(error) => return Err(error),
+        };
+        // Entries behind a known count are left over from a longer file.
+        let limit = self.stored.unwrap_or(usize::MAX);
+        let mut entries: Vec<E> = Vec::with_capacity(bytes.len() / E::SIZE);
+        for chunk in bytes.chunks_exact(E::SIZE).take(limit) {
+            match E::decode(chunk) {
+                Some(entry) if entries.last().is_none_or(|last| entry.follows(*last)) => {
+                    entries.push(entry)
+                }
+                _ => break,
+            }
+        }
+        self.cut |= bytes.len() != entries.len() * E::SIZE;
+        self.stored = Some(entries.len());
+        entries.append(&mut self.entries);
+        self.last = entries.last().copied();
+        self.entries = entries;
+        self.loaded = true;
+        Ok(())
+    }
+
+    fn store(&mut self, files: &dyn Files, path: &Path) -> io::Result<()> {
+        let Some(stored) = self.stored else { return Ok(()) };
+        let pending = self.pending();
+        let count = pending.len();
+        if count == 0 && !self.cut {
+            return Ok(());
+        }
+        let mut bytes = Vec::with_capacity(count * E::SIZE);
+        pending.iter().for_each(|entry| entry.encode(&mut bytes));
+        self.written = true;
+        // If no entry is stored, the content of the file is invalid, and creating it again empties it.
+        let file = if stored == 0 { files.create(path)? } else { files.open(path)? };
+        let position = (stored * E::SIZE) as u64;
+        if !bytes.is_empty() {
+            file.write_at(&bytes, position)?;
+        }
+        if self.cut && stored > 0 {
+            file.truncate(position + bytes.len() as u64)?;
+        }
+        self.cut = false;
+        self.stored = Some(stored + count);
+        if !self.loaded {
+            self.entries.clear();
+        }
+        Ok(())
+    }
+}
+
+/// The entry of the last batch that ends at `offset` or before.
+pub(crate) fn floor_offset(entries: &[OffsetEntry], offset: u32) -> Option<OffsetEntry> {
+    entries.partition_point(|entry| entry.offset <= offset).checked_sub(1).map(|at| entries[at])
+}
+
+/// The entry of the last batch that begins at `position` or before.
+pub(crate) fn floor_position(entries: &[OffsetEntry], position: u32) -> Option<OffsetEntry> {
+    entries.partition_point(|entry| entry.position <= position).checked_sub(1).map(|at| entries[at])
+}
+
+/// The last entry that is not newer than `timestamp`.
+pub(crate) fn floor_timestamp(entries: &[TimeEntry], timestamp: Millis) -> Option<TimeEntry> {
+    entries
+        .partition_point(|entry| entry.timestamp <= timestamp)
+        .checked_sub(1)
+        .map(|at| entries[at])
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::files::memory::MemoryFiles;
+
+    fn entry(n: u32) -> OffsetEntry {
+        OffsetEntry { offset: n * 10, position: n * 1_000 }
+    }
+
+    fn setup() -> (MemoryFiles, &'static Path) {
+        let files = MemoryFiles::new();
+        files.create_dir(Path::new("/d")).unwrap();
+        (files, Path::new("/d/0.index"))
+    }
+
+    #[test]
+    fn entries_are_stored_in_pages_and_read_back() {
+        let (files, path) = setup();
+        let index = Index::empty();
+        for n in 1..=1_000 {
+            index.push(&files, || path.into(), entry(n)).unwrap();
+        }
+        assert_eq!(files.len(path).unwrap(), 512 * 8);
+        assert!(index.rest() > 0);
+        assert_eq!(index.guard().len(), 488);
+        assert_eq!(index.len(), Some(1_000));
+        let found = index.ask(&files, || path.into(), |entries| floor_offset(entries, 77)).unwrap();
+        assert_eq!(found.0, Some(entry(7)));
+        assert!(found.1 > 0);
+        index.store(&files, path).unwrap();
+        assert_eq!(files.len(path).unwrap(), 8_000);
+        let again = Index::<OffsetEntry>::resting();
+        assert_eq!(again.peek_last(&files, path).unwrap(), Some(entry(1_000)));
+        assert_eq!(again.last(&files, path).unwrap(), Some(entry(1_000)));
+        assert!(again.guard().is_empty(), "the last entry keeps no others in memory");
+        again.keep_while(&files, path, |entry| entry.offset < 500).unwrap();
+        again.push(&files, || path.into(), OffsetEntry { offset: 501, position: 60_000 }).unwrap();
+        again.store(&files, path).unwrap();
+        assert_eq!(files.len(path).unwrap(), 50 * 8);
+    }
+
+    #[test]
+    fn a_resting_index_grows_without_being_read() {
+        let (files, path) = setup();
+        let index = Index::empty();
+        (1..=600).for_each(|n| index.push(&files, || path.into(), entry(n)).unwrap());
+        index.store(&files, path).unwrap();
+        index.rest();
+        (601..=1_500).for_each(|n| index.push(&files, || path.into(), entry(n)).unwrap());
+        index.store(&files, path).unwrap();
+        let (count, _) = index.ask(&files, || path.into(), <[_]>::len).unwrap();
+        assert_eq!(count, 1_500);
+        assert_eq!(files.len(path).unwrap(), 12_000);
+    }
+
+    #[test]
+    fn entries_that_a_full_disk_refuses_are_written_later() {
+        let (files, path) = setup();
+        let index = Index::empty();
+        files.set_capacity(Some(0));
+        (1..=1_100).for_each(|n| index.push(&files, || path.into(), entry(n)).unwrap());
+        assert!(index.store(&files, path).is_err());
+        index.rest();
+        assert_eq!(index.ask(&files, || path.into(), <[_]>::len).unwrap().0, 1_100);
+        files.set_capacity(None);
+        index.store(&files, path).unwrap();
+        assert_eq!(files.len(path).unwrap(), 1_100 * 8);
+    }
+
+    #[test]
+    fn damage_ends_the_index() {
+        let (files, path) = setup();
+        let mut bytes = Vec::new();
+        (1..=5).for_each(|n| entry(n).encode(&mut bytes));
+        bytes.extend([0; 100]);
+        files.create(path).unwrap().write_at(&bytes, 0).unwrap();
+        let index = Index::<OffsetEntry>::resting();
+        assert_eq!(index.last(&files, path).unwrap(), Some(entry(5)));
+        assert!(!index.is_stored());
+        index.store(&files, path).unwrap();
+        assert_eq!(files.len(path).unwrap(), 40);
+        files.flip_bit(path, 16 * 8 + 3).unwrap();
+        let index = Index::<OffsetEntry>::resting();
+        assert!(index.ask(&files, || path.into(), <[_]>::len).unwrap().0 <= 3);
+        assert_eq!(Index::<TimeEntry>::resting().last(&files, Path::new("/d/none")).unwrap(), None);
+    }
+
+    #[test]
+    fn floors_are_found() {
+        let entries = [entry(1), entry(2), entry(3)];
+        assert_eq!(floor_offset(&entries, 9), None);
+        assert_eq!(floor_offset(&entries, 20), Some(entry(2)));
+        assert_eq!(floor_position(&entries, 2_999), Some(entry(2)));
+        let times = [TimeEntry { timestamp: 5, offset: 0 }, TimeEntry { timestamp: 9, offset: 4 }];
+        assert_eq!(floor_timestamp(&times, 4), None);
+        assert_eq!(floor_timestamp(&times, 9), Some(times[1]));
+    }
+}

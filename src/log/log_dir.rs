@@ -1,0 +1,169 @@
+//! One log directory: its lock, its properties, and how the last process has stopped.
+//!
+//! [`crate::manager`] removes the marker of a clean stop before any log is opened, so that a crash is noticed.
+
+use std::collections::BTreeSet;
+use std::io;
+use std::path::{Path, PathBuf};
+use std::sync::Arc;
+
+use parking_lot::Mutex;
+
+use crate::checkpointed_offsets::CheckpointedOffsets;
+use crate::directory_ids;
+use crate::failed_sync;
+use crate::files::watched::Failures;
+use crate::files::{File, Files};
+use crate::meta_properties::MetaProperties;
+use crate::room::Room;
+use vltava_protocol::error::Error;
+use vltava_protocol::types::Uuid;
+use vltava_runtime::device::Device;
+
+/// The marker of a clean stop.
+pub const CLEAN_SHUTDOWN: &str = ".kafka_cleanshutdown";
+/// The file that is locked, so that no other process uses the directory.
+pub const LOCK: &str = ".lock";
+
+/// The file that is written to find out whether the disk answers. Its content means nothing.
+const PROBE: &str = ".probe";
+
+/// One log directory.
+#[derive(Debug)]
+pub struct LogDir {
+    pub(super) path: PathBuf,
+    pub(super) properties: Option<MetaProperties>,
+    /// The ids of the node's directories when all of them last worked.
+    pub(super) earlier_ids: BTreeSet<Uuid>,
+    pub(super) clean_shutdown: bool,
+    /// Whether a sync has failed in an earlier process, since the last clean stop.
+    pub(super) had_failed_sync: bool,
+    /// From the marker of the clean stop. The registration includes it, and tells the controller that no records were
+    /// lost (KIP-966).
+    previous_broker_epoch: Option<i64>,
+    /// Its index among the log directories.
+    at: usize,
+    failures: Arc<Failures>,
+    pub(super) checkpointed: Mutex<CheckpointedOffsets>,
+    /// Held while a checkpoint file is written.
+    pub(super) writing: Mutex<()>,
+    /// Held as long as the process lives; none if the directory could not be opened.
+    _lock: Option<Arc<dyn File>>,
+}
+
+impl LogDir {
+    /// Its path.
+    pub fn path(&self) -> &Path {
+        &self.path
+    }
+
+    /// Its properties; none if it is not formatted.
+    pub const fn properties(&self) -> Option<&MetaProperties> {
+        self.properties.as_ref()
+    }
+
+    /// Whether the last stop was clean.
+    #[cfg(test)]
+    pub(crate) const fn had_clean_shutdown(&self) -> bool {
+        self.clean_shutdown
+    }
+
+    /// The broker epoch of the process that stopped cleanly.
+    pub const fn previous_broker_epoch(&self) -> Option<i64> {
+        self.previous_broker_epoch
+    }
+
+    /// Whether it has failed.
+    pub fn is_offline(&self) -> bool {
+        self.failures.has_failed(self.at)
+    }
+
+    /// The room on its disk.
+    pub fn room(&self) -> &Room {
+        self.failures.room(self.at)
+    }
+
+    /// Its disk.
+    pub fn device(&self) -> &Arc<Device> {
+        &self.failures.devices()[self.at]
+    }
+
+    /// Writes one byte through to the disk. After the first time that needs no new block, and so does not wait for the
+    /// file system's journal, behind all other files' data.
+    ///
+    /// # Errors
+    /// Those of the disk.
+    pub fn probe(&self, files: &dyn Files) -> io::Result<()> {
+        let path = self.path.join(PROBE);
+        let file = match files.open(&path) {
+            Err(error) if error.kind() == io::ErrorKind::NotFound => files.create(&path),
+            opened => opened,
+        }?;
+        file.write_at(&[0], 0)?;
+        file.fdatasync()
+    }
+
+    /// Takes the directory offline until the next start.
+    pub fn set_offline(&self, why: &dyn std::fmt::Display) {
+        self.failures.fail(self.at, why);
+    }
+}
+
+/// Opens the directory `path` with the index `at`, and creates it if it does not exist.
+pub(super) fn open(
+    files: &dyn Files,
+    path: &Path,
+    (at, failures): (usize, &Arc<Failures>),
+) -> Result<LogDir, Error> {
+    files.create_dir(path).map_err(Error::io(path.display()))?;
+    let lock = files.lock(&path.join(LOCK)).map_err(Error::io(path.display()))?;
+    let lock = lock.ok_or_else(|| {
+        Error::Config(format!(
+            "Failed to acquire lock on file .lock in {}. Another process is using this directory.",
+            path.display()
+        ))
+    })?;
+    let marker = path.join(CLEAN_SHUTDOWN);
+    let clean = match files.read(&marker) {
+        Ok(bytes) => Some(bytes),
+        Err(error) if error.kind() == io::ErrorKind::NotFound => None,
+        Err(error) => return Err(Error::io(marker.display())(error)),
+    };
+    let checkpointed = CheckpointedOffsets::read(files, path)?;
+    let properties = MetaProperties::read(files, path)?;
+    Ok(LogDir {
+        path: path.to_owned(),
+        properties,
+        earlier_ids: directory_ids::read(files, path).map_err(Error::io(path.display()))?,
+        clean_shutdown: clean.is_some(),
+        had_failed_sync: clean.is_none() && failed_sync::is_noted(files, path),
+        previous_broker_epoch: clean.as_deref().and_then(broker_epoch),
+        at,
+        failures: failures.clone(),
+        checkpointed: Mutex::new(checkpointed),
+        writing: Mutex::default(),
+        _lock: Some(lock),
+    })
+}
+
+/// A directory that could not be opened.
+pub(super) fn offline(path: &Path, (at, failures): (usize, &Arc<Failures>)) -> LogDir {
+    LogDir {
+        path: path.to_owned(),
+        properties: None,
+        earlier_ids: BTreeSet::new(),
+        clean_shutdown: false,
+        had_failed_sync: false,
+        previous_broker_epoch: None,
+        at,
+        failures: failures.clone(),
+        checkpointed: Mutex::default(),
+        writing: Mutex::default(),
+        _lock: None,
+    }
+}
+
+fn broker_epoch(bytes: &[u8]) -> Option<i64> {
+    let json: serde_json::Value = serde_json::from_slice(bytes).ok()?;
+    json.get("brokerEpoch")?.as_i64().filter(|epoch| *epoch >= 0)
+}

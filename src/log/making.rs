@@ -1,0 +1,74 @@
+//! Creates the directory of a new log: first under the name of a deleted one, then renamed when it is complete. So a
+//! directory with a partition's name always says which topic it belongs to. An existing directory is never touched.
+//!
+//! ```text
+//! t-0.<32 digits>-delete/    incomplete: after a crash the next start removes it, Kafka's too
+//!     partition.metadata
+//!     leader-epoch-checkpoint
+//!     00000000000000000000.log, .index, .timeindex
+//! t-0/                       the same, complete
+//! ```
+
+use std::path::Path;
+use std::sync::Arc;
+
+use crate::epochs::{self, Epochs};
+use crate::partition_metadata;
+use crate::producers::Producers;
+use crate::recovery::Loaded;
+use crate::segment::{Place, Segment};
+use crate::{OpenOptions, names};
+use vltava_protocol::error::Error;
+use vltava_protocol::types::TopicPartition;
+
+/// Creates the directory of `place`, which does not exist, for a log without records.
+pub(super) fn make(
+    place: &Arc<Place>,
+    at: &TopicPartition,
+    options: &OpenOptions,
+) -> Result<Loaded, Error> {
+    let dir = place.dir();
+    let aside = dir.with_file_name(names::deleted(at, options.life));
+    // It may exist already, if an earlier attempt has failed.
+    place.files.create_dir(&aside).map_err(Error::io(aside.display()))?;
+    place.set_dir(aside.clone());
+    let made = fill(place, &aside, options);
+    place.set_dir(dir.to_path_buf());
+    let made = made?;
+    place.files.rename(&aside, &dir).map_err(Error::io(dir.display()))?;
+    Ok(made)
+}
+
+fn fill(place: &Arc<Place>, dir: &Path, options: &OpenOptions) -> Result<Loaded, Error> {
+    let start = options.log_start_offset;
+    let owner = &options.owner;
+    if let Some(id) = owner.topic_id {
+        partition_metadata::write_new(&*place.files, dir, id)?;
+    }
+    let mut epochs = Epochs::default();
+    if let Some(epoch) = owner.leader_epoch {
+        epochs.assign(epoch, start);
+    }
+    epochs::write_new(&*place.files, dir, &epochs)?;
+    let segment = Segment::create(place, start)?;
+    // Empty files: without them Apache Kafka logs an error for each partition when it is started on the directory.
+    segment.store_indexes()?;
+    segment.close_file();
+    Ok(Loaded {
+        segments: vec![segment],
+        log_start_offset: start,
+        log_end_offset: start,
+        recovery_point: if options.clean_shutdown {
+            start
+        } else {
+            options.recovery_point.min(start)
+        },
+        epochs,
+        epochs_stored: true,
+        producers: Producers::default(),
+        snapshots: Default::default(),
+        gap: None,
+        new_dir: true,
+        topic_id: owner.topic_id,
+    })
+}

@@ -1,0 +1,53 @@
+//! Writes the checkpoint files of the log directories.
+
+use super::LogManager;
+use crate::checkpoint;
+use crate::checkpointed_offsets::FILES;
+use crate::log_dir::LogDir;
+use vltava_protocol::error::Error;
+use vltava_protocol::types::TopicPartition;
+
+impl LogManager {
+    /// Writes all checkpoint files of all log directories: see [`LogManager::write_checkpoint`].
+    pub fn write_checkpoints(&self) {
+        for name in FILES {
+            (0..self.dirs.len()).for_each(|log_dir| self.write_checkpoint(log_dir, name));
+        }
+    }
+
+    /// Writes a checkpoint file if it has changed. If that fails, the log directory goes offline, except for a
+    /// shortage.
+    pub fn write_checkpoint(&self, log_dir: usize, name: &'static str) {
+        let Some(dir) = self.dirs.get(log_dir).filter(|dir| !dir.is_offline()) else { return };
+        match self.write_checkpoint_of(dir, name) {
+            Ok(()) => {}
+            // The old file still exists, and the next attempt is soon.
+            Err(error) if error.is_shortage() => {
+                tracing::warn!(path = %dir.path.display(), name, %error, "a checkpoint is written later");
+            }
+            Err(error) => dir.set_offline(&error),
+        }
+    }
+
+    /// Writes a checkpoint file. The lock on the offsets is not held during the write.
+    pub(super) fn write_checkpoint_of(
+        &self,
+        dir: &LogDir,
+        name: &'static str,
+    ) -> Result<(), Error> {
+        let _writing = dir.writing.lock();
+        let Some(text) = dir.checkpointed.lock().take_text(name) else { return Ok(()) };
+        let written = checkpoint::write(&*self.files, &dir.path.join(name), &text);
+        dir.checkpointed.lock().written(name, written.is_ok());
+        written
+    }
+
+    /// Writes the checkpoint files without a deleted log, before another log gets its name. One write does this for all
+    /// logs that were deleted until then.
+    pub(super) fn write_off(&self, dir: &LogDir, at: &TopicPartition) -> Result<(), Error> {
+        if !dir.checkpointed.lock().has_trace(at) {
+            return Ok(());
+        }
+        FILES.into_iter().try_for_each(|name| self.write_checkpoint_of(dir, name))
+    }
+}

@@ -1,0 +1,576 @@
+//! The log directories of a node: locks, properties, partitions, checkpoints.
+//!
+//! Finding the partitions only reads names: no log is opened before it is used. The controller decides which partitions
+//! should exist.
+//!
+//! # The life of a process
+//!
+//! 1. [`LogManager::open`] takes the locks, and reads the checkpoints and the markers of a clean stop.
+//!    [`LogManager::begin`] removes the markers durably, so that a later crash is noticed.
+//! 2. [`LogManager::discover`] lists the partitions by the names of their directories.
+//! 3. [`LogManager::open_log`] opens a log when its partition is first used. The marker only covers the last process:
+//!    if an actor dies and its log is opened a second time, the log is checked. If a deleted log had the same name, the
+//!    new one is created after the checkpoint files were written without the old one.
+//! 4. [`LogManager::note`] is called now and then, [`LogManager::write_checkpoints`] every few seconds, and
+//!    [`LogManager::truncated`] after each truncation.
+//! 5. [`LogManager::closed`] is called for every log, then [`LogManager::clean_shutdown`]. It writes the checkpoints
+//!    first, then the marker that vouches for them. A directory gets no marker if one of its logs was not closed, or
+//!    was never checked after an earlier crash.
+//!
+//! A directory that fails is offline until the next start: its partitions answer `KAFKA_STORAGE_ERROR`, the others go
+//! on (KIP-112). It fails with its device ([`crate::files::watched`]), and if it cannot be listed or a checkpoint
+//! cannot be written. A full disk, or a lack of descriptors or memory, takes nothing offline. Any other error in
+//! opening a log concerns its partition alone.
+
+mod checkpoints;
+
+use std::collections::BTreeSet;
+use std::io;
+use std::path::{Path, PathBuf};
+use std::sync::Arc;
+
+use crate::cache::{Cache, Limits};
+use crate::checkpoint;
+use crate::directory_ids;
+use crate::encryption::MasterKeys;
+use crate::failed_sync;
+use crate::files::watched::{Failures, WatchedFiles};
+use crate::files::{Durability, Files, remove_if_there, replace};
+use crate::log_dir::{self, CLEAN_SHUTDOWN, LogDir};
+use crate::names::{self, Directory};
+use crate::partition_metadata;
+use crate::settings::LogSettings;
+use crate::view::{LogOffsets, PartitionView};
+use crate::{Log, OpenOptions, Owner};
+use vltava_protocol::error::{Error, is_shortage};
+use vltava_protocol::types::{METADATA_TOPIC, Millis, Offset, TopicId, TopicPartition, Uuid};
+use vltava_runtime::device::Device;
+
+/// A directory in a log directory.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct Discovered {
+    /// The index of its log directory.
+    pub log_dir: usize,
+    /// Its path.
+    pub path: PathBuf,
+    /// The meaning of its name; never [`Directory::Other`].
+    pub kind: Directory,
+}
+
+/// The log directories of a node.
+#[derive(Debug)]
+pub struct LogManager {
+    files: Arc<dyn Files>,
+    cache: Arc<Cache>,
+    master_keys: MasterKeys,
+    dirs: Vec<LogDir>,
+    failures: Arc<Failures>,
+    /// The id of this process.
+    life: Uuid,
+}
+
+impl LogManager {
+    /// Opens the log directories `paths`, and creates missing ones. A directory that fails is offline. Errors: `Config`
+    /// if another process uses one, or all have failed; `Corrupt` for invalid properties; `Io` for a full disk or a
+    /// lack of descriptors.
+    pub fn open(files: Arc<dyn Files>, paths: &[PathBuf], limits: Limits) -> Result<Self, Error> {
+        let failures = Failures::new(paths, &files);
+        let files: Arc<dyn Files> = Arc::new(WatchedFiles::new(files, failures.clone()));
+        let mut dirs = Vec::with_capacity(paths.len());
+        for (at, path) in paths.iter().enumerate() {
+            match log_dir::open(&*files, path, (at, &failures)) {
+                Ok(dir) => dirs.push(dir),
+                // A shortage is no reason to start without the directory's partitions.
+                Err(error) if error.is_shortage() => return Err(error),
+                Err(Error::Io(error)) => {
+                    failures.fail(at, &error);
+                    dirs.push(log_dir::offline(path, (at, &failures)));
+                }
+                Err(error) => return Err(error),
+            }
+        }
+        if dirs.iter().all(LogDir::is_offline) {
+            return Err(Error::Config("none of the log directories (log.dirs) can be used".into()));
+        }
+        let (cache, master_keys) = (Cache::new(limits), MasterKeys::default());
+        Ok(Self { files, cache, master_keys, dirs, failures, life: Uuid::random() })
+    }
+
+    /// The same with master keys for encrypted topics.
+    pub fn with_master_keys(self, master_keys: MasterKeys) -> Self {
+        Self { master_keys, ..self }
+    }
+
+    /// Gives an id to each log directory that has none, as Kafka 3.6 and older have formatted them (KIP-858). Those
+    /// from ZooKeeper's time get one too, and keep their version, as in Kafka.
+    pub fn name_dirs(&mut self) -> Result<(), Error> {
+        for dir in self.dirs.iter_mut().filter(|dir| !dir.is_offline()) {
+            let LogDir { path, properties: Some(properties), .. } = dir else { continue };
+            if properties.directory_id.is_none() {
+                properties.directory_id = Some(Uuid::random());
+                properties.write(&*self.files, path)?;
+            }
+        }
+        Ok(())
+    }
+
+    /// Removes the markers of the last clean stop, and stores the ids of the directories. The caller has checked
+    /// everything that could keep the node from starting.
+    pub fn begin(&self) {
+        self.store_directory_ids();
+        for dir in self.dirs.iter().filter(|dir| dir.clean_shutdown && !dir.is_offline()) {
+            let removed = failed_sync::clear(&*self.files, &dir.path)
+                .and_then(|()| remove_if_there(&*self.files, &dir.path.join(CLEAN_SHUTDOWN)));
+            if let Err(error) = removed.and_then(|()| self.files.fsync_dir(&dir.path)) {
+                dir.set_offline(&error);
+            }
+        }
+    }
+
+    fn store_directory_ids(&self) {
+        let Some(ids) = self.present_ids().filter(|ids| ids.len() > 1) else { return };
+        for dir in self.dirs.iter().filter(|dir| dir.earlier_ids != ids && !dir.is_offline()) {
+            // Without the file, a later start only takes a disk that is back for a new one.
+            if let Err(error) = directory_ids::write(&*self.files, &dir.path, &ids) {
+                tracing::warn!(path = %dir.path.display(), %error, "the ids of the log directories are not stored");
+            }
+        }
+    }
+
+    /// The log directories, in the order they were given.
+    pub fn dirs(&self) -> &[LogDir] {
+        &self.dirs
+    }
+
+    /// The disks of the log directories, in the same order.
+    pub fn devices(&self) -> &Arc<[Arc<Device>]> {
+        self.failures.devices()
+    }
+
+    /// Whether the log directory with this index exists, and has not failed.
+    pub fn is_working(&self, log_dir: usize) -> bool {
+        self.dirs.get(log_dir).is_some_and(|dir| !dir.is_offline())
+    }
+
+    /// Whether the log directory with this index takes no records for lack of room. Never waits for the disk.
+    pub fn is_full(&self, log_dir: usize) -> bool {
+        self.dirs.get(log_dir).is_some_and(|dir| !dir.is_offline() && dir.room().was_full())
+    }
+
+    /// Has `told` called whenever a log directory fails, on the thread that notices.
+    pub fn on_failure(&self, told: impl Fn() + Send + Sync + 'static) {
+        self.failures.on_failure(told);
+    }
+
+    /// The file system, which takes a log directory offline if its device breaks.
+    pub const fn files(&self) -> &Arc<dyn Files> {
+        &self.files
+    }
+
+    /// The limits for open files and loaded indexes.
+    pub const fn cache(&self) -> &Arc<Cache> {
+        &self.cache
+    }
+
+    /// The master keys for encrypted topics.
+    pub const fn master_keys(&self) -> &MasterKeys {
+        &self.master_keys
+    }
+
+    /// The directories in all log directories that are not offline. Opens no file. Leaves out the logs that this
+    /// process is creating: they have the names of deleted ones until they are complete.
+    pub fn discover(&self) -> Result<Vec<Discovered>, Error> {
+        let each = (0..self.dirs.len()).map(|log_dir| self.discover_in(log_dir));
+        Ok(each.collect::<Result<Vec<_>, _>>()?.concat())
+    }
+
+    /// The same for one log directory.
+    pub fn discover_in(&self, log_dir: usize) -> Result<Vec<Discovered>, Error> {
+        let mut found = Vec::new();
+        let Some(dir) = self.dirs.get(log_dir).filter(|dir| !dir.is_offline()) else {
+            return Ok(found);
+        };
+        let entries = match self.files.list(&dir.path) {
+            Ok(entries) => entries,
+            Err(error) if is_shortage(&error) => return Err(error.into()),
+            Err(error) => {
+                dir.set_offline(&error);
+                return Ok(found);
+            }
+        };
+        for entry in entries.into_iter().filter(|entry| entry.is_dir) {
+            let kind = names::directory(&entry.name);
+            let is_being_made = matches!(&kind, Directory::Deleted(at)
+                if entry.name == names::deleted(at, self.life));
+            if kind != Directory::Other && !is_being_made {
+                found.push(Discovered { log_dir, path: dir.path.join(entry.name), kind });
+            }
+        }
+        Ok(found)
+    }
+
+    /// The log directory for a new partition, given the number of partitions in each: the one with the fewest that
+    /// works and is not cordoned. If all are cordoned, the first that works, because the partition was assigned to this
+    /// node.
+    pub fn pick_dir(
+        &self,
+        partitions: &[usize],
+        is_cordoned: impl Fn(&Path) -> bool,
+    ) -> Option<usize> {
+        let usable = || (0..self.dirs.len()).filter(|at| !self.dirs[*at].is_offline());
+        let open = usable().filter(|at| !is_cordoned(&self.dirs[*at].path));
+        let count = |at: &usize| partitions.get(*at).copied().unwrap_or(0);
+        let emptiest = open.min_by_key(|at| (self.dirs[*at].device().is_stuck(), count(at)));
+        emptiest.or_else(|| usable().next())
+    }
+
+    /// The path of a partition in a log directory, whether it exists or not.
+    pub(crate) fn partition_path(&self, log_dir: usize, at: &TopicPartition) -> Option<PathBuf> {
+        Some(self.dirs.get(log_dir)?.path.join(names::partition(at)))
+    }
+
+    /// Opens a partition's log in a log directory, or creates it, with the offsets of the checkpoints. Until the log is
+    /// [closed](Self::closed), the directory's stop is not clean.
+    pub fn open_log(
+        &self,
+        log_dir: usize,
+        view: Arc<PartitionView>,
+        settings: Arc<LogSettings>,
+        owner: Owner,
+        now: Millis,
+    ) -> Result<Log, Error> {
+        let at = view.topic_partition().clone();
+        let dir = self.dirs.get(log_dir).filter(|dir| !dir.is_offline());
+        let dir = dir.ok_or_else(|| {
+            Error::Io(io::Error::other(format!("the log directory of {at} is offline")))
+        })?;
+        self.write_off(dir, &at)?;
+        let mut checkpointed = dir.checkpointed.lock();
+        if checkpointed.over {
+            return Err(Error::Io(io::Error::other(format!("{at} is not opened any more"))));
+        }
+        let known = checkpointed.known(&at);
+        checkpointed.opened(&at);
+        drop(checkpointed);
+        let options = OpenOptions {
+            clean_shutdown: dir.clean_shutdown && !known.used,
+            reopened: known.used || dir.had_failed_sync,
+            recovery_point: known.recovery_point,
+            log_start_offset: known.log_start_offset,
+            high_watermark: known.high_watermark,
+            owner,
+            life: self.life,
+            cache: self.cache.clone(),
+            master_keys: self.master_keys.clone(),
+            now,
+        };
+        let path = dir.path.join(names::partition(&at));
+        let log = Log::open_for(view, self.files.clone(), &path, settings, &options)?;
+        // It may end before its recovery point, if a truncation was not checkpointed.
+        crate::open::or_later(self.truncated(log_dir, &at, log.offsets()))?;
+        Ok(log)
+    }
+
+    /// Opens a log in a directory that does not have its partition's name, or creates it. Every batch is checked.
+    pub fn open_aside(
+        &self,
+        log_dir: usize,
+        name: &str,
+        view: Arc<PartitionView>,
+        settings: Arc<LogSettings>,
+        options: OpenOptions,
+    ) -> Result<Log, Error> {
+        let dir = self.dirs.get(log_dir).filter(|dir| !dir.is_offline());
+        let offline = || Error::Io(io::Error::other(format!("the directory of {name} is offline")));
+        let dir = dir.ok_or_else(offline)?;
+        let options = OpenOptions {
+            life: self.life,
+            cache: self.cache.clone(),
+            master_keys: self.master_keys.clone(),
+            ..options
+        };
+        let path = dir.path.join(name);
+        Log::open_for(view, self.files.clone(), &path, settings, &options)
+    }
+
+    /// The index of the log directory that is configured as `path`.
+    pub fn find_dir(&self, path: &Path) -> Option<usize> {
+        self.dirs.iter().position(|dir| dir.path() == path)
+    }
+
+    /// The id of a log directory, if it has any.
+    pub fn directory_id(&self, log_dir: usize) -> Option<Uuid> {
+        self.dirs.get(log_dir)?.properties()?.directory_id
+    }
+
+    /// The ids of all log directories, also of those that could not be opened, if the others know them.
+    pub fn directory_ids(&self) -> Option<BTreeSet<Uuid>> {
+        let fits = |ids: &&BTreeSet<Uuid>| {
+            let mut present = (0..self.dirs.len()).filter_map(|at| self.directory_id(at));
+            ids.len() == self.dirs.len() && present.all(|id| ids.contains(&id))
+        };
+        self.present_ids()
+            .or_else(|| self.dirs.iter().map(|dir| &dir.earlier_ids).find(fits).cloned())
+    }
+
+    /// The ids of all log directories, if each has shown its own.
+    fn present_ids(&self) -> Option<BTreeSet<Uuid>> {
+        (0..self.dirs.len()).map(|at| self.directory_id(at)).collect()
+    }
+
+    /// Sets a log's offsets for the next checkpoint. They are read when no truncation can be noted in between: it would
+    /// be undone.
+    pub fn note(&self, log_dir: usize, at: &TopicPartition, offsets: impl FnOnce() -> LogOffsets) {
+        if let Some(dir) = self.dirs.get(log_dir) {
+            let mut checkpointed = dir.checkpointed.lock();
+            checkpointed.note(at, offsets());
+        }
+    }
+
+    /// Sets a log's offsets, and writes the checkpoint of log start offsets at once.
+    pub fn note_start(
+        &self,
+        log_dir: usize,
+        at: &TopicPartition,
+        offsets: LogOffsets,
+    ) -> Result<(), Error> {
+        let Some(dir) = self.dirs.get(log_dir) else { return Ok(()) };
+        dir.checkpointed.lock().note(at, offsets);
+        self.write_checkpoint_of(dir, checkpoint::LOG_START_OFFSETS)
+    }
+
+    /// Sets a log's offsets after a truncation. If the file may have a higher recovery point, it is written at once:
+    /// the next start would trust records that are appended now and not synced. So is a higher log start offset, below
+    /// which they would count as deleted. After an error the caller tries again before the next append.
+    pub fn truncated(
+        &self,
+        log_dir: usize,
+        at: &TopicPartition,
+        offsets: LogOffsets,
+    ) -> Result<(), Error> {
+        let Some(dir) = self.dirs.get(log_dir) else { return Ok(()) };
+        let mut checkpointed = dir.checkpointed.lock();
+        let (known, start) = (checkpointed.known(at), offsets.log_start_offset.unwrap_or(0));
+        if offsets.recovery_point < known.recovery_point || start < known.log_start_offset {
+            checkpointed.note(at, offsets);
+        }
+        // Only synced records are compacted. Those that come behind the cut are dirty: a tombstone among them would
+        // expire before the older values of its key are removed, and these would be back.
+        checkpointed.limit_cleaned(at, offsets.recovery_point);
+        let lowered = [
+            checkpoint::RECOVERY_POINTS,
+            checkpoint::CLEANER_OFFSETS,
+            checkpoint::LOG_START_OFFSETS,
+        ]
+        .map(|name| (name, checkpointed.overstates(name, at)));
+        drop(checkpointed);
+        let mut lowered = lowered.into_iter().filter(|(_, is_lowered)| *is_lowered);
+        lowered.try_for_each(|(name, _)| self.write_checkpoint_of(dir, name)).inspect_err(|error| {
+            if !error.is_shortage() {
+                dir.set_offline(error);
+            }
+        })
+    }
+
+    /// As [`LogManager::truncated`], for a cut that may have taken committed records. The next start must not take
+    /// the records in their place for committed.
+    pub fn cut(
+        &self,
+        log_dir: usize,
+        at: &TopicPartition,
+        offsets: LogOffsets,
+    ) -> Result<(), Error> {
+        self.truncated(log_dir, at, offsets)?;
+        let Some(dir) = self.dirs.get(log_dir) else { return Ok(()) };
+        let mut checkpointed = dir.checkpointed.lock();
+        if offsets.high_watermark < checkpointed.known(at).high_watermark {
+            checkpointed.note(at, offsets);
+        }
+        let is_lowered = checkpointed.overstates(checkpoint::HIGH_WATERMARKS, at);
+        drop(checkpointed);
+        if is_lowered { self.write_checkpoint_of(dir, checkpoint::HIGH_WATERMARKS) } else { Ok(()) }
+    }
+
+    /// Sets a log's offsets, and marks it as closed.
+    pub fn closed(&self, log_dir: usize, at: &TopicPartition, offsets: LogOffsets) {
+        if let Some(dir) = self.dirs.get(log_dir) {
+            let mut checkpointed = dir.checkpointed.lock();
+            checkpointed.note(at, offsets);
+            checkpointed.closed(at);
+        }
+    }
+
+    /// Removes a log that is no longer in the directory.
+    pub fn forget(&self, log_dir: usize, at: &TopicPartition) {
+        if let Some(dir) = self.dirs.get(log_dir) {
+            dir.checkpointed.lock().forget(at);
+        }
+    }
+
+    /// All records below this offset are compacted, as far as is known.
+    pub fn cleaned(&self, log_dir: usize, at: &TopicPartition) -> Option<Offset> {
+        self.dirs.get(log_dir)?.checkpointed.lock().cleaned(at)
+    }
+
+    /// The high watermark of a log that is not open: exact after a clean stop, otherwise that of the last checkpoint.
+    pub fn high_watermark_at_rest(&self, log_dir: usize, at: &TopicPartition) -> Option<Offset> {
+        self.dirs.get(log_dir)?.checkpointed.lock().high_watermark(at)
+    }
+
+    /// Whether the checkpoints of the last process show records of a partition whose directory is not beside them.
+    pub fn has_vanished(&self, at: &TopicPartition) -> bool {
+        self.dirs.iter().any(|dir| dir.checkpointed.lock().vanished.contains(at))
+    }
+
+    /// The end of a topic's log that is not open, if all its records are committed and that is certain. Reads one small
+    /// file.
+    pub fn end_at_rest(&self, log_dir: usize, at: &TopicPartition, id: TopicId) -> Option<Offset> {
+        let dir = self.dirs.get(log_dir).filter(|dir| !dir.is_offline())?;
+        let end = dir.checkpointed.lock().end_at_rest(at, dir.clean_shutdown)?;
+        // The directory may belong to a deleted topic of the same name.
+        let found = partition_metadata::read(&*self.files, &self.partition_path(log_dir, at)?);
+        found.is_ok_and(|found| found == Some(id)).then_some(end)
+    }
+
+    /// Whether a partition's directory belongs to another topic than `id`, of the same name. Reads one small file,
+    /// unless the log directory has failed.
+    pub fn is_of_another(&self, log_dir: usize, at: &TopicPartition, id: TopicId) -> bool {
+        let Some(dir) = self.dirs.get(log_dir).filter(|dir| !dir.is_offline()) else {
+            return false;
+        };
+        let found = partition_metadata::read(&*self.files, &dir.path.join(names::partition(at)));
+        found.is_ok_and(|found| found.is_some_and(|found| found != id))
+    }
+
+    /// Sets for the next checkpoint that all records below `offset` are compacted.
+    pub fn note_cleaned(&self, log_dir: usize, at: &TopicPartition, offset: Offset) {
+        if let Some(dir) = self.dirs.get(log_dir) {
+            dir.checkpointed.lock().note_cleaned(at, offset);
+        }
+    }
+
+    /// Whether a log that is not open has closed segments that are not compacted. Only reads names.
+    pub fn may_be_dirty(&self, log_dir: usize, at: &TopicPartition) -> bool {
+        let Some(path) = self.partition_path(log_dir, at) else { return false };
+        let Ok(entries) = self.files.list(&path) else { return false };
+        let bases = entries.iter().filter_map(|entry| names::offset(&entry.name, names::LOG));
+        let bases: BTreeSet<_> = bases.collect();
+        let active = bases.last().copied().unwrap_or(0);
+        bases.len() > 1 && self.cleaned(log_dir, at).is_none_or(|end| end < active)
+    }
+
+    /// Whether a partition's directory has records, or files that wait for their removal. Opens no file.
+    pub fn has_records(&self, log_dir: usize, at: &TopicPartition) -> io::Result<bool> {
+        let Some(path) = self.partition_path(log_dir, at) else { return Ok(false) };
+        for entry in self.files.list(&path)? {
+            let waits = entry.name.ends_with(names::DELETED);
+            if waits
+                || entry.name.ends_with(names::LOG) && self.files.len(&path.join(&entry.name))? > 0
+            {
+                return Ok(true);
+            }
+        }
+        Ok(false)
+    }
+
+    /// The length of a log that is not open, in bytes of records. Opens no file.
+    pub fn size_at_rest(&self, log_dir: usize, at: &TopicPartition) -> io::Result<u64> {
+        let Some(path) = self.partition_path(log_dir, at) else { return Ok(0) };
+        let entries = match self.files.list(&path) {
+            // The partition is new, and its directory does not exist yet.
+            Err(error) if error.kind() == io::ErrorKind::NotFound => return Ok(0),
+            entries => entries?,
+        };
+        let mut logs = entries.iter().filter(|entry| entry.name.ends_with(names::LOG));
+        logs.try_fold(0, |sum, entry| match self.files.len(&path.join(&entry.name)) {
+            Ok(size) => Ok(sum + size),
+            Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(sum),
+            Err(error) => Err(error),
+        })
+    }
+
+    /// Removes files from the disk. One that cannot be removed stays until its log is opened again.
+    pub fn remove_files(&self, paths: &[PathBuf]) {
+        for path in paths {
+            if let Err(error) = remove_if_there(&*self.files, path) {
+                tracing::warn!(path = %path.display(), %error, "a file that was given up stays");
+            }
+        }
+    }
+
+    /// Renames the directory of a partition whose log is not open. `named` makes the new name. Gives the new path.
+    pub fn set_aside(
+        &self,
+        log_dir: usize,
+        at: &TopicPartition,
+        named: impl FnOnce(&TopicPartition) -> String,
+    ) -> Result<PathBuf, Error> {
+        let path = self.partition_path(log_dir, at);
+        let path = path.ok_or_else(|| Error::Io(io::ErrorKind::NotFound.into()))?;
+        let target = path.with_file_name(named(at));
+        let renamed = self.files.rename(&path, &target);
+        let synced = renamed.and_then(|()| match target.parent() {
+            Some(parent) => self.files.fsync_dir(parent),
+            None => Ok(()),
+        });
+        synced.map_err(Error::io(path.display()))?;
+        Ok(target)
+    }
+
+    /// Writes the marker of a clean stop into the log directories where all opened logs were closed, and none is left
+    /// that should have been checked after an earlier crash. The checkpoints must be there too: the next process finds
+    /// the ends of the logs by them. No log is opened after this.
+    pub fn clean_shutdown(&self, broker_epoch: i64) {
+        let dirs = self.dirs.iter().enumerate().filter(|(_, dir)| !dir.is_offline());
+        let clean: Vec<_> =
+            dirs.filter(|(at, dir)| self.is_clean(*at, dir)).map(|(_, dir)| dir).collect();
+        self.write_checkpoints();
+        let has_checkpoints = |dir: &&LogDir| dir.checkpointed.lock().is_written();
+        for dir in clean.into_iter().filter(|dir| !dir.is_offline()).filter(has_checkpoints) {
+            let text = format!("{{\"version\":0,\"brokerEpoch\":{broker_epoch}}}");
+            if let Err(error) = replace(
+                &*self.files,
+                &dir.path.join(CLEAN_SHUTDOWN),
+                text.as_bytes(),
+                Durability::All,
+            ) {
+                tracing::error!(path = %dir.path.display(), %error, "the next start will not know of this stop");
+            }
+        }
+    }
+
+    /// Whether the next start need not check any log of the directory.
+    fn is_clean(&self, log_dir: usize, dir: &LogDir) -> bool {
+        let path = dir.path.display();
+        let opened = {
+            let mut checkpointed = dir.checkpointed.lock();
+            checkpointed.over = true;
+            if let Some((logs, first)) = checkpointed.unclosed() {
+                tracing::warn!(%path, logs, %first, "logs were not closed: the next start checks this directory");
+                return false;
+            }
+            checkpointed.used()
+        };
+        // Logs that were not opened are as the last process has left them.
+        if dir.clean_shutdown {
+            return true;
+        }
+        let Ok(entries) = self.files.list(&dir.path) else { return false };
+        let unchecked = entries.iter().find(|entry| match names::directory(&entry.name) {
+            // The metadata log is always checked.
+            Directory::Partition(at) if at.topic != METADATA_TOPIC && !opened.contains(&at) => {
+                self.has_records(log_dir, &at).unwrap_or(true)
+            }
+            _ => false,
+        });
+        if let Some(first) = unchecked {
+            tracing::info!(%path, first = first.name, "logs were not used since the node died: the next start checks");
+        }
+        unchecked.is_none()
+    }
+
+    /// Removes a directory, which was renamed before, with its content.
+    pub fn remove_dir(&self, path: &Path) -> Result<(), Error> {
+        self.files.remove_dir(path).map_err(Error::io(path.display()))
+    }
+}

@@ -1,0 +1,175 @@
+//! Names of files and directories, in Kafka's format. No file is touched here.
+//!
+//! A directory may have names from any version of Kafka. Unknown ones are [`Directory::Other`], and are left alone.
+
+use std::fmt::Write;
+
+use vltava_protocol::types::{Offset, TopicPartition, Uuid};
+
+/// Records.
+pub const LOG: &str = ".log";
+/// Offsets to positions.
+pub(crate) const INDEX: &str = ".index";
+/// Timestamps to offsets.
+pub(crate) const TIME_INDEX: &str = ".timeindex";
+/// Aborted transactions.
+pub(crate) const TXN_INDEX: &str = ".txnindex";
+/// The producers' state at an offset.
+pub const SNAPSHOT: &str = ".snapshot";
+/// A file that is removed after a while.
+pub const DELETED: &str = ".deleted";
+/// Unfinished output of the cleaner.
+pub(crate) const CLEANED: &str = ".cleaned";
+/// Finished output of the cleaner, which is about to replace the old segments.
+pub(crate) const SWAP: &str = ".swap";
+/// The leader epochs of a partition.
+pub const LEADER_EPOCHS: &str = "leader-epoch-checkpoint";
+/// The topic id of a partition.
+pub const PARTITION_METADATA: &str = "partition.metadata";
+
+/// The data keys of a partition's encrypted segments.
+pub const ENCRYPTION_KEYS: &str = "encryption-keys";
+
+/// The suffixes of a segment's files, which are all named for its first offset.
+pub const SEGMENT_SUFFIXES: [&str; 4] = [LOG, INDEX, TIME_INDEX, TXN_INDEX];
+
+/// The name for `offset`, with twenty digits, and `suffix`.
+pub fn file(offset: Offset, suffix: &str) -> String {
+    let mut name = String::with_capacity(20 + suffix.len());
+    write!(name, "{offset:020}{suffix}").expect("a string takes everything");
+    name
+}
+
+/// The offset in the name `<offset><suffix>`; none for other names.
+pub fn offset(name: &str, suffix: &str) -> Option<Offset> {
+    let digits = name.strip_suffix(suffix)?;
+    (!digits.is_empty() && digits.bytes().all(|byte| byte.is_ascii_digit()))
+        .then(|| digits.parse().ok())
+        .flatten()
+}
+
+/// The offset at the beginning of a file's name, whatever the suffix.
+pub(crate) fn leading_offset(name: &str) -> Option<Offset> {
+    name.split_once('.').and_then(|(digits, _)| digits.parse().ok())
+}
+
+/// The meaning of a directory's name.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub enum Directory {
+    /// `<topic>-<partition>`.
+    Partition(TopicPartition),
+    /// `<topic>-<partition>.<uuid>-future`: a copy that will replace a replica in another log directory.
+    Future(TopicPartition),
+    /// `<topic>-<partition>.<uuid>-stray`: a replica that the metadata does not assign to this node.
+    Stray(TopicPartition),
+    /// `<topic>-<partition>.<uuid>-delete`: being removed.
+    Deleted(TopicPartition),
+    /// Any other name.
+    Other,
+}
+
+/// The longest name that Kafka gives a directory.
+const NAME_MAX: usize = 255;
+
+/// The directory of a partition.
+pub fn partition(at: &TopicPartition) -> String {
+    format!("{}-{}", at.topic, at.partition)
+}
+
+/// Reads the name of a directory.
+pub fn directory(name: &str) -> Directory {
+    let suffixed = [
+        ("-delete", Directory::Deleted as fn(TopicPartition) -> Directory),
+        ("-stray", Directory::Stray),
+        ("-future", Directory::Future),
+    ];
+    for (suffix, kind) in suffixed {
+        if let Some((plain, uuid)) =
+            name.strip_suffix(suffix).and_then(|rest| rest.rsplit_once('.'))
+            && uuid.len() == 32
+        {
+            return parse_partition(plain).map_or(Directory::Other, kind);
+        }
+    }
+    parse_partition(name).map_or(Directory::Other, Directory::Partition)
+}
+
+fn parse_partition(name: &str) -> Option<TopicPartition> {
+    let (topic, partition) = name.rsplit_once('-')?;
+    let digits = !partition.is_empty() && partition.bytes().all(|byte| byte.is_ascii_digit());
+    (!topic.is_empty() && digits)
+        .then(|| partition.parse().ok())
+        .flatten()
+        .map(|at| TopicPartition::new(topic, at))
+}
+
+/// The name that the directory of `at` gets before it is removed.
+pub fn deleted(at: &TopicPartition, unique: Uuid) -> String {
+    with_suffix(at, unique, "-delete", true)
+}
+
+/// The name that the directory of `at` gets if the metadata does not assign the replica to this node.
+pub fn stray(at: &TopicPartition, unique: Uuid) -> String {
+    with_suffix(at, unique, "-stray", true)
+}
+
+/// Whether the name of [`future`] fits. The topic's name may be too long, and cannot be shortened there: after a
+/// restart it identifies the replica.
+pub fn has_future(at: &TopicPartition) -> bool {
+    future(at, Uuid::ZERO).len() <= NAME_MAX
+}
+
+/// The name of the directory for a copy of `at` from another log directory.
+pub fn future(at: &TopicPartition, unique: Uuid) -> String {
+    with_suffix(at, unique, "-future", false)
+}
+
+fn with_suffix(at: &TopicPartition, unique: Uuid, suffix: &str, shorten: bool) -> String {
+    let mut hex = String::with_capacity(32);
+    for byte in unique.as_bytes() {
+        write!(hex, "{byte:02x}").expect("a string takes everything");
+    }
+    let end = format!("-{}.{hex}{suffix}", at.partition);
+    // The topic's name is shortened if necessary: nobody needs the whole name of a deleted directory. Topic names are
+    // ASCII; any other is kept whole.
+    let room = NAME_MAX.saturating_sub(end.len());
+    let topic = if shorten {
+        at.topic.get(..room.min(at.topic.len())).unwrap_or(&at.topic)
+    } else {
+        &at.topic
+    };
+    format!("{topic}{end}")
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn names_have_kafkas_form() {
+        assert_eq!(file(42, LOG), "00000000000000000042.log");
+        assert_eq!(offset("00000000000000000042.log", LOG), Some(42));
+        assert_eq!(offset("00000000000000000042.log.deleted", LOG), None);
+        assert_eq!(offset("-0000000000000000042.log", LOG), None);
+        assert_eq!(offset(".log", LOG), None);
+        assert_eq!(offset("99999999999999999999.log", LOG), None);
+    }
+
+    #[test]
+    fn the_name_of_a_directory_gives_its_kind() {
+        let at = TopicPartition::new("a-b.c", 7);
+        let unique = Uuid::from_bytes([0xab; 16]);
+        assert_eq!(directory("a-b.c-7"), Directory::Partition(at.clone()));
+        assert_eq!(deleted(&at, unique), "a-b.c-7.abababababababababababababababab-delete");
+        assert_eq!(directory(&deleted(&at, unique)), Directory::Deleted(at.clone()));
+        assert_eq!(directory(&stray(&at, unique)), Directory::Stray(at.clone()));
+        assert_eq!(directory(&future(&at, unique)), Directory::Future(at));
+        assert_eq!(directory("topic-delete"), Directory::Other);
+        assert_eq!(directory("no_number"), Directory::Other);
+        assert_eq!(directory("-3"), Directory::Other);
+        let long = TopicPartition::new("x".repeat(249), 12_345);
+        assert_eq!(deleted(&long, unique).len(), 255);
+        let of_length = |len: usize| TopicPartition::new("x".repeat(len), 0);
+        assert!(has_future(&of_length(213)) && !has_future(&of_length(214)));
+    }
+}

@@ -1,0 +1,38 @@
+//! Recognizes records of format 0 or 1. Kafka before 0.11 wrote them, and Kafka still keeps them. They are not read
+//! here, but they are not damaged either, so nothing may cut them off.
+
+use std::io;
+
+use crate::files::{File, read_exact_at};
+use crate::names;
+use crate::segment::Segment;
+use vltava_protocol::error::{ApiError, Error, ErrorCode};
+
+/// The error for a log with such records.
+pub(super) fn refusal(segment: &Segment) -> Error {
+    let text = format!(
+        "{}: records of format 0 or 1 are not read here, and are left alone: let Kafka before 4.0 or a mirror write \
+         them anew",
+        segment.path(names::LOG).display()
+    );
+    ApiError::new(ErrorCode::UnsupportedForMessageFormat, text).into()
+}
+
+/// Whether there is a whole record of format 0 or 1 at `position`. The checksum tells it from a torn batch.
+pub fn is_record(file: &dyn File, position: u64, end: u64) -> io::Result<bool> {
+    // offset i64 │ size i32 │ crc u32 │ magic i8 │ …
+    let mut head = [0; 17];
+    if position + head.len() as u64 > end {
+        return Ok(false);
+    }
+    read_exact_at(file, &mut head, position)?;
+    let field =
+        |at: usize| u32::from_be_bytes([head[at], head[at + 1], head[at + 2], head[at + 3]]);
+    let (size, sum) = (field(8), field(12));
+    if !(0..2).contains(&head[16]) || size < 5 || position + 12 + u64::from(size) > end {
+        return Ok(false);
+    }
+    let mut summed = vec![0; size as usize - 4];
+    read_exact_at(file, &mut summed, position + 16)?;
+    Ok(crc_fast::checksum(crc_fast::CrcAlgorithm::Crc32IsoHdlc, &summed) == u64::from(sum))
+}

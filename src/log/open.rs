@@ -1,0 +1,167 @@
+//! Opens a log: takes what is known about it from the caller, has `recovery` read its directory, and puts the writer
+//! together.
+
+use std::path::Path;
+use std::sync::Arc;
+
+use crate::Log;
+use crate::cache::Cache;
+use crate::data_keys::DataKeys;
+use crate::encryption::MasterKeys;
+use crate::files::Files;
+use crate::flush::Unsynced;
+use crate::recovery::{self, Loaded};
+use crate::segment::Place;
+use crate::settings::LogSettings;
+use crate::view::{End, PartitionView};
+use vltava_protocol::error::Error;
+use vltava_protocol::types::{LeaderEpoch, Millis, Offset, TopicId, TopicPartition, Uuid};
+
+/// Knowledge about a log before it is opened.
+#[derive(Clone, Debug, Default)]
+pub struct OpenOptions {
+    /// Whether the log was closed in order. Then nothing is checked.
+    pub clean_shutdown: bool,
+    /// Whether a sync may have failed: this process had the log open before, or an earlier one has left a note.
+    pub reopened: bool,
+    /// All records below this are synced.
+    pub recovery_point: Offset,
+    /// The log start offset. That of a log without copies is raised to the first segment's first offset.
+    pub log_start_offset: Offset,
+    /// The high watermark in the checkpoint file.
+    pub high_watermark: Offset,
+    /// The owner in the metadata.
+    pub owner: Owner,
+    /// An id of this process, for the names of unfinished directories.
+    pub life: Uuid,
+    /// The limits for open files and loaded indexes.
+    pub cache: Arc<Cache>,
+    /// The master keys for encrypted records.
+    pub master_keys: MasterKeys,
+    /// The time.
+    pub now: Millis,
+}
+
+/// The owner of a log according to the metadata.
+#[derive(Clone, Copy, Debug, Default)]
+pub struct Owner {
+    /// The topic's id. It must match that of the directory, or is written if the directory has none.
+    pub topic_id: Option<TopicId>,
+    /// The epoch of the leader that opens the log. It begins at the log's end, even if the leader never writes.
+    pub leader_epoch: Option<LeaderEpoch>,
+    /// Whether the partition has no other replica, which could bring back what recovery cuts.
+    pub is_alone: bool,
+}
+
+impl Log {
+    /// Opens the log in the directory `dir`, or creates it. After a clean shutdown this reads a few small files; after
+    /// any other stop it checks the records above the recovery point. No file stays open. Errors: `Io`, `Corrupt`,
+    /// `INCONSISTENT_TOPIC_ID`.
+    pub fn open(
+        files: Arc<dyn Files>,
+        dir: &Path,
+        topic_partition: TopicPartition,
+        settings: Arc<LogSettings>,
+        options: &OpenOptions,
+    ) -> Result<Self, Error> {
+        let view = PartitionView::new(topic_partition);
+        Self::open_for(view, files, dir, settings, options)
+    }
+
+    /// Opens a log for an existing view, which may have readers.
+    pub(crate) fn open_for(
+        view: Arc<PartitionView>,
+        files: Arc<dyn Files>,
+        dir: &Path,
+        settings: Arc<LogSettings>,
+        options: &OpenOptions,
+    ) -> Result<Self, Error> {
+        let data_keys = DataKeys::new(options.master_keys.clone(), view.topic_partition());
+        let place = Place::new(files, options.cache.clone(), dir.to_owned(), data_keys);
+        let loaded = recovery::load(&place, view.topic_partition(), &settings, options)?;
+        let mut log = Self::assemble(view, place, settings, options, loaded);
+        if let Some(id) = options.owner.topic_id {
+            or_later(log.assign_topic_id(id))?;
+        }
+        if let Some(epoch) = options.owner.leader_epoch {
+            // If this fails, the first append repeats it.
+            or_later(log.assign_epoch(epoch, log.log_end_offset()))?;
+        }
+        if !log.epochs_stored {
+            // A flush would vouch for the old file, and the next start would believe it.
+            or_later(log.store_epochs())?;
+        }
+        if log.active.segment.size() == 0 {
+            log.find_final_gap();
+        }
+        log.publish_all(log.first_high_watermark(options));
+        log.assert_sound();
+        Ok(log)
+    }
+
+    /// The high watermark of the checkpoint, unless a power failure has taken committed records. Records that a
+    /// truncation has removed may be back in their place then, so a follower serves only synced ones until its leader
+    /// has answered. A leader's records count in any case, and it may have to wait long for followers.
+    fn first_high_watermark(&self, options: &OpenOptions) -> Offset {
+        let has_lost = options.high_watermark > self.log_end_offset() || self.gap.is_some();
+        match has_lost && options.owner.leader_epoch.is_none() {
+            true => options.high_watermark.min(self.recovery_point()),
+            false => options.high_watermark,
+        }
+    }
+
+    /// Whether the log is like a new one: it can be dropped, and opening it again gives the same.
+    pub fn is_blank(&self) -> bool {
+        self.log_end_offset() == 0
+            && self.size() == 0
+            && self.producers.is_blank()
+            && self.deletions.is_empty()
+            && !self.replacing
+            && !self.is_failed()
+    }
+
+    /// Drops a blank log, and removes its files from the view.
+    pub fn let_go(self) {
+        debug_assert!(self.is_blank(), "{}: let go with records", self.topic_partition);
+        self.view.begin(Vec::new(), End { offset: 0, segment: 0, position: 0 });
+    }
+}
+
+/// Ignores a shortage, if the data is not needed now and is written later: a log that could not be opened on a full
+/// disk could neither be read nor free any room.
+pub(super) fn or_later(written: Result<(), Error>) -> Result<(), Error> {
+    match written {
+        Err(error) if error.is_shortage() => {
+            tracing::warn!(%error, "opening a log without what there is no room for");
+            Ok(())
+        }
+        written => written,
+    }
+}
+
+/// The files of a log that may not be synced, because an earlier process has written them.
+pub(super) fn doubtful(loaded: &Loaded, options: &OpenOptions) -> Unsynced {
+    let mut unsynced = Unsynced::default();
+    let is_known = options.clean_shutdown && !loaded.new_dir;
+    // An empty log may never have been synced, however it was closed.
+    if !is_known || loaded.recovery_point == 0 {
+        unsynced.names_changed();
+        unsynced.dir_changed();
+    }
+    if !is_known || !loaded.epochs_stored {
+        unsynced.epochs_changed();
+    }
+    if !is_known {
+        unsynced.keys_changed();
+        let taken = loaded.snapshots.range(loaded.recovery_point..);
+        taken.for_each(|offset| unsynced.snapshot_taken(*offset));
+    }
+    // The indexes of a closed segment are synced with later records. And some were rebuilt just now.
+    let synced = loaded.segments.partition_point(|one| one.base_offset() < loaded.recovery_point);
+    for (at, segment) in loaded.segments.iter().enumerate() {
+        if segment.has_written_indexes() || !is_known && at + 1 >= synced {
+            unsynced.indexes_stored(segment);
+        }
+    }
+    unsynced
+}

@@ -1,0 +1,250 @@
+//! The state of one producer: its epoch, its last five batches, its open transaction. Pure.
+//!
+//! Five batches are enough because `max.in.flight.requests.per.connection` of an idempotent producer is at most five: a
+//! repeated batch is one of the last five, or was never written.
+//!
+//! Sequence numbers count records, from 0 in each epoch, and wrap from 2³¹ − 1 to 0.
+
+use super::verification::Verification;
+use super::{BATCHES_MAX, Origin};
+use vltava_protocol::error::{ApiError, ErrorCode};
+use vltava_protocol::types::{Millis, Offset};
+use vltava_protocol::wire::records::{
+    BatchHeader, NO_PRODUCER_EPOCH, NO_SEQUENCE, NO_TIMESTAMP, decrement_sequence,
+};
+
+/// A batch that a producer appended.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub struct AppendedBatch {
+    /// The sequence number of its last record.
+    pub last_sequence: i32,
+    /// The offset of its last record.
+    pub last_offset: Offset,
+    /// Its last offset, relative to its first.
+    pub offset_delta: i32,
+    /// Its newest timestamp.
+    pub timestamp: Millis,
+}
+
+impl AppendedBatch {
+    /// The sequence number of its first record.
+    pub const fn first_sequence(&self) -> i32 {
+        decrement_sequence(self.last_sequence, self.offset_delta)
+    }
+
+    /// The offset of its first record.
+    pub const fn first_offset(&self) -> Offset {
+        self.last_offset - self.offset_delta as Offset
+    }
+}
+
+/// The state of one producer.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct ProducerEntry {
+    /// Its epoch; −1 if none is known.
+    pub epoch: i16,
+    /// The epoch of the coordinator that wrote its last marker; −1 if there is none.
+    pub coordinator_epoch: i32,
+    /// The timestamp of its last batch or marker.
+    pub last_timestamp: Millis,
+    /// The first offset of its open transaction.
+    pub txn_first_offset: Option<Offset>,
+    /// The last batches of the present epoch, oldest first. In place, so that a producer needs no allocation.
+    batches: [AppendedBatch; BATCHES_MAX],
+    /// The number of batches.
+    count: u8,
+}
+
+impl Default for ProducerEntry {
+    fn default() -> Self {
+        Self {
+            epoch: NO_PRODUCER_EPOCH,
+            coordinator_epoch: -1,
+            last_timestamp: NO_TIMESTAMP,
+            txn_first_offset: None,
+            batches: [AppendedBatch::default(); BATCHES_MAX],
+            count: 0,
+        }
+    }
+}
+
+impl ProducerEntry {
+    /// The last batches of the present epoch, oldest first; at most five.
+    pub fn batches(&self) -> &[AppendedBatch] {
+        &self.batches[..usize::from(self.count)]
+    }
+
+    /// The newest batch.
+    pub(crate) fn last_batch(&self) -> Option<&AppendedBatch> {
+        self.batches().last()
+    }
+
+    /// The offset of the last record; none if no batch is known.
+    pub fn last_offset(&self) -> Option<Offset> {
+        self.last_batch().map(|batch| batch.last_offset)
+    }
+
+    /// The sequence number of the last record; −1 if none is known.
+    pub fn last_sequence(&self) -> i32 {
+        self.last_batch().map_or(NO_SEQUENCE, |batch| batch.last_sequence)
+    }
+
+    /// The batch that `header` repeats.
+    ///
+    /// In a transaction only a batch of the same one counts. The first idempotent clients give the number of a batch
+    /// whose answer they have missed to other records after the abort. These would be acknowledged, and never written.
+    pub fn duplicate(&self, header: &BatchHeader) -> Option<AppendedBatch> {
+        if header.producer_epoch != self.epoch {
+            return None;
+        }
+        let first = if header.is_transactional() { self.txn_first_offset? } else { Offset::MIN };
+        let same = |batch: &&AppendedBatch| {
+            batch.first_sequence() == header.base_sequence
+                && batch.last_sequence == header.last_sequence()
+                && batch.first_offset() >= first
+        };
+        self.batches().iter().find(same).copied()
+    }
+
+    /// Sequence numbers begin again with each epoch, so the batches of the old one are removed.
+    fn set_epoch(&mut self, epoch: i16) {
+        if self.epoch != epoch {
+            self.epoch = epoch;
+            self.count = 0;
+        }
+    }
+
+    /// Removes the batches before `offset`. False if the entry had no others, and has no open transaction.
+    pub(super) fn keep_from(&mut self, offset: Offset) -> bool {
+        let gone = self.batches().iter().take_while(|batch| batch.last_offset < offset).count();
+        self.batches.rotate_left(gone);
+        self.count -= gone as u8;
+        gone == 0 || self.count > 0 || self.txn_first_offset.is_some()
+    }
+
+    /// Adds a batch of the present epoch.
+    pub fn remember(&mut self, batch: AppendedBatch) {
+        if usize::from(self.count) == BATCHES_MAX {
+            self.batches.rotate_left(1);
+            self.count -= 1;
+        }
+        self.batches[usize::from(self.count)] = batch;
+        self.count += 1;
+    }
+
+    /// Adds a batch of records with the offsets in `header`. Errors, which do not occur for batches that are read from
+    /// the log: `INVALID_PRODUCER_EPOCH`, `OUT_OF_ORDER_SEQUENCE_NUMBER`, `INVALID_TXN_STATE`. An error changes
+    /// nothing.
+    pub(super) fn append(
+        &mut self,
+        header: &BatchHeader,
+        origin: Origin,
+        verification: Option<&Verification>,
+    ) -> Result<(), ApiError> {
+        if origin != Origin::Replication {
+            self.check_epoch(header, 0)?;
+        }
+        if origin == Origin::Client {
+            self.check_verified_sequence(header, verification)?;
+            self.check_sequence(header)?;
+        }
+        match self.txn_first_offset {
+            Some(_) if !header.is_transactional() && origin != Origin::Replication => {
+                return Err(refusal(
+                    ErrorCode::InvalidTxnState,
+                    header,
+                    "expected a transactional write",
+                ));
+            }
+            None if header.is_transactional() => self.txn_first_offset = Some(header.base_offset),
+            _ => {}
+        }
+        self.set_epoch(header.producer_epoch);
+        self.remember(AppendedBatch {
+            last_sequence: header.last_sequence(),
+            last_offset: header.last_offset(),
+            offset_delta: header.last_offset_delta,
+            timestamp: header.max_timestamp,
+        });
+        self.last_timestamp = header.max_timestamp;
+        Ok(())
+    }
+
+    /// Adds the marker that ends the open transaction, and gives the transaction's first offset, if there was one.
+    /// `transaction_version` is that of the coordinator's request: from version 2 on a marker has a higher epoch than
+    /// its transaction (KIP-890). Errors: `INVALID_PRODUCER_EPOCH`, `TRANSACTION_COORDINATOR_FENCED`.
+    pub fn end_transaction(
+        &mut self,
+        header: &BatchHeader,
+        coordinator_epoch: i32,
+        transaction_version: i16,
+        origin: Origin,
+    ) -> Result<Option<Offset>, ApiError> {
+        if origin != Origin::Replication {
+            self.check_epoch(header, transaction_version)?;
+            if self.coordinator_epoch > coordinator_epoch {
+                let known = self.coordinator_epoch;
+                let how = format!("coordinator epoch {coordinator_epoch} is older than {known}");
+                return Err(refusal(ErrorCode::TransactionCoordinatorFenced, header, &how));
+            }
+        }
+        self.set_epoch(header.producer_epoch);
+        self.coordinator_epoch = coordinator_epoch;
+        self.last_timestamp = header.max_timestamp;
+        Ok(self.txn_first_offset.take())
+    }
+
+    fn check_epoch(&self, header: &BatchHeader, transaction_version: i16) -> Result<(), ApiError> {
+        // Without an open transaction the marker is a repeated one.
+        let above = i16::from(transaction_version >= 2 && self.txn_first_offset.is_some());
+        if header.producer_epoch < self.epoch.saturating_add(above) {
+            let how = format!(
+                "epoch {} is behind the last seen epoch {}",
+                header.producer_epoch, self.epoch
+            );
+            return Err(refusal(ErrorCode::InvalidProducerEpoch, header, &how));
+        }
+        Ok(())
+    }
+
+    /// While a transaction is being verified, its first batch must come before the others.
+    fn check_verified_sequence(
+        &self,
+        header: &BatchHeader,
+        verification: Option<&Verification>,
+    ) -> Result<(), ApiError> {
+        let sequence = header.base_sequence;
+        match verification {
+            Some(open) if !open.admits(sequence, self.batches().is_empty()) => {
+                let how = format!("sequence {sequence} comes before others that are waited for");
+                Err(refusal(ErrorCode::OutOfOrderSequenceNumber, header, &how))
+            }
+            _ => Ok(()),
+        }
+    }
+
+    /// Checks that the batch continues the producer's last one. A new epoch begins at 0.
+    fn check_sequence(&self, header: &BatchHeader) -> Result<(), ApiError> {
+        // If the producer is unknown, its records may have been deleted, and any sequence number is accepted.
+        if self.epoch == NO_PRODUCER_EPOCH {
+            return Ok(());
+        }
+        let last =
+            if header.producer_epoch == self.epoch { self.last_sequence() } else { NO_SEQUENCE };
+        let next = header.base_sequence;
+        if i64::from(next) == i64::from(last) + 1 || (next == 0 && last == i32::MAX) {
+            return Ok(());
+        }
+        let how =
+            format!("sequence {next} of epoch {} does not follow {last}", header.producer_epoch);
+        Err(refusal(ErrorCode::OutOfOrderSequenceNumber, header, &how))
+    }
+}
+
+/// The error for a batch that may not be appended.
+fn refusal(code: ErrorCode, header: &BatchHeader, how: &str) -> ApiError {
+    ApiError::new(
+        code,
+        format!("producer {} at offset {}: {how}", header.producer_id, header.base_offset),
+    )
+}

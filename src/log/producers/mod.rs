@@ -1,0 +1,404 @@
+//! Idempotence and transactions: the state of the producers of one partition (KIP-98, KIP-360, KIP-890).
+//!
+//! An append is first staged, so that the batches of one write see each other, and then kept or dropped with the write.
+//! The state itself does no input or output: [`snapshot`] encodes it, and the log writes it.
+//!
+//! # The checks of a batch
+//!
+//! ```text
+//! producer's batch    epoch ≥ the last one, sequence = the last one's + 1     else INVALID_PRODUCER_EPOCH,
+//!                                                                             OUT_OF_ORDER_SEQUENCE_NUMBER
+//!   the same again    one of the last five of this epoch, and of the same transaction: answered, not written again
+//!   begins a txn      somebody vouches for it ([`Voucher`])                   else INVALID_TXN_STATE
+//! coordinator's       epoch ≥ the last one (above it in version 2), and no
+//!   marker            older coordinator                                       else TRANSACTION_COORDINATOR_FENCED
+//! replication         nothing: the leader has checked
+//! ```
+//!
+//! # The life of a transaction
+//!
+//! The first batch sets the first offset in the producer's entry, and adds the transaction to the *ongoing* ones. The
+//! marker removes both, and adds the transaction to the *unreplicated* ones until the marker is committed. The last
+//! stable offset is the lowest first offset of both. A producer with an open transaction is never removed.
+
+use std::collections::{BTreeMap, HashMap};
+
+use crate::encryption::{control_batch, is_encrypted};
+use vltava_protocol::error::{ApiError, ErrorCode};
+use vltava_protocol::types::{LeaderEpoch, Millis, NONE, Offset};
+use vltava_protocol::wire::records::{Batch, BatchHeader, ControlType, EndTxnMarker};
+use vltava_runtime::faults;
+
+mod entry;
+mod verification;
+
+// The file format of the state.
+pub mod snapshot;
+
+pub use entry::{AppendedBatch, ProducerEntry};
+pub use verification::{Beginning, Guard, Verifications, Voucher};
+
+/// The number of batches that are kept for each producer: the most that it may have in flight.
+const BATCHES_MAX: usize = 5;
+
+/// The size limit for a control record: a key of 4 bytes, a value of 6, and ample overhead.
+const CONTROL_MAX: usize = 1 << 10;
+
+/// The source of a batch, which decides how much of it is checked.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub enum Origin {
+    /// A producer: epoch and sequence numbers are checked.
+    #[default]
+    Client,
+    /// A coordinator of this cluster: the epoch is checked.
+    Coordinator,
+    /// A leader that has checked the batch, or this log itself. Nothing is checked.
+    Replication,
+}
+
+/// A transaction that has ended.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct CompletedTxn {
+    /// The producer.
+    pub producer_id: i64,
+    /// Its first offset.
+    pub first_offset: Offset,
+    /// The offset of its marker.
+    pub last_offset: Offset,
+    /// Whether it was aborted.
+    pub aborted: bool,
+}
+
+/// The content of a transaction marker.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct Marker {
+    /// The epoch of the coordinator that wrote it.
+    pub coordinator_epoch: i32,
+    /// Whether it aborts.
+    pub aborted: bool,
+}
+
+/// The marker in a control batch; none if it has another control record.
+pub fn marker(batch: &Batch<'_>) -> Option<Marker> {
+    if is_encrypted(batch.header()) {
+        return marker(&Batch::parse(&control_batch(batch)?).ok()??);
+    }
+    let payload = batch.payload(CONTROL_MAX).ok()?;
+    let record = payload.records().next()?.ok()?;
+    let aborted = match ControlType::parse(record.key).ok()? {
+        ControlType::Abort => true,
+        ControlType::Commit => false,
+        _ => return None,
+    };
+    let coordinator_epoch = EndTxnMarker::decode(record.value).ok()?.coordinator_epoch;
+    Some(Marker { coordinator_epoch, aborted })
+}
+
+/// The result of staging a batch.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Staged {
+    /// It may be appended.
+    Fresh,
+    /// It is a duplicate of this batch.
+    Duplicate(AppendedBatch),
+}
+
+/// A batch to be staged.
+#[derive(Clone, Copy, Debug)]
+pub struct Candidate<'a> {
+    /// Its header, with its new offsets.
+    pub header: &'a BatchHeader,
+    /// The marker, if the batch is one.
+    pub marker: Option<Marker>,
+    /// The transaction version of the request that brought the marker.
+    pub transaction_version: i16,
+    /// The permission to begin a transaction.
+    pub voucher: Voucher,
+    /// The source of the batch.
+    pub origin: Origin,
+}
+
+/// The producers of one partition.
+#[derive(Debug, Default)]
+pub struct Producers {
+    entries: HashMap<i64, ProducerEntry>,
+    /// First offset → producer, for transactions without a marker.
+    ongoing: BTreeMap<Offset, i64>,
+    /// First offset → offset of the marker, for transactions whose marker is not below the high watermark yet.
+    unreplicated: BTreeMap<Offset, Offset>,
+    /// The new state of producers, which is kept if the write succeeds.
+    staged: HashMap<i64, ProducerEntry>,
+    /// The transactions that end in the staged batches.
+    completed: Vec<CompletedTxn>,
+    /// The staged entries before the present append, for [`Producers::undo`].
+    undo: Vec<(i64, Option<ProducerEntry>)>,
+    /// The number of completed transactions before the present append.
+    completed_before: usize,
+    /// The offset of the last record of all producers at the last [`Producers::expire`].
+    latest: Option<Offset>,
+    /// The leader epoch of the last [`Producers::forget_before`].
+    forgotten_in: Option<LeaderEpoch>,
+    /// The questions to transaction coordinators. They are not in the snapshots, and are asked again after a start.
+    verifications: Verifications,
+}
+
+impl Producers {
+    /// Begins an append. Either all its batches are staged, or none.
+    pub fn begin(&mut self) {
+        self.undo.clear();
+        self.completed_before = self.completed.len();
+    }
+
+    /// Removes the batches since [`Producers::begin`].
+    pub fn undo(&mut self) {
+        while let Some((id, before)) = self.undo.pop() {
+            match before {
+                Some(entry) => self.staged.insert(id, entry),
+                None => self.staged.remove(&id),
+            };
+        }
+        self.completed.truncate(self.completed_before);
+    }
+
+    /// Stages a batch with a producer id. Errors: those of [`ProducerEntry::append`] and
+    /// [`ProducerEntry::end_transaction`], and `INVALID_TXN_STATE` for a transaction that may not begin.
+    pub fn stage(&mut self, candidate: &Candidate<'_>) -> Result<Staged, ApiError> {
+        let header = candidate.header;
+        if candidate.origin == Origin::Replication
+            && !header.is_transactional()
+            && faults::is_planted("no-deduplication-after-election")
+        {
+            return Ok(Staged::Fresh);
+        }
+        let id = header.producer_id;
+        let before = self.staged.get(&id).copied();
+        let mut entry = before.or_else(|| self.entries.get(&id).copied()).unwrap_or_default();
+        if candidate.origin == Origin::Client
+            && let Some(duplicate) = entry.duplicate(header)
+        {
+            return Ok(Staged::Duplicate(duplicate));
+        }
+        match candidate.marker {
+            Some(marker) => {
+                let (epoch, version) = (marker.coordinator_epoch, candidate.transaction_version);
+                let first = entry.end_transaction(header, epoch, version, candidate.origin)?;
+                self.completed.extend(first.map(|first_offset| CompletedTxn {
+                    producer_id: id,
+                    first_offset,
+                    last_offset: header.last_offset(),
+                    aborted: marker.aborted,
+                }));
+            }
+            // The marker's record was compacted away, and its transaction with it.
+            None if header.is_control() => return Ok(Staged::Fresh),
+            None => {
+                self.check_voucher(candidate, &entry)?;
+                entry.append(header, candidate.origin, self.verifications.get(id))?;
+            }
+        }
+        if header.is_transactional() {
+            self.verifications.settle(header);
+        }
+        self.undo.push((id, before));
+        self.staged.insert(id, entry);
+        Ok(Staged::Fresh)
+    }
+
+    /// Checks that the coordinator knows a transaction that begins here. A fenced producer gets another error later.
+    fn check_voucher(
+        &self,
+        candidate: &Candidate<'_>,
+        entry: &ProducerEntry,
+    ) -> Result<(), ApiError> {
+        let header = candidate.header;
+        let ongoing = entry.txn_first_offset.is_some() && entry.epoch == header.producer_epoch;
+        if !header.is_transactional()
+            || ongoing
+            || candidate.origin == Origin::Replication
+            || header.producer_epoch < entry.epoch
+            || self.verifications.accept(header.producer_id, candidate.voucher)
+        {
+            return Ok(());
+        }
+        let text = "Record was not part of an ongoing transaction";
+        Err(ApiError::new(ErrorCode::InvalidTxnState, text))
+    }
+
+    /// The pending questions to transaction coordinators, for the log that replaces this one.
+    pub fn take_verifications(&mut self) -> Verifications {
+        std::mem::take(&mut self.verifications)
+    }
+
+    /// Takes over the pending questions of the log before.
+    pub fn resume_verifications(&mut self, verifications: Verifications) {
+        self.verifications = verifications;
+    }
+
+    /// Begins to verify a transaction that may begin here. Gives the guard that the batch needs once the coordinator
+    /// has agreed; none if the transaction is open already. Nothing may be staged. Error: `INVALID_PRODUCER_EPOCH`.
+    pub fn verify(
+        &mut self,
+        beginning: &Beginning,
+        now: Millis,
+    ) -> Result<Option<Guard>, ApiError> {
+        if let Some(entry) = self.entries.get(&beginning.producer_id) {
+            if beginning.producer_epoch < entry.epoch {
+                return Err(ErrorCode::InvalidProducerEpoch.into());
+            }
+            if entry.txn_first_offset.is_some() && beginning.producer_epoch == entry.epoch {
+                return Ok(None);
+            }
+        }
+        Ok(Some(self.verifications.ask(beginning, now)))
+    }
+
+    /// Keeps the staged state, after the write has succeeded. Gives the completed transactions, each with the last
+    /// stable offset after its end.
+    pub fn keep(&mut self) -> Vec<(CompletedTxn, Offset)> {
+        for (id, entry) in self.staged.drain() {
+            if let Some(first) = entry.txn_first_offset {
+                self.ongoing.insert(first, id);
+            }
+            self.entries.insert(id, entry);
+        }
+        self.undo.clear();
+        // A transaction that began and ended in one write is not in the map yet, and the entry of an ended one has no
+        // first offset any more. So both are added here, and `complete` finds them.
+        for txn in &self.completed {
+            self.ongoing.insert(txn.first_offset, txn.producer_id);
+        }
+        let completed = std::mem::take(&mut self.completed);
+        completed.into_iter().map(|txn| (txn, self.complete(&txn))).collect()
+    }
+
+    fn complete(&mut self, txn: &CompletedTxn) -> Offset {
+        self.ongoing.remove(&txn.first_offset);
+        self.unreplicated.insert(txn.first_offset, txn.last_offset);
+        // The producer's next transaction may have begun in the same write. It is behind the marker.
+        let mut others = self.ongoing.iter().filter(|(_, id)| **id != txn.producer_id);
+        others.next().map_or(Offset::MAX, |(first, _)| *first).min(txn.last_offset + 1)
+    }
+
+    /// Drops the staged state, after the write has failed.
+    pub(crate) fn drop_staged(&mut self) {
+        self.staged.clear();
+        self.completed.clear();
+        self.undo.clear();
+    }
+
+    /// Adds a batch that is in the log already. Gives the transaction that it ends, and the last stable offset after
+    /// that.
+    pub fn replay(
+        &mut self,
+        header: &BatchHeader,
+        marker: Option<Marker>,
+    ) -> Option<(CompletedTxn, Offset)> {
+        let candidate = Candidate {
+            header,
+            marker,
+            transaction_version: 0,
+            voucher: Voucher::Waived,
+            origin: Origin::Replication,
+        };
+        self.stage(&candidate).ok()?;
+        self.keep().pop()
+    }
+
+    /// Adds a producer from a snapshot.
+    pub fn load(&mut self, id: i64, entry: ProducerEntry) {
+        if let Some(first) = entry.txn_first_offset {
+            self.ongoing.insert(first, id);
+        }
+        self.entries.insert(id, entry);
+    }
+
+    /// Removes everything.
+    pub fn clear(&mut self) {
+        *self = Self::default();
+    }
+
+    /// Removes the transactions whose marker is below `high_watermark`, and so committed.
+    pub(crate) fn high_watermark_moved(&mut self, high_watermark: Offset) {
+        self.unreplicated.retain(|_, last| *last >= high_watermark);
+    }
+
+    /// The first offset of a transaction without a committed marker.
+    pub(crate) fn first_unstable_offset(&self) -> Option<Offset> {
+        let first = |map: Option<&Offset>| map.copied();
+        [first(self.ongoing.keys().next()), first(self.unreplicated.keys().next())]
+            .into_iter()
+            .flatten()
+            .min()
+    }
+
+    /// The time of the last batch of the producer whose transaction has been open for longest.
+    pub fn oldest_transaction(&self) -> Option<Millis> {
+        let id = self.ongoing.values().next()?;
+        self.get(*id).map(|entry| entry.last_timestamp)
+    }
+
+    /// Removes producers that have not written for `expiration_ms` and have no open transaction. That is told by the
+    /// timestamps of their records, which may be old already when they are written. So those that have written since
+    /// the last call stay.
+    pub fn expire(&mut self, now: Millis, expiration_ms: Millis) {
+        let latest = self.entries.values().filter_map(ProducerEntry::last_offset).max();
+        let before = std::mem::replace(&mut self.latest, latest);
+        self.entries.retain(|_, entry| {
+            !is_expired(entry, now, expiration_ms) || entry.last_offset() > before
+        });
+        self.verifications.expire(now, expiration_ms);
+    }
+
+    /// Forgets the batches before `offset`, once in each leader epoch. They were mirrored from another cluster, whose
+    /// producers may have the ids of this one's. The markers of a stop miss a producer that had expired on that leader,
+    /// and compaction removes them: a replica that reads its log again would take new records for duplicates.
+    pub(super) fn forget_before(&mut self, offset: Offset, leader_epoch: LeaderEpoch) {
+        if self.forgotten_in.replace(leader_epoch) != Some(leader_epoch) {
+            self.entries.retain(|_, entry| entry.keep_from(offset));
+        }
+    }
+
+    /// The producers by id, in no particular order.
+    pub fn active(&self) -> impl ExactSizeIterator<Item = (i64, &ProducerEntry)> {
+        self.entries.iter().map(|(id, entry)| (*id, entry))
+    }
+
+    /// The state of producer `id`.
+    pub fn get(&self, id: i64) -> Option<&ProducerEntry> {
+        self.entries.get(&id)
+    }
+
+    /// Whether producer `id` has a transaction open in this epoch.
+    #[cfg(test)]
+    pub(crate) fn has_transaction(&self, id: i64, epoch: i16) -> bool {
+        self.get(id).is_some_and(|entry| entry.epoch == epoch && entry.txn_first_offset.is_some())
+    }
+
+    /// The epoch of the coordinator that has ended the last transaction of producer `id`; −1 for none.
+    pub fn ended_by(&self, id: i64) -> LeaderEpoch {
+        self.get(id).map_or(NONE, |entry| entry.coordinator_epoch)
+    }
+
+    /// The number of producers.
+    pub fn len(&self) -> usize {
+        self.entries.len()
+    }
+
+    /// Whether there are no producers.
+    pub fn is_empty(&self) -> bool {
+        self.entries.is_empty()
+    }
+
+    /// Whether there are no producers, and no question was ever asked.
+    pub fn is_blank(&self) -> bool {
+        self.is_empty() && self.verifications.is_unused()
+    }
+}
+
+/// Whether a producer has not written for `expiration_ms`, and has no open transaction.
+pub fn is_expired(entry: &ProducerEntry, now: Millis, expiration_ms: Millis) -> bool {
+    entry.txn_first_offset.is_none() && now.saturating_sub(entry.last_timestamp) >= expiration_ms
+}
+
+#[cfg(test)]
+mod tests;

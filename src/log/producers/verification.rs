@@ -1,0 +1,136 @@
+//! Checks that the transaction coordinator knows a transaction before it begins in this partition (KIP-890). Pure.
+//!
+//! The coordinator is asked before the first batch of a transaction is appended. The asker gets a guard, and passes it
+//! on with the batch. The guard becomes invalid as soon as any record of the transaction is in the log, including its
+//! marker. So a late answer for a transaction that has ended allows nothing.
+//!
+//! ```text
+//! first batch ──▶ ask: Guard(7) ──▶ coordinator: "add the partition" ──▶ append with Guard(7) ──▶ settled, Guard(7) is
+//! void
+//!                                        ╰── meanwhile a marker is written: Guard(7) is void, the append is refused
+//! ```
+//!
+//! Kafka's `VerificationGuard` and `VerificationStateEntry`.
+
+use std::collections::HashMap;
+
+use vltava_protocol::types::Millis;
+use vltava_protocol::wire::records::BatchHeader;
+
+/// Identifies one question to the coordinator.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct Guard(u64);
+
+/// The permission of a batch to begin a transaction.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub enum Voucher {
+    /// None: the batch may only continue a transaction.
+    #[default]
+    None,
+    /// The coordinator has agreed to the question with this guard.
+    Guard(Guard),
+    /// No question is needed (`transaction.partition.verification.enable` is off, or the batch is known to be correct).
+    Waived,
+}
+
+/// A batch that may begin a transaction.
+#[derive(Clone, Copy, Debug)]
+pub struct Beginning {
+    /// The producer.
+    pub producer_id: i64,
+    /// The producer's epoch.
+    pub producer_epoch: i16,
+    /// The sequence number of its first record; −1 for a coordinator's batch, which has none.
+    pub base_sequence: i32,
+    /// Whether the producer's epoch is above that of its last transaction (transaction version 2).
+    pub supports_epoch_bump: bool,
+}
+
+/// A question that is pending, or was answered and not used yet.
+#[derive(Clone, Copy, Debug)]
+pub(super) struct Verification {
+    /// The guard that the batch needs.
+    guard: Guard,
+    /// The producer's epoch in the last question.
+    epoch: i16,
+    /// The lowest sequence number so far. No later batch may be appended first, or that one would be refused.
+    lowest_sequence: i32,
+    supports_epoch_bump: bool,
+    /// The time of the first question.
+    since: Millis,
+}
+
+impl Verification {
+    /// Whether a batch with `sequence` may be appended. `is_new` says that no batch of the producer is known.
+    pub(super) const fn admits(&self, sequence: i32, is_new: bool) -> bool {
+        let begins_amidst = self.supports_epoch_bump && is_new && sequence != 0;
+        !begins_amidst && sequence <= self.lowest_sequence
+    }
+}
+
+/// The questions of a partition, by producer.
+#[derive(Debug, Default)]
+pub struct Verifications {
+    open: HashMap<i64, Verification>,
+    /// The number of questions so far. It makes the guards of one log unique.
+    asked: u64,
+}
+
+impl Verifications {
+    /// The question for a producer's next transaction. A pending one is used again.
+    pub(super) fn ask(&mut self, beginning: &Beginning, now: Millis) -> Guard {
+        let (epoch, sequence) = (beginning.producer_epoch, beginning.base_sequence);
+        let asked = &mut self.asked;
+        let entry = self.open.entry(beginning.producer_id).or_insert_with(|| {
+            *asked += 1;
+            Verification {
+                guard: Guard(*asked),
+                epoch,
+                lowest_sequence: sequence,
+                supports_epoch_bump: beginning.supports_epoch_bump,
+                since: now,
+            }
+        });
+        if epoch > entry.epoch || (epoch == entry.epoch && sequence < entry.lowest_sequence) {
+            (entry.epoch, entry.lowest_sequence) = (epoch, sequence);
+        }
+        entry.guard
+    }
+
+    /// The question for a producer's next transaction.
+    pub(super) fn get(&self, producer_id: i64) -> Option<&Verification> {
+        self.open.get(&producer_id)
+    }
+
+    /// Whether the permission is valid.
+    pub(super) fn accept(&self, producer_id: i64, voucher: Voucher) -> bool {
+        match voucher {
+            Voucher::None => false,
+            Voucher::Waived => true,
+            Voucher::Guard(guard) => {
+                self.open.get(&producer_id).is_some_and(|open| open.guard == guard)
+            }
+        }
+    }
+
+    /// Ends the question of a transactional batch that is staged. Only a question for the producer's next transaction
+    /// stays valid beyond the marker of the last one, if the epoch tells them apart.
+    pub(super) fn settle(&mut self, header: &BatchHeader) {
+        let Some(open) = self.open.get(&header.producer_id) else { return };
+        let is_of_next =
+            open.supports_epoch_bump && header.is_control() && header.producer_epoch == open.epoch;
+        if !is_of_next {
+            self.open.remove(&header.producer_id);
+        }
+    }
+
+    /// Whether no question was ever asked. Then no guard exists that a new count could repeat.
+    pub(super) const fn is_unused(&self) -> bool {
+        self.asked == 0
+    }
+
+    /// Removes old questions that no batch has used.
+    pub(super) fn expire(&mut self, now: Millis, expiration_ms: Millis) {
+        self.open.retain(|_, open| now.saturating_sub(open.since) < expiration_ms);
+    }
+}

@@ -1,0 +1,91 @@
+//! Rebuilds the state of the producers from the files, when a log is opened and when it is cut.
+
+use std::collections::BTreeSet;
+use std::io;
+use std::ops::Range;
+use std::sync::Arc;
+
+use crate::files::remove_if_there;
+use crate::names;
+use crate::producers::{Producers, is_expired, marker, snapshot};
+use crate::scan::{Bad, Scanner};
+use crate::segment::{Place, Segment};
+use vltava_protocol::error::Error;
+use vltava_protocol::types::{Millis, Offset};
+
+/// The producers at the end of `range`: from the newest snapshot in it, and the batches behind that. Removes damaged
+/// snapshots.
+pub(super) fn rebuild_producers(
+    place: &Place,
+    segments: &[Arc<Segment>],
+    snapshots: &mut BTreeSet<Offset>,
+    range: Range<Offset>,
+    expiration_ms: Millis,
+    now: Millis,
+) -> Result<Producers, Error> {
+    let mut producers = Producers::default();
+    let mut from = range.start;
+    // Records may be old already when they are written. So whoever has written to the last segments is not forgotten.
+    let recent =
+        segments.get(segments.len().saturating_sub(2)).map(|segment| segment.base_offset());
+    while let Some(offset) = snapshots.range(..=range.end).next_back().copied() {
+        let path = place.dir().join(names::file(offset, names::SNAPSHOT));
+        let decoded = match place.files.read(&path) {
+            Ok(bytes) => snapshot::decode(&bytes),
+            Err(error) if error.kind() == io::ErrorKind::NotFound => Err("not there".into()),
+            Err(error) => return Err(Error::io(path.display())(error)),
+        };
+        match decoded {
+            Ok(entries) => {
+                let living = entries.into_iter().filter(|(_, entry)| {
+                    !is_expired(entry, now, expiration_ms) || entry.last_offset() >= recent
+                });
+                living.for_each(|(id, entry)| producers.load(id, entry));
+                from = offset;
+                break;
+            }
+            Err(what) => {
+                tracing::warn!(path = %path.display(), %what, "removing a damaged snapshot");
+                remove_if_there(&*place.files, &path)?;
+                snapshots.remove(&offset);
+            }
+        }
+    }
+    let first = segments.partition_point(|segment| segment.base_offset() <= from).saturating_sub(1);
+    for segment in segments.iter().skip(first).filter(|segment| segment.base_offset() < range.end) {
+        replay(segment, from..range.end, &mut producers)?;
+    }
+    Ok(producers)
+}
+
+/// Adds the batches of one segment to the producers, by their headers.
+fn replay(
+    segment: &Arc<Segment>,
+    range: Range<Offset>,
+    producers: &mut Producers,
+) -> Result<(), Error> {
+    if range.is_empty() {
+        return Ok(());
+    }
+    let Some(first) = segment.locate(range.start, segment.size())? else { return Ok(()) };
+    let file = segment.file()?;
+    let mut scanner =
+        Scanner::headers(&*file, first.position, segment.size(), segment.base_offset());
+    let corrupt = |position, bad: &Bad| segment.corrupt(position, bad);
+    while let Some(found) =
+        scanner.next_header().map_err(|bad| corrupt(scanner.position(), &bad))?
+    {
+        if found.header.base_offset >= range.end {
+            break;
+        }
+        if found.header.has_producer_id() {
+            let marker = if found.header.is_control() {
+                marker(&scanner.batch(&found).map_err(|bad| corrupt(found.position, &bad))?)
+            } else {
+                None
+            };
+            producers.replay(&found.header, marker);
+        }
+    }
+    Ok(())
+}

@@ -1,0 +1,616 @@
+//! Reads a log's directory after a stop, clean or not.
+//!
+//! After a clean stop nothing is checked: the end of the log is read, and the last producers' snapshot. After any other
+//! stop the records above the recovery point are checked: the log ends at the first damaged batch, and everything
+//! behind it is removed, or kept beside the only replica's log (`rescue`). Indexes, leader epochs and producers are
+//! rebuilt for that part only.
+//!
+//! ```text
+//! ├── trusted: synced before ──┤├── checked: crc, order, epochs ──┤✂ removed: torn, or behind a torn batch
+//! segment │ segment │ segment  ▲ recovery point                   ▲ the log ends here
+//! ```
+//!
+//! No record is lost that was acknowledged as durable: all of these are below the recovery point. Kafka does the same
+//! (`LogLoader`, `LogSegment.recover`), but checks the first segment from its beginning, where this code starts at the
+//! last sound index entry below the recovery point.
+//!
+//! After a failed sync the page cache may have records that the disk does not have. So the checked part is written
+//! again, and the next sync covers it, if this process had the log open before, or an earlier one has noted a failure
+//! (`failed_sync`). A process may die before its note, so a log that promises syncs is always written again.
+//!
+//! Read in the order of [`load`]: directory (`tidy`), epochs, missing indexes, the part above the recovery point,
+//! producers.
+
+use std::collections::BTreeSet;
+use std::io;
+use std::sync::Arc;
+
+use crate::OpenOptions;
+use crate::encryption::{is_encrypted, key_id};
+use crate::epochs::{self, Epochs};
+use crate::files::{Durability, remove_if_there, replace};
+use crate::making;
+use crate::names;
+use crate::old_format;
+use crate::open::or_later;
+use crate::producers::{Marker, Producers, marker, snapshot};
+use crate::rebuild::rebuild_producers;
+use crate::rescue::rescue;
+use crate::rewrite::rewrite;
+use crate::scan::{Bad, Found, Scanner};
+use crate::segment::{Newest, Place, Segment};
+use crate::settings::LogSettings;
+use crate::tidy;
+use crate::txn_index::AbortedTxn;
+use vltava_protocol::error::Error;
+use vltava_protocol::types::{Millis, NONE, Offset, TopicId, TopicPartition};
+
+/// The content of a directory.
+pub(super) struct Loaded {
+    /// At least one.
+    pub(super) segments: Vec<Arc<Segment>>,
+    pub(super) log_start_offset: Offset,
+    pub(super) log_end_offset: Offset,
+    pub(super) recovery_point: Offset,
+    pub(super) epochs: Epochs,
+    /// Whether the file of epochs has the same ones.
+    pub(super) epochs_stored: bool,
+    pub(super) producers: Producers,
+    pub(super) snapshots: BTreeSet<Offset>,
+    /// Where records may be missing; see [`Log::gap`](crate::Log::gap).
+    pub(super) gap: Option<Offset>,
+    /// Whether the directory was created just now.
+    pub(super) new_dir: bool,
+    /// The topic id of the directory, if it was read.
+    pub(super) topic_id: Option<TopicId>,
+}
+
+/// Reads the directory of `place`, or creates it.
+pub(super) fn load(
+    place: &Arc<Place>,
+    at: &TopicPartition,
+    settings: &LogSettings,
+    options: &OpenOptions,
+) -> Result<Loaded, Error> {
+    let Some(found) = tidy::tidy(place)? else { return making::make(place, at, options) };
+    let segments = existing_segments(place, &found.logs)?;
+    let (epochs, epochs_sound) = read_epochs(place, &segments, found.has_epochs)?;
+    let mut loading = Loading {
+        place,
+        settings,
+        options,
+        segments,
+        snapshots: found.snapshots,
+        epochs,
+        gap: None,
+    };
+    loading.rebuild_missing(&found.unindexed)?;
+    let before = loading.epochs.clone();
+    let recovered = loading.recover()?;
+    // The checkpointed start of the log may be above its end after a power loss.
+    let (log_end_offset, producers) = loading.settle_start(recovered)?;
+    let Loading { segments, mut snapshots, mut epochs, gap, .. } = loading;
+    let first = segments.first().expect("settling leaves a segment").base_offset();
+    let has_copies =
+        settings.tier.is_some() && !vltava_runtime::faults::is_planted("start-raised-to-local");
+    let log_start_offset = options.log_start_offset.max(if has_copies { 0 } else { first });
+    // Epochs and snapshots are written before the records are synced, and may be ahead of them.
+    epochs.truncate_from_end(log_end_offset);
+    if !options.clean_shutdown && !has_copies {
+        epochs = with_earlier_epochs(epochs, &segments, log_start_offset, log_end_offset)?;
+    }
+    epochs.truncate_from_start(log_start_offset);
+    remove_snapshots(place, &snapshots.split_off(&(log_end_offset + 1)))?;
+    let producers = match producers {
+        Some(producers) => producers,
+        // An orderly stop writes a snapshot if there are producers.
+        None if options.clean_shutdown && snapshots.is_empty() => Producers::default(),
+        None => {
+            let range = log_start_offset..log_end_offset;
+            let expiration_ms = settings.producer_id_expiration_ms;
+            rebuild_producers(place, &segments, &mut snapshots, range, expiration_ms, options.now)?
+        }
+    };
+    // The check does not raise it, because the records may only be in the page cache. The next flush syncs them.
+    let recovery_point = if options.clean_shutdown {
+        log_end_offset
+    } else {
+        options.recovery_point.min(log_end_offset)
+    };
+    let epochs_stored = epochs_sound && before == epochs;
+    // A node may have ten thousand partitions.
+    segments.iter().for_each(|segment| segment.close_file());
+    Ok(Loaded {
+        segments,
+        log_start_offset,
+        log_end_offset,
+        recovery_point,
+        epochs,
+        epochs_stored,
+        producers,
+        snapshots,
+        gap: gap.filter(|gap| *gap < log_end_offset),
+        new_dir: false,
+        topic_id: None,
+    })
+}
+
+/// Removes the snapshots of lost records, durably: later they would pass for those of other records.
+fn remove_snapshots(place: &Place, offsets: &BTreeSet<Offset>) -> Result<(), Error> {
+    if offsets.is_empty() {
+        return Ok(());
+    }
+    for offset in offsets {
+        remove_if_there(&*place.files, &place.dir().join(names::file(*offset, names::SNAPSHOT)))?;
+    }
+    or_later(place.files.fsync_dir(&place.dir()).map_err(Error::from))
+}
+
+/// The segments that begin at `base_offsets`, in this order.
+fn existing_segments(
+    place: &Arc<Place>,
+    base_offsets: &BTreeSet<Offset>,
+) -> Result<Vec<Arc<Segment>>, Error> {
+    let mut segments = Vec::with_capacity(base_offsets.len().max(1));
+    for base_offset in base_offsets {
+        let path = place.dir().join(names::file(*base_offset, names::LOG));
+        let size = place.files.len(&path).map_err(Error::io(path.display()))?;
+        segments.push(Segment::existing(place, *base_offset, size));
+    }
+    if let Some(active) = segments.last() {
+        // A killed process may have left reserved room.
+        let path = active.path(names::LOG);
+        place.files.release_reserve(&path).map_err(Error::io(path.display()))?;
+    }
+    Ok(segments)
+}
+
+/// The leader epochs: from their file (true), or from the batches if the file is missing, empty or damaged (false).
+fn read_epochs(
+    place: &Place,
+    segments: &[Arc<Segment>],
+    has_file: bool,
+) -> Result<(Epochs, bool), Error> {
+    let why = match epochs::read(&*place.files, &place.dir()) {
+        Err(Error::Corrupt(what)) => what,
+        Ok(_) if !has_file => format!("{} has no file of them", place.dir().display()),
+        other => return Ok((other?, true)),
+    };
+    let epochs = epochs_of_batches(segments, Offset::MAX)?;
+    // Kafka leaves the file empty as long as a log has no records.
+    if epochs.latest().is_some() {
+        tracing::warn!(%why, "the leader epochs are rebuilt from the batches");
+    }
+    Ok((epochs, false))
+}
+
+/// The leader epochs that the batches below `end` show.
+fn epochs_of_batches(segments: &[Arc<Segment>], end: Offset) -> Result<Epochs, Error> {
+    let mut epochs = Epochs::default();
+    for segment in segments.iter().filter(|segment| segment.size() > 0) {
+        let file = segment.file()?;
+        let mut scanner = Scanner::headers(&*file, 0, segment.size(), segment.base_offset());
+        loop {
+            let header = match scanner.next_header() {
+                Ok(Some(found)) => found.header,
+                Err(Bad::Io(error)) => {
+                    return Err(Error::io(segment.path(names::LOG).display())(error));
+                }
+                // Recovery deals with damaged batches later.
+                Ok(None) | Err(_) => break,
+            };
+            if header.base_offset >= end {
+                return Ok(epochs);
+            }
+            if epochs.latest().is_none_or(|latest| latest.epoch < header.partition_leader_epoch) {
+                epochs.assign(header.partition_leader_epoch, header.base_offset);
+            }
+        }
+    }
+    Ok(epochs)
+}
+
+/// Adds the epochs of deleted records that are back, because the start was not checkpointed before a crash. Without
+/// them, a leader would tell a follower that the epoch before the first known one includes these offsets.
+fn with_earlier_epochs(
+    known: Epochs,
+    segments: &[Arc<Segment>],
+    start: Offset,
+    end: Offset,
+) -> Result<Epochs, Error> {
+    if known.earliest().is_none() && start < end {
+        return epochs_of_batches(segments, end);
+    }
+    let Some(first) = known.earliest().filter(|first| first.start_offset > start) else {
+        return Ok(known);
+    };
+    let mut all = epochs_of_batches(segments, first.start_offset)?;
+    if all.latest().is_none_or(|last| last.epoch > first.epoch) {
+        return Ok(known);
+    }
+    for entry in known.entries() {
+        if all.latest().is_some_and(|last| last.epoch < entry.epoch) {
+            all.assign(entry.epoch, entry.start_offset);
+        }
+    }
+    Ok(all)
+}
+
+struct Loading<'a> {
+    place: &'a Arc<Place>,
+    settings: &'a LogSettings,
+    options: &'a OpenOptions,
+    segments: Vec<Arc<Segment>>,
+    snapshots: BTreeSet<Offset>,
+    epochs: Epochs,
+    /// The first end of checked records that the next ones do not continue.
+    gap: Option<Offset>,
+}
+
+/// The offset behind the last sound batch; and the producers, if all batches since their snapshot were read.
+type Recovered = (Offset, Option<Producers>);
+
+/// The result of checking a segment.
+struct Checked {
+    next_offset: Offset,
+    /// Where records may be missing between two batches.
+    gap: Option<Offset>,
+    /// The transactions that the sound batches abort.
+    aborted: Vec<AbortedTxn>,
+    /// The reason why the sound batches end before the file does.
+    bad: Option<String>,
+}
+
+impl Loading<'_> {
+    /// Rebuilds the indexes of the segments at `bases`, which have no index files.
+    fn rebuild_missing(&mut self, bases: &BTreeSet<Offset>) -> Result<(), Error> {
+        // Those above the recovery point are rebuilt by the check.
+        let tail = if self.options.clean_shutdown {
+            usize::MAX
+        } else {
+            self.tail(self.options.recovery_point)
+        };
+        let lacking =
+            |segment: &&Arc<Segment>| bases.contains(&segment.base_offset()) && segment.size() > 0;
+        let lacking: Vec<_> = self.segments.iter().take(tail).filter(lacking).cloned().collect();
+        for segment in &lacking {
+            tracing::warn!(path = %segment.path(names::LOG).display(), "rebuilding a missing index");
+            // First: once the other indexes are back, nothing says that this one may be lost.
+            if self.place.files.len(&segment.path(names::TXN_INDEX)).is_err() {
+                self.restore_snapshot(segment.base_offset())?;
+                segment.suspect_aborted()?;
+                segment.aborted()?;
+            }
+            segment.clear_indexes();
+            self.index_closed(segment, 0, segment.base_offset())?;
+            // The next start believes files that exist, and a flush may be days away.
+            or_later(segment.sync_indexes())?;
+        }
+        Ok(())
+    }
+
+    /// Writes the producers' snapshot at the beginning of a segment, if it is missing and earlier segments tell it.
+    fn restore_snapshot(&mut self, offset: Offset) -> Result<(), Error> {
+        let first = self.segments.first().map_or(offset, |first| first.base_offset());
+        if first == offset || self.snapshots.contains(&offset) {
+            return Ok(());
+        }
+        let (place, snapshots) = (self.place, &mut self.snapshots);
+        let (range, now) = (first..offset, self.options.now);
+        let producers =
+            match rebuild_producers(place, &self.segments, snapshots, range, Millis::MAX, now) {
+                // Readers report the damaged batch.
+                Err(Error::Corrupt(_)) => return Ok(()),
+                producers => producers?,
+            };
+        let path = place.dir().join(names::file(offset, names::SNAPSHOT));
+        let bytes = snapshot::encode(producers.active());
+        let written = replace(&*place.files, &path, &bytes, Durability::Content);
+        snapshots.extend(written.is_ok().then_some(offset));
+        or_later(written.map_err(Error::io(path.display())))
+    }
+
+    /// The index of the segment with `offset`.
+    fn tail(&self, offset: Offset) -> usize {
+        self.segments.partition_point(|segment| segment.base_offset() <= offset).saturating_sub(1)
+    }
+
+    fn recover(&mut self) -> Result<Recovered, Error> {
+        let Some(last) = self.segments.last().cloned() else {
+            return Ok((self.options.log_start_offset, Some(Producers::default())));
+        };
+        if self.options.clean_shutdown {
+            match last.read_next_offset() {
+                Err(Error::Corrupt(what)) => {
+                    tracing::warn!(%what, "checking the last segment in spite of a clean stop");
+                    return self.recover_from(last.base_offset());
+                }
+                other => return Ok((other?, None)),
+            }
+        }
+        self.recover_from(self.options.recovery_point)
+    }
+
+    /// Checks everything from the batch before `recovery_point` on.
+    fn recover_from(&mut self, recovery_point: Offset) -> Result<Recovered, Error> {
+        let at = self.tail(recovery_point);
+        let first = self.segments[at].clone();
+        if at > 0 && first.base_offset() == recovery_point && self.settings.syncs_records() {
+            self.complete_indexes(at - 1, recovery_point)?;
+        }
+        let (position, offset) = trusted_start(&first, recovery_point)?;
+        // There is a first segment: otherwise `recover` has returned.
+        let start = self.options.log_start_offset.max(self.segments[0].base_offset());
+        let (expiration_ms, now) = (self.settings.producer_id_expiration_ms, self.options.now);
+        // Up to `offset` the producers come from the snapshots and the batches, and after that from the check.
+        let mut producers = rebuild_producers(
+            self.place,
+            &self.segments,
+            &mut self.snapshots,
+            start..offset,
+            expiration_ms,
+            now,
+        )?;
+        let mut epochs = std::mem::take(&mut self.epochs);
+        epochs.truncate_from_end(offset + 1);
+        let checked = self.check_tail(at, position, offset, &mut producers, &mut epochs);
+        self.epochs = epochs;
+        Ok((checked?, Some(producers)))
+    }
+
+    /// Adds the last entries to the indexes of a segment that was closed just before the crash. Its records were synced
+    /// while it was active; its index files are synced with the next segment's records, and those never were.
+    fn complete_indexes(&self, at: usize, end: Offset) -> Result<(), Error> {
+        let segment = &self.segments[at];
+        let (position, offset) = trusted_start(segment, end)?;
+        self.index_closed(segment, position, offset)
+    }
+
+    /// Enters the batches of a closed segment into its indexes, from the one at `position` on.
+    fn index_closed(
+        &self,
+        segment: &Arc<Segment>,
+        position: u64,
+        offset: Offset,
+    ) -> Result<(), Error> {
+        let size = segment.size();
+        let (mut producers, mut epochs) = (Producers::default(), Epochs::default());
+        let checked = self.check(segment, position, offset, &mut producers, &mut epochs, false)?;
+        if let Some(why) = checked.bad {
+            tracing::error!(path = %segment.path(names::LOG).display(), %why, "a closed segment is damaged");
+            // Nothing is cut below the recovery point: readers that come to the damage get an error (`verify`).
+            segment.set_size(size);
+        }
+        or_later(segment.store_indexes())
+    }
+
+    /// Checks segment by segment from `first` on. The log ends at the first damaged batch: its file is cut there, and
+    /// the later segments are removed, because their offsets would not continue the log.
+    fn check_tail(
+        &mut self,
+        first: usize,
+        mut position: u64,
+        mut offset: Offset,
+        producers: &mut Producers,
+        epochs: &mut Epochs,
+    ) -> Result<Offset, Error> {
+        let mut at = first;
+        while let Some(segment) = self.segments.get(at).cloned() {
+            if at > first {
+                if segment.base_offset() < offset {
+                    // Removed by a truncation, and back since a power loss. The records in its place are elsewhere.
+                    tracing::warn!(path = %segment.path(names::LOG).display(), offset, "removing a segment again");
+                    self.segments.remove(at);
+                    self.remove(&[segment])?;
+                    continue;
+                }
+                self.gap = self.gap.or(self.missing(offset, segment.base_offset()));
+                segment.clear_indexes();
+            }
+            let size = segment.size();
+            // An earlier process may have written the file without a sync.
+            segment.doubt_aborted();
+            let checked = self.check(&segment, position, offset, producers, epochs, true)?;
+            segment.suspect_aborted()?;
+            segment.replace_aborted(offset, &checked.aborted)?;
+            if (self.options.reopened || self.settings.syncs_records())
+                && let Err(error) = rewrite(&segment, position)
+            {
+                if !error.is_shortage() {
+                    return Err(error);
+                }
+                // The log can be read; the next flush repeats this.
+                self.place.sync_failures.add();
+            }
+            // It is a closed segment, so its indexes are never written again.
+            if at + 1 < self.segments.len() {
+                or_later(segment.store_indexes())?;
+            }
+            (position, offset) = (0, checked.next_offset);
+            self.gap = self.gap.or(checked.gap);
+            let Some(why) = checked.bad else {
+                at += 1;
+                continue;
+            };
+            tracing::warn!(path = %segment.path(names::LOG).display(), offset, %why, "the log ends here");
+            self.rescue_behind(at, offset)?;
+            let kept = segment.size();
+            // Durably, like any truncation.
+            segment.cut(kept, true)?;
+            if offset <= self.options.recovery_point {
+                or_later(segment.sync_aborted().map_err(Error::from))?;
+            }
+            segment.verified().cut(kept);
+            tracing::info!(bytes = size - kept, "cut off what is not sound");
+            let gone = self.segments.split_off(at + 1);
+            self.remove(&gone)?;
+            if !gone.is_empty() {
+                or_later(self.place.files.fsync_dir(&self.place.dir()).map_err(Error::from))?;
+            }
+            break;
+        }
+        Ok(offset)
+    }
+
+    /// Keeps the sound records behind the damage at `offset` in the segment `at`, if no other replica has them.
+    fn rescue_behind(&self, at: usize, offset: Offset) -> Result<(), Error> {
+        if !self.options.owner.is_alone {
+            return Ok(());
+        }
+        let (damaged, later) = (&self.segments[at], &self.segments[at + 1..]);
+        let rescued = rescue(self.place, damaged, offset, later, self.options.now);
+        if let Some(folder) = rescued.map_err(Error::io(damaged.path(names::LOG).display()))? {
+            tracing::error!(folder = %folder.display(), offset,
+                "records behind a damaged batch have left the log: read them with `vltava dump-log`, and remove the folder");
+        }
+        Ok(())
+    }
+
+    /// The first offset that is missing between records that end at `end` and others that begin at `next`. Those below
+    /// the start of the log were deleted.
+    fn missing(&self, end: Offset, next: Offset) -> Option<Offset> {
+        Some(end.max(self.options.log_start_offset)).filter(|end| *end < next)
+    }
+
+    /// Reads the batches of `segment` from `position` on, with offsets of at least `offset`. Adds them to the indexes,
+    /// producers and epochs. With `may_cut`, the caller cuts off what is not sound. The segment's size becomes that of
+    /// its sound batches.
+    fn check(
+        &self,
+        segment: &Arc<Segment>,
+        position: u64,
+        offset: Offset,
+        producers: &mut Producers,
+        epochs: &mut Epochs,
+        may_cut: bool,
+    ) -> Result<Checked, Error> {
+        let file = segment.file()?;
+        let mut newest = segment.indexed_newest()?;
+        let mut next_offset = offset.max(segment.base_offset());
+        let mut since_index = 0;
+        let mut scanner = Scanner::batches(&*file, position, segment.size(), next_offset);
+        let mut end = position;
+        let (mut last_epoch, mut gap, mut aborted) = (NONE, None, Vec::new());
+        let bad = loop {
+            let (found, marker) = match self.next_sound(&mut scanner, segment.base_offset()) {
+                Ok(Some(found)) => found,
+                Ok(None) => break None,
+                Err(Bad::Io(error)) => {
+                    return Err(Error::io(segment.path(names::LOG).display())(error));
+                }
+                Err(_)
+                    if may_cut
+                        && old_format::is_record(&*file, scanner.position(), segment.size())? =>
+                {
+                    return Err(old_format::refusal(segment));
+                }
+                Err(bad) => break Some(bad.to_string()),
+            };
+            let header = &found.header;
+            // The batch is left over from before a truncation: a power loss has undone a part of it.
+            if header.partition_leader_epoch < last_epoch {
+                break Some(format!("epoch {} behind {last_epoch}", header.partition_leader_epoch));
+            }
+            last_epoch = header.partition_leader_epoch;
+            // A truncation that was half undone, or writes of which only the later ones have arrived. Compaction leaves
+            // gaps as well.
+            if !self.settings.compact {
+                gap = gap.or_else(|| self.missing(next_offset, header.base_offset));
+            }
+            if header.has_producer_id() {
+                let ended = producers.replay(header, marker);
+                aborted.extend(ended.and_then(|(txn, stable)| AbortedTxn::of(&txn, stable)));
+            }
+            // As in an append, the first batch with the newest timestamp counts.
+            if header.max_timestamp > newest.timestamp {
+                newest = Newest { timestamp: header.max_timestamp, offset: header.last_offset() };
+            }
+            epochs.note_batch(header.partition_leader_epoch, header.base_offset);
+            // At the same positions as in an append, so that a check does not change a complete index file.
+            if since_index > u64::from(self.settings.index_interval_bytes) {
+                segment.index(header.last_offset(), found.position, newest)?;
+                since_index = 0;
+            }
+            since_index += header.size_in_bytes() as u64;
+            (next_offset, end) = (header.next_offset(), found.end());
+        };
+        segment.set_newest(newest);
+        segment.set_size(end);
+        segment.verified().note(position, end);
+        Ok(Checked { next_offset, gap, aborted, bad })
+    }
+
+    /// The next batch with a correct crc, and its marker if it is one.
+    fn next_sound(
+        &self,
+        scanner: &mut Scanner<'_>,
+        base_offset: Offset,
+    ) -> Result<Option<(Found, Option<Marker>)>, Bad> {
+        let Some(found) = scanner.next_header()? else { return Ok(None) };
+        // An index entry could not have this offset, so this node never wrote the batch.
+        if found.header.last_offset().saturating_sub(base_offset) > Offset::from(i32::MAX) {
+            return Err(Bad::Order(found.header.last_offset()));
+        }
+        let batch = scanner.batch(&found)?;
+        batch.check_crc()?;
+        // Below the recovery point the key was synced. If it is missing there, somebody has removed it.
+        if is_encrypted(&found.header) && found.header.base_offset >= self.options.recovery_point {
+            let id = key_id(batch.bytes()).unwrap_or_default();
+            let known = self.place.has_data_key(id);
+            if !known.map_err(|error| Bad::Io(io::Error::other(error.to_string())))? {
+                return Err(Bad::Key(id));
+            }
+        }
+        let marker = if found.header.is_control() { marker(&batch) } else { None };
+        Ok(Some((found, marker)))
+    }
+
+    /// Lets the log begin at its start offset. If all records are below it, the log becomes empty, without producers.
+    /// Takes and returns the result of [`Loading::recover`].
+    fn settle_start(&mut self, mut found: Recovered) -> Result<Recovered, Error> {
+        let (log_end_offset, start) = (found.0, self.options.log_start_offset);
+        if log_end_offset < start {
+            tracing::warn!(
+                log_end_offset,
+                start,
+                "the log ends before its start offset: it becomes empty"
+            );
+            // Before the records: a later start would trust snapshots without records.
+            for offset in std::mem::take(&mut self.snapshots) {
+                let path = self.place.dir().join(names::file(offset, names::SNAPSHOT));
+                remove_if_there(&*self.place.files, &path)?;
+            }
+            let gone = std::mem::take(&mut self.segments);
+            self.remove(&gone)?;
+            self.epochs.clear();
+            found = (start, Some(Producers::default()));
+        }
+        if self.segments.is_empty() {
+            self.segments.push(Segment::create(self.place, start)?);
+        }
+        Ok(found)
+    }
+
+    /// Removes files at once, without `file.delete.delay.ms`: a log that is being opened has no readers.
+    fn remove(&mut self, segments: &[Arc<Segment>]) -> Result<(), Error> {
+        for segment in segments {
+            segment.close_file();
+            for suffix in names::SEGMENT_SUFFIXES {
+                remove_if_there(&*self.place.files, &segment.path(suffix))?;
+            }
+        }
+        Ok(())
+    }
+}
+
+/// The first batch to check in a segment whose records below `recovery_point` are synced: the one that the last sound
+/// index entry leads to. Gives its position and first offset. The later entries are removed.
+fn trusted_start(segment: &Arc<Segment>, recovery_point: Offset) -> Result<(u64, Offset), Error> {
+    if segment.base_offset() < recovery_point
+        && let Some(found) = segment.trust_indexes_to(recovery_point)?
+    {
+        return Ok((found.position, found.header.base_offset));
+    }
+    segment.clear_indexes();
+    Ok((0, segment.base_offset()))
+}

@@ -1,0 +1,413 @@
+//! Writes damaged segments anew, without giving up a sound batch.
+//!
+//! The new file gets the records of the segment in their order: the log's own ones as far as they are sound, and the
+//! leader's in place of the damaged ones. Then it replaces the segment as a compacted one does (`replace`). So a crash
+//! leaves the old segment or the new one, and the records behind the segment stay as they are.
+//!
+//! ```text
+//! own batches   ▓▓▓▓▓▓▓▓▓▓▓▓ damaged ▓▓▓▓▓▓▓▓▓▓▓▓▓▓│ next segment
+//! copied from   the old file │ leader │ the old file
+//!                            ▲ Log::repair_offset, until the leader has answered
+//! ```
+//!
+//! A follower does so step by step in its log ([`Log::repair`]). Any replica can take the batches from copies in remote
+//! storage instead, beside its log, which goes on meanwhile ([`Mending`]). Only one of the two runs at a time, because
+//! their files have the same names.
+//!
+//! Compacted logs are not repaired: the leader may have fewer records, and the cleaner's files have the same names.
+
+use std::collections::BTreeSet;
+use std::sync::{Arc, Weak};
+
+use bytes::Bytes;
+
+use crate::cleaner::{Output, remove_leftovers};
+use crate::encryption::is_encrypted;
+use crate::epochs::Epochs;
+use crate::scan::Scanner;
+use crate::segment::Segment;
+use crate::{Log, names};
+use vltava_protocol::error::{ApiError, Error, ErrorCode};
+use vltava_protocol::types::{Millis, Offset};
+use vltava_protocol::wire::records::{BatchHeader, split};
+
+/// Bytes of own records that are copied in one step, so that other work on the log need not wait long.
+const STEP: u64 = 64 << 20;
+
+/// After so many errors without a new record from the leader a repair ends: the leader's log may be damaged too.
+const ERRORS_MAX: u32 = 10;
+
+/// The damaged segments of a log, while they are written anew.
+#[derive(Debug, Default)]
+pub(super) struct Repairs {
+    /// The first offsets of those that are not begun.
+    damaged: BTreeSet<Offset>,
+    copying: Option<Box<Copying>>,
+    /// The offset that the leader was asked for last, and the count of errors before that.
+    asked: (Option<Offset>, u32),
+    /// Alive while there is a [`Mending`].
+    mending: Weak<()>,
+}
+
+/// A segment that is written anew with the batches of its copies. Its methods wait for the disk. If it is dropped, its
+/// files are removed.
+#[derive(Debug)]
+pub struct Mending {
+    /// None once it is finished.
+    copying: Option<Copying>,
+    start: Offset,
+    epochs: Epochs,
+    truncations: u64,
+    _running: Arc<()>,
+}
+
+impl Mending {
+    /// Takes `records`, which begin at the offset that the last call gave, and then the segment's own sound ones. Gives
+    /// the next offset that is needed; none when the segment is whole.
+    pub fn advance(&mut self, records: &Bytes) -> Result<Option<Offset>, Error> {
+        let Some(copying) = &mut self.copying else { return Ok(None) };
+        if let Some(why) = copying.copy_theirs(records, self.start, &self.epochs)? {
+            return Err(Error::Corrupt(format!("the copy does not repair the segment: {why}")));
+        }
+        // Damage ends a step early, and so does the limit of a step.
+        let mut before = None;
+        while before != Some(copying.wanted) && !copying.wanted.is_done(self.start) {
+            before = Some(copying.wanted);
+            copying.copy_own(self.start, &self.epochs)?;
+        }
+        if !copying.wanted.is_done(self.start) {
+            return Ok(Some(copying.wanted.next(self.start)));
+        }
+        copying.complete().map(|()| None)
+    }
+}
+
+impl Drop for Mending {
+    fn drop(&mut self) {
+        if let Some(copying) = self.copying.take() {
+            copying.output.discard();
+        }
+    }
+}
+
+/// A segment that is written anew.
+#[derive(Debug)]
+struct Copying {
+    old: Arc<Segment>,
+    wanted: Wanted,
+    output: Output,
+}
+
+/// The records that are still to be copied.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+struct Wanted {
+    /// The offset behind the last copied record, or the first offset of the segment.
+    copied: Offset,
+    /// The offset behind the segment.
+    end: Offset,
+}
+
+impl Wanted {
+    /// The next offset, in a log that starts at `start`: deleted records are not copied.
+    fn next(&self, start: Offset) -> Offset {
+        self.copied.max(start)
+    }
+
+    fn is_done(&self, start: Offset) -> bool {
+        self.next(start) >= self.end
+    }
+
+    /// Whether a sound batch is the next one, which then counts as copied. Its epoch and its first offset are not
+    /// covered by the crc. The log knows the epochs of all records but deleted ones.
+    fn take(&mut self, header: &BatchHeader, start: Offset, epochs: &Epochs) -> bool {
+        let next = self.next(start);
+        let epoch = epochs.epoch_for_offset(header.last_offset());
+        // Only the first batch may begin before the wanted offset, if the log starts within it.
+        let is_next = (self.copied..=next).contains(&header.base_offset)
+            && (next..self.end).contains(&header.last_offset())
+            && epoch.is_none_or(|epoch| epoch == header.partition_leader_epoch);
+        if is_next {
+            self.copied = header.next_offset();
+        }
+        is_next
+    }
+}
+
+impl Copying {
+    /// Copies the leader's records. Gives the reason if they do not fit into this log.
+    fn copy_theirs(
+        &mut self,
+        records: &Bytes,
+        start: Offset,
+        epochs: &Epochs,
+    ) -> Result<Option<String>, Error> {
+        for batch in split(records) {
+            let batch = match batch.and_then(|batch| batch.check_crc().map(|()| batch)) {
+                Ok(batch) => batch,
+                Err(error) => return Ok(Some(error.to_string())),
+            };
+            let header = batch.header();
+            if self.wanted.is_done(start) {
+                break;
+            }
+            // Its records were deleted while it was on its way.
+            if header.last_offset() < self.wanted.next(start) {
+                continue;
+            }
+            if is_encrypted(header) || !self.wanted.take(header, start, epochs) {
+                let (offset, epoch) = (header.base_offset, header.partition_leader_epoch);
+                return Ok(Some(format!("its batch at {offset}, of epoch {epoch}, does not fit")));
+            }
+            self.output.push(header, batch.bytes())?;
+        }
+        Ok(None)
+    }
+
+    /// Copies own records up to the next damaged batch, or as many as one step may.
+    fn copy_own(&mut self, start: Offset, epochs: &Epochs) -> Result<(), Error> {
+        let Self { old, wanted, output } = self;
+        // A damaged header may be in the way. The leader's records lead past it.
+        let Ok(Some(first)) = old.locate(wanted.next(start), old.size()) else { return Ok(()) };
+        let (file, mut buffer) = (old.file()?, Vec::new());
+        let mut scanner = Scanner::batches(&*file, first.position, old.size(), old.base_offset());
+        while scanner.position() - first.position < STEP
+            && let Ok(Some(found)) = scanner.next_header()
+            && let Ok(stored) = scanner.batch(&found)
+            && stored.check_crc().is_ok()
+            && let Ok(batch) = old.place().plain(stored, &mut buffer)
+            && wanted.take(batch.header(), start, epochs)
+        {
+            output.push(batch.header(), batch.bytes())?;
+        }
+        Ok(())
+    }
+
+    /// Completes the new files.
+    fn complete(&mut self) -> Result<(), Error> {
+        for aborted in self.old.aborted()?.iter() {
+            self.output.aborted(*aborted)?;
+        }
+        let path = self.old.path(names::LOG);
+        let modified = self.old.place().files.modified(&path).map_err(Error::io(path.display()))?;
+        self.output.finish(modified)
+    }
+}
+
+impl Log {
+    /// Begins to write the segments anew that begin at the offsets `damaged`, or goes on after a pause or an error.
+    /// `errors` counts the errors since the follower's last success. False if a repair is impossible. Waits for the
+    /// disk.
+    pub fn repair(
+        &mut self,
+        damaged: impl IntoIterator<Item = Offset>,
+        errors: u32,
+        now: Millis,
+    ) -> Result<bool, Error> {
+        self.check_usable()?;
+        if self.settings.compact || self.was_compacted || self.gap.is_some() {
+            return Ok(false);
+        }
+        if self.repairs.mending.strong_count() > 0 {
+            return Ok(false);
+        }
+        if self.repairs.copying.is_none() {
+            self.repairs.damaged.extend(damaged);
+        }
+        self.copy_own_records(now)?;
+        let (next, (asked, before)) = (self.repair_offset(), self.repairs.asked);
+        let before = if next == asked { before.min(errors) } else { errors };
+        self.repairs.asked = (next, before);
+        Ok(next.is_none() || errors - before < ERRORS_MAX)
+    }
+
+    /// Begins to write the closed segment with `offset` anew. None if there is no such segment, or if other work is in
+    /// the way. Waits for the disk.
+    pub fn begin_mending(&mut self, offset: Offset) -> Result<Option<Mending>, Error> {
+        self.check_usable()?;
+        let is_busy = self.repairs.copying.is_some() || self.repairs.mending.strong_count() > 0;
+        if is_busy || self.settings.compact || self.was_compacted || self.gap.is_some() {
+            return Ok(None);
+        }
+        let segments = self.view.segments();
+        let old = segments.iter().rfind(|segment| segment.base_offset() <= offset);
+        let Some(base_offset) = old.map(|old| old.base_offset()) else { return Ok(None) };
+        let Some(copying) = self.copying_of(base_offset)? else { return Ok(None) };
+        let running = Arc::new(());
+        self.repairs.mending = Arc::downgrade(&running);
+        Ok(Some(Mending {
+            copying: Some(copying),
+            start: self.local_start_offset(),
+            epochs: self.view.epochs(),
+            truncations: self.truncations,
+            _running: running,
+        }))
+    }
+
+    /// Puts a whole segment in the place of the damaged one. False if the log has changed too much in the meantime.
+    /// Waits for the disk.
+    pub fn finish_mending(&mut self, mut mending: Mending, now: Millis) -> Result<bool, Error> {
+        let is_valid = mending.truncations == self.truncations && !self.was_compacted;
+        match mending.copying.take_if(|copying| is_valid && copying.wanted.is_done(mending.start)) {
+            Some(copying) => self.swap_in(copying, now),
+            None => Ok(false),
+        }
+    }
+
+    /// The next offset that a repair needs from the leader; none if there is no repair.
+    pub fn repair_offset(&self) -> Option<Offset> {
+        let copying = self.repairs.copying.as_ref()?;
+        Some(copying.wanted.next(self.local_start_offset()))
+    }
+
+    /// Goes on with a repair, given the leader's records from [`Log::repair_offset`] on, and its high watermark. Waits
+    /// for the disk. After an error the caller gives the repair up ([`Log::stop_repair`]).
+    pub fn continue_repair(
+        &mut self,
+        records: &Bytes,
+        committed: Offset,
+        now: Millis,
+    ) -> Result<(), Error> {
+        self.check_usable()?;
+        let before = self.repair_offset();
+        let (start, epochs) = (self.local_start_offset(), self.view.epochs());
+        let Some(copying) = &mut self.repairs.copying else { return Ok(()) };
+        let misfit = copying.copy_theirs(records, start, &epochs)?;
+        self.copy_own_records(now)?;
+        let why = match misfit {
+            _ if self.repair_offset() != before => return Ok(()),
+            Some(why) => why,
+            None if before.is_some_and(|next| next >= committed) => "it has no more".to_owned(),
+            // The response was full, or a quota holds the records back.
+            None => return Ok(()),
+        };
+        let text = format!("the leader's records do not repair a damaged segment: {why}");
+        Err(ApiError::new(ErrorCode::UnknownServerError, text).into())
+    }
+
+    /// Gives up the repair, if there is one. The segments stay as they are.
+    pub fn stop_repair(&mut self) {
+        let rest = Repairs { mending: self.repairs.mending.clone(), ..Repairs::default() };
+        if let Some(copying) = std::mem::replace(&mut self.repairs, rest).copying {
+            let Copying { output, .. } = *copying;
+            output.discard();
+        }
+    }
+
+    /// Copies own records until a damaged batch is next, and finishes the segments that are whole then.
+    fn copy_own_records(&mut self, now: Millis) -> Result<(), Error> {
+        loop {
+            self.begin_copying(now)?;
+            let (start, epochs) = (self.local_start_offset(), self.view.epochs());
+            let Some(copying) = &mut self.repairs.copying else { return Ok(()) };
+            copying.copy_own(start, &epochs)?;
+            if !copying.wanted.is_done(start) {
+                return Ok(());
+            }
+            self.finish_copying(now)?;
+        }
+    }
+
+    /// Begins with the next damaged segment, unless one is being copied.
+    fn begin_copying(&mut self, now: Millis) -> Result<(), Error> {
+        while self.repairs.copying.is_none()
+            && let Some(base_offset) = self.repairs.damaged.pop_first()
+        {
+            if base_offset == self.active.segment.base_offset() {
+                // Only a closed segment can be replaced.
+                self.roll(None, now)?;
+            }
+            self.repairs.copying = self.copying_of(base_offset)?.map(Box::new);
+        }
+        Ok(())
+    }
+
+    /// Creates the new files for the closed segment at `base_offset`. None if retention has deleted it.
+    fn copying_of(&mut self, base_offset: Offset) -> Result<Option<Copying>, Error> {
+        let segments = self.view.segments();
+        let found = segments.windows(2).find(|pair| pair[0].base_offset() == base_offset);
+        let Some([old, next]) = found else { return Ok(None) };
+        remove_leftovers(&self.place)?;
+        let interval = u64::from(self.settings.index_interval_bytes);
+        let master = self.place.master_for_copies(&self.settings)?;
+        let output = Output::create(&self.place, base_offset, interval, master.as_ref())?;
+        let wanted = Wanted { copied: base_offset, end: next.base_offset() };
+        Ok(Some(Copying { old: old.clone(), wanted, output }))
+    }
+
+    /// Completes the copy, and puts it in the place of the damaged segment.
+    fn finish_copying(&mut self, now: Millis) -> Result<(), Error> {
+        let Some(mut copying) = self.repairs.copying.take() else { return Ok(()) };
+        let is_deleted = copying.wanted.end <= self.local_start_offset();
+        let completed = if is_deleted { Ok(()) } else { copying.complete() };
+        if is_deleted || completed.is_err() {
+            copying.output.discard();
+            return completed;
+        }
+        self.swap_in(*copying, now).map(drop)
+    }
+
+    /// Replaces the damaged segment by complete files. False if it is gone.
+    fn swap_in(&mut self, copying: Copying, now: Millis) -> Result<bool, Error> {
+        let Copying { old, output, .. } = copying;
+        let (path, replacement) = (old.path(names::LOG), output.replace(vec![old]).into_repair());
+        // The caller knows that the log was not truncated.
+        self.truncations_before_cleaning = self.truncations;
+        if !self.begin_replacing(&replacement)? {
+            replacement.discard();
+            return Ok(false);
+        }
+        if let Err(error) = replacement.sync_names() {
+            self.abandon_replacing(&replacement);
+            return Err(error);
+        }
+        let is_replaced = self.finish_replacing(&replacement, now)?;
+        if is_replaced {
+            tracing::info!(path = %path.display(), "a damaged segment is repaired");
+        }
+        Ok(is_replaced)
+    }
+}
+
+impl Segment {
+    /// Whether a batch is damaged. Reads the batches that nobody has read since the segment was found on the disk.
+    pub fn is_damaged(self: &Arc<Self>) -> bool {
+        let is_sound = match self.verify(0, self.size()) {
+            Ok(bad) => bad.is_none(),
+            Err(error) => !matches!(error, Error::Corrupt(_)),
+        };
+        !is_sound && !self.is_old()
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn only_the_next_batch_of_the_right_epoch_is_taken() {
+        let mut epochs = Epochs::default();
+        epochs.assign(3, 12);
+        epochs.assign(4, 20);
+        let (mut wanted, start) = (Wanted { copied: 10, end: 30 }, 12);
+        let mut takes = |base_offset: Offset, last_offset: Offset, partition_leader_epoch| {
+            let last_offset_delta = (last_offset - base_offset) as i32;
+            let header = BatchHeader {
+                base_offset,
+                last_offset_delta,
+                partition_leader_epoch,
+                ..Default::default()
+            };
+            let takes = wanted.take(&header, start, &epochs);
+            (takes, wanted.next(start), wanted.is_done(start))
+        };
+        assert_eq!(takes(9, 14, 3), (false, 12, false), "it begins before the segment");
+        assert_eq!(takes(10, 11, 3), (false, 12, false), "it is deleted");
+        assert_eq!(takes(13, 14, 3), (false, 12, false), "offset 12 is missing");
+        assert_eq!(takes(11, 14, 2), (false, 12, false), "another leader has written it");
+        assert_eq!(takes(11, 14, 3), (true, 15, false));
+        assert_eq!(takes(14, 19, 3), (false, 15, false), "offset 14 is there already");
+        assert_eq!(takes(15, 19, 3), (true, 20, false));
+        assert_eq!(takes(20, 30, 4), (false, 20, false), "it ends behind the segment");
+        assert_eq!(takes(20, 29, 4), (true, 30, true));
+    }
+}

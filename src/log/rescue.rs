@@ -1,0 +1,72 @@
+//! Keeps the sound records behind a damaged batch, when recovery cuts a log that has no other replica.
+//!
+//! A torn end has nothing behind it. A flipped bit may have days of records behind it, and this log is their only copy.
+//! They go into the folder `damaged.<time>` of the partition's directory, which only a person removes.
+
+use std::io;
+use std::path::PathBuf;
+use std::sync::Arc;
+
+use crate::files::{Durability, File, write_new};
+use crate::names;
+use crate::salvage::sound_batches;
+use crate::segment::{Place, Segment};
+use vltava_protocol::types::{Millis, Offset};
+
+/// A larger size in a header is taken for damage.
+const BATCH_BYTES_MAX: usize = 256 << 20;
+
+/// Copies the sound batches of `damaged` from `offset` on, and moves the `later` segments' records. Returns their
+/// folder when it is durable; none if there are no such records.
+pub(super) fn rescue(
+    place: &Place,
+    damaged: &Arc<Segment>,
+    offset: Offset,
+    later: &[Arc<Segment>],
+    now: Millis,
+) -> io::Result<Option<PathBuf>> {
+    let (files, dir) = (&*place.files, place.dir());
+    let mut folders = (now..).map(|time| dir.join(format!("damaged.{time}")));
+    let folder = folders.find(|folder| files.list(folder).is_err()).expect("the range has no end");
+    let mut copy: Option<(Arc<dyn File>, u64)> = None;
+    let mut add = |base_offset: Offset, bytes: &[u8]| -> io::Result<()> {
+        let (file, len) = match &mut copy {
+            Some(copy) => copy,
+            None => {
+                files.create_dir(&folder)?;
+                copy.insert((files.create(&folder.join(names::file(base_offset, names::LOG)))?, 0))
+            }
+        };
+        file.write_at(bytes, *len)?;
+        *len += bytes.len() as u64;
+        Ok(())
+    };
+    let mut added = Ok(());
+    sound_batches(&*files.open(&damaged.path(names::LOG))?, BATCH_BYTES_MAX, |batch| {
+        if added.is_ok() && batch.header().base_offset >= offset {
+            added = add(batch.header().base_offset, batch.bytes());
+        }
+    })?;
+    if let Err(error) = added.and_then(|()| copy.as_ref().map_or(Ok(()), |it| it.0.fdatasync())) {
+        // The log still has all of it, and half copies would fill the disk.
+        let _ = files.remove_dir(&folder);
+        return Err(error);
+    }
+    let later: Vec<_> = later.iter().filter(|segment| segment.size() > 0).collect();
+    if copy.is_none() && later.is_empty() {
+        return Ok(None);
+    }
+    files.create_dir(&folder)?;
+    files.fsync_dir(&dir)?;
+    if place.data_keys.in_use() {
+        let keys = files.read(&dir.join(names::ENCRYPTION_KEYS))?;
+        write_new(files, &folder.join(names::ENCRYPTION_KEYS), &keys, Durability::All)?;
+    }
+    for segment in later {
+        segment.close_file();
+        let name = names::file(segment.base_offset(), names::LOG);
+        files.rename(&dir.join(&name), &folder.join(&name))?;
+    }
+    files.fsync_dir(&folder)?;
+    Ok(Some(folder))
+}

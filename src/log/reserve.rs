@@ -1,0 +1,75 @@
+//! Room that is reserved for growing segments (`preallocate`). When the disk is full, any log gets it back for all.
+//!
+//! Room behind the end of a file is given back by truncating the file to its length. If a write came in between, that
+//! would cut off its records. So the writer of a segment holds a lock during each write, and drops its [`Reserve`]
+//! before another life of the log may write to the file.
+
+use std::io;
+use std::path::{Path, PathBuf};
+use std::sync::{Arc, Weak};
+
+use parking_lot::{Mutex, MutexGuard};
+
+use crate::segment::Segment;
+
+/// The segment with reserved room; none once it was given back. Its file may be closed meanwhile: a node may have more
+/// segments than descriptors.
+type Reserved = Option<Arc<Segment>>;
+
+/// The reserved room of one segment, in the hands of its writer.
+#[derive(Debug)]
+pub(super) struct Reserve(Arc<Mutex<Reserved>>);
+
+impl Reserve {
+    /// Keeps the room from being given back while the guard lives.
+    pub(super) fn lock(&self) -> MutexGuard<'_, Reserved> {
+        self.0.lock()
+    }
+}
+
+impl Drop for Reserve {
+    /// From now on the file may have another writer.
+    fn drop(&mut self) {
+        *self.0.lock() = None;
+    }
+}
+
+/// The reserved room of all segments of a node.
+#[derive(Debug, Default)]
+pub(super) struct Reserves(Mutex<Vec<(PathBuf, Weak<Mutex<Reserved>>)>>);
+
+impl Reserves {
+    /// Adds a segment in the log directory `log_dir`; none if nothing could be reserved.
+    pub(super) fn add(&self, log_dir: &Path, segment: Reserved) -> Reserve {
+        let is_reserved = segment.is_some();
+        let reserve = Reserve(Arc::new(Mutex::new(segment)));
+        if is_reserved {
+            let mut all = self.0.lock();
+            all.retain(|(_, reserve)| reserve.strong_count() > 0);
+            all.push((log_dir.to_owned(), Arc::downgrade(&reserve.0)));
+        }
+        reserve
+    }
+
+    /// Gives all room back that is reserved in `log_dir`. False if there was none.
+    pub(super) fn release(&self, log_dir: &Path) -> bool {
+        let in_dir = |(dir, _): &mut (PathBuf, Weak<Mutex<Reserved>>)| dir == log_dir;
+        let reserves: Vec<_> = self.0.lock().extract_if(.., in_dir).collect();
+        let mut is_released = false;
+        for reserve in reserves.iter().filter_map(|(_, reserve)| reserve.upgrade()) {
+            let mut reserved = reserve.lock();
+            if let Some(segment) = reserved.take() {
+                match cut_at_end(&segment) {
+                    Ok(()) => is_released = true,
+                    Err(error) => tracing::warn!(%error, "reserved room cannot be given back"),
+                }
+            }
+        }
+        is_released
+    }
+}
+
+fn cut_at_end(segment: &Arc<Segment>) -> io::Result<()> {
+    let file = segment.file()?;
+    file.truncate(file.len()?)
+}

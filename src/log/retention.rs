@@ -1,0 +1,250 @@
+//! Deletes from the front of a log: by time, by size, by request.
+//!
+//! Only whole segments are deleted, and only committed ones. Their files are renamed at once, and removed after
+//! `file.delete.delay.ms`, because readers may still use them.
+//!
+//! There are three reasons, in this order: the segment is below the log start offset (by request, whatever the policy),
+//! the log is above `retention.bytes`, the newest timestamp of the segment is older than `retention.ms`. A round ends
+//! at the first segment that stays, so that the log has no holes. If the active segment is due as well, it is rolled
+//! first.
+//!
+//! While a log is copied to remote storage, the limits are `local.retention.…`, and they move the local start alone. A
+//! segment stays until a copy has it, however old it is. So the active one is only rolled, and deleted later.
+//!
+//! Kafka keeps uncommitted segments too (`deletionUpperBoundOffset`). The producers' snapshot at the beginning of a
+//! segment is deleted with it.
+
+use std::path::PathBuf;
+use std::sync::Arc;
+
+use crate::Log;
+use crate::files::remove_if_there;
+use crate::segment::Segment;
+use crate::settings::TierSettings;
+use crate::writer::Deletion;
+use vltava_protocol::error::{ApiError, Error, ErrorCode};
+use vltava_protocol::types::{Millis, Offset};
+
+/// The result of a round of retention.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub struct Retained {
+    /// The number of removed segments.
+    pub segments: usize,
+    /// Their bytes.
+    pub bytes: u64,
+    /// The number of files of earlier rounds that were removed from the disk.
+    pub files_removed: usize,
+}
+
+impl Log {
+    /// Moves the log start offset to `offset`, by request of a client (DeleteRecords) or a leader, and returns it. The
+    /// next round of retention frees the room. Error: `OFFSET_OUT_OF_RANGE` above the high watermark.
+    pub fn delete_records(&mut self, offset: Offset) -> Result<Offset, Error> {
+        self.check_usable()?;
+        if offset > self.view.high_watermark() {
+            let text = format!(
+                "Cannot increment the log start offset to {offset} of partition {} since it is larger than the high \
+                 watermark {}",
+                self.topic_partition,
+                self.view.high_watermark()
+            );
+            return Err(ApiError::new(ErrorCode::OffsetOutOfRange, text).into());
+        }
+        self.advance_start(offset)?;
+        Ok(self.log_start_offset())
+    }
+
+    /// Moves the log start offset forwards, and adapts everything that depends on it. The next round deletes the
+    /// segments below. After a crash before the next checkpoint the log starts at the old offset again.
+    pub(super) fn advance_start(&mut self, offset: Offset) -> Result<(), Error> {
+        if offset <= self.log_start_offset() {
+            return Ok(());
+        }
+        assert!(
+            offset <= self.log_end_offset(),
+            "{}: would start at {offset}, behind its end",
+            self.topic_partition
+        );
+        self.view.set_log_start_offset(offset);
+        let fewer = self.change_epochs(|epochs| epochs.truncate_from_start(offset));
+        // A transaction whose marker was deleted does not hold the last stable offset back.
+        self.producers.high_watermark_moved(offset);
+        self.publish_unstable();
+        if !fewer {
+            return Ok(());
+        }
+        match self.store_epochs() {
+            // The file then has too many epochs, which does no harm. Deleting must work on a full disk.
+            Err(error) if error.is_disk_full() => {
+                self.epochs_stored = false;
+                Ok(())
+            }
+            stored => stored,
+        }
+    }
+
+    /// Removes segments below the log start offset, and with `cleanup.policy=delete` those beyond its time or size.
+    /// Removes files that have waited long enough from the disk.
+    pub fn retention(&mut self, now: Millis) -> Result<Retained, Error> {
+        self.check_usable()?;
+        let files_removed = self.remove_due(now)?;
+        Ok(Retained { files_removed, ..self.retain(now)? })
+    }
+
+    /// Removes segments, but no files: see [`Log::take_due`].
+    pub fn retain(&mut self, now: Millis) -> Result<Retained, Error> {
+        self.check_usable()?;
+        let mut done = Retained::default();
+        // A compacted segment could come back after the old ones were deleted. The next round is soon.
+        if self.replacing {
+            return Ok(done);
+        }
+        let start = self.log_start_offset();
+        self.delete_front(now, &mut done, |_, next| {
+            Ok(next.is_some_and(|next| next.base_offset() <= start))
+        })?;
+        let (bytes, ms) = match self.copying() {
+            Some(tier) => (tier.local_retention_bytes, tier.local_retention_ms),
+            None if self.settings.delete => {
+                (self.settings.retention_bytes, self.settings.retention_ms)
+            }
+            None => return Ok(done),
+        };
+        self.delete_by_size(bytes, now, &mut done)?;
+        self.delete_by_time(ms, now, &mut done)?;
+        Ok(done)
+    }
+
+    /// The settings of a log whose segments are being copied.
+    fn copying(&self) -> Option<TierSettings> {
+        self.settings.tier.filter(|tier| tier.is_copying)
+    }
+
+    fn delete_by_size(
+        &mut self,
+        limit: i64,
+        now: Millis,
+        done: &mut Retained,
+    ) -> Result<(), Error> {
+        let Ok(limit) = u64::try_from(limit) else { return Ok(()) };
+        // A segment is only removed if the rest still has `retention.bytes`.
+        let settings = self.settings.clone();
+        let size: u64 = self.view.segments().iter().map(|one| settings.counted_size(one)).sum();
+        let Some(mut excess) = size.checked_sub(limit) else { return Ok(()) };
+        self.delete_front(now, done, |segment, _| {
+            let fits = excess.checked_sub(settings.counted_size(segment));
+            excess = fits.unwrap_or(excess);
+            Ok(fits.is_some())
+        })
+    }
+
+    fn delete_by_time(
+        &mut self,
+        limit: Millis,
+        now: Millis,
+        done: &mut Retained,
+    ) -> Result<(), Error> {
+        if limit < 0 {
+            return Ok(());
+        }
+        let is_copying = self.copying().is_some();
+        self.delete_front(now, done, |segment, _| {
+            // One record from the future must not keep a log on the disk. Its copy keeps it for its whole time.
+            let newest = match is_copying {
+                true => segment.past_or_modified(now)?,
+                false => segment.newest_or_modified()?,
+            };
+            Ok(now.saturating_sub(newest) > limit)
+        })
+    }
+
+    /// Removes committed segments from the front for which `goes` is true. It gets the segment and the next one.
+    fn delete_front(
+        &mut self,
+        now: Millis,
+        done: &mut Retained,
+        mut goes: impl FnMut(&Arc<Segment>, Option<&Arc<Segment>>) -> Result<bool, Error>,
+    ) -> Result<(), Error> {
+        let mut segments = self.view.segments().to_vec();
+        let committed = self.view.high_watermark();
+        let mut count = 0;
+        for (at, segment) in segments.iter().enumerate() {
+            let next = segments.get(at + 1);
+            let end = next.map_or(self.log_end_offset(), |next| next.base_offset());
+            let last_and_empty = next.is_none() && segment.size() == 0;
+            if committed < end || last_and_empty || !goes(segment, next)? {
+                break;
+            }
+            count += 1;
+        }
+        let (is_copying, is_active_due) =
+            (self.copying().is_some(), count > 0 && count == segments.len());
+        if is_copying {
+            let start = self.log_start_offset();
+            let ends = segments.iter().skip(1).take(count).map(|next| next.base_offset());
+            count = ends.take_while(|end| *end <= start || self.is_copied_up_to(*end)).count();
+        }
+        // While older segments wait for their copies, more closed ones would only be more small objects.
+        if is_active_due && count + 1 >= segments.len() {
+            match self.roll(None, now) {
+                Ok(()) => segments = self.view.segments().to_vec(),
+                // A new segment cannot be created on a full disk, but deleting makes room: all but the last are
+                // removed.
+                Err(error) if segments.len() > 1 && error.is_disk_full() => {
+                    count = segments.len() - 1
+                }
+                Err(error) => return Err(error),
+            }
+        }
+        if count == 0 {
+            return Ok(());
+        }
+        let kept = segments.split_off(count);
+        let start = kept.first().map_or(self.log_end_offset(), |first| first.base_offset());
+        assert!(
+            start <= committed,
+            "{}: would delete up to {start}, committed is {committed}",
+            self.topic_partition
+        );
+        // Before the segments are removed: a reader at an old offset gets an error instead of a missing file.
+        if !is_copying {
+            self.advance_start(start)?;
+        }
+        self.view.set_segments(kept);
+        done.segments += segments.len();
+        done.bytes += segments.iter().map(|segment| segment.size()).sum::<u64>();
+        tracing::info!(partition = %self.topic_partition, segments = segments.len(), start, "deleted segments");
+        self.assert_sound();
+        self.give_up(&segments, now)
+    }
+
+    /// Removes the files that have waited for `file.delete.delay.ms` from the disk.
+    pub fn remove_due(&mut self, now: Millis) -> Result<usize, Error> {
+        let paths = self.take_due(now);
+        for path in &paths {
+            remove_if_there(&*self.place.files, path)?;
+        }
+        Ok(paths.len())
+    }
+
+    /// The files that have waited for `file.delete.delay.ms`. The caller removes them on a thread that may wait for the
+    /// disk. If it does not, they are removed when the log is opened.
+    pub fn take_due(&mut self, now: Millis) -> Vec<PathBuf> {
+        let (due, waiting): (Vec<Deletion>, _) = std::mem::take(&mut self.deletions)
+            .into_iter()
+            .partition(|deletion| deletion.due <= now);
+        self.deletions = waiting;
+        due.into_iter().flat_map(|deletion| deletion.paths).collect()
+    }
+
+    /// The time when the next files can be removed from the disk.
+    pub fn next_removal(&self) -> Option<Millis> {
+        self.deletions.iter().map(|deletion| deletion.due).min()
+    }
+
+    /// Removes producers that have not written for `producer.id.expiration.ms`.
+    pub fn expire_producers(&mut self, now: Millis) {
+        self.producers.expire(now, self.settings.producer_id_expiration_ms);
+        self.view.set_producers(self.producers.len());
+    }
+}

@@ -1,0 +1,119 @@
+//! Writes files again after a failed sync. The kernel may have marked their data as written although the disk never got
+//! it; only a new write makes the next sync cover them.
+
+use std::io;
+use std::path::Path;
+use std::sync::Arc;
+
+use crate::files::File;
+use crate::scan::{Bad, Scanner};
+use crate::segment::Segment;
+use crate::{Log, names};
+use vltava_protocol::error::Error;
+
+/// Bytes that are written at once.
+const CHUNK: usize = 1 << 20;
+
+impl Log {
+    /// Whether a sync has failed and the unsynced files were not written again since. No sync counts until then.
+    pub fn needs_rewriting(&self) -> bool {
+        self.place.sync_failures.count() != self.rewritten_failures
+    }
+
+    /// Writes the unsynced files again, if a sync has failed. Waits for the disk. If there is no room, the caller
+    /// repeats this later; after any other error, and if the page cache has lost records, the log is unusable.
+    pub fn rewrite_unsynced(&mut self) -> Result<(), Error> {
+        self.check_usable()?;
+        if !self.needs_rewriting() {
+            return Ok(());
+        }
+        // A sync that fails from now on asks for another rewriting.
+        let failures = self.place.sync_failures.count();
+        match self.rewrite_records().and_then(|()| self.rewrite_small_files()) {
+            Ok(()) => {
+                self.rewritten_failures = failures;
+                Ok(())
+            }
+            Err(error) => {
+                if !error.is_shortage() {
+                    self.fail();
+                }
+                Err(error)
+            }
+        }
+    }
+
+    fn rewrite_records(&self) -> Result<(), Error> {
+        let synced = self.recovery_point();
+        let segments = self.view.segments();
+        let first = segments.partition_point(|segment| segment.base_offset() <= synced);
+        for segment in segments.iter().skip(first.saturating_sub(1)) {
+            if let Some(found) = segment.locate(synced, segment.size())? {
+                rewrite(segment, found.position)?;
+            }
+        }
+        Ok(())
+    }
+
+    /// Indexes, snapshots and leader epochs. If the page cache has lost a part of one, that is noticed when the file is
+    /// read, and it is rebuilt from the records.
+    fn rewrite_small_files(&mut self) -> Result<(), Error> {
+        self.store_epochs()?;
+        if self.place.data_keys.in_use() {
+            self.place.store_keys()?;
+            self.unsynced.names_changed();
+        }
+        let dir = self.dir();
+        let snapshots = self.unsynced.snapshots.keys();
+        let snapshots = snapshots.map(|offset| names::file(*offset, names::SNAPSHOT));
+        let sealed = self.unsynced.indexes.keys().copied();
+        let suffixes = [names::INDEX, names::TIME_INDEX, names::TXN_INDEX];
+        let indexes = sealed.chain([self.active.segment.base_offset()]);
+        let indexes = indexes.flat_map(|base| suffixes.map(|suffix| names::file(base, suffix)));
+        snapshots.chain(indexes).try_for_each(|name| self.rewrite_file(&dir.join(name)))
+    }
+
+    fn rewrite_file(&self, path: &Path) -> Result<(), Error> {
+        let bytes = match self.place.files.read(path) {
+            Err(error) if error.kind() == io::ErrorKind::NotFound => return Ok(()),
+            bytes => bytes.map_err(Error::io(path.display()))?,
+        };
+        let written = self.place.files.open(path).and_then(|file| file.write_at(&bytes, 0));
+        written.map_err(Error::io(path.display()))
+    }
+}
+
+/// Writes the records of a segment again from the batch at `position` on, in their place. Each batch is checked before:
+/// the page cache may have dropped it. Error: `Corrupt` for a damaged batch, which is left as it is.
+pub(super) fn rewrite(segment: &Arc<Segment>, position: u64) -> Result<(), Error> {
+    let file = segment.file()?;
+    let mut scanner = Scanner::batches(&*file, position, segment.size(), segment.base_offset());
+    let mut chunk = Vec::with_capacity(CHUNK);
+    let mut from = position;
+    loop {
+        let at = scanner.position();
+        let more = next_batch(&mut scanner, &mut chunk).map_err(|bad| segment.corrupt(at, &bad))?;
+        if !more || chunk.len() >= CHUNK {
+            write(segment, &*file, &chunk, from)?;
+            from += chunk.len() as u64;
+            chunk.clear();
+        }
+        if !more {
+            return Ok(());
+        }
+    }
+}
+
+/// Appends the next batch to `chunk`; false at the end.
+fn next_batch(scanner: &mut Scanner<'_>, chunk: &mut Vec<u8>) -> Result<bool, Bad> {
+    let Some(found) = scanner.next_header()? else { return Ok(false) };
+    let batch = scanner.batch(&found)?;
+    batch.check_crc()?;
+    chunk.extend_from_slice(batch.bytes());
+    Ok(true)
+}
+
+fn write(segment: &Segment, file: &dyn File, bytes: &[u8], position: u64) -> Result<(), Error> {
+    let written = if bytes.is_empty() { Ok(()) } else { file.write_at(bytes, position) };
+    written.map_err(Error::io(segment.path(names::LOG).display()))
+}

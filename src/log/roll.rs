@@ -1,0 +1,131 @@
+//! Rolling: closes the active segment and begins the next one. Kafka's `LogSegment.shouldRoll` and
+//! `UnifiedLog.roll`.
+
+use std::sync::Arc;
+
+use crate::append::Size;
+use crate::files::remove_if_there;
+use crate::segment::Segment;
+use crate::{Log, names};
+use vltava_protocol::error::Error;
+use vltava_protocol::types::{Millis, Offset};
+
+/// The most bytes of references in a segment: each may cost a request when the segment is copied, and all are read
+/// when its real size is first wanted.
+const REFERENCES_BYTES_MAX: u64 = 8 << 20;
+
+impl Log {
+    /// Whether an append of this size needs a new segment. The reasons: `segment.bytes`, the range of relative offsets
+    /// (32 bits in both indexes), the topic's encryption, `segment.index.bytes`, and `segment.ms`. An empty segment
+    /// is only replaced if it cannot hold the offset.
+    pub(super) fn should_roll(&self, size: &Size, first_offset: Offset, now: Millis) -> bool {
+        let active = &self.active;
+        let buffered = self.buffer.bytes.saturating_add_signed(self.buffer.elsewhere);
+        let filled = self.settings.counted_size(&active.segment) + buffered;
+        let last_relative = first_offset + size.offsets - 1 - active.segment.base_offset();
+        if filled + size.bytes > u64::from(self.settings.segment_bytes)
+            || last_relative > Offset::from(i32::MAX)
+        {
+            return filled > 0 || last_relative > Offset::from(i32::MAX);
+        }
+        if self.settings.diskless
+            && active.segment.size() + self.buffer.bytes > REFERENCES_BYTES_MAX
+        {
+            return true;
+        }
+        if filled > 0 && self.is_encrypted_otherwise() {
+            return true;
+        }
+        // There must be room for one more entry of the larger kind.
+        let index_bytes = self.buffer.index_bytes + 12;
+        if index_bytes > self.settings.segment_index_bytes as usize {
+            return true;
+        }
+        // As in Kafka, the age is the time between the first batch's timestamp and this one's: a producer whose clock
+        // is ahead closes a segment early. Without timestamps the segment's own age counts.
+        let waited = match active.first_timestamp {
+            Some(first) if first >= 0 => size.max_timestamp.saturating_sub(first),
+            _ => now.saturating_sub(active.created),
+        };
+        filled > 0 && waited > self.settings.max_segment_ms().saturating_sub(active.jitter_ms)
+    }
+
+    /// Closes the active segment and begins another at the log's end, or at `base_offset` if that is higher. Does
+    /// nothing if the active segment is empty and begins there already.
+    pub fn roll(&mut self, base_offset: Option<Offset>, now: Millis) -> Result<(), Error> {
+        let base = base_offset.unwrap_or(0).max(self.log_end_offset());
+        self.begin_next_segment(base, now)?;
+        self.assert_sound();
+        Ok(())
+    }
+
+    /// [`Log::roll`] without its check of the log: during an append there are epochs of batches that are not written
+    /// yet.
+    pub(super) fn begin_next_segment(&mut self, base: Offset, now: Millis) -> Result<(), Error> {
+        let old = self.active.segment.clone();
+        if old.size() == 0 && old.base_offset() == base {
+            return Ok(());
+        }
+        let segment = match self.close_and_create(base) {
+            Err(error) if error.is_disk_full() && self.place.release_reserves() => {
+                self.close_and_create(base)?
+            }
+            created => created?,
+        };
+        let mut segments = self.view.segments().to_vec();
+        // The first segment of a tiered log stays: the offsets before it count as copied.
+        if old.size() == 0 && (segments.len() > 1 || !self.view.is_tiered()) {
+            segments.pop();
+            // Only now, because appends need a segment at any time.
+            if let Err(error) = self.give_up(std::slice::from_ref(&old), now) {
+                self.fail();
+                return Err(error);
+            }
+        }
+        segments.push(segment.clone());
+        self.begin_active(segment, now);
+        self.view.set_segments(segments);
+        self.publish_end(self.log_end_offset());
+        Ok(())
+    }
+
+    fn close_and_create(&mut self, base: Offset) -> Result<Arc<Segment>, Error> {
+        // A closed segment has no reserved room, its index files are complete, and it is never written to again.
+        self.seal()?;
+        self.create_segment(base)
+    }
+
+    /// Creates the segment at `base`, and the producers' snapshot for its beginning, which recovery starts from. If
+    /// that fails, the files that exist already are removed: they would lie in the middle of later records. If they
+    /// cannot be removed, the log fails.
+    fn create_segment(&mut self, base: Offset) -> Result<Arc<Segment>, Error> {
+        let created = Segment::create(&self.place, base)
+            .and_then(|segment| self.take_snapshot(base).map(|()| segment));
+        if created.is_err() {
+            let (dir, files) = (self.dir(), &self.place.files);
+            // An older snapshot at this offset, from the last stop, is still valid and stays.
+            let snapshot = (!self.snapshots.contains(&base)).then_some(names::SNAPSHOT);
+            let left = [Some(names::LOG), snapshot];
+            let mut left = left.into_iter().flatten().map(|suffix| names::file(base, suffix));
+            if left.any(|name| remove_if_there(&**files, &dir.join(name)).is_err()) {
+                self.fail();
+            }
+        }
+        created
+    }
+
+    /// How much earlier than `segment.ms` the active segment is closed: up to `segment.jitter.ms`, constant for one
+    /// segment and different between logs.
+    pub(super) fn jitter(&self) -> Millis {
+        let most = self.settings.segment_jitter_ms.min(self.settings.segment_ms);
+        if most <= 0 {
+            return 0;
+        }
+        let name = self.topic_partition.to_string();
+        let seed = self.active.segment.base_offset() as u64;
+        let hash = name.bytes().fold(seed ^ 0xcbf2_9ce4_8422_2325, |hash, byte| {
+            (hash ^ u64::from(byte)).wrapping_mul(0x0100_0000_01b3)
+        });
+        (hash >> 1) as Millis % most
+    }
+}

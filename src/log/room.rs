@@ -1,0 +1,235 @@
+//! The room in one log directory: whether its disk is full, and a reserve that lets an operator get out of that.
+//!
+//! To delete a topic or records, the node must write: metadata, checkpoints, a new segment. So it holds some room in
+//! the file `.reserve`, and gives it up when a write finds none. From then on the directory is full: files with records
+//! of partitions do not grow, or they would use that room up at once. It stops being full when the reserve fits again.
+//!
+//! The file has no content. Kafka ignores it, and it may be deleted.
+
+use std::io;
+use std::path::{Path, PathBuf};
+use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
+
+use parking_lot::Mutex;
+
+use crate::files::{File, Files};
+use crate::names;
+use vltava_protocol::error::is_disk_full;
+use vltava_protocol::types::{METADATA_TOPIC, REMOTE_LOG_TOPIC};
+
+/// The name of the file that holds the reserve.
+const RESERVE: &str = ".reserve";
+/// The largest reserve in bytes. An idle metadata log fills it in a day.
+pub const RESERVE_MAX: u64 = 16 << 20;
+/// The reserve is at most the disk's size divided by this.
+const DISK_SHARE: u64 = 32;
+/// How many looks pass without an attempt after the disk has refused room that it shows as free, as under a quota.
+const SKIPS: u32 = 15;
+
+/// See the module. Without [`Room::keep_reserve`] the directory never counts as full.
+#[derive(Debug)]
+pub struct Room {
+    dir: PathBuf,
+    files: Arc<dyn Files>,
+    is_full: AtomicBool,
+    reserve: Mutex<Reserve>,
+}
+
+#[derive(Debug, Default)]
+struct Reserve {
+    /// Its size; 0 if there is none.
+    bytes: u64,
+    /// It stays open, so that the room can be given up while descriptors are short too.
+    file: Option<Arc<dyn File>>,
+    /// The size of the largest write that has failed since the directory last had room.
+    refused: u64,
+    /// The looks that are left before the next attempt to take it.
+    skips: u32,
+}
+
+impl Reserve {
+    /// The room that must be free before the reserve is taken. The rest is for partitions: with too little, the
+    /// directory would be full and not full in turns.
+    fn needed(&self) -> u64 {
+        self.bytes + self.refused.min(RESERVE_MAX).max(self.bytes / 4)
+    }
+}
+
+/// Whether a file has records of a partition: a segment, or one that is being made. The cluster's metadata does not
+/// count, and neither does the remote log metadata: a tiered log frees no room until its copies are written there.
+pub(super) fn holds_records(path: &Path) -> bool {
+    let name_of = |path| Path::file_name(path).and_then(|name| name.to_str());
+    let is_metadata = |dir: &str| {
+        dir.strip_suffix("-0") == Some(METADATA_TOPIC)
+            || dir.rsplit_once('-').is_some_and(|(topic, _)| topic == REMOTE_LOG_TOPIC)
+    };
+    name_of(path).is_some_and(|name| name.contains(names::LOG))
+        && !path.parent().and_then(name_of).is_some_and(is_metadata)
+}
+
+impl Room {
+    pub(super) fn new(dir: PathBuf, files: Arc<dyn Files>) -> Self {
+        Self { dir, files, is_full: AtomicBool::new(false), reserve: Mutex::default() }
+    }
+
+    /// Takes the reserve, if the size of the disk is known. The directory is full if it does not fit.
+    pub fn keep_reserve(&self) {
+        let Some(volume) = self.files.volume(&self.dir) else { return };
+        let mut reserve = self.reserve.lock();
+        reserve.bytes = (volume.total / DISK_SHARE).min(RESERVE_MAX);
+        match self.take(&mut reserve, false) {
+            Ok(()) => {}
+            Err(error) if is_disk_full(&error) => self.give_up(&reserve),
+            Err(error) => {
+                tracing::warn!(path = %self.dir.display(), %error, "no room is reserved for a full disk");
+                reserve.bytes = 0;
+            }
+        }
+    }
+
+    /// A write of so many bytes has found no room; 0 if their number is unknown.
+    pub(super) fn ran_out(&self, bytes: u64) {
+        let mut reserve = self.reserve.lock();
+        reserve.refused = reserve.refused.max(bytes);
+        self.give_up(&reserve);
+    }
+
+    /// The latest result of [`Room::is_full`]. Never waits for the disk.
+    pub fn was_full(&self) -> bool {
+        self.is_full.load(Ordering::Acquire)
+    }
+
+    /// Whether a write has found no room, and the reserve does not fit yet. Takes the reserve when it does. One atomic
+    /// load while there is room.
+    pub fn is_full(&self) -> bool {
+        if !self.is_full.load(Ordering::Acquire) {
+            return false;
+        }
+        let mut reserve = self.reserve.lock();
+        if !self.is_full.load(Ordering::Acquire) {
+            return false;
+        }
+        if self.free().is_some_and(|free| free < reserve.needed()) {
+            return true;
+        }
+        if reserve.skips > 0 {
+            reserve.skips -= 1;
+            return true;
+        }
+        if self.take(&mut reserve, true).is_err_and(|error| is_disk_full(&error)) {
+            reserve.skips = SKIPS;
+            return true;
+        }
+        tracing::info!(path = %self.dir.display(), "log directory has room again");
+        reserve.refused = 0;
+        self.is_full.store(false, Ordering::Release);
+        false
+    }
+
+    /// As [`Room::is_full`], but also notices a disk that others have filled while this node wrote nothing.
+    pub fn look_whether_full(&self) -> bool {
+        if self.free() == Some(0) {
+            self.ran_out(0);
+        }
+        self.is_full()
+    }
+
+    fn free(&self) -> Option<u64> {
+        self.files.volume(&self.dir).map(|volume| volume.free)
+    }
+
+    fn give_up(&self, reserve: &Reserve) {
+        if reserve.bytes == 0 || self.is_full.swap(true, Ordering::AcqRel) {
+            return;
+        }
+        tracing::error!(path = %self.dir.display(),
+            "log directory is full: it takes no records until topics or records are deleted, or the disk has room");
+        if let Some(Err(error)) = reserve.file.as_ref().map(|file| file.truncate(0)) {
+            tracing::warn!(path = %self.dir.display(), %error, "the reserved room cannot be given up");
+        }
+    }
+
+    /// Takes the reserve. `tries_more`: makes sure first that the disk gives the room that it shows as free.
+    fn take(&self, reserve: &mut Reserve, tries_more: bool) -> io::Result<()> {
+        let file = match &reserve.file {
+            Some(file) => file.clone(),
+            None => reserve.file.insert(self.files.create(&self.dir.join(RESERVE))?).clone(),
+        };
+        if tries_more {
+            let tried = file.allocate(0, reserve.needed());
+            file.truncate(0).and(tried)?;
+        } else {
+            // An earlier process has left its reserve.
+            file.truncate(0)?;
+            if self.free().is_some_and(|free| free < reserve.needed()) {
+                return Err(io::ErrorKind::StorageFull.into());
+            }
+        }
+        // Some file systems keep the part that they had room for.
+        file.allocate(0, reserve.bytes).inspect_err(|_| drop(file.truncate(0)))
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::cache::Limits;
+    use crate::files::memory::MemoryFiles;
+    use crate::manager::LogManager;
+
+    const CAPACITY: u64 = 32_000;
+
+    fn start(memory: &MemoryFiles) -> LogManager {
+        let dirs = [PathBuf::from("/data")];
+        let logs = LogManager::open(Arc::new(memory.clone()), &dirs, Limits::default()).unwrap();
+        logs.dirs()[0].room().keep_reserve();
+        logs
+    }
+
+    #[test]
+    fn the_reserve_of_a_full_disk_is_for_all_but_records() {
+        let memory = MemoryFiles::new();
+        memory.set_capacity(Some(CAPACITY));
+        let logs = start(&memory);
+        let [records, metadata] = ["/data/t-0", "/data/__cluster_metadata-0"].map(|dir| {
+            logs.files().create_dir(Path::new(dir)).unwrap();
+            logs.files().create(&Path::new(dir).join("0.log")).unwrap()
+        });
+        let room = logs.dirs()[0].room();
+        records.write_at(&[0; 31_000], 0).unwrap();
+        assert!(!room.is_full());
+        for _ in 0..3 {
+            assert!(records.write_at(&[0; 10], 31_000).is_err_and(|error| is_disk_full(&error)));
+            assert!(room.is_full());
+        }
+        metadata.write_at(&[0; 500], 0).unwrap();
+        // As after a sync that has failed.
+        records.write_at(&[0; 10], 0).unwrap();
+        assert!(start(&memory).dirs()[0].room().is_full(), "also after a restart");
+        records.truncate(30_000).unwrap();
+        records.write_at(&[0; 10], 30_000).unwrap();
+        assert_eq!((room.is_full(), memory.used()), (false, 31_510));
+    }
+
+    #[test]
+    fn the_remote_log_metadata_may_use_the_reserve_unless_it_moves() {
+        let holds = |dir: &str| holds_records(&Path::new("/data").join(dir).join("0.log"));
+        assert!(!holds("__remote_log_metadata-17"));
+        assert!(holds("__remote_log_metadata-17.0123-future"));
+        assert!(holds("__remote_log_metadata-old-0"));
+    }
+
+    #[test]
+    fn a_disk_that_others_fill_is_noticed() {
+        let memory = MemoryFiles::new();
+        memory.set_capacity(Some(CAPACITY));
+        let logs = start(&memory);
+        let room = logs.dirs()[0].room();
+        assert!(!room.look_whether_full());
+        memory.set_capacity(Some(memory.used()));
+        assert!(room.look_whether_full());
+        memory.set_capacity(None);
+        assert!(!room.look_whether_full());
+    }
+}

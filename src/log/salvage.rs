@@ -1,0 +1,69 @@
+//! Finds the sound batches of a damaged file, wherever they begin. Only a part of the file is in memory at a time.
+
+use std::io;
+
+use crate::files::{File, read_exact_at};
+use vltava_protocol::wire::records::{Batch, BatchHeader};
+
+/// Bytes that are read at once, unless a batch is larger.
+const WINDOW: usize = 1 << 20;
+
+/// Calls `see` with each batch of `file` that has a right checksum and at most `batch_max` bytes.
+pub fn sound_batches(
+    file: &dyn File,
+    batch_max: usize,
+    mut see: impl FnMut(&Batch<'_>),
+) -> io::Result<()> {
+    let end = file.len()?;
+    let (mut window, mut begin, mut at) = (Vec::new(), 0, 0);
+    while end - at >= BatchHeader::SIZE as u64 {
+        let left = usize::try_from(end - at).unwrap_or(usize::MAX);
+        let rest = window.get(usize::try_from(at - begin).unwrap_or(usize::MAX)..);
+        let rest: &[u8] = rest.unwrap_or_default();
+        let size = BatchHeader::parse(rest).ok().flatten().map(|header| header.size_in_bytes());
+        let size = size.filter(|size| *size <= left.min(batch_max));
+        let needed = size.unwrap_or(BatchHeader::SIZE);
+        if rest.len() < needed {
+            window.resize(needed.max(WINDOW).min(left), 0);
+            read_exact_at(file, &mut window, at)?;
+            begin = at;
+            continue;
+        }
+        match size.and_then(|_| Batch::parse(rest).ok().flatten()) {
+            Some(batch) if batch.check_crc().is_ok() => {
+                see(&batch);
+                at += needed as u64;
+            }
+            _ => at += 1,
+        }
+    }
+    Ok(())
+}
+
+#[cfg(test)]
+mod tests {
+    use std::path::Path;
+
+    use super::*;
+    use crate::files::Files;
+    use crate::files::memory::MemoryFiles;
+    use vltava_protocol::wire::records::BatchBuilder;
+
+    #[test]
+    fn batches_are_found_behind_damage_and_across_windows() {
+        let mut bytes = Vec::new();
+        for (offset, size) in (0..).zip([WINDOW - 100, 100, 100, WINDOW + 1, 100, 100]) {
+            let mut batch = BatchBuilder::new().base_offset(offset);
+            batch.append(0, None, Some(&vec![0; size]));
+            let batch = batch.build();
+            bytes.extend_from_slice(&batch[..batch.len() - usize::from(offset % 3 == 2) * 30]);
+        }
+        let files = MemoryFiles::new();
+        files.create_dir(Path::new("/d")).unwrap();
+        let file = files.create(Path::new("/d/0.log")).unwrap();
+        file.write_at(&bytes, 0).unwrap();
+        let mut found = Vec::new();
+        sound_batches(&*file, usize::MAX, |batch| found.push(batch.header().base_offset)).unwrap();
+        assert_eq!(found, [0, 1, 3, 4]);
+    }
+}

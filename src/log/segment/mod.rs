@@ -1,0 +1,445 @@
+//! A segment: a file of batches with its indexes, shared by the writer and all readers.
+//!
+//! Only the writer changes it (`writing`). A segment opens its file when it is needed, and may close it at any time; a
+//! reader that has the handle keeps it.
+//!
+//! It answers these questions: where is the batch with this offset ([`Segment::locate`]), which is the last whole batch
+//! within so many bytes ([`Segment::last_before`]), what is the newest timestamp (`newest`), which transactions were
+//! aborted (`aborted`).
+
+mod aborted;
+mod newest;
+mod referred;
+mod writing;
+
+use std::io;
+use std::path::{Path, PathBuf};
+use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, AtomicI64, AtomicU64, Ordering};
+
+use arc_swap::{ArcSwap, ArcSwapOption};
+use parking_lot::Mutex;
+
+use crate::cache::Cache;
+use crate::data_keys::DataKeys;
+use crate::files::{File, Files, page_cache, remove_if_there};
+use crate::flush::SyncFailures;
+use crate::index::{self, Index, OffsetEntry, TimeEntry};
+use crate::names;
+use crate::old_format;
+use crate::reserve::Reserve;
+use crate::scan::{Bad, Found, Scanner};
+use crate::txn_index::{AbortedTxn, TxnIndex};
+use crate::verify::Verified;
+use vltava_protocol::error::Error;
+use vltava_protocol::types::{Millis, Offset};
+use vltava_protocol::wire::records::NO_TIMESTAMP;
+
+/// The directory of a log, shared by all its segments. The path changes when the directory is renamed.
+#[derive(Debug)]
+pub struct Place {
+    /// The file system.
+    pub files: Arc<dyn Files>,
+    /// The limits for open files and loaded indexes.
+    pub cache: Arc<Cache>,
+    /// The syncs that have failed since the log was opened.
+    pub(crate) sync_failures: SyncFailures,
+    /// The keys of encrypted segments.
+    pub(crate) data_keys: DataKeys,
+    /// The log directory that the partition's directory is in.
+    log_dir: PathBuf,
+    dir: ArcSwap<PathBuf>,
+}
+
+impl Place {
+    /// The directory `dir` of `files`.
+    pub(crate) fn new(
+        files: Arc<dyn Files>,
+        cache: Arc<Cache>,
+        dir: PathBuf,
+        data_keys: DataKeys,
+    ) -> Arc<Self> {
+        let log_dir = dir.parent().unwrap_or(Path::new("")).to_owned();
+        let (sync_failures, dir) = (SyncFailures::default(), ArcSwap::from_pointee(dir));
+        Arc::new(Self { files, cache, sync_failures, data_keys, log_dir, dir })
+    }
+
+    /// The directory's path.
+    pub fn dir(&self) -> Arc<PathBuf> {
+        self.dir.load_full()
+    }
+
+    /// Registers the room that is reserved for a segment: see [`Reserves`](crate::reserve::Reserves).
+    pub(crate) fn add_reserve(&self, segment: Option<Arc<Segment>>) -> Reserve {
+        self.cache.reserves.add(&self.log_dir, segment)
+    }
+
+    /// Gives all reserved room of the log directory back. False if there was none.
+    pub(crate) fn release_reserves(&self) -> bool {
+        self.cache.reserves.release(&self.log_dir)
+    }
+
+    pub(crate) fn set_dir(&self, dir: PathBuf) {
+        self.dir.store(Arc::new(dir));
+    }
+}
+
+/// The newest timestamp of a segment, and the last offset of its batch.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct Newest {
+    /// The timestamp; −1 if no record has one.
+    pub timestamp: Millis,
+    /// The offset.
+    pub offset: Offset,
+}
+
+#[derive(Debug)]
+struct OpenFile(Arc<dyn File>);
+
+/// One segment of a log.
+#[derive(Debug)]
+pub struct Segment {
+    place: Arc<Place>,
+    base_offset: Offset,
+    deleted: AtomicBool,
+    file: ArcSwapOption<OpenFile>,
+    used: AtomicBool,
+    size: AtomicU64,
+    offsets: Index<OffsetEntry>,
+    times: Index<TimeEntry>,
+    aborted: TxnIndex,
+    /// Held while the aborted transactions are compared with the batches, so that one reader does it for all.
+    comparing: Mutex<()>,
+    /// The first offset of the transactions that that comparison has found open at the end.
+    first_open: AtomicI64,
+    newest: Mutex<Option<Newest>>,
+    verified: Verified,
+    /// The sum of its references; none unless it was wanted.
+    referred: Mutex<Option<Box<referred::Referred>>>,
+    /// Whether records were written since the last sync.
+    unsynced: AtomicBool,
+    /// Held while the files are renamed to `.deleted`.
+    renaming: Mutex<()>,
+}
+
+impl Segment {
+    /// Creates a segment without records.
+    pub fn create(place: &Arc<Place>, base_offset: Offset) -> Result<Arc<Self>, Error> {
+        let segment = Arc::new(Self {
+            offsets: Index::empty(),
+            times: Index::empty(),
+            aborted: TxnIndex::empty(),
+            newest: Mutex::new(Some(Newest { timestamp: NO_TIMESTAMP, offset: base_offset })),
+            ..Self::resting(place, base_offset, 0)
+        });
+        let path = segment.path(names::LOG);
+        let file = place.files.create(&path).map_err(Error::io(path.display()))?;
+        for suffix in [names::INDEX, names::TIME_INDEX, names::TXN_INDEX] {
+            remove_if_there(&*place.files, &segment.path(suffix))?;
+        }
+        segment.keep_open(file);
+        Ok(segment)
+    }
+
+    /// An existing segment whose file has `size` bytes. No file is opened.
+    pub fn existing(place: &Arc<Place>, base_offset: Offset, size: u64) -> Arc<Self> {
+        let verified = Verified::cold(size);
+        Arc::new(Self { verified, ..Self::resting(place, base_offset, size) })
+    }
+
+    /// A segment that the cleaner has written, and checked.
+    pub(crate) fn cleaned(
+        place: &Arc<Place>,
+        base_offset: Offset,
+        size: u64,
+        newest: Newest,
+        aborted: Arc<Vec<AbortedTxn>>,
+    ) -> Arc<Self> {
+        let (newest, aborted) = (Mutex::new(Some(newest)), TxnIndex::of(aborted));
+        Arc::new(Self { newest, aborted, ..Self::resting(place, base_offset, size) })
+    }
+
+    /// A checked segment with nothing in memory.
+    fn resting(place: &Arc<Place>, base_offset: Offset, size: u64) -> Self {
+        Self {
+            place: place.clone(),
+            base_offset,
+            deleted: AtomicBool::new(false),
+            file: ArcSwapOption::empty(),
+            used: AtomicBool::new(false),
+            size: AtomicU64::new(size),
+            offsets: Index::resting(),
+            times: Index::resting(),
+            aborted: TxnIndex::default(),
+            comparing: Mutex::default(),
+            first_open: AtomicI64::new(Offset::MAX),
+            newest: Mutex::new(None),
+            verified: Verified::cold(0),
+            referred: Mutex::default(),
+            unsynced: AtomicBool::new(false),
+            renaming: Mutex::default(),
+        }
+    }
+
+    /// The log's directory.
+    pub(crate) const fn place(&self) -> &Arc<Place> {
+        &self.place
+    }
+
+    /// The offset in its name. No record has a lower one.
+    pub const fn base_offset(&self) -> Offset {
+        self.base_offset
+    }
+
+    /// The length of its published records in bytes.
+    pub fn size(&self) -> u64 {
+        self.size.load(Ordering::Acquire)
+    }
+
+    pub(crate) fn set_size(&self, size: u64) {
+        let is_cut = size < self.size();
+        self.size.store(size, Ordering::Release);
+        if is_cut {
+            *self.referred.lock() = None;
+        }
+    }
+
+    /// Its sound parts.
+    pub(crate) const fn verified(&self) -> &Verified {
+        &self.verified
+    }
+
+    /// The present path of its file with `suffix`.
+    pub fn path(&self, suffix: &str) -> PathBuf {
+        let mut name = names::file(self.base_offset, suffix);
+        if self.deleted.load(Ordering::Acquire) {
+            name.push_str(names::DELETED);
+        }
+        self.place.dir().join(name)
+    }
+
+    /// The file of records. Opens it if necessary.
+    pub fn file(self: &Arc<Self>) -> io::Result<Arc<dyn File>> {
+        if let Some(open) = &*self.file.load() {
+            if !self.used.load(Ordering::Relaxed) {
+                self.used.store(true, Ordering::Relaxed);
+            }
+            return Ok(open.0.clone());
+        }
+        let file = self.open_file()?;
+        self.keep_open(file.clone());
+        Ok(file)
+    }
+
+    /// Opens the file by its present name. The cleaner may give the name to another file, but only after this segment
+    /// was marked as deleted: a file that was opened before the mark is the right one.
+    fn open_file(&self) -> io::Result<Arc<dyn File>> {
+        loop {
+            let deleted = self.deleted.load(Ordering::Acquire);
+            let path = self.path(names::LOG);
+            let opened = self.place.files.open(&path);
+            if self.deleted.load(Ordering::Acquire) != deleted || self.path(names::LOG) != path {
+                continue;
+            }
+            match opened {
+                // In between, the file may have been renamed to `.deleted`, or its directory may have been renamed.
+                Err(error) if error.kind() == io::ErrorKind::NotFound && !deleted => {
+                    let _renaming = self.renaming.lock();
+                    return self.place.files.open(&self.path(names::LOG));
+                }
+                other => return other,
+            }
+        }
+    }
+
+    fn keep_open(self: &Arc<Self>, file: Arc<dyn File>) {
+        self.file.store(Some(Arc::new(OpenFile(file))));
+        self.place.cache.opened(self);
+    }
+
+    /// Closes the file. It is opened again when it is needed.
+    pub(crate) fn close_file(&self) {
+        self.file.store(None);
+    }
+
+    /// Whether the file is open.
+    pub fn is_open(&self) -> bool {
+        self.file.load().is_some()
+    }
+
+    /// Whether there are records that were not synced.
+    pub(crate) fn has_unsynced_records(&self) -> bool {
+        self.unsynced.load(Ordering::Relaxed)
+    }
+
+    /// Whether it was used since the last call.
+    pub(crate) fn take_used(&self) -> bool {
+        self.used.swap(false, Ordering::Relaxed)
+    }
+
+    /// Frees the memory of index entries that are in the files.
+    pub fn rest(&self) {
+        self.offsets.rest();
+        self.times.rest();
+    }
+
+    fn relative(&self, offset: Offset) -> u32 {
+        u32::try_from(offset.saturating_sub(self.base_offset).max(0)).unwrap_or(u32::MAX)
+    }
+
+    fn ask_offsets<R>(
+        self: &Arc<Self>,
+        question: impl FnOnce(&[OffsetEntry]) -> R,
+    ) -> io::Result<R> {
+        let (answer, loaded) =
+            self.offsets.ask(&*self.place.files, || self.path(names::INDEX), question)?;
+        self.place.cache.loaded(self, loaded);
+        Ok(answer)
+    }
+
+    /// Calls `question` with the entries of the time index.
+    pub(crate) fn ask_times<R>(
+        self: &Arc<Self>,
+        question: impl FnOnce(&[TimeEntry]) -> R,
+    ) -> io::Result<R> {
+        let (answer, loaded) =
+            self.times.ask(&*self.place.files, || self.path(names::TIME_INDEX), question)?;
+        self.place.cache.loaded(self, loaded);
+        Ok(answer)
+    }
+
+    /// The first batch that ends at `offset` or later, among the bytes up to `end`.
+    pub fn locate(self: &Arc<Self>, offset: Offset, end: u64) -> Result<Option<Found>, Error> {
+        let relative = self.relative(offset);
+        let hint = self.ask_offsets(|entries| index::floor_offset(entries, relative))?;
+        let file = self.file()?;
+        self.walk(&*file, hint, end, |found| {
+            (found.header.last_offset() >= offset).then_some(found)
+        })
+    }
+
+    /// The last batch that ends at byte `limit` or before, among those that begin at `from` or later. A batch must
+    /// begin at `from`, and the batches must reach `limit`.
+    pub(crate) fn last_before(
+        self: &Arc<Self>,
+        from: u64,
+        limit: u64,
+    ) -> Result<Option<Found>, Error> {
+        let position = u32::try_from(limit).unwrap_or(u32::MAX);
+        let hint =
+            self.ask_offsets(|entries| index::floor_position(entries, position.saturating_sub(1)))?;
+        let hint = hint.filter(|entry| u64::from(entry.position) > from);
+        let mut last = None;
+        let file = self.file()?;
+        let (scanner, first) = self.scanner(&*file, hint, from, self.size());
+        self.walk_on(scanner, first, |found| {
+            if found.end() <= limit {
+                last = Some(found);
+            }
+            (found.end() >= limit).then_some(())
+        })?;
+        // The batch between two entries may reach beyond `limit`. Then the wanted batch is before the entry.
+        match (last, hint) {
+            (None, Some(hint)) if first.is_some() => {
+                self.last_before(from, u64::from(hint.position))
+            }
+            (last, _) => Ok(last),
+        }
+    }
+
+    /// Walks over the headers from `hint` to `end`, until `stop` gives a result.
+    fn walk<R>(
+        &self,
+        file: &dyn File,
+        hint: Option<OffsetEntry>,
+        end: u64,
+        stop: impl FnMut(Found) -> Option<R>,
+    ) -> Result<Option<R>, Error> {
+        let (scanner, first) = self.scanner(file, hint, 0, end);
+        self.walk_on(scanner, first, stop)
+    }
+
+    /// A scanner that begins at `hint`, and the batch there; or one that begins at `otherwise`, if the index entry is
+    /// wrong.
+    fn scanner<'a>(
+        &self,
+        file: &'a dyn File,
+        hint: Option<OffsetEntry>,
+        otherwise: u64,
+        end: u64,
+    ) -> (Scanner<'a>, Option<Found>) {
+        if let Some(hint) = hint.filter(|hint| u64::from(hint.position) < end) {
+            let mut scanner =
+                Scanner::headers(file, u64::from(hint.position), end, self.base_offset);
+            let first = scanner.next_header().ok().flatten();
+            if first.is_some_and(|first| self.leads(hint, &first)) {
+                return (scanner, first);
+            }
+            if !page_cache::has_missed() {
+                tracing::warn!(path = %self.path(names::INDEX).display(), ?hint, "index entry points nowhere");
+            }
+        }
+        (Scanner::headers(file, otherwise, end, self.base_offset), None)
+    }
+
+    /// Whether an index entry matches the batch that it leads to: no batch before it has the entry's offset. The entry
+    /// has the batch's last offset; in files of Kafka 4.0 and older it may have that of a later batch of the same
+    /// write.
+    fn leads(&self, entry: OffsetEntry, found: &Found) -> bool {
+        self.relative(found.header.base_offset) <= entry.offset
+    }
+
+    fn walk_on<R>(
+        &self,
+        mut scanner: Scanner<'_>,
+        first: Option<Found>,
+        mut stop: impl FnMut(Found) -> Option<R>,
+    ) -> Result<Option<R>, Error> {
+        if let Some(answer) = first.and_then(&mut stop) {
+            return Ok(Some(answer));
+        }
+        while let Some(found) =
+            scanner.next_header().map_err(|bad| self.corrupt(scanner.position(), &bad))?
+        {
+            if let Some(answer) = stop(found) {
+                return Ok(Some(answer));
+            }
+        }
+        Ok(None)
+    }
+
+    /// Whether it begins with a record of format 0 or 1. No replica can read that, but it is not damaged.
+    pub fn is_old(self: &Arc<Self>) -> bool {
+        let file = self.file().ok();
+        file.is_some_and(|file| old_format::is_record(&*file, 0, self.size()).unwrap_or(false))
+    }
+
+    /// The error for a missing or damaged batch at `position`.
+    pub(crate) fn corrupt(&self, position: u64, bad: &Bad) -> Error {
+        match bad {
+            Bad::Io(error) => Error::Io(io::Error::new(error.kind(), error.to_string())),
+            bad => Error::Corrupt(format!(
+                "{} at byte {position}: {bad}. The file has been changed since it was written, and what is damaged is \
+                 not served. Restore the file from a replica or a copy while the node is down, or let the log begin \
+                 behind the damage (kafka-delete-records) to give these records up",
+                self.path(names::LOG).display()
+            )),
+        }
+    }
+
+    /// The offset behind the last batch, read from the end of the file; the base offset if there are no batches.
+    pub(crate) fn read_next_offset(self: &Arc<Self>) -> Result<Offset, Error> {
+        let end = self.size();
+        if end == 0 {
+            return Ok(self.base_offset);
+        }
+        let hint = self.offsets.last(&*self.place.files, &self.path(names::INDEX))?;
+        let mut next = self.base_offset;
+        let file = self.file()?;
+        self.walk(&*file, hint, end, |found| {
+            next = found.header.next_offset();
+            None::<()>
+        })?;
+        Ok(next)
+    }
+}

@@ -1,0 +1,125 @@
+//! The newest timestamp of a segment. Retention deletes by it, and searches by time skip segments by it, so a time
+//! index that has lost its end is not believed.
+
+use std::sync::Arc;
+
+use super::{Newest, Segment};
+use crate::files::File;
+use crate::index::{self, OffsetEntry, TimeEntry};
+use crate::names;
+use crate::scan::{Bad, Found, Scanner};
+use vltava_protocol::error::Error;
+use vltava_protocol::types::{Millis, Offset};
+use vltava_protocol::wire::records::NO_TIMESTAMP;
+
+impl Segment {
+    /// The newest timestamp. If it is not in memory, it is the last entry of the time index, unless the last batches
+    /// contradict that.
+    pub fn newest(&self) -> Result<Newest, Error> {
+        if let Some(newest) = *self.newest.lock() {
+            return Ok(newest);
+        }
+        let indexed = self.indexed_newest()?;
+        let found = if self.size() == 0 { None } else { self.newer_than(indexed.timestamp)? };
+        Ok(*self.newest.lock().get_or_insert(found.unwrap_or(indexed)))
+    }
+
+    /// The last entry of the time index.
+    pub(crate) fn indexed_newest(&self) -> Result<Newest, Error> {
+        Ok(match self.times.last(&*self.place.files, &self.path(names::TIME_INDEX))? {
+            Some(last) => Newest {
+                timestamp: last.timestamp,
+                offset: self.base_offset + Offset::from(last.offset),
+            },
+            None => Newest { timestamp: NO_TIMESTAMP, offset: self.base_offset },
+        })
+    }
+
+    /// The newest timestamp of all batches, if one of the last ones is newer than `indexed`.
+    fn newer_than(&self, indexed: Millis) -> Result<Option<Newest>, Error> {
+        let hint = self.offsets.peek_last(&*self.place.files, &self.path(names::INDEX))?;
+        // Not kept open: most segments are asked for nothing else.
+        let file = self.open_file()?;
+        // An index has no entry for the time 0.
+        let Some(late) = self.newest_from(&*file, hint, indexed.max(0))? else { return Ok(None) };
+        tracing::warn!(path = %self.path(names::TIME_INDEX).display(), "the time index lacks its end: reading the batches");
+        Ok(Some(self.newest_from(&*file, None, late.timestamp - 1)?.unwrap_or(late)))
+    }
+
+    /// The first of the newest batches from `hint` on, if it is sound and newer than `timestamp`.
+    fn newest_from(
+        &self,
+        file: &dyn File,
+        hint: Option<OffsetEntry>,
+        timestamp: Millis,
+    ) -> Result<Option<Newest>, Error> {
+        let mut best: Option<Found> = None;
+        let walked = self.walk(file, hint, self.size(), |found| {
+            if found.header.max_timestamp > best.map_or(timestamp, |best| best.header.max_timestamp)
+            {
+                best = Some(found);
+            }
+            None::<()>
+        });
+        // Readers report damaged batches. Retention must be able to delete them.
+        if let Err(error @ Error::Io(_)) = walked {
+            return Err(error);
+        }
+        let Some(best) = best else { return Ok(None) };
+        let mut scanner = Scanner::headers(file, best.position, best.end(), self.base_offset);
+        let is_sound = match scanner.batch(&best) {
+            Err(Bad::Io(error)) => return Err(error.into()),
+            batch => batch.is_ok_and(|batch| batch.check_crc().is_ok()),
+        };
+        let (timestamp, offset) = (best.header.max_timestamp, best.header.last_offset());
+        Ok(is_sound.then_some(Newest { timestamp, offset }))
+    }
+
+    /// The newest timestamp of the batches below `offset`, which end at byte `end`. The time index does not have it yet
+    /// if the batch is behind the last entry.
+    pub(crate) fn newest_below(
+        self: &Arc<Self>,
+        offset: Offset,
+        end: u64,
+    ) -> Result<Newest, Error> {
+        let mut newest = Newest { timestamp: NO_TIMESTAMP, offset: self.base_offset };
+        let Some(last) = self.relative(offset).checked_sub(1) else { return Ok(newest) };
+        let hint = self.ask_offsets(|entries| index::floor_offset(entries, last))?;
+        let known = self.ask_times(|entries| {
+            let count = entries.partition_point(|entry| entry.offset <= last);
+            entries[..count].last().copied()
+        })?;
+        if let Some(TimeEntry { timestamp, offset }) = known {
+            newest = Newest { timestamp, offset: self.base_offset + Offset::from(offset) };
+        }
+        let file = self.file()?;
+        self.walk(&*file, hint, end, |found| {
+            let (timestamp, offset) = (found.header.max_timestamp, found.header.last_offset());
+            if timestamp > newest.timestamp {
+                newest = Newest { timestamp, offset };
+            }
+            None::<()>
+        })?;
+        Ok(newest)
+    }
+
+    pub(crate) fn set_newest(&self, newest: Newest) {
+        *self.newest.lock() = Some(newest);
+    }
+
+    /// The same as [`Segment::newest_or_modified`], but a timestamp after `now` counts as none.
+    pub(crate) fn past_or_modified(&self, now: Millis) -> Result<Millis, Error> {
+        match self.newest_or_modified()? {
+            newest if newest > now => Ok(self.place.files.modified(&self.path(names::LOG))?),
+            newest => Ok(newest),
+        }
+    }
+
+    /// The newest timestamp, or the time of the file's last change if no record has one.
+    pub fn newest_or_modified(&self) -> Result<Millis, Error> {
+        match self.newest()?.timestamp {
+            NO_TIMESTAMP => Ok(self.place.files.modified(&self.path(names::LOG))?),
+            timestamp => Ok(timestamp),
+        }
+    }
+}

@@ -1,0 +1,68 @@
+//! The references in a segment of a diskless topic, summed up: the real size, and the objects that they need.
+//!
+//! No file has the sum. It is read from the batches when it is first wanted, and from then on only from new ones.
+
+use std::sync::Arc;
+
+use super::Segment;
+use crate::reference::{Needs, Reference};
+use crate::scan::{Bad, Scanner};
+use vltava_protocol::error::Error;
+
+/// The sum of the first batches of a segment.
+#[derive(Debug, Default)]
+pub(super) struct Referred {
+    /// The position behind them.
+    position: u64,
+    /// Their real size.
+    bytes: u64,
+    needs: Needs,
+}
+
+impl Segment {
+    /// Its size if each reference were its real batch. Batches that cannot be read count as they are stored. May wait
+    /// for the disk.
+    pub(crate) fn real_size(self: &Arc<Self>) -> u64 {
+        let mut referred = self.referred.lock();
+        let sum = referred.get_or_insert_default();
+        // Readers report the damage.
+        drop(self.sum_up(sum));
+        sum.bytes + self.size().saturating_sub(sum.position)
+    }
+
+    /// Adds the shared objects that its batches are in. Waits for the disk. Errors: `Corrupt`, `Io`.
+    pub fn add_needs(self: &Arc<Self>, needs: &mut Needs) -> Result<(), Error> {
+        let mut referred = self.referred.lock();
+        let sum = referred.get_or_insert_default();
+        self.sum_up(sum)?;
+        needs.join(&sum.needs);
+        Ok(())
+    }
+
+    fn sum_up(self: &Arc<Self>, sum: &mut Referred) -> Result<(), Error> {
+        let size = self.size();
+        if sum.position == size {
+            return Ok(());
+        }
+        let (file, mut buffer) = (self.file()?, Vec::new());
+        let mut scanner = Scanner::batches(&*file, sum.position, size, self.base_offset());
+        while let Some(found) =
+            scanner.next_header().map_err(|bad| self.corrupt(sum.position, &bad))?
+        {
+            let corrupt = |bad: Bad| self.corrupt(found.position, &bad);
+            let batch = scanner.batch(&found).map_err(corrupt)?;
+            // A damaged reference may look like a batch with records.
+            batch.check_crc().map_err(|bad| corrupt(bad.into()))?;
+            let batch = self.place().plain(batch, &mut buffer)?;
+            match Reference::of(&batch)? {
+                Some(reference) => {
+                    sum.bytes += u64::from(reference.size);
+                    sum.needs.add(reference.object);
+                }
+                None => sum.bytes += batch.bytes().len() as u64,
+            }
+            sum.position = found.end();
+        }
+        Ok(())
+    }
+}

@@ -1,0 +1,187 @@
+//! Records that the disk has changed are not served. These tests flip every bit of a log's files of records.
+
+use super::*;
+use crate::names;
+
+const BATCHES: i64 = 12;
+
+/// Batches by their base offsets.
+type Batches = Vec<(Offset, Vec<u8>)>;
+
+/// A log with several segments that was closed in order: its files, and its batches by their base offsets.
+fn closed() -> (MemoryFiles, Batches) {
+    let files = memory();
+    let mut log = open(&files, LogSettings { segment_bytes: 500, ..small() });
+    for n in 0..BATCHES {
+        append(&mut log, batch(2, 20 + n as usize, NOW + n)).unwrap();
+    }
+    log.close(NOW).unwrap();
+    let batches = served(&log).expect("sound");
+    assert_eq!(batches.len() as i64, BATCHES);
+    (files, batches)
+}
+
+fn reopened(files: &MemoryFiles) -> Log {
+    let options = OpenOptions { clean_shutdown: true, now: NOW, ..OpenOptions::default() };
+    let mut log = open_with(files, LogSettings { segment_bytes: 500, ..small() }, &options);
+    log.set_high_watermark(log.log_end_offset());
+    log
+}
+
+/// All batches from the log's start on, until there is an error.
+fn served(log: &Log) -> Result<Batches, (Batches, Error)> {
+    let mut all = Vec::new();
+    let mut next = log.log_start_offset();
+    while next < log.log_end_offset() {
+        let data = match log.view().read(next, 300, true, Offset::MAX) {
+            Ok(data) => data,
+            Err(error) => return Err((all, error)),
+        };
+        assert!(data.next_offset > next, "no progress at {next}");
+        let bytes = data.to_vec().unwrap();
+        for batch in split(&bytes) {
+            let batch = batch.unwrap();
+            all.push((batch.header().base_offset, batch.bytes().to_vec()));
+        }
+        next = data.next_offset;
+    }
+    Ok(all)
+}
+
+#[test]
+fn batches_found_on_disk_are_checked_once_and_appended_ones_never() {
+    let (files, batches) = closed();
+    let mut log = reopened(&files);
+    assert!(needs_disk(&log, 0) && needs_disk(&log, BATCHES * 2 - 1));
+    assert!(!needs_disk(&log, BATCHES * 2));
+    assert_eq!(served(&log).expect("sound"), batches);
+    assert!(!needs_disk(&log, 0) && !needs_disk(&log, BATCHES * 2 - 1));
+    let at = append(&mut log, batch(2, 20, NOW)).unwrap().base_offset;
+    assert!(!needs_disk(&log, at));
+    // Damage that comes after the check is not looked for again: memory has caused it, not the disk.
+    files.flip_bit(&dir().join(names::file(0, names::LOG)), 8 * 70).unwrap();
+    assert_eq!(served(&log).expect("not checked again").len(), batches.len() + 1);
+}
+
+#[test]
+fn batches_with_a_flipped_bit_are_refused_and_the_others_served() {
+    let (files, batches) = closed();
+    for (index, (base, bytes)) in batches.iter().enumerate() {
+        let log = reopened(&files);
+        let segments = log.view().segments();
+        let at = segments.partition_point(|segment| segment.base_offset() <= *base) - 1;
+        let segment = segments[at].clone();
+        let position = segment.locate(*base, segment.size()).unwrap().unwrap().position;
+        let path = segment.path(names::LOG);
+        drop(log);
+        // Every bit behind the base offset and the leader epoch is covered by the crc, or belongs to the crc, the
+        // length or the magic.
+        for byte in (8..bytes.len() as u64).filter(|byte| !(12..16).contains(byte)) {
+            let bit = (position + byte) * 8 + byte % 8;
+            let broken = files.after_kill();
+            broken.flip_bit(&path, bit).unwrap();
+            let log = reopened(&broken);
+            if log.log_end_offset() < BATCHES * 2 {
+                // The last segment was checked at the start, and cut.
+                assert!(served(&log).expect("sound").iter().all(|batch| batches.contains(batch)));
+                continue;
+            }
+            let (before, error) = served(&log).expect_err("damage is told of");
+            assert_eq!(before.as_slice(), &batches[..index], "byte {byte} of batch {index}");
+            let text = error.to_string();
+            assert_eq!(error.code(), ErrorCode::CorruptMessage, "{text}");
+            assert!(text.contains(path.to_str().unwrap()), "{text}");
+            assert!(text.contains(&format!("at byte {position}:")), "{text}");
+        }
+    }
+}
+
+#[test]
+fn a_read_that_begins_behind_the_damage_is_served() {
+    let (files, batches) = closed();
+    let path = dir().join(names::file(0, names::LOG));
+    files.flip_bit(&path, 8 * 70).unwrap();
+    let mut log = reopened(&files);
+    assert_eq!(served(&log).expect_err("damage").0, []);
+    let from = log.view().read(2, usize::MAX, true, Offset::MAX).unwrap().to_vec().unwrap();
+    let rest: Vec<u8> = batches[1..].iter().flat_map(|batch| batch.1.clone()).collect();
+    assert_eq!(from, rest);
+    // This is the remedy in the error's text.
+    log.delete_records(2).unwrap();
+    assert_eq!(served(&log).expect("sound"), batches[1..]);
+}
+
+#[test]
+fn offsets_that_do_not_go_on_are_damage_too() {
+    let (files, batches) = closed();
+    for bit in 0..64 {
+        let broken = files.after_kill();
+        // The second batch's base offset.
+        let position = batches[0].1.len() as u64;
+        broken.flip_bit(&dir().join(names::file(0, names::LOG)), position * 8 + bit).unwrap();
+        let log = reopened(&broken);
+        let (before, error) = served(&log).expect_err("damage is told of");
+        assert!(before.len() <= 1 && before.iter().all(|batch| batches.contains(batch)), "{bit}");
+        assert_eq!(error.code(), ErrorCode::CorruptMessage, "{error}");
+    }
+}
+
+/// Damages the first batch of a segment, and opens the log again.
+fn damaged(files: &MemoryFiles, base_offset: Offset) -> Log {
+    files.flip_bit(&dir().join(names::file(base_offset, names::LOG)), 8 * 70).unwrap();
+    reopened(files)
+}
+
+/// The first offsets of the segments of a log.
+fn bases(log: &Log) -> Vec<Offset> {
+    log.view().segments().iter().map(|segment| segment.base_offset()).collect()
+}
+
+#[test]
+fn a_damaged_segment_is_repaired_or_stays_wherever_the_process_dies() {
+    let (closed, batches) = closed();
+    let bases = bases(&reopened(&closed));
+    // A closed segment, and the one that is written to.
+    for base_offset in [bases[0], bases[bases.len() - 1]] {
+        let files = closed.after_kill();
+        let mut log = damaged(&files, base_offset);
+        let segments = log.view().segments();
+        let found = segments.iter().filter(|segment| segment.is_damaged());
+        let found: Vec<_> = found.map(|segment| segment.base_offset()).collect();
+        assert_eq!(found, [base_offset]);
+        files.keep_deaths();
+        assert!(log.repair(found, 0, NOW).unwrap());
+        assert_eq!(log.repair_offset(), Some(base_offset), "only the leader has these records");
+        let theirs = batches.iter().find(|batch| batch.0 == base_offset).unwrap().1.clone();
+        log.continue_repair(&theirs.into(), BATCHES * 2, NOW).unwrap();
+        assert_eq!(log.repair_offset(), None);
+        assert_eq!(served(&log).expect("sound"), batches);
+        let mut repaired = 0;
+        for (at, death) in files.take_deaths().into_iter().enumerate() {
+            for left in [death.after_kill(), death.after_power_loss(at as u64)] {
+                let log = reopened(&left);
+                assert_eq!(log.log_end_offset(), BATCHES * 2, "{base_offset}, at {at}");
+                match served(&log) {
+                    Ok(found) => {
+                        assert_eq!(found, batches, "{base_offset}, at {at}");
+                        repaired += 1;
+                    }
+                    Err((before, _)) => {
+                        assert!(batches.starts_with(&before), "{base_offset}, at {at}");
+                    }
+                }
+            }
+        }
+        assert!(repaired > 0);
+    }
+}
+
+#[test]
+fn a_repair_ends_after_errors_and_not_because_it_waits() {
+    let (files, _) = closed();
+    let mut log = damaged(&files, 0);
+    let mut goes_on = |errors| log.repair([0], errors, NOW).unwrap();
+    assert!(goes_on(30), "they came before the repair");
+    assert!((0..100).all(|_| goes_on(31)), "a quota may hold the records back for long");
+    assert!(!goes_on(40));
+}

@@ -1,0 +1,275 @@
+//! Full disks: a sync that finds no room, reserved room that is needed elsewhere, and limits on file sizes.
+
+use rustix::io::Errno;
+
+use super::*;
+use crate::cache::{Cache, Limits};
+use crate::names;
+
+fn reopened(files: &MemoryFiles, recovery_point: Offset) -> Log {
+    open_with(files, small(), &OpenOptions { recovery_point, now: NOW, ..OpenOptions::default() })
+}
+
+#[test]
+fn a_sync_that_finds_no_room_is_repeated_and_loses_nothing() {
+    let files = memory();
+    let mut log = open(&files, small());
+    for n in 0..20 {
+        append(&mut log, producer_batch(7, 0, n, 1, false)).unwrap();
+    }
+    assert!(log.view().segments().len() > 1);
+    let [first, second] = [20, 10].map(|end| log.prepare_flush(end).unwrap().unwrap());
+    files.fill_at_sync_under(Some(dir()));
+    assert!(first.run().unwrap_err().is_shortage());
+    // The kernel reports an error only once: this sync would succeed without covering the records.
+    files.fill_at_sync_under(None);
+    assert!(second.run().unwrap_err().is_shortage());
+    assert!(log.needs_rewriting() && !log.is_failed());
+    assert!(log.prepare_flush(20).unwrap_err().is_shortage());
+    assert_eq!(offsets(&log, 0).len(), 20);
+    append(&mut log, producer_batch(7, 0, 20, 1, false)).unwrap();
+
+    // There is no room for the second attempt either.
+    files.fail_next(Call::Write, Errno::DQUOT);
+    assert!(log.rewrite_unsynced().unwrap_err().is_shortage());
+    assert!(log.needs_rewriting() && !log.is_failed());
+    log.rewrite_unsynced().unwrap();
+    let task = log.prepare_flush(21).unwrap().unwrap();
+    task.run().unwrap();
+    log.flushed(&task, NOW);
+    assert_eq!(log.recovery_point(), 21);
+    for seed in 0..32 {
+        let log = reopened(&files.after_power_loss(seed), 21);
+        assert_eq!(offsets(&log, 0).len(), 21, "seed {seed}");
+        assert_eq!(log.producers().get(7).unwrap().last_sequence(), 20, "seed {seed}");
+    }
+}
+
+#[test]
+fn a_flush_that_failed_on_a_full_disk_can_be_repeated() {
+    let files = memory();
+    let mut log = open(&files, small());
+    append(&mut log, batch(1, 10, NOW)).unwrap();
+    files.fill_at_sync_under(Some(dir()));
+    for _ in 0..3 {
+        assert!(log.flush(1, NOW).unwrap_err().is_shortage() && !log.is_failed());
+    }
+    assert!(log.close(NOW).unwrap_err().is_shortage());
+    files.fill_at_sync_under(None);
+    log.close(NOW).unwrap();
+    assert_eq!(offsets(&reopened(&files.after_power_loss(3), 1), 0), [(0, 0)]);
+}
+
+#[test]
+fn records_that_the_page_cache_has_lost_make_the_log_fail() {
+    let files = memory();
+    let mut log = open(&files, small());
+    append(&mut log, batch(1, 10, NOW)).unwrap();
+    files.fill_at_sync_under(Some(dir()));
+    assert!(log.flush(1, NOW).is_err());
+    files.flip_bit(&dir().join(names::file(0, names::LOG)), 70 * 8).unwrap();
+    assert!(!log.rewrite_unsynced().unwrap_err().is_shortage());
+    assert!(log.is_failed());
+}
+
+#[test]
+fn a_log_that_is_opened_again_without_room_can_be_read_and_is_synced_later() {
+    let files = memory();
+    let mut log = open(&files, small());
+    append(&mut log, batch(1, 10, NOW)).unwrap();
+    files.lose_unsynced(&dir().join(names::file(0, names::LOG))).unwrap();
+    log.abandon();
+    files.fail_next(Call::Write, Errno::NOSPC);
+    let options = OpenOptions { reopened: true, now: NOW, ..OpenOptions::default() };
+    let mut log = open_with(&files, small(), &options);
+    assert_eq!(offsets(&log, 0), [(0, 0)]);
+    assert!(log.needs_rewriting());
+    log.flush(1, NOW).unwrap();
+    assert_eq!(offsets(&reopened(&files.after_power_loss(1), 1), 0), [(0, 0)]);
+}
+
+/// A log in the log directory `/logs`, with shared limits and reserves.
+fn neighbour(files: &MemoryFiles, topic: &str, settings: LogSettings, cache: &Arc<Cache>) -> Log {
+    let at = TopicPartition::new(topic, 0);
+    let path = Path::new("/logs").join(names::partition(&at));
+    let options = OpenOptions { cache: cache.clone(), now: NOW, ..OpenOptions::default() };
+    Log::open(Arc::new(files.clone()), &path, at, Arc::new(settings), &options).unwrap()
+}
+
+fn preallocated() -> LogSettings {
+    LogSettings { segment_bytes: 100_000, preallocate: true, ..LogSettings::default() }
+}
+
+#[test]
+fn room_is_reserved_only_where_the_topic_asks_for_it() {
+    let files = memory();
+    let cache = Cache::new(Limits::default());
+    let mut log = neighbour(&files, "a", LogSettings::default(), &cache);
+    let before = files.used();
+    let size = 3 << 20;
+    append(&mut log, batch(1, size, NOW)).unwrap();
+    append(&mut log, batch(1, size, NOW)).unwrap();
+    assert!(files.used() - before < 2 * size as u64 + 1_000);
+    let mut log = neighbour(&files, "b", preallocated(), &cache);
+    let before = files.used();
+    append(&mut log, batch(1, 10, NOW)).unwrap();
+    assert!(files.used() - before >= 100_000);
+    log.close(NOW).unwrap();
+    assert!(files.used() - before < 1_000);
+}
+
+#[test]
+fn a_reservation_that_there_is_no_room_for_takes_none() {
+    let files = memory();
+    let cache = Cache::new(Limits::default());
+    let mut log = neighbour(&files, "a", preallocated(), &cache);
+    let before = files.used();
+    files.set_capacity(Some(before + 50_000));
+    append(&mut log, batch(1, 10, NOW)).unwrap();
+    assert!(files.used() - before < 1_000);
+}
+
+#[test]
+fn a_reserve_keeps_no_file_open() {
+    let files = memory();
+    let cache = Cache::new(Limits::default());
+    let mut log = neighbour(&files, "a", preallocated(), &cache);
+    append(&mut log, batch(1, 10, NOW)).unwrap();
+    let segment = log.view().segments()[0].clone();
+    let file = Arc::downgrade(&segment.file().unwrap());
+    segment.close_file();
+    assert!(file.upgrade().is_none());
+    assert!(log.place.release_reserves());
+    assert!(files.used() < 1_000);
+}
+
+#[test]
+fn a_write_that_finds_no_room_gets_that_which_other_logs_have_reserved() {
+    for rolls in [false, true] {
+        let files = memory();
+        let cache = Cache::new(Limits::default());
+        let mut quiet = neighbour(&files, "quiet", preallocated(), &cache);
+        append(&mut quiet, batch(1, 10, NOW)).unwrap();
+        let mut busy = neighbour(&files, "busy", LogSettings::default(), &cache);
+        append(&mut busy, batch(1, 10, NOW)).unwrap();
+        files.set_capacity(Some(files.used()));
+        if rolls {
+            busy.roll(None, NOW).unwrap();
+            continue;
+        }
+        append(&mut busy, batch(1, 50_000, NOW)).unwrap();
+        // The log that had reserved the room continues without it.
+        append(&mut quiet, batch(1, 10_000, NOW)).unwrap();
+        assert_eq!((offsets(&quiet, 0).len(), offsets(&busy, 0).len()), (2, 2));
+        let mut refused = [PendingAppend::new(batch(1, 50_000, NOW), Origin::Client)];
+        assert!(busy.append_as_leader(&mut refused, EPOCH, NOW).unwrap_err().is_disk_full());
+        assert!(!busy.is_failed());
+    }
+}
+
+#[test]
+fn room_that_a_killed_process_had_reserved_is_given_back_when_the_log_is_opened() {
+    for clean_shutdown in [false, true] {
+        let files = memory();
+        let mut log = open(&files, preallocated());
+        append(&mut log, batch(1, 10, NOW)).unwrap();
+        let left = files.after_kill();
+        assert!(left.used() > 100_000);
+        let options = OpenOptions { clean_shutdown, now: NOW, ..OpenOptions::default() };
+        let log = open_with(&left, small(), &options);
+        assert!(left.used() < 1_000);
+        assert_eq!(offsets(&log, 0), [(0, 0)]);
+    }
+}
+
+#[test]
+fn the_room_of_a_log_that_has_failed_is_nobodys_to_give_back() {
+    let files = memory();
+    let cache = Cache::new(Limits::default());
+    let mut failed = neighbour(&files, "a", preallocated(), &cache);
+    append(&mut failed, batch(1, 10, NOW)).unwrap();
+    assert!(failed.place.release_reserves());
+    assert!(!failed.place.release_reserves());
+    failed.roll(None, NOW).unwrap();
+    append(&mut failed, batch(1, 10, NOW)).unwrap();
+    failed.fail();
+    // Another life of the log may write to the file now, and a truncation would cut off its records.
+    assert!(!failed.place.release_reserves());
+}
+
+#[test]
+fn a_file_at_its_largest_size_is_followed_by_another_segment() {
+    let files = memory();
+    let mut log = open(&files, LogSettings::default());
+    let mut appends = [PendingAppend::new(batch(1, 10, NOW), Origin::Client)];
+    // For the first batch another segment would not help. The leader epochs are written before it.
+    files.fail_after(1, Call::Write, Errno::FBIG);
+    assert!(log.append_as_leader(&mut appends, EPOCH, NOW).is_err() && !log.is_failed());
+    append(&mut log, producer_batch(7, 0, 0, 1, false)).unwrap();
+    files.fail_next(Call::Write, Errno::FBIG);
+    append(&mut log, producer_batch(7, 0, 1, 1, false)).unwrap();
+    let bases: Vec<_> = log.view().segments().iter().map(|one| one.base_offset()).collect();
+    assert_eq!(bases, [0, 1]);
+    assert_eq!(offsets(&log, 0), [(0, 0), (1, 1)]);
+    let log = reopened(&files.after_kill(), 0);
+    assert_eq!(offsets(&log, 0), [(0, 0), (1, 1)]);
+    assert_eq!(log.producers().get(7).unwrap().last_sequence(), 1);
+}
+
+#[test]
+fn a_follower_rolls_at_the_largest_size_too() {
+    let files = memory();
+    let mut log = open(&files, LogSettings::default());
+    let sent = |offset, epoch| {
+        let mut batch = BatchBuilder::new().base_offset(offset).partition_leader_epoch(epoch);
+        batch.append(NOW, None, Some(b"value"));
+        batch.build()
+    };
+    log.append_as_follower(&sent(0, 1), -1, NOW).unwrap();
+    // The leader epochs are written before the records.
+    files.fail_after(1, Call::Write, Errno::FBIG);
+    log.append_as_follower(&sent(5, 2), -1, NOW).unwrap();
+    assert_eq!((log.view().segments().len(), log.log_end_offset()), (2, 6));
+    assert_eq!(offsets(&log, 0), [(0, 0), (5, 5)]);
+}
+
+#[test]
+fn files_with_unsynced_records_stay_open_while_others_can_be_closed() {
+    let files = memory();
+    let cache = Cache::new(Limits { files_max: 4, ..Limits::default() });
+    let open = |topic: &str| neighbour(&files, topic, LogSettings::default(), &cache);
+    let mut unsynced = open("unsynced");
+    append(&mut unsynced, batch(1, 10, NOW)).unwrap();
+    let synced: Vec<_> = ["a", "b", "c", "d", "e", "f"]
+        .map(|topic| {
+            let mut log = open(topic);
+            append(&mut log, batch(1, 10, NOW)).unwrap();
+            log.flush(1, NOW).unwrap();
+            log
+        })
+        .into();
+    let is_open = |log: &Log| log.view().segments()[0].is_open();
+    assert!(is_open(&unsynced));
+    assert!(synced.iter().filter(|log| is_open(log)).count() <= 3);
+    // The limit holds even if no file is synced.
+    let more: Vec<_> = ["g", "h", "i", "j", "k", "l"]
+        .map(|topic| {
+            let mut log = open(topic);
+            append(&mut log, batch(1, 10, NOW)).unwrap();
+            log
+        })
+        .into();
+    assert!(more.iter().filter(|log| is_open(log)).count() <= 4);
+}
+
+#[test]
+fn a_deleted_segment_does_not_stay_open_until_the_next_sync() {
+    let mut log = open(&memory(), small());
+    append(&mut log, batch(1, 10, NOW)).unwrap();
+    let segment = Arc::downgrade(&log.view().segments()[0]);
+    log.roll(None, NOW).unwrap();
+    log.set_high_watermark(1);
+    log.delete_records(1).unwrap();
+    assert_eq!(log.retain(NOW).unwrap().segments, 1);
+    assert!(segment.upgrade().is_none(), "its file would keep its room");
+}

@@ -1,0 +1,171 @@
+//! Finishes or undoes the work that a crash has interrupted in a log's directory.
+//!
+//! `.deleted` files are removed. `.cleaned` files belong to an unfinished compaction or repair, and are removed with
+//! every `.swap` file that is not below the first of them. The other `.swap` files are finished segments: the old
+//! segments are removed, and the new ones get their names.
+//!
+//! If this work is interrupted too, the next run finds fewer files of the same kinds, and has the same result.
+//!
+//! The reason for removing `.swap` files behind a `.cleaned` one: the cleaner writes one group of segments at a time,
+//! so both kinds at once mean that the files of one replacement were being renamed. Its old segments still exist.
+
+use std::collections::BTreeSet;
+use std::io;
+
+use crate::files::remove_if_there;
+use crate::names::{
+    self, CLEANED, DELETED, ENCRYPTION_KEYS, INDEX, LEADER_EPOCHS, LOG, SEGMENT_SUFFIXES, SNAPSHOT,
+    SWAP, TIME_INDEX, leading_offset,
+};
+use crate::scan::{Bad, Scanner};
+use crate::segment::Place;
+use vltava_protocol::error::Error;
+use vltava_protocol::types::Offset;
+
+/// The content of a tidied directory.
+#[derive(Debug, Default)]
+pub(super) struct Found {
+    /// The segments, by their first offsets.
+    pub(super) logs: BTreeSet<Offset>,
+    /// The segments without an index file.
+    pub(super) unindexed: BTreeSet<Offset>,
+    /// The producers' snapshots that are still useful.
+    pub(super) snapshots: BTreeSet<Offset>,
+    /// Whether there is a file of leader epochs.
+    pub(super) has_epochs: bool,
+}
+
+/// Tidies the directory of `place`, and lists its content; none if there is no such directory.
+pub(super) fn tidy(place: &Place) -> Result<Option<Found>, Error> {
+    let mut names = match list(place) {
+        Err(Error::Io(error)) if error.kind() == io::ErrorKind::NotFound => return Ok(None),
+        other => other?,
+    };
+    if names.iter().any(|name| [DELETED, CLEANED, SWAP].iter().any(|suffix| name.ends_with(suffix)))
+    {
+        finish(place, &names)?;
+        names = list(place)?;
+    }
+    // A file of a segment was being replaced. Nothing else would remove the new one with its segment.
+    let is_half =
+        |name: &&String| [".txnindex.tmp", ".snapshot.tmp"].iter().any(|end| name.ends_with(end));
+    names.iter().filter(is_half).try_for_each(|name| remove(place, name))?;
+    if names.contains(ENCRYPTION_KEYS) {
+        place.data_keys.found();
+    }
+    let of = |suffix: &str| -> BTreeSet<Offset> {
+        names.iter().filter_map(|name| names::offset(name, suffix)).collect()
+    };
+    let logs = of(LOG);
+    let (offsets, times) = (of(INDEX), of(TIME_INDEX));
+    for suffix in SEGMENT_SUFFIXES.iter().filter(|suffix| **suffix != LOG) {
+        for orphan in of(suffix).difference(&logs) {
+            remove(place, &names::file(*orphan, suffix))?;
+        }
+    }
+    let unindexed =
+        logs.iter().filter(|log| !offsets.contains(log) || !times.contains(log)).copied().collect();
+    let snapshots = useful(place, of(SNAPSHOT), &logs)?;
+    Ok(Some(Found { logs, unindexed, snapshots, has_epochs: names.contains(LEADER_EPOCHS) }))
+}
+
+fn list(place: &Place) -> Result<BTreeSet<String>, Error> {
+    let dir = place.dir();
+    let entries = place.files.list(&dir).map_err(Error::io(dir.display()))?;
+    Ok(entries.into_iter().filter(|entry| !entry.is_dir).map(|entry| entry.name).collect())
+}
+
+fn remove(place: &Place, name: &str) -> Result<(), Error> {
+    let path = place.dir().join(name);
+    remove_if_there(&*place.files, &path).map_err(Error::io(path.display()))
+}
+
+fn finish(place: &Place, names: &BTreeSet<String>) -> Result<(), Error> {
+    // The readers of these files died with their process. Snapshots of the metadata quorum have the same suffix, and
+    // are removed by the quorum.
+    for name in names
+        .iter()
+        .filter(|name| name.ends_with(DELETED) && !name.ends_with(".checkpoint.deleted"))
+    {
+        remove(place, name)?;
+    }
+    let cleaned: Vec<_> = names.iter().filter(|name| name.ends_with(CLEANED)).collect();
+    let unfinished =
+        cleaned.iter().filter_map(|name| leading_offset(name)).min().unwrap_or(Offset::MAX);
+    let swaps: Vec<_> = names.iter().filter(|name| name.ends_with(SWAP)).collect();
+    let (finished, halves): (Vec<&&String>, Vec<_>) = swaps
+        .iter()
+        .partition(|name| leading_offset(name).is_some_and(|offset| offset < unfinished));
+    for name in halves.into_iter().chain(&cleaned) {
+        remove(place, name)?;
+    }
+    // The offsets that the finished segments replace. All old files in that range are removed, including those that
+    // were renamed already.
+    let mut replaced: Option<(Offset, Offset)> = None;
+    for name in &finished {
+        if let Some(base) = name.strip_suffix(SWAP).and_then(|name| names::offset(name, LOG)) {
+            let end = end_of(place, name, base)?;
+            replaced =
+                Some(replaced.map_or((base, end), |(from, to)| (from.min(base), to.max(end))));
+        }
+    }
+    if let Some((from, to)) = replaced {
+        for suffix in SEGMENT_SUFFIXES {
+            for offset in names
+                .iter()
+                .filter_map(|name| names::offset(name, suffix))
+                .filter(|at| (from..to).contains(at))
+            {
+                remove(place, &names::file(offset, suffix))?;
+            }
+        }
+    }
+    let dir = place.dir();
+    // Last, when the old files are gone: after another crash all of this is repeated.
+    for name in finished {
+        if let Some(target) = name.strip_suffix(SWAP) {
+            place
+                .files
+                .rename(&dir.join(name.as_str()), &dir.join(target))
+                .map_err(Error::io(name))?;
+        }
+    }
+    Ok(())
+}
+
+/// The offset behind the last batch of a file of records.
+fn end_of(place: &Place, name: &str, base: Offset) -> Result<Offset, Error> {
+    let path = place.dir().join(name);
+    let file = place.files.open(&path).map_err(Error::io(path.display()))?;
+    let mut scanner = Scanner::headers(&*file, 0, file.len()?, base);
+    let mut end = base;
+    loop {
+        match scanner.next_header() {
+            Ok(Some(found)) => end = found.header.next_offset(),
+            // With too low an end, old segments would stay beside the new one.
+            Err(Bad::Io(error)) => return Err(Error::io(path.display())(error)),
+            Ok(None) | Err(_) => return Ok(end),
+        }
+    }
+}
+
+/// Keeps the producers' snapshots at the beginning of a segment, and the newest one if it is not below the last
+/// segment. Removes the others.
+fn useful(
+    place: &Place,
+    mut snapshots: BTreeSet<Offset>,
+    logs: &BTreeSet<Offset>,
+) -> Result<BTreeSet<Offset>, Error> {
+    let newest =
+        snapshots.last().copied().filter(|newest| logs.last().is_none_or(|last| newest >= last));
+    let stray: Vec<_> = snapshots
+        .iter()
+        .filter(|offset| !logs.contains(offset) && Some(**offset) != newest)
+        .copied()
+        .collect();
+    for offset in stray {
+        remove(place, &names::file(offset, SNAPSHOT))?;
+        snapshots.remove(&offset);
+    }
+    Ok(snapshots)
+}

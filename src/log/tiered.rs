@@ -1,0 +1,106 @@
+//! A log whose older records are in copies (KIP-405): its second start, and how far it is copied.
+//!
+//! ```text
+//! log start              local start         copied up to                       log end
+//!     ├── in copies alone ───┼── here and in copies ──┼────── here alone ──────────┤
+//! ```
+//!
+//! The log knows no copy. Its owner compares the remote log metadata with the leader epochs, and says how far copies
+//! have the log's records. The epochs reach back to the log start, and the producers' snapshot at the local start
+//! stands for all earlier records.
+
+use crate::epochs::Epochs;
+use crate::producers::snapshot;
+use crate::truncate::Beginning;
+use crate::view::PartitionView;
+use crate::{Log, names};
+use vltava_protocol::error::Error;
+use vltava_protocol::types::{Millis, Offset};
+use vltava_runtime::faults;
+
+impl Log {
+    /// The first offset that may be read from the disk.
+    pub fn local_start_offset(&self) -> Offset {
+        self.view.local_start_offset()
+    }
+
+    /// Takes note that finished copies have the records up to `offset`; −1 if they have none.
+    pub fn set_highest_remote_offset(&mut self, offset: Offset) {
+        self.view.set_highest_remote_offset(Some(offset));
+    }
+
+    /// Whether the segment that ends before `end` may leave the disk without its records leaving the log.
+    pub(super) fn is_copied_up_to(&self, end: Offset) -> bool {
+        let is_copied = self.view.highest_remote_offset().is_some_and(|last| end <= last + 1)
+            || faults::is_planted("deleted-before-copied");
+        // After a power failure, the next segment and its snapshot are all that tells of the earlier records.
+        is_copied && end <= self.recovery_point() && !self.unsynced.snapshots.contains_key(&end)
+    }
+
+    /// Follows a change of `remote.storage.enable`. Without copies the log starts with its first segment.
+    pub(super) fn apply_tier(&mut self) {
+        let is_tiered = self.settings.tier.is_some();
+        if is_tiered == self.view.is_tiered() {
+            return;
+        }
+        if !is_tiered && self.advance_start(self.local_start_offset()).is_err() {
+            // The file has too many epochs then, which does no harm.
+            self.epochs_stored = false;
+        }
+        self.view.set_highest_remote_offset(None);
+        self.view.set_tiered(is_tiered);
+        self.publish_all(self.view.high_watermark());
+    }
+
+    /// Puts the epochs of a copy before the known ones. Those that are rebuilt from the batches, after their file was
+    /// lost, begin at the local start.
+    pub fn restore_epochs(&mut self, older: &Epochs) -> Result<(), Error> {
+        let (known, mut all) = (self.view.epochs(), older.clone());
+        let local = self.local_start_offset();
+        all.truncate_from_end(
+            known.earliest().map_or(local, |first| first.start_offset.min(local)),
+        );
+        for entry in known.entries() {
+            all.assign(entry.epoch, entry.start_offset);
+        }
+        all.truncate_from_start(self.log_start_offset());
+        self.adopt_epochs(all)
+    }
+
+    /// Removes all records, and continues at `offset`, behind a copy with these epochs and this snapshot of the
+    /// producers. Waits for the disk. Error: `Corrupt` for a damaged snapshot, and nothing has changed.
+    pub fn begin_from_copy(
+        &mut self,
+        log_start: Offset,
+        offset: Offset,
+        mut epochs: Epochs,
+        snapshot: &[u8],
+        now: Millis,
+    ) -> Result<(), Error> {
+        let producers = snapshot::decode(snapshot).map_err(|why| {
+            Error::Corrupt(format!("the producers of {} at {offset}: {why}", self.topic_partition))
+        })?;
+        let log_start = if self.view.is_tiered() { log_start.min(offset) } else { offset };
+        epochs.truncate_from_end(offset);
+        epochs.truncate_from_start(log_start);
+        self.begin_anew(Beginning { log_start, offset, epochs, producers: Some(producers) }, now)?;
+        self.set_highest_remote_offset(offset - 1);
+        Ok(())
+    }
+
+    /// Removes all records, and continues at the local start of `source`, which this log is to replace.
+    pub fn begin_like(&mut self, source: &PartitionView, now: Millis) -> Result<(), Error> {
+        let (log_start, segments) = (source.log_start_offset(), source.segments());
+        let first = segments.first().filter(|_| source.is_tiered());
+        let Some(first) = first.filter(|first| first.base_offset() > log_start) else {
+            return self.truncate_fully_and_start_at(log_start, now);
+        };
+        let offset = first.base_offset();
+        let path = first.place().dir().join(names::file(offset, names::SNAPSHOT));
+        let snapshot = match first.read_beside(&first.path(names::LOG), &path)? {
+            Some(bytes) if snapshot::decode(&bytes).is_ok() => bytes,
+            _ => snapshot::encode(std::iter::empty()),
+        };
+        self.begin_from_copy(log_start, offset, source.epochs(), &snapshot, now)
+    }
+}

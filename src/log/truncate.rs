@@ -1,0 +1,214 @@
+//! Cuts a log at its end: records that a new leader does not have, or all.
+//!
+//! The new segments and the new end are published before a file is cut, so that no reader is sent to removed bytes. The
+//! records go from the last segment on, and their snapshots too. Then the rest is adapted: recovery point, epochs,
+//! producers. So a crash in between leaves too many records and no gap; after the restart the leader's epochs lead to
+//! the same truncation again. The owner then has the lower recovery point and log start checkpointed
+//! ([`crate::manager::LogManager::truncated`]).
+//!
+//! A truncation is synced before other records take the offsets. Otherwise a power failure could bring the removed
+//! ones back, below a high watermark that has passed the others.
+
+use std::sync::Arc;
+
+use crate::epochs::Epochs;
+use crate::files::{Durability, remove_if_there, replace};
+use crate::producers::{ProducerEntry, Producers, snapshot};
+use crate::rebuild::rebuild_producers;
+use crate::segment::Segment;
+use crate::{Log, names};
+use vltava_protocol::error::Error;
+use vltava_protocol::types::{Millis, Offset};
+
+/// The state of a log that begins anew.
+pub(super) struct Beginning {
+    /// The log start offset; below `offset` if copies have the records in between.
+    pub(super) log_start: Offset,
+    /// The offset of the next record.
+    pub(super) offset: Offset,
+    pub(super) epochs: Epochs,
+    /// The producers of the records in copies.
+    pub(super) producers: Option<Vec<(i64, ProducerEntry)>>,
+}
+
+impl Log {
+    /// Cuts the log so that it ends at `offset`. The batch with that offset is removed, and all behind it. False if
+    /// there was nothing to cut. A tiered log that is cut below its first segment begins anew at its log start, because
+    /// it cannot know the producers at `offset`.
+    pub fn truncate_to(&mut self, offset: Offset, now: Millis) -> Result<bool, Error> {
+        self.check_usable()?;
+        if offset >= self.log_end_offset() {
+            // The epoch of a leader that has written nothing hides where two logs part.
+            let end = self.log_end_offset();
+            let has_changed = self.change_epochs(|epochs| epochs.truncate_from_end(end));
+            if has_changed {
+                self.store_epochs()?;
+            }
+            return Ok(has_changed);
+        }
+        self.forbid_replacing()?;
+        let mut segments = self.view.segments().to_vec();
+        if segments.first().is_some_and(|first| first.base_offset() > offset) {
+            let start = if self.view.is_tiered() { self.log_start_offset() } else { offset };
+            self.truncate_fully_and_start_at(offset.min(start), now)?;
+            return Ok(true);
+        }
+        let kept = segments.partition_point(|segment| segment.base_offset() <= offset);
+        let mut gone = segments.split_off(kept);
+        gone.reverse();
+        let last =
+            segments.last().expect("the first segment begins at the offset or before").clone();
+        // Batches are never split. If `offset` is inside of one, the log ends at `offset` all the same, with a gap
+        // before it, as in Kafka.
+        let (size, end) = match last.base_offset() == offset {
+            // Nothing of it stays. It is not read, because it may be cut for its damage.
+            true => (0, offset),
+            false => match last.locate(offset, last.size())? {
+                Some(found) => (found.position, offset.min(found.header.base_offset)),
+                None => (last.size(), offset),
+            },
+        };
+        // Before anything changes: if a damaged batch is in the way, the log stays as it is.
+        let newest = last.newest_below(offset, size)?;
+        let producers = self.producers_at(&segments, end, now)?;
+        last.set_size(size);
+        last.verified().cut(size);
+        self.begin_active(last.clone(), now);
+        self.view.set_segments(segments);
+        // Deleted records may be cut too. Then the log begins at its end, as in Kafka.
+        if offset < self.log_start_offset() {
+            self.view.set_log_start_offset(offset);
+        }
+        self.publish_end(offset);
+        let is_trusted = offset <= self.recovery_point();
+        let cut = || -> Result<(), Error> {
+            last.cut(size, true)?;
+            last.truncate_indexes(offset)?;
+            last.set_newest(newest);
+            if is_trusted {
+                last.sync_aborted()?;
+            }
+            Ok(())
+        };
+        let given_up = self.give_up(&gone, now).and_then(|()| self.settle_names(offset));
+        let cut = given_up.and_then(|()| cut()).and_then(|()| self.reload(offset, producers));
+        if cut.is_err() {
+            self.fail();
+        }
+        self.assert_sound();
+        cut.map(|()| true)
+    }
+
+    /// Removes the snapshots behind `offset`, and syncs the directory. Otherwise a power loss could bring them back,
+    /// or later segments, beside other records. A process that was killed in a truncation may have removed some.
+    fn settle_names(&mut self, offset: Offset) -> Result<(), Error> {
+        let dir = self.dir();
+        for behind in self.snapshots.split_off(&(offset + 1)) {
+            remove_if_there(&*self.place.files, &dir.join(names::file(behind, names::SNAPSHOT)))?;
+        }
+        Ok(self.place.files.fsync_dir(&dir)?)
+    }
+
+    /// The producers of the records before `end`, which is in the last of these segments. The effects of the removed
+    /// batches cannot be undone one by one, because only the last five batches of a producer are kept.
+    fn producers_at(
+        &mut self,
+        segments: &[Arc<Segment>],
+        end: Offset,
+        now: Millis,
+    ) -> Result<Producers, Error> {
+        let range = end.min(self.log_start_offset())..end;
+        let expiration_ms = self.settings.producer_id_expiration_ms;
+        let (place, snapshots) = (&self.place, &mut self.snapshots);
+        rebuild_producers(place, segments, snapshots, range, expiration_ms, now)
+    }
+
+    /// Adapts everything but the segments and snapshots to the new end at `offset`.
+    fn reload(&mut self, offset: Offset, producers: Producers) -> Result<(), Error> {
+        self.truncations += 1;
+        self.gap = self.gap.filter(|gap| *gap < offset);
+        let copied = self.view.highest_remote_offset();
+        self.view.set_highest_remote_offset(copied.map(|last| last.min(offset - 1)));
+        self.view.set_recovery_point(self.recovery_point().min(offset));
+        if self.change_epochs(|epochs| epochs.truncate_from_end(offset)) {
+            self.store_epochs()?;
+        }
+        self.producers = producers;
+        self.load_active()?;
+        self.find_final_gap();
+        self.publish_all(self.view.high_watermark());
+        Ok(())
+    }
+
+    /// Removes all records. The log continues at `offset`.
+    pub fn truncate_fully_and_start_at(
+        &mut self,
+        offset: Offset,
+        now: Millis,
+    ) -> Result<(), Error> {
+        let epochs = Epochs::default();
+        self.begin_anew(Beginning { log_start: offset, offset, epochs, producers: None }, now)
+    }
+
+    pub(super) fn begin_anew(&mut self, beginning: Beginning, now: Millis) -> Result<(), Error> {
+        self.check_usable()?;
+        self.forbid_replacing()?;
+        let begun = self.begin_at(beginning, now);
+        if begun.is_err() {
+            // The old segments may be removed without there being a new one.
+            self.fail();
+        }
+        self.assert_sound();
+        begun
+    }
+
+    fn begin_at(&mut self, beginning: Beginning, now: Millis) -> Result<(), Error> {
+        let Beginning { log_start, offset, epochs, producers } = beginning;
+        let mut gone = self.view.segments().to_vec();
+        self.view.set_highest_remote_offset(None);
+        // The first segment goes last. If a crash left only later ones, the offsets before them would count as deleted,
+        // or as copied: the replica would be in sync without them, and as a leader make the others delete them.
+        gone.reverse();
+        let (later, first) = gone.split_at(gone.len().saturating_sub(1));
+        if !later.is_empty() {
+            self.give_up(later, now)?;
+            self.place.files.fsync_dir(&self.dir())?;
+        }
+        self.give_up(first, now)?;
+        for left in std::mem::take(&mut self.snapshots) {
+            remove_if_there(
+                &*self.place.files,
+                &self.dir().join(names::file(left, names::SNAPSHOT)),
+            )?;
+        }
+        self.producers.clear();
+        if let Some(producers) = producers {
+            // Before the segment, which must not exist without it. Without the segment, the next start removes it.
+            producers.into_iter().for_each(|(id, entry)| self.producers.load(id, entry));
+            let path = self.dir().join(names::file(offset, names::SNAPSHOT));
+            let bytes = snapshot::encode(self.producers.active());
+            replace(&*self.place.files, &path, &bytes, Durability::Content)?;
+            self.snapshots.insert(offset);
+            // The old epochs must not pass for those of the copies.
+            crate::epochs::write(&*self.place.files, &self.dir(), &epochs)?;
+        }
+        let segment = Segment::create(&self.place, offset)?;
+        self.begin_active(segment.clone(), now);
+        self.view.set_segments(vec![segment]);
+        self.view.set_log_start_offset(log_start);
+        self.publish_end(offset);
+        self.truncations += 1;
+        self.gap = None;
+        self.view.set_final_gap(0..0);
+        self.view.set_recovery_point(self.recovery_point().min(offset));
+        self.change_epochs(|known| *known = epochs);
+        self.store_epochs()?;
+        self.publish_all(self.view.high_watermark());
+        self.place.files.fsync_dir(&self.dir())?;
+        // The replica may be in sync now, and without records no flush comes that would sync a new directory's name.
+        match self.dir().parent().filter(|_| self.unsynced.has_new_dir()) {
+            Some(parent) => Ok(self.place.files.fsync_dir(parent)?),
+            None => Ok(()),
+        }
+    }
+}

@@ -1,0 +1,430 @@
+//! The aborted transactions of a segment, which consumers in `read_committed` skip.
+//!
+//! ```text
+//! .txnindex   version i16 = 0 │ producer id i64 │ first offset i64 │ last offset i64 │ last stable offset i64
+//! ```
+//!
+//! The file is written when a transaction aborts, which is rare; a segment without aborted transactions has none. It
+//! has no checksum. So the first reader of a process compares the entries with the segment's batches, and replaces the
+//! file if the two differ. The writer never waits for that comparison, and changes only the end of the file: an entry
+//! that is synced and right stays on the disk, whenever the power fails.
+//!
+//! A consumer that reads the offsets `a` to `b` needs every entry with a first offset below `b` and a last offset of
+//! `a` or above. It may stop at an entry whose last stable offset is `b` or above: when that marker was written, no
+//! older transaction was open, so no later marker ends one that began before `b`. This is the purpose of the fourth
+//! field.
+
+use std::collections::BTreeMap;
+use std::io;
+use std::path::{Path, PathBuf};
+use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
+
+use bytes::Bytes;
+use parking_lot::RwLock;
+
+use crate::files::{Durability, Files, replace};
+use crate::producers::CompletedTxn;
+use vltava_protocol::error::is_shortage;
+use vltava_protocol::types::Offset;
+use vltava_protocol::wire::message::Message;
+use vltava_protocol::wire::stored::aborted_txn::AbortedTxn as Stored;
+
+/// The size of an entry in the file, in bytes.
+pub(super) const SIZE: usize = 34;
+
+/// A transaction that was aborted.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct AbortedTxn {
+    /// The producer.
+    pub producer_id: i64,
+    /// Its first offset in this partition.
+    pub first_offset: Offset,
+    /// The offset of its marker.
+    pub last_offset: Offset,
+    /// The last stable offset once the marker was written.
+    pub last_stable_offset: Offset,
+}
+
+impl AbortedTxn {
+    /// The entry of a transaction that has ended, if it was aborted.
+    pub fn of(txn: &CompletedTxn, last_stable_offset: Offset) -> Option<Self> {
+        let CompletedTxn { producer_id, first_offset, last_offset, aborted } = *txn;
+        aborted.then_some(Self { producer_id, first_offset, last_offset, last_stable_offset })
+    }
+
+    fn decode(bytes: &[u8]) -> Option<Self> {
+        let (stored, _) = Stored::decode_versioned(Bytes::copy_from_slice(bytes)).ok()?;
+        let Stored { producer_id, first_offset, last_offset, last_stable_offset, .. } = stored;
+        // A marker is never the first record. A power loss leaves zeros.
+        (last_offset > 0).then_some(Self {
+            producer_id,
+            first_offset,
+            last_offset,
+            last_stable_offset,
+        })
+    }
+
+    fn encode(&self) -> Bytes {
+        let Self { producer_id, first_offset, last_offset, last_stable_offset } = *self;
+        let stored = Stored {
+            producer_id,
+            first_offset,
+            last_offset,
+            last_stable_offset,
+            ..Default::default()
+        };
+        stored.encode_versioned(0).expect("numbers fit")
+    }
+}
+
+/// The aborted transactions according to the first batches of a segment.
+#[derive(Debug, Default)]
+pub(super) struct Evidence {
+    pub(super) entries: Vec<AbortedTxn>,
+    /// The offset behind these batches.
+    pub(super) until: Offset,
+    /// Whether they are all that the segment had. Otherwise a damaged one follows.
+    pub(super) is_complete: bool,
+    /// Whether the transactions are known that were open when the segment began.
+    pub(super) knows_beginning: bool,
+}
+
+#[derive(Debug, Default)]
+struct State {
+    /// Whether the file was read.
+    is_loaded: bool,
+    /// Whether there was no file, and nobody has looked whether one is missing.
+    is_assumed: bool,
+    /// By their last offsets.
+    entries: Arc<Vec<AbortedTxn>>,
+    /// How many of the first entries are from the file, as long as it was not compared with the batches.
+    unchecked: Option<usize>,
+    /// How many of the first entries are in the file. Fewer than all only if the disk was full.
+    stored: usize,
+    /// Whether the file may have other bytes behind them.
+    has_rest: bool,
+    /// Counts truncations. Batches that were read before one are no evidence after it.
+    truncations: u64,
+}
+
+impl State {
+    /// Lets `new` follow the first `kept` entries. Those that are there already are not written again.
+    fn splice(&mut self, kept: usize, new: &[AbortedTxn]) {
+        let same = self.entries[kept..].iter().zip(new).take_while(|(old, new)| old == new).count();
+        self.unchecked = self.unchecked.map(|unchecked| unchecked.min(kept));
+        self.has_rest |= self.stored > kept + same;
+        self.stored = self.stored.min(kept + same);
+        let entries = Arc::make_mut(&mut self.entries);
+        entries.truncate(kept + same);
+        entries.extend_from_slice(&new[same..]);
+    }
+
+    fn is_stored(&self) -> bool {
+        self.stored == self.entries.len() && !self.has_rest
+    }
+
+    /// Makes the end of the file agree with the entries.
+    fn store(&mut self, files: &dyn Files, path: &Path) -> io::Result<()> {
+        if self.is_stored() {
+            return Ok(());
+        }
+        let file = if self.stored == 0 { files.create(path)? } else { files.open(path)? };
+        let position = (self.stored * SIZE) as u64;
+        if self.has_rest && self.stored > 0 {
+            file.truncate(position)?;
+        }
+        if self.stored < self.entries.len() {
+            // A write that fails may leave a part of itself.
+            self.has_rest = true;
+            file.write_at(&encode(&self.entries[self.stored..]), position)?;
+        }
+        (self.stored, self.has_rest) = (self.entries.len(), false);
+        Ok(())
+    }
+
+    /// The entries, corrected by the batches. Where the batches say nothing, the file is believed.
+    fn corrected(&self, evidence: &Evidence) -> Vec<AbortedTxn> {
+        let unchecked = self.unchecked.unwrap_or(0);
+        let stays = |(at, entry): &(usize, &AbortedTxn)| match entry.last_offset < evidence.until {
+            true => !evidence.knows_beginning,
+            false => *at >= unchecked || !evidence.is_complete,
+        };
+        let staying = self.entries.iter().enumerate().filter(stays);
+        let mut all: BTreeMap<_, _> = staying.map(|(_, one)| (one.last_offset, *one)).collect();
+        for found in &evidence.entries {
+            let covers = |known: &AbortedTxn| {
+                known.producer_id == found.producer_id && known.first_offset <= found.first_offset
+            };
+            if evidence.knows_beginning {
+                all.insert(found.last_offset, *found);
+            } else if !all.get(&found.last_offset).is_some_and(covers) {
+                // An older transaction may have been open, so no reader may stop at this entry.
+                all.insert(found.last_offset, AbortedTxn { last_stable_offset: 0, ..*found });
+            }
+        }
+        all.into_values().collect()
+    }
+}
+
+/// The content of a file with these entries.
+pub(super) fn encode(entries: &[AbortedTxn]) -> Vec<u8> {
+    entries.iter().flat_map(AbortedTxn::encode).collect()
+}
+
+/// The entries in a file, up to the first invalid one.
+pub(super) fn parse(bytes: &[u8]) -> Vec<AbortedTxn> {
+    let mut entries: Vec<AbortedTxn> = Vec::new();
+    for entry in bytes.chunks_exact(SIZE).map_while(AbortedTxn::decode) {
+        if entries.last().is_some_and(|last| last.last_offset >= entry.last_offset) {
+            break;
+        }
+        entries.push(entry);
+    }
+    entries
+}
+
+/// The index of one segment. It must be loaded before it is changed.
+#[derive(Debug, Default)]
+pub(super) struct TxnIndex {
+    state: RwLock<State>,
+    /// Whether the file was changed since the last sync, or is to be changed.
+    dirty: AtomicBool,
+    /// Whether the absence of a file is not believed.
+    is_suspected: AtomicBool,
+}
+
+impl TxnIndex {
+    /// The index of a new segment.
+    pub(super) fn empty() -> Self {
+        Self::of(Arc::default())
+    }
+
+    /// The index of a segment whose file has these entries, which are right.
+    pub(super) fn of(entries: Arc<Vec<AbortedTxn>>) -> Self {
+        let state = State { is_loaded: true, stored: entries.len(), entries, ..State::default() };
+        Self { state: RwLock::new(state), ..Self::default() }
+    }
+
+    pub(super) fn is_loaded(&self) -> bool {
+        self.state.read().is_loaded
+    }
+
+    /// Takes the content of the file, unless another thread was faster. Without a file nothing is compared, unless
+    /// somebody calls [`TxnIndex::suspect`].
+    pub(super) fn load(&self, bytes: Option<&[u8]>) {
+        let mut state = self.state.write();
+        if std::mem::replace(&mut state.is_loaded, true) {
+            return;
+        }
+        state.is_assumed = bytes.is_none();
+        if let Some(bytes) = bytes {
+            state.entries = Arc::new(parse(bytes));
+            state.stored = state.entries.len();
+            state.unchecked = Some(state.stored);
+            state.has_rest = bytes.len() != state.stored * SIZE;
+        }
+    }
+
+    /// Has the next reader look at the batches if there was no file. Never waits.
+    pub(super) fn suspect(&self) {
+        self.is_suspected.store(true, Ordering::Release);
+    }
+
+    /// Has the next reader compare the entries with the batches, as if they were from a file.
+    pub(super) fn uncheck(&self) {
+        let mut state = self.state.write();
+        state.unchecked = Some(state.entries.len());
+    }
+
+    fn is_right(&self, state: &State) -> bool {
+        let may_be_lost = state.is_assumed && self.is_suspected.load(Ordering::Acquire);
+        state.unchecked.is_none() && !may_be_lost
+    }
+
+    /// All entries, if they are known to be right and nobody is changing the file. Never waits.
+    pub(super) fn known(&self) -> Option<Arc<Vec<AbortedTxn>>> {
+        let state = self.state.try_read()?;
+        (state.is_loaded && self.is_right(&state)).then(|| state.entries.clone())
+    }
+
+    /// All entries, if they are known to be right. Otherwise the number of truncations, for [`TxnIndex::correct`].
+    pub(super) fn checked(&self) -> Result<Arc<Vec<AbortedTxn>>, u64> {
+        let state = self.state.read();
+        if self.is_right(&state) { Ok(state.entries.clone()) } else { Err(state.truncations) }
+    }
+
+    /// Whether the batches would change no entry.
+    pub(super) fn agrees_with(&self, evidence: &Evidence) -> bool {
+        let state = self.state.read();
+        state.corrected(evidence) == *state.entries
+    }
+
+    /// Corrects the entries by batches that were read after so many `truncations`, and replaces a wrong file. Does
+    /// nothing after another truncation. Waits for the disk.
+    pub(super) fn correct(
+        &self,
+        files: &dyn Files,
+        path: Option<&Path>,
+        truncations: u64,
+        evidence: &Evidence,
+    ) {
+        let mut state = self.state.write();
+        if state.truncations != truncations {
+            return;
+        }
+        let entries = state.corrected(evidence);
+        state.splice(0, &entries);
+        (state.unchecked, state.is_assumed) = (None, false);
+        let Some(path) = path.filter(|_| !state.is_stored()) else { return };
+        tracing::info!(path = %path.display(), "rebuilding the index of aborted transactions from the batches");
+        match replace(files, path, &encode(&entries), Durability::All) {
+            Ok(()) => (state.stored, state.has_rest) = (entries.len(), false),
+            // Readers get the right entries all the same, and the next process compares again.
+            Err(error) => {
+                tracing::warn!(path = %path.display(), %error, "a wrong index of aborted transactions stays");
+                state.has_rest = true;
+                self.doubt();
+            }
+        }
+    }
+
+    /// Appends the entry of the newest marker, also to the file.
+    pub(super) fn append(&self, files: &dyn Files, path: &Path, new: AbortedTxn) -> io::Result<()> {
+        self.change(&mut self.state.write(), files, path, new.last_offset, &[new])
+    }
+
+    /// Replaces the transactions that ended at `offset` or later by `new`, also in the file. `is_all`: the segment has
+    /// no records below `offset`, so nothing is left to compare.
+    pub(super) fn replace_from(
+        &self,
+        files: &dyn Files,
+        path: &Path,
+        (offset, is_all): (Offset, bool),
+        new: &[AbortedTxn],
+    ) -> io::Result<()> {
+        let mut state = self.state.write();
+        state.truncations += 1;
+        state.unchecked = state.unchecked.filter(|_| !is_all);
+        self.change(&mut state, files, path, if is_all { 0 } else { offset }, new)
+    }
+
+    fn change(
+        &self,
+        state: &mut State,
+        files: &dyn Files,
+        path: &Path,
+        from: Offset,
+        new: &[AbortedTxn],
+    ) -> io::Result<()> {
+        debug_assert!(state.is_loaded, "{} would lose its entries", path.display());
+        let kept = state.entries.partition_point(|entry| entry.last_offset < from);
+        state.splice(kept, new);
+        if !state.is_stored() {
+            self.doubt();
+        }
+        match state.store(files, path) {
+            // The next sync writes it, or fails.
+            Err(error) if is_shortage(&error) => Ok(()),
+            stored => stored,
+        }
+    }
+
+    /// Has the next sync include the file.
+    pub(super) fn doubt(&self) {
+        self.dirty.store(true, Ordering::Release);
+    }
+
+    /// Syncs the file if it was changed. Entries that there was no room for are written first.
+    pub(super) fn sync(&self, files: &dyn Files, path: impl FnOnce() -> PathBuf) -> io::Result<()> {
+        if !self.dirty.swap(false, Ordering::AcqRel) {
+            return Ok(());
+        }
+        let path = path();
+        let stored = self.state.write().store(files, &path);
+        match stored.and_then(|()| files.open(&path)?.fdatasync()) {
+            Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(()),
+            synced => synced.inspect_err(|_| self.doubt()),
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::files::memory::MemoryFiles;
+
+    fn entry(n: Offset) -> AbortedTxn {
+        AbortedTxn {
+            producer_id: n,
+            first_offset: n,
+            last_offset: n * 10,
+            last_stable_offset: n * 10 + 1,
+        }
+    }
+
+    /// An index whose file has these bytes.
+    fn loaded(bytes: &[u8]) -> (MemoryFiles, &'static Path, TxnIndex) {
+        let (files, path) = (MemoryFiles::new(), Path::new("/d/0.txnindex"));
+        files.create_dir(Path::new("/d")).unwrap();
+        files.create(path).unwrap().write_at(bytes, 0).unwrap();
+        let index = TxnIndex::default();
+        index.load(Some(bytes));
+        (files, path, index)
+    }
+
+    fn evidence(entries: &[AbortedTxn], until: Offset) -> Evidence {
+        Evidence { entries: entries.to_vec(), until, is_complete: true, knows_beginning: true }
+    }
+
+    #[test]
+    fn entries_are_appended_and_cut() {
+        let (files, path, index) = loaded(&[]);
+        (1..=3).for_each(|n| index.append(&files, path, entry(n)).unwrap());
+        assert_eq!(parse(&files.read(path).unwrap()), [entry(1), entry(2), entry(3)]);
+        index.replace_from(&files, path, (20, false), &[]).unwrap();
+        assert_eq!(files.read(path).unwrap(), entry(1).encode());
+    }
+
+    #[test]
+    fn entries_that_the_file_has_are_not_written_again() {
+        let (files, path, index) = loaded(&encode(&[entry(1), entry(2)]));
+        let changes = files.changes();
+        index.replace_from(&files, path, (0, true), &[entry(1), entry(2)]).unwrap();
+        assert_eq!((files.changes(), index.known().unwrap().len()), (changes, 2));
+    }
+
+    #[test]
+    fn a_wrong_file_is_replaced_and_keeps_entries_appended_meanwhile() {
+        let far = encode(&[entry(1), entry(900)]);
+        for damaged in [vec![], vec![0; 34], vec![0; 7], far] {
+            let (files, path, index) = loaded(&damaged);
+            let truncations = index.checked().unwrap_err();
+            index.append(&files, path, entry(5)).unwrap();
+            index.correct(&files, Some(path), truncations, &evidence(&[entry(1), entry(2)], 30));
+            let right = [entry(1), entry(2), entry(5)];
+            assert_eq!(*index.known().unwrap(), right);
+            assert_eq!(files.read(path).unwrap(), encode(&right));
+        }
+    }
+
+    #[test]
+    fn batches_from_before_a_truncation_are_no_evidence() {
+        let (files, path, index) = loaded(&encode(&[entry(1), entry(2)]));
+        let truncations = index.checked().unwrap_err();
+        index.replace_from(&files, path, (15, false), &[]).unwrap();
+        index.correct(&files, Some(path), truncations, &evidence(&[entry(1), entry(2)], 30));
+        assert!(index.known().is_none());
+    }
+
+    #[test]
+    fn a_sync_fails_while_there_is_no_room_for_an_entry() {
+        let (files, path, index) = loaded(&[]);
+        files.set_capacity(Some(0));
+        index.append(&files, path, entry(1)).unwrap();
+        assert!(is_shortage(&index.sync(&files, || path.to_owned()).unwrap_err()));
+        files.set_capacity(None);
+        index.sync(&files, || path.to_owned()).unwrap();
+        assert_eq!(files.read(path).unwrap(), entry(1).encode());
+    }
+}

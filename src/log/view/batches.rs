@@ -1,0 +1,165 @@
+//! The single batches of a read, by their headers: for readers that take some of them and leave others out.
+
+use super::RecordsSlice;
+use super::reading::Form;
+use crate::scan::{Bad, Scanner};
+use vltava_protocol::error::Error;
+use vltava_protocol::wire::records::BatchHeader;
+
+/// A batch of a read.
+#[derive(Clone, Copy, Debug)]
+pub struct PlacedBatch {
+    /// Its header.
+    pub header: BatchHeader,
+    /// The index of its slice.
+    slice: usize,
+    /// Where it begins in the slice, in bytes.
+    from: usize,
+}
+
+impl PlacedBatch {
+    const fn end(&self) -> usize {
+        self.from + self.header.size_in_bytes()
+    }
+}
+
+/// Walks over the batches of a read, which must be decrypted. Reads little more than their headers.
+pub struct BatchWalk<'a> {
+    slices: &'a [RecordsSlice],
+    /// The index of the current slice.
+    at: usize,
+    /// The position in the current slice, in bytes.
+    from: usize,
+    /// Reads the current slice, if that is a file.
+    scanner: Option<Scanner<'a>>,
+}
+
+impl<'a> BatchWalk<'a> {
+    /// Begins with the first batch of `slices`.
+    pub fn new(slices: &'a [RecordsSlice]) -> Self {
+        Self { slices, at: 0, from: 0, scanner: None }
+    }
+
+    /// The next batch; none at the end.
+    ///
+    /// # Errors
+    /// `Io`, and `Corrupt` for bytes that are not a batch.
+    pub fn next_batch(&mut self) -> Result<Option<PlacedBatch>, Error> {
+        loop {
+            let Some(slice) = self.slices.get(self.at) else { return Ok(None) };
+            if let Some(header) = self.next_in(slice)? {
+                let placed = PlacedBatch { header, slice: self.at, from: self.from };
+                self.from = placed.end();
+                return Ok(Some(placed));
+            }
+            (self.at, self.from, self.scanner) = (self.at + 1, 0, None);
+        }
+    }
+
+    fn next_in(&mut self, slice: &'a RecordsSlice) -> Result<Option<BatchHeader>, Error> {
+        let file = match &slice.form {
+            Form::Plain(file) | Form::Encrypted(file, _) => &**file,
+            Form::InMemory(bytes) => {
+                let left = bytes.get(self.from..).unwrap_or_default();
+                return BatchHeader::parse(left).map_err(|error| Error::Corrupt(error.to_string()));
+            }
+        };
+        let end = slice.position + slice.len as u64;
+        let scanner =
+            self.scanner.get_or_insert_with(|| Scanner::headers(file, slice.position, end, 0));
+        match scanner.next_header() {
+            Ok(found) => Ok(found.map(|found| found.header)),
+            Err(Bad::Io(error)) => Err(error.into()),
+            Err(bad) => Err(Error::Corrupt(bad.to_string())),
+        }
+    }
+}
+
+/// The slices of the given batches, which are in their order. Neighbours share a slice.
+pub fn slices_of(slices: &[RecordsSlice], batches: &[PlacedBatch]) -> Vec<RecordsSlice> {
+    let mut picked = Vec::new();
+    let mut runs = batches.chunk_by(|one, next| one.slice == next.slice && one.end() == next.from);
+    while let Some([first, rest @ ..]) = runs.next() {
+        let end = rest.last().unwrap_or(first).end();
+        if let Some(slice) = slices.get(first.slice) {
+            picked.push(part(slice, first.from, end));
+        }
+    }
+    picked
+}
+
+fn part(slice: &RecordsSlice, from: usize, end: usize) -> RecordsSlice {
+    let form = match &slice.form {
+        Form::InMemory(bytes) => Form::InMemory(bytes.slice(from..end.min(bytes.len()))),
+        form => form.clone(),
+    };
+    let position = slice.position + from as u64;
+    RecordsSlice { position, len: end - from, form }
+}
+
+#[cfg(test)]
+mod tests {
+    use std::sync::Arc;
+
+    use bytes::Bytes;
+
+    use super::*;
+    use crate::files::{Files, disk::Disk};
+    use vltava_protocol::wire::records::BatchBuilder;
+
+    fn batch(base: i64, records: i64) -> Bytes {
+        let mut batch = BatchBuilder::new().base_offset(base);
+        (0..records).for_each(|at| batch.append(at, None, Some(b"value")));
+        batch.build()
+    }
+
+    /// Five batches in a file, read as two slices.
+    fn read(dir: &std::path::Path) -> (Vec<RecordsSlice>, Vec<Bytes>) {
+        let batches: Vec<_> =
+            [(0, 1), (1, 3), (4, 1), (9, 2), (11, 1)].map(|(at, n)| batch(at, n)).into();
+        let file = Disk.create(&dir.join("records")).unwrap();
+        file.pwritev(&mut [std::io::IoSlice::new(&batches.concat())], 0).unwrap();
+        let file: Arc<dyn crate::files::File> = file;
+        let first: usize = batches[..3].iter().map(Bytes::len).sum();
+        let rest: usize = batches[3..].iter().map(Bytes::len).sum();
+        let slices = vec![
+            RecordsSlice::new(file.clone(), 0, first),
+            RecordsSlice::new(file, first as u64, rest),
+        ];
+        (slices, batches)
+    }
+
+    #[test]
+    fn neighbours_share_a_slice() {
+        let dir = tempfile::tempdir().unwrap();
+        let (slices, batches) = read(dir.path());
+        let decrypted: Vec<_> = slices
+            .iter()
+            .map(|slice| {
+                let mut bytes = Vec::new();
+                slice.read_into(&mut bytes).unwrap();
+                RecordsSlice::in_memory(bytes.into())
+            })
+            .collect();
+        for slices in [slices, decrypted] {
+            let mut walk = BatchWalk::new(&slices);
+            let mut placed = Vec::new();
+            while let Some(batch) = walk.next_batch().unwrap() {
+                placed.push(batch);
+            }
+            let bases: Vec<_> = placed.iter().map(|batch| batch.header.base_offset).collect();
+            assert_eq!(bases, [0, 1, 4, 9, 11]);
+            for (picked, runs) in
+                [(&[0, 1, 3][..], 2), (&[1, 2, 3, 4], 2), (&[0, 2, 4], 3), (&[], 0)]
+            {
+                let chosen: Vec<_> = picked.iter().map(|at| placed[*at]).collect();
+                let slices = slices_of(&slices, &chosen);
+                assert_eq!(slices.len(), runs);
+                let mut bytes = Vec::new();
+                slices.iter().for_each(|slice| slice.read_into(&mut bytes).unwrap());
+                let expected: Vec<_> = picked.iter().map(|at| batches[*at].clone()).collect();
+                assert!(bytes == expected.concat(), "{picked:?}");
+            }
+        }
+    }
+}

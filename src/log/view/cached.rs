@@ -1,0 +1,67 @@
+//! The two ways in which a request reads: at once from the page cache, or on a thread that may wait for the disk.
+
+use super::reading::Form;
+use super::{FetchData, PartitionView, RecordsSlice};
+use crate::files::page_cache::{self, cached_only};
+use vltava_protocol::error::Error;
+use vltava_protocol::types::Offset;
+
+/// The arguments of [`PartitionView::read`].
+#[derive(Clone, Copy, Debug)]
+pub struct ReadRange {
+    /// The first offset.
+    pub from: Offset,
+    /// No batch from this offset on is read.
+    pub up_to: Offset,
+    /// The limit in bytes.
+    pub max_bytes: usize,
+    /// Whether a larger first batch is read all the same.
+    pub min_one: bool,
+}
+
+impl PartitionView {
+    /// Reads without waiting; none if the records, or the way to them, are not in memory. Plain slices of up to
+    /// `copy_max` bytes are copied, which costs no more than to ask whether they are there.
+    pub fn read_cached(
+        &self,
+        range: ReadRange,
+        copy_max: usize,
+    ) -> Option<Result<FetchData, Error>> {
+        let read = || {
+            let mut found = self.read(range.from, range.max_bytes, range.min_one, range.up_to)?;
+            for slice in &mut found.slices {
+                if matches!(slice.form, Form::Plain(_)) && slice.len <= copy_max {
+                    let mut bytes = Vec::with_capacity(slice.len);
+                    slice.read_into(&mut bytes)?;
+                    *slice = RecordsSlice::in_memory(bytes.into());
+                } else if !slice.is_cached() {
+                    page_cache::may_wait()?;
+                }
+            }
+            Ok(found)
+        };
+        cached_only(read)
+    }
+
+    /// Reads, and brings the records into the page cache. The flag says that the following ones were not there either.
+    /// Waits for the disk.
+    ///
+    /// # Errors
+    /// As for [`PartitionView::read`].
+    pub fn load(&self, range: ReadRange) -> Result<(FetchData, bool), Error> {
+        let found = self.read(range.from, range.max_bytes, range.min_one, range.up_to)?;
+        let mut is_old = false;
+        for slice in &found.slices {
+            if let Some(file) = slice.file() {
+                is_old = page_cache::load(&**file, slice.position, slice.len)?;
+            }
+        }
+        Ok((found, is_old))
+    }
+}
+
+impl RecordsSlice {
+    fn is_cached(&self) -> bool {
+        self.file().is_none_or(|file| page_cache::is_cached(&**file, self.position, self.len))
+    }
+}

@@ -1,0 +1,415 @@
+//! Reading a partition: finds the whole batches from an offset on, as ranges of files. It waits for no other thread,
+//! and checks records that come from the disk for the first time.
+
+use std::io;
+use std::sync::Arc;
+
+use bytes::Bytes;
+
+use super::{End, PartitionView};
+use crate::files::{File, read_exact_at};
+use crate::scan::Found;
+use crate::segment::{Place, Segment};
+use crate::txn_index::AbortedTxn;
+use vltava_protocol::error::{ApiError, Error, ErrorCode};
+use vltava_protocol::types::Offset;
+
+/// Segments that one read spans at most.
+const SLICES_MAX: usize = 16;
+
+/// The most that one read gives of a log with encrypted batches, in bytes, unless the first batch is larger: they are
+/// decrypted in memory.
+const DECRYPTED_MAX: usize = 4 << 20;
+
+/// A run of whole batches, in a file or in memory.
+#[derive(Clone, Debug)]
+pub struct RecordsSlice {
+    /// The position of the first batch, in bytes.
+    pub position: u64,
+    /// The length in bytes.
+    pub len: usize,
+    pub(super) form: Form,
+}
+
+/// The form of the batches of a slice. Its file stays open as long as the slice exists.
+#[derive(Clone, Debug)]
+pub(super) enum Form {
+    /// They are in the file as they are served.
+    Plain(Arc<dyn File>),
+    /// Some may be encrypted, with keys that are in this place.
+    Encrypted(Arc<dyn File>, Arc<Place>),
+    /// These are the plain batches: decrypted ones, or those of a copy in remote storage.
+    InMemory(Bytes),
+}
+
+impl RecordsSlice {
+    /// Plain batches in a file.
+    pub const fn new(file: Arc<dyn File>, position: u64, len: usize) -> Self {
+        Self { position, len, form: Form::Plain(file) }
+    }
+
+    /// Plain batches in memory.
+    pub const fn in_memory(bytes: Bytes) -> Self {
+        Self { position: 0, len: bytes.len(), form: Form::InMemory(bytes) }
+    }
+
+    /// The file, unless the batches are in memory.
+    pub const fn file(&self) -> Option<&Arc<dyn File>> {
+        match &self.form {
+            Form::Plain(file) | Form::Encrypted(file, _) => Some(file),
+            Form::InMemory(_) => None,
+        }
+    }
+
+    /// Whether batches may be encrypted: see [`decrypt`].
+    pub const fn is_encrypted(&self) -> bool {
+        matches!(self.form, Form::Encrypted(..))
+    }
+
+    /// The batches, if they are in memory.
+    pub const fn bytes(&self) -> Option<&Bytes> {
+        if let Form::InMemory(bytes) = &self.form { Some(bytes) } else { None }
+    }
+
+    /// Appends the plain batches to `out`.
+    pub fn read_into(&self, out: &mut Vec<u8>) -> io::Result<()> {
+        match &self.form {
+            Form::Plain(file) => self.read_file(&**file, out),
+            Form::Encrypted(file, place) => {
+                let mut stored = Vec::new();
+                self.read_file(&**file, &mut stored)?;
+                place.decrypt(&stored, out).map_err(|error| match error {
+                    Error::Io(error) => error,
+                    error => io::Error::new(io::ErrorKind::InvalidData, error.to_string()),
+                })
+            }
+            Form::InMemory(bytes) => {
+                out.extend_from_slice(bytes);
+                Ok(())
+            }
+        }
+    }
+
+    fn read_file(&self, file: &dyn File, out: &mut Vec<u8>) -> io::Result<()> {
+        let from = out.len();
+        out.resize(from + self.len, 0);
+        let read = read_exact_at(file, &mut out[from..], self.position);
+        if read.is_err() {
+            out.truncate(from);
+        }
+        read
+    }
+}
+
+/// Decrypts the slices of a read that need it, up to the first batch that cannot be decrypted. Errors: `Io`; `Corrupt`
+/// if that is the first batch of all. Waits for the disk.
+pub fn decrypt(slices: Vec<RecordsSlice>) -> Result<Vec<RecordsSlice>, Error> {
+    let mut plain = Vec::with_capacity(slices.len());
+    for slice in slices {
+        let Form::Encrypted(file, place) = &slice.form else {
+            plain.push(slice);
+            continue;
+        };
+        let (mut stored, mut bytes) = (Vec::new(), Vec::with_capacity(slice.len));
+        slice.read_file(&**file, &mut stored)?;
+        let decrypted = place.decrypt(&stored, &mut bytes);
+        let has_some = !bytes.is_empty() || !plain.is_empty();
+        if !bytes.is_empty() {
+            plain.push(RecordsSlice::in_memory(bytes.into()));
+        }
+        match decrypted {
+            Ok(()) => {}
+            // The next read begins with that batch.
+            Err(Error::Corrupt(_)) if has_some => break,
+            Err(error) => return Err(error),
+        }
+    }
+    Ok(plain)
+}
+
+/// The result of a read.
+#[derive(Clone, Debug, Default)]
+pub struct FetchData {
+    /// The batches, in order.
+    pub slices: Vec<RecordsSlice>,
+    /// The offset behind the last batch; the start of the read if there are no batches.
+    pub next_offset: Offset,
+    /// The segments at the time of the read. The cleaner may have replaced them since, with fewer aborted transactions.
+    segments: Arc<Vec<Arc<Segment>>>,
+}
+
+impl FetchData {
+    /// The aborted transactions that a `read_committed` consumer must skip in the records that it read from
+    /// `from_offset` on. They come from the segments that the batches are in, so retention and the cleaner cannot hide
+    /// any of them.
+    pub fn aborted_transactions(&self, from_offset: Offset) -> Result<Vec<AbortedTxn>, Error> {
+        aborted_in(&self.segments, from_offset, self.next_offset, Segment::aborted)
+    }
+
+    /// The same, if it is in memory. Otherwise it is read from files, perhaps from all batches of a segment, which
+    /// needs a thread that may wait for the disk.
+    pub fn known_aborted_transactions(&self, from_offset: Offset) -> Option<Vec<AbortedTxn>> {
+        let known = |segment: &Arc<Segment>| segment.known_aborted().ok_or(());
+        aborted_in(&self.segments, from_offset, self.next_offset, known).ok()
+    }
+
+    /// The length of all batches in bytes.
+    pub fn len(&self) -> usize {
+        self.slices.iter().map(|slice| slice.len).sum()
+    }
+
+    /// Whether there are no batches.
+    pub fn is_empty(&self) -> bool {
+        self.slices.is_empty()
+    }
+
+    /// Adds the batches at `position`, up to the first damaged one. False if there is one.
+    fn push(
+        &mut self,
+        segment: &Arc<Segment>,
+        position: u64,
+        mut len: usize,
+        mut next_offset: Offset,
+    ) -> Result<bool, Error> {
+        let checked = segment.verify(position, position + len as u64)?;
+        if let Some(sound) = checked {
+            len = usize::try_from(sound.end - position).unwrap_or(usize::MAX);
+            next_offset = sound.next_offset;
+        }
+        let (place, file) = (segment.place(), segment.file()?);
+        let form = match place.data_keys.in_use() {
+            true => Form::Encrypted(file, place.clone()),
+            false => Form::Plain(file),
+        };
+        self.slices.push(RecordsSlice { position, len, form });
+        self.next_offset = next_offset;
+        Ok(checked.is_none())
+    }
+
+    /// All the plain batches, copied.
+    pub fn to_vec(&self) -> io::Result<Vec<u8>> {
+        let mut bytes = Vec::with_capacity(self.len());
+        self.slices.iter().try_for_each(|slice| slice.read_into(&mut bytes))?;
+        Ok(bytes)
+    }
+}
+
+impl PartitionView {
+    /// Reads whole batches from the one with `start_offset` on: at most `max_bytes`, and none at or behind
+    /// `up_to_offset`. With `min_one_message` the first batch is included whatever its size. Errors:
+    /// `OFFSET_OUT_OF_RANGE`, `OFFSET_MOVED_TO_TIERED_STORAGE` below the local start, `Io`, `Corrupt`.
+    pub fn read(
+        &self,
+        start_offset: Offset,
+        max_bytes: usize,
+        min_one_message: bool,
+        up_to_offset: Offset,
+    ) -> Result<FetchData, Error> {
+        let ends = self.ends.lock();
+        let end = ends.now;
+        let up_to = up_to_offset.min(end.offset);
+        let (begin, stop) = (ends.find(start_offset), ends.find(up_to));
+        // Under the lock on `ends`, because the cleaner and an opening of the log change both at once.
+        let segments = self.segments.load();
+        drop(ends);
+        // Before the log start, which passes the copies first when they are given up.
+        let is_tiered = self.is_tiered();
+        if start_offset < self.log_start_offset() || start_offset > end.offset {
+            return Err(self.out_of_range(start_offset, end.offset));
+        }
+        if is_tiered && segments.first().is_some_and(|first| start_offset < first.base_offset()) {
+            return Err(ApiError::from(ErrorCode::OffsetMovedToTieredStorage).into());
+        }
+        let mut data = FetchData {
+            slices: Vec::new(),
+            next_offset: start_offset,
+            segments: Arc::clone(&segments),
+        };
+        let first = segments
+            .partition_point(|segment| segment.base_offset() <= start_offset)
+            .saturating_sub(1);
+        let is_encrypted =
+            segments.last().is_some_and(|segment| segment.place().data_keys.in_use());
+        let mut left = if is_encrypted { max_bytes.min(DECRYPTED_MAX) } else { max_bytes };
+        for (at, segment) in segments.iter().enumerate().skip(first) {
+            if data.next_offset >= up_to || data.slices.len() == SLICES_MAX {
+                break;
+            }
+            let next = segments.get(at + 1).map(|segment| segment.base_offset());
+            let next = next.filter(|base| *base <= up_to);
+            let one = min_one_message && data.slices.is_empty();
+            let read = match next {
+                Some(next) => Ok(Limit { position: segment.size(), offset: next }),
+                None => limit_of(segment, data.next_offset, up_to, end, stop),
+            };
+            let read = read
+                .and_then(|limit| read_segment(segment, begin, limit, &mut left, one, &mut data));
+            match read {
+                Ok(true) => {}
+                Ok(false) => break,
+                // The reader gets the batches before the damage now, and the error with its next read.
+                Err(Error::Corrupt(_)) if !data.slices.is_empty() => break,
+                Err(error) => return Err(error),
+            }
+        }
+        Ok(data)
+    }
+
+    fn out_of_range(&self, offset: Offset, end: Offset) -> Error {
+        let text = format!(
+            "Received request for offset {offset} for partition {}, but we only have log segments from offset {} to {end}.",
+            self.topic_partition,
+            self.log_start_offset()
+        );
+        ApiError::new(ErrorCode::OffsetOutOfRange, text).into()
+    }
+
+    /// The transactions that were aborted among the records from `from_offset` to `to_offset`, in the present state of
+    /// the log. For records that were read, see [`FetchData::aborted_transactions`].
+    pub fn aborted_transactions(
+        &self,
+        from_offset: Offset,
+        to_offset: Offset,
+    ) -> Result<Vec<AbortedTxn>, Error> {
+        aborted_in(&self.segments.load(), from_offset, to_offset, Segment::aborted)
+    }
+}
+
+fn aborted_in<E>(
+    segments: &[Arc<Segment>],
+    from_offset: Offset,
+    to_offset: Offset,
+    ask: impl Fn(&Arc<Segment>) -> Result<Arc<Vec<AbortedTxn>>, E>,
+) -> Result<Vec<AbortedTxn>, E> {
+    let mut aborted = Vec::new();
+    let first =
+        segments.partition_point(|segment| segment.base_offset() <= from_offset).saturating_sub(1);
+    for (at, segment) in segments.iter().enumerate().skip(first) {
+        // An index may be lost. The search for that is too costly where the reader has met no transaction, and in the
+        // active segment, from which all consumers read at once after a start.
+        let is_read = segment.base_offset() < to_offset && segment.verified().has_transactions();
+        let may_end_one = match at > first {
+            true => segments[at - 1].leaves_open_below(to_offset),
+            // The records came from remote storage.
+            false => segment.base_offset() >= to_offset,
+        };
+        if (is_read || may_end_one) && at + 1 < segments.len() {
+            segment.suspect_no_file();
+        }
+        for entry in ask(segment)?.iter() {
+            if entry.last_offset >= from_offset && entry.first_offset < to_offset {
+                aborted.push(*entry);
+            }
+            if entry.last_stable_offset >= to_offset {
+                return Ok(aborted);
+            }
+        }
+    }
+    Ok(aborted)
+}
+
+/// Whether the batch with `offset` begins at `place`, and `place` is in `segment`.
+fn known_in(place: &End, segment: &Segment, offset: Offset) -> bool {
+    place.offset == offset && place.segment == segment.base_offset()
+}
+
+/// The position behind the batches below `up_to` in `segment`, the last segment with such batches.
+fn end_position(
+    segment: &Arc<Segment>,
+    up_to: Offset,
+    end: End,
+    known: Option<End>,
+) -> Result<u64, Error> {
+    if let Some(known) = known.filter(|known| known_in(known, segment, up_to)) {
+        return Ok(known.position);
+    }
+    let size = if segment.base_offset() == end.segment { end.position } else { segment.size() };
+    Ok(segment.locate(up_to, size)?.map_or(size, |found| found.position))
+}
+
+/// The end of a read in one segment: the position and offset of the first batch that is not included.
+#[derive(Clone, Copy, Debug)]
+struct Limit {
+    position: u64,
+    offset: Offset,
+}
+
+/// The position behind the batches below `up_to` in `segment`, the last segment with such batches. If there is damage
+/// before that position, the batch at `from` can be read all the same.
+fn limit_of(
+    segment: &Arc<Segment>,
+    from: Offset,
+    up_to: Offset,
+    end: End,
+    known: Option<End>,
+) -> Result<Limit, Error> {
+    let error = match end_position(segment, up_to, end, known) {
+        Ok(position) => return Ok(Limit { position, offset: up_to }),
+        Err(error @ Error::Corrupt(_)) => error,
+        Err(error) => return Err(error),
+    };
+    match segment.locate(from, segment.size())? {
+        Some(first) if first.header.next_offset() <= up_to => {
+            Ok(Limit { position: first.end(), offset: first.header.next_offset() })
+        }
+        _ => Err(error),
+    }
+}
+
+/// Adds the batches of `segment` from the end of `data` on. Says whether the next segment should be read too.
+fn read_segment(
+    segment: &Arc<Segment>,
+    begin: Option<End>,
+    limit: Limit,
+    left: &mut usize,
+    one: bool,
+    data: &mut FetchData,
+) -> Result<bool, Error> {
+    // Most reads are for the newest batches, and all of them fit. Then no search is needed.
+    if let Some(begin) = begin.filter(|begin| known_in(begin, segment, data.next_offset))
+        && begin.position < limit.position
+        && limit.position - begin.position <= *left as u64
+    {
+        let len = usize::try_from(limit.position - begin.position).unwrap_or(usize::MAX);
+        *left -= len;
+        return data.push(segment, begin.position, len, limit.offset);
+    }
+    let Some(found) = segment.locate(data.next_offset, limit.position)? else {
+        // The records up to the next segment were compacted away.
+        data.next_offset = data.next_offset.max(limit.offset);
+        return Ok(true);
+    };
+    let Some((stop, next_offset)) = whole_batches(segment, &found, limit.position, *left, one)?
+    else {
+        return Ok(false);
+    };
+    let len = usize::try_from(stop - found.position).unwrap_or(usize::MAX);
+    *left = left.saturating_sub(len);
+    let whole = data.push(segment, found.position, len, next_offset.unwrap_or(limit.offset))?;
+    Ok(whole && stop >= limit.position)
+}
+
+/// The end of the whole batches from `first` on that are before `limit` and fit into `room` bytes; and the offset
+/// behind them, unless they reach the limit. None if `first` does not fit, unless it must be included anyway.
+fn whole_batches(
+    segment: &Arc<Segment>,
+    first: &Found,
+    limit: u64,
+    room: usize,
+    at_least_one: bool,
+) -> Result<Option<(u64, Option<Offset>)>, Error> {
+    let size = first.header.size_in_bytes();
+    let room = if at_least_one { room.max(size) } else { room };
+    if limit - first.position <= room as u64 {
+        return Ok(Some((limit, None)));
+    }
+    if size > room {
+        return Ok(None);
+    }
+    let last = match segment.last_before(first.position, first.position + room as u64) {
+        // The batches before the damage can be read.
+        Err(Error::Corrupt(_)) => *first,
+        last => last?.unwrap_or(*first),
+    };
+    Ok(Some((last.end(), Some(last.header.next_offset()))))
+}

@@ -1,0 +1,156 @@
+//! Collects the batches that one call writes, each with a new header.
+//!
+//! Small bodies are copied into one buffer; large ones are written from the memory in which they were received.
+//!
+//! ```text
+//! base offset i64 │ length i32 │ leader epoch i32 │ magic i8 │ crc u32 │ attributes i16 │ …   of a batch (61 bytes)
+//! ╰── ours ──────╯              ╰── ours ────────╯            ╰── of all that follows ───────────────────────────▶
+//! ```
+//!
+//! So a batch gets its offset without a new crc. Only `message.timestamp.type=LogAppendTime` changes bytes that the crc
+//! covers. Encrypted batches are always copied.
+
+use std::io::IoSlice;
+use std::ops::Range;
+use std::sync::Arc;
+
+use bytes::Bytes;
+
+use crate::append::Appended;
+use crate::encryption::{DataKey, Nonces, OVERHEAD};
+use crate::reference::bytes_elsewhere;
+use vltava_protocol::types::Offset;
+use vltava_protocol::wire::records::{BatchHeader, checksum_of};
+
+/// Bodies up to this many bytes are copied.
+const COPY_MAX: usize = 2 << 10;
+/// A buffer with more memory than this, in bytes, is not reused.
+const KEPT_MAX: usize = 4 << 20;
+
+#[derive(Debug)]
+enum Piece {
+    Copied(Range<usize>),
+    Body(Bytes),
+}
+
+/// The batches of one write.
+#[derive(Debug, Default)]
+pub(super) struct WriteBuffer {
+    /// Headers, and small bodies with them.
+    copied: Vec<u8>,
+    /// The data in order: ranges of `copied`, and large bodies.
+    pieces: Vec<Piece>,
+    /// The new headers, in order.
+    pub(super) batches: Vec<BatchHeader>,
+    /// The batches of the present append.
+    pub(super) parsed: Vec<BatchHeader>,
+    /// The results of the appends, by their index in the call. They are valid once the buffer is written.
+    pub(super) results: Vec<(usize, Appended)>,
+    /// The length of all batches.
+    pub(super) bytes: u64,
+    /// The bytes that the real batches have more than the references among them.
+    pub(super) elsewhere: i64,
+    /// The offset of the next batch.
+    pub(super) next_offset: Offset,
+    /// The size of the segment's larger index: no batch of the buffer is entered before all of it is written.
+    pub(super) index_bytes: usize,
+    /// The key that the batches are encrypted with, and the nonces for them.
+    encryption: Option<(Arc<DataKey>, Nonces)>,
+}
+
+impl WriteBuffer {
+    /// Adds the batch at position `at` of `records` with another header: another offset and epoch, and if it is
+    /// `stamped`, another timestamp, which needs a new crc.
+    pub(super) fn push(&mut self, header: &BatchHeader, records: &Bytes, at: usize, stamped: bool) {
+        debug_assert!(header.base_offset >= self.next_offset, "offsets only grow");
+        let (body, end) = (at + BatchHeader::SIZE, at + header.size_in_bytes());
+        self.elsewhere += bytes_elsewhere(header, &records[at..end]);
+        if self.encryption.is_some() {
+            return self.push_encrypted(*header, &records[body..end], stamped);
+        }
+        let large = end - body > COPY_MAX;
+        let from = self.copied.len();
+        self.copied.extend_from_slice(&records[at..if large { body } else { end }]);
+        self.copied[from..from + 8].copy_from_slice(&header.base_offset.to_be_bytes());
+        self.copied[from + 12..from + 16]
+            .copy_from_slice(&header.partition_leader_epoch.to_be_bytes());
+        if stamped {
+            let rest = if large { &records[body..end] } else { &[] };
+            stamp(header, &mut self.copied[from..], rest);
+        }
+        self.note(header, from);
+        if large {
+            self.pieces.push(Piece::Body(records.slice(body..end)));
+        }
+    }
+
+    /// Adds a batch with these packed records in its encrypted form.
+    fn push_encrypted(&mut self, mut header: BatchHeader, records: &[u8], stamped: bool) {
+        let Some((key, nonces)) = &mut self.encryption else { return };
+        if stamped {
+            header.crc = checksum_of([&header.encode()[BatchHeader::ATTRIBUTES_AT..], records]);
+        }
+        let from = self.copied.len();
+        let stored = key.encrypt(&header, records, nonces, &mut self.copied);
+        self.note(&stored, from);
+    }
+
+    /// Enters the batch with this header, which begins at `from` in `copied`.
+    fn note(&mut self, header: &BatchHeader, from: usize) {
+        self.bytes += header.size_in_bytes() as u64;
+        self.batches.push(*header);
+        self.next_offset = header.next_offset();
+        let copied = from..self.copied.len();
+        match self.pieces.last_mut() {
+            Some(Piece::Copied(range)) => range.end = copied.end,
+            _ => self.pieces.push(Piece::Copied(copied)),
+        }
+    }
+
+    /// Encrypts the batches that are added from now on.
+    pub(super) fn encrypt_with(&mut self, key: Arc<DataKey>) {
+        self.encryption = Some((key, Nonces::random()));
+    }
+
+    /// Whether the batches are encrypted.
+    pub(super) const fn is_encrypted(&self) -> bool {
+        self.encryption.is_some()
+    }
+
+    /// The bytes that encryption adds to so many batches.
+    pub(super) const fn overhead(&self, batches: usize) -> u64 {
+        if self.is_encrypted() { (batches * OVERHEAD) as u64 } else { 0 }
+    }
+
+    pub(super) fn slices(&self) -> Vec<IoSlice<'_>> {
+        let slices = self.pieces.iter().map(|piece| match piece {
+            Piece::Copied(range) => IoSlice::new(&self.copied[range.clone()]),
+            Piece::Body(body) => IoSlice::new(body),
+        });
+        slices.collect()
+    }
+
+    /// Whether the buffer is small enough to be reused.
+    pub(super) const fn is_modest(&self) -> bool {
+        self.copied.capacity() <= KEPT_MAX
+    }
+
+    pub(super) fn clear(&mut self) {
+        self.copied.clear();
+        self.pieces.clear();
+        self.batches.clear();
+        self.results.clear();
+        self.bytes = 0;
+        self.elsewhere = 0;
+        self.encryption = None;
+    }
+}
+
+/// Writes the timestamp and its type into the batch that consists of `copied` and `rest`, and updates its crc.
+fn stamp(header: &BatchHeader, copied: &mut [u8], rest: &[u8]) {
+    let (attributes, time) = (BatchHeader::ATTRIBUTES_AT, BatchHeader::MAX_TIMESTAMP_AT);
+    copied[attributes..attributes + 2].copy_from_slice(&header.attributes.to_be_bytes());
+    copied[time..time + 8].copy_from_slice(&header.max_timestamp.to_be_bytes());
+    let crc = checksum_of([&copied[attributes..], rest]);
+    copied[BatchHeader::CRC_AT..attributes].copy_from_slice(&crc.to_be_bytes());
+}

@@ -1,0 +1,518 @@
+//! The log of one partition, as its only writer uses it: state, leader epochs, snapshots, files.
+//!
+//! The partition's owner decides what is committed, and moves the high watermark. The log reads no clock, and waits for
+//! nothing but the file system.
+//!
+//! Other methods of [`Log`]: opening is in `open` and `recovery`; appending in [`crate::append`], `follow`, `commit`
+//! and `roll`; syncing and closing in [`crate::flush`]; removing records in [`crate::retention`], `truncate` and
+//! `replace`, repairing them in `repair`. All changes end with `assert_sound`.
+
+use std::collections::BTreeSet;
+use std::path::PathBuf;
+use std::sync::Arc;
+
+use crate::encrypting::Encryption;
+use crate::epochs::{self, Epochs};
+use crate::eviction::Growth;
+use crate::flush::Unsynced;
+use crate::names;
+use crate::open::{OpenOptions, doubtful};
+use crate::partition_metadata;
+use crate::producers::{ProducerEntry, Producers, snapshot};
+use crate::recovery::Loaded;
+use crate::repair::Repairs;
+use crate::reserve::Reserve;
+use crate::segment::{Newest, Place, Segment};
+use crate::settings::LogSettings;
+use crate::view::{End, LogOffsets, PartitionView};
+use crate::write_buffer::WriteBuffer;
+use vltava_protocol::error::{ApiError, Error, ErrorCode};
+use vltava_protocol::types::{LeaderEpoch, Millis, NONE, Offset, TopicId, TopicPartition};
+
+/// The details of the segment that is written to.
+#[derive(Debug)]
+pub(super) struct Active {
+    pub(super) segment: Arc<Segment>,
+    pub(super) newest: Newest,
+    /// The newest timestamp of the first batch.
+    pub(super) first_timestamp: Option<Millis>,
+    /// When it became the active one; after a start, the time of that start.
+    pub(super) created: Millis,
+    /// Bytes since the last index entry.
+    pub(super) since_index: u64,
+    /// The room that is reserved for it; none before that was tried.
+    pub(super) reserve: Option<Reserve>,
+    /// How much earlier than `segment.ms` it is closed.
+    pub(super) jitter_ms: Millis,
+    /// How its batches are encrypted. Known once the log is written to.
+    pub(super) encryption: Encryption,
+}
+
+/// Files to be removed at a certain time.
+#[derive(Debug)]
+pub(super) struct Deletion {
+    pub(super) due: Millis,
+    pub(super) paths: Vec<PathBuf>,
+}
+
+/// The log of one partition.
+#[derive(Debug)]
+pub struct Log {
+    pub(super) topic_partition: TopicPartition,
+    pub(super) place: Arc<Place>,
+    pub(super) settings: Arc<LogSettings>,
+    pub(super) view: Arc<PartitionView>,
+    pub(super) active: Active,
+    pub(super) producers: Producers,
+    /// Counts truncations: a sync that was prepared before one does not cover the records after it.
+    pub(super) truncations: u64,
+    /// See [`Log::gap`].
+    pub(super) gap: Option<Offset>,
+    /// The newest epoch with records, or the one of a leader before its first record. Saves a lookup for each append.
+    pub(super) latest_epoch: LeaderEpoch,
+    /// Files that are renamed to `.deleted`, and not removed yet. If the process dies, the next one removes them when
+    /// it opens the log.
+    pub(super) deletions: Vec<Deletion>,
+    /// The batches of the present write. Between two calls it is empty and has no memory.
+    pub(super) buffer: WriteBuffer,
+    /// Records since the last sync. The time for [`Log::is_flush_due`] counts from the first of them.
+    pub(super) unflushed: i64,
+    /// For the page cache of a follower.
+    pub(super) growth: Growth,
+    pub(super) last_flush: Millis,
+    /// The offsets with a producers' snapshot.
+    pub(super) snapshots: BTreeSet<Offset>,
+    /// The unsynced files beside the records.
+    pub(super) unsynced: Unsynced,
+    /// The topic id in `partition.metadata`, once it was read.
+    topic_id: Option<TopicId>,
+    /// Whether `leader-epoch-checkpoint` has the epochs in memory.
+    pub(super) epochs_stored: bool,
+    /// Whether compacted or repaired segments are about to replace others.
+    pub(super) replacing: bool,
+    /// Whether a compaction has begun since the log was opened. It may still be writing.
+    pub(super) was_compacted: bool,
+    /// The damaged segments that are written anew.
+    pub(super) repairs: Repairs,
+    /// The truncations before the present compaction began. After another one, its segments have records that are gone.
+    pub(super) truncations_before_cleaning: u64,
+    /// The count of failed syncs when the unsynced files were last written again.
+    pub(super) rewritten_failures: u64,
+    /// Whether appends are refused because the topic's master key is missing.
+    pub(super) is_locked: bool,
+    /// The master key that the log goes on with, while the topic's setting is missing.
+    pub(super) kept_master: Option<Arc<str>>,
+    /// After an error with an unknown effect on the disk: nothing is written any more, but the log can be read.
+    failed: bool,
+}
+
+impl Log {
+    /// Puts a log together from the content of its directory.
+    pub(super) fn assemble(
+        view: Arc<PartitionView>,
+        place: Arc<Place>,
+        settings: Arc<LogSettings>,
+        options: &OpenOptions,
+        loaded: Loaded,
+    ) -> Self {
+        let segment = loaded.segments.last().expect("loading leaves a segment").clone();
+        let end = End {
+            offset: loaded.log_end_offset,
+            segment: segment.base_offset(),
+            position: segment.size(),
+        };
+        let latest_epoch = loaded.epochs.latest().map_or(NONE, |entry| entry.epoch);
+        let unsynced = doubtful(&loaded, options);
+        view.change_epochs(|epochs| *epochs = loaded.epochs);
+        view.set_highest_remote_offset(None);
+        view.set_log_start_offset(loaded.log_start_offset);
+        view.set_tiered(settings.tier.is_some());
+        view.begin(loaded.segments, end);
+        view.set_recovery_point(loaded.recovery_point);
+        let mut log = Self {
+            topic_partition: view.topic_partition().clone(),
+            place,
+            settings,
+            view,
+            active: Active {
+                newest: Newest { timestamp: -1, offset: segment.base_offset() },
+                segment,
+                first_timestamp: None,
+                created: options.now,
+                since_index: 0,
+                reserve: None,
+                jitter_ms: 0,
+                encryption: Encryption::Plain,
+            },
+            producers: loaded.producers,
+            truncations: 0,
+            gap: loaded.gap,
+            latest_epoch,
+            deletions: Vec::new(),
+            buffer: WriteBuffer::default(),
+            unflushed: 0,
+            growth: Growth::default(),
+            last_flush: options.now,
+            snapshots: loaded.snapshots,
+            unsynced,
+            topic_id: loaded.topic_id,
+            epochs_stored: loaded.epochs_stored,
+            replacing: false,
+            was_compacted: false,
+            repairs: Repairs::default(),
+            truncations_before_cleaning: 0,
+            rewritten_failures: 0,
+            is_locked: false,
+            kept_master: None,
+            failed: false,
+        };
+        log.active.jitter_ms = log.jitter();
+        log
+    }
+
+    pub(super) fn publish_all(&mut self, high_watermark: Offset) {
+        self.publish_unstable();
+        self.set_high_watermark(high_watermark);
+    }
+
+    /// The part that readers share.
+    pub const fn view(&self) -> &Arc<PartitionView> {
+        &self.view
+    }
+
+    /// The partition.
+    pub const fn topic_partition(&self) -> &TopicPartition {
+        &self.topic_partition
+    }
+
+    /// The present path of the directory.
+    pub fn dir(&self) -> Arc<PathBuf> {
+        self.place.dir()
+    }
+
+    /// The offset behind the last record.
+    pub fn log_end_offset(&self) -> Offset {
+        self.view.log_end_offset()
+    }
+
+    /// The first offset that may be read.
+    pub fn log_start_offset(&self) -> Offset {
+        self.view.log_start_offset()
+    }
+
+    /// Bytes of records on the disk.
+    pub fn size(&self) -> u64 {
+        self.view.size()
+    }
+
+    /// All records below this are synced.
+    pub fn recovery_point(&self) -> Offset {
+        self.view.recovery_point()
+    }
+
+    /// The offsets for the checkpoint files.
+    pub fn offsets(&self) -> LogOffsets {
+        self.view.offsets()
+    }
+
+    /// How often records were removed at the end.
+    pub const fn truncations(&self) -> u64 {
+        self.truncations
+    }
+
+    /// The offset from which on records may be missing since a crash, although later ones are there. After a power loss
+    /// a file may have its name and none of its bytes, or a later write and not the one before. Compacted logs have
+    /// such gaps, too, so the log keeps the later records. A follower copies everything from there again; a leader has
+    /// nobody to ask.
+    pub const fn gap(&self) -> Option<Offset> {
+        self.gap
+    }
+
+    /// Takes the log as it is: there is nobody to copy from, or the records behind the gap are gone.
+    pub const fn accept_gap(&mut self) {
+        self.gap = None;
+    }
+
+    /// Has a follower copy everything from `offset` on again, as if records were missing there.
+    pub fn recopy_from(&mut self, offset: Offset) {
+        let offset = self.gap.map_or(offset, |gap| gap.min(offset)).max(self.local_start_offset());
+        self.gap = (offset < self.log_end_offset()).then_some(offset);
+    }
+
+    /// Goes on counting where the log before has ended.
+    pub const fn resume_truncations(&mut self, truncations: u64) {
+        self.truncations = truncations;
+    }
+
+    /// The present settings.
+    pub const fn settings(&self) -> &Arc<LogSettings> {
+        &self.settings
+    }
+
+    /// Changes the settings.
+    pub fn update_config(&mut self, settings: Arc<LogSettings>) {
+        self.settings = settings;
+        self.apply_tier();
+        self.active.jitter_ms = self.jitter();
+    }
+
+    /// The id of the topic that the directory belongs to; none if the directory has no id.
+    pub fn topic_id(&mut self) -> Result<Option<TopicId>, Error> {
+        if self.topic_id.is_none() {
+            self.topic_id = partition_metadata::read(&*self.place.files, &self.dir())?;
+        }
+        Ok(self.topic_id)
+    }
+
+    /// Writes the topic id into the directory. Error: `INCONSISTENT_TOPIC_ID` if the directory has another one.
+    pub(crate) fn assign_topic_id(&mut self, id: TopicId) -> Result<(), Error> {
+        match self.topic_id()? {
+            Some(known) if known == id => Ok(()),
+            Some(known) => {
+                let text =
+                    format!("{} belongs to topic id {known}, not {id}", self.dir().display());
+                Err(ApiError::new(ErrorCode::InconsistentTopicId, text).into())
+            }
+            None => {
+                partition_metadata::write(&*self.place.files, &self.dir(), id)?;
+                self.topic_id = Some(id);
+                self.unsynced.names_changed();
+                Ok(())
+            }
+        }
+    }
+
+    /// The known producers, for DescribeProducers.
+    pub fn active_producers(&self) -> impl ExactSizeIterator<Item = (i64, &ProducerEntry)> {
+        self.producers.active()
+    }
+
+    /// Has the leader of `leader_epoch` forget the producers of the mirrored records before `offset`.
+    pub fn forget_producers_before(&mut self, offset: Offset, leader_epoch: LeaderEpoch) {
+        self.producers.forget_before(offset, leader_epoch);
+    }
+
+    /// The state of the producers.
+    pub const fn producers(&self) -> &Producers {
+        &self.producers
+    }
+
+    /// Moves the high watermark, at most to the log end offset, and the last stable offset with it.
+    pub fn set_high_watermark(&mut self, offset: Offset) {
+        // The offset of a checkpoint may be below the local start, or above the log's end after a crash.
+        let offset = offset.clamp(self.local_start_offset(), self.log_end_offset());
+        self.producers.high_watermark_moved(offset);
+        // With this order the last stable offset changes once.
+        self.view.set_high_watermark(offset);
+        self.publish_unstable();
+    }
+
+    /// Moves the high watermark, and calls `tell`, which answers producers, before it wakes waiters: a producer should
+    /// not wait until all consumers have been woken.
+    pub fn advance(&mut self, offset: Offset, tell: impl FnOnce()) {
+        let view = self.view.clone();
+        view.waking_last(|| {
+            self.set_high_watermark(offset);
+            tell();
+        });
+    }
+
+    /// Publishes the number of producers, and the first offset and the time of an open transaction.
+    pub(super) fn publish_unstable(&self) {
+        self.view.set_producers(self.producers.len());
+        self.view.set_oldest_transaction(self.producers.oldest_transaction());
+        let start = self.log_start_offset();
+        self.view.set_first_unstable_offset(
+            self.producers.first_unstable_offset().map(|offset| offset.max(start)),
+        );
+    }
+
+    /// Error: `KAFKA_STORAGE_ERROR` once the log has failed.
+    pub(super) fn check_usable(&self) -> Result<(), Error> {
+        if self.failed {
+            let text = format!("the log of {} has failed", self.topic_partition);
+            return Err(ApiError::new(ErrorCode::KafkaStorageError, text).into());
+        }
+        Ok(())
+    }
+
+    /// Whether an error has made the log unusable. Opening it again recovers it.
+    pub const fn is_failed(&self) -> bool {
+        self.failed
+    }
+
+    /// Makes the log unusable. Also for the caller of a [`crate::flush::FlushTask`] that has failed.
+    pub fn fail(&mut self) {
+        self.failed = true;
+        // The file may soon have another writer.
+        self.active.reserve = None;
+    }
+
+    /// Adds the epoch of a leader that begins at `offset`.
+    pub fn assign_epoch(&mut self, epoch: LeaderEpoch, offset: Offset) -> Result<(), Error> {
+        if self.latest_epoch == epoch {
+            return Ok(());
+        }
+        let before = self.view.epochs();
+        if !self.change_epochs(|epochs| epochs.assign(epoch, offset)) {
+            return Ok(());
+        }
+        let stored = self.store_epochs();
+        if stored.is_err() {
+            // The next attempt must write it, because the file may not lack an epoch that has batches.
+            self.change_epochs(|epochs| *epochs = before);
+        }
+        stored
+    }
+
+    /// Changes the epochs in memory; see [`Log::store_epochs`].
+    pub(super) fn change_epochs<R>(&mut self, change: impl FnOnce(&mut Epochs) -> R) -> R {
+        // Not the latest epoch of the view, which may be that of a leader without records, and is in no file.
+        let (changed, latest) = self.view.change_epochs(|epochs| (change(epochs), epochs.latest()));
+        self.latest_epoch = latest.map_or(NONE, |entry| entry.epoch);
+        changed
+    }
+
+    /// Removes the epochs of batches that were not appended after all. The file may keep them until it is written
+    /// again; the next start would remove them as well.
+    pub(super) fn drop_unwritten_epochs(&mut self) {
+        let end = self.log_end_offset();
+        if self.change_epochs(|epochs| epochs.truncate_from_end(end)) {
+            self.epochs_stored = false;
+        }
+    }
+
+    pub(super) fn store_epochs(&mut self) -> Result<(), Error> {
+        epochs::write(&*self.place.files, &self.dir(), &self.view.epochs())?;
+        self.epochs_stored = true;
+        self.unsynced.epochs_changed();
+        self.unsynced.names_changed();
+        Ok(())
+    }
+
+    pub(super) fn begin_active(&mut self, segment: Arc<Segment>, now: Millis) {
+        self.unsynced.names_changed();
+        self.active = Active {
+            newest: Newest { timestamp: -1, offset: segment.base_offset() },
+            segment,
+            first_timestamp: None,
+            created: now,
+            since_index: 0,
+            reserve: None,
+            jitter_ms: 0,
+            encryption: Encryption::Plain,
+        };
+        self.active.jitter_ms = self.jitter();
+    }
+
+    /// Checks the invariants of a log between two calls; all of them in debug builds.
+    pub(super) fn assert_sound(&self) {
+        let (start, end) = (self.local_start_offset(), self.log_end_offset());
+        assert!(start <= end, "{}: begins at {start} and ends at {end}", self.topic_partition);
+        if cfg!(debug_assertions) && !self.failed {
+            let view = &self.view;
+            let (committed, stable) = (view.high_watermark(), view.last_stable_offset());
+            assert!(stable <= committed && committed <= end, "{stable} <= {committed} <= {end}");
+            assert!(self.log_start_offset() <= start, "the local start is before the log start");
+            assert!(!view.is_tiered() || start <= committed, "uncommitted records are gone");
+            assert!(self.recovery_point() <= end, "on the disk is more than there is");
+            let segments = view.segments();
+            let in_order =
+                segments.windows(2).all(|pair| pair[0].base_offset() < pair[1].base_offset());
+            assert!(in_order, "{}: segments in disorder", self.topic_partition);
+            let last = segments.last().map(|segment| segment.base_offset());
+            assert_eq!(last, Some(self.active.segment.base_offset()), "another is written to");
+            let latest = view.epochs().latest();
+            assert!(
+                latest.is_none_or(|entry| entry.start_offset <= end),
+                "an epoch begins behind the end"
+            );
+        }
+    }
+
+    pub(super) fn publish_end(&self, offset: Offset) {
+        let segment = &self.active.segment;
+        let end = End { offset, segment: segment.base_offset(), position: segment.size() };
+        self.view.set_end(end);
+    }
+
+    /// Completes the files of the active segment, as those of a closed one are.
+    pub(super) fn seal(&mut self) -> Result<(), Error> {
+        let segment = &self.active.segment;
+        if self.active.reserve.take().is_some() {
+            segment.cut(segment.size(), self.recovery_point() >= self.log_end_offset())?;
+        }
+        segment.store_indexes()?;
+        if segment.has_written_indexes() {
+            self.unsynced.indexes_stored(segment);
+        }
+        Ok(())
+    }
+
+    /// Writes the producers' snapshot for `offset`, unless it exists.
+    pub(super) fn take_snapshot(&mut self, offset: Offset) -> Result<(), Error> {
+        if self.snapshots.last().is_some_and(|last| *last >= offset) {
+            return Ok(());
+        }
+        let bytes = snapshot::encode(self.producers.active());
+        let path = self.dir().join(names::file(offset, names::SNAPSHOT));
+        self.place.files.create(&path)?.write_at(&bytes, 0)?;
+        self.snapshots.insert(offset);
+        self.unsynced.snapshot_taken(offset);
+        self.unsynced.names_changed();
+        Ok(())
+    }
+
+    /// Closes all files without writing anything, as if the process were killed.
+    pub fn abandon(self) {
+        self.view.segments().iter().for_each(|segment| segment.close_file());
+    }
+
+    /// Renames the directory so that it will be removed, and gives the new path. It is not opened as a log again.
+    #[cfg(test)]
+    pub(crate) fn rename_for_delete(
+        &mut self,
+        unique: vltava_protocol::types::Uuid,
+    ) -> Result<PathBuf, Error> {
+        self.rename_dir(&names::deleted(&self.topic_partition, unique))
+    }
+
+    /// Renames the directory within its log directory.
+    pub fn rename_dir(&mut self, name: &str) -> Result<PathBuf, Error> {
+        let dir = self.dir();
+        let target = dir.with_file_name(name);
+        self.place.files.rename(&dir, &target).map_err(Error::io(dir.display()))?;
+        // Segments use the new path from now on. Files that wait for their removal have moved with the directory.
+        self.place.set_dir(target.clone());
+        self.deletions.iter_mut().flat_map(|deletion| &mut deletion.paths).for_each(|path| {
+            if let Some(name) = path.file_name() {
+                *path = target.join(name);
+            }
+        });
+        Ok(target)
+    }
+
+    /// Removes segments from the log: their files are renamed now, and removed after `file.delete.delay.ms`.
+    pub(super) fn give_up(&mut self, segments: &[Arc<Segment>], now: Millis) -> Result<(), Error> {
+        let mut paths = Vec::new();
+        let dir = self.dir();
+        for segment in segments {
+            paths.extend(segment.mark_deleted()?);
+            // Its open file would keep its room until the next sync.
+            self.unsynced.indexes.retain(|_, (_, unsynced)| !Arc::ptr_eq(unsynced, segment));
+            if self.snapshots.remove(&segment.base_offset()) {
+                let name = names::file(segment.base_offset(), names::SNAPSHOT);
+                let target = dir.join(format!("{name}{}", names::DELETED));
+                self.place.files.rename(&dir.join(name), &target)?;
+                paths.push(target);
+            }
+        }
+        if !paths.is_empty() {
+            self.deletions.push(Deletion {
+                due: now.saturating_add(self.settings.file_delete_delay_ms),
+                paths,
+            });
+        }
+        Ok(())
+    }
+}

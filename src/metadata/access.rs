@@ -1,0 +1,88 @@
+//! SCRAM credentials and delegation tokens, as data. Decisions about them are in `security`.
+//!
+//! Secrets stay out of the log: these types do not print them.
+
+use std::sync::Arc;
+
+use imbl::OrdMap;
+
+pub use vltava_network::sasl::scram::{SCRAM_SHA_256, SCRAM_SHA_512, ScramCredential};
+use vltava_protocol::types::Millis;
+use vltava_protocol::wire::stored::metadata::DelegationTokenRecord;
+
+/// Every SCRAM credential, by the mechanism's number and the user's name.
+#[derive(Clone, PartialEq, Eq, Debug, Default)]
+pub struct ScramImage {
+    mechanisms: OrdMap<i8, OrdMap<Arc<str>, Arc<ScramCredential>>>,
+}
+
+impl ScramImage {
+    /// The credential of `user` for `mechanism`.
+    pub fn get(&self, mechanism: i8, user: &str) -> Option<&Arc<ScramCredential>> {
+        self.mechanisms.get(&mechanism)?.get(user)
+    }
+
+    /// Whether there are none.
+    pub fn is_empty(&self) -> bool {
+        self.mechanisms.is_empty()
+    }
+
+    /// Every credential, by mechanism and user.
+    pub fn iter(&self) -> impl Iterator<Item = (i8, &Arc<str>, &Arc<ScramCredential>)> {
+        self.mechanisms
+            .iter()
+            .flat_map(|(&mechanism, users)| users.iter().map(move |(user, c)| (mechanism, user, c)))
+    }
+
+    /// Sets the credential of a user for a mechanism.
+    pub fn insert(&mut self, mechanism: i8, user: &str, credential: ScramCredential) {
+        self.mechanisms.entry(mechanism).or_default().insert(user.into(), Arc::new(credential));
+    }
+
+    /// Removes the credential of a user. Returns whether there was one.
+    pub fn remove(&mut self, mechanism: i8, user: &str) -> bool {
+        let Some(users) = self.mechanisms.get_mut(&mechanism) else { return false };
+        let removed = users.remove(user).is_some();
+        if users.is_empty() {
+            self.mechanisms.remove(&mechanism);
+        }
+        removed
+    }
+}
+
+/// One delegation token (KIP-48), without its secret, which follows from the id.
+#[derive(Clone, PartialEq, Eq, Debug, Default)]
+pub struct DelegationToken {
+    /// Its id.
+    pub token_id: String,
+    /// The principal that the token stands for.
+    pub owner: String,
+    /// The principal that requested the token.
+    pub requester: String,
+    /// The principals that may renew the token, besides the owner.
+    pub renewers: Vec<String>,
+    /// The time of its creation.
+    pub issue_timestamp: Millis,
+    /// The time beyond which it cannot be renewed.
+    pub max_timestamp: Millis,
+    /// The time at which it ends unless it is renewed.
+    pub expiration_timestamp: Millis,
+}
+
+impl From<&DelegationToken> for DelegationTokenRecord {
+    fn from(token: &DelegationToken) -> Self {
+        Self {
+            owner: token.owner.clone(),
+            requester: token.requester.clone(),
+            renewers: token.renewers.clone(),
+            issue_timestamp: token.issue_timestamp,
+            max_timestamp: token.max_timestamp,
+            expiration_timestamp: token.expiration_timestamp,
+            token_id: token.token_id.clone(),
+            ..Self::default()
+        }
+    }
+}
+
+/// Every delegation token, by id.
+pub type DelegationTokensImage = OrdMap<String, Arc<DelegationToken>>;

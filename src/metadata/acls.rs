@@ -1,0 +1,206 @@
+//! ACLs by id and by pattern: a search finds the ACLs of one request without a look at the others. Decisions are in
+//! `security`.
+
+use std::sync::Arc;
+
+use imbl::OrdMap;
+
+use vltava_protocol::types::Uuid;
+use vltava_protocol::wire::stored::metadata::AccessControlEntryRecord;
+
+/// The protocol's number for a pattern that is a whole name.
+pub const LITERAL: i8 = 3;
+/// The protocol's number for a pattern that is a prefix.
+pub const PREFIXED: i8 = 4;
+
+/// One ACL. The numbers are the protocol's. The order is the one in which Kafka checks the ACLs of a resource.
+#[derive(Clone, PartialEq, Eq, PartialOrd, Ord, Hash, Debug, Default)]
+pub struct Acl {
+    /// The kind of resource.
+    pub resource_type: i8,
+    /// The resource's name, or the prefix, or `*`.
+    pub resource_name: String,
+    /// Whether the name is a whole name (3) or a prefix (4).
+    pub pattern_type: i8,
+    /// The principal, such as `User:alice` or `User:*`.
+    pub principal: String,
+    /// The client's address, or `*`.
+    pub host: String,
+    /// The operation.
+    pub operation: i8,
+    /// Whether the operation is denied (2) or allowed (3).
+    pub permission_type: i8,
+}
+
+impl From<&AccessControlEntryRecord> for Acl {
+    fn from(record: &AccessControlEntryRecord) -> Self {
+        Self {
+            resource_type: record.resource_type,
+            resource_name: record.resource_name.clone(),
+            pattern_type: record.pattern_type,
+            principal: record.principal.clone(),
+            host: record.host.clone(),
+            operation: record.operation,
+            permission_type: record.permission_type,
+        }
+    }
+}
+
+/// The ACLs of one pattern, by principal, and sorted for each principal. Never empty in an image.
+#[derive(Clone, Debug, Default)]
+pub struct Rules {
+    by_principal: OrdMap<Arc<str>, Arc<[Arc<Acl>]>>,
+}
+
+impl Rules {
+    /// The ACLs of `principal`, sorted.
+    pub fn about(&self, principal: &str) -> &[Arc<Acl>] {
+        self.by_principal.get(principal).map_or(&[], |acls| acls)
+    }
+
+    fn change(&mut self, principal: &str, change: impl FnOnce(&mut Vec<Arc<Acl>>)) {
+        let mut acls = self.about(principal).to_vec();
+        change(&mut acls);
+        if acls.is_empty() {
+            self.by_principal.remove(principal);
+        } else {
+            self.by_principal.insert(principal.into(), acls.into());
+        }
+    }
+}
+
+/// The patterns of one kind of resource.
+#[derive(Clone, Debug, Default)]
+pub struct Patterns {
+    literal: OrdMap<Arc<str>, Rules>,
+    prefixed: OrdMap<Arc<str>, Rules>,
+}
+
+impl Patterns {
+    /// The ACLs of exactly this name. `*` is a name too.
+    pub fn literal(&self, name: &str) -> Option<&Rules> {
+        self.literal.get(name)
+    }
+
+    /// The ACLs of all prefixes of `name`, the longest first. Costs a look-up for each such prefix, and for each
+    /// position at which other prefixes diverge from the name.
+    pub fn prefixes_of<'a>(&'a self, name: &str) -> impl Iterator<Item = &'a Rules> {
+        let mut rest = Some(name);
+        std::iter::from_fn(move || {
+            while let Some(probe) = rest {
+                let (found, rules) = self.prefixed.get_prev(probe)?;
+                if probe.starts_with(&**found) {
+                    let shorter = found.char_indices().next_back().map(|(at, _)| at);
+                    rest = shorter.and_then(|at| probe.get(..at));
+                    return Some(rules);
+                }
+                // A prefix of `name` that sorts before `found` cannot be longer than the common prefix of both.
+                rest = Some(common_prefix(probe, found));
+            }
+            None
+        })
+    }
+
+    /// Every whole name with its ACLs.
+    pub fn literals(&self) -> impl Iterator<Item = (&str, &Rules)> {
+        self.literal.iter().map(|(name, rules)| (&**name, rules))
+    }
+
+    /// Every prefix with its ACLs.
+    pub fn prefixes(&self) -> impl Iterator<Item = (&str, &Rules)> {
+        self.prefixed.iter().map(|(name, rules)| (&**name, rules))
+    }
+
+    /// The ACLs of exactly this prefix.
+    pub fn prefixed(&self, prefix: &str) -> Option<&Rules> {
+        self.prefixed.get(prefix)
+    }
+
+    fn change(&mut self, acl: &Acl, change: impl FnOnce(&mut Vec<Arc<Acl>>)) {
+        let map = match acl.pattern_type {
+            PREFIXED => &mut self.prefixed,
+            _ => &mut self.literal,
+        };
+        let mut rules = map.get(acl.resource_name.as_str()).cloned().unwrap_or_default();
+        rules.change(&acl.principal, change);
+        if rules.by_principal.is_empty() {
+            map.remove(acl.resource_name.as_str());
+        } else {
+            map.insert(acl.resource_name.as_str().into(), rules);
+        }
+    }
+}
+
+/// The common prefix of two strings, in whole characters.
+fn common_prefix<'a>(one: &'a str, other: &str) -> &'a str {
+    let same = one.chars().zip(other.chars()).take_while(|(one, other)| one == other);
+    let bytes = same.map(|(letter, _)| letter.len_utf8()).sum();
+    one.get(..bytes).unwrap_or_default()
+}
+
+/// All ACLs.
+#[derive(Clone, Debug, Default)]
+pub struct AclsImage {
+    /// The ACLs of the records.
+    by_id: OrdMap<Uuid, Arc<Acl>>,
+    /// The same ACLs, indexed for searches. Two images are equal if `by_id` is equal.
+    by_kind: OrdMap<i8, Patterns>,
+}
+
+impl PartialEq for AclsImage {
+    fn eq(&self, other: &Self) -> bool {
+        self.by_id == other.by_id
+    }
+}
+
+impl AclsImage {
+    /// The ACLs by id.
+    pub const fn by_id(&self) -> &OrdMap<Uuid, Arc<Acl>> {
+        &self.by_id
+    }
+
+    /// The patterns of a kind of resource.
+    pub fn patterns(&self, resource_type: i8) -> Option<&Patterns> {
+        self.by_kind.get(&resource_type)
+    }
+
+    /// Whether there is an equal ACL, under any id.
+    pub fn contains(&self, acl: &Acl) -> bool {
+        let Some(patterns) = self.patterns(acl.resource_type) else { return false };
+        let rules = match acl.pattern_type {
+            PREFIXED => patterns.prefixed(&acl.resource_name),
+            _ => patterns.literal(&acl.resource_name),
+        };
+        rules.is_some_and(|rules| {
+            rules.about(&acl.principal).binary_search_by(|known| (**known).cmp(acl)).is_ok()
+        })
+    }
+
+    /// Adds a rule.
+    pub fn insert(&mut self, id: Uuid, acl: Acl) {
+        let acl = Arc::new(acl);
+        if let Some(before) = self.by_id.insert(id, acl.clone()) {
+            self.forget(&before);
+        }
+        self.by_kind.entry(acl.resource_type).or_default().change(&acl, |acls| {
+            let place = acls.partition_point(|known| **known < *acl);
+            acls.insert(place, acl.clone());
+        });
+    }
+
+    /// Removes a rule. Returns whether there was one.
+    pub fn remove(&mut self, id: &Uuid) -> bool {
+        let Some(acl) = self.by_id.remove(id) else { return false };
+        self.forget(&acl);
+        true
+    }
+
+    fn forget(&mut self, acl: &Acl) {
+        let Some(patterns) = self.by_kind.get_mut(&acl.resource_type) else { return };
+        patterns.change(acl, |acls| {
+            if let Ok(place) = acls.binary_search_by(|known| (**known).cmp(acl)) {
+                acls.remove(place);
+            }
+        });
+    }
+}

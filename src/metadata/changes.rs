@@ -1,0 +1,118 @@
+//! The difference between two images, as names and ids. The values are in the image.
+//!
+//! It comes either from the records that led to the new image, which costs nothing, or from a comparison of both
+//! images, which costs more and serves subscribers that missed an image.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Arc;
+
+use imbl::OrdMap;
+
+use crate::configs::ConfigResource;
+use crate::image::Image;
+use crate::quotas::QuotaEntity;
+use crate::topics::TopicImage;
+use vltava_protocol::types::{NodeId, PartitionId, TopicId, Uuid};
+
+/// The parts of the metadata that changed. An entry that the new image lacks was deleted.
+#[derive(Clone, PartialEq, Debug, Default)]
+pub struct Changes {
+    /// Features, by name.
+    pub features: BTreeSet<String>,
+    /// Brokers that were added, changed or removed.
+    pub brokers: BTreeSet<NodeId>,
+    /// Controllers that were added or changed.
+    pub controllers: BTreeSet<NodeId>,
+    /// New topics, and topics with changed partitions, with the changed partitions. A new topic has all of its
+    /// partitions here.
+    pub topics: BTreeMap<TopicId, BTreeSet<PartitionId>>,
+    /// The new topics among `topics`.
+    pub created_topics: BTreeSet<TopicId>,
+    /// Deleted topics, with their last state.
+    pub deleted_topics: BTreeMap<TopicId, Arc<TopicImage>>,
+    /// Resources whose settings changed.
+    pub configs: BTreeSet<ConfigResource>,
+    /// Entities whose quotas changed.
+    pub client_quotas: BTreeSet<QuotaEntity>,
+    /// Whether producer ids were allocated.
+    pub producer_ids: bool,
+    /// ACLs that were added or removed.
+    pub acls: BTreeSet<Uuid>,
+    /// SCRAM credentials that were added, changed or removed: mechanism and user.
+    pub scram: BTreeSet<(i8, String)>,
+    /// Delegation tokens that were added, changed or removed.
+    pub delegation_tokens: BTreeSet<String>,
+}
+
+impl Changes {
+    /// Whether nothing changed.
+    pub fn is_empty(&self) -> bool {
+        *self == Self::default()
+    }
+
+    /// Compares two images, for a snapshot that replaces an image.
+    pub fn between(old: &Image, new: &Image) -> Self {
+        let mut changes = Self {
+            brokers: differing(&old.cluster.brokers, &new.cluster.brokers),
+            controllers: differing(&old.cluster.controllers, &new.cluster.controllers),
+            producer_ids: old.next_producer_id != new.next_producer_id,
+            acls: differing(old.acls.by_id(), new.acls.by_id()),
+            delegation_tokens: differing(&old.delegation_tokens, &new.delegation_tokens),
+            ..Self::default()
+        };
+        changes.compare_topics(old, new);
+        let names = old.features.iter().chain(new.features.iter()).map(|(name, _)| name);
+        changes.features = names
+            .filter(|name| old.features.level(name) != new.features.level(name))
+            .map(str::to_owned)
+            .collect();
+        let resources = old.configs.iter().chain(new.configs.iter());
+        changes.configs = resources
+            .filter(|(kind, name, _)| old.configs.get(*kind, name) != new.configs.get(*kind, name))
+            .map(|(kind, name, _)| ConfigResource::new(kind, &**name))
+            .collect();
+        let entities =
+            old.client_quotas.iter().chain(new.client_quotas.iter()).map(|(entity, _)| entity);
+        changes.client_quotas = entities
+            .filter(|e| old.client_quotas.get(e) != new.client_quotas.get(e))
+            .cloned()
+            .collect();
+        let users = old.scram.iter().chain(new.scram.iter());
+        changes.scram = users
+            .filter(|(mechanism, user, _)| {
+                old.scram.get(*mechanism, user) != new.scram.get(*mechanism, user)
+            })
+            .map(|(mechanism, user, _)| (mechanism, user.to_string()))
+            .collect();
+        changes
+    }
+
+    fn compare_topics(&mut self, old: &Image, new: &Image) {
+        for topic in old.topics.iter().filter(|topic| new.topics.by_id(topic.id).is_none()) {
+            self.deleted_topics.insert(topic.id, topic.clone());
+        }
+        for topic in new.topics.iter() {
+            let Some(before) = old.topics.by_id(topic.id) else {
+                self.created_topics.insert(topic.id);
+                self.topics.insert(topic.id, topic.partitions.iter().map(|(id, _)| id).collect());
+                continue;
+            };
+            if Arc::ptr_eq(before, topic) {
+                continue;
+            }
+            let ids = topic.partitions.iter().map(|(id, _)| id);
+            let changed: BTreeSet<_> =
+                ids.filter(|&id| !before.partitions.is_same(&topic.partitions, id)).collect();
+            if !changed.is_empty() {
+                self.topics.insert(topic.id, changed);
+            }
+        }
+    }
+}
+
+fn differing<K: Ord + Clone, V: PartialEq>(
+    old: &OrdMap<K, Arc<V>>,
+    new: &OrdMap<K, Arc<V>>,
+) -> BTreeSet<K> {
+    old.keys().chain(new.keys()).filter(|key| old.get(key) != new.get(key)).cloned().collect()
+}

@@ -1,0 +1,94 @@
+//! Builds images from committed records, and applies transactions of the metadata log as a whole (KIP-868).
+//!
+//! A transaction may span many batches. Its records go into the delta, and a copy of the delta from before the
+//! transaction is kept: an abort restores the copy.
+
+use crate::changes::Changes;
+use crate::delta::Delta;
+use crate::image::{Image, Provenance};
+use vltava_protocol::error::Error;
+use vltava_protocol::wire::stored::metadata::MetadataRecord;
+
+/// Replays committed records, and returns an image whenever no transaction is open.
+#[derive(Debug, Default)]
+pub struct Loader {
+    image: Image,
+    /// The records since the latest image; none without records.
+    delta: Option<Box<Delta>>,
+    /// The delta from before the open transaction.
+    before: Option<Box<Delta>>,
+}
+
+impl Loader {
+    /// A loader that continues from `image`.
+    pub const fn new(image: Image) -> Self {
+        Self { image, delta: None, before: None }
+    }
+
+    /// The latest image that was returned.
+    pub const fn image(&self) -> &Image {
+        &self.image
+    }
+
+    /// Whether a transaction is open.
+    #[cfg(test)]
+    pub(crate) const fn is_in_transaction(&self) -> bool {
+        self.before.is_some()
+    }
+
+    /// Replays one record.
+    pub fn replay(&mut self, record: &MetadataRecord) -> Result<(), Error> {
+        let delta = self.delta.get_or_insert_with(|| Box::new(Delta::new(&self.image)));
+        match record {
+            MetadataRecord::BeginTransaction(_) if self.before.is_some() => {
+                Err(misfit("begins within another"))
+            }
+            MetadataRecord::BeginTransaction(_) => {
+                self.before = Some(delta.clone());
+                Ok(())
+            }
+            MetadataRecord::EndTransaction(_) => {
+                self.before.take().map(drop).ok_or_else(|| misfit("ends that never began"))
+            }
+            MetadataRecord::AbortTransaction(_) => match self.before.take() {
+                Some(before) => {
+                    *delta = before;
+                    Ok(())
+                }
+                None => Err(misfit("is aborted that never began")),
+            },
+            other => delta.replay(other),
+        }
+    }
+
+    /// The image up to `provenance`, and its changes since the last one; none while a transaction is open.
+    pub fn take(&mut self, provenance: Provenance) -> Option<(Image, Changes)> {
+        if self.before.is_some() {
+            return None;
+        }
+        let changes = match self.delta.take() {
+            Some(delta) => {
+                let (image, changes) = delta.apply(provenance);
+                self.image = image;
+                changes
+            }
+            None => {
+                self.image.provenance = provenance;
+                Changes::default()
+            }
+        };
+        Some((self.image.clone(), changes))
+    }
+
+    /// Replaces the image by one from a snapshot, and returns the changes. Drops an open transaction: a snapshot never
+    /// contains half of one.
+    pub fn replace(&mut self, image: Image) -> Changes {
+        let changes = Changes::between(&self.image, &image);
+        *self = Self::new(image);
+        changes
+    }
+}
+
+fn misfit(what: &str) -> Error {
+    Error::Corrupt(format!("metadata log: a transaction {what}"))
+}

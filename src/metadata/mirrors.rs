@@ -1,0 +1,127 @@
+//! Cluster mirrors in the metadata. They are settings of all brokers, which Kafka's nodes can read and keep, and an
+//! image has them among the copies of [`crate::own_settings`]:
+//!
+//! ```text
+//! vltava.mirror:link:<name>:<setting>
+//! vltava.mirror:topic:<topic id>
+//! vltava.mirror:partition:<topic id>:<number>
+//! vltava.mirror:partition:<topic id>:<number>:cut
+//! ```
+
+use std::collections::BTreeMap;
+use std::sync::Arc;
+
+use crate::image::Image;
+use crate::topics::TopicImage;
+use vltava_client::mirrors::link::Link;
+use vltava_client::mirrors::state::{Mirror, Phase, Stored};
+use vltava_protocol::types::{Offset, PartitionId, TopicId};
+
+/// The start of all names.
+pub const MIRROR: &str = "vltava.mirror:";
+
+/// The name of a link's setting.
+pub fn link_key(link: &str, key: &str) -> String {
+    format!("{MIRROR}link:{link}:{key}")
+}
+
+/// The name of a topic's state.
+pub fn topic_key(id: TopicId) -> String {
+    format!("{MIRROR}topic:{id}")
+}
+
+/// The name of a partition's state.
+pub fn partition_key(id: TopicId, partition: PartitionId) -> String {
+    format!("{MIRROR}partition:{id}:{partition}")
+}
+
+/// The name of a partition's [`cut`].
+pub fn cut_key(id: TopicId, partition: PartitionId) -> String {
+    format!("{}:cut", partition_key(id, partition))
+}
+
+/// The offset at which a start cuts an existing partition, until the offsets of groups are moved back to it.
+pub fn cut(image: &Image, id: TopicId, partition: PartitionId) -> Option<Offset> {
+    image.configs.copies().get(&cut_key(id, partition))?.parse().ok()
+}
+
+/// The entries whose names begin with `start`, by the rest of their names.
+fn under(image: &Image, start: String) -> impl Iterator<Item = (&str, &str)> {
+    let later = image.configs.copies().range(start.clone()..);
+    later.map_while(move |(name, value)| Some((name.strip_prefix(start.as_str())?, value.as_str())))
+}
+
+/// The names of all entries of a topic.
+pub fn keys_of_topic(image: &Image, id: TopicId) -> Vec<String> {
+    let start = format!("{MIRROR}partition:{id}:");
+    let partitions = under(image, start.clone()).map(|(number, _)| format!("{start}{number}"));
+    partitions.chain([topic_key(id)]).collect()
+}
+
+/// Whether `name` is that of a link's setting, or of an entry of a topic that exists. A controller of Kafka deletes a
+/// topic without its entries.
+pub fn is_in_use(image: &Image, name: &str) -> bool {
+    let Some(rest) = name.strip_prefix(MIRROR) else { return false };
+    let mut parts = rest.split(':');
+    match (parts.next(), parts.next().and_then(|id| id.parse().ok())) {
+        (Some("topic" | "partition"), Some(id)) => image.topics.by_id(id).is_some(),
+        _ => true,
+    }
+}
+
+/// All links, in the order of their names.
+pub fn links(image: &Image) -> Vec<Link> {
+    let mut links: BTreeMap<&str, BTreeMap<String, String>> = BTreeMap::new();
+    for (name, value) in under(image, format!("{MIRROR}link:")) {
+        if let Some((link, key)) = name.split_once(':') {
+            links.entry(link).or_default().insert(key.to_owned(), value.to_owned());
+        }
+    }
+    links.into_iter().map(|(name, settings)| Link { name: name.to_owned(), settings }).collect()
+}
+
+/// The link with this name.
+pub fn link(image: &Image, name: &str) -> Option<Link> {
+    let owned = |(key, value): (&str, &str)| (key.to_owned(), value.to_owned());
+    let settings: BTreeMap<_, _> = under(image, link_key(name, "")).map(owned).collect();
+    (!settings.is_empty()).then(|| Link { name: name.to_owned(), settings })
+}
+
+/// The state of a topic that is or was mirrored.
+pub fn mirror_of(image: &Image, id: TopicId) -> Option<Mirror> {
+    let copies = Some(image.configs.copies()).filter(|copies| !copies.is_empty())?;
+    Mirror::decode(copies.get(&topic_key(id))?)
+}
+
+/// Whether a topic refuses writes, because it is mirrored and not stopped.
+pub fn is_mirrored(image: &Image, topic: &str) -> bool {
+    let mirror = image.topics.id(topic).and_then(|id| mirror_of(image, id));
+    mirror.is_some_and(|mirror| mirror.phase != Phase::Stopped)
+}
+
+/// The offsets behind the mirrored records of a topic's partitions; none unless its mirror is stopped.
+pub fn mirrored_ends(image: &Image, topic: &str) -> Option<BTreeMap<PartitionId, Offset>> {
+    let topic = image.topics.by_name(topic)?;
+    let is_stopped = mirror_of(image, topic.id)?.phase == Phase::Stopped;
+    let end = |(number, stored): (PartitionId, Stored)| Some((number, stored.stop?.at.offset));
+    is_stopped.then(|| all_stored(image, topic).into_iter().filter_map(end).collect())
+}
+
+/// All topics that are or were mirrored.
+pub fn mirrors(image: &Image) -> impl Iterator<Item = (&Arc<TopicImage>, Mirror)> {
+    under(image, format!("{MIRROR}topic:")).filter_map(move |(id, text)| {
+        Some((image.topics.by_id(id.parse().ok()?)?, Mirror::decode(text)?))
+    })
+}
+
+/// The state of a partition of such a topic.
+pub fn stored(image: &Image, id: TopicId, partition: PartitionId) -> Stored {
+    let text = image.configs.copies().get(&partition_key(id, partition));
+    text.map(|text| Stored::decode(text)).unwrap_or_default()
+}
+
+/// The states of all its partitions.
+pub fn all_stored(image: &Image, topic: &TopicImage) -> Vec<(PartitionId, Stored)> {
+    let state = |(partition, _)| (partition, stored(image, topic.id, partition));
+    topic.partitions.iter().map(state).collect()
+}

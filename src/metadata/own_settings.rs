@@ -1,0 +1,103 @@
+//! Copies of the settings of topics and groups that only this program has, in a form that Kafka's nodes keep.
+//!
+//! Kafka drops the settings of topics and groups that it does not know, from its images and its snapshots. It keeps
+//! all settings of brokers. So the controller writes each own setting a second time, as a setting of all brokers:
+//!
+//! ```text
+//! vltava.topic:encryption.key:<topic id>
+//! vltava.group:share.filter:<group>
+//! ```
+//!
+//! An image keeps the copies apart, and takes a missing setting from its copy. A topic is named by its id, because a
+//! Kafka controller deletes a topic without the copies, and another topic may get the name.
+
+use crate::configs::{ConfigResource, ResourceType};
+use crate::image::Image;
+use vltava_protocol::types::TopicId;
+use vltava_protocol::wire::stored::metadata::ConfigRecord;
+
+/// The setting of topics that names a master key.
+pub const ENCRYPTION_KEY: &str = "encryption.key";
+
+/// The master key of a topic whose setting was removed. It exists only as a copy, so that new replicas are encrypted as
+/// the old ones are. [`NO_MASTER_KEY`] if the setting was deleted by name, which ends the encryption.
+pub const FORMER_ENCRYPTION_KEY: &str = "former.encryption.key";
+
+/// The value that stands for plain records.
+pub const NO_MASTER_KEY: &str = "none";
+
+/// The other own settings of topics.
+pub const TOPIC_KEYS: [&str; 9] = [
+    "confluent.key.schema.validation",
+    "confluent.key.subject.name.strategy",
+    "confluent.value.schema.validation",
+    "confluent.value.subject.name.strategy",
+    "diskless.enable",
+    "redpanda.key.schema.id.validation",
+    "redpanda.key.subject.name.strategy",
+    "redpanda.value.schema.id.validation",
+    "redpanda.value.subject.name.strategy",
+];
+
+/// The own settings of groups.
+pub const GROUP_KEYS: [&str; 6] = [
+    "share.delivery.delay.ms",
+    "share.filter",
+    "share.key.order",
+    "share.priority.header",
+    "share.retry.backoff.max.ms",
+    "share.retry.backoff.ms",
+];
+
+const TOPIC: &str = "vltava.topic:";
+const GROUP: &str = "vltava.group:";
+
+/// The name of the copy of a topic's setting.
+pub fn of_topic(key: &str, id: TopicId) -> String {
+    format!("{TOPIC}{key}:{id}")
+}
+
+/// The name of the copy of a group's setting; none if no record can have so long a name.
+pub fn of_group(key: &str, group: &str) -> Option<String> {
+    Some(format!("{GROUP}{key}:{group}")).filter(|name| i16::try_from(name.len()).is_ok())
+}
+
+/// The record that sets a copy, or removes it.
+pub fn record(name: String, value: Option<String>) -> ConfigRecord {
+    ConfigRecord { resource_type: ResourceType::BROKER.0, name, value, ..Default::default() }
+}
+
+/// Whether a setting of all brokers with this name is one that only the controller writes.
+pub fn is_reserved(name: &str) -> bool {
+    [TOPIC, GROUP, crate::mirrors::MIRROR].iter().any(|prefix| name.starts_with(prefix))
+}
+
+pub(super) fn is_copy(record: &ConfigRecord) -> bool {
+    record.resource_type == ResourceType::BROKER.0
+        && record.resource_name.is_empty()
+        && is_reserved(&record.name)
+}
+
+/// The setting that the copy `name` stands for, if the image lacks it.
+pub(super) fn missing<'a>(image: &Image, name: &'a str) -> Option<(ConfigResource, &'a str)> {
+    let (resource, key) = match name.strip_prefix(TOPIC) {
+        Some(rest) => {
+            let is_own = |key: &str| key == ENCRYPTION_KEY || TOPIC_KEYS.contains(&key);
+            let (key, id) = rest.split_once(':').filter(|(key, _)| is_own(key))?;
+            let topic = image.topics.by_id(id.parse().ok()?)?;
+            (ConfigResource::new(ResourceType::TOPIC, &*topic.name), key)
+        }
+        None => {
+            let named = name.strip_prefix(GROUP)?.split_once(':');
+            let (key, group) = named.filter(|(key, _)| GROUP_KEYS.contains(key))?;
+            (ConfigResource::new(ResourceType::GROUP, group), key)
+        }
+    };
+    image.configs.value(resource.kind, &resource.name, key).is_none().then_some((resource, key))
+}
+
+/// The master key that `topic` had when its setting was removed; see [`FORMER_ENCRYPTION_KEY`].
+pub fn former_master_key<'a>(image: &'a Image, topic: &str) -> Option<&'a str> {
+    let copies = Some(image.configs.copies()).filter(|copies| !copies.is_empty())?;
+    copies.get(&of_topic(FORMER_ENCRYPTION_KEY, image.topics.id(topic)?)).map(String::as_str)
+}

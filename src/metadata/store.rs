@@ -1,0 +1,271 @@
+//! Keeps a copy of the latest snapshot in sled, beside the segment files: its ACLs one by one, and the rest in pieces.
+//!
+//! The metadata log and its `.checkpoint` files are the truth. A copy that is missing, old or damaged is replaced. No
+//! other module uses sled.
+//!
+//! ```text
+//! tree "image"   "id"                      format u8 | offset i64 | epoch i32 | pieces u32 | crc-32c u32, big endian
+//!                offset i64, piece u32     a piece of the snapshot's bytes
+//! tree "acls"    id, 16 bytes              the record as in the metadata log
+//! ```
+//!
+//! In format 1 the pieces are the whole snapshot. In format 2 they lack the ACLs, which are written only when they
+//! change; the crc covers both. A copy that the process has not finished has a wrong crc. That costs nothing: only the
+//! copy of the latest snapshot is of use, and its file is durable before.
+//!
+//! sled keeps large nodes in files of their own (`blobs`), and forgets to remove them when it is closed. Nor does it
+//! give its memory back then. So the database stays open, and the pieces are small.
+
+use std::panic::{AssertUnwindSafe, catch_unwind};
+use std::path::{Path, PathBuf};
+use std::sync::Arc;
+use std::time::Duration;
+
+use bytes::{BufMut, Bytes};
+use parking_lot::Mutex;
+
+use crate::acls::{Acl, AclsImage};
+use crate::image::Image;
+use crate::records::acl_record;
+use crate::snapshot::{self, SnapshotId};
+use vltava_protocol::error::Error;
+use vltava_protocol::types::{Millis, Uuid};
+use vltava_protocol::wire::records::{BatchHeader, checksum};
+use vltava_protocol::wire::stored::metadata::MetadataRecord;
+
+/// The directory of the database within the directory of the metadata log.
+pub const STORE_DIR: &str = "metadata.sled";
+
+const WHOLE: u8 = 1;
+const WITHOUT_ACLS: u8 = 2;
+/// A node of sled has about 16 values, and becomes a blob at 128 KiB.
+const PIECE_BYTES: usize = 4 << 10;
+/// The database is made anew if it is larger than so many snapshots and so many bytes.
+const SIZE_MAX: (u64, u64) = (6, 8 << 20);
+const CACHE_BYTES: u64 = 1 << 20;
+const LOCK_TRIES_MAX: usize = 200;
+const LOCK_RETRY_AFTER: Duration = Duration::from_millis(5);
+
+/// The copy in one directory. Its calls wait for the disk, so they belong on a thread for blocking work.
+#[derive(Clone, Debug)]
+pub struct SnapshotBackup {
+    path: PathBuf,
+    /// Open from its first use until the last clone is dropped.
+    db: Arc<Mutex<Option<sled::Db>>>,
+}
+
+impl SnapshotBackup {
+    /// The copy in `dir`, the directory of the metadata log. Opens nothing yet.
+    pub fn new(dir: &Path) -> Self {
+        Self { path: dir.join(STORE_DIR), db: Arc::default() }
+    }
+
+    /// Replaces the copy by `snapshot`, which is the snapshot of `image`. A database that cannot be used, or that has
+    /// grown too much, is created anew.
+    pub fn save(&self, image: &Image, snapshot: &[u8]) -> Result<(), Error> {
+        let copy = Parts::of(image, snapshot)?;
+        let mut db = self.db.lock();
+        if db.is_some() || !self.has_blobs() {
+            match self.guarded(&mut db, |db| copy.save(db).and_then(|()| db.size_on_disk())) {
+                Ok(size) if size <= SIZE_MAX.0 * snapshot.len() as u64 + SIZE_MAX.1 => {
+                    return Ok(());
+                }
+                Ok(size) => tracing::debug!(size, "the copy of the metadata is made anew"),
+                Err(error) => tracing::warn!(%error, "rebuilding the copy of the metadata"),
+            }
+        }
+        *db = None;
+        std::fs::remove_dir_all(&self.path).map_err(Error::io(self.path.display()))?;
+        self.guarded(&mut db, |db| copy.save(db))
+    }
+
+    /// The latest stored snapshot; none if it is missing or damaged.
+    pub fn load(&self) -> Option<(SnapshotId, Bytes)> {
+        let mut db = self.db.lock();
+        if !self.path.exists() {
+            return None;
+        }
+        let copy = self.guarded(&mut db, Parts::load).ok().flatten();
+        if copy.is_none() || self.has_blobs() {
+            // The next copy is written into files that are read anew, or into new ones.
+            *db = None;
+        }
+        copy?.into_snapshot()
+    }
+
+    /// Whether the copy is that of the snapshot `id`, and wastes no room.
+    pub fn has(&self, id: SnapshotId) -> bool {
+        !self.has_blobs() && self.load().is_some_and(|(copied, _)| copied == id)
+    }
+
+    /// Whether there are blobs, as earlier releases have left them with each snapshot.
+    fn has_blobs(&self) -> bool {
+        std::fs::read_dir(self.path.join("blobs")).is_ok_and(|mut blobs| blobs.next().is_some())
+    }
+
+    /// Opens the database. After a close, a thread of sled releases the lock a moment later.
+    fn open(&self) -> Result<sled::Db, sled::Error> {
+        let config = sled::Config::new().path(&self.path).mode(sled::Mode::LowSpace);
+        let config = config.cache_capacity(CACHE_BYTES).flush_every_ms(None);
+        for _ in 1..LOCK_TRIES_MAX {
+            match config.open() {
+                Err(error) if is_locked(&error) => std::thread::sleep(LOCK_RETRY_AFTER),
+                opened => return opened,
+            }
+        }
+        config.open()
+    }
+
+    /// Runs `work` with the database, which is closed after an error. sled panics over damaged files.
+    fn guarded<T>(
+        &self,
+        open: &mut Option<sled::Db>,
+        work: impl FnOnce(&sled::Db) -> Result<T, sled::Error>,
+    ) -> Result<T, Error> {
+        // The operator may have removed the files.
+        let db = open.take().filter(|_| self.path.is_dir());
+        let run = || {
+            let db = db.map_or_else(|| self.open(), Ok)?;
+            work(&db).map(|value| (db, value))
+        };
+        match catch_unwind(AssertUnwindSafe(run)) {
+            Ok(Ok((db, value))) => {
+                *open = Some(db);
+                Ok(value)
+            }
+            Ok(Err(error)) => Err(Error::Corrupt(format!("{}: {error}", self.path.display()))),
+            Err(_) => Err(Error::Corrupt(format!("{}: cannot be opened", self.path.display()))),
+        }
+    }
+}
+
+/// Whether another process or thread has locked the database. Any other error means that the files are unusable.
+fn is_locked(error: &sled::Error) -> bool {
+    matches!(error, sled::Error::Io(error) if error.to_string().contains("could not acquire lock"))
+}
+
+fn piece_key(offset: i64, piece: u32) -> [u8; 12] {
+    let mut key = [0; 12];
+    key[..8].copy_from_slice(&offset.to_be_bytes());
+    key[8..].copy_from_slice(&piece.to_be_bytes());
+    key
+}
+
+/// The time at which a snapshot was made.
+fn made_at(snapshot: &[u8]) -> Millis {
+    BatchHeader::parse(snapshot).ok().flatten().map_or(0, |header| header.max_timestamp)
+}
+
+/// A snapshot as the database has it.
+struct Parts {
+    id: SnapshotId,
+    /// The snapshot without `acls`.
+    rest: Bytes,
+    /// The records of the ACLs, by their ids.
+    acls: Vec<(Uuid, Bytes)>,
+}
+
+impl Parts {
+    fn of(image: &Image, snapshot: &[u8]) -> Result<Self, Error> {
+        let mut acls = Vec::new();
+        for (id, acl) in image.acls.by_id() {
+            let record = MetadataRecord::AccessControlEntry(acl_record(*id, acl)).encode(0);
+            acls.push((*id, record.map_err(|error| Error::Corrupt(error.to_string()))?));
+        }
+        acls.sort_unstable_by_key(|(id, _)| *id.as_bytes());
+        let rest = match acls.is_empty() {
+            true => Bytes::copy_from_slice(snapshot),
+            false => {
+                let others = Image { acls: AclsImage::default(), ..image.clone() };
+                let contents = snapshot::decode(snapshot, |_| Ok(()))?;
+                snapshot::encode(&others, &contents, made_at(snapshot))?
+            }
+        };
+        Ok(Self { id: SnapshotId::of(image.provenance), rest, acls })
+    }
+
+    /// Puts the parts together again.
+    fn into_snapshot(self) -> Option<(SnapshotId, Bytes)> {
+        if self.acls.is_empty() {
+            return Some((self.id, self.rest));
+        }
+        let (mut image, contents) = snapshot::image(&self.rest, self.id).ok()?;
+        for (id, record) in self.acls {
+            let MetadataRecord::AccessControlEntry(record) = MetadataRecord::decode(record).ok()?
+            else {
+                return None;
+            };
+            image.acls.insert(id, Acl::from(&record));
+        }
+        Some((self.id, snapshot::encode(&image, &contents, made_at(&self.rest)).ok()?))
+    }
+
+    fn crc(&self) -> u32 {
+        let acls: Vec<&[u8]> = self.acls.iter().map(|(_, record)| &**record).collect();
+        // The crc of no bytes is 0.
+        checksum(&self.rest) ^ checksum(&acls.concat())
+    }
+
+    fn save(&self, db: &sled::Db) -> Result<(), sled::Error> {
+        let tree = db.open_tree("image")?;
+        // First, so that the new pieces get the room of the old ones.
+        tree.clear()?;
+        let mut pieces = 0;
+        for bytes in self.rest.chunks(PIECE_BYTES) {
+            tree.insert(piece_key(self.id.offset, pieces), bytes)?;
+            pieces += 1;
+        }
+        self.save_acls(&db.open_tree("acls")?)?;
+        let mut entry = Vec::with_capacity(21);
+        entry.put_u8(if self.acls.is_empty() { WHOLE } else { WITHOUT_ACLS });
+        entry.put_i64(self.id.offset);
+        entry.put_i32(self.id.epoch);
+        entry.put_u32(pieces);
+        entry.put_u32(self.crc());
+        tree.insert("id", entry)?;
+        db.flush().map(drop)
+    }
+
+    fn save_acls(&self, tree: &sled::Tree) -> Result<(), sled::Error> {
+        for key in tree.iter().keys() {
+            let key = key?;
+            if self.acls.binary_search_by(|(id, _)| id.as_bytes()[..].cmp(&key[..])).is_err() {
+                tree.remove(key)?;
+            }
+        }
+        for (id, record) in &self.acls {
+            if tree.get(id.as_bytes())?.as_deref() != Some(&record[..]) {
+                tree.insert(id.as_bytes(), &record[..])?;
+            }
+        }
+        Ok(())
+    }
+
+    fn load(db: &sled::Db) -> Result<Option<Self>, sled::Error> {
+        let tree = db.open_tree("image")?;
+        let Some(entry) = tree.get("id")? else { return Ok(None) };
+        let Some((format, id, pieces, crc)) = parse_entry(&entry) else { return Ok(None) };
+        let (mut rest, mut acls) = (Vec::new(), Vec::new());
+        for piece in 0..pieces {
+            let Some(piece) = tree.get(piece_key(id.offset, piece))? else { return Ok(None) };
+            rest.extend_from_slice(&piece);
+        }
+        for acl in db.open_tree("acls")?.iter().take_while(|_| format == WITHOUT_ACLS) {
+            let (id, record) = acl?;
+            let Ok(id) = <[u8; 16]>::try_from(&*id) else { return Ok(None) };
+            acls.push((Uuid::from_bytes(id), Bytes::copy_from_slice(&record)));
+        }
+        Ok(Some(Self { id, rest: rest.into(), acls }).filter(|parts| parts.crc() == crc))
+    }
+}
+
+fn parse_entry(entry: &[u8]) -> Option<(u8, SnapshotId, u32, u32)> {
+    let (&[format @ (WHOLE | WITHOUT_ACLS)], rest) = entry.split_first_chunk()? else {
+        return None;
+    };
+    let (offset, rest) = rest.split_first_chunk()?;
+    let (epoch, rest) = rest.split_first_chunk()?;
+    let (pieces, crc) = rest.split_first_chunk()?;
+    let id = SnapshotId { offset: i64::from_be_bytes(*offset), epoch: i32::from_be_bytes(*epoch) };
+    Some((format, id, u32::from_be_bytes(*pieces), u32::from_be_bytes(crc.try_into().ok()?)))
+}

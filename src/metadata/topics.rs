@@ -1,0 +1,343 @@
+//! Topics and their partitions, as data. The controller decides about leaders and replicas.
+
+use std::ops::Bound;
+use std::sync::Arc;
+
+use imbl::{HashMap, OrdMap};
+
+use vltava_protocol::types::{
+    LeaderEpoch, NONE, NodeId, PartitionId, TopicId, TopicIdPartition, Uuid,
+};
+
+/// The directory of a replica from before the cluster tracked directories.
+pub const DIRECTORY_MIGRATING: Uuid = Uuid::ZERO;
+/// The directory of a replica that its broker has not placed yet.
+pub const DIRECTORY_UNASSIGNED: Uuid = Uuid::ONE;
+/// The directory of a replica whose disk has failed.
+pub const DIRECTORY_LOST: Uuid = Uuid::from_bytes([0, 0, 0, 0, 0, 0, 0, 0, 0, 0, 0, 0, 0, 0, 0, 2]);
+
+/// Whether `directory` is a reserved id instead of a real directory: unassigned, lost, migrating, or reserved for
+/// later.
+pub fn is_reserved(directory: &Uuid) -> bool {
+    // Kafka reserves the first hundred uuids for this (`DirectoryId.reserved`).
+    let (high, low) = directory.as_bytes().split_at(15);
+    high.iter().all(|&byte| byte == 0) && low.iter().all(|&byte| byte < 100)
+}
+
+/// Whether the leader is recovering from an election outside the ISR.
+#[derive(Clone, Copy, PartialEq, Eq, Debug, Default, Hash)]
+pub enum LeaderRecoveryState {
+    /// The leader was in sync when it was elected, or has recovered.
+    #[default]
+    Recovered,
+    /// The leader was elected uncleanly and has not recovered yet.
+    Recovering,
+}
+
+impl LeaderRecoveryState {
+    /// The number in records and requests.
+    pub const fn code(self) -> i8 {
+        match self {
+            Self::Recovered => 0,
+            Self::Recovering => 1,
+        }
+    }
+
+    /// The state with the number `code`.
+    pub const fn from_code(code: i8) -> Option<Self> {
+        match code {
+            0 => Some(Self::Recovered),
+            1 => Some(Self::Recovering),
+            _ => None,
+        }
+    }
+}
+
+/// The state of one partition, as the metadata has it.
+#[derive(Clone, PartialEq, Eq, Debug)]
+pub struct PartitionRegistration {
+    /// The brokers with a replica, the preferred leader first.
+    pub replicas: Vec<NodeId>,
+    /// The log directory of each replica, in the order of `replicas`.
+    pub directories: Vec<Uuid>,
+    /// The replicas in sync.
+    pub isr: Vec<NodeId>,
+    /// The replicas that a reassignment removes.
+    pub removing_replicas: Vec<NodeId>,
+    /// The replicas that a reassignment adds.
+    pub adding_replicas: Vec<NodeId>,
+    /// The eligible leader replicas: out of sync, but with all committed records (KIP-966).
+    pub elr: Vec<NodeId>,
+    /// The last known leader from before `isr` and `elr` became empty (KIP-966).
+    pub last_known_elr: Vec<NodeId>,
+    /// The leader, or −1.
+    pub leader: NodeId,
+    /// Whether the leader is still recovering from an unclean election.
+    pub leader_recovery_state: LeaderRecoveryState,
+    /// Rises with each election.
+    pub leader_epoch: LeaderEpoch,
+    /// Rises with each change.
+    pub partition_epoch: i32,
+}
+
+impl Default for PartitionRegistration {
+    fn default() -> Self {
+        Self {
+            replicas: Vec::new(),
+            directories: Vec::new(),
+            isr: Vec::new(),
+            removing_replicas: Vec::new(),
+            adding_replicas: Vec::new(),
+            elr: Vec::new(),
+            last_known_elr: Vec::new(),
+            leader: NONE,
+            leader_recovery_state: LeaderRecoveryState::Recovered,
+            leader_epoch: 0,
+            partition_epoch: 0,
+        }
+    }
+}
+
+impl PartitionRegistration {
+    /// The leader, if there is one.
+    pub fn leader(&self) -> Option<NodeId> {
+        (self.leader != NONE).then_some(self.leader)
+    }
+
+    /// The preferred leader: the first replica, or −1 without replicas.
+    pub fn preferred_replica(&self) -> NodeId {
+        self.replicas.first().copied().unwrap_or(NONE)
+    }
+
+    /// Whether `node` holds a replica.
+    pub fn is_replica(&self, node: NodeId) -> bool {
+        self.replicas.contains(&node)
+    }
+
+    /// Whether `node` is in sync.
+    pub fn is_in_sync(&self, node: NodeId) -> bool {
+        self.isr.contains(&node)
+    }
+
+    /// Whether the node has all committed records by the metadata: it is in sync, or an eligible leader.
+    pub fn is_complete(&self, node: NodeId) -> bool {
+        self.is_in_sync(node) || self.elr.contains(&node)
+    }
+
+    /// Whether the node is an eligible leader while another one leads, which has all committed records too.
+    pub fn is_eligible_beside_leader(&self, node: NodeId) -> bool {
+        self.leader().is_some() && self.elr.contains(&node)
+    }
+
+    /// Whether a reassignment is adding or removing replicas.
+    pub fn is_reassigning(&self) -> bool {
+        !self.adding_replicas.is_empty() || !self.removing_replicas.is_empty()
+    }
+
+    /// The log directory of `node`'s replica, if it has one.
+    pub fn directory(&self, node: NodeId) -> Option<Uuid> {
+        let at = self.replicas.iter().position(|&replica| replica == node)?;
+        Some(self.directories.get(at).copied().unwrap_or(DIRECTORY_MIGRATING))
+    }
+}
+
+/// One topic.
+#[derive(Clone, PartialEq, Eq, Debug)]
+pub struct TopicImage {
+    /// The topic's name.
+    pub name: Arc<str>,
+    /// The topic's id, which is never used again.
+    pub id: TopicId,
+    /// Its partitions, by number.
+    pub partitions: Partitions,
+}
+
+impl TopicImage {
+    /// A topic without partitions.
+    pub fn new(name: impl Into<Arc<str>>, id: TopicId) -> Self {
+        Self { name: name.into(), id, partitions: Partitions::default() }
+    }
+
+    /// The partition `id`.
+    pub fn partition(&self, id: PartitionId) -> Option<&PartitionRegistration> {
+        self.partitions.get(id)
+    }
+
+    /// Every partition with its full id, lowest first.
+    pub fn registrations(
+        &self,
+    ) -> impl Iterator<Item = (TopicIdPartition, &PartitionRegistration)> {
+        let topic_id = self.id;
+        self.partitions
+            .iter()
+            .map(move |(partition, known)| (TopicIdPartition { topic_id, partition }, known))
+    }
+}
+
+/// The partitions of a topic in order. A vector suffices, because the numbers have no gaps.
+#[derive(Clone, PartialEq, Eq, Debug, Default)]
+pub struct Partitions(Vec<(PartitionId, Arc<PartitionRegistration>)>);
+
+impl Partitions {
+    /// The number of partitions.
+    pub fn len(&self) -> usize {
+        self.0.len()
+    }
+
+    /// Whether there are none.
+    pub fn is_empty(&self) -> bool {
+        self.0.is_empty()
+    }
+
+    /// The partition `id`.
+    pub fn get(&self, id: PartitionId) -> Option<&PartitionRegistration> {
+        self.slot(id).ok().and_then(|at| self.0.get(at)).map(|(_, partition)| &**partition)
+    }
+
+    /// Every partition, lowest first.
+    pub fn iter(&self) -> impl ExactSizeIterator<Item = (PartitionId, &PartitionRegistration)> {
+        self.0.iter().map(|(id, partition)| (*id, &**partition))
+    }
+
+    /// Adds `partition` as number `id`, or replaces the one there.
+    pub fn insert(&mut self, id: PartitionId, partition: PartitionRegistration) {
+        match self.slot(id) {
+            Ok(at) => {
+                if let Some(slot) = self.0.get_mut(at) {
+                    slot.1 = Arc::new(partition);
+                }
+            }
+            Err(at) => self.0.insert(at, (id, Arc::new(partition))),
+        }
+    }
+
+    /// The partition `id`, to be changed.
+    pub fn get_mut(&mut self, id: PartitionId) -> Option<&mut PartitionRegistration> {
+        let at = self.slot(id).ok()?;
+        self.0.get_mut(at).map(|(_, partition)| Arc::make_mut(partition))
+    }
+
+    /// Whether both hold the same partition `id`. This compares only pointers, and may return false for equal
+    /// partitions.
+    pub fn is_same(&self, other: &Self, id: PartitionId) -> bool {
+        match (self.slot(id), other.slot(id)) {
+            (Ok(a), Ok(b)) => match (self.0.get(a), other.0.get(b)) {
+                (Some((_, a)), Some((_, b))) => Arc::ptr_eq(a, b) || a == b,
+                _ => false,
+            },
+            _ => false,
+        }
+    }
+
+    fn slot(&self, id: PartitionId) -> Result<usize, usize> {
+        match usize::try_from(id) {
+            // Partition 7 is at index 7, except while a replayed log leaves gaps.
+            Ok(at) if self.0.get(at).is_some_and(|(found, _)| *found == id) => Ok(at),
+            _ => self.0.binary_search_by_key(&id, |(found, _)| *found),
+        }
+    }
+}
+
+/// Every topic, by id and by name.
+#[derive(Clone, PartialEq, Eq, Debug, Default)]
+pub struct TopicsImage {
+    /// The topics by id. `by_name` holds the same topics.
+    by_id: HashMap<TopicId, Arc<TopicImage>>,
+    by_name: OrdMap<Arc<str>, TopicId>,
+}
+
+impl TopicsImage {
+    /// Whether this image and `other` are the same. May return false for equal images, if a topic was changed and
+    /// changed back.
+    pub fn is_same(&self, other: &Self) -> bool {
+        self.by_id.ptr_eq(&other.by_id) && self.by_name.ptr_eq(&other.by_name)
+    }
+
+    /// The number of topics.
+    pub fn len(&self) -> usize {
+        self.by_id.len()
+    }
+
+    /// Whether there are none.
+    pub fn is_empty(&self) -> bool {
+        self.by_id.is_empty()
+    }
+
+    /// The topic called `name`.
+    pub fn by_name(&self, name: &str) -> Option<&Arc<TopicImage>> {
+        self.by_id.get(self.by_name.get(name)?)
+    }
+
+    /// The topic whose id is `id`.
+    pub fn by_id(&self, id: TopicId) -> Option<&Arc<TopicImage>> {
+        self.by_id.get(&id)
+    }
+
+    /// The id of the topic called `name`.
+    pub fn id(&self, name: &str) -> Option<TopicId> {
+        self.by_name.get(name).copied()
+    }
+
+    /// The name of the topic whose id is `id`.
+    pub fn name(&self, id: TopicId) -> Option<&Arc<str>> {
+        self.by_id.get(&id).map(|topic| &topic.name)
+    }
+
+    /// The partition `partition` of the topic called `name`.
+    pub fn partition(&self, name: &str, partition: PartitionId) -> Option<&PartitionRegistration> {
+        self.by_name(name)?.partition(partition)
+    }
+
+    /// The partition `partition` of the topic whose id is `id`.
+    pub fn partition_by_id(
+        &self,
+        id: TopicId,
+        partition: PartitionId,
+    ) -> Option<&PartitionRegistration> {
+        self.by_id(id)?.partition(partition)
+    }
+
+    /// Every topic, in the order of names.
+    pub fn iter(&self) -> impl Iterator<Item = &Arc<TopicImage>> {
+        self.by_name.values().filter_map(|id| self.by_id.get(id))
+    }
+
+    /// The topics whose names are `first` or later, in the order of names.
+    pub fn starting_at<'a>(&'a self, first: &str) -> impl Iterator<Item = &'a Arc<TopicImage>> {
+        self.by_name
+            .range::<_, str>((Bound::Included(first), Bound::Unbounded))
+            .filter_map(|(_, id)| self.by_id.get(id))
+    }
+
+    /// Adds `topic`, and removes an older one with the same id or name.
+    pub fn insert(&mut self, topic: TopicImage) {
+        let (name, id) = (topic.name.clone(), topic.id);
+        if let Some(old) = self.by_id.insert(id, Arc::new(topic))
+            && old.name != name
+        {
+            self.by_name.remove(&old.name);
+        }
+        if let Some(old) = self.by_name.insert(name, id)
+            && old != id
+        {
+            self.by_id.remove(&old);
+        }
+    }
+
+    /// Removes the topic `id`.
+    pub fn remove(&mut self, id: TopicId) -> Option<Arc<TopicImage>> {
+        let topic = self.by_id.remove(&id)?;
+        self.by_name.remove(&topic.name);
+        debug_assert_eq!(
+            self.by_id.len(),
+            self.by_name.len(),
+            "a topic without a name, or a name without a topic"
+        );
+        Some(topic)
+    }
+
+    /// The topic `id`, to be changed. Its name and id must stay.
+    pub fn get_mut(&mut self, id: TopicId) -> Option<&mut TopicImage> {
+        self.by_id.get_mut(&id).map(Arc::make_mut)
+    }
+}

@@ -1,0 +1,167 @@
+//! The log cleaner: the dirty share of logs, the duration of compactions, the partitions that it cannot clean.
+
+use parking_lot::Mutex;
+
+use crate::{Family, Sample};
+use vltava_protocol::types::Millis;
+
+/// The result of one compaction.
+#[derive(Clone, Copy, Debug, Default)]
+pub struct Cleaned {
+    /// How long it took, in ms.
+    pub took_ms: Millis,
+    /// Bytes read, for the map of keys and for the new segments.
+    pub read_bytes: u64,
+    /// Bytes of the segments that were replaced.
+    pub recopied_bytes: u64,
+    /// Bytes written.
+    pub written_bytes: u64,
+    /// The used share of the map of keys, up to 1.
+    pub map_utilization: f64,
+}
+
+#[derive(Debug, Default)]
+struct State {
+    last: Cleaned,
+    runs: u64,
+    read_bytes: u64,
+    written_bytes: u64,
+    max_dirty_ratio: f64,
+    max_delay_ms: Millis,
+    last_look: Option<Millis>,
+    uncleanable: Vec<(String, u64, u64)>,
+}
+
+/// The numbers of the cleaner.
+#[derive(Debug, Default)]
+pub struct CleanerMetrics(Mutex<State>);
+
+impl CleanerMetrics {
+    /// The cleaner has looked at all logs: the dirtiest one's share, and the longest delay of an overdue compaction.
+    pub fn looked(&self, now: Millis, max_dirty_ratio: f64, max_delay_ms: Millis) {
+        let mut state = self.0.lock();
+        (state.last_look, state.max_dirty_ratio) = (Some(now), max_dirty_ratio);
+        state.max_delay_ms = max_delay_ms;
+    }
+
+    /// A log was compacted.
+    pub fn cleaned(&self, done: Cleaned) {
+        let mut state = self.0.lock();
+        state.last = done;
+        state.runs += 1;
+        state.read_bytes += done.read_bytes;
+        state.written_bytes += done.written_bytes;
+    }
+
+    /// The partitions that cannot be compacted for now: by log directory, their number and bytes.
+    pub fn uncleanable(&self, by_dir: Vec<(String, u64, u64)>) {
+        self.0.lock().uncleanable = by_dir;
+    }
+
+    pub(super) fn families(&self, now: Millis) -> Vec<Family> {
+        let state = self.0.lock();
+        let mut families = state.gauges(now);
+        let counter = |name: &str, help, value: u64| {
+            Family::counter(&format!("vltava_log_cleaner_{name}"), help, value as f64)
+        };
+        families.extend([
+            counter("runs_total", "Compactions.", state.runs),
+            counter("read_bytes_total", "Bytes that the cleaner has read.", state.read_bytes),
+            counter(
+                "written_bytes_total",
+                "Bytes that the cleaner has written.",
+                state.written_bytes,
+            ),
+        ]);
+        families.extend(state.of_dirs());
+        families
+    }
+}
+
+fn percent(share: f64) -> f64 {
+    (share * 100.0).floor()
+}
+
+impl State {
+    fn gauges(&self, now: Millis) -> Vec<Family> {
+        let recopied = match self.last.recopied_bytes {
+            0 => 0.0,
+            bytes => percent(self.last.written_bytes as f64 / bytes as f64),
+        };
+        let since = self.last_look.map_or(0, |last| now.saturating_sub(last)) as f64;
+        let secs = |ms: Millis| (ms / 1_000) as f64;
+        let (dirty, fill) = (percent(self.max_dirty_ratio), percent(self.last.map_utilization));
+        let told = [
+            (
+                "cleaner_recopy_percent",
+                "The share of bytes that the last compaction kept, in percent.",
+                recopied,
+            ),
+            (
+                "max_clean_time_secs",
+                "How long the last compaction took, in seconds.",
+                secs(self.last.took_ms),
+            ),
+            (
+                "max_buffer_utilization_percent",
+                "How full the map of keys was in the last compaction, in percent.",
+                fill,
+            ),
+            (
+                "max_compaction_delay_secs",
+                "The longest delay of an overdue compaction, in seconds.",
+                secs(self.max_delay_ms),
+            ),
+            (
+                "deadthreadcount",
+                "Threads of the cleaner that have died. There are none: they start again.",
+                0.0,
+            ),
+            ("max_dirty_percent", "The dirty share of the dirtiest log, in percent.", dirty),
+        ];
+        let gauge = |prefix: &str, name, help, value| {
+            Family::gauge(&format!("kafka_log_{prefix}_{name}"), help, value)
+        };
+        let mut families: Vec<_> =
+            told.map(|(name, help, value)| gauge("logcleaner", name, help, value)).into();
+        let told = [
+            ("max_dirty_percent", "The dirty share of the dirtiest log, in percent.", dirty),
+            (
+                "time_since_last_run_ms",
+                "Time since the cleaner last looked at all logs, in ms.",
+                since,
+            ),
+        ];
+        families
+            .extend(told.map(|(name, help, value)| gauge("logcleanermanager", name, help, value)));
+        families
+    }
+
+    fn of_dirs(&self) -> [Family; 2] {
+        let of = |name: &str, help, value: fn(&(String, u64, u64)) -> u64| Family {
+            name: format!("kafka_log_logcleanermanager_{name}"),
+            help,
+            is_counter: false,
+            samples: self
+                .uncleanable
+                .iter()
+                .map(|dir| Sample {
+                    labels: vec![("logDirectory", dir.0.clone())],
+                    value: value(dir) as f64,
+                })
+                .collect(),
+        };
+        [
+            of(
+                "uncleanable_partitions_count",
+                "Partitions whose compaction failed, and is tried again.",
+                |dir| dir.1,
+            ),
+            of(
+                "uncleanable_bytes",
+                "Bytes to compact in partitions whose compaction failed.",
+                |dir| dir.2,
+            ),
+        ]
+    }
+}

@@ -1,0 +1,276 @@
+//! Counters and gauges, under the names that Kafka's dashboards ask for, and their text exposition.
+//!
+//! Events are counted where they happen. The present state (partitions, connections, offsets) is read at the time of a
+//! scrape, by collectors that the owners register. No decision depends on a metric.
+//!
+//! Most series are a [`Family`]. Those of topics and partitions are in a [`Table`], since a node may have ten thousand.
+//! `text` writes both, and `spellings` has the names that some dashboards have for the same series.
+
+mod authentication;
+mod cleaner;
+mod counters;
+mod dead_letters;
+mod groups;
+mod histogram;
+mod logs;
+mod meter;
+mod partitions;
+mod quorum;
+mod recent;
+mod replication;
+mod request_series;
+mod requests;
+mod shards;
+mod share_state;
+mod software;
+mod spellings;
+mod table;
+mod text;
+mod tiering;
+mod topics;
+mod transactions;
+
+use std::fmt;
+use std::future::Future;
+use std::pin::Pin;
+use std::sync::Arc;
+use std::sync::atomic::{AtomicU64, Ordering};
+
+use parking_lot::RwLock;
+
+use vltava_protocol::types::Millis;
+
+pub use authentication::AuthenticationMetrics;
+pub use cleaner::{Cleaned, CleanerMetrics};
+pub use dead_letters::DeadLetterMetrics;
+pub use groups::GroupMetrics;
+pub use logs::LogMetrics;
+pub use meter::{Meter, Rate};
+pub use partitions::PartitionCounts;
+pub use quorum::{Leading, QuorumMetrics};
+pub use replication::{FetcherCounts, Lag, ReplicationMetrics};
+pub use requests::{ApiSlot, RequestMetrics, Took};
+pub use shards::{Counted, ShardMetrics, ShardState};
+pub use share_state::ShareStateMetrics;
+pub use software::SoftwareMetrics;
+pub use table::{Column, Table, labels};
+pub use text::Exposition;
+pub use tiering::{RemoteEvent, TieringMetrics};
+pub use topics::{TopicCounts, TopicMetrics};
+pub use transactions::{TransactionMetrics, Waiting};
+
+/// One value with its labels.
+#[derive(Clone, Debug, PartialEq)]
+pub struct Sample {
+    /// Label names and values.
+    pub labels: Vec<(&'static str, String)>,
+    /// The value.
+    pub value: f64,
+}
+
+impl Sample {
+    /// A value without labels.
+    pub fn plain(value: f64) -> Self {
+        Self { labels: Vec::new(), value }
+    }
+}
+
+/// One series name and its values.
+#[derive(Clone, Debug, PartialEq)]
+pub struct Family {
+    /// The name as it is exposed.
+    pub name: String,
+    /// Its meaning in a sentence.
+    pub help: &'static str,
+    /// Whether it only grows.
+    pub is_counter: bool,
+    /// The values.
+    pub samples: Vec<Sample>,
+}
+
+impl Family {
+    /// A gauge with one value and no labels.
+    pub fn gauge(name: &str, help: &'static str, value: f64) -> Self {
+        Self { name: name.to_owned(), help, is_counter: false, samples: vec![Sample::plain(value)] }
+    }
+
+    /// A counter with one value and no labels.
+    pub fn counter(name: &str, help: &'static str, value: f64) -> Self {
+        Self { name: name.to_owned(), help, is_counter: true, samples: vec![Sample::plain(value)] }
+    }
+}
+
+/// All that one collector knows at a scrape.
+#[derive(Clone, Debug, Default)]
+pub struct Page {
+    /// Series with a few values each.
+    pub families: Vec<Family>,
+    /// Series of many things.
+    pub tables: Vec<Table>,
+}
+
+impl Page {
+    /// Adds the series of `other`.
+    pub fn extend(&mut self, other: Self) {
+        self.families.extend(other.families);
+        self.tables.extend(other.tables);
+    }
+
+    /// The page in Prometheus' text format.
+    pub fn to_text(&self) -> String {
+        Exposition::new(self.clone()).into_text()
+    }
+}
+
+impl From<Vec<Family>> for Page {
+    fn from(families: Vec<Family>) -> Self {
+        Self { families, tables: Vec::new() }
+    }
+}
+
+type Collect = dyn Fn() -> Page + Send + Sync;
+/// The answers of actors, which become series on another thread.
+pub type Found = Box<dyn FnOnce() -> Page + Send>;
+type Asked = Pin<Box<dyn Future<Output = Found>>>;
+type Ask = dyn Fn() -> Asked + Send + Sync;
+
+/// A node's metrics.
+#[derive(Default)]
+pub struct Metrics {
+    /// Traffic, in all and by topic.
+    pub topics: TopicMetrics,
+    /// Requests, by API.
+    pub requests: RequestMetrics,
+    /// Background work on logs.
+    pub logs: LogMetrics,
+    /// Logins and TLS handshakes.
+    pub authentication: AuthenticationMetrics,
+    /// The software of connected clients.
+    pub software: SoftwareMetrics,
+    /// The log cleaner.
+    pub cleaner: CleanerMetrics,
+    /// Events of groups.
+    pub groups: Arc<GroupMetrics>,
+    /// Writes of the state of share partitions.
+    pub share_state: Arc<ShareStateMetrics>,
+    /// Records that share groups have given up.
+    pub dead_letters: DeadLetterMetrics,
+    /// The fetchers of followed partitions.
+    pub replication: ReplicationMetrics,
+    /// Tiered storage.
+    pub tiering: TieringMetrics,
+    /// Waiting transactions.
+    pub transactions: TransactionMetrics,
+    /// Leaders that were elected without being in sync, since the start of this node.
+    pub unclean_elections: AtomicU64,
+    /// Leaders that were elected as eligible leader replicas (KIP-966), since the start of this node.
+    pub eligible_elections: AtomicU64,
+    /// How often fetches have looked at a partition.
+    pub fetched_partitions: AtomicU64,
+    /// How often the metadata log could not be applied.
+    pub metadata_errors: AtomicU64,
+    collectors: RwLock<Vec<Arc<Collect>>>,
+    askers: RwLock<Vec<Arc<Ask>>>,
+}
+
+impl fmt::Debug for Metrics {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.write_str("Metrics")
+    }
+}
+
+impl Metrics {
+    /// Counts that begin at 0.
+    pub fn new() -> Arc<Self> {
+        Arc::new(Self::default())
+    }
+
+    /// Calls `collect` at each scrape, on a thread that may wait.
+    pub fn on_scrape<P: Into<Page>>(&self, collect: impl Fn() -> P + Send + Sync + 'static) {
+        self.collectors.write().push(Arc::new(move || collect().into()));
+    }
+
+    /// Calls `ask` at each scrape and waits for its future.
+    pub fn on_scrape_ask(&self, ask: impl Fn() -> Asked + Send + Sync + 'static) {
+        self.askers.write().push(Arc::new(ask));
+    }
+
+    /// The series of events.
+    fn counted(&self, now: Millis) -> Page {
+        let Page { mut families, mut tables } = self.topics.page();
+        tables.push(self.replication.lags());
+        families.push(Family::counter(
+            "vltava_fetch_partition_reads_total",
+            "How often fetches have looked at a partition. Idle partitions of a session count once in five seconds.",
+            self.fetched_partitions.load(Ordering::Relaxed) as f64,
+        ));
+        families.extend(self.requests.families(now));
+        families.extend(self.authentication.families());
+        families.extend(self.software.families());
+        families.extend(self.logs.families());
+        families.extend(self.cleaner.families(now));
+        families.extend(self.replication.families(now));
+        families.extend(self.groups.families(now));
+        families.extend(self.share_state.families(now));
+        families.extend(self.dead_letters.families());
+        families.extend(self.transactions.families(now));
+        Page { families, tables }
+    }
+
+    /// Reads all series, for a scraper.
+    pub async fn scrape(self: &Arc<Self>, now: Millis) -> Exposition {
+        self.read(now, Exposition::new).await
+    }
+
+    /// Reads all series, without their other spellings, and gives them to `finish` on a thread that may wait.
+    pub async fn read<T: Default + Send + 'static>(
+        self: &Arc<Self>,
+        now: Millis,
+        finish: fn(Page) -> T,
+    ) -> T {
+        let (collectors, askers) = (self.collectors.read().clone(), self.askers.read().clone());
+        let mut found = Vec::with_capacity(askers.len());
+        for ask in askers {
+            found.push(ask().await);
+        }
+        let metrics = self.clone();
+        // A node may have ten thousand partitions, and this thread serves others too.
+        let reading = vltava_runtime::blocking::spawn_blocking(move || {
+            let mut page = metrics.counted(now);
+            found.into_iter().for_each(|found| page.extend(found()));
+            collectors.iter().for_each(|collect| page.extend(collect()));
+            finish(page)
+        });
+        reading.await.unwrap_or_default()
+    }
+
+    /// All series in Prometheus' text format.
+    pub async fn render(self: &Arc<Self>, now: Millis) -> String {
+        self.scrape(now).await.into_text()
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use crate::*;
+
+    #[tokio::test]
+    async fn series_have_the_names_of_the_dashboards() {
+        let metrics = Metrics::new();
+        metrics.topics.of("t").records_in(100, 3);
+        metrics.on_scrape(|| {
+            vec![Family::gauge(
+                "kafka_server_replicamanager_partitioncount",
+                "Partitions here.",
+                2.0,
+            )]
+        });
+        let text = metrics.render(0).await;
+        assert!(
+            text.contains("kafka_server_brokertopicmetrics_bytesin_total{topic=\"t\"} 100"),
+            "{text}"
+        );
+        assert!(text.contains("kafka_server_brokertopicmetrics_messagesin_total 3"), "{text}");
+        assert!(text.contains("kafka_server_replicamanager_partitioncount 2"), "{text}");
+    }
+}

@@ -1,0 +1,55 @@
+//! Traffic by partition, for the healer. It has no series: a cluster may have very many partitions.
+
+use std::ops::Deref;
+use std::sync::Arc;
+use std::sync::atomic::{AtomicU64, Ordering};
+
+use crate::TopicCounts;
+
+/// The bytes of clients for one replica. All that is counted here also counts for its topic.
+#[derive(Debug)]
+pub struct PartitionCounts {
+    topic: Arc<TopicCounts>,
+    bytes_in: AtomicU64,
+    bytes_out: AtomicU64,
+}
+
+impl PartitionCounts {
+    /// The counts of a new replica of this topic.
+    pub const fn new(topic: Arc<TopicCounts>) -> Self {
+        Self { topic, bytes_in: AtomicU64::new(0), bytes_out: AtomicU64::new(0) }
+    }
+
+    /// The records of a produce request were written.
+    pub fn records_in(&self, bytes: usize, records: i32) {
+        self.bytes_in.fetch_add(bytes as u64, Ordering::Relaxed);
+        self.topic.records_in(bytes, records);
+    }
+
+    /// A mirror has fetched `bytes` of records, which its followers copy like those of producers.
+    pub fn mirrored(&self, bytes: usize) {
+        self.bytes_in.fetch_add(bytes as u64, Ordering::Relaxed);
+    }
+
+    /// A fetch request has been answered with `bytes` of records.
+    pub fn fetched(&self, bytes: usize) {
+        if bytes > 0 {
+            self.bytes_out.fetch_add(bytes as u64, Ordering::Relaxed);
+        }
+        self.topic.fetched(bytes);
+    }
+
+    /// The bytes of producers, and those for consumers.
+    pub fn bytes_in_and_out(&self) -> (u64, u64) {
+        (self.bytes_in.load(Ordering::Relaxed), self.bytes_out.load(Ordering::Relaxed))
+    }
+}
+
+/// All other events count for the topic alone.
+impl Deref for PartitionCounts {
+    type Target = TopicCounts;
+
+    fn deref(&self) -> &TopicCounts {
+        &self.topic
+    }
+}

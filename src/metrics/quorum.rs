@@ -1,0 +1,187 @@
+//! The metadata quorum: how fast its log grows, how long commits and elections take, and the vote of this node.
+
+use std::collections::BTreeMap;
+use std::sync::atomic::{AtomicI32, AtomicU64, Ordering};
+
+use parking_lot::Mutex;
+
+use crate::Meter;
+use crate::recent::Recent;
+use vltava_protocol::types::{Millis, NONE, NodeId, Offset};
+
+/// The figures of the quorum that only its leader knows.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct Leading {
+    /// The nodes that fetch the log and are no voters.
+    pub observers: usize,
+    /// Whether a change of the voters is under way.
+    pub is_changing: bool,
+}
+
+/// The numbers of this node's part in the quorum.
+#[derive(Debug)]
+pub struct QuorumMetrics {
+    vote: AtomicI32,
+    /// When the proposals were made that are not committed yet, by their numbers.
+    proposed: Mutex<BTreeMap<u64, Millis>>,
+    commits: Mutex<Recent>,
+    /// When the latest election began that this node stands for; none once there is a leader.
+    election_since: Mutex<Option<Millis>>,
+    elections: Mutex<Recent>,
+    /// How many leaders this node has known.
+    leaders: AtomicU64,
+    leading: Mutex<Option<Leading>>,
+    /// The size of the latest snapshot, and when it was written; before the first one, when it was first looked for.
+    snapshot: Mutex<(usize, Option<Millis>)>,
+    /// The end of the log at the last scrape.
+    end: Mutex<Option<Offset>>,
+    appended: Meter,
+    fetched: Meter,
+}
+
+impl Default for QuorumMetrics {
+    fn default() -> Self {
+        Self {
+            vote: AtomicI32::new(NONE),
+            proposed: Mutex::default(),
+            commits: Mutex::default(),
+            election_since: Mutex::default(),
+            elections: Mutex::default(),
+            leaders: AtomicU64::new(0),
+            leading: Mutex::default(),
+            snapshot: Mutex::default(),
+            end: Mutex::default(),
+            appended: Meter::default(),
+            fetched: Meter::default(),
+        }
+    }
+}
+
+impl QuorumMetrics {
+    /// This node votes for `candidate` in the present epoch; −1 for nobody.
+    pub fn set_vote(&self, candidate: NodeId) {
+        self.vote.store(candidate, Ordering::Relaxed);
+    }
+
+    /// The vote in the present epoch; −1 for none.
+    pub fn vote(&self) -> NodeId {
+        self.vote.load(Ordering::Relaxed)
+    }
+
+    /// A proposal begins to wait for its commit.
+    pub fn proposed(&self, number: u64, now: Millis) {
+        self.proposed.lock().insert(number, now);
+    }
+
+    /// A proposal waits no longer; `is_committed` if it was not refused.
+    pub fn settled(&self, number: u64, is_committed: bool, now: Millis) {
+        let since = self.proposed.lock().remove(&number);
+        if let Some(since) = since.filter(|_| is_committed) {
+            self.commits.lock().add(now, now - since);
+        }
+    }
+
+    /// The average and the longest time to a commit lately, in ms; none without commits.
+    pub fn commit_ms(&self, now: Millis) -> Option<(f64, f64)> {
+        self.commits.lock().average_and_max(now)
+    }
+
+    /// This node stands for election.
+    pub fn stands(&self, now: Millis) {
+        *self.election_since.lock() = Some(now);
+    }
+
+    /// This node leads or follows a leader: an election is over.
+    pub fn elected(&self, now: Millis) {
+        if let Some(since) = self.election_since.lock().take() {
+            self.elections.lock().add(now, now - since);
+        }
+    }
+
+    /// The average and the longest time of elections lately, in ms; none without elections.
+    pub fn election_ms(&self, now: Millis) -> Option<(f64, f64)> {
+        self.elections.lock().average_and_max(now)
+    }
+
+    /// The quorum has another leader, or the same one in a new epoch.
+    pub fn count_leader(&self) {
+        self.leaders.fetch_add(1, Ordering::Relaxed);
+    }
+
+    /// How many leaders the quorum has had since the start of this node.
+    pub fn leaders(&self) -> u64 {
+        self.leaders.load(Ordering::Relaxed)
+    }
+
+    /// The figures of this node as the leader; none if it does not lead.
+    pub fn set_leading(&self, leading: Option<Leading>) {
+        *self.leading.lock() = leading;
+    }
+
+    /// The figures of this node, if it leads.
+    pub fn leading(&self) -> Option<Leading> {
+        *self.leading.lock()
+    }
+
+    /// This node has written a snapshot of the metadata.
+    pub fn snapshot_written(&self, bytes: usize, now: Millis) {
+        *self.snapshot.lock() = (bytes, Some(now));
+    }
+
+    /// The size of the latest snapshot that this process has written, in bytes, and its age in ms. Without any the size
+    /// is 0, and the age counts from the first call.
+    pub fn snapshot(&self, now: Millis) -> (usize, Millis) {
+        let (bytes, written) = &mut *self.snapshot.lock();
+        (*bytes, now - *written.get_or_insert(now))
+    }
+
+    /// Records a second that this node has appended as the leader, and those that it has fetched from the leader. The
+    /// log ends at `end` at present.
+    pub fn record_rates(&self, end: Offset, is_leader: bool, now: Millis) -> (f64, f64) {
+        let before = self.end.lock().replace(end).unwrap_or(end);
+        let grown = u64::try_from(end - before).unwrap_or(0);
+        if is_leader { &self.appended } else { &self.fetched }.add(grown);
+        (self.appended.rate(now), self.fetched.rate(now))
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn commits_are_timed_and_records_belong_to_the_role() {
+        let metrics = QuorumMetrics::default();
+        assert_eq!((metrics.vote(), metrics.commit_ms(0)), (NONE, None));
+        metrics.proposed(1, 0);
+        metrics.proposed(2, 0);
+        metrics.proposed(3, 0);
+        metrics.settled(1, true, 10);
+        metrics.settled(2, true, 20);
+        metrics.settled(3, false, 900);
+        assert_eq!(metrics.commit_ms(1_000), Some((15.0, 20.0)));
+        assert_eq!(metrics.record_rates(100, true, 0), (0.0, 0.0));
+        assert_eq!(metrics.record_rates(150, true, 1_000), (50.0, 0.0));
+        assert_eq!(metrics.record_rates(170, false, 2_000), (25.0, 10.0));
+    }
+
+    #[test]
+    fn a_snapshot_that_does_not_come_ages_too() {
+        let metrics = QuorumMetrics::default();
+        assert_eq!((metrics.snapshot(100), metrics.snapshot(150)), ((0, 0), (0, 50)));
+        metrics.snapshot_written(7, 160);
+        assert_eq!(metrics.snapshot(200), (7, 40));
+    }
+
+    #[test]
+    fn an_election_is_timed_until_there_is_a_leader() {
+        let metrics = QuorumMetrics::default();
+        metrics.elected(5);
+        assert_eq!(metrics.election_ms(5), None, "this node did not stand");
+        metrics.stands(10);
+        metrics.stands(100);
+        metrics.elected(130);
+        metrics.elected(900);
+        assert_eq!(metrics.election_ms(1_000), Some((30.0, 30.0)));
+    }
+}

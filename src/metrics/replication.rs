@@ -1,0 +1,246 @@
+//! The fetchers of a broker, which copy partitions from their leaders. Kafka counts by fetcher thread.
+
+use std::collections::BTreeMap;
+use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, AtomicU64, AtomicUsize, Ordering};
+
+use parking_lot::{Mutex, RwLock};
+
+use crate::{Column, Family, Meter, Sample, Table};
+use vltava_protocol::types::{Millis, NodeId, Offset, PartitionId};
+
+/// The committed records of the leader that a follower lacks.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct Lag {
+    /// The topic's name.
+    pub topic: Arc<str>,
+    /// The partition's number.
+    pub partition: PartitionId,
+    /// The number of records.
+    pub records: Offset,
+}
+
+/// The counts of one fetcher.
+#[derive(Debug, Default)]
+pub struct FetcherCounts {
+    requests: Meter,
+    bytes: Meter,
+    /// Whether its actor runs.
+    is_up: AtomicBool,
+    /// Partitions that get no records because of errors.
+    failed: AtomicUsize,
+    lags: Mutex<Vec<Lag>>,
+}
+
+impl FetcherCounts {
+    /// The leader has answered a request.
+    pub fn answered(&self) {
+        self.requests.add(1);
+    }
+
+    /// Records were appended to followers.
+    pub fn appended(&self, bytes: usize) {
+        self.bytes.add(bytes as u64);
+    }
+
+    /// The present state of the fetcher's partitions.
+    pub fn report(&self, lags: Vec<Lag>, failed: usize) {
+        self.failed.store(failed, Ordering::Relaxed);
+        *self.lags.lock() = lags;
+    }
+
+    /// The fetcher has started or ended.
+    pub fn set_up(&self, is_up: bool) {
+        self.is_up.store(is_up, Ordering::Relaxed);
+        self.report(Vec::new(), 0);
+    }
+}
+
+/// The counts of all fetchers.
+#[derive(Debug, Default)]
+pub struct ReplicationMetrics {
+    /// By leader and number.
+    fetchers: RwLock<BTreeMap<(NodeId, usize), Arc<FetcherCounts>>>,
+    /// Bytes of records in all, including those of fetchers that are gone.
+    bytes_in: AtomicU64,
+    /// Bytes of records for followers.
+    bytes_out: AtomicU64,
+    /// How often an in-sync set has lost a replica.
+    shrinks: AtomicU64,
+    /// How often an in-sync set has gained a replica.
+    expansions: AtomicU64,
+    /// How often the controller has refused an in-sync set.
+    refusals: AtomicU64,
+}
+
+impl ReplicationMetrics {
+    /// The counts of a fetcher.
+    pub fn of(&self, leader: NodeId, number: usize) -> Arc<FetcherCounts> {
+        self.fetchers.write().entry((leader, number)).or_default().clone()
+    }
+
+    /// Removes the series of a fetcher that is not needed any more.
+    pub fn forget(&self, leader: NodeId, number: usize) {
+        if let Some(counts) = self.fetchers.write().remove(&(leader, number)) {
+            self.bytes_in.fetch_add(counts.bytes.count(), Ordering::Relaxed);
+        }
+    }
+
+    /// Followers were sent records.
+    pub fn sent(&self, bytes: usize) {
+        self.bytes_out.fetch_add(bytes as u64, Ordering::Relaxed);
+    }
+
+    /// So many in-sync sets of partitions led here have lost a replica, and so many have gained one.
+    pub fn in_sync_changed(&self, shrinks: u64, expansions: u64) {
+        self.shrinks.fetch_add(shrinks, Ordering::Relaxed);
+        self.expansions.fetch_add(expansions, Ordering::Relaxed);
+    }
+
+    /// The controller has refused so many in-sync sets.
+    pub fn in_sync_refused(&self, refusals: u64) {
+        self.refusals.fetch_add(refusals, Ordering::Relaxed);
+    }
+
+    fn counters(&self, of_fetchers: u64) -> [Family; 5] {
+        let counter = |name: &str, help, value| {
+            Family::counter(&format!("kafka_server_{name}_total"), help, value as f64)
+        };
+        let read = |counter: &AtomicU64| counter.load(Ordering::Relaxed);
+        [
+            counter(
+                "brokertopicmetrics_replicationbytesin",
+                "Bytes of records from the leaders of followed partitions.",
+                of_fetchers + read(&self.bytes_in),
+            ),
+            counter(
+                "brokertopicmetrics_replicationbytesout",
+                "Bytes of records for followers.",
+                read(&self.bytes_out),
+            ),
+            counter(
+                "replicamanager_isrshrinks",
+                "Times that a partition led here has lost a replica in sync.",
+                read(&self.shrinks),
+            ),
+            counter(
+                "replicamanager_isrexpands",
+                "Times that a partition led here has gained a replica in sync.",
+                read(&self.expansions),
+            ),
+            counter(
+                "replicamanager_failedisrupdates",
+                "In-sync sets of partitions led here that the controller has refused.",
+                read(&self.refusals),
+            ),
+        ]
+    }
+
+    pub(super) fn families(&self, now: Millis) -> Vec<Family> {
+        let fetchers = self.fetchers.read();
+        let counts = || fetchers.values();
+        let lag_max =
+            counts().filter_map(|one| one.lags.lock().iter().map(|lag| lag.records).max()).max();
+        let rate_min = counts().map(|one| one.requests.rate(now)).min_by(f64::total_cmp);
+        let dead = counts().filter(|one| !one.is_up.load(Ordering::Relaxed)).count();
+        let failed: usize = counts().map(|one| one.failed.load(Ordering::Relaxed)).sum();
+        let bytes_in: u64 = counts().map(|one| one.bytes.count()).sum();
+        let manager = |name: &str, help, value| {
+            // Dashboards ask for it by either name.
+            let labels = ["clientId", "clientid"].map(|name| (name, "Replica".to_owned())).into();
+            let name = format!("kafka_server_replicafetchermanager_{name}");
+            Family { name, help, is_counter: false, samples: vec![Sample { labels, value }] }
+        };
+        let by_fetcher = |name: &str, help, count: fn(&FetcherCounts) -> u64| Family {
+            name: format!("kafka_server_fetcherstats_{name}_total"),
+            help,
+            is_counter: true,
+            samples: fetchers
+                .iter()
+                .map(|(&id, counts)| Sample {
+                    labels: vec![("clientId", client_id(id))],
+                    value: count(counts) as f64,
+                })
+                .collect(),
+        };
+        let mut families = vec![
+            manager(
+                "maxlag",
+                "Committed records that the slowest partition followed here lacks.",
+                lag_max.unwrap_or(0) as f64,
+            ),
+            manager(
+                "minfetchrate",
+                "Requests per second of the slowest fetcher.",
+                rate_min.unwrap_or(0.0),
+            ),
+            manager("deadthreadcount", "Fetchers whose actor is down.", dead as f64),
+            manager(
+                "failedpartitionscount",
+                "Partitions followed here that get no records because of errors.",
+                failed as f64,
+            ),
+            by_fetcher("requests", "Fetches that a leader has answered.", |one| {
+                one.requests.count()
+            }),
+            by_fetcher("bytes", "Bytes of records from a leader.", |one| one.bytes.count()),
+        ];
+        families.extend(self.counters(bytes_in));
+        families
+    }
+
+    /// The lag of each partition that is followed here.
+    pub(super) fn lags(&self) -> Table {
+        const COLUMNS: &[Column] = &[(
+            "kafka_server_fetcherlagmetrics_consumerlag",
+            "Committed records that a partition followed here lacks.",
+        )];
+        let mut table = Table::new(COLUMNS);
+        for (&id, counts) in self.fetchers.read().iter() {
+            let client_id = client_id(id);
+            for Lag { topic, partition, records } in counts.lags.lock().iter() {
+                table.add(
+                    &[("clientId", &client_id), ("topic", topic), ("partition", partition)],
+                    [Some(*records as f64)],
+                );
+            }
+        }
+        table
+    }
+}
+
+/// Kafka's name of a fetcher.
+fn client_id((leader, number): (NodeId, usize)) -> String {
+    format!("ReplicaFetcherThread-{number}-{leader}")
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn the_slowest_counts_and_sums_never_shrink() {
+        let metrics = ReplicationMetrics::default();
+        let value = |name: &str| {
+            let families = metrics.families(0);
+            families.iter().find(|one| one.name.ends_with(name)).unwrap().samples[0].value
+        };
+        let (one, other) = (metrics.of(2, 0), metrics.of(3, 0));
+        one.set_up(true);
+        one.appended(100);
+        other.appended(10);
+        let lag = |records| Lag { topic: "t".into(), partition: 0, records };
+        one.report(vec![lag(5), lag(7)], 1);
+        other.report(vec![lag(6)], 2);
+        assert_eq!((value("_maxlag"), value("_failedpartitionscount")), (7.0, 3.0));
+        assert_eq!((value("_deadthreadcount"), value("_replicationbytesin_total")), (1.0, 110.0));
+        metrics.forget(2, 0);
+        assert_eq!((value("_maxlag"), value("_replicationbytesin_total")), (6.0, 110.0));
+        metrics.in_sync_changed(2, 1);
+        assert_eq!((value("_isrshrinks_total"), value("_isrexpands_total")), (2.0, 1.0));
+        metrics.in_sync_refused(3);
+        assert_eq!(value("_failedisrupdates_total"), 3.0);
+        let stats = metrics.families(0).remove(5);
+        assert_eq!(stats.samples[0].labels[0].1, "ReplicaFetcherThread-0-3");
+    }
+}

@@ -1,0 +1,214 @@
+//! Kafka's metrics of requests, made from their counts at a scrape.
+
+use std::collections::BTreeMap;
+
+use crate::histogram::{self, Counts};
+use crate::requests::{ApiCounts, RequestMetrics, STAGES, Stage};
+use crate::{Family, Sample};
+use vltava_protocol::error::ErrorCode;
+use vltava_protocol::types::Millis;
+
+/// The shortest period of the quantiles, if there was a scrape that long ago, in ms.
+const WINDOW_MS: Millis = 5 * 60_000;
+/// The quantiles of Kafka's histograms. The median has two spellings.
+const QUANTILES: [&str; 7] = ["0.5", "0.50", "0.75", "0.95", "0.98", "0.99", "0.999"];
+
+/// Durations by stage and API.
+type Lately = BTreeMap<(&'static str, &'static str), Counts>;
+
+/// The durations at two earlier scrapes, from which quantiles are computed.
+pub(super) type Moments = [(Millis, Lately); 2];
+
+/// Counters that are shown under one name. Kafka counts each fetch twice: by the kind of its sender, and as `Fetch`.
+struct Shown<'a> {
+    name: &'static str,
+    parts: Vec<&'a ApiCounts>,
+}
+
+impl Shown<'_> {
+    fn stage(&self, stage: Stage) -> (Counts, f64) {
+        let (mut all, mut sum_ms) = ([0; histogram::BUCKETS], 0.0);
+        for (counts, ms) in self.parts.iter().map(|part| stage(part)) {
+            all.iter_mut().zip(counts).for_each(|(count, more)| *count += more);
+            sum_ms += ms;
+        }
+        (all, sum_ms)
+    }
+
+    fn sample(&self, value: f64) -> Sample {
+        Sample { labels: vec![("request", self.name.to_owned())], value }
+    }
+
+    fn versions(&self) -> impl Iterator<Item = Sample> {
+        let sums = self.parts.iter().map(|part| part.versions());
+        let sums = sums.reduce(|all, more| std::array::from_fn(|at| all[at] + more[at]));
+        let counted = sums.into_iter().flatten().enumerate().filter(|(_, count)| *count > 0);
+        counted.map(|(version, count)| self.labelled("version", version.to_string(), count))
+    }
+
+    fn errors(&self) -> impl Iterator<Item = Sample> {
+        let mut sums: BTreeMap<i16, u64> = BTreeMap::new();
+        for (code, count) in self.parts.iter().flat_map(|part| part.errors()) {
+            *sums.entry(code).or_default() += count;
+        }
+        let name =
+            |code| ErrorCode::from_code(code).unwrap_or(ErrorCode::UnknownServerError).name();
+        sums.into_iter()
+            .map(move |(code, count)| self.labelled("error", name(code).to_owned(), count))
+    }
+
+    fn labelled(&self, label: &'static str, value: String, count: u64) -> Sample {
+        let labels = vec![("request", self.name.to_owned()), (label, value)];
+        Sample { labels, value: count as f64 }
+    }
+}
+
+fn family(name: &str, help: &'static str, is_counter: bool, samples: Vec<Sample>) -> Family {
+    Family { name: format!("kafka_network_requestmetrics_{name}"), help, is_counter, samples }
+}
+
+impl RequestMetrics {
+    fn shown(&self) -> Vec<Shown<'_>> {
+        let mut shown: Vec<_> =
+            self.used().map(|api| Shown { name: api.name, parts: vec![api] }).collect();
+        let is_fetch = |api: &&ApiCounts| matches!(api.name, "FetchConsumer" | "FetchFollower");
+        let parts: Vec<_> = self.used().filter(is_fetch).collect();
+        if !parts.is_empty() {
+            shown.push(Shown { name: "Fetch", parts });
+        }
+        shown
+    }
+
+    pub(super) fn families(&self, now: Millis) -> Vec<Family> {
+        let shown = self.shown();
+        let mut families = vec![
+            family(
+                "requests_total",
+                "Requests.",
+                true,
+                shown.iter().flat_map(Shown::versions).collect(),
+            ),
+            family(
+                "errors_total",
+                "Errors in responses. A response without any counts as one of NONE.",
+                true,
+                shown.iter().flat_map(Shown::errors).collect(),
+            ),
+            Family::gauge(
+                "kafka_network_requestchannel_responsequeuesize",
+                "Responses that wait until their clients read.",
+                self.unsent() as f64,
+            ),
+        ];
+        let mut lately = Lately::new();
+        for (name, stage, help) in STAGES {
+            let (mut numbers, mut sums) = (Vec::new(), Vec::new());
+            for api in &shown {
+                let (counts, sum_ms) = api.stage(stage);
+                numbers.push(api.sample(histogram::count(&counts) as f64));
+                sums.push(api.sample(sum_ms));
+                lately.insert((name, api.name), counts);
+            }
+            families.push(family(&format!("{name}_count"), "Requests answered.", true, numbers));
+            families.push(family(&format!("{name}_sum"), help, true, sums));
+        }
+        let mut quantiles = self.quantiles(lately, now);
+        for (name, _, help) in STAGES {
+            families.push(family(name, help, false, quantiles.remove(name).unwrap_or_default()));
+        }
+        families
+    }
+
+    /// Quantiles since the older of two earlier scrapes, which are moved on here.
+    fn quantiles(&self, counts: Lately, now: Millis) -> BTreeMap<&'static str, Vec<Sample>> {
+        let mut moments = self.moments.lock();
+        let nothing = [0; histogram::BUCKETS];
+        let mut samples: BTreeMap<&'static str, Vec<Sample>> = BTreeMap::new();
+        for ((stage, api), counts) in &counts {
+            let before = moments[0].1.get(&(*stage, *api)).unwrap_or(&nothing);
+            let lately = histogram::since(before, counts);
+            for quantile in QUANTILES {
+                let share = quantile.parse().unwrap_or(0.5);
+                let labels =
+                    vec![("request", (*api).to_owned()), ("quantile", quantile.to_owned())];
+                let value = histogram::quantile_ms(&lately, share);
+                samples.entry(stage).or_default().push(Sample { labels, value });
+            }
+        }
+        if now.saturating_sub(moments[1].0) >= WINDOW_MS {
+            moments.swap(0, 1);
+            moments[1] = (now, counts);
+        }
+        samples
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::requests::{ApiSlot, Took};
+
+    fn value(metrics: &RequestMetrics, now: Millis, name: &str, labels: [&str; 2]) -> Option<f64> {
+        let families = metrics.families(now);
+        let family = families.iter().find(|family| family.name.ends_with(name))?;
+        let has = |sample: &&Sample| {
+            let values = sample.labels.iter().map(|(_, value)| value.as_str());
+            values.eq(labels.into_iter().filter(|label| !label.is_empty()))
+        };
+        family.samples.iter().find(has).map(|sample| sample.value)
+    }
+
+    #[test]
+    fn requests_are_counted_by_version_and_timed_by_stage() {
+        let metrics = RequestMetrics::default();
+        let produce = ApiSlot::new(0, "Produce", false);
+        let value = |now, name: &str, labels| value(&metrics, now, name, labels);
+        metrics.request(produce, 11);
+        let took = Took { queued_us: 1_000, handled_us: 2_000, waited_from_us: Some(500) };
+        metrics.answered(produce, took);
+        assert_eq!(value(0, "requests_total", ["Produce", "11"]), Some(1.0));
+        let sums = ["totaltimems", "requestqueuetimems", "localtimems", "remotetimems"]
+            .map(|stage| value(0, &format!("_{stage}_sum"), ["Produce", ""]));
+        assert_eq!(sums, [Some(3.0), Some(1.0), Some(0.5), Some(1.5)]);
+        metrics.sent_late(produce, 4_000, 8_000);
+        assert_eq!(value(0, "responsequeuetimems_sum", ["Produce", ""]), Some(4.0));
+        assert_eq!(value(0, "responsesendtimems_sum", ["Produce", ""]), Some(8.0));
+        // Old requests no longer count.
+        (1..4).for_each(|round| drop(metrics.families(round * WINDOW_MS)));
+        metrics.answered(produce, Took { handled_us: 90_000, ..Took::default() });
+        let lately = value(4 * WINDOW_MS, "_totaltimems", ["Produce", "0.5"]);
+        assert!(lately.is_some_and(|ms| (80.0..100.0).contains(&ms)), "{lately:?}");
+        assert_eq!(value(0, "_responsesendtimems", ["Produce", "0.99"]), Some(0.0));
+        for (stage, _, _) in STAGES {
+            let name = format!("_{stage}_count");
+            assert_eq!(value(0, &name, ["Produce", ""]), Some(2.0), "{stage}");
+        }
+    }
+
+    #[test]
+    fn a_fetch_counts_for_its_kind_and_for_all() {
+        let metrics = RequestMetrics::default();
+        for by_follower in [false, true] {
+            let slot = ApiSlot::new(1, "Fetch", by_follower);
+            metrics.request(slot, 17);
+            metrics.answered(slot, Took { handled_us: 1_000, ..Took::default() });
+        }
+        metrics.request(ApiSlot::new(59, "FetchSnapshot", false), 1);
+        for (name, count) in [("FetchConsumer", 1.0), ("FetchFollower", 1.0), ("Fetch", 2.0)] {
+            assert_eq!(value(&metrics, 0, "requests_total", [name, "17"]), Some(count));
+            assert_eq!(value(&metrics, 0, "totaltimems_sum", [name, ""]), Some(count));
+        }
+    }
+
+    #[test]
+    fn errors_have_their_names() {
+        let metrics = RequestMetrics::default();
+        let slot = ApiSlot::new(0, "Produce", false);
+        (0..3).for_each(|_| metrics.answered(slot, Took::default()));
+        metrics.failed(slot, &[(6, 2), (-1, 1)]);
+        let value = |error| value(&metrics, 0, "errors_total", ["Produce", error]);
+        assert_eq!(value("NONE"), Some(2.0));
+        assert_eq!(value("NOT_LEADER_OR_FOLLOWER"), Some(2.0));
+        assert_eq!(value("UNKNOWN_SERVER_ERROR"), Some(1.0));
+    }
+}

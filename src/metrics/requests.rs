@@ -1,0 +1,252 @@
+//! Requests by API: their number in each version, how long each stage of them takes, and their errors.
+//!
+//! Counters are found by the API's number, so that a request costs a handful of relaxed atomic adds and no lock. A
+//! stage that takes no time, as most do, costs nothing: a request that is in no histogram of a stage counts as 0 there.
+//! `request_series` makes Kafka's metrics of it.
+
+use std::array;
+use std::sync::OnceLock;
+use std::sync::atomic::{AtomicU64, Ordering};
+
+use parking_lot::Mutex;
+
+use crate::histogram::{self, Counts, Histogram};
+use crate::request_series::Moments;
+
+/// More than the highest API key; the last slot counts the fetches of followers.
+const SLOTS: usize = 128;
+/// More than any API has versions.
+const VERSIONS: usize = 32;
+/// More than there are error codes. The first stands for −1, the second for 0.
+const CODES: usize = 160;
+
+/// The counters that a request belongs to.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct ApiSlot {
+    at: usize,
+    name: &'static str,
+}
+
+impl ApiSlot {
+    /// An API by its key and name. Kafka counts fetches of consumers and of followers separately; `by_follower` tells
+    /// them apart.
+    pub fn new(key: i16, name: &'static str, by_follower: bool) -> Self {
+        let at = usize::try_from(key).unwrap_or(0);
+        match (name, by_follower) {
+            ("Fetch", false) => Self { at, name: "FetchConsumer" },
+            ("Fetch", true) => Self { at: SLOTS - 1, name: "FetchFollower" },
+            _ => Self { at: at.min(SLOTS - 2), name },
+        }
+    }
+}
+
+/// How long a request took until its response was ready, in µs.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub struct Took {
+    /// From when it could be started until it was.
+    pub queued_us: u64,
+    /// From its start to its response.
+    pub handled_us: u64,
+    /// The part of that before it first had to wait; none if it did not wait.
+    pub waited_from_us: Option<u64>,
+}
+
+/// The counts of one API.
+#[derive(Debug)]
+pub(super) struct ApiCounts {
+    pub(super) name: &'static str,
+    versions: [AtomicU64; VERSIONS],
+    /// Requests that waited for nothing, neither before their start nor after it.
+    at_once: Histogram,
+    /// The other requests, from when they could be started to their response.
+    total_time: Histogram,
+    /// The work of their handlers before the first wait.
+    local_time: Histogram,
+    /// Waits for partitions, coordinators or time.
+    remote_time: Histogram,
+    /// Waits for the start.
+    queue_time: Histogram,
+    /// Waits of responses for earlier ones that the client had not read.
+    response_queue_time: Histogram,
+    /// How long the system took to accept responses that it did not accept at once.
+    response_send_time: Histogram,
+    /// Responses with an error.
+    failed: AtomicU64,
+    /// Errors by their code, once there is one.
+    errors: OnceLock<Box<[AtomicU64; CODES]>>,
+}
+
+/// A stage of requests: the durations of all that have been answered, and their sum in ms.
+pub(super) type Stage = fn(&ApiCounts) -> (Counts, f64);
+
+/// Kafka's names of the stages, each with its meaning.
+pub(super) const STAGES: [(&str, Stage, &str); 6] = [
+    (
+        "totaltimems",
+        |api| api.with_at_once(&api.total_time),
+        "How long requests took until their response was ready, in ms.",
+    ),
+    (
+        "requestqueuetimems",
+        |api| api.with_zeros(&api.queue_time),
+        "How long requests waited while their thread served others, in ms.",
+    ),
+    (
+        "localtimems",
+        |api| api.with_at_once(&api.local_time),
+        "How long requests were handled until they had to wait, in ms.",
+    ),
+    (
+        "remotetimems",
+        |api| api.with_zeros(&api.remote_time),
+        "How long requests waited for partitions, coordinators or time, in ms.",
+    ),
+    (
+        "responsequeuetimems",
+        |api| api.with_zeros(&api.response_queue_time),
+        "How long responses waited for earlier ones of their connection, in ms.",
+    ),
+    (
+        "responsesendtimems",
+        |api| api.with_zeros(&api.response_send_time),
+        "How long the system took to accept responses, in ms.",
+    ),
+];
+
+impl ApiCounts {
+    fn new(name: &'static str) -> Self {
+        Self {
+            name,
+            versions: array::from_fn(|_| AtomicU64::new(0)),
+            at_once: Histogram::default(),
+            total_time: Histogram::default(),
+            local_time: Histogram::default(),
+            remote_time: Histogram::default(),
+            queue_time: Histogram::default(),
+            response_queue_time: Histogram::default(),
+            response_send_time: Histogram::default(),
+            failed: AtomicU64::new(0),
+            errors: OnceLock::new(),
+        }
+    }
+
+    /// `waited` with the requests that did not wait.
+    fn with_at_once(&self, waited: &Histogram) -> (Counts, f64) {
+        let (mut counts, at_once) = (waited.counts(), self.at_once.counts());
+        counts.iter_mut().zip(at_once).for_each(|(count, more)| *count += more);
+        (counts, waited.sum_ms() + self.at_once.sum_ms())
+    }
+
+    /// `some` with a 0 for each other request.
+    fn with_zeros(&self, some: &Histogram) -> (Counts, f64) {
+        let mut counts = some.counts();
+        counts[0] += self.answered().saturating_sub(histogram::count(&counts));
+        (counts, some.sum_ms())
+    }
+
+    fn answered(&self) -> u64 {
+        histogram::count(&self.at_once.counts()) + histogram::count(&self.total_time.counts())
+    }
+
+    /// Requests by version.
+    pub(super) fn versions(&self) -> [u64; VERSIONS] {
+        array::from_fn(|at| self.versions[at].load(Ordering::Relaxed))
+    }
+
+    /// Errors by their code. Responses without any have code 0.
+    pub(super) fn errors(&self) -> Vec<(i16, u64)> {
+        let without = self.answered().saturating_sub(self.failed.load(Ordering::Relaxed));
+        let codes = self.errors.get().into_iter().flat_map(|codes| codes.iter()).enumerate();
+        let count = |(at, count): (usize, &AtomicU64)| {
+            (i16::try_from(at).unwrap_or(0) - 1, count.load(Ordering::Relaxed))
+        };
+        std::iter::once((0, without)).chain(codes.map(count)).filter(|(_, n)| *n > 0).collect()
+    }
+}
+
+/// The counts of all APIs.
+#[derive(Debug)]
+pub struct RequestMetrics {
+    slots: [OnceLock<Box<ApiCounts>>; SLOTS],
+    /// Responses that wait for clients to read.
+    unsent: AtomicU64,
+    pub(super) moments: Mutex<Moments>,
+}
+
+impl Default for RequestMetrics {
+    fn default() -> Self {
+        Self {
+            slots: array::from_fn(|_| OnceLock::new()),
+            unsent: AtomicU64::new(0),
+            moments: Mutex::default(),
+        }
+    }
+}
+
+impl RequestMetrics {
+    fn of(&self, slot: ApiSlot) -> &ApiCounts {
+        self.slots[slot.at].get_or_init(|| Box::new(ApiCounts::new(slot.name)))
+    }
+
+    /// The APIs that have had a request.
+    pub(super) fn used(&self) -> impl Iterator<Item = &ApiCounts> {
+        self.slots.iter().filter_map(|slot| slot.get().map(Box::as_ref))
+    }
+
+    /// A request has been started.
+    pub fn request(&self, slot: ApiSlot, version: i16) {
+        let at = usize::try_from(version).unwrap_or(0).min(VERSIONS - 1);
+        self.of(slot).versions[at].fetch_add(1, Ordering::Relaxed);
+    }
+
+    /// The response to a request is ready.
+    pub fn answered(&self, slot: ApiSlot, took: Took) {
+        let (api, Took { queued_us, handled_us, waited_from_us }) = (self.of(slot), took);
+        if queued_us == 0 && waited_from_us.is_none() {
+            return api.at_once.record(handled_us);
+        }
+        let local_us = waited_from_us.unwrap_or(handled_us);
+        api.total_time.record(queued_us.saturating_add(handled_us));
+        api.local_time.record(local_us);
+        if queued_us > 0 {
+            api.queue_time.record(queued_us);
+        }
+        if waited_from_us.is_some() {
+            api.remote_time.record(handled_us.saturating_sub(local_us));
+        }
+    }
+
+    /// A response has errors: their codes, each with its number.
+    pub fn failed(&self, slot: ApiSlot, errors: &[(i16, u32)]) {
+        let api = self.of(slot);
+        api.failed.fetch_add(1, Ordering::Relaxed);
+        let codes = api.errors.get_or_init(|| Box::new(array::from_fn(|_| AtomicU64::new(0))));
+        for (code, count) in errors {
+            let at = usize::try_from(i32::from(*code) + 1).unwrap_or(0).min(CODES - 1);
+            codes[at].fetch_add(u64::from(*count), Ordering::Relaxed);
+        }
+    }
+
+    /// A response was sent that the system had not accepted at once: how long it waited for earlier ones, and how long
+    /// it took then.
+    pub fn sent_late(&self, slot: ApiSlot, queued_us: u64, took_us: u64) {
+        let api = self.of(slot);
+        api.response_queue_time.record(queued_us);
+        api.response_send_time.record(took_us);
+    }
+
+    /// So many more responses wait for clients to read.
+    pub fn add_unsent(&self, more: usize) {
+        self.unsent.fetch_add(more as u64, Ordering::Relaxed);
+    }
+
+    /// So many fewer responses wait for clients to read.
+    pub fn remove_unsent(&self, fewer: usize) {
+        self.unsent.fetch_sub(fewer as u64, Ordering::Relaxed);
+    }
+
+    /// The number of responses that wait for clients to read.
+    pub(super) fn unsent(&self) -> u64 {
+        self.unsent.load(Ordering::Relaxed)
+    }
+}

@@ -1,0 +1,190 @@
+//! The shards of a coordinator: their states, the duration of their loads, the requests that wait for them.
+
+use std::collections::{BTreeMap, VecDeque};
+use std::sync::Arc;
+use std::sync::atomic::{AtomicUsize, Ordering};
+
+use parking_lot::Mutex;
+
+use crate::{Family, Sample};
+use vltava_protocol::types::{Millis, Offset, TopicPartition};
+
+/// How long a load counts, in ms: the window of Kafka's sensors.
+const WINDOW_MS: Millis = 30_000;
+/// The most loads that are remembered.
+const LOADS_MAX: usize = 1_024;
+
+/// The state of a shard that was asked for.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum ShardState {
+    /// Its partition is being read.
+    Loading,
+    /// It answers requests.
+    Active,
+    /// Its partition could not be read.
+    Failed,
+}
+
+/// Kafka's words for the states, in their order.
+const STATES: [&str; 3] = ["loading", "active", "failed"];
+
+/// One load: its end and its duration.
+#[derive(Clone, Copy, Debug)]
+struct Load {
+    ended: Millis,
+    took_ms: Millis,
+}
+
+/// The numbers of all shards of one coordinator.
+#[derive(Debug, Default)]
+pub struct ShardMetrics {
+    by_state: [AtomicUsize; 3],
+    queued: AtomicUsize,
+    loads: Mutex<VecDeque<Load>>,
+    /// Where partitions begin whose redundant records were deleted.
+    pruned: Mutex<BTreeMap<TopicPartition, Offset>>,
+}
+
+/// Counts as one until it is dropped.
+#[derive(Debug)]
+pub struct Counted {
+    metrics: Arc<ShardMetrics>,
+    counter: fn(&ShardMetrics) -> &AtomicUsize,
+}
+
+impl Drop for Counted {
+    fn drop(&mut self) {
+        (self.counter)(&self.metrics).fetch_sub(1, Ordering::Relaxed);
+    }
+}
+
+impl ShardMetrics {
+    fn count(self: &Arc<Self>, counter: fn(&Self) -> &AtomicUsize) -> Counted {
+        counter(self).fetch_add(1, Ordering::Relaxed);
+        Counted { metrics: Arc::clone(self), counter }
+    }
+
+    /// Counts a shard in this state until the result is dropped.
+    pub fn count_shard(self: &Arc<Self>, state: ShardState) -> Counted {
+        self.count(match state {
+            ShardState::Loading => |metrics| &metrics.by_state[0],
+            ShardState::Active => |metrics| &metrics.by_state[1],
+            ShardState::Failed => |metrics| &metrics.by_state[2],
+        })
+    }
+
+    /// The number of shards whose last load has failed.
+    pub fn failed(&self) -> usize {
+        self.by_state[2].load(Ordering::Relaxed)
+    }
+
+    /// Counts a waiting request until the result is dropped.
+    pub fn queue(self: &Arc<Self>) -> Counted {
+        self.count(|metrics| &metrics.queued)
+    }
+
+    /// A shard was loaded.
+    pub fn loaded(&self, ended: Millis, took_ms: Millis) {
+        let mut loads = self.loads.lock();
+        if loads.len() == LOADS_MAX {
+            loads.pop_front();
+        }
+        loads.push_back(Load { ended, took_ms });
+    }
+
+    /// The records of a partition before `offset` were redundant, and are deleted.
+    pub fn pruned(&self, partition: &TopicPartition, offset: Offset) {
+        self.pruned.lock().insert(partition.clone(), offset);
+    }
+
+    /// Forgets the pruned offsets of partitions that this node no longer leads: their new leaders report them.
+    pub fn keep_pruned(&self, leads: impl Fn(&TopicPartition) -> bool) {
+        self.pruned.lock().retain(|partition, _| leads(partition));
+    }
+
+    fn last_pruned(&self, name: String) -> Option<Family> {
+        let sample = |(partition, offset): (&TopicPartition, &Offset)| Sample {
+            labels: vec![
+                ("topic", partition.topic.to_string()),
+                ("partition", partition.partition.to_string()),
+            ],
+            value: *offset as f64,
+        };
+        let samples: Vec<_> = self.pruned.lock().iter().map(sample).collect();
+        let help = "The first offset of the coordinator's partitions after the last deletion of redundant records.";
+        (!samples.is_empty()).then_some(Family { name, help, is_counter: false, samples })
+    }
+
+    /// All series, under Kafka's group of metrics, such as `group_coordinator_metrics`.
+    pub fn families(&self, group: &str, now: Millis) -> Vec<Family> {
+        let name = |what: &str| format!("kafka_server_{group}_{what}");
+        let (mut sum, mut max, mut number) = (0, 0, 0);
+        {
+            let mut loads = self.loads.lock();
+            loads.retain(|load| now.saturating_sub(load.ended) < WINDOW_MS);
+            for load in loads.iter() {
+                (sum, max, number) = (sum + load.took_ms, max.max(load.took_ms), number + 1);
+            }
+        }
+        let average = if number > 0 { sum as f64 / f64::from(number) } else { 0.0 };
+        let in_state = |(state, count): (&str, &AtomicUsize)| Sample {
+            labels: vec![("state", state.to_owned())],
+            value: count.load(Ordering::Relaxed) as f64,
+        };
+        let mut families = vec![
+            Family {
+                name: name("num_partitions"),
+                help: "Partitions of the coordinator's topic that are in use here.",
+                is_counter: false,
+                samples: STATES.into_iter().zip(&self.by_state).map(in_state).collect(),
+            },
+            Family::gauge(
+                &name("partition_load_time_max"),
+                "The longest time to read a partition in the last 30 seconds, in ms.",
+                max as f64,
+            ),
+            Family::gauge(
+                &name("partition_load_time_avg"),
+                "The average time to read a partition in the last 30 seconds, in ms.",
+                average,
+            ),
+            Family::gauge(
+                &name("event_queue_size"),
+                "Requests that wait for the coordinator.",
+                self.queued.load(Ordering::Relaxed) as f64,
+            ),
+        ];
+        families.extend(self.last_pruned(name("last_pruned_offset")));
+        families
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn shards_are_counted_by_state_and_loads_for_a_while() {
+        let metrics = Arc::new(ShardMetrics::default());
+        let value = |name: &str, now: Millis| {
+            let families = metrics.families("group_coordinator_metrics", now);
+            let name = format!("kafka_server_group_coordinator_metrics_{name}");
+            let found = families.into_iter().find(|family| family.name == name);
+            found.map(|family| family.samples.iter().map(|one| one.value).collect::<Vec<_>>())
+        };
+        let loading = metrics.count_shard(ShardState::Loading);
+        let waiting = metrics.queue();
+        assert_eq!(value("num_partitions", 0), Some(vec![1.0, 0.0, 0.0]));
+        assert_eq!(value("event_queue_size", 0), Some(vec![1.0]));
+        drop((loading, waiting));
+        let _active = metrics.count_shard(ShardState::Active);
+        assert_eq!(value("num_partitions", 0), Some(vec![0.0, 1.0, 0.0]));
+        assert_eq!(value("event_queue_size", 0), Some(vec![0.0]));
+        metrics.loaded(1_000, 20);
+        metrics.loaded(2_000, 40);
+        assert_eq!(value("partition_load_time_max", 3_000), Some(vec![40.0]));
+        assert_eq!(value("partition_load_time_avg", 3_000), Some(vec![30.0]));
+        assert_eq!(value("partition_load_time_avg", 31_500), Some(vec![40.0]));
+        assert_eq!(value("partition_load_time_max", 60_000), Some(vec![0.0]));
+    }
+}

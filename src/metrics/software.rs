@@ -1,0 +1,77 @@
+//! The software of connected clients: how many connections each name and version has, by listener.
+
+use std::collections::BTreeMap;
+use std::sync::Arc;
+
+use parking_lot::Mutex;
+
+use crate::{Family, Sample};
+
+/// The most kinds that are told apart. Clients choose their names.
+const KINDS_MAX: usize = 1_000;
+
+/// Listener, name and version.
+type Kind = (Arc<str>, String, String);
+
+/// The connections of each kind. A connection holds a clone of its kind's mark, so that it counts as long as it lives.
+#[derive(Debug, Default)]
+pub struct SoftwareMetrics(Mutex<BTreeMap<Kind, Arc<()>>>);
+
+impl SoftwareMetrics {
+    /// Counts a connection until the mark is dropped; none if there are too many kinds.
+    pub fn count(&self, listener: &Arc<str>, name: &str, version: &str) -> Option<Arc<()>> {
+        let mut kinds = self.0.lock();
+        // Old clients do not name theirs.
+        let told = |text: &str| if text.is_empty() { "unknown" } else { text }.to_owned();
+        let kind = (listener.clone(), told(name), told(version));
+        if !kinds.contains_key(&kind) && kinds.len() >= KINDS_MAX {
+            kinds.retain(|_, mark| Arc::strong_count(mark) > 1);
+            if kinds.len() >= KINDS_MAX {
+                return None;
+            }
+        }
+        Some(kinds.entry(kind).or_default().clone())
+    }
+
+    pub(super) fn families(&self) -> Vec<Family> {
+        let mut kinds = self.0.lock();
+        kinds.retain(|_, mark| Arc::strong_count(mark) > 1);
+        let sample = |((listener, name, version), mark): (&Kind, &Arc<()>)| Sample {
+            labels: vec![
+                ("clientSoftwareName", name.clone()),
+                ("clientSoftwareVersion", version.clone()),
+                ("listener", listener.to_string()),
+                ("networkProcessor", "0".to_owned()),
+            ],
+            value: (Arc::strong_count(mark) - 1) as f64,
+        };
+        vec![Family {
+            name: "kafka_server_socket_server_metrics_connections".to_owned(),
+            help: "Connections by the software of their clients.",
+            is_counter: false,
+            samples: kinds.iter().map(sample).collect(),
+        }]
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn connections_count_while_they_live() {
+        let metrics = SoftwareMetrics::default();
+        let listener: Arc<str> = "A".into();
+        let count = |version: &str| metrics.count(&listener, "librdkafka", version);
+        let values = || {
+            let samples = metrics.families().remove(0).samples;
+            samples.iter().map(|sample| sample.value).collect::<Vec<_>>()
+        };
+        let marks = [count("1"), count("1"), count("2")];
+        assert_eq!(values(), [2.0, 1.0]);
+        drop(marks);
+        assert!(values().is_empty());
+        let all: Vec<_> = (0..KINDS_MAX).map(|version| count(&version.to_string())).collect();
+        assert!(all.iter().all(Option::is_some) && count("one more").is_none());
+    }
+}

@@ -1,0 +1,179 @@
+//! Tiered storage: copies, reads and deletions by topic, and the work of the readers. Only a node that has it on
+//! exposes these series.
+
+use std::collections::BTreeMap;
+use std::sync::atomic::{AtomicU64, Ordering};
+
+use parking_lot::Mutex;
+
+use crate::recent::Recent;
+use crate::{Column, Family, Page, Table};
+use vltava_protocol::types::Millis;
+
+/// Something that is counted by topic.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum RemoteEvent {
+    /// The copy of a segment begins.
+    CopyRequest,
+    /// It has failed.
+    CopyError,
+    /// A byte was copied.
+    CopyBytes,
+    /// A copy is read.
+    FetchRequest,
+    /// That has failed.
+    FetchError,
+    /// A byte was read.
+    FetchBytes,
+    /// A copy is deleted.
+    DeleteRequest,
+    /// That has failed.
+    DeleteError,
+    /// A follower begins from a copy.
+    BuildRequest,
+    /// That has failed.
+    BuildError,
+}
+
+/// Kafka's series, in the order of [`RemoteEvent`].
+#[rustfmt::skip]
+const COLUMNS: &[Column] = &[
+    ("kafka_server_brokertopicmetrics_remotecopyrequests_total", "Attempts to copy a segment."),
+    ("kafka_server_brokertopicmetrics_remotecopyerrors_total", "Attempts to copy a segment that failed."),
+    ("kafka_server_brokertopicmetrics_remotecopybytes_total", "Bytes of segments that were copied."),
+    ("kafka_server_brokertopicmetrics_remotefetchrequests_total", "Reads of copies."),
+    ("kafka_server_brokertopicmetrics_remotefetcherrors_total", "Reads of copies that failed."),
+    ("kafka_server_brokertopicmetrics_remotefetchbytes_total", "Bytes of records read from copies."),
+    ("kafka_server_brokertopicmetrics_remotedeleterequests_total", "Attempts to delete a copy."),
+    ("kafka_server_brokertopicmetrics_remotedeleteerrors_total", "Attempts to delete a copy that failed."),
+    ("kafka_server_brokertopicmetrics_buildremotelogauxstaterequests_total", "Attempts of followers to begin from a copy."),
+    ("kafka_server_brokertopicmetrics_buildremotelogauxstateerrors_total", "Attempts to begin from a copy that failed."),
+];
+
+type Counts = [u64; COLUMNS.len()];
+
+/// The counts of tiered storage.
+#[derive(Debug, Default)]
+pub struct TieringMetrics {
+    /// The reads that wait for their turn.
+    pub reader_queue: AtomicU64,
+    /// The reads that are running.
+    pub readers_busy: AtomicU64,
+    /// The rounds of copying and expiring that are running.
+    pub tasks_busy: AtomicU64,
+    /// Fetches that were answered before a copy was read.
+    pub expired_fetches: AtomicU64,
+    /// Searches in copies that took too long.
+    pub expired_list_offsets: AtomicU64,
+    /// Damaged segments that were written anew from copies.
+    pub repaired_segments: AtomicU64,
+    /// Unfinished copies that the sweep has deleted.
+    pub swept: AtomicU64,
+    /// The sums, which never shrink, and the counts by topic.
+    counts: Mutex<(Counts, BTreeMap<String, Counts>)>,
+    reads: AtomicU64,
+    read_ms: AtomicU64,
+    fetch_throttle: Mutex<Recent>,
+    copy_throttle: Mutex<Recent>,
+}
+
+impl TieringMetrics {
+    /// Counts an event `times` times.
+    pub fn count(&self, topic: &str, event: RemoteEvent, times: u64) {
+        let (sums, by_topic) = &mut *self.counts.lock();
+        sums[event as usize] += times;
+        match by_topic.get_mut(topic) {
+            Some(counts) => counts[event as usize] += times,
+            None => by_topic.entry(topic.to_owned()).or_default()[event as usize] = times,
+        }
+    }
+
+    /// Removes the series of a deleted topic.
+    pub fn keep_topics(&self, exists: impl Fn(&str) -> bool) {
+        self.counts.lock().1.retain(|topic, _| exists(topic));
+    }
+
+    /// A read of a copy has ended.
+    pub fn read_took(&self, took_ms: Millis, _now: Millis) {
+        self.reads.fetch_add(1, Ordering::Relaxed);
+        self.read_ms.fetch_add(u64::try_from(took_ms).unwrap_or(0), Ordering::Relaxed);
+    }
+
+    /// The quota has held a read back.
+    pub fn fetch_throttled(&self, pause_ms: Millis, now: Millis) {
+        self.fetch_throttle.lock().add(now, pause_ms);
+    }
+
+    /// The quota has held a copy back.
+    pub fn copy_throttled(&self, pause_ms: Millis, now: Millis) {
+        self.copy_throttle.lock().add(now, pause_ms);
+    }
+
+    /// The series. `readers` and `tasks` are the numbers that may run at a time.
+    pub fn page(&self, now: Millis, readers: i32, tasks: i32) -> Page {
+        let mut table = Table::of_counters(COLUMNS);
+        let (sums, by_topic) = &*self.counts.lock();
+        let cells = |counts: &Counts| counts.map(|count| Some(count as f64));
+        table.add(&[], cells(sums));
+        for (topic, counts) in by_topic {
+            table.add(&[("topic", topic)], cells(counts));
+        }
+        let mut families = self.counters();
+        families.extend(self.gauges(now, readers, tasks));
+        Page { families, tables: vec![table] }
+    }
+
+    #[rustfmt::skip]
+    fn counters(&self) -> Vec<Family> {
+        let rows = [
+            ("kafka_log_remote_remotelogmanager_remotelogreaderfetchrateandtimems_count", "Reads of copies that have ended.", &self.reads),
+            ("kafka_log_remote_remotelogmanager_remotelogreaderfetchrateandtimems_sum", "How long they took, in ms.", &self.read_ms),
+            ("kafka_server_delayedremotefetchmetrics_expires_total", "Fetches that were answered before a copy was read.", &self.expired_fetches),
+            ("kafka_server_delayedremotelistoffsetsmetrics_expires_total", "Searches by time in copies that took too long.", &self.expired_list_offsets),
+            ("vltava_remote_repaired_segments_total", "Damaged segments that were written anew from copies.", &self.repaired_segments),
+            ("vltava_remote_swept_copies_total", "Remains of unfinished copies that the sweep has deleted.", &self.swept),
+        ];
+        rows.map(|(name, help, counter)| Family::counter(name, help, read(counter))).into()
+    }
+
+    #[rustfmt::skip]
+    fn gauges(&self, now: Millis, readers: i32, tasks: i32) -> Vec<Family> {
+        let idle = |busy: &AtomicU64, all: i32| (1.0 - read(busy) / f64::from(all.max(1))).max(0.0);
+        let recent = |times: &Mutex<Recent>| times.lock().average_and_max(now).unwrap_or_default();
+        let (fetch, copy) = (recent(&self.fetch_throttle), recent(&self.copy_throttle));
+        let rows = [
+            ("kafka_log_remote_remotelogmanager_remotelogmanagertasksavgidlepercent", "The share of the places for copying and expiring that is free.", idle(&self.tasks_busy, tasks)),
+            ("kafka_log_remote_remotestoragethreadpool_remotelogreaderavgidlepercent", "The share of `remote.log.reader.threads` that is free.", idle(&self.readers_busy, readers)),
+            ("kafka_log_remote_remotestoragethreadpool_remotelogreadertaskqueuesize", "Reads of copies that wait for their turn.", read(&self.reader_queue)),
+            ("kafka_server_remotelogmanager_remote_fetch_throttle_time_avg", "How long the quota has held reads back lately, in ms: the average.", fetch.0),
+            ("kafka_server_remotelogmanager_remote_fetch_throttle_time_max", "How long the quota has held reads back lately, in ms: the longest.", fetch.1),
+            ("kafka_server_remotelogmanager_remote_copy_throttle_time_avg", "How long the quota has held copies back lately, in ms: the average.", copy.0),
+            ("kafka_server_remotelogmanager_remote_copy_throttle_time_max", "How long the quota has held copies back lately, in ms: the longest.", copy.1),
+        ];
+        rows.map(|(name, help, value)| Family::gauge(name, help, value)).into()
+    }
+}
+
+fn read(counter: &AtomicU64) -> f64 {
+    counter.load(Ordering::Relaxed) as f64
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_deleted_topic_stays_in_the_sums() {
+        let metrics = TieringMetrics::default();
+        metrics.count("a", RemoteEvent::CopyBytes, 5);
+        metrics.count("b", RemoteEvent::CopyBytes, 2);
+        metrics.count("b", RemoteEvent::BuildError, 1);
+        metrics.keep_topics(|topic| topic == "b");
+        let text = metrics.page(0, 1, 1).to_text();
+        assert!(
+            text.contains("remotecopybytes_total 7") && !text.contains("topic=\"a\""),
+            "{text}"
+        );
+        assert!(text.contains("buildremotelogauxstateerrors_total{topic=\"b\"} 1"), "{text}");
+    }
+}

@@ -1,0 +1,159 @@
+//! The limits on connections, from the configuration of the start and then from each changed one.
+
+use std::collections::HashMap;
+use std::net::{IpAddr, ToSocketAddrs};
+use std::sync::Arc;
+
+use parking_lot::Mutex;
+
+use vltava_config::Config;
+use vltava_protocol::types::without_brackets;
+use vltava_requests::net::limits::{Bounds, ConnectionLimits, ListenerBounds};
+
+/// Applies the limits of changed configurations in their order, though some need look-ups of host names.
+pub(super) struct ConnectionBoundsUpdater {
+    limits: Arc<ConnectionLimits>,
+    /// The number of the latest change.
+    latest: Mutex<u64>,
+}
+
+impl ConnectionBoundsUpdater {
+    pub(super) fn new(limits: Arc<ConnectionLimits>) -> Self {
+        Self { limits, latest: Mutex::new(0) }
+    }
+
+    /// Applies the limits of `config`: at once, or after a look-up of its host names, which may take long.
+    pub(super) fn update(self: &Arc<Self>, config: &Config) {
+        let number = {
+            let mut latest = self.latest.lock();
+            *latest += 1;
+            *latest
+        };
+        let is_name = |(host, _): (String, _)| host.parse::<IpAddr>().is_err();
+        if config.max_connections_per_ip_overrides().into_iter().any(is_name) {
+            let (updater, config) = (self.clone(), config.clone());
+            drop(vltava_runtime::blocking::spawn_blocking(move || updater.apply(number, &config)));
+        } else {
+            self.apply(number, config);
+        }
+    }
+
+    /// Applies one change, unless a later one has overtaken it.
+    fn apply(&self, number: u64, config: &Config) {
+        let bounds = connection_bounds(config);
+        let latest = self.latest.lock();
+        if *latest == number {
+            self.limits.change(bounds);
+        }
+    }
+}
+
+/// The limits on connections.
+pub(super) fn connection_bounds(config: &Config) -> Bounds {
+    let bound = |value: i32| usize::try_from(value).unwrap_or(usize::MAX);
+    let overrides = config.max_connections_per_ip_overrides().into_iter();
+    let per_ip_overrides: HashMap<_, _> = overrides
+        .flat_map(|(host, max)| addresses(&host).into_iter().map(move |ip| (ip, bound(max))))
+        .collect();
+    Bounds {
+        max: bound(config.max_connections()),
+        per_ip: bound(config.max_connections_per_ip()),
+        per_ip_overrides,
+        creation_rate: bound(config.max_connection_creation_rate()),
+        listeners: config
+            .listeners()
+            .iter()
+            .map(|one| listener_bounds(config, &one.name))
+            .collect(),
+        request_bytes: usize::try_from(config.queued_max_request_bytes())
+            .ok()
+            .filter(|max| *max > 0),
+    }
+}
+
+/// The addresses of a host, which is given as one of them or by its name.
+fn addresses(host: &str) -> Vec<IpAddr> {
+    match without_brackets(host).parse() {
+        Ok(ip) => vec![ip],
+        Err(_) => (host, 0)
+            .to_socket_addrs()
+            .map(|found| found.map(|address| address.ip()).collect())
+            .unwrap_or_else(|error| {
+                tracing::warn!(host, %error, "max.connections.per.ip.overrides: nobody knows this host");
+                Vec::new()
+            }),
+    }
+}
+
+/// The limits of one listener: `listener.name.<listener>.max.connections` and `.max.connection.creation.rate`.
+fn listener_bounds(config: &Config, name: &str) -> (String, ListenerBounds) {
+    let own = |key: &str| {
+        let text = config.get(&format!("listener.name.{}.{key}", name.to_lowercase()))?;
+        text.trim().parse::<usize>().ok()
+    };
+    let bounds = ListenerBounds {
+        max: own("max.connections").unwrap_or(usize::MAX),
+        creation_rate: own("max.connection.creation.rate").unwrap_or(usize::MAX),
+        is_for_nodes: config.is_for_nodes(name)
+            && config.broker_listeners().any(|other| other.name != name),
+    };
+    (name.to_owned(), bounds)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use vltava_config::Overlay;
+
+    #[test]
+    fn a_slow_change_does_not_undo_a_later_one() {
+        let config = |max: &'static str| Config::combined([("max.connections", max)]);
+        let updater = Arc::new(ConnectionBoundsUpdater::new(ConnectionLimits::new(
+            connection_bounds(&config("9")),
+        )));
+        let is_full = || updater.limits.wait("PLAINTEXT", std::time::Instant::now()).is_some();
+        updater.update(&config("0"));
+        assert!(is_full());
+        updater.update(&config("5"));
+        // The first change again, as if its look-up had taken until now.
+        updater.apply(1, &config("0"));
+        assert!(!is_full());
+    }
+
+    #[test]
+    fn nodes_have_places_of_their_own_where_clients_connect_elsewhere() {
+        let for_nodes = |listeners: &'static str| {
+            let config = Config::combined([
+                ("listener.security.protocol.map", "IN:PLAINTEXT,OUT:PLAINTEXT,C:PLAINTEXT"),
+                ("controller.listener.names", "C"),
+                ("inter.broker.listener.name", "IN"),
+                ("listeners", listeners),
+            ]);
+            let all = connection_bounds(&config).listeners.into_iter();
+            let mut names: Vec<_> =
+                all.filter(|(_, bounds)| bounds.is_for_nodes).map(|(name, _)| name).collect();
+            names.sort();
+            names
+        };
+        assert_eq!(for_nodes("IN://127.0.0.1:1,OUT://127.0.0.1:2,C://127.0.0.1:9"), ["C", "IN"]);
+        assert_eq!(for_nodes("IN://127.0.0.1:1,C://127.0.0.1:9"), ["C"]);
+    }
+
+    #[test]
+    fn hosts_have_names_and_listeners_limits_of_their_own_which_change() {
+        let config = Config::combined([
+            ("max.connections.per.ip.overrides", "localhost:7,[::1]:8,10.0.0.1:9"),
+            ("listener.name.plaintext.max.connections", "3"),
+        ]);
+        let bounds = connection_bounds(&config);
+        for (ip, max) in [("127.0.0.1", 7), ("::1", 8), ("10.0.0.1", 9)] {
+            let ip = ip.parse().expect("an address");
+            assert_eq!(bounds.per_ip_overrides.get(&ip), Some(&max), "{ip}");
+        }
+        let of_listener = |bounds: &Bounds| bounds.listeners["PLAINTEXT"].max;
+        assert_eq!(of_listener(&bounds), 3);
+        let own = [("listener.name.plaintext.max.connections".to_owned(), "4".to_owned())];
+        let changed = config.with_overlay(Overlay::new(None, Some(&own.into())));
+        assert_eq!(of_listener(&connection_bounds(&changed)), 4);
+    }
+}

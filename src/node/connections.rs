@@ -1,0 +1,120 @@
+//! Connections to other nodes: to the controllers, and to other brokers. Opens none before the first request.
+
+use std::sync::Arc;
+
+use arc_swap::ArcSwap;
+
+use crate::parts::NodeParts;
+use vltava_client::traffic::Traffic;
+use vltava_client::{Pool, Route};
+use vltava_config::Config;
+use vltava_controller::actor::Controller;
+use vltava_controller::client::ControllerClient;
+use vltava_controller::handle::ControllerHandle;
+use vltava_metadata::Image;
+use vltava_network::transport::Transport;
+use vltava_protocol::clock::Clock;
+use vltava_protocol::error::Error;
+use vltava_raft::Quorum;
+use vltava_replicas::coordinator_runtime::peers::Peers;
+use vltava_runtime::supervision::Handle;
+use vltava_security::outbound::Outbound;
+
+/// How this node reaches others.
+#[derive(Clone, Debug)]
+pub(super) struct Routes {
+    /// To other brokers.
+    pub(super) brokers: Route,
+    /// To controllers.
+    pub(super) controllers: Route,
+}
+
+impl Routes {
+    /// Protects further connections as the current settings say.
+    pub(super) fn renew(&self, config: &Config) -> Result<(), String> {
+        let newer = Outbound::load(config)?;
+        self.brokers.security.renew(&newer.brokers);
+        self.controllers.security.renew(&newer.controllers);
+        Ok(())
+    }
+
+    /// Over `transport`, protected as the settings say.
+    pub(super) fn new(config: &Config, transport: &Transport) -> Result<Self, Error> {
+        let Outbound { brokers, controllers } = Outbound::load(config).map_err(Error::Config)?;
+        let route = |security| Route { transport: transport.clone(), security };
+        Ok(Self { brokers: route(brokers), controllers: route(controllers) })
+    }
+}
+
+/// How long a broker may take to accept a connection of another, in ms.
+const PEER_CONNECT_MS: u64 = 2_000;
+
+/// The active controller for clients' requests.
+pub(super) fn clients_controller(
+    config: &Config,
+    quorum: &Quorum,
+    controller: &Handle<Controller>,
+    clock: &Clock,
+    routes: &Routes,
+) -> ControllerClient {
+    ControllerClient {
+        node_id: config.node_id(),
+        quorum: Arc::new(quorum.clone()),
+        local: ControllerHandle::new(controller.clone(), clock.clone()),
+        connections: peers(config, &routes.controllers),
+        clock: clock.clone(),
+        request_bytes_max: usize::try_from(config.socket_request_max_bytes()).unwrap_or(0),
+    }
+}
+
+/// The active controller for one of this node's actors, over connections that no other actor uses.
+pub(super) fn controller_client(parts: &NodeParts) -> ControllerClient {
+    let connections = pool(&parts.config, &parts.routes.controllers);
+    ControllerClient { connections, ..parts.context.controller.clone() }
+}
+
+/// Connections to other nodes' controller listeners, for one of this node's own affairs.
+pub(super) fn pool(config: &Config, route: &Route) -> Arc<Pool> {
+    counted_pool(config, route, None)
+}
+
+/// The same, with `traffic` to count what goes over them.
+pub(super) fn counted_pool(
+    config: &Config,
+    route: &Route,
+    traffic: Option<Arc<Traffic>>,
+) -> Arc<Pool> {
+    let timeout_ms = u64::try_from(config.controller_quorum_request_timeout_ms()).unwrap_or(2_000);
+    Arc::new(Pool::new(vltava_client::Settings {
+        traffic,
+        client_id: format!("node-{}", config.node_id()),
+        connect_timeout_ms: timeout_ms,
+        request_timeout_ms: timeout_ms,
+        in_flight_max: 16,
+        route: route.clone(),
+        ..vltava_client::Settings::default()
+    }))
+}
+
+/// Connections to other brokers, for one kind of request.
+pub(super) fn to_brokers(
+    config: &Arc<ArcSwap<Config>>,
+    image: &Arc<ArcSwap<Image>>,
+    routes: &Routes,
+) -> Peers {
+    let connections = peers(&config.load(), &routes.brokers);
+    Peers { config: config.clone(), image: image.clone(), connections }
+}
+
+/// Connections for what clients wait for: to other brokers' listeners, or to the controllers'.
+fn peers(config: &Config, route: &Route) -> Arc<Pool> {
+    let timeout_ms = u64::try_from(config.request_timeout_ms()).unwrap_or(30_000);
+    Arc::new(Pool::new(vltava_client::Settings {
+        client_id: format!("broker-{}", config.node_id()),
+        connect_timeout_ms: timeout_ms.min(PEER_CONNECT_MS),
+        request_timeout_ms: timeout_ms,
+        in_flight_max: 64,
+        route: route.clone(),
+        ..vltava_client::Settings::default()
+    }))
+}

@@ -1,0 +1,78 @@
+//! Failures of log directories, handled as in Kafka (KIP-112, KIP-858). The replicas in the directory go offline at
+//! once, and the controller gives their partitions other leaders, if there are any. The node ends if the metadata log's
+//! directory fails, and a broker also if all directories for partitions have failed. A failed directory stays offline
+//! until the next start.
+
+use std::sync::Arc;
+
+use crate::parts::NodeParts;
+use vltava_config::Config;
+use vltava_log::log_dir::LogDir;
+use vltava_log::manager::LogManager;
+use vltava_metadata::Image;
+use vltava_protocol::types::Uuid;
+use vltava_requests::broker::lifecycle_actor::DirsFailed;
+
+/// The directories that have failed since the start, by their ids.
+pub(super) fn failed(logs: &LogManager) -> Vec<Uuid> {
+    let dirs = logs.dirs().iter().filter(|dir| dir.is_offline());
+    dirs.filter_map(|dir| dir.properties()?.directory_id).collect()
+}
+
+/// The ids of the directories that take no new partitions; none if the cluster's metadata cannot store them.
+pub(super) fn cordoned(logs: &LogManager, config: &Config, image: &Image) -> Option<Vec<Uuid>> {
+    let own = config.log_dirs();
+    // The metadata log may have a directory of its own, which takes none either.
+    let is_closed =
+        |dir: &&LogDir| config.is_cordoned(dir.path()) || own.iter().all(|one| one != dir.path());
+    let dirs = logs.dirs().iter().filter(is_closed);
+    let ids = dirs.filter_map(|dir| dir.properties()?.directory_id).collect();
+    image.features.metadata_version().is_cordoned_log_dirs_supported().then_some(ids)
+}
+
+/// Handles the failures so far and those to come, and reserves room for the time when a disk is full.
+pub(super) fn watch(parts: &Arc<NodeParts>) {
+    let working = parts.logs.dirs().iter().filter(|dir| !dir.is_offline());
+    working.for_each(|dir| dir.room().keep_reserve());
+    // A strong reference would be a cycle: the parts own the directories.
+    let weak = Arc::downgrade(parts);
+    parts.logs.on_failure(move || {
+        if let Some(parts) = weak.upgrade() {
+            heed(&parts);
+        }
+    });
+    heed(parts);
+}
+
+/// Handles the failures so far. Runs on any thread.
+fn heed(parts: &NodeParts) {
+    let logs = &parts.logs;
+    if !logs.dirs().iter().any(LogDir::is_offline) {
+        return;
+    }
+    parts.table.take_offline(|log_dir| logs.dirs().get(log_dir).is_none_or(LogDir::is_offline));
+    // A lifecycle that is down reads the failures when it starts.
+    let _ = parts.lifecycle.try_send(DirsFailed);
+    let metadata_dir = parts.config.metadata_log_dir();
+    let is_metadata = |dir: &LogDir| dir.path() == metadata_dir && dir.is_offline();
+    let own = parts.config.log_dirs();
+    // The metadata log may have a directory of its own, which does not count: if the broker went on with that alone,
+    // new partitions would fill it.
+    let mut with_partitions =
+        logs.dirs().iter().filter(|dir| own.iter().any(|one| one == dir.path()));
+    if logs.dirs().iter().any(is_metadata) {
+        parts.lost.send_replace(Some("the directory of the metadata log has failed".to_owned()));
+    } else if parts.config.is_broker() && with_partitions.all(LogDir::is_offline) {
+        parts.lost.send_replace(Some("all log directories have failed".to_owned()));
+    }
+}
+
+/// Waits until the node cannot go on, and returns the reason: failed directories, or a failed registration.
+pub(super) async fn lost(parts: &NodeParts) -> String {
+    let mut lost = parts.lost.subscribe();
+    match lost.wait_for(Option::is_some).await.map(|why| why.clone()) {
+        Ok(Some(why)) => why,
+        // The sender lives as long as the parts.
+        _ => std::future::pending().await,
+    }
+}

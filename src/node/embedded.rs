@@ -1,0 +1,132 @@
+//! A node as a part of another program: a test or a simulation starts it in surroundings of its own, and looks inside.
+
+use std::path::Path;
+use std::sync::Arc;
+use std::time::Duration;
+
+use actix::{Actor, Addr};
+use tokio::sync::oneshot;
+
+use crate::parts::{Environment, NodeParts};
+use crate::{shut_down, tree};
+use vltava_config::Config;
+use vltava_metadata::Image;
+use vltava_protocol::error::Error;
+use vltava_protocol::types::{Offset, Uuid};
+use vltava_raft::Quorum;
+use vltava_replicas::partition::table::PartitionTable;
+use vltava_runtime::device::{Fault, Health};
+use vltava_runtime::supervision::{End, StatusTree, Stop, Supervisor};
+
+/// How long a node without files or connections may take to end.
+const ABANDON_MAX: Duration = Duration::from_secs(120);
+
+/// A running node.
+pub struct Node {
+    pub(super) parts: Arc<NodeParts>,
+    root: Addr<Supervisor>,
+    pub(super) status: StatusTree,
+    /// None once it has told.
+    end: Option<oneshot::Receiver<End>>,
+}
+
+impl Node {
+    /// Starts a node. Does not wait until it serves.
+    ///
+    /// # Errors
+    /// As [`crate::run`].
+    pub fn launch(config: Config, environment: Environment) -> Result<Self, Error> {
+        let parts = Arc::new(NodeParts::prepare(config, environment)?);
+        let (ended, end) = oneshot::channel();
+        let root = tree::build(&parts).on_end(move |end| drop(ended.send(end)));
+        let status = root.status();
+        Ok(Self { parts, root: root.start(), status, end: Some(end) })
+    }
+
+    /// Waits until it serves clients.
+    pub async fn serving(&self) {
+        self.parts.serving().await;
+    }
+
+    /// Why it cannot go on, if that is so: its process would end.
+    pub fn has_ended(&mut self) -> Option<String> {
+        if let Some(why) = self.parts.lost.borrow().clone() {
+            return Some(why);
+        }
+        let end = self.end.as_mut()?.try_recv().ok()?;
+        self.end = None;
+        Some(format!("{end:?}"))
+    }
+
+    /// Stops it in good order.
+    ///
+    /// # Errors
+    /// A part of it has failed.
+    pub async fn shut_down(self) -> Result<(), Error> {
+        match self.end {
+            Some(end) => shut_down(&self.parts, &self.root, end).await,
+            None => Ok(()),
+        }
+    }
+
+    /// Takes it down without order, for a node whose files are gone already.
+    pub async fn abandon(self) {
+        self.end_disk_faults();
+        self.root.do_send(Stop);
+        // A node without files need not find an end.
+        if let Some(end) = self.end {
+            let _ = tokio::time::timeout(ABANDON_MAX, end).await;
+        }
+    }
+
+    /// The states of its actors.
+    pub const fn status(&self) -> &StatusTree {
+        &self.status
+    }
+
+    /// Its replicas.
+    pub fn replicas(&self) -> &PartitionTable {
+        &self.parts.table
+    }
+
+    /// Whether one of its log directories has failed.
+    pub fn has_offline_directory(&self) -> bool {
+        self.parts.logs.dirs().iter().any(|dir| dir.is_offline())
+    }
+
+    /// Gives the disk of a directory a fault.
+    pub fn set_disk_fault(&self, dir: &Path, fault: Fault) {
+        let logs = &self.parts.logs;
+        logs.find_dir(dir).into_iter().for_each(|at| logs.devices()[at].set_fault(Some(fault)));
+    }
+
+    /// Ends those faults.
+    pub fn end_disk_faults(&self) {
+        self.parts.logs.devices().iter().for_each(|device| device.set_fault(None));
+    }
+
+    /// Whether it has found that one of its disks hangs, and does not trust it yet.
+    pub fn has_hung_disk(&self) -> bool {
+        self.parts.logs.devices().iter().any(|device| device.health() != Health::Healthy)
+    }
+
+    /// The metadata that it has published.
+    pub fn image(&self) -> Arc<Image> {
+        self.parts.image.load_full()
+    }
+
+    /// The offset of the committed metadata that it has published.
+    pub fn shown(&self) -> Offset {
+        *self.parts.context.shown.borrow()
+    }
+
+    /// Its part of the metadata quorum.
+    pub fn quorum(&self) -> &Quorum {
+        &self.parts.quorum
+    }
+
+    /// The id of this life.
+    pub fn incarnation_id(&self) -> Uuid {
+        self.parts.incarnation_id
+    }
+}

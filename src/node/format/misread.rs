@@ -1,0 +1,42 @@
+//! A log directory that Kafka has made under another name than the configuration shows, since Java reads the file as
+//! Latin-1 and its UTF-8 letters become others. Never renames anything.
+
+use std::fmt::Write;
+use std::path::Path;
+
+use vltava_config::path_in_java;
+use vltava_log::files::Files;
+use vltava_log::meta_properties::MetaProperties;
+
+/// The advice for an operator if `directory` is not formatted, but Kafka's misreading of its name is.
+pub fn advice(files: &dyn Files, directory: &Path) -> Option<String> {
+    let is_formatted = |path: &Path| matches!(MetaProperties::read(files, path), Ok(Some(_)));
+    let misread = path_in_java(directory)?;
+    if is_formatted(directory) || !is_formatted(&misread) {
+        return None;
+    }
+    let (wanted, found) = (directory.display(), misread.to_string_lossy());
+    // Some letters of the misread name are control characters.
+    let shown: String =
+        found.chars().map(|one| if one.is_control() { '\u{fffd}' } else { one }).collect();
+    let is_in_the_way = files.list(directory).is_ok();
+    let first = if is_in_the_way { "remove the unused folder of that name and " } else { "" };
+    Some(format!(
+        "Kafka has kept its data in {shown}: it reads the name {wanted} of the configuration as Latin-1, and this \
+         program reads it as UTF-8. To go on with the data, stop Kafka, {first}rename its folder to {wanted}. Or write \
+         the name into the configuration in the form that both programs read alike: {}",
+        escaped(&found)
+    ))
+}
+
+/// Letters beyond ASCII as `\u00c3`, which means the same in every encoding of a properties file.
+fn escaped(path: &str) -> String {
+    path.chars().fold(String::new(), |mut text, letter| {
+        match letter {
+            ' '..='~' => text.push(letter),
+            // Each letter stands for a byte. Writing to a string cannot fail.
+            _ => drop(write!(text, "\\u{:04x}", u32::from(letter))),
+        }
+        text
+    })
+}

@@ -1,0 +1,446 @@
+//! Formats log directories for their first start, as Kafka's storage tool does: `meta.properties`, the first records of
+//! a cluster, and the voters of a dynamic quorum. Never changes a directory that is already formatted.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::fmt;
+use std::io::Write;
+use std::path::{Path, PathBuf};
+
+use bytes::Bytes;
+
+use vltava_config::Config;
+use vltava_log::files::Files;
+use vltava_log::files::disk::Disk;
+use vltava_log::meta_properties::MetaProperties;
+use vltava_metadata::features::{
+    FEATURES, Feature, KRAFT_VERSION, METADATA_VERSION, MetadataVersion,
+};
+use vltava_metadata::snapshot::{self, Contents, SnapshotId, SnapshotWriter};
+use vltava_metadata::{bootstrap, records};
+use vltava_protocol::error::Error;
+use vltava_protocol::types::{METADATA_TOPIC, Millis, Uuid};
+use vltava_protocol::wire::stored::metadata::MetadataRecord;
+
+pub mod misread;
+mod scram;
+mod voters;
+
+pub use voters::{InitialVoter, parse as parse_voters, standalone};
+
+/// The reason why nothing was formatted, with the words and the class of Kafka's tool.
+#[derive(Debug)]
+pub enum Failure {
+    /// A message without a class.
+    Terse(String),
+    /// An uncaught exception of Kafka's tool: its class, its message.
+    Exception(&'static str, String),
+    /// The system refused.
+    Other(Error),
+}
+
+impl Failure {
+    /// An `IllegalArgumentException`.
+    pub fn illegal_argument(message: impl AsRef<str>) -> Self {
+        Self::Exception("java.lang.IllegalArgumentException", message.as_ref().to_owned())
+    }
+
+    /// A `RuntimeException`.
+    pub fn runtime(message: impl Into<String>) -> Self {
+        Self::Exception("java.lang.RuntimeException", message.into())
+    }
+}
+
+impl fmt::Display for Failure {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        match self {
+            Self::Terse(message) => f.write_str(message),
+            Self::Exception(class, message) => {
+                write!(f, "Exception in thread \"main\" {class}: {message}")
+            }
+            Self::Other(error) => error.fmt(f),
+        }
+    }
+}
+
+impl From<Error> for Failure {
+    fn from(error: Error) -> Self {
+        Self::Other(error)
+    }
+}
+
+/// A request to format directories.
+#[derive(Clone, Debug)]
+pub struct Request {
+    /// The cluster's id.
+    pub cluster_id: String,
+    /// This node's id.
+    pub node_id: i32,
+    /// Every log directory, the metadata log's among them.
+    pub directories: BTreeSet<PathBuf>,
+    /// The directory of the metadata log.
+    pub metadata_directory: PathBuf,
+    /// Whether this node is a controller, whose metadata log begins with a snapshot.
+    pub is_controller: bool,
+    /// The first of `controller.listener.names`.
+    pub controller_listener_name: String,
+    /// Whether the quorum's voters are records rather than configuration.
+    pub has_dynamic_quorum: bool,
+    /// The voters that a dynamic quorum begins with; none where they are unknown to this node.
+    pub initial_voters: Option<Vec<InitialVoter>>,
+    /// `--release-version`.
+    pub release_version: Option<MetadataVersion>,
+    /// `--feature`.
+    pub feature_levels: BTreeMap<String, i16>,
+    /// `--add-scram`.
+    pub scram: Vec<String>,
+    /// Whether formatted directories are skipped rather than an error.
+    pub ignore_formatted: bool,
+    /// The current time.
+    pub now: Millis,
+}
+
+impl Request {
+    /// A request for the directories of this configuration, without any option.
+    pub fn new(config: &Config, cluster_id: impl Into<String>, now: Millis) -> Self {
+        let metadata_directory = config.metadata_log_dir();
+        let mut directories: BTreeSet<_> = config.log_dirs().into_iter().collect();
+        directories.insert(metadata_directory.clone());
+        Self {
+            cluster_id: cluster_id.into(),
+            node_id: config.node_id(),
+            directories,
+            metadata_directory,
+            is_controller: config.is_controller(),
+            controller_listener_name: config.controller_listener_name(),
+            has_dynamic_quorum: config.controller_quorum_voters().is_empty(),
+            initial_voters: None,
+            release_version: None,
+            feature_levels: BTreeMap::new(),
+            scram: Vec::new(),
+            ignore_formatted: false,
+            now,
+        }
+    }
+
+    /// Formats the directories and reports on `out`.
+    pub fn run(&self, files: &dyn Files, out: &mut dyn Write) -> Result<(), Failure> {
+        let version = self.effective_version()?;
+        let levels = self.effective_levels(version)?;
+        let mut records = bootstrap::feature_records(&levels);
+        if !self.scram.is_empty() {
+            if !version.is_scram_supported() {
+                let message = "SCRAM is only supported in metadata.version 3.5-IV2 or later.";
+                return Err(Failure::Terse(message.into()));
+            }
+            for argument in &self.scram {
+                records.push(scram::record(argument)?);
+            }
+        }
+        let mut empty = self.empty_directories(files, out)?;
+        // If the process died when only others were formatted, a container would take the cluster for an old one at its
+        // next start, and format the metadata's directory without voters.
+        empty.sort_by_key(|directory| *directory != self.metadata_directory);
+        if empty.is_empty() {
+            say(out, "All of the log directories are already formatted.")?;
+            return Ok(());
+        }
+        say(out, &format!("Bootstrap metadata: {}", bootstrap_text(&records, version)))?;
+        let kraft_version = levels.get(KRAFT_VERSION).copied().unwrap_or(0);
+        let snapshot = self.first_snapshot(&records, version, kraft_version)?;
+        for directory in empty {
+            self.format_directory(files, directory, &snapshot, version, out)?;
+        }
+        Ok(())
+    }
+
+    fn effective_version(&self) -> Result<MetadataVersion, Failure> {
+        match (self.feature_levels.get(METADATA_VERSION), self.release_version) {
+            (Some(_), Some(_)) => Err(Failure::Terse(
+                "Use --release-version instead of --feature metadata.version=X to avoid ambiguity."
+                    .into(),
+            )),
+            (Some(&level), None) => match MetadataVersion::from_level(level) {
+                Some(version) => Ok(version),
+                None if level == MetadataVersion::LATEST_TESTING.level() => {
+                    let version = MetadataVersion::LATEST_TESTING;
+                    Err(Failure::Terse(format!("metadata.version {version} is not yet stable.")))
+                }
+                None => Err(Failure::illegal_argument(format!(
+                    "No MetadataVersion with feature level {level}. Valid feature levels are from {} to {}.",
+                    MetadataVersion::MINIMUM.level(),
+                    MetadataVersion::LATEST_TESTING.level()
+                ))),
+            },
+            (None, release) => Ok(release.unwrap_or(MetadataVersion::LATEST)),
+        }
+    }
+
+    /// The level of every feature: the requested one, or the default.
+    fn effective_levels(&self, version: MetadataVersion) -> Result<BTreeMap<String, i16>, Failure> {
+        let mut levels = bootstrap::default_levels(version);
+        for (name, &level) in &self.feature_levels {
+            if name != METADATA_VERSION && Feature::find(name).is_none() {
+                let mut known = FEATURES.each_ref().map(|feature| feature.name);
+                known.sort_unstable();
+                let known = known.join(", ");
+                return Err(Failure::Terse(format!(
+                    "Unsupported feature: {name}. Supported features are: {known}"
+                )));
+            }
+            levels.insert(name.clone(), level);
+        }
+        levels.insert(METADATA_VERSION.into(), version.level());
+        levels.insert(KRAFT_VERSION.into(), self.kraft_version()?);
+        for (name, &level) in levels.iter().filter(|(name, _)| *name != METADATA_VERSION) {
+            check_level(name, level, &levels)?;
+        }
+        Ok(levels)
+    }
+
+    fn kraft_version(&self) -> Result<i16, Failure> {
+        const FLAGS: &str = "one of the flags --standalone, --initial-controllers, or --no-initial-controllers is used";
+        let dynamic = self.has_dynamic_quorum;
+        match self.feature_levels.get(KRAFT_VERSION) {
+            Some(&level) if level == 0 && dynamic => Err(Failure::Terse(format!(
+                "Cannot set kraft.version to {level} if controller.quorum.voters is empty and {FLAGS}. \
+                 For dynamic controllers support, try removing the --feature flag for kraft.version."
+            ))),
+            Some(&level) if level != 0 && !dynamic => Err(Failure::Terse(format!(
+                "Cannot set kraft.version to {level} unless controller.quorum.voters is empty and {FLAGS}. \
+                 For dynamic controllers support, try using one of --standalone, --initial-controllers, or \
+                 --no-initial-controllers and removing controller.quorum.voters."
+            ))),
+            Some(&level) => Ok(level),
+            None => Ok(i16::from(dynamic)),
+        }
+    }
+
+    /// The directories that are not formatted. Fails for a directory of another cluster or node, and for a formatted
+    /// one where none may be. One that cannot be read is passed over: a node starts without it, too.
+    fn empty_directories(
+        &self,
+        files: &dyn Files,
+        out: &mut dyn Write,
+    ) -> Result<Vec<&Path>, Failure> {
+        let (mut empty, mut failed) = (Vec::new(), Vec::new());
+        let mut first = None;
+        for directory in &self.directories {
+            let Ok(found) = MetaProperties::read(files, directory) else {
+                failed.push(directory.display());
+                continue;
+            };
+            match found {
+                Some(found) => {
+                    self.verify(directory, &found)?;
+                    first.get_or_insert(directory);
+                }
+                None => match misread::advice(files, directory) {
+                    Some(advice) => return Err(Failure::Terse(advice)),
+                    None => empty.push(directory.as_path()),
+                },
+            }
+        }
+        if let Some(first) = first.filter(|_| !self.ignore_formatted) {
+            return Err(Failure::Terse(format!(
+                "Log directory {} is already formatted. Use --ignore-formatted to ignore this directory and \
+                 format the others.",
+                first.display()
+            )));
+        }
+        for path in &failed {
+            say(out, &format!("I/O error trying to read log directory {path}. Ignoring..."))?;
+        }
+        match failed.len() == self.directories.len() {
+            true => Err(Failure::Terse("No available log directories to format.".into())),
+            false => Ok(empty),
+        }
+    }
+
+    fn verify(&self, directory: &Path, found: &MetaProperties) -> Result<(), Failure> {
+        let path = directory.join("meta.properties");
+        let (path, expected) = (path.display(), &self.cluster_id);
+        if let Some(read) = found.cluster_id.as_ref().filter(|read| *read != expected) {
+            return Err(Failure::runtime(format!(
+                "Invalid cluster.id in: {path}. Expected {expected}, but read {read}"
+            )));
+        }
+        if let Some(read) = found.node_id.filter(|&read| read != self.node_id) {
+            return Err(Failure::runtime(format!(
+                "Stored node id {read} doesn't match previous node id {} in {path}. If you moved your data, make \
+                 sure your configured node id matches. If you intend to create a new node, you should remove all \
+                 data in your data directories.",
+                self.node_id
+            )));
+        }
+        Ok(())
+    }
+
+    /// `meta.properties` is written last: a directory that has it is complete.
+    fn format_directory(
+        &self,
+        files: &dyn Files,
+        directory: &Path,
+        snapshot: &[u8],
+        version: MetadataVersion,
+        out: &mut dyn Write,
+    ) -> Result<(), Failure> {
+        let is_metadata = directory == self.metadata_directory;
+        let voters = self.initial_voters.as_deref().filter(|_| is_metadata);
+        let me = voters.and_then(|voters| voters.iter().find(|voter| voter.id == self.node_id));
+        let what = match (is_metadata, voters, me) {
+            (false, ..) => "data directory",
+            (true, None, _) => "metadata directory",
+            (true, Some(_), None) => "dynamic metadata directory",
+            (true, Some(_), Some(_)) => "dynamic metadata voter directory",
+        };
+        say(
+            out,
+            &format!("Formatting {what} {} with metadata.version {version}.", directory.display()),
+        )?;
+        files.create_dir(directory).map_err(Error::io(directory.display()))?;
+        if is_metadata && self.is_controller {
+            let log = directory.join(format!("{METADATA_TOPIC}-0"));
+            files.create_dir(&log).map_err(Error::io(log.display()))?;
+            snapshot::write(files, &log, SnapshotId::BOOTSTRAP, snapshot)?;
+        }
+        let properties = MetaProperties {
+            version: 1,
+            cluster_id: Some(self.cluster_id.clone()),
+            node_id: Some(self.node_id),
+            directory_id: Some(me.map_or_else(Uuid::random, |me| me.directory_id)),
+        };
+        properties.write(files, directory)?;
+        Ok(())
+    }
+
+    /// The snapshot that the metadata log begins with: the voters of a dynamic quorum, and the cluster's first records.
+    fn first_snapshot(
+        &self,
+        records: &[MetadataRecord],
+        version: MetadataVersion,
+        kraft_version: i16,
+    ) -> Result<Bytes, Error> {
+        let voters = self.initial_voters.as_deref();
+        let contents = Contents {
+            last_contained_log_timestamp: self.now,
+            kraft_version,
+            voters: voters.map(|voters| voters::record(voters, &self.controller_listener_name)),
+        };
+        let mut writer = SnapshotWriter::new(SnapshotId::BOOTSTRAP, &contents, self.now);
+        for record in records {
+            writer.append(record, version)?;
+        }
+        Ok(writer.finish())
+    }
+}
+
+/// Whether `name` may be at `level` in a cluster at `levels`, and whether Kafka has it.
+fn check_level(name: &str, level: i16, levels: &BTreeMap<String, i16>) -> Result<(), Failure> {
+    let Some(known) = Feature::find(name).and_then(|feature| feature.level(level)) else {
+        return Err(Failure::illegal_argument(format!(
+            "No feature:{name} with feature level {level}"
+        )));
+    };
+    if let Some(&(needs, least)) = known
+        .dependencies
+        .iter()
+        .find(|(needs, least)| levels.get(*needs).is_none_or(|level| level < least))
+    {
+        return Err(Failure::illegal_argument(format!(
+            "{name} could not be set to {level} because it depends on {needs} level {least}"
+        )));
+    }
+    Ok(())
+}
+
+fn say(out: &mut dyn Write, line: &str) -> Result<(), Failure> {
+    writeln!(out, "{line}").map_err(|error| Failure::Other(error.into()))
+}
+
+/// The text of Kafka's `BootstrapMetadata`.
+fn bootstrap_text(all: &[MetadataRecord], version: MetadataVersion) -> String {
+    let text = |record: &MetadataRecord| {
+        let at = records::record_version(record, version);
+        let body = match record {
+            MetadataRecord::FeatureLevel(record) => {
+                format!(
+                    "FeatureLevelRecord(name='{}', featureLevel={})",
+                    record.name, record.feature_level
+                )
+            }
+            MetadataRecord::UserScramCredential(record) => format!(
+                "UserScramCredentialRecord(name='{}', mechanism={}, salt={}, storedKey={}, serverKey={}, \
+                 iterations={})",
+                record.name,
+                record.mechanism,
+                java_bytes(&record.salt),
+                java_bytes(&record.stored_key),
+                java_bytes(&record.server_key),
+                record.iterations
+            ),
+            other => format!("{other:?}"),
+        };
+        format!("ApiMessageAndVersion({body} at version {at})")
+    };
+    let texts: Vec<_> = all.iter().map(text).collect();
+    let (texts, level) = (texts.join(", "), version.level());
+    format!(
+        "BootstrapMetadata(records=[{texts}], metadataVersionLevel={level}, source=format command)"
+    )
+}
+
+/// An array of signed bytes, as Java prints it.
+fn java_bytes(bytes: &[u8]) -> String {
+    format!("{:?}", bytes.iter().map(|&byte| byte.cast_signed()).collect::<Vec<_>>())
+}
+
+/// The cluster that the log directories of a node belong to; none if they are new. One that cannot be read is passed
+/// over, unless there is no other: the node would seem to be new.
+pub fn stored_cluster(config: &Config) -> Result<Option<String>, Error> {
+    let (mut stored, mut failed) = (None, None);
+    for directory in config.log_dirs().into_iter().chain([config.metadata_log_dir()]) {
+        match MetaProperties::read(&Disk, &directory) {
+            Ok(found) => stored = stored.or(found.and_then(|found| found.cluster_id)),
+            Err(error) => failed = Some(error),
+        }
+    }
+    match (stored, failed) {
+        (None, Some(error)) => Err(error),
+        (stored, _) => Ok(stored),
+    }
+}
+
+/// Formats the directories of a node that are not formatted yet, without output: for a new cluster if none is, else for
+/// the cluster of the others. Returns the cluster's id: `cluster_id`, or the one that was found, or a new one.
+pub fn format_if_new(
+    config: &Config,
+    cluster_id: Option<&str>,
+    now: Millis,
+) -> Result<String, Failure> {
+    format_with_users(config, cluster_id, Vec::new(), now)
+}
+
+/// The same, where a new cluster begins with these users, as `--add-scram` has them.
+pub fn format_with_users(
+    config: &Config,
+    cluster_id: Option<&str>,
+    users: Vec<String>,
+    now: Millis,
+) -> Result<String, Failure> {
+    let found = stored_cluster(config)?;
+    let mut request = Request::new(config, "", now);
+    let id = cluster_id.map(str::to_owned).or_else(|| found.clone());
+    request.cluster_id = id.unwrap_or_else(|| Uuid::random().to_string());
+    request.ignore_formatted = true;
+    if found.is_none() {
+        request.scram = users;
+    }
+    if found.is_none() && request.has_dynamic_quorum && config.is_controller() {
+        request.initial_voters = Some(standalone(config)?);
+    }
+    request.run(&Disk, &mut std::io::sink())?;
+    Ok(request.cluster_id)
+}
+
+#[cfg(test)]
+mod tests;

@@ -1,0 +1,216 @@
+//! Series about the cluster from its metadata: those of Kafka's controller, and of kafka_exporter.
+
+use std::sync::atomic::{AtomicU64, Ordering};
+
+use super::replicas::{Here, One};
+use super::{by, flag};
+use vltava_metadata::Image;
+use vltava_metadata::cluster::BrokerRegistration;
+use vltava_metadata::topics::TopicImage;
+use vltava_metrics::{Column, Family, Metrics, Page, Sample, Table};
+use vltava_protocol::types::NodeId;
+use vltava_raft::Quorum;
+
+const PARTITIONS: &[Column] = &[
+    ("kafka_topic_partition_leader", "The leader, or -1."),
+    ("kafka_topic_partition_leader_is_preferred", "1 when the preferred replica leads."),
+    ("kafka_topic_partition_replicas", "Replicas."),
+    ("kafka_topic_partition_in_sync_replica", "Replicas in sync."),
+    ("kafka_topic_partition_under_replicated_partition", "1 when not all replicas are in sync."),
+    ("kafka_topic_partition_current_offset", "The offset behind the last committed record."),
+    ("kafka_topic_partition_oldest_offset", "The first offset."),
+];
+
+/// Kafka's series of the controller. An inactive controller reports its own view.
+pub(super) fn controller(image: &Image, quorum: &Quorum, node_id: NodeId) -> Vec<Family> {
+    let leads = quorum.leader_and_epoch().leader_id == Some(node_id);
+    let partitions = || image.topics.iter().flat_map(|topic| topic.partitions.iter());
+    let brokers = || image.cluster.brokers.values();
+    let imbalanced = |(_, partition): &(_, &vltava_metadata::topics::PartitionRegistration)| {
+        partition.leader != partition.preferred_replica()
+    };
+    let rows = [
+        ("activecontrollercount", "1 on the active controller.", flag(leads)),
+        ("globaltopiccount", "Topics of the cluster.", image.topics.len() as f64),
+        ("globalpartitioncount", "Partitions of the cluster.", partitions().count() as f64),
+        (
+            "offlinepartitionscount",
+            "Partitions without a leader.",
+            partitions().filter(|(_, partition)| partition.leader().is_none()).count() as f64,
+        ),
+        (
+            "preferredreplicaimbalancecount",
+            "Partitions that their preferred replica does not lead.",
+            partitions().filter(imbalanced).count() as f64,
+        ),
+        (
+            "activebrokercount",
+            "Brokers that serve.",
+            brokers().filter(|broker| !broker.fenced).count() as f64,
+        ),
+        (
+            "fencedbrokercount",
+            "Brokers that are registered and do not serve.",
+            brokers().filter(|broker| broker.fenced).count() as f64,
+        ),
+        (
+            "controlledshutdownbrokercount",
+            "Brokers that are moving their leaderships away, in order to stop.",
+            brokers().filter(|broker| broker.in_controlled_shutdown).count() as f64,
+        ),
+        (
+            "lastappliedrecordoffset",
+            "How far the metadata is applied.",
+            image.provenance.offset as f64,
+        ),
+        (
+            "lastcommittedrecordoffset",
+            "The last committed record of the metadata.",
+            (quorum.high_watermark() - 1) as f64,
+        ),
+        (
+            "newactivecontrollerscount",
+            "Active controllers that this node has seen begin.",
+            quorum.metrics().leaders() as f64,
+        ),
+    ];
+    let row = |(name, help, value): (&str, &'static str, f64)| {
+        Family::gauge(&format!("kafka_controller_kafkacontroller_{name}"), help, value)
+    };
+    rows.into_iter().map(row).chain([broker_states(image)]).collect()
+}
+
+fn broker_states(image: &Image) -> Family {
+    // The numbers are those of Kafka's `BrokerRegistrationState`.
+    let number = |broker: &BrokerRegistration| match broker.fenced {
+        true => 10.0,
+        false if broker.in_controlled_shutdown => 20.0,
+        false => 30.0,
+    };
+    let samples = image.cluster.brokers.iter().map(|(id, broker)| Sample {
+        labels: vec![("broker", id.to_string())],
+        value: number(broker),
+    });
+    super::family(
+        "kafka_controller_kafkacontroller_brokerregistrationstate",
+        "10 for a broker that does not serve, 20 for one that is about to stop, and else 30.",
+        samples.collect(),
+    )
+}
+
+/// The elections that Kafka's controller counts.
+pub(super) fn elections(metrics: &Metrics) -> [Family; 2] {
+    let counter = |name: &str, help, elections: &AtomicU64| {
+        let name = format!("kafka_controller_controllerstats_{name}_total");
+        Family::counter(&name, help, elections.load(Ordering::Relaxed) as f64)
+    };
+    [
+        counter(
+            "uncleanleaderelections",
+            "Leaders elected though they were not in sync.",
+            &metrics.unclean_elections,
+        ),
+        counter(
+            "electionfromeligibleleaderreplicas",
+            "Leaders elected from the eligible leader replicas.",
+            &metrics.eligible_elections,
+        ),
+    ]
+}
+
+/// Decides which series of the whole cluster are this node's. Each is one node's, so that sums over all are right.
+#[derive(Clone, Copy, Debug)]
+pub(super) struct Reporter {
+    node_id: NodeId,
+    /// Whether this node reports the number of brokers, and partitions and topics without a leader.
+    has_rest: bool,
+}
+
+impl Reporter {
+    /// The rest is for the serving broker with the lowest id; if there is none, for the active controller.
+    pub(super) fn new(image: &Image, quorum: &Quorum, node_id: NodeId) -> Self {
+        let first = image.cluster.alive_brokers().map(|broker| broker.id).min();
+        Self { node_id, has_rest: first.or(quorum.leader_and_epoch().leader_id) == Some(node_id) }
+    }
+
+    /// Whether this node reports a topic as a whole: it leads the first partition that has a leader.
+    pub(super) fn has(self, topic: &TopicImage) -> bool {
+        let leader = topic.partitions.iter().find_map(|(_, partition)| partition.leader());
+        leader.map_or(self.has_rest, |leader| leader == self.node_id)
+    }
+}
+
+/// The series of kafka_exporter. A partition is reported by its leader, if it has one.
+pub(super) fn topics(here: &Here<'_>, image: &Image, reporter: Reporter) -> Page {
+    let (node_id, mut table) = (reporter.node_id, Table::new(PARTITIONS));
+    // A replica leads a moment before the published metadata says so.
+    for One { known, view, end, .. } in here.led().filter(|one| one.known.leader == node_id) {
+        table.add_text(
+            &[&known.labels],
+            [
+                Some(f64::from(known.leader)),
+                Some(flag(known.is_led_as_preferred)),
+                Some(known.replicas as f64),
+                Some(known.in_sync as f64),
+                Some(flag(known.in_sync < known.replicas)),
+                end.map(|end| end as f64),
+                view.as_ref().map(|view| view.log_start_offset() as f64),
+            ],
+        );
+    }
+    let own = image.topics.iter().filter(|topic| reporter.has(topic));
+    let partitions = own.map(|topic| (&topic.name, topic.partitions.len() as f64));
+    let mut families =
+        vec![super::family("kafka_topic_partitions", "Partitions.", by("topic", partitions))];
+    if reporter.has_rest {
+        let brokers = image.cluster.alive_brokers().count() as f64;
+        families.push(Family::gauge("kafka_brokers", "Brokers that serve.", brokers));
+        image.topics.iter().for_each(|topic| add_leaderless(&mut table, topic));
+    }
+    let me = image.cluster.broker(node_id).and_then(|broker| broker.listeners.first());
+    families.extend(me.map(|at| {
+        let address = format!("{}:{}", at.host, at.port);
+        let labels = vec![("id", node_id.to_string()), ("address", address)];
+        let help = "1 for each broker, from itself.";
+        super::family("kafka_broker_info", help, vec![Sample { labels, value: 1.0 }])
+    }));
+    Page { families, tables: vec![table] }
+}
+
+/// Adds the partitions of a topic that have no leader. None of their replicas is in sync with anything.
+fn add_leaderless(table: &mut Table, topic: &TopicImage) {
+    for (partition, state) in topic.partitions.iter().filter(|(_, one)| one.leader().is_none()) {
+        let (leader, replicas) = (f64::from(state.leader), state.replicas.len() as f64);
+        table.add(
+            &[("topic", &topic.name), ("partition", &partition)],
+            [Some(leader), Some(0.0), Some(replicas), Some(0.0), Some(1.0), None, None],
+        );
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use std::sync::Arc;
+
+    use super::*;
+
+    #[test]
+    fn each_broker_has_a_gauge_of_its_state() {
+        let mut image = Image::default();
+        for (id, fenced, in_controlled_shutdown) in
+            [(1, true, true), (2, false, true), (3, false, false)]
+        {
+            let broker =
+                BrokerRegistration { id, fenced, in_controlled_shutdown, ..Default::default() };
+            image.cluster.brokers.insert(id, Arc::new(broker));
+        }
+        let families = controller(&image, &Quorum::default(), 1);
+        let values = |name: &str| {
+            let family = families.iter().find(|family| family.name.ends_with(name));
+            let samples = family.into_iter().flat_map(|family| &family.samples);
+            samples.map(|sample| sample.value).collect::<Vec<_>>()
+        };
+        assert_eq!(values("_brokerregistrationstate"), [10.0, 20.0, 30.0]);
+        assert_eq!(values("_controlledshutdownbrokercount"), [2.0]);
+    }
+}

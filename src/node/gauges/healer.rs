@@ -1,0 +1,41 @@
+//! Series of the healer. They are 0 on controllers that are not active.
+
+use crate::parts::NodeParts;
+use vltava_client::healer::Kind;
+use vltava_metrics::Family;
+
+pub(super) fn families(parts: &NodeParts) -> Vec<Family> {
+    if !parts.config.is_controller() {
+        return Vec::new();
+    }
+    let status = parts.context.healer.status.lock().clone().unwrap_or_default();
+    let count = |kind: Kind| status.lines.iter().filter(|line| line.kind == kind).count() as f64;
+    vec![
+        Family::gauge("vltava_healer_moves", "Moves of the healer under way.", count(Kind::Moves)),
+        Family::gauge(
+            "vltava_healer_suggested_moves",
+            "Moves that the healer would make at the level on; at most 100.",
+            count(Kind::Suggests),
+        ),
+        Family::gauge(
+            "vltava_healer_waits",
+            "Reasons for which the healer begins no move.",
+            count(Kind::Waits),
+        ),
+        Family::gauge(
+            "vltava_healer_stuck",
+            "Troubles that the healer cannot mend.",
+            count(Kind::Stuck),
+        ),
+        Family::counter(
+            "vltava_healer_moves_completed_total",
+            "Moves that the healer has completed since this controller is active.",
+            status.done as f64,
+        ),
+        Family::counter(
+            "vltava_healer_moves_cancelled_total",
+            "Moves that the healer has cancelled because their target failed or filled up.",
+            status.cancelled as f64,
+        ),
+    ]
+}

@@ -1,0 +1,279 @@
+//! Asks other brokers where their partitions end, and when records were written.
+//!
+//! It sends only requests that Kafka's brokers answer too, over the listener and with the login of the nodes. Each
+//! leader has at most one question under way, in a task that outlives the scrape: a slow login is not begun again and
+//! again, and only one scrape waits for a request that hangs.
+
+use std::cmp::Reverse;
+use std::collections::{BTreeMap, HashMap};
+use std::sync::Arc;
+use std::time::Duration;
+
+use parking_lot::Mutex;
+use tokio::sync::watch;
+use tokio::time::{Instant, timeout_at};
+
+use super::memory::{Finding, Record};
+use super::timestamp_of;
+use vltava_protocol::clock::Clock;
+use vltava_protocol::error::ErrorCode;
+use vltava_protocol::types::{LeaderEpoch, Millis, NodeId, Offset, PartitionId, TopicIdPartition};
+use vltava_protocol::wire::messages::fetch::{FetchPartition, FetchRequest, FetchTopic};
+use vltava_protocol::wire::messages::list_offsets::{
+    ListOffsetsPartition, ListOffsetsRequest, ListOffsetsTopic,
+};
+use vltava_protocol::wire::messages::offset_for_leader_epoch::{
+    OffsetForLeaderEpochRequest, OffsetForLeaderPartition, OffsetForLeaderTopic,
+};
+use vltava_replicas::coordinator_runtime::peers::Peers;
+
+/// How long scrapes wait for the answer to a question.
+const WAIT_MAX: Duration = Duration::from_secs(1);
+/// The limits of the fetches of one question: their time, their number and their bytes.
+const FETCHING_MAX: Duration = Duration::from_millis(500);
+const FETCHES_MAX: usize = 1_000;
+const FETCHED_BYTES_MAX: usize = 8 << 20;
+/// The timestamp that stands for the latest offset, and the replica id of a consumer.
+const LATEST: i64 = -1;
+const CONSUMER: NodeId = -1;
+
+/// The partitions of one leader whose ends are wanted.
+pub(super) type Question = BTreeMap<TopicIdPartition, Wanted>;
+
+/// One partition of a question.
+#[derive(Debug)]
+pub(super) struct Wanted {
+    pub(super) topic: Arc<str>,
+    pub(super) leader_epoch: LeaderEpoch,
+    /// The offsets of records whose timestamps are wanted, each with the time since which it is.
+    pub(super) records: BTreeMap<Offset, Millis>,
+}
+
+/// A question that was sent. Its task drops the sender when it ends.
+#[derive(Clone)]
+struct Sent {
+    ended: watch::Receiver<()>,
+    wait_until: Instant,
+}
+
+/// The other brokers.
+pub(super) struct Leaders {
+    asker: Arc<Asker>,
+    sent: Mutex<HashMap<NodeId, Sent>>,
+}
+
+/// The part that the tasks share.
+struct Asker {
+    peers: Peers,
+    clock: Clock,
+    /// Emptied before each new question, so it holds the answers to two questions of each leader at most.
+    findings: Mutex<Vec<Finding>>,
+}
+
+impl Leaders {
+    pub(super) fn new(peers: Peers, clock: Clock) -> Self {
+        let asker = Asker { peers, clock, findings: Mutex::default() };
+        Self { asker: Arc::new(asker), sent: Mutex::default() }
+    }
+
+    /// Asks all leaders at once, and waits a short time for their answers.
+    pub(super) async fn ask(&self, questions: BTreeMap<NodeId, Question>) {
+        for Sent { mut ended, wait_until } in self.send(questions) {
+            // A late answer serves the next scrape.
+            let _ = timeout_at(wait_until, ended.changed()).await;
+        }
+    }
+
+    /// The answers since the last call.
+    pub(super) fn take_findings(&self) -> Vec<Finding> {
+        std::mem::take(&mut *self.asker.findings.lock())
+    }
+
+    fn send(&self, questions: BTreeMap<NodeId, Question>) -> Vec<Sent> {
+        let mut sent = self.sent.lock();
+        sent.retain(|_, one| one.ended.has_changed().is_ok());
+        let send = |(leader, question): (NodeId, Question)| {
+            let start = || {
+                let ((alive, ended), asker) = (watch::channel(()), self.asker.clone());
+                actix_rt::spawn(async move {
+                    let _alive = alive;
+                    if let Err(code) = asker.ask(leader, &question).await {
+                        tracing::debug!(
+                            leader,
+                            ?code,
+                            "a leader does not answer for the lag of groups"
+                        );
+                    }
+                });
+                Sent { ended, wait_until: Instant::now() + WAIT_MAX }
+            };
+            sent.entry(leader).or_insert_with(start).clone()
+        };
+        questions.into_iter().map(send).collect()
+    }
+}
+
+/// The partitions of a question under the names of their topics.
+type ByTopic<'a> = BTreeMap<&'a str, BTreeMap<PartitionId, (TopicIdPartition, &'a Wanted)>>;
+
+impl Asker {
+    async fn ask(&self, leader: NodeId, question: &Question) -> Result<(), ErrorCode> {
+        let (mut topics, mut denied) = (ByTopic::new(), ByTopic::new());
+        for (id, wanted) in question {
+            topics.entry(&wanted.topic).or_default().insert(id.partition, (*id, wanted));
+        }
+        let response = self.peers.ask(leader, &list_offsets(&topics)).await?;
+        let mut unread = Vec::new();
+        for topic in &response.topics {
+            for found in &topic.partitions {
+                let Some((id, wanted)) = find(&topics, &topic.name, found.partition_index) else {
+                    continue;
+                };
+                if found.error_code == ErrorCode::TopicAuthorizationFailed.code() {
+                    denied.entry(&wanted.topic).or_default().insert(id.partition, (id, wanted));
+                } else if self.note_end(id, found.error_code, found.offset) {
+                    let entry = |(offset, due): (&Offset, &Millis)| {
+                        (*due, Reverse(found.offset - offset), (id, *offset))
+                    };
+                    unread.extend(wanted.records.range(..found.offset).map(entry));
+                }
+            }
+        }
+        if !denied.is_empty() {
+            self.ask_as_follower(leader, &denied).await?;
+        }
+        // The limits may not allow all: first the records that have waited longest, then the greatest lags.
+        unread.sort_unstable();
+        self.ask_timestamps(leader, question, unread.into_iter().map(|(.., record)| record)).await
+    }
+
+    /// Nodes that may not describe a topic may still ask where the present leader epoch ends, as followers do. That is
+    /// the end of the log, with records that are not committed yet.
+    async fn ask_as_follower(&self, leader: NodeId, topics: &ByTopic<'_>) -> Result<(), ErrorCode> {
+        let response = self.peers.ask(leader, &epoch_ends(topics)).await?;
+        for topic in &response.topics {
+            for found in &topic.partitions {
+                if let Some((id, _)) = find(topics, &topic.topic, found.partition) {
+                    self.note_end(id, found.error_code, found.end_offset);
+                }
+            }
+        }
+        Ok(())
+    }
+
+    /// No request gives the timestamp of an offset, so the record's batch is fetched.
+    async fn ask_timestamps(
+        &self,
+        leader: NodeId,
+        question: &Question,
+        records: impl Iterator<Item = Record>,
+    ) -> Result<(), ErrorCode> {
+        let (until, mut bytes) = (Instant::now() + FETCHING_MAX, 0);
+        for record in records.take(FETCHES_MAX) {
+            let response = self.peers.ask(leader, &fetch(record, &question[&record.0])).await?;
+            let found = response.responses.iter().flat_map(|topic| &topic.partitions).next();
+            let batch = found.and_then(|found| found.records.as_deref()).unwrap_or_default();
+            let (timestamp, at) = (timestamp_of(batch), self.clock.monotonic());
+            self.findings.lock().push(Finding::Written { record, timestamp, at });
+            bytes += batch.len();
+            // Each refusal is a line in the leader's log.
+            let refusal = ErrorCode::TopicAuthorizationFailed.code();
+            let is_denied = found.is_some_and(|found| found.error_code == refusal);
+            if is_denied || bytes >= FETCHED_BYTES_MAX || Instant::now() >= until {
+                break;
+            }
+        }
+        Ok(())
+    }
+
+    /// Returns whether the answer has an end.
+    fn note_end(&self, of: TopicIdPartition, error_code: i16, end: Offset) -> bool {
+        let is_known = error_code == 0 && end >= 0;
+        if is_known {
+            self.findings.lock().push(Finding::End { of, end, at: self.clock.monotonic() });
+        }
+        is_known
+    }
+}
+
+fn find<'a>(
+    topics: &ByTopic<'a>,
+    topic: &str,
+    partition: PartitionId,
+) -> Option<(TopicIdPartition, &'a Wanted)> {
+    topics.get(topic)?.get(&partition).copied()
+}
+
+fn list_offsets(topics: &ByTopic<'_>) -> ListOffsetsRequest {
+    let partition = |(id, wanted): &(TopicIdPartition, &Wanted)| ListOffsetsPartition {
+        partition_index: id.partition,
+        current_leader_epoch: wanted.leader_epoch,
+        timestamp: LATEST,
+        ..Default::default()
+    };
+    let topics = topics.iter().map(|(name, partitions)| ListOffsetsTopic {
+        name: (*name).to_owned(),
+        partitions: partitions.values().map(partition).collect(),
+        ..Default::default()
+    });
+    ListOffsetsRequest { replica_id: CONSUMER, topics: topics.collect(), ..Default::default() }
+}
+
+fn epoch_ends(topics: &ByTopic<'_>) -> OffsetForLeaderEpochRequest {
+    let partition = |(id, wanted): &(TopicIdPartition, &Wanted)| OffsetForLeaderPartition {
+        partition: id.partition,
+        current_leader_epoch: wanted.leader_epoch,
+        leader_epoch: wanted.leader_epoch,
+        ..Default::default()
+    };
+    let topics = topics.iter().map(|(name, partitions)| OffsetForLeaderTopic {
+        topic: (*name).to_owned(),
+        partitions: partitions.values().map(partition).collect(),
+        ..Default::default()
+    });
+    OffsetForLeaderEpochRequest { topics: topics.collect(), ..Default::default() }
+}
+
+/// A fetch of exactly one batch: the first one is sent whatever its size (KIP-74).
+fn fetch((id, offset): Record, wanted: &Wanted) -> FetchRequest {
+    let partition = FetchPartition {
+        partition: id.partition,
+        current_leader_epoch: wanted.leader_epoch,
+        fetch_offset: offset,
+        partition_max_bytes: 1,
+        ..Default::default()
+    };
+    let topic = FetchTopic {
+        topic: wanted.topic.to_string(),
+        topic_id: id.topic_id,
+        partitions: vec![partition],
+        ..Default::default()
+    };
+    FetchRequest { max_bytes: 1, topics: vec![topic], ..Default::default() }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use vltava_client::testing;
+    use vltava_protocol::types::Uuid;
+    use vltava_protocol::wire::api_key::ApiKey;
+
+    #[test]
+    fn only_one_scrape_waits_for_a_leader_that_hangs() {
+        actix_rt::System::new().block_on(async {
+            let address = testing::serve(&[(ApiKey::ListOffsets, 7)], |_| None).await;
+            let leaders = Leaders::new(Peers::with_second(&address), Clock::System);
+            let questions = || {
+                let id = TopicIdPartition { topic_id: Uuid::ZERO, partition: 0 };
+                let wanted =
+                    Wanted { topic: "t".into(), leader_epoch: 0, records: BTreeMap::new() };
+                BTreeMap::from([(2, Question::from([(id, wanted)]))])
+            };
+            leaders.ask(questions()).await;
+            let sent = leaders.send(questions());
+            assert!(sent[0].ended.has_changed().is_ok(), "the request is still under way");
+            assert!(sent[0].wait_until <= Instant::now(), "a second request was sent");
+        });
+    }
+}

@@ -1,0 +1,151 @@
+//! The ends of other brokers' partitions and the ages of unread records, kept from scrape to scrape. Pure.
+//!
+//! It holds no more than the last two scrapes have needed, and the ends of the last minutes.
+
+use std::collections::HashMap;
+
+use super::KEPT_MS;
+use vltava_protocol::types::{Millis, Offset, TopicIdPartition};
+
+/// A record without a known timestamp has an age once it has been seen unread for so long. A shorter time would show a
+/// group that is far behind as up to date.
+const SEEN_MIN_MS: Millis = 10_000;
+/// The longest pause before a leader is asked again for a record that it could not give.
+const PAUSE_MAX_MS: Millis = 10 * 60_000;
+
+/// The next record of some group.
+pub(super) type Record = (TopicIdPartition, Offset);
+
+/// One fact from a leader. `at` is the monotonic time of its arrival.
+#[derive(Clone, Copy, Debug)]
+pub(super) enum Finding {
+    /// The offset behind a partition's last committed record.
+    End { of: TopicIdPartition, end: Offset, at: Millis },
+    /// The timestamp of a record; none if the leader has not given it.
+    Written { record: Record, timestamp: Option<Millis>, at: Millis },
+}
+
+#[derive(Clone, Copy, Debug)]
+enum Age {
+    /// The record's timestamp.
+    Written(Millis),
+    /// The monotonic times at which the record was first seen unread, and at which its leader may be asked again.
+    Unknown { seen: Millis, due: Millis },
+}
+
+#[derive(Debug, Default)]
+pub(super) struct Memory {
+    /// With the time of their arrival.
+    ends: HashMap<TopicIdPartition, (Offset, Millis)>,
+    ages: HashMap<Record, Age>,
+    /// The ages of the scrape before. Those that this scrape needs move to `ages`.
+    earlier: HashMap<Record, Age>,
+}
+
+impl Memory {
+    pub(super) fn add(&mut self, finding: Finding) {
+        match finding {
+            Finding::End { of, end, at } => drop(self.ends.insert(of, (end, at))),
+            Finding::Written { record, timestamp: Some(timestamp), .. } => {
+                self.ages.insert(record, Age::Written(timestamp));
+            }
+            Finding::Written { record, timestamp: None, at } => {
+                let age = self.ages.entry(record).or_insert(Age::Unknown { seen: at, due: at });
+                if let Age::Unknown { seen, due } = age {
+                    *due = at + (at - *seen).min(PAUSE_MAX_MS);
+                }
+            }
+        }
+    }
+
+    /// Forgets old ends, and ages that the last scrape has not needed.
+    pub(super) fn begin_scrape(&mut self, now: Millis) {
+        self.ends.retain(|_, (_, at)| now - *at < KEPT_MS);
+        self.earlier = std::mem::take(&mut self.ages);
+    }
+
+    /// The end of a partition in the last answer of its leader.
+    pub(super) fn end(&self, of: &TopicIdPartition) -> Option<Offset> {
+        self.ends.get(of).map(|(end, _)| *end)
+    }
+
+    /// Since when a record's timestamp is wanted; none if it is known, or if the leader must not be asked again yet.
+    pub(super) fn due(&self, record: &Record, now: Millis) -> Option<Millis> {
+        match self.ages.get(record) {
+            None => Some(now),
+            Some(Age::Unknown { due, .. }) => Some(*due).filter(|due| *due <= now),
+            Some(Age::Written(_)) => None,
+        }
+    }
+
+    /// The age of an unread record, by the wall clock and the monotonic one. `read` looks for its timestamp on this
+    /// node. Without a timestamp its age is the time for which it has been seen unread, so that a group that stands
+    /// still always raises its alert.
+    pub(super) fn age(
+        &mut self,
+        record: Record,
+        (wall, now): (Millis, Millis),
+        read: impl FnOnce() -> Option<Millis>,
+    ) -> Option<Millis> {
+        let earlier =
+            || self.earlier.remove(&record).unwrap_or(Age::Unknown { seen: now, due: now });
+        let age = self.ages.entry(record).or_insert_with(earlier);
+        if let Age::Unknown { .. } = age
+            && let Some(timestamp) = read()
+        {
+            *age = Age::Written(timestamp);
+        }
+        match *age {
+            Age::Written(timestamp) => Some((wall - timestamp).max(0)),
+            Age::Unknown { seen, .. } => Some(now - seen).filter(|ms| *ms >= SEEN_MIN_MS),
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use vltava_protocol::types::Uuid;
+
+    const PARTITION: TopicIdPartition = TopicIdPartition { topic_id: Uuid::ZERO, partition: 0 };
+    const RECORD: Record = (PARTITION, 5);
+
+    fn scrape(memory: &mut Memory, now: Millis) -> Option<Millis> {
+        memory.begin_scrape(now);
+        memory.age(RECORD, (now, now), || None)
+    }
+
+    #[test]
+    fn an_end_outlasts_a_short_silence_of_its_leader() {
+        let mut memory = Memory::default();
+        memory.add(Finding::End { of: PARTITION, end: 9, at: 0 });
+        memory.begin_scrape(KEPT_MS - 1);
+        assert_eq!(memory.end(&PARTITION), Some(9));
+        memory.begin_scrape(KEPT_MS);
+        assert_eq!(memory.end(&PARTITION), None);
+    }
+
+    #[test]
+    fn a_timestamp_is_asked_for_once_and_forgotten_when_no_group_needs_it() {
+        let mut memory = Memory::default();
+        assert_eq!(memory.due(&RECORD, 100), Some(100));
+        memory.add(Finding::Written { record: RECORD, timestamp: Some(40), at: 100 });
+        assert_eq!((scrape(&mut memory, 100), scrape(&mut memory, 200)), (Some(60), Some(160)));
+        assert_eq!(memory.due(&RECORD, 200), None);
+        memory.begin_scrape(300);
+        memory.begin_scrape(400);
+        assert!(memory.ages.is_empty() && memory.earlier.is_empty());
+    }
+
+    #[test]
+    fn a_record_that_cannot_be_read_grows_older_and_is_asked_for_ever_less_often() {
+        let mut memory = Memory::default();
+        assert_eq!((scrape(&mut memory, 0), scrape(&mut memory, 30_000)), (None, Some(30_000)));
+        memory.add(Finding::Written { record: RECORD, timestamp: None, at: 30_000 });
+        assert_eq!(
+            (memory.due(&RECORD, 59_000), memory.due(&RECORD, 61_000)),
+            (None, Some(60_000))
+        );
+        assert_eq!(scrape(&mut memory, 90_000), Some(90_000));
+    }
+}

@@ -1,0 +1,219 @@
+//! How far groups are behind in their partitions: in records, and in time.
+//!
+//! A group's coordinator reports all of its partitions, so that each has its lag on one node. A scrape takes four
+//! steps:
+//!
+//! 1. The shards give the committed offsets, and the share coordinators the positions of share groups (`shares`).
+//! 2. The partitions that other brokers lead become one question for each leader.
+//! 3. The leaders are asked (`leaders`). The scrape waits a second at most; later answers serve the next scrape.
+//! 4. The lags are computed from the replicas here, and from the answers (`memory`).
+//!
+//! The time is the age of the first record that the group has not read, by the timestamp of its batch. A group that
+//! stands still costs no read.
+
+mod leaders;
+mod memory;
+mod shares;
+
+use std::collections::BTreeMap;
+use std::sync::Arc;
+
+use parking_lot::{Mutex, MutexGuard};
+
+use crate::connections::to_brokers;
+use crate::parts::NodeParts;
+use leaders::{Leaders, Question, Wanted};
+use memory::Memory;
+use shares::SharePositions;
+use vltava_groups::request::Surveyed;
+use vltava_log::view::PartitionView;
+use vltava_metadata::Image;
+use vltava_metadata::topics::PartitionRegistration;
+use vltava_metrics::{Found, Page};
+use vltava_protocol::types::{Millis, NodeId, Offset, PartitionId, TopicIdPartition};
+use vltava_protocol::wire::records::BatchHeader;
+use vltava_replicas::remote_read::Remote;
+
+/// How long one scrape may read batches. What groups have not read for long is no longer in memory, and a scrape that
+/// waits for the disk too often is given up.
+const READ_MS: Millis = 100;
+/// How long an answer of another broker counts while there is no newer one.
+const KEPT_MS: Millis = 5 * 60_000;
+
+/// The place of a group in one partition.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub(super) struct Position {
+    pub(super) topic: Arc<str>,
+    pub(super) partition: PartitionId,
+    /// The next record to read; for a share group the first one that it has not finished.
+    pub(super) offset: Offset,
+    /// Records behind `offset` that a share group has finished.
+    pub(super) finished: Offset,
+}
+
+/// A group with its positions.
+#[derive(Clone, Debug)]
+pub(super) struct Group {
+    pub(super) surveyed: Surveyed,
+    /// The positions of a share group, which commits no offsets. None if they are not known.
+    pub(super) shared: Option<Vec<Position>>,
+}
+
+impl Group {
+    pub(super) fn positions(&self) -> impl Iterator<Item = Position> {
+        let committed = self.surveyed.offsets.iter().map(|(topic, partition, offset)| Position {
+            topic: topic.clone(),
+            partition: *partition,
+            offset: *offset,
+            finished: 0,
+        });
+        committed.chain(self.shared.iter().flatten().cloned())
+    }
+}
+
+/// A group's distance from the end of a partition.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) struct Lag {
+    pub(super) records: Offset,
+    /// None while the age of the first unread record is not known.
+    pub(super) ms: Option<Millis>,
+}
+
+/// The reason why a position has no lag.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) enum NoLag {
+    /// The partition does not exist, or the offset is negative.
+    NoRecord,
+    /// The partition has no leader, or its leader does not answer.
+    UnknownEnd,
+}
+
+/// The state that lasts from scrape to scrape.
+pub(super) struct Lags {
+    leaders: Leaders,
+    shares: SharePositions,
+    /// Held while the disk is read, so only threads that may wait take it.
+    memory: Mutex<Memory>,
+}
+
+impl Lags {
+    /// Opens no connection yet.
+    pub(super) fn new(parts: &NodeParts) -> Arc<Self> {
+        let peers = to_brokers(&parts.current, &parts.image, &parts.routes);
+        Arc::new(Self {
+            leaders: Leaders::new(peers, parts.clock.clone()),
+            shares: SharePositions::default(),
+            memory: Mutex::default(),
+        })
+    }
+
+    /// The series of the groups that this node coordinates.
+    pub(super) async fn find(
+        self: Arc<Self>,
+        parts: Arc<NodeParts>,
+        surveyed: Vec<Surveyed>,
+    ) -> Found {
+        let groups = Arc::new(self.shares.add_to(&parts.context, surveyed).await);
+        let (lags, node, all) = (self.clone(), parts.clone(), groups.clone());
+        // Groups may have a hundred thousand offsets, and this thread serves others too.
+        let questions =
+            vltava_runtime::blocking::spawn_blocking(move || lags.questions(&node, &all));
+        self.leaders.ask(questions.await.unwrap_or_default()).await;
+        Box::new(move || self.page(&parts, &groups))
+    }
+
+    /// The memory, with the answers that have come meanwhile.
+    fn memory(&self) -> MutexGuard<'_, Memory> {
+        let mut memory = self.memory.lock();
+        self.leaders.take_findings().into_iter().for_each(|finding| memory.add(finding));
+        memory
+    }
+
+    fn questions(&self, parts: &NodeParts, groups: &[Group]) -> BTreeMap<NodeId, Question> {
+        let (image, memory) = (parts.image.load_full(), self.memory());
+        let (node_id, now) = (parts.config.node_id(), parts.clock.monotonic());
+        let mut questions: BTreeMap<NodeId, Question> = BTreeMap::new();
+        for position in groups.iter().flat_map(Group::positions) {
+            let Ok((id, state)) = locate(&image, &position) else { continue };
+            let Some(leader) = state.leader().filter(|leader| *leader != node_id) else { continue };
+            let wanted = questions.entry(leader).or_default().entry(id).or_insert_with(|| Wanted {
+                topic: position.topic.clone(),
+                leader_epoch: state.leader_epoch,
+                records: BTreeMap::new(),
+            });
+            if let Some(due) = memory.due(&(id, position.offset), now)
+                && copy_here(parts, id, state).is_none()
+            {
+                wanted.records.insert(position.offset, due);
+            }
+        }
+        questions
+    }
+
+    fn page(&self, parts: &NodeParts, groups: &[Group]) -> Page {
+        let (image, mut memory) = (parts.image.load_full(), self.memory());
+        let began = parts.clock.monotonic();
+        memory.begin_scrape(began);
+        let lag_of = |position: &Position| -> Result<Lag, NoLag> {
+            let (id, state) = locate(&image, position)?;
+            let own = parts.table.get(&id).filter(|replica| replica.leads());
+            let own = own.and_then(|replica| super::committed_end(&replica, &parts.logs));
+            let end = own.or_else(|| memory.end(&id)).ok_or(NoLag::UnknownEnd)?;
+            let records = end.saturating_sub(position.offset).saturating_sub(position.finished);
+            if records <= 0 {
+                return Ok(Lag { records: 0, ms: Some(0) });
+            }
+            let read = || {
+                let has_time = parts.clock.monotonic() < began + READ_MS;
+                let view = has_time.then(|| copy_here(parts, id, state))??;
+                let offset = position.offset.max(view.log_start_offset());
+                if offset >= view.local_start_offset() {
+                    return written_at(&view, offset);
+                }
+                // A scrape does not wait for remote storage. The record is at least so old.
+                let remote = Remote::new(&parts.table, &parts.table.get(&id)?, &view).ok()?;
+                remote.newest_timestamp_at(offset)
+            };
+            let ms = memory.age((id, position.offset), (parts.clock.now(), began), read);
+            Ok(Lag { records, ms })
+        };
+        super::groups::page(groups, &parts.cluster_id, lag_of)
+    }
+}
+
+/// The partition of a position, as the metadata has it.
+fn locate<'a>(
+    image: &'a Image,
+    position: &Position,
+) -> Result<(TopicIdPartition, &'a PartitionRegistration), NoLag> {
+    let topic = image.topics.by_name(&position.topic).filter(|_| position.offset >= 0);
+    let topic = topic.ok_or(NoLag::NoRecord)?;
+    let state = topic.partition(position.partition).ok_or(NoLag::NoRecord)?;
+    Ok((TopicIdPartition { topic_id: topic.id, partition: position.partition }, state))
+}
+
+/// This node's log of a partition, if it is open and has all committed records.
+fn copy_here(
+    parts: &NodeParts,
+    id: TopicIdPartition,
+    state: &PartitionRegistration,
+) -> Option<Arc<PartitionView>> {
+    let replica = parts.table.get(&id).filter(|replica| !replica.device().is_stuck())?;
+    replica.open_view().filter(|_| state.is_in_sync(parts.config.node_id()))
+}
+
+/// The timestamp of the batch with the record at `offset`, or of the first batch if retention has deleted the record.
+fn written_at(view: &PartitionView, offset: Offset) -> Option<Millis> {
+    // A follower learns of commits late, so its high watermark is no limit. Damage is for the consumer to notice.
+    let read =
+        view.read(offset.max(view.log_start_offset()), 1, true, view.log_end_offset()).ok()?;
+    let (slice, mut header) = (read.slices.first()?, [0; BatchHeader::SIZE]);
+    slice.file()?.read_at(&mut header, slice.position).ok()?;
+    timestamp_of(&header)
+}
+
+/// The timestamp of the batch that `bytes` begin with, if it has one.
+fn timestamp_of(bytes: &[u8]) -> Option<Millis> {
+    let timestamp = BatchHeader::parse(bytes).ok()??.max_timestamp;
+    (timestamp >= 0).then_some(timestamp)
+}

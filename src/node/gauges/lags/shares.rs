@@ -1,0 +1,108 @@
+//! The positions of share groups. They commit no offsets: the share coordinators have their state, on any broker.
+
+use std::collections::HashMap;
+use std::sync::Arc;
+use std::time::Duration;
+
+use parking_lot::Mutex;
+use tokio::task::JoinSet;
+use tokio::time::{Instant, timeout_at};
+
+use super::{Group, KEPT_MS, Position};
+use vltava_groups::request::{GroupReply, GroupRequest, Surveyed};
+use vltava_groups::share::request::{ShareReply, ShareRequest};
+use vltava_protocol::types::{Millis, Offset};
+use vltava_protocol::wire::messages::read_share_group_state_summary::{
+    PartitionData, ReadShareGroupStateSummaryRequest, ReadStateSummaryData,
+};
+use vltava_requests::api::context::Context;
+
+/// How long a scrape waits for the positions of all groups.
+const WAIT_MAX: Duration = Duration::from_millis(500);
+/// How many groups are asked for at once. Clients' requests wait in the same mailboxes.
+const ASKED_MAX: usize = 64;
+
+/// The positions of a group, and the monotonic time at which they were read.
+type Read = (Vec<Position>, Millis);
+
+/// The last known positions of the share groups that this node coordinates.
+#[derive(Default)]
+pub(super) struct SharePositions(Mutex<HashMap<Arc<str>, Read>>);
+
+impl SharePositions {
+    /// Reads the positions of the share groups among `surveyed`. A group without an answer in time keeps its last ones.
+    pub(super) async fn add_to(
+        &self,
+        context: &Arc<Context>,
+        surveyed: Vec<Surveyed>,
+    ) -> Vec<Group> {
+        let is_share = |group: &Surveyed| group.protocol == "share";
+        let ids = surveyed.iter().filter(|group| is_share(group));
+        self.read(context, ids.map(|group| group.group_id.clone()).collect()).await;
+        let (mut known, now) = (self.0.lock(), context.clock.monotonic());
+        let mut earlier = std::mem::take(&mut *known);
+        let group = |surveyed: Surveyed| {
+            if !is_share(&surveyed) {
+                return Group { surveyed, shared: Some(Vec::new()) };
+            }
+            let read = earlier.remove(&surveyed.group_id).filter(|(_, at)| now - at < KEPT_MS);
+            known.extend(read.clone().map(|read| (surveyed.group_id.clone(), read)));
+            Group { surveyed, shared: read.map(|(positions, _)| positions) }
+        };
+        surveyed.into_iter().map(group).collect()
+    }
+
+    async fn read(&self, context: &Arc<Context>, mut ids: Vec<Arc<str>>) {
+        // The time may not be enough for all, so the oldest positions come first.
+        ids.sort_by_cached_key(|id| self.0.lock().get(id).map(|(_, at)| *at));
+        let (mut ids, mut asked) = (ids.into_iter(), JoinSet::new());
+        let until = Instant::now() + WAIT_MAX;
+        while Instant::now() < until {
+            for id in ids.by_ref().take(ASKED_MAX - asked.len()) {
+                let context = context.clone();
+                asked.spawn_local(async move { (positions(&context, &id).await, id) });
+            }
+            let Ok(Some(answer)) = timeout_at(until, asked.join_next()).await else { return };
+            if let Ok((Some(positions), id)) = answer {
+                self.0.lock().insert(id, (positions, context.clock.monotonic()));
+            }
+        }
+    }
+}
+
+/// The positions of a group in the partitions that it has begun to read; none after an error.
+async fn positions(context: &Context, group_id: &str) -> Option<Vec<Position>> {
+    let asked = Box::new(ShareRequest::Partitions { group_id: group_id.to_owned() });
+    let reply = context.groups.ask(group_id, GroupRequest::Share(asked)).await.ok()?;
+    let GroupReply::Share(reply) = reply else { return None };
+    let ShareReply::Partitions(topics) = *reply else { return None };
+    let (image, mut positions) = (context.image.load_full(), Vec::new());
+    let partition = |partition| PartitionData { partition, leader_epoch: -1, ..Default::default() };
+    let topics = topics.into_iter().filter(|(id, _)| image.topics.by_id(*id).is_some());
+    let topics = topics.map(|(topic_id, partitions)| ReadStateSummaryData {
+        topic_id,
+        partitions: partitions.into_iter().map(partition).collect(),
+        ..Default::default()
+    });
+    let (group_id, topics): (_, Vec<_>) = (group_id.to_owned(), topics.collect());
+    if topics.is_empty() {
+        return Some(positions);
+    }
+    let request = ReadShareGroupStateSummaryRequest { group_id, topics, ..Default::default() };
+    for topic in context.share_persister.summary(request).await.results {
+        let name = image.topics.name(topic.topic_id)?;
+        for state in topic.partitions {
+            if state.error_code != 0 {
+                return None;
+            }
+            positions.extend((state.start_offset >= 0).then(|| Position {
+                topic: name.clone(),
+                partition: state.partition,
+                offset: state.start_offset,
+                // −1 from a coordinator that does not count them (KIP-1226).
+                finished: Offset::from(state.delivery_complete_count.max(0)),
+            }));
+        }
+    }
+    Some(positions)
+}

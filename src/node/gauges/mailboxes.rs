@@ -1,0 +1,92 @@
+//! How long messages wait in the mailboxes of the node's single actors, measured by one message at each scrape.
+//!
+//! An actor that is stuck, or that has too much to do, delays everybody who needs it. The shards of coordinators count
+//! their waiting requests themselves (`event_queue_size`).
+
+use std::pin::Pin;
+use std::sync::Arc;
+use std::time::Duration;
+
+use actix::dev::ToEnvelope;
+use actix::{Actor, Context, Handler, Message};
+use tokio::time::{Instant, timeout_at};
+
+use crate::parts::NodeParts;
+use vltava_controller::actor::Controller;
+use vltava_metrics::{Found, Metrics, Page, Sample};
+use vltava_raft::actor::QuorumActor;
+use vltava_replicas::partition::manager_actor::PartitionManager;
+use vltava_replicas::replication::manager_actor::FetcherManager;
+use vltava_requests::broker::in_sync_actor::InSync;
+use vltava_requests::broker::lifecycle_actor::LifecycleActor;
+use vltava_runtime::supervision::Handle;
+
+/// The longest wait that a scrape measures.
+const WAIT_MAX: Duration = Duration::from_secs(1);
+
+/// Answered as soon as it is handled.
+struct Ping;
+
+impl Message for Ping {
+    type Result = ();
+}
+
+macro_rules! answer_pings {
+    ($($actor:ty),*) => {$(
+        impl Handler<Ping> for $actor {
+            type Result = ();
+
+            fn handle(&mut self, _: Ping, _: &mut Context<Self>) {}
+        }
+    )*};
+}
+
+answer_pings!(Controller, FetcherManager, InSync, LifecycleActor, PartitionManager, QuorumActor);
+
+type Waited = Pin<Box<dyn Future<Output = Option<Duration>>>>;
+
+/// How long a message waits for the actor now; none if the actor is down, or not in this node.
+fn wait<A>(actor: &Handle<A>, until: Instant) -> Waited
+where
+    A: Actor + Handler<Ping>,
+    A::Context: ToEnvelope<A, Ping>,
+{
+    let Some(address) = actor.get() else { return Box::pin(std::future::ready(None)) };
+    let (began, answer) = (Instant::now(), address.send(Ping));
+    Box::pin(async move {
+        match timeout_at(until, answer).await {
+            Ok(Err(_)) => None,
+            Ok(Ok(())) | Err(_) => Some(began.elapsed()),
+        }
+    })
+}
+
+pub(super) fn install(metrics: &Metrics, parts: &Arc<NodeParts>) {
+    let parts = Arc::downgrade(parts);
+    metrics.on_scrape_ask(move || {
+        let parts = parts.upgrade();
+        Box::pin(async move {
+            let mut samples = Vec::new();
+            for (actor, waited) in parts.iter().flat_map(|parts| waits(parts)) {
+                let labels = vec![("actor", actor.to_owned())];
+                samples
+                    .extend(waited.await.map(|wait| Sample { labels, value: wait.as_secs_f64() }));
+            }
+            let help = "How long a message has just waited for an actor, at most a second.";
+            let family = super::family("vltava_actor_mailbox_wait_seconds", help, samples);
+            Box::new(move || Page::from(vec![family])) as Found
+        })
+    });
+}
+
+fn waits(parts: &NodeParts) -> [(&'static str, Waited); 6] {
+    let until = Instant::now() + WAIT_MAX;
+    [
+        ("controller", wait(&parts.controller, until)),
+        ("fetchers", wait(&parts.fetchers, until)),
+        ("in-sync", wait(&parts.context.in_sync, until)),
+        ("lifecycle", wait(&parts.lifecycle, until)),
+        ("partitions", wait(&parts.manager, until)),
+        ("quorum", wait(parts.quorum.actor(), until)),
+    ]
+}

@@ -1,0 +1,69 @@
+//! Series of cluster mirrors. The leader of a mirrored partition reports it.
+
+use std::collections::BTreeMap;
+
+use vltava_client::mirrors::state::Phase;
+use vltava_metrics::{Column, Page, Sample, Table, labels};
+use vltava_requests::api::context::Context;
+use vltava_requests::api::mirrors::described;
+
+const COLUMNS: &[Column] = &[
+    (
+        "vltava_mirror_lag_records",
+        "Offsets that the source is known to have, and this cluster lacks.",
+    ),
+    ("vltava_mirror_lag_seconds", "Time since the partition last had all records of the source."),
+];
+const COUNTERS: &[Column] = &[
+    ("vltava_mirror_bytes_total", "Bytes that were copied from the source."),
+    (
+        "vltava_mirror_cut_records_total",
+        "Offsets that were cut with permission, and kept aside for a day.",
+    ),
+    (
+        "vltava_mirror_missed_records_total",
+        "Offsets that the source deleted before they were copied.",
+    ),
+];
+const COPIER: &[Column] =
+    &[("vltava_mirror_copier_failures_total", "Rounds in which a part of the copier has failed.")];
+
+/// The series of the mirrored partitions that this broker leads; none without mirrors.
+pub(super) fn page(context: &Context) -> Page {
+    let (mut lags, mut bytes) = (Table::new(COLUMNS), Table::of_counters(COUNTERS));
+    let mut states: BTreeMap<(String, &str), u32> = BTreeMap::new();
+    for one in described(context) {
+        let (link, topic, phase) = (&one.mirror.link, &one.topic, one.mirror.phase);
+        for status in one.partitions.iter().filter(|status| status.leader.is_some()) {
+            *states.entry((link.clone(), status.state(phase).name())).or_default() += 1;
+            if phase != Phase::Stopped {
+                let number = status.partition;
+                let labels = labels(&[("mirror", link), ("topic", topic), ("partition", &number)]);
+                let seconds = status.lag_ms.map(|ms| ms as f64 / 1_000.0);
+                lags.add_text(&[&labels], [status.lag().map(|lag| lag as f64), seconds]);
+                bytes.add_text(
+                    &[&labels],
+                    [status.bytes as f64, status.cut as f64, status.missed as f64].map(Some),
+                );
+            }
+        }
+    }
+    let (failures, mut copier) = (context.mirrors.copier_failures(), Table::of_counters(COPIER));
+    for (link, part, count) in &failures {
+        let labels = labels(&[("mirror", link), ("part", part)]);
+        copier.add_text(&[&labels], [Some(*count as f64)]);
+    }
+    let mut tables = if failures.is_empty() { Vec::new() } else { vec![copier] };
+    if states.is_empty() {
+        return Page { families: Vec::new(), tables };
+    }
+    let sample = |((link, state), count): ((String, &str), u32)| Sample {
+        labels: vec![("mirror", link), ("state", state.to_owned())],
+        value: f64::from(count),
+    };
+    let (help, samples) =
+        ("Mirrored partitions by state.", states.into_iter().map(sample).collect());
+    let family = super::family("vltava_mirror_partitions", help, samples);
+    tables.extend([lags, bytes]);
+    Page { families: vec![family], tables }
+}

@@ -1,0 +1,196 @@
+//! Gauges of the present state, read at each scrape, under the names of Kafka's dashboards. Counts no events.
+//!
+//! Everything here runs on a thread that may wait, except for the questions to actors.
+
+mod cluster;
+mod connections;
+mod exporters;
+mod groups;
+mod healer;
+mod lags;
+mod mailboxes;
+mod metadata;
+mod mirrors;
+mod process;
+mod quorum;
+mod replicas;
+mod roster;
+mod share_partitions;
+mod threads;
+mod transactions;
+
+use std::sync::Arc;
+
+use parking_lot::Mutex;
+
+use crate::parts::NodeParts;
+use vltava_groups::request::{GroupReply, GroupRequest};
+use vltava_log::manager::LogManager;
+use vltava_metrics::{Family, Found, Metrics, Page, Sample};
+use vltava_protocol::types::{Millis, Offset};
+use vltava_replicas::partition::replica::Replica;
+use vltava_runtime::supervision::StatusTree;
+use vltava_transactions::request::{TransactionReply, TransactionRequest};
+
+/// How long after its longest timeout a transaction counts as late, in ms.
+const LATE_MS: Millis = 5 * 60_000;
+
+/// Registers the collectors that read the parts at each scrape.
+pub(super) fn install(metrics: &Metrics, parts: &Arc<NodeParts>) {
+    let (quotas, clock) = (parts.context.quotas.clone(), parts.clock.clone());
+    metrics.on_scrape(move || quotas.families(clock.monotonic()));
+    if let Some(telemetry) = parts.context.telemetry.clone() {
+        let clock = parts.clock.clone();
+        metrics.on_scrape(move || telemetry.families(clock.monotonic()));
+    }
+    metrics.on_scrape(reading(parts, |parts| {
+        parts.tiering.as_ref().map(|tiering| tiering.shared.page()).unwrap_or_default()
+    }));
+    let (roster, connections) = (Mutex::default(), connections::Rates::default());
+    let threads = threads::Threads::watch(&parts.threads, &parts.clock);
+    metrics.on_scrape(reading(parts, move |parts| partitions(parts, &roster)));
+    metrics.on_scrape(reading(parts, move |parts| connections.families(parts)));
+    metrics.on_scrape(reading(parts, move |parts| threads.families(parts.clock.monotonic())));
+    metrics.on_scrape(reading(parts, node));
+    metrics.on_scrape(reading(parts, healer::families));
+    metrics.on_scrape(reading(parts, |parts| parts.registry().families()));
+    metrics
+        .on_scrape(reading(parts, |parts| share_partitions::page(&parts.context.share_partitions)));
+    metrics.on_scrape(reading(parts, |parts| mirrors::page(&parts.context)));
+    coordinators(metrics, parts);
+    mailboxes::install(metrics, parts);
+}
+
+/// A collector that reads the parts, which hold the metrics and must not be held by them.
+fn reading<P: Default, F: Fn(&NodeParts) -> P>(
+    parts: &Arc<NodeParts>,
+    read: F,
+) -> impl Fn() -> P + use<P, F> {
+    let parts = Arc::downgrade(parts);
+    move || parts.upgrade().map(|parts| read(&parts)).unwrap_or_default()
+}
+
+/// Series of the partitions here, and of the cluster as its metadata has it.
+fn partitions(parts: &NodeParts, roster: &Mutex<roster::Roster>) -> Page {
+    let (node_id, image) = (parts.config.node_id(), parts.image.load_full());
+    let mut roster = roster.lock();
+    roster.update(&parts.table, &image.topics);
+    let here = replicas::Here::read(&roster, &parts.logs, &parts.clock);
+    let timeout_ms = Millis::from(parts.config.transaction_max_timeout_ms());
+    // Dashboards count brokers by the nodes that have these series.
+    let mut page = match parts.config.is_broker() {
+        true => here.page(node_id, parts.clock.now() - timeout_ms - LATE_MS),
+        false => Page::default(),
+    };
+    let reporter = cluster::Reporter::new(&image, &parts.quorum, node_id);
+    page.extend(cluster::topics(&here, &image, reporter));
+    page.extend(exporters::topics(&here, parts, &image, reporter));
+    if parts.config.is_controller() {
+        page.families.extend(cluster::controller(&image, &parts.quorum, node_id));
+        page.families.extend(cluster::elections(&parts.context.metrics));
+    }
+    page
+}
+
+/// Series of the node and its process.
+fn node(parts: &NodeParts) -> Vec<Family> {
+    let mut families = quorum::families(parts);
+    families.extend(metadata::families(parts));
+    families.extend(process::families(&parts.logs, &parts.current.load()));
+    families.extend([
+        Family::gauge(
+            "kafka_server_brokermetadatametrics_last_applied_record_offset",
+            "How far the metadata is published.",
+            parts.image.load().provenance.offset as f64,
+        ),
+        restarts(&parts.status),
+    ]);
+    if parts.config.is_broker() {
+        families.push(Family::gauge(
+            "kafka_server_kafkaserver_brokerstate",
+            "Kafka's number of the broker's state.",
+            f64::from(parts.standing.borrow().0.number()),
+        ));
+    }
+    families
+}
+
+fn restarts(status: &StatusTree) -> Family {
+    let samples = status.restarts().into_iter().map(|(supervisor, restarts)| Sample {
+        labels: vec![("supervisor", supervisor)],
+        value: restarts as f64,
+    });
+    Family {
+        name: "vltava_actor_restarts_total".to_owned(),
+        help: "Actors that have died and were started again, by their supervisor.",
+        is_counter: true,
+        samples: samples.collect(),
+    }
+}
+
+/// Series of the coordinators, which come from the actors of their shards.
+fn coordinators(metrics: &Metrics, parts: &Arc<NodeParts>) {
+    let (groups, transactions) =
+        (parts.shards.metrics().clone(), parts.context.transactions.metrics().clone());
+    let share_state = parts.context.share_coordinator.shards.metrics().clone();
+    let (clock, table) = (parts.clock.clone(), parts.table.clone());
+    metrics.on_scrape(move || {
+        let now = clock.monotonic();
+        share_state.keep_pruned(|at| table.find(at).is_some_and(|replica| replica.leads()));
+        let mut families = groups.families("group_coordinator_metrics", now);
+        families.extend(transactions.families("transaction_coordinator_metrics", now));
+        families.extend(share_state.families("share_coordinator_metrics", now));
+        families
+    });
+    let shards = parts.context.transactions.clone();
+    metrics.on_scrape_ask(move || {
+        let shards = shards.clone();
+        Box::pin(async move {
+            let answers = shards.ask_all(|| TransactionRequest::Survey).await;
+            let surveyed = answers.into_iter().filter_map(|answer| match answer {
+                Ok(TransactionReply::Survey(counts)) => Some(counts),
+                _ => None,
+            });
+            let surveyed: Vec<_> = surveyed.collect();
+            Box::new(move || transactions::families(&surveyed).into()) as Found
+        })
+    });
+    let (shards, lags) = (parts.shards.clone(), lags::Lags::new(parts));
+    let parts = Arc::downgrade(parts);
+    metrics.on_scrape_ask(move || {
+        let (shards, parts, lags) = (shards.clone(), parts.clone(), lags.clone());
+        Box::pin(async move {
+            let answers = shards.ask_all(|| GroupRequest::Survey).await;
+            let surveyed = answers.into_iter().filter_map(|answer| match answer {
+                Ok(GroupReply::Survey(groups)) => Some(groups),
+                _ => None,
+            });
+            match parts.upgrade() {
+                Some(parts) => lags.find(parts, surveyed.flatten().collect()).await,
+                None => Box::new(Page::default) as Found,
+            }
+        })
+    });
+}
+
+/// The committed end of a replica, whether its log is open or at rest.
+fn committed_end(replica: &Replica, logs: &LogManager) -> Option<Offset> {
+    let open = replica.open_view().map(|view| view.high_watermark());
+    open.or_else(|| logs.high_watermark_at_rest(replica.log_dir(), &replica.name))
+}
+
+/// Gauges of one name.
+fn family(name: &str, help: &'static str, samples: Vec<Sample>) -> Family {
+    Family { name: name.to_owned(), help, is_counter: false, samples }
+}
+
+fn flag(is: bool) -> f64 {
+    f64::from(u8::from(is))
+}
+
+/// One sample for each key.
+fn by<'a>(label: &'static str, values: impl Iterator<Item = (&'a Arc<str>, f64)>) -> Vec<Sample> {
+    let sample =
+        |(key, value): (&Arc<str>, f64)| Sample { labels: vec![(label, key.to_string())], value };
+    values.map(sample).collect()
+}

@@ -1,0 +1,110 @@
+//! The metadata quorum in this node's view, under both prefixes that dashboards use.
+
+use super::{family, flag};
+use crate::parts::NodeParts;
+use vltava_metrics::{Family, QuorumMetrics, Sample};
+use vltava_protocol::types::{Millis, NONE};
+
+/// A name without its prefix, its meaning, and its value.
+type Row = (&'static str, &'static str, f64);
+
+pub(super) fn families(parts: &NodeParts) -> Vec<Family> {
+    let (quorum, now) = (&parts.quorum, parts.clock.monotonic());
+    let known = quorum.leader_and_epoch();
+    let (end, end_epoch) = quorum.view().map_or((-1, -1), |view| {
+        (view.log_end_offset(), view.latest_epoch().map_or(-1, |latest| latest.epoch))
+    });
+    let leader = known.leader_id.unwrap_or(NONE);
+    let leads = leader == parts.config.node_id();
+    let (appended, fetched) = quorum.metrics().record_rates(end, leads, now);
+    let mut rows = vec![
+        ("current_leader", "The node that leads the quorum, or -1.", f64::from(leader)),
+        ("current_epoch", "The epoch of the quorum.", f64::from(known.epoch)),
+        (
+            "current_vote",
+            "The node that this one has voted for in the epoch, or -1.",
+            f64::from(quorum.metrics().vote()),
+        ),
+        ("high_watermark", "The end of the committed metadata.", quorum.high_watermark() as f64),
+        ("log_end_offset", "The end of the metadata log.", end as f64),
+        (
+            "log_end_epoch",
+            "The epoch of the last record of the metadata log.",
+            f64::from(end_epoch),
+        ),
+        ("number_of_voters", "Voters of the quorum.", quorum.voters().iter().count() as f64),
+        ("append_records_rate", "Records a second that this node appends as the leader.", appended),
+        ("fetch_records_rate", "Records a second that this node fetches from the leader.", fetched),
+    ];
+    rows.extend(of_leader(quorum.metrics()));
+    rows.extend(latencies(quorum.metrics(), now));
+    let mut families = Vec::new();
+    for prefix in ["kafka_server_raft_metrics", "kafka_server_raftmetrics"] {
+        families.extend(
+            rows.iter().map(|(name, help, value)| {
+                Family::gauge(&format!("{prefix}_{name}"), help, *value)
+            }),
+        );
+    }
+    for (name, label) in [
+        ("kafka_server_raft_metrics_current_state_info", "state"),
+        ("kafka_server_raftmetrics_current_state", "current_state"),
+    ] {
+        let labels = vec![(label, quorum.role().to_owned())];
+        let samples = vec![Sample { labels, value: 1.0 }];
+        families.push(family(name, "The role of the node in the quorum.", samples));
+    }
+    families.extend(channel(parts));
+    families
+}
+
+/// Kafka has these on the leader only, too.
+fn of_leader(metrics: &QuorumMetrics) -> Vec<Row> {
+    let Some(leading) = metrics.leading() else { return Vec::new() };
+    vec![
+        (
+            "number_of_observers",
+            "Nodes that fetch the metadata log and are no voters, from the leader.",
+            leading.observers as f64,
+        ),
+        (
+            "uncommitted_voter_change",
+            "1 while a change of the voters is under way, from the leader.",
+            flag(leading.is_changing),
+        ),
+    ]
+}
+
+fn latencies(metrics: &QuorumMetrics, now: Millis) -> Vec<Row> {
+    let mut rows = Vec::new();
+    if let Some((average, max)) = metrics.commit_ms(now) {
+        let help = "The average time from a change to its commit lately, in ms.";
+        rows.push(("commit_latency_avg", help, average));
+        let help = "The longest time from a change to its commit lately, in ms.";
+        rows.push(("commit_latency_max", help, max));
+    }
+    if let Some((average, max)) = metrics.election_ms(now) {
+        let help = "The average time of elections that this node stood for lately, in ms.";
+        rows.push(("election_latency_avg", help, average));
+        let help = "The longest time of an election that this node stood for lately, in ms.";
+        rows.push(("election_latency_max", help, max));
+    }
+    rows
+}
+
+/// Requests of this node to other nodes of the quorum.
+fn channel(parts: &NodeParts) -> impl Iterator<Item = Family> {
+    let (all, _) = parts.quorum_traffic.counts();
+    let rows = [
+        ("request", "Requests to the quorum's nodes.", all.requests.count()),
+        ("response", "Responses from the quorum's nodes.", all.responses.count()),
+        ("outgoing_byte", "Bytes of requests to the quorum's nodes.", all.requests.total()),
+        ("incoming_byte", "Bytes of responses from the quorum's nodes.", all.responses.total()),
+    ];
+    let prefixes = ["kafka_server_raftchannelmetrics", "kafka_server_raft_channel_metrics"];
+    prefixes.into_iter().flat_map(move |prefix| {
+        rows.map(|(name, help, value)| {
+            Family::counter(&format!("{prefix}_{name}_total"), help, value)
+        })
+    })
+}

@@ -1,0 +1,59 @@
+//! How busy the threads are that serve connections.
+//!
+//! Kafka has threads for the network and others for the requests, and the idle share of both is on every dashboard.
+//! Here the same threads do both, so both series have the same value: the average share of time in which a thread waits
+//! for something to do.
+
+use std::sync::{Arc, OnceLock};
+
+use actix_rt::ArbiterHandle;
+use tokio::runtime::{Handle, RuntimeMetrics};
+
+use vltava_metrics::{Family, Rate};
+use vltava_protocol::clock::Clock;
+use vltava_protocol::types::Millis;
+
+#[derive(Default)]
+struct Thread {
+    /// The measurements of its runtime, once the thread has handed them over.
+    runtime: OnceLock<RuntimeMetrics>,
+    busy_ns: Rate,
+}
+
+/// The threads of a node.
+pub(super) struct Threads(Arc<[Thread]>);
+
+impl Threads {
+    pub(super) fn watch(threads: &[ArbiterHandle], clock: &Clock) -> Self {
+        let watched: Arc<[Thread]> = threads.iter().map(|_| Thread::default()).collect();
+        for (at, thread) in threads.iter().enumerate() {
+            // The first scrape shows the time since now.
+            watched[at].busy_ns.of(0, clock.monotonic());
+            let watched = watched.clone();
+            // False if the thread has ended, and then there is nothing to measure.
+            thread.spawn_fn(move || drop(watched[at].runtime.set(Handle::current().metrics())));
+        }
+        Self(watched)
+    }
+
+    pub(super) fn families(&self, now: Millis) -> Vec<Family> {
+        let idle = |thread: &Thread| {
+            let busy = thread.runtime.get()?.worker_total_busy_duration(0);
+            let busy_ns = u64::try_from(busy.as_nanos()).unwrap_or(u64::MAX);
+            Some((1.0 - thread.busy_ns.of(busy_ns, now) / 1e9).clamp(0.0, 1.0))
+        };
+        let idle: Vec<f64> = self.0.iter().filter_map(idle).collect();
+        if idle.is_empty() {
+            return Vec::new();
+        }
+        let average = idle.iter().sum::<f64>() / idle.len() as f64;
+        let help = "The idle share of the threads that serve connections and their requests.";
+        let names = [
+            "kafka_network_socketserver_networkprocessoravgidle_percent",
+            "kafka_network_socketserver_networkprocessoravgidlepercent",
+            "kafka_server_kafkarequesthandlerpool_requesthandleravgidle_percent",
+            "kafka_server_kafkarequesthandlerpool_requesthandleravgidlepercent_oneminuterate",
+        ];
+        names.map(|name| Family::gauge(name, help, average)).into()
+    }
+}

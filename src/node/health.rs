@@ -1,0 +1,105 @@
+//! The answers to `GET /healthz` and `GET /readyz`: whether the process works, and whether the node serves as it
+//! should.
+//!
+//! Each is a list of causes, and all is well if it is empty. The first question is for those that restart a node which
+//! hangs, the second for those that send clients to it, or restart one node after the other. So a disk that is
+//! full or hangs is a cause for the second alone: a restart would not help.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use actix_rt::ArbiterHandle;
+use tokio::sync::oneshot;
+use tokio::time::{Instant, timeout_at};
+
+use crate::parts::NodeParts;
+use vltava_metadata::Image;
+use vltava_protocol::types::NodeId;
+use vltava_requests::api::troubles;
+use vltava_requests::broker::lifecycle::State;
+use vltava_requests::net::metrics_actor::Checks;
+
+/// How long a thread may take to answer. None is ever busy for so long with one thing.
+const ANSWER_MAX: Duration = Duration::from_secs(5);
+/// How many partitions a cause names.
+const NAMED_MAX: usize = 3;
+
+/// The checks of a node of these parts.
+pub(super) fn checks(parts: &Arc<NodeParts>) -> Checks {
+    let (threads, parts) = (parts.threads.clone(), parts.clone());
+    Checks {
+        works: Arc::new(move || Box::pin(stuck(threads.clone()))),
+        is_ready: Arc::new(move || {
+            let parts = parts.clone();
+            Box::pin(async move {
+                troubles::look_for_room(&parts.context).await;
+                unready(&parts)
+            })
+        }),
+    }
+}
+
+/// The threads that do not answer. The control thread is the one that asks.
+pub(super) async fn stuck(threads: Arc<[ArbiterHandle]>) -> Vec<String> {
+    let ask = |thread: &ArbiterHandle| {
+        let (answer, answered) = oneshot::channel::<()>();
+        (thread.spawn_fn(move || drop(answer)), answered)
+    };
+    let asked: Vec<_> = threads.iter().map(ask).collect();
+    let (deadline, mut causes) = (Instant::now() + ANSWER_MAX, Vec::new());
+    for (number, (is_alive, answered)) in asked.into_iter().enumerate() {
+        if !is_alive {
+            causes.push(format!("thread {number} has ended"));
+        } else if timeout_at(deadline, answered).await.is_err() {
+            causes.push(format!("thread {number} does not answer"));
+        }
+    }
+    causes
+}
+
+/// The reasons why the node should not get clients, or why no other node should be stopped.
+///
+/// Replicas that are missing on other nodes are no reason: those nodes say so. If this one got no connections, they
+/// could not catch up.
+pub(super) fn unready(parts: &NodeParts) -> Vec<String> {
+    let mut causes = Vec::new();
+    if parts.config.is_broker() {
+        let (node_id, image) = (parts.config.node_id(), parts.image.load());
+        let state = parts.standing.borrow().0;
+        causes.extend(match state {
+            State::PendingControlledShutdown | State::ShuttingDown => {
+                return vec!["the broker stops".to_owned()];
+            }
+            State::NotRunning | State::Starting => {
+                Some("the broker registers, or reads the metadata".to_owned())
+            }
+            State::Running if image.cluster.is_alive(node_id) => lagging(&image, node_id),
+            State::Running | State::Recovery => Some("the broker is fenced".to_owned()),
+        });
+    }
+    if !parts.quorum.hears_leader() {
+        causes.push("no active controller is known".to_owned());
+    }
+    causes.extend(troubles::all(&parts.context));
+    causes
+}
+
+/// The replicas of a node that are not in sync. Those that a reassignment is adding do not count.
+pub(super) fn lagging(image: &Image, node_id: NodeId) -> Option<String> {
+    let (mut count, mut names) = (0, Vec::new());
+    for topic in image.topics.iter() {
+        for (partition, state) in topic.partitions.iter() {
+            let lags = state.is_replica(node_id)
+                && !state.is_in_sync(node_id)
+                && !state.adding_replicas.contains(&node_id);
+            if lags {
+                count += 1;
+                if count <= NAMED_MAX {
+                    names.push(format!("{}-{partition}", topic.name));
+                }
+            }
+        }
+    }
+    let more = if count > NAMED_MAX { ", …" } else { "" };
+    (count > 0).then(|| format!("{count} replicas are not in sync: {}{more}", names.join(", ")))
+}

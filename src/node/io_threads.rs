@@ -1,0 +1,109 @@
+//! The threads of a node: those that serve connections, and those that write to its disks.
+//!
+//! A thread of the first kind never waits for a disk, and one of the second kind only for that of its log directory.
+
+use std::ffi::CString;
+use std::sync::Arc;
+
+use actix_rt::{Arbiter, ArbiterHandle};
+
+use vltava_config::Config;
+use vltava_log::manager::LogManager;
+use vltava_replicas::partition::writers::Writers;
+use vltava_runtime::supervision::Host;
+
+/// The default of `num.network.threads`, which Kafka's sample files repeat.
+const KAFKA_NETWORK_THREADS: usize = 3;
+/// The most threads that write to one log directory. Each fills the page cache faster than most disks empty it.
+const WRITERS_MAX: usize = 4;
+
+/// Starts the threads of a node, unless it was given some.
+pub(super) struct Threads {
+    /// Then the first of them does the work of all others.
+    given: Option<Arc<[ArbiterHandle]>>,
+    pub(super) own: Vec<Arbiter>,
+}
+
+impl Threads {
+    pub(super) const fn new(given: Option<Arc<[ArbiterHandle]>>) -> Self {
+        Self { given, own: Vec::new() }
+    }
+
+    /// The threads that serve connections.
+    pub(super) fn serving(&mut self, config: &Config) -> Arc<[ArbiterHandle]> {
+        if let Some(given) = &self.given {
+            return given.clone();
+        }
+        let start = |number| {
+            let thread = self.start(&format!("serving-{number}"));
+            thread.spawn_fn(|| vltava_runtime::blocking::set_serving(true));
+            thread
+        };
+        (0..serving_count(config, cores())).map(start).collect()
+    }
+
+    /// The threads that write the partitions of each log directory.
+    pub(super) fn writers(&mut self, config: &Config, logs: &LogManager) -> Writers {
+        let own = config.log_dirs();
+        let each = serving_count(config, cores()).div_ceil(3).min(WRITERS_MAX);
+        // The metadata log may have a directory of its own, which comes last and takes no partitions.
+        let dirs = logs
+            .dirs()
+            .iter()
+            .filter(|dir| config.is_broker() && own.iter().any(|one| one == dir.path()));
+        let mut start =
+            |at| (0..each).map(|number| self.start(&format!("writer-{at}-{number}"))).collect();
+        Writers::new((0..dirs.count()).map(&mut start).collect())
+    }
+
+    /// The place of the actor that writes the metadata log.
+    pub(super) fn quorum(&mut self, config: &Config, logs: &LogManager) -> Host {
+        let device = logs.find_dir(&config.metadata_log_dir()).map(|at| logs.devices()[at].clone());
+        Host { thread: self.given.is_none().then(|| self.start("quorum")), device }
+    }
+
+    /// A thread with a name for `top` and `perf`.
+    pub(super) fn start(&mut self, name: &str) -> ArbiterHandle {
+        if let Some(given) = self.given.as_ref().and_then(|given| given.first()) {
+            return given.clone();
+        }
+        let arbiter = Arbiter::new();
+        let (handle, name) = (arbiter.handle(), CString::new(name).unwrap_or_default());
+        // The thread works without a name too.
+        handle.spawn_fn(move || rustix::thread::set_name(&name).unwrap_or_default());
+        self.own.push(arbiter);
+        handle
+    }
+}
+
+/// The cores that the process may use, within the limits of its container.
+fn cores() -> usize {
+    std::thread::available_parallelism().map_or(1, usize::from)
+}
+
+/// The number of threads that serve connections. A quarter of the cores is left to the writers and to the kernel.
+fn serving_count(config: &Config, cores: usize) -> usize {
+    let count = |value| usize::try_from(value).unwrap_or(0);
+    let by_cores = cores * 3 / 4;
+    match (count(config.serving_threads()), count(config.num_network_threads())) {
+        (0, fewer) if fewer < KAFKA_NETWORK_THREADS => by_cores.min(fewer).max(1),
+        (0, _) => by_cores.max(1),
+        (forced, _) => forced,
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn serving_threads_follow_the_cores_unless_a_setting_asks_otherwise() {
+        let counts = |key, value| {
+            let config = Config::combined([(key, value)]);
+            [1, 2, 4, 16, 64].map(|cores| serving_count(&config, cores))
+        };
+        assert_eq!(counts("num.network.threads", "3"), [1, 1, 3, 12, 48]);
+        assert_eq!(counts("num.network.threads", "2"), [1, 1, 2, 2, 2]);
+        assert_eq!(counts("serving.threads", "4"), [4; 5]);
+    }
+}

@@ -1,0 +1,270 @@
+//! The node: it turns a configuration into a running supervision tree, and stops that in good order.
+//!
+//! Only the command line and the simulator import this folder. All children with their order are in [`tree`].
+//!
+//! # From start to end
+//!
+//! 1. [`run`] prepares the [`NodeParts`](parts): it opens and locks the log directories, reads the node's identity from
+//!    them, and binds every port. Any problem ends the start with a message, before an actor runs.
+//! 2. [`tree::build`] makes the tree, which starts from the top: the quorum reads its log, the publisher makes images
+//!    of it, partitions come up, the broker registers.
+//! 3. When the broker has caught up, its listeners open their ports, and it asks to be unfenced. Until then connections
+//!    are refused; after that they wait until it is unfenced. So no client meets a node that is half started. Then
+//!    `ready` is called, and [`notify`] tells the service manager.
+//! 4. At a signal the broker hands its leaderships over, for at most `CONTROLLED_SHUTDOWN_MAX`. Then it sends clients
+//!    to other brokers for a moment ([`redirection`]), while an active controller hands over its work, for at most
+//!    `SUCCESSION_MAX`. Then the tree stops, last started first: listeners answer the requests under way, shards and
+//!    partitions flush, the quorum resigns.
+//! 5. A log directory whose logs were all closed is marked as clean, and the next start trusts its logs. Otherwise the
+//!    next start recovers them; nothing else depends on the mark.
+//!
+//! `parts` has the values that several actors share, and makes each actor; `wiring` has the longer pieces of that;
+//! [`tree`] lists all actors with their supervisors. Nothing here decides anything about Kafka's state.
+
+mod binding;
+mod connection_bounds;
+mod connections;
+mod console;
+mod directories;
+pub mod embedded;
+pub mod format;
+mod gateway;
+mod gauges;
+mod healer_actor;
+mod health;
+mod io_threads;
+mod known_names;
+mod listeners_actor;
+mod load_actor;
+mod notify;
+mod opening;
+mod parts;
+mod redirection;
+mod rehearsal;
+mod share_state;
+mod signals;
+#[cfg(test)]
+mod tests;
+mod tiering;
+pub mod tree;
+mod wiring;
+
+use std::rc::Rc;
+use std::sync::Arc;
+use std::time::Duration;
+
+use actix::{Actor, Addr};
+use tokio::sync::oneshot;
+
+pub use gateway::check_logins;
+use notify::Notifier;
+pub use parts::Environment;
+use parts::NodeParts;
+use redirection::redirect_clients;
+pub use rehearsal::{Rehearsal, rehearse};
+use signals::{heeds_hangup, quit_signal, report_on_quit, stop_signal, survive_large_files};
+use vltava_config::Config;
+use vltava_controller::handle::retire;
+use vltava_protocol::error::Error;
+use vltava_requests::broker::lifecycle::State;
+use vltava_requests::broker::lifecycle_actor::BeginShutdown;
+use vltava_runtime::supervision::{End, Stop, Supervisor};
+
+/// How long a controlled shutdown may take.
+const CONTROLLED_SHUTDOWN_MAX: Duration = Duration::from_secs(30);
+/// How long the other controllers may take to elect a new leader.
+const SUCCESSION_MAX: Duration = Duration::from_secs(1);
+/// The pause between two checks whether they have.
+const SUCCESSION_CHECK: Duration = Duration::from_millis(5);
+/// How long the tree may take to stop when a disk is broken.
+const LAST_PATIENCE: Duration = Duration::from_secs(5);
+
+/// A node that serves.
+#[derive(Debug)]
+pub struct Running {
+    addresses: Vec<(String, std::net::SocketAddr)>,
+    metrics_address: Option<std::net::SocketAddr>,
+    console_url: Option<String>,
+    registry_url: Option<String>,
+}
+
+impl Running {
+    /// The address of its first broker listener: `host:port`.
+    pub fn broker_address(&self) -> String {
+        self.addresses.first().map(|(_, address)| address.to_string()).unwrap_or_default()
+    }
+
+    /// The bound address of each listener, by name.
+    pub fn addresses(&self) -> &[(String, std::net::SocketAddr)] {
+        &self.addresses
+    }
+
+    /// The address of the console for a browser on this machine, if there is one.
+    pub fn console_url(&self) -> Option<&str> {
+        self.console_url.as_deref()
+    }
+
+    /// The address of the schema registry for a client on this machine, if there is one.
+    pub fn registry_url(&self) -> Option<&str> {
+        self.registry_url.as_deref()
+    }
+
+    /// The address of the endpoint for monitoring, if there is one.
+    pub fn metrics_address(&self) -> Option<std::net::SocketAddr> {
+        self.metrics_address
+    }
+}
+
+/// Runs a node until it is told to stop (`SIGTERM`, `SIGINT`, `SIGHUP`) or cannot go on. Calls `ready` when it serves.
+///
+/// # Errors
+/// The problem that an operator must correct, or the part of the tree that has given up.
+pub fn run(config: Config, ready: impl FnOnce(&Running) + 'static) -> Result<(), Error> {
+    let notifier = Rc::new(Notifier::of_process());
+    let outcome = actix_rt::System::new().block_on(live(config, ready, notifier.clone()));
+    if let Err(error) = &outcome {
+        notifier.failed(&error.to_string());
+    }
+    outcome
+}
+
+/// The life of a node, from its parts to its end.
+async fn live(
+    config: Config,
+    ready: impl FnOnce(&Running),
+    notifier: Rc<Notifier>,
+) -> Result<(), Error> {
+    survive_large_files();
+    let quit = quit_signal();
+    wiring::look_up_host_name(&config);
+    let parts = Arc::new(NodeParts::prepare(config, Environment::default())?);
+    let (version, node_id) = (env!("CARGO_PKG_VERSION"), parts.config.node_id());
+    let (cluster_id, log_dirs) = (&parts.cluster_id, parts.config.log_dirs());
+    tracing::info!(version, cluster_id, node_id, ?log_dirs, "starting");
+    warn_of_factors(&parts.config);
+    let (ended, mut end) = oneshot::channel();
+    let root = tree::build(&parts).on_end(move |end| drop(ended.send(end)));
+    let root = root.start();
+    actix_rt::spawn(report_on_quit(quit, parts.status.clone()));
+    actix_rt::spawn(notify::attend(notifier.clone(), parts.clone(), root.clone()));
+    let mut stop = std::pin::pin!(async {
+        stop_signal(heeds_hangup()).await;
+        notifier.stopping();
+    });
+    let running = Running {
+        addresses: parts.addresses(),
+        metrics_address: parts.metrics_address(),
+        console_url: parts.console_url(),
+        registry_url: parts.gateway.as_ref().and_then(gateway::Gateway::url),
+    };
+    tokio::select! {
+        () = parts.serving() => {
+            if let Some(url) = &running.registry_url {
+                tracing::info!(url, "schema registry");
+            }
+            tracing::info!(addresses = ?running.addresses, "serving");
+            notifier.serving(&running.addresses);
+            ready(&running);
+            // The listeners accept on this thread. Its work on the directories at the start is done.
+            vltava_runtime::blocking::set_serving(true);
+        }
+        end = &mut end => return finish(&parts, end.ok()),
+        () = &mut stop => return shut_down(&parts, &root, end).await,
+        why = directories::lost(&parts) => return give_up(&root, end, why).await,
+    }
+    tokio::select! {
+        end = &mut end => finish(&parts, end.ok()),
+        why = directories::lost(&parts) => give_up(&root, end, why).await,
+        () = &mut stop => shut_down(&parts, &root, end).await,
+    }
+}
+
+/// Warns of replication factors that one node cannot satisfy: clients of groups and transactions would only wait.
+fn warn_of_factors(config: &Config) {
+    let controllers = config.controller_quorum_voters().len();
+    let controllers = controllers.max(config.controller_quorum_bootstrap_servers().len());
+    let is_alone = config.is_controller() && config.is_broker() && controllers <= 1;
+    for (key, factor) in
+        config.coordinator_factors().into_iter().filter(|(_, factor)| is_alone && *factor > 1)
+    {
+        tracing::warn!(
+            "{key} is {factor}: until there are as many brokers, clients find no coordinator"
+        );
+    }
+}
+
+/// Hands leaderships over, stops the tree and marks the logs as closed cleanly.
+async fn shut_down(
+    parts: &NodeParts,
+    root: &Addr<Supervisor>,
+    end: oneshot::Receiver<End>,
+) -> Result<(), Error> {
+    tracing::info!("shutting down");
+    let is_controlled = parts.config.is_broker() && parts.config.controlled_shutdown_enable();
+    let mut is_released = false;
+    if is_controlled && parts.lifecycle.try_send(BeginShutdown).is_ok() {
+        let mut standing = parts.standing.subscribe();
+        let released = standing.wait_for(|(state, _)| *state == State::ShuttingDown);
+        is_released = tokio::time::timeout(CONTROLLED_SHUTDOWN_MAX, released).await.is_ok();
+        if !is_released {
+            tracing::warn!("leaderships could not be handed over in time");
+        }
+    }
+    let redirecting = async {
+        if is_released {
+            redirect_clients(parts).await;
+        }
+    };
+    let succeeding = async {
+        if parts.config.is_controller()
+            && tokio::time::timeout(SUCCESSION_MAX, hand_over_control(parts)).await.is_err()
+        {
+            tracing::warn!("no other controller has taken over");
+        }
+    };
+    tokio::join!(redirecting, succeeding);
+    root.do_send(Stop);
+    finish(parts, end.await.ok())
+}
+
+/// Has another voter lead the metadata quorum while this node still answers, so that changes of metadata hardly pause.
+async fn hand_over_control(parts: &NodeParts) {
+    let me = parts.config.node_id();
+    let leader = || parts.quorum.leader_and_epoch().leader_id;
+    if leader() != Some(me) || parts.quorum.voters().len() < 2 {
+        return;
+    }
+    retire(&parts.controller).await;
+    parts.quorum.resign();
+    while leader().is_none_or(|leader| leader == me) {
+        tokio::time::sleep(SUCCESSION_CHECK).await;
+    }
+}
+
+/// Stops a node that cannot go on. Its logs are not marked as closed cleanly.
+async fn give_up(
+    root: &Addr<Supervisor>,
+    end: oneshot::Receiver<End>,
+    why: String,
+) -> Result<(), Error> {
+    tracing::error!(why, "the node ends");
+    root.do_send(Stop);
+    // An actor may hang on the broken disk.
+    let _ = tokio::time::timeout(LAST_PATIENCE, end).await;
+    Err(Error::Config(why))
+}
+
+fn finish(parts: &NodeParts, end: Option<End>) -> Result<(), Error> {
+    vltava_runtime::blocking::set_serving(false);
+    match end {
+        Some(End::Stopped) => {
+            parts.mark_clean();
+            tracing::info!("stopped");
+            Ok(())
+        }
+        Some(End::GaveUp(child)) => {
+            Err(Error::Config(format!("{child} keeps failing; the node gives up")))
+        }
+        None => Err(Error::Config("the supervision tree has gone".to_owned())),
+    }
+}

@@ -1,0 +1,225 @@
+//! Opens and closes listeners while the node runs, as the dynamic setting `listeners` changes (KIP-226), and renews
+//! their protection: when its settings change, and when a file of certificates does.
+//!
+//! A listener is identified by its name and keeps its port while it stays. The controllers' listeners never change.
+//! Accepts no connections.
+//!
+//! A port that cannot be bound is logged and tried again at the next change. The other listeners go on serving.
+
+use std::collections::BTreeMap;
+use std::sync::Arc;
+use std::time::Duration;
+
+use actix::fut::wrap_future;
+use actix::{Actor, ActorContext, Addr, AsyncContext, Context, Handler, Message};
+
+use crate::binding::bind_one;
+use crate::parts::NodeParts;
+use vltava_config::Config;
+use vltava_requests::api::context::ListenerKind;
+use vltava_runtime::blocking::spawn_blocking;
+use vltava_runtime::supervision::{AddChild, DeathWatch, RemoveChild, Stop, Supervisor};
+use vltava_security::listener::ListenerSecurity;
+use vltava_security::outbound::Rehearsal;
+
+/// How often files of certificates are looked at.
+const RELOAD_EVERY: Duration = Duration::from_secs(10);
+
+/// How long new settings wait for the keys that other servers have.
+const KEYS_MAX: Duration = Duration::from_secs(5);
+
+/// The brokers' listeners may have changed.
+pub(super) struct Rebind;
+
+impl Message for Rebind {
+    type Result = ();
+}
+
+/// The actor.
+pub(super) struct Listeners {
+    parts: Arc<NodeParts>,
+    /// The dynamic settings of the protection in force.
+    protection: BTreeMap<String, String>,
+    rehearsal: Arc<Rehearsal>,
+    watch: DeathWatch,
+}
+
+impl Listeners {
+    /// Starts with the listeners that `parts` have bound.
+    pub(super) fn new(parts: Arc<NodeParts>, watch: DeathWatch) -> Self {
+        let protection = parts.config.dynamic_protection();
+        let rehearsal = Arc::new(Rehearsal::new(&parts.config));
+        Self { parts, protection, rehearsal, watch }
+    }
+
+    /// Makes one change after the other, because a port may move from one listener to the next.
+    fn rebind(&mut self, ctx: &mut Context<Self>) {
+        let Some(supervisor) = self.watch.supervisor() else { return };
+        let config = self.parts.current.load_full();
+        let protection = config.dynamic_protection();
+        // Most changes concern other settings, and reading key stores is expensive.
+        let is_protected_anew = protection != self.protection;
+        self.protection = protection;
+        let (parts, rehearsal) = (self.parts.clone(), self.rehearsal.clone());
+        ctx.wait(wrap_future(async move {
+            if is_protected_anew {
+                protect_anew(&parts, &config, rehearsal).await;
+            }
+            apply_listeners(parts, config, supervisor).await;
+        }));
+    }
+}
+
+/// Opens and closes brokers' listeners until they match the current configuration.
+async fn apply_listeners(parts: Arc<NodeParts>, config: Arc<Config>, supervisor: Addr<Supervisor>) {
+    let is_wanted = |name: &str| config.broker_listeners().any(|listener| listener.name == name);
+    let gone: Vec<_> = {
+        let mut bound = parts.bound.lock();
+        let is_gone = |one: &mut crate::binding::Bound| {
+            one.kind == ListenerKind::Broker && !is_wanted(&one.listener.name)
+        };
+        bound.extract_if(.., is_gone).map(|one| one.listener.name).collect()
+    };
+    for name in gone {
+        tracing::info!(listener = name, "closing a listener");
+        // It fails only if the supervisor is gone, and all listeners with it.
+        let _ = supervisor.send(RemoveChild(name.into())).await;
+    }
+    for listener in config.broker_listeners() {
+        if parts.bound.lock().iter().any(|one| one.listener.name == listener.name) {
+            continue;
+        }
+        match bind_one(listener, &config, &parts.transport) {
+            Ok(bound) => {
+                tracing::info!(listener = listener.name, address = %bound.address, "opening a listener");
+                supervisor.do_send(AddChild(parts.child_of(&bound)));
+                parts.bound.lock().push(bound);
+            }
+            Err(error) => {
+                tracing::error!(listener = listener.name, %error, "a listener cannot be opened");
+            }
+        }
+    }
+}
+
+/// Reads the settings and files of each listener's protection again. What cannot be read leaves the old one in force.
+///
+/// The connections to other nodes follow the listeners for nodes: else this node would show others a certificate, or a
+/// password, that it refuses itself.
+async fn protect_anew(parts: &Arc<NodeParts>, config: &Arc<Config>, rehearsal: Arc<Rehearsal>) {
+    let mut is_refused = false;
+    let bound: Vec<_> = {
+        let bound = parts.bound.lock();
+        bound.iter().map(|one| (one.listener.name.clone(), one.security.clone())).collect()
+    };
+    for (name, current) in bound {
+        let (settings, listener) = (config.clone(), name.clone());
+        let old = current.load_full();
+        let read = spawn_blocking(move || {
+            let newer = ListenerSecurity::load(&settings, &listener)?;
+            old.check_change(&newer).map(|()| newer)
+        });
+        let read = read.await;
+        match read {
+            Ok(Ok(security)) => {
+                if let Some(logins) = &security.logins {
+                    // Until the keys are there, no token is accepted. The old keys serve meanwhile.
+                    let _ = tokio::time::timeout(KEYS_MAX, logins.server.refresh()).await;
+                }
+                current.store(Arc::new(security));
+            }
+            Ok(Err(why)) => {
+                is_refused |= config.is_for_nodes(&name);
+                tracing::error!(
+                    listener = name,
+                    why,
+                    "the old certificate and users stay in force"
+                );
+            }
+            Err(_) => {}
+        }
+    }
+    if is_refused {
+        return;
+    }
+    let (routes, current) = (parts.routes.clone(), config.clone());
+    let renew = move || rehearsal.renew(&current).and_then(|()| routes.renew(&current));
+    if let Ok(Err(why)) = spawn_blocking(renew).await {
+        tracing::error!(why, "the old certificate and login for other nodes stay in force");
+    }
+}
+
+/// Reads certificates again whose files have changed. Connections go on; new ones get the new certificate.
+async fn reload_certificates(parts: Arc<NodeParts>, rehearsal: Arc<Rehearsal>) {
+    let reloaded = spawn_blocking(move || {
+        let bound: Vec<_> = {
+            let bound = parts.bound.lock();
+            bound.iter().map(|one| (one.listener.name.clone(), one.security.load_full())).collect()
+        };
+        let report = |to: &str, reloaded: Result<bool, String>| match reloaded {
+            Ok(true) => tracing::info!(to, "new certificates are in force"),
+            Ok(false) => {}
+            Err(why) => tracing::error!(
+                to,
+                why,
+                "changed certificates cannot be used: the old ones stay in force"
+            ),
+        };
+        let mut is_refused = false;
+        for (name, security) in bound {
+            if let Some(tls) = &security.tls {
+                let reloaded = tls.reload();
+                is_refused |= reloaded.is_err() && parts.config.is_for_nodes(&name);
+                report(&name, reloaded);
+            }
+        }
+        // As in `protect_anew`.
+        if !is_refused {
+            report("brokers", parts.routes.brokers.security.reload());
+            let controllers = || parts.routes.controllers.security.reload();
+            report("controllers", rehearsal.reload().and_then(|()| controllers()));
+        }
+    });
+    // It fails only if it panics, and then the old certificates stay.
+    let _ = reloaded.await;
+}
+
+/// Fetches the keys that logins by tokens need, if it is time to.
+async fn refresh_logins(parts: Arc<NodeParts>) {
+    let bound: Vec<_> = parts.bound.lock().iter().map(|one| one.security.load_full()).collect();
+    for logins in bound.iter().filter_map(|security| security.logins.as_ref()) {
+        logins.server.refresh().await;
+    }
+}
+
+impl Actor for Listeners {
+    type Context = Context<Self>;
+
+    /// The metadata may have changed the listeners before this actor started.
+    fn started(&mut self, ctx: &mut Self::Context) {
+        self.rebind(ctx);
+        ctx.spawn(wrap_future(refresh_logins(self.parts.clone())));
+        ctx.run_interval(RELOAD_EVERY, |listeners, ctx| {
+            let (parts, rehearsal) = (listeners.parts.clone(), listeners.rehearsal.clone());
+            ctx.wait(wrap_future(reload_certificates(parts, rehearsal)));
+            // The answers of other servers may take long: they must not hold up this actor.
+            ctx.spawn(wrap_future(refresh_logins(listeners.parts.clone())));
+        });
+    }
+}
+
+impl Handler<Rebind> for Listeners {
+    type Result = ();
+
+    fn handle(&mut self, _: Rebind, ctx: &mut Self::Context) {
+        self.rebind(ctx);
+    }
+}
+
+impl Handler<Stop> for Listeners {
+    type Result = ();
+
+    fn handle(&mut self, _: Stop, ctx: &mut Self::Context) {
+        ctx.stop();
+    }
+}

@@ -1,0 +1,124 @@
+//! Opens the log directories when a node starts, and checks that they belong to it.
+
+use std::path::{Path, PathBuf};
+use std::sync::Arc;
+
+use crate::format::misread;
+use vltava_config::{Config, NO_MASTER_KEYS, master_key};
+use vltava_log::cache::Limits;
+use vltava_log::encryption::{KeyFile, MasterKeys};
+use vltava_log::files::Files;
+use vltava_log::manager::LogManager;
+use vltava_protocol::error::Error;
+use vltava_protocol::types::{METADATA_TOPIC, TopicPartition, Uuid};
+
+/// The limits on open files of logs. Raises the process's limit on descriptors as far as the system allows, as Java
+/// does, and leaves most of them to connections.
+fn limits() -> Limits {
+    use rustix::process::{Resource, Rlimit, getrlimit, setrlimit};
+    let limit = getrlimit(Resource::Nofile);
+    // If that is refused, the limit stays as it was.
+    let _ = setrlimit(Resource::Nofile, Rlimit { current: limit.maximum, ..limit });
+    let allowed = getrlimit(Resource::Nofile).current.unwrap_or(u64::MAX);
+    let usual = Limits::default();
+    let files_max =
+        usize::try_from(allowed / 4).map_or(usual.files_max, |a| a.min(usual.files_max));
+    Limits { files_max, ..usual }
+}
+
+fn log_dirs(config: &Config) -> Vec<PathBuf> {
+    let mut dirs = config.log_dirs();
+    let metadata = config.metadata_log_dir();
+    if !dirs.contains(&metadata) {
+        dirs.push(metadata);
+    }
+    dirs
+}
+
+/// Opens the log directories and checks that they belong to this node. Returns them with the cluster's id and their own
+/// ids.
+pub(super) fn directories(
+    config: &Config,
+    files: Arc<dyn Files>,
+) -> Result<(Arc<LogManager>, String, Vec<Uuid>), Error> {
+    let log_dirs = log_dirs(config);
+    // Before the directories are made: an empty one would stand in the way of the advice.
+    if let Some(advice) = log_dirs.iter().find_map(|dir| misread::advice(&*files, dir)) {
+        return Err(Error::Config(advice));
+    }
+    let mut logs = LogManager::open(files, &log_dirs, limits())?;
+    identity(config, &logs)?;
+    logs.name_dirs()?;
+    let logs = logs.with_master_keys(master_keys(config)?);
+    let (cluster_id, directory_ids) = identity(config, &logs)?;
+    Ok((Arc::new(logs), cluster_id, directory_ids))
+}
+
+/// The master keys for encrypted topics.
+pub(super) fn master_keys(config: &Config) -> Result<MasterKeys, Error> {
+    let path = Path::new(config.encryption_keys_location());
+    if path.as_os_str().is_empty() {
+        return match master_key(config.log_encryption_key()).filter(|_| config.is_broker()) {
+            Some(_) => Err(Error::Config(NO_MASTER_KEYS.to_owned())),
+            None => Ok(MasterKeys::default()),
+        };
+    }
+    if log_dirs(config).iter().any(|dir| path.starts_with(dir)) {
+        tracing::warn!(path = %path.display(), "a copy of the log directory has the master keys: move them elsewhere");
+    }
+    let keys = KeyFile::open(path);
+    let keys = keys.map_err(|why| Error::Config(format!("encryption.keys.location: {why}")))?;
+    Ok(MasterKeys::of(Arc::new(keys)))
+}
+
+/// The cluster's id and the ids of the directories, as `storage format` has written them.
+fn identity(config: &Config, logs: &LogManager) -> Result<(String, Vec<Uuid>), Error> {
+    let mut cluster_id: Option<String> = None;
+    let mut directory_ids = Vec::new();
+    for dir in logs.dirs().iter().filter(|dir| !dir.is_offline()) {
+        let path = dir.path().display();
+        let metadata_dir = config.metadata_log_dir();
+        let metadata_log = dir.path().join(TopicPartition::new(METADATA_TOPIC, 0).to_string());
+        if dir.path() != metadata_dir && logs.files().list(&metadata_log).is_ok() {
+            // A new metadata log in the configured directory would lose all topics.
+            return Err(Error::Config(format!(
+                "Found unexpected metadata location in data directory `{}` (the configured metadata directory is \
+                 {}).",
+                metadata_log.display(),
+                metadata_dir.display()
+            )));
+        }
+        let Some(properties) = dir.properties() else {
+            return Err(Error::Config(format!(
+                "No `meta.properties` found in {path} (is its disk mounted? If it is new, run `vltava storage format`)"
+            )));
+        };
+        let (found, wanted) =
+            (properties.node_id.unwrap_or(vltava_protocol::types::NONE), config.node_id());
+        if found != wanted {
+            return Err(Error::Config(format!(
+                "{path} belongs to node {found}, and this is node {wanted}"
+            )));
+        }
+        let id = properties.cluster_id.clone().unwrap_or_default();
+        match &cluster_id {
+            Some(other) if *other != id => {
+                return Err(Error::Config(format!(
+                    "{path} belongs to cluster {id}, others to cluster {other}"
+                )));
+            }
+            _ => cluster_id = Some(id),
+        }
+        let directory_id = properties.directory_id.unwrap_or(Uuid::ZERO);
+        if directory_id != Uuid::ZERO && directory_ids.contains(&directory_id) {
+            return Err(Error::Config(format!(
+                "{path} has the directory id {directory_id}, as has another of the log directories: is it a copy of it, \
+                 or a second way to it?"
+            )));
+        }
+        directory_ids.push(directory_id);
+    }
+    let cluster_id =
+        cluster_id.ok_or_else(|| Error::Config("there is no usable log directory".to_owned()))?;
+    Ok((cluster_id, directory_ids))
+}

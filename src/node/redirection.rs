@@ -1,0 +1,92 @@
+//! The last moments of a broker that stops in order. Others lead its partitions and groups by then, and it only says
+//! so: NOT_LEADER_OR_FOLLOWER and NOT_COORDINATOR send a client to them at once. A refused connection tells it less,
+//! and some clients try the broker that they know several times before they look for another.
+//!
+//! If a partition has no leader without the broker, or if no other broker serves, it stops at once: clients can only
+//! wait for its return, which this would delay.
+
+use std::time::Duration;
+
+use tokio::time::Instant;
+
+use crate::parts::NodeParts;
+use vltava_metadata::Image;
+use vltava_metadata::topics::PartitionRegistration;
+use vltava_network::transport::Admission;
+use vltava_protocol::types::{NONE, NodeId};
+
+/// How long the broker goes on answering.
+pub(super) const REDIRECTION: Duration = Duration::from_millis(300);
+/// The pause between two checks whether others still lead all of its partitions.
+const CHECK: Duration = Duration::from_millis(20);
+
+/// Lets the listeners answer a little longer, if others lead all partitions of this broker.
+pub(super) async fn redirect_clients(parts: &NodeParts) {
+    let (me, end) = (parts.config.node_id(), Instant::now() + REDIRECTION);
+    let has_served = *parts.admission.borrow() == Admission::Serve;
+    if !has_served || !has_others(&parts.image.load(), me) {
+        return;
+    }
+    // The controller has moved the leaderships away. Until the metadata here shows that, this broker may still answer
+    // as a leader.
+    let mut shown = parts.context.shown.subscribe();
+    let fenced = shown.wait_for(|_| !parts.image.load().cluster.is_alive(me));
+    if tokio::time::timeout_at(end, fenced).await.is_err() {
+        return;
+    }
+    while Instant::now() < end && is_replaced(&parts.image.load(), me) {
+        tokio::time::sleep(CHECK).await;
+    }
+}
+
+/// Whether brokers serve besides `me`.
+fn has_others(image: &Image, me: NodeId) -> bool {
+    image.cluster.brokers.values().any(|broker| broker.id != me && broker.is_active())
+}
+
+/// Whether others lead all partitions that the broker `me` has a replica of.
+fn is_replaced(image: &Image, me: NodeId) -> bool {
+    let is_missed = |state: &PartitionRegistration| state.leader == NONE && state.is_replica(me);
+    let mut partitions = image.topics.iter().flat_map(|topic| topic.partitions.iter());
+    has_others(image, me) && !partitions.any(|(_, state)| is_missed(state))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use vltava_metadata::Delta;
+    use vltava_protocol::types::Uuid;
+    use vltava_protocol::wire::stored::metadata::{
+        MetadataRecord, PartitionRecord, RegisterBrokerRecord, TopicRecord,
+    };
+
+    /// Two brokers of which the first stops, and a partition of both.
+    fn image(is_other_fenced: bool, leader: NodeId) -> Image {
+        let broker = |broker_id, fenced| {
+            let record = RegisterBrokerRecord { broker_id, fenced, ..Default::default() };
+            MetadataRecord::RegisterBroker(record)
+        };
+        let topic_id = Uuid::from_bytes([7; 16]);
+        let topic = TopicRecord { name: "t".to_owned(), topic_id, ..Default::default() };
+        let replicas = vec![1, 2];
+        let partition =
+            PartitionRecord { topic_id, partition_id: 0, replicas, leader, ..Default::default() };
+        let mut delta = Delta::new(&Image::default());
+        for record in [
+            broker(1, true),
+            broker(2, is_other_fenced),
+            MetadataRecord::Topic(topic),
+            MetadataRecord::Partition(partition),
+        ] {
+            delta.replay(&record).expect("a record that fits");
+        }
+        delta.image().clone()
+    }
+
+    #[test]
+    fn nobody_waits_longer_for_a_broker_because_it_sends_others_away() {
+        assert!(is_replaced(&image(false, 2), 1));
+        assert!(!is_replaced(&image(false, NONE), 1), "the partition has no leader");
+        assert!(!is_replaced(&image(true, 2), 1), "the other one does not serve");
+    }
+}

@@ -1,0 +1,65 @@
+//! The steps of a start that concern the console, the schema registry, master keys and remote storage, for
+//! `vltava config check`. Opens no port, sends nothing, and changes no file.
+
+use std::net::{IpAddr, SocketAddr};
+use std::sync::Arc;
+
+use crate::console::Console;
+use crate::gateway::Gateway;
+use crate::{opening, tiering};
+use vltava_config::Config;
+use vltava_log::files::disk::Disk;
+use vltava_objects::archive::{self, Archive};
+use vltava_protocol::clock::Clock;
+use vltava_tiering::MetadataSettings;
+
+/// The messages that a start would have.
+#[derive(Debug, Default)]
+pub struct Rehearsal {
+    /// Each would end it.
+    pub errors: Vec<String>,
+    /// It would go on after these.
+    pub warnings: Vec<String>,
+}
+
+/// Rehearses a start. `resolve` gives an address of a host; a listener without one is passed over.
+pub fn rehearse(config: &Config, resolve: &dyn Fn(&str) -> Option<IpAddr>) -> Rehearsal {
+    let address = |endpoint: Option<(&str, u16)>| {
+        endpoint.and_then(|(host, port)| Some(SocketAddr::new(resolve(host)?, port)))
+    };
+    let console = address(config.console_listener());
+    let registry = address(config.schema_registry_listener().filter(|_| config.is_broker()));
+    let errors = [
+        console.and_then(|at| Console::protect(config, at).err()),
+        registry.and_then(|at| Gateway::protect(config, at).err()),
+        opening::master_keys(config).err(),
+    ];
+    let errors = errors.iter().flatten().map(ToString::to_string).collect();
+    let mut found = Rehearsal { errors, warnings: Vec::new() };
+    if tiering::is_on(config) {
+        let of_metadata = MetadataSettings::of(config).map(|settings| settings.warnings);
+        for outcome in [open_store(config), of_metadata] {
+            match outcome {
+                Ok(warnings) => found.warnings.extend(warnings),
+                Err(why) => found.errors.push(why),
+            }
+        }
+    }
+    found
+}
+
+/// The warnings about the settings of a store that opens.
+fn open_store(config: &Config) -> Result<Vec<String>, String> {
+    let class = config.remote_log_storage_manager_class_name().unwrap_or_default();
+    let prefix = config.remote_log_storage_manager_impl_prefix();
+    let settings = archive::Settings::parse(class, prefix, &config.remote_storage_settings())?;
+    // With a directory for the cache, it would remove the files of a node that runs.
+    let surroundings = archive::Surroundings {
+        files: Arc::new(Disk),
+        cache_dir: None,
+        clock: Clock::System,
+        store: None,
+    };
+    Archive::open(&settings, surroundings)?;
+    Ok(settings.warnings().to_vec())
+}

@@ -1,0 +1,98 @@
+//! The parts of the share coordinator, the way to those of other brokers, and the share partitions.
+
+use std::sync::{Arc, Weak};
+
+use arc_swap::ArcSwap;
+
+use crate::parts::NodeParts;
+use crate::wiring::live_settings;
+use vltava_config::Config;
+use vltava_metadata::Image;
+use vltava_metrics::Metrics;
+use vltava_protocol::clock::Clock;
+use vltava_protocol::types::{NodeId, SHARE_TOPIC};
+use vltava_replicas::coordinator_runtime::manager_actor::ManagerSpec;
+use vltava_replicas::coordinator_runtime::peers::Peers;
+use vltava_replicas::coordinator_runtime::shards::Shards;
+use vltava_replicas::partition::table::PartitionTable;
+use vltava_requests::api::context::Context;
+use vltava_requests::api::{auto_create, dead_letters};
+use vltava_share::coordinator::machine::ShareMachine;
+use vltava_share::coordinator::network::{CreateTopic, Network};
+use vltava_share::coordinator::persister::Persister;
+use vltava_share::coordinator::service::ShareCoordinator;
+use vltava_share::coordinator::settings::ShareStateSettings;
+use vltava_share::partition::registry::{SharePartitions, Surroundings};
+
+/// The coordinator of this node, without shards so far.
+pub(super) fn coordinator(
+    current: &Arc<ArcSwap<Config>>,
+    clock: &Clock,
+    metrics: &Metrics,
+) -> ShareCoordinator {
+    ShareCoordinator {
+        shards: Shards::default(),
+        settings: live_settings(current, ShareStateSettings::of),
+        clock: clock.clone(),
+        metrics: metrics.share_state.clone(),
+    }
+}
+
+/// The way to all coordinators. Their topic is created through `context` when it is first needed.
+pub(super) fn persister(
+    (node_id, image): (NodeId, &Arc<ArcSwap<Image>>),
+    here: &ShareCoordinator,
+    context: &Weak<Context>,
+    peers: impl Fn() -> Peers,
+) -> Persister {
+    let context = context.clone();
+    let create_topic: CreateTopic = Arc::new(move || {
+        let context = context.upgrade();
+        Box::pin(async move {
+            if let Some(context) = context {
+                auto_create::create_internal(&context, SHARE_TOPIC).await;
+            }
+        })
+    });
+    Persister::new(Network::new(node_id, image.clone(), here.clone(), create_topic, peers))
+}
+
+/// The share partitions. They use other parts of `context`.
+pub(super) fn partitions(
+    context: &Weak<Context>,
+    table: &Arc<PartitionTable>,
+    (config, image): (&Arc<ArcSwap<Config>>, &Arc<ArcSwap<Image>>),
+    persister: &Persister,
+    clock: &Clock,
+    to_brokers: Peers,
+) -> SharePartitions {
+    SharePartitions::new(Surroundings {
+        table: table.clone(),
+        image: image.clone(),
+        config: config.clone(),
+        persister: persister.clone(),
+        clock: clock.clone(),
+        letters: Some(dead_letters::writer(context, to_brokers)),
+    })
+}
+
+/// The manager of the shards.
+pub(super) fn spec(parts: &NodeParts) -> ManagerSpec<ShareMachine> {
+    let coordinator = &parts.context.share_coordinator;
+    let (settings, metrics) = (coordinator.settings.clone(), coordinator.metrics.clone());
+    ManagerSpec {
+        node_id: parts.config.node_id(),
+        incarnation_id: parts.incarnation_id,
+        topic: SHARE_TOPIC,
+        machine: Arc::new(move |image: &Arc<Image>| {
+            ShareMachine::new(settings(), image.clone())
+                .with_live_settings(settings.clone())
+                .with_metrics(metrics.clone())
+        }),
+        shards: coordinator.shards.clone(),
+        table: parts.table.clone(),
+        image: parts.image.clone(),
+        threads: parts.threads.clone(),
+        clock: parts.clock.clone(),
+    }
+}

@@ -1,0 +1,357 @@
+//! A node whose disk is full, or does not give what it has: writes are refused with what clients try again, reads go
+//! on, and all is well without a restart when there is room again. A device that breaks takes its directory offline.
+
+use std::path::Path;
+use std::sync::Arc;
+use std::time::Duration;
+
+use super::harness::{Node, config, format};
+use super::requests::*;
+use crate::directories;
+use crate::health::{stuck, unready};
+use crate::parts::{Environment, NodeParts};
+use vltava_client::Connection;
+use vltava_client::troubles;
+use vltava_log::Log;
+use vltava_log::files::Files;
+use vltava_log::files::memory::{Call, MemoryFiles};
+use vltava_protocol::error::ErrorCode;
+use vltava_protocol::types::TopicPartition;
+use vltava_protocol::wire::messages::delete_records::{
+    DeleteRecordsPartition, DeleteRecordsRequest, DeleteRecordsTopic,
+};
+use vltava_protocol::wire::messages::delete_topics::DeleteTopicsRequest;
+use vltava_protocol::wire::messages::describe_log_dirs::DescribeLogDirsRequest;
+use vltava_protocol::wire::messages::find_coordinator::FindCoordinatorRequest;
+use vltava_testing::until;
+
+async fn try_append(connection: &Connection, topic: &str, value: &str) -> ErrorCode {
+    let request = produce(topic, 0, batch(&[value.to_owned()], None));
+    let answer = connection.send(&request, PRODUCE).await.expect("a produce is answered");
+    ErrorCode::from_code(produced(&answer).error_code).expect("an error that Kafka has")
+}
+
+async fn commit_once(connection: &Connection, offset: i64) -> ErrorCode {
+    let request = commit("group", "topic", offset);
+    let answer = connection.send(&request, COMMIT).await.expect("a commit is answered");
+    ErrorCode::from_code(answer.topics[0].partitions[0].error_code).expect("one of Kafka's")
+}
+
+async fn values(connection: &Connection) -> (i16, usize) {
+    let answer = connection.send(&fetch("topic", 0, 0), FETCH).await.expect("answered");
+    let (error, found) = fetched(&answer);
+    (error, found.len())
+}
+
+async fn start() -> (Node, MemoryFiles, Connection) {
+    let (config, files) = (config(&[("offsets.topic.num.partitions", "1")]), MemoryFiles::new());
+    format(&config, &files);
+    let environment = Environment { files: Arc::new(files.clone()), ..Environment::default() };
+    let node = Node::start(config, environment).await;
+    let client = node.connect("client").await;
+    client.send(&create("topic", 1, &[]), CREATE).await.expect("answered");
+    while try_append(&client, "topic", "first").await != ErrorCode::None {
+        tokio::time::sleep(Duration::from_millis(5)).await;
+    }
+    (node, files, client)
+}
+
+fn run(test: impl Future<Output = ()>) {
+    actix_rt::System::new().block_on(async move {
+        let in_time = tokio::time::timeout(Duration::from_secs(300), test).await;
+        assert!(in_time.is_ok(), "something hangs");
+    });
+}
+
+#[test]
+fn a_full_disk_refuses_writes_until_there_is_room() {
+    run(async {
+        let (node, files, client) = start().await;
+        let find = FindCoordinatorRequest { key: "group".to_owned(), ..Default::default() };
+        assert_eq!(client.send(&find, 3).await.expect("answered").error_code, 0);
+        while commit_once(&client, 1).await != ErrorCode::None {
+            tokio::time::sleep(Duration::from_millis(5)).await;
+        }
+        files.set_capacity(Some(files.used()));
+        for _ in 0..20 {
+            let refused = try_append(&client, "topic", "does not fit").await;
+            assert_eq!(refused, ErrorCode::KafkaStorageError);
+            assert_eq!(values(&client).await, (0, 1));
+            tokio::time::sleep(Duration::from_millis(100)).await;
+        }
+        assert!(commit_once(&client, 2).await.is_retriable());
+        files.set_capacity(None);
+        assert_eq!(try_append(&client, "topic", "second").await, ErrorCode::None);
+        assert_eq!(values(&client).await, (0, 2));
+        while commit_once(&client, 3).await != ErrorCode::None {
+            tokio::time::sleep(Duration::from_millis(50)).await;
+        }
+        let restarts = node.tree().child("quorum").map(|quorum| quorum.restarts);
+        assert_eq!(restarts, Some(0));
+        node.stop().await;
+    });
+}
+
+#[test]
+fn a_full_disk_is_named_and_deletions_free_its_room_at_once() {
+    run(async {
+        let (config, files) = (config(&[]), MemoryFiles::new());
+        format(&config, &files);
+        files.set_capacity(Some(1 << 20));
+        let environment = Environment { files: Arc::new(files.clone()), ..Environment::default() };
+        let node = Node::start(config, environment).await;
+        let client = node.connect("client").await;
+        client.send(&create("topic", 1, &[]), CREATE).await.expect("answered");
+        until_appended(&client, 0, "first").await;
+        while append_to(&client, 0, &"x".repeat(50_000)).await == ErrorCode::None {}
+        assert_eq!(append_to(&client, 0, "small").await, ErrorCode::KafkaStorageError);
+        assert_eq!(unready(&node.parts), ["the directory /data has no room"]);
+        assert_eq!(stuck(node.parts.threads.clone()).await, [""; 0]);
+        let described = client.send(&DescribeLogDirsRequest::default(), 4).await.expect("answered");
+        assert_eq!(described.results[0].usable_bytes, 0);
+
+        let partitions = vec![DeleteRecordsPartition { offset: -1, ..Default::default() }];
+        let topic =
+            DeleteRecordsTopic { name: "topic".to_owned(), partitions, ..Default::default() };
+        let request = DeleteRecordsRequest { topics: vec![topic], ..Default::default() };
+        client.send(&request, 2).await.expect("answered");
+        let has_segment = || files.len(Path::new("/data/topic-0/00000000000000000000.log")).is_ok();
+        until(|| !has_segment()).await;
+
+        let topic_names = vec!["topic".to_owned()];
+        let request = DeleteTopicsRequest { topic_names, timeout_ms: 60_000, ..Default::default() };
+        assert_eq!(client.send(&request, 5).await.expect("answered").responses[0].error_code, 0);
+        let entries = || files.list(Path::new("/data")).expect("it is there");
+        let gone = until(|| entries().iter().all(|entry| !entry.name.starts_with("topic")));
+        // Sooner than `file.delete.delay.ms`. Files in memory keep their room when they are removed.
+        tokio::time::timeout(Duration::from_secs(50), gone).await.expect("it is removed at once");
+        files.set_capacity(None);
+        until(|| unready(&node.parts).is_empty()).await;
+        node.stop().await;
+    });
+}
+
+#[test]
+fn a_single_replica_whose_log_has_failed_is_reported_to_tools() {
+    run(async {
+        let (node, _, client) = start().await;
+        node.parts.table.take_offline(|_| true);
+        let expected = "the logs of 1 partitions that it leads are offline: topic-0";
+        assert_eq!(unready(&node.parts), [expected]);
+        let described = client.send(&DescribeLogDirsRequest::default(), 4).await.expect("answered");
+        assert_eq!(troubles::reported(1, &described.unknown_tags)[0].text, expected);
+        node.try_stop().await;
+    });
+}
+
+#[test]
+fn a_sync_that_finds_no_room_keeps_the_answer_back_until_there_is_some() {
+    run(async {
+        let (node, files, client) = start().await;
+        let request = create("synced", 1, &[("flush.messages", "1")]);
+        client.send(&request, CREATE).await.expect("answered");
+        while try_append(&client, "synced", "first").await != ErrorCode::None {
+            tokio::time::sleep(Duration::from_millis(5)).await;
+        }
+        let dir = Path::new("/data/synced-0");
+        files.fill_at_sync_under(Some(dir));
+        let waiting = node.connect("waiting").await;
+        let answer = actix_rt::spawn(async move { try_append(&waiting, "synced", "second").await });
+        let replica =
+            node.parts.table.find(&TopicPartition::new("synced", 0)).expect("it is there");
+        // Longer than it takes a partition to go offline that fails again and again.
+        tokio::time::sleep(Duration::from_millis(3_500)).await;
+        assert!(!answer.is_finished() && !replica.is_offline());
+        let read = client.send(&fetch("synced", 0, 0), FETCH).await.expect("answered");
+        assert_eq!((fetched(&read).0, fetched(&read).1.len()), (0, 1));
+        files.fill_at_sync_under(None);
+        assert_eq!(answer.await.expect("it ends"), ErrorCode::None);
+        let tree = node.tree();
+        let partitions = tree.child("broker").and_then(|broker| broker.child("partitions"));
+        let partition = partitions.and_then(|partitions| partitions.child("synced-0"));
+        assert_eq!(partition.map(|partition| partition.restarts), Some(0));
+        node.stop().await;
+    });
+}
+
+#[test]
+fn a_node_that_starts_on_a_full_disk_waits_for_room() {
+    run(async {
+        let (node, files, _) = start().await;
+        let config = (*node.parts.config).clone();
+        node.stop().await;
+        files.set_capacity(Some(files.used()));
+        let room = files.clone();
+        actix_rt::spawn(async move {
+            tokio::time::sleep(Duration::from_millis(700)).await;
+            room.set_capacity(None);
+        });
+        let environment = Environment { files: Arc::new(files), ..Environment::default() };
+        let node = Node::start(config, environment).await;
+        assert_eq!(node.tree().child("quorum").map(|quorum| quorum.restarts), Some(0));
+        let client = node.connect("client").await;
+        assert_eq!(try_append(&client, "topic", "second").await, ErrorCode::None);
+        node.stop().await;
+    });
+}
+
+#[test]
+fn records_that_cannot_be_read_are_an_error_of_their_partition() {
+    run(async {
+        let (node, files, client) = start().await;
+        // Somebody else may read first.
+        loop {
+            files.fail_next(Call::Read, std::io::ErrorKind::Other);
+            match values(&client).await {
+                (0, 1) => {}
+                told => break assert_eq!(told, (ErrorCode::KafkaStorageError.code(), 0)),
+            }
+        }
+        assert_eq!(values(&client).await, (0, 1));
+        node.stop().await;
+    });
+}
+
+#[test]
+fn a_log_that_fails_while_nobody_writes_is_opened_anew() {
+    run(async {
+        let (node, _, client) = start().await;
+        let replica = node.parts.table.find(&TopicPartition::new("topic", 0)).expect("it is there");
+        // As after a sync in the background that the disk has refused.
+        replica.with_log(Log::fail).await.expect("the log is open");
+        node.until(&["broker", "partitions", "topic-0"], |status| status.restarts > 0).await;
+        let deleted = replica.with_log(|log| log.delete_records(1).map_err(|error| error.code()));
+        assert_eq!(deleted.await, Ok(Ok(1)));
+        assert_eq!(try_append(&client, "topic", "second").await, ErrorCode::None);
+        node.stop().await;
+    });
+}
+
+async fn append_to(connection: &Connection, partition: i32, value: &str) -> ErrorCode {
+    let request = produce("topic", partition, batch(&[value.to_owned()], None));
+    let answer = connection.send(&request, PRODUCE).await.expect("a produce is answered");
+    ErrorCode::from_code(produced(&answer).error_code).expect("an error that Kafka has")
+}
+
+async fn until_appended(connection: &Connection, partition: i32, value: &str) {
+    while append_to(connection, partition, value).await != ErrorCode::None {
+        tokio::time::sleep(Duration::from_millis(5)).await;
+    }
+}
+
+/// Where the replicas of the four partitions are that the test has.
+fn log_dirs(node: &Node) -> Vec<usize> {
+    let name = |partition| TopicPartition::new("topic", partition);
+    let found = (0..4).map(|partition| node.parts.table.find(&name(partition)));
+    found.map(|replica| replica.expect("it is there").log_dir()).collect()
+}
+
+fn has_leader_of(node: &Node, partition: i32) -> bool {
+    let image = node.parts.image.load();
+    let found = image.topics.partition("topic", partition);
+    found.is_some_and(|partition| partition.leader().is_some())
+}
+
+#[test]
+fn another_first_log_directory_begins_no_other_cluster() {
+    run(async {
+        let files = MemoryFiles::new();
+        let dirs = |dirs| config(&[("log.dirs", dirs)]);
+        format(&dirs("/data,/more"), &files);
+        let environment =
+            || Environment { files: Arc::new(files.clone()), ..Environment::default() };
+        Node::start(dirs("/data,/more"), environment()).await.stop().await;
+        let Err(why) = NodeParts::prepare(dirs("/more,/data"), environment()) else {
+            panic!("it starts")
+        };
+        let said = "Found unexpected metadata location in data directory `/data/__cluster_metadata-0` (the \
+                    configured metadata directory is /more).";
+        assert_eq!(why.to_string(), said);
+        Node::start(dirs("/data,/more"), environment()).await.stop().await;
+    });
+}
+
+#[test]
+fn a_broken_device_takes_its_directory_offline_at_once_and_no_other() {
+    run(async {
+        let extra = [("log.dirs", "/data,/more"), ("metadata.log.dir", "/data")];
+        let (config, files) = (config(&extra), MemoryFiles::new());
+        format(&config, &files);
+        let environment =
+            || Environment { files: Arc::new(files.clone()), ..Environment::default() };
+        let node = Node::start(config.clone(), environment()).await;
+        let client = node.connect("client").await;
+        client.send(&create("topic", 4, &[]), CREATE).await.expect("answered");
+        for partition in 0..4 {
+            until_appended(&client, partition, "first").await;
+        }
+        let dirs = log_dirs(&node);
+        assert!(dirs.contains(&0) && dirs.iter().filter(|dir| **dir == 1).count() == 2, "{dirs:?}");
+        files.break_under(Some(Path::new("/more")));
+        let in_more = (0..4).filter(|at| dirs[*at] == 1).map(|at| at as i32).collect::<Vec<_>>();
+        assert_eq!(append_to(&client, in_more[0], "lost").await, ErrorCode::KafkaStorageError);
+        // The other has not touched the disk, and knows.
+        let other = TopicPartition::new("topic", in_more[1]);
+        assert!(node.parts.table.find(&other).is_some_and(|replica| replica.is_offline()));
+        assert_eq!(append_to(&client, in_more[1], "lost").await, ErrorCode::KafkaStorageError);
+        assert!(node.parts.logs.dirs()[1].is_offline() && !node.parts.logs.dirs()[0].is_offline());
+        assert!(unready(&node.parts).contains(&troubles::has_failed("/more")));
+        let well = (0..4).find(|at| dirs[*at as usize] == 0).expect("there is one");
+        assert_eq!(append_to(&client, well, "second").await, ErrorCode::None);
+        // The controller hears of it, and nobody leads what was there.
+        while has_leader_of(&node, in_more[1]) {
+            tokio::time::sleep(Duration::from_millis(5)).await;
+        }
+        node.try_stop().await;
+        // Nor does the next life put anything in its place.
+        let node = Node::start(config.clone(), environment()).await;
+        let client = node.connect("client").await;
+        until_appended(&client, well, "third").await;
+        assert_ne!(append_to(&client, in_more[0], "lost").await, ErrorCode::None);
+        let anew = format!("topic-{}", in_more[0]);
+        let entries = files.list(Path::new("/data")).expect("it is there");
+        assert!(
+            entries.iter().all(|entry| entry.name != anew) && !has_leader_of(&node, in_more[0])
+        );
+        node.try_stop().await;
+        files.break_under(None);
+        let node = Node::start(config, environment()).await;
+        let client = node.connect("client").await;
+        until_appended(&client, in_more[0], "second").await;
+        let answer = client.send(&fetch("topic", in_more[0], 0), FETCH).await.expect("answered");
+        assert_eq!(fetched(&answer).1.len(), 2);
+        assert_eq!(log_dirs(&node), dirs);
+        node.stop().await;
+    });
+}
+
+#[test]
+fn without_a_directory_for_partitions_a_broker_cannot_go_on() {
+    run(async {
+        let config = config(&[("metadata.log.dir", "/metadata")]);
+        let files = MemoryFiles::new();
+        format(&config, &files);
+        let environment = Environment { files: Arc::new(files.clone()), ..Environment::default() };
+        let node = Node::start(config, environment).await;
+        let client = node.connect("client").await;
+        client.send(&create("topic", 1, &[]), CREATE).await.expect("answered");
+        until_appended(&client, 0, "first").await;
+        files.break_under(Some(Path::new("/data")));
+        assert_eq!(append_to(&client, 0, "lost").await, ErrorCode::KafkaStorageError);
+        assert_eq!(directories::lost(&node.parts).await, "all log directories have failed");
+        node.abandon().await;
+    });
+}
+
+#[test]
+fn without_the_directory_of_the_metadata_a_node_cannot_go_on() {
+    run(async {
+        let (node, files, client) = start().await;
+        files.break_under(Some(Path::new("/data")));
+        let refused = try_append(&client, "topic", "lost").await;
+        assert_eq!(refused, ErrorCode::KafkaStorageError);
+        let why = directories::lost(&node.parts).await;
+        assert_eq!(why, "the directory of the metadata log has failed");
+        node.abandon().await;
+    });
+}

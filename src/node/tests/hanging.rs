@@ -1,0 +1,167 @@
+//! A disk that does not answer holds up nothing else, loses its leaderships, and comes back by itself.
+
+use std::path::Path;
+
+use super::harness::Node;
+use super::replication::{controller, leads, replica};
+use super::requests::{CREATE, FETCH, PRODUCE, batch, create, fetch, fetched, produce, produced};
+use super::split::start;
+use crate::health::unready;
+use vltava_client::troubles::does_not_answer;
+use vltava_protocol::error::ErrorCode;
+use vltava_protocol::types::NodeId;
+use vltava_protocol::wire::messages::create_topics::CreatableReplicaAssignment;
+use vltava_protocol::wire::messages::metadata::MetadataRequest;
+use vltava_runtime::device::{Fault, Health};
+use vltava_testing::until;
+
+/// A controller, and the brokers 2 and 3 with two disks each and a third one for the metadata.
+async fn cluster() -> [Node; 3] {
+    let (controller, voters, cluster_id) = controller().await;
+    let broker = async |id| {
+        let own = [
+            ("process.roles", "broker"),
+            ("node.id", id),
+            ("listeners", "PLAINTEXT://127.0.0.1:0"),
+            ("log.dirs", "/data,/more"),
+            ("metadata.log.dir", "/meta"),
+            ("log.dir.response.timeout.ms", "2000"),
+            ("broker.heartbeat.interval.ms", "200"),
+        ];
+        start(&own, &voters, &cluster_id).await
+    };
+    [broker("2").await, broker("3").await, controller]
+}
+
+/// Creates a topic with these replicas, and waits until the first broker has applied it.
+async fn create_on(node: &Node, topic: &str, replicas: &[&[NodeId]]) {
+    until(|| replicas.concat().iter().all(|id| node.image().cluster.is_alive(*id))).await;
+    let mut request = create(topic, -1, &[]);
+    let assigned = |(partition_index, ids): (i32, &&[NodeId])| CreatableReplicaAssignment {
+        partition_index,
+        broker_ids: ids.to_vec(),
+        ..Default::default()
+    };
+    request.topics[0].replication_factor = -1;
+    request.topics[0].assignments = (0..).zip(replicas).map(assigned).collect();
+    assert_eq!(node.ask(&request, CREATE).await.expect("an answer").topics[0].error_code, 0);
+    until(|| node.image().topics.id(topic).is_some()).await;
+}
+
+/// Writes with `acks=all`, and gives the error.
+async fn write(node: &Node, partition: i32) -> i16 {
+    write_to(node, "t", partition).await
+}
+
+async fn write_to(node: &Node, topic: &str, partition: i32) -> i16 {
+    let mut request = produce(topic, partition, batch(&["record".to_owned()], None));
+    (request.acks, request.timeout_ms) = (-1, 60_000);
+    produced(&node.ask(&request, PRODUCE).await.expect("an answer")).error_code
+}
+
+fn in_sync(node: &Node, partition: i32) -> Vec<NodeId> {
+    let image = node.image();
+    let id = image.topics.id("t").expect("the topic exists");
+    let mut isr = image.topics.partition_by_id(id, partition).expect("it exists").isr.clone();
+    isr.sort_unstable();
+    isr
+}
+
+#[test]
+fn the_replicas_of_a_hung_disk_step_aside_and_return() {
+    actix_rt::System::new().block_on(async {
+        let [sick, other, controller] = cluster().await;
+        // They go to the two disks in turn: those with even numbers to the one that hangs.
+        create_on(&sick, "t", &[&[2, 3], &[2, 3], &[3, 2], &[3, 2]]).await;
+        create_on(&sick, "alone", &[&[2]]).await;
+        assert_eq!(write_to(&sick, "alone", 0).await, 0);
+        until(|| leads(&other, "t", 3) && other.image().topics.id("t").is_some()).await;
+        for (partition, leader) in (0..).zip([&sick, &sick, &other, &other]) {
+            assert_eq!(write(leader, partition).await, 0);
+            assert_eq!(
+                replica(&sick, "t", partition).map(|one| one.log_dir() as i32),
+                Some(partition % 2)
+            );
+        }
+        sick.set_disk_fault(Path::new("/data"), Fault::Hang);
+        let healthy = async { [write(&sick, 1).await, write(&other, 3).await] };
+        let (led, healthy, followed) = tokio::join!(write(&sick, 0), healthy, write(&other, 2));
+        assert_ne!(led, 0, "the disk has not taken it");
+        assert_eq!((healthy, followed), ([0, 0], 0));
+        until(|| leads(&other, "t", 0) && in_sync(&sick, 0) == [3]).await;
+        assert_eq!(write(&other, 0).await, 0);
+        let sets: Vec<_> = (1..4).map(|partition| in_sync(&other, partition)).collect();
+        assert_eq!(sets, [vec![2, 3], vec![3], vec![2, 3]]);
+        assert!(leads(&sick, "alone", 0), "the last replica stays");
+        assert_eq!(write_to(&sick, "alone", 0).await, ErrorCode::KafkaStorageError.code());
+        assert!(unready(&sick.parts).contains(&does_not_answer("/data")));
+
+        sick.end_disk_faults();
+        until(|| unready(&sick.parts).is_empty()).await;
+        assert_eq!(write_to(&sick, "alone", 0).await, 0);
+        for partition in [0, 2] {
+            let records = async |node| {
+                replica(node, "t", partition).expect("a replica").read_bytes(0, 1 << 20).await
+            };
+            assert_eq!(records(&sick).await, records(&other).await);
+        }
+        for node in [sick, other, controller] {
+            node.stop().await;
+        }
+    });
+}
+
+/// It would go on leading by old metadata, and never start the partitions that it is given.
+#[test]
+fn a_broker_whose_metadata_disk_hangs_is_fenced_until_it_answers() {
+    actix_rt::System::new().block_on(async {
+        let [sick, other, controller] = cluster().await;
+        create_on(&sick, "t", &[&[2, 3]]).await;
+        assert_eq!(write(&sick, 0).await, 0);
+        sick.set_disk_fault(Path::new("/meta"), Fault::Hang);
+        until(|| leads(&other, "t", 0) && !other.image().cluster.is_alive(2)).await;
+        let leaders = MetadataRequest::default();
+        assert!(sick.ask(&leaders, 12).await.is_none(), "it would name itself as the leader");
+        sick.end_disk_faults();
+        until(|| other.image().cluster.is_alive(2) && in_sync(&other, 0) == [2, 3]).await;
+        assert!(sick.ask(&leaders, 12).await.is_some());
+        for node in [sick, other, controller] {
+            node.stop().await;
+        }
+    });
+}
+
+#[test]
+fn old_records_on_a_hung_disk_do_not_hold_up_the_rest_of_a_session() {
+    actix_rt::System::new().block_on(async {
+        let node =
+            Node::fresh(&[("log.dirs", "/data,/more"), ("log.dir.response.timeout.ms", "-1")])
+                .await;
+        create_on(&node, "t", &[&[1], &[1]]).await;
+        let connection = node.connect("reader").await;
+        let mut request = fetch("t", 0, 0);
+        request.topics.extend(fetch("t", 1, 0).topics);
+        (request.session_epoch, request.max_wait_ms) = (0, 0);
+        let session_id = connection.send(&request, FETCH).await.expect("an answer").session_id;
+        assert_eq!([write(&node, 0).await, write(&node, 1).await], [0, 0]);
+        let cold = (0..2).find(|at| replica(&node, "t", *at).is_some_and(|one| one.log_dir() == 1));
+        let cold = cold.expect("each disk has one");
+        // With a fault, no read finds its records in the page cache.
+        node.set_disk_fault(Path::new("/more"), Fault::Hang);
+        (request.session_id, request.session_epoch, request.max_wait_ms) = (session_id, 1, 60_000);
+        request.topics.clear();
+        let answer = connection.send(&request, FETCH).await.expect("an answer");
+        let with_records = answer.responses.iter().flat_map(|topic| &topic.partitions);
+        let with_records =
+            with_records.filter(|one| one.records.as_ref().is_some_and(|it| !it.is_empty()));
+        assert_eq!(with_records.map(|one| one.partition_index).collect::<Vec<_>>(), [1 - cold]);
+
+        (request.session_epoch, request.topics) = (2, fetch("t", 1 - cold, 1).topics);
+        let waiting = connection.start(&request, FETCH).expect("it is sent");
+        node.end_disk_faults();
+        let answer = waiting.wait().await.expect("an answer");
+        assert_eq!(fetched(&answer), (0, vec![(0, "record".to_owned())]));
+        assert_eq!(node.parts.logs.devices()[1].health(), Health::Healthy);
+        node.stop().await;
+    });
+}

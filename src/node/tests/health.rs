@@ -1,0 +1,23 @@
+//! The answers to those that watch a node from outside.
+
+use std::sync::Arc;
+
+use super::harness::Node;
+use super::requests::*;
+use crate::health::{lagging, stuck, unready};
+use vltava_metadata::Image;
+
+#[test]
+fn a_node_is_ready_while_it_serves() {
+    actix_rt::System::new().block_on(async {
+        let node = Node::fresh(&[]).await;
+        node.ask(&create("topic", 2, &[]), CREATE).await.expect("answered");
+        let parts = node.parts.clone();
+        assert_eq!(unready(&parts), [""; 0]);
+        assert_eq!(stuck(parts.threads.clone()).await, [""; 0]);
+        let image: Arc<Image> = parts.image.load_full();
+        assert_eq!((lagging(&image, 1), lagging(&Image::default(), 1)), (None, None));
+        node.stop().await;
+        assert_eq!(unready(&parts), ["the broker stops"]);
+    });
+}

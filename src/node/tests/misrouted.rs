@@ -1,0 +1,39 @@
+//! Connections that end at another node than the client means (KIP-1242).
+
+use super::harness::{Node, session};
+use vltava_protocol::error::ErrorCode;
+use vltava_protocol::wire::messages::api_versions::ApiVersionsRequest;
+use vltava_requests::api::context::ListenerKind;
+
+#[test]
+fn a_client_learns_that_it_is_elsewhere() {
+    actix_rt::System::new().block_on(async {
+        let node = Node::fresh(&[]).await;
+        let here = node.parts.context.cluster_id.as_str();
+        for (cluster_id, node_id, broker, controller) in [
+            (None, -1, ErrorCode::None, ErrorCode::None),
+            (Some(here), 1, ErrorCode::None, ErrorCode::None),
+            (Some(here), 2, ErrorCode::RebootstrapRequired, ErrorCode::None),
+            (Some("other"), 1, ErrorCode::RebootstrapRequired, ErrorCode::None),
+            (Some(here), -1, ErrorCode::InvalidRequest, ErrorCode::InvalidRequest),
+            (None, 1, ErrorCode::InvalidRequest, ErrorCode::InvalidRequest),
+        ] {
+            let request = ApiVersionsRequest {
+                client_software_name: "test".to_owned(),
+                client_software_version: "1".to_owned(),
+                cluster_id: cluster_id.map(str::to_owned),
+                node_id,
+                ..Default::default()
+            };
+            for (kind, expected) in
+                [(ListenerKind::Broker, broker), (ListenerKind::Controller, controller)]
+            {
+                let session = session(kind, "User:ANONYMOUS");
+                let answer = node.ask_as(&session, &request, 5).await.expect("answered");
+                assert_eq!(answer.error_code, expected.code(), "{kind:?} {cluster_id:?} {node_id}");
+                assert_eq!(answer.api_keys.is_empty(), expected != ErrorCode::None);
+            }
+        }
+        node.stop().await;
+    });
+}

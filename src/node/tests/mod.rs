@@ -1,0 +1,39 @@
+//! Whole nodes in this process: what they survive, and what their tree looks like.
+
+mod at_rest;
+mod bad_requests;
+mod closing;
+mod cordoned;
+mod dead_letters;
+mod disk;
+mod diskless;
+mod hanging;
+mod harness;
+mod health;
+mod heartbeats;
+mod hoarders;
+mod lags;
+mod listeners;
+mod metrics_page;
+mod misrouted;
+mod moves;
+mod own_writes;
+mod panics;
+mod quotas;
+mod refusals;
+mod replication;
+mod rights;
+mod scrapes;
+mod shards;
+mod share_groups;
+mod share_waiting;
+mod simulation;
+mod split;
+mod strays;
+mod tiering;
+mod tree;
+mod turns;
+mod vulnerabilities;
+mod wide;
+
+use vltava_client::requests;

@@ -1,0 +1,322 @@
+//! Answers of a whole node to clients without rights, and to requests that are too large.
+
+use std::sync::Arc;
+use std::time::Instant;
+
+use bytes::Bytes;
+
+use super::harness::{Node, session, setting};
+use super::requests::{COMMIT, COMMITTED, CREATE, PRODUCE, commit, committed, create, produce};
+use vltava_protocol::error::ErrorCode;
+use vltava_protocol::wire::codec::DecodeError;
+use vltava_protocol::wire::exchange;
+use vltava_protocol::wire::messages::create_acls::{AclCreation, CreateAclsRequest};
+use vltava_protocol::wire::messages::delete_records::{
+    DeleteRecordsPartition, DeleteRecordsRequest, DeleteRecordsTopic,
+};
+use vltava_protocol::wire::messages::delete_topics::{DeleteTopicState, DeleteTopicsRequest};
+use vltava_protocol::wire::messages::describe_configs::{
+    DescribeConfigsRequest, DescribeConfigsResource,
+};
+use vltava_protocol::wire::messages::describe_groups::DescribeGroupsRequest;
+use vltava_protocol::wire::messages::describe_transactions::DescribeTransactionsRequest;
+use vltava_protocol::wire::messages::find_coordinator::FindCoordinatorRequest;
+use vltava_protocol::wire::messages::metadata::{MetadataRequest, MetadataRequestTopic};
+use vltava_protocol::wire::messages::vote::VoteRequest;
+use vltava_protocol::wire::records::BatchBuilder;
+use vltava_requests::api::Refusal;
+use vltava_requests::api::context::ListenerKind;
+use vltava_security::vocabulary::{Operation, PatternType, PermissionType, ResourceType};
+
+/// The settings of a node that judges: what no entry is about, everybody may do.
+pub(super) const ACLS: [(&str, &str); 3] = [
+    ("authorizer.class.name", "org.apache.kafka.metadata.authorizer.StandardAuthorizer"),
+    ("super.users", "User:admin"),
+    ("allow.everyone.if.no.acl.found", "true"),
+];
+
+fn entry(
+    permission: PermissionType,
+    kind: ResourceType,
+    name: &str,
+    principal: &str,
+    operation: Operation,
+) -> AclCreation {
+    AclCreation {
+        resource_type: kind.code(),
+        resource_name: name.to_owned(),
+        resource_pattern_type: PatternType::Literal.code(),
+        principal: principal.to_owned(),
+        host: "*".to_owned(),
+        operation: operation.code(),
+        permission_type: permission.code(),
+        ..Default::default()
+    }
+}
+
+pub(super) fn allow(
+    kind: ResourceType,
+    name: &str,
+    principal: &str,
+    operation: Operation,
+) -> AclCreation {
+    entry(PermissionType::Allow, kind, name, principal, operation)
+}
+
+/// Has the node, a controller, make access control entries.
+pub(super) async fn entries(node: &Node, creations: &[AclCreation]) {
+    let admin = session(ListenerKind::Controller, "User:admin");
+    let request = CreateAclsRequest { creations: creations.to_vec(), ..Default::default() };
+    // It may not lead yet.
+    for _ in 0..12_000 {
+        let answer = node.ask_as(&admin, &request, 3).await.expect("an answer");
+        let codes: Vec<_> = answer.results.iter().map(|one| one.error_code).collect();
+        if codes.iter().all(|code| *code == 0) {
+            return;
+        }
+        let not_yet = ErrorCode::NotController.code();
+        assert!(codes.iter().all(|code| *code == not_yet), "{answer:?}");
+        tokio::time::sleep(std::time::Duration::from_millis(5)).await;
+    }
+    panic!("there is no controller");
+}
+
+#[test]
+fn deleting_a_topic_by_name_needs_the_right_to_describe_it() {
+    actix_rt::System::new().block_on(async {
+        let node = Node::fresh(&ACLS).await;
+        node.ask(&create("shut", 1, &[]), CREATE).await.expect("an answer");
+        let deny =
+            |kind, name, who, operation| entry(PermissionType::Deny, kind, name, who, operation);
+        entries(
+            &node,
+            &[
+                // Else everybody may delete whatever there is.
+                allow(
+                    ResourceType::Cluster,
+                    "kafka-cluster",
+                    "User:ANONYMOUS",
+                    Operation::ClusterAction,
+                ),
+                allow(ResourceType::Topic, "*", "User:a", Operation::Delete),
+                deny(ResourceType::Topic, "shut", "User:a", Operation::Describe),
+                allow(ResourceType::Topic, "*", "User:b", Operation::Describe),
+            ],
+        )
+        .await;
+        let names = ["shut".to_owned(), "none".to_owned()];
+        let request = DeleteTopicsRequest {
+            topic_names: names.to_vec(),
+            timeout_ms: 20_000,
+            ..Default::default()
+        };
+        let (denied, unknown) =
+            (ErrorCode::TopicAuthorizationFailed, ErrorCode::UnknownTopicOrPartition);
+        for who in ["User:a", "User:b"] {
+            let who = session(ListenerKind::Broker, who);
+            let answer = node.ask_as(&who, &request, 5).await.expect("an answer");
+            for (name, code) in names.iter().zip([denied, unknown]) {
+                let mut told = answer.responses.iter();
+                let told = told.find(|one| one.name.as_ref() == Some(name)).expect("it is named");
+                assert_eq!(told.error_code, code.code(), "{name} for {}", who.principal());
+            }
+        }
+        node.stop().await;
+    });
+}
+
+#[test]
+fn the_right_to_describe_does_not_delete_a_topic_unknown_to_the_broker() {
+    actix_rt::System::new().block_on(async {
+        let node = Node::fresh(&ACLS).await;
+        let (topic, cluster) = (ResourceType::Topic, ResourceType::Cluster);
+        let rights = [
+            allow(cluster, "kafka-cluster", "User:ANONYMOUS", Operation::ClusterAction),
+            allow(topic, "*", "User:b", Operation::Describe),
+        ];
+        entries(&node, &rights).await;
+        let [admin, who] = ["User:admin", "User:b"].map(|who| session(ListenerKind::Broker, who));
+        let old = node.parts.context.image();
+        node.ask_as(&admin, &create("x", 1, &[]), CREATE).await.expect("an answer");
+        let topic_id = node.parts.context.image().topics.by_name("x").expect("it is there").id;
+        let by_name = DeleteTopicState { name: Some("x".to_owned()), ..Default::default() };
+        let by_id = DeleteTopicState { name: None, topic_id, ..Default::default() };
+        for (topic, code) in
+            [(by_name, ErrorCode::UnknownTopicOrPartition), (by_id, ErrorCode::UnknownTopicId)]
+        {
+            let topics = vec![topic];
+            let request = DeleteTopicsRequest { topics, timeout_ms: 20_000, ..Default::default() };
+            let mut told = ErrorCode::TopicAuthorizationFailed.code();
+            // So it is where the node comes to know the topic before it is asked.
+            while told == ErrorCode::TopicAuthorizationFailed.code() {
+                node.parts.context.image.store(old.clone());
+                let answer = node.ask_as(&who, &request, 6).await.expect("an answer");
+                told = answer.responses[0].error_code;
+            }
+            assert_eq!(told, code.code());
+        }
+        node.stop().await;
+    });
+}
+
+#[test]
+fn a_node_that_has_no_acls_yet_refuses_nobody_in_the_quorum() {
+    actix_rt::System::new().block_on(async {
+        let node = Node::fresh(&ACLS).await;
+        let who = session(ListenerKind::Controller, "User:b");
+        let image = &node.parts.context.image;
+        let mut told = ErrorCode::InvalidRequest.code();
+        // This error means that newer metadata, with the ACLs, came just before the request.
+        while told == ErrorCode::InvalidRequest.code() {
+            let loaded = image.swap(Arc::default());
+            let answer = node.ask_as(&who, &VoteRequest::default(), 2).await.expect("an answer");
+            image.store(loaded);
+            told = answer.error_code;
+        }
+        assert_eq!(told, ErrorCode::BrokerNotAvailable.code());
+        node.stop().await;
+    });
+}
+
+#[test]
+fn a_key_named_twice_in_a_request_is_answered_once() {
+    actix_rt::System::new().block_on(async {
+        let node = Node::fresh(&[]).await;
+        let twice = vec!["x".to_owned(), String::new(), "x".to_owned(), String::new()];
+        let request =
+            FindCoordinatorRequest { coordinator_keys: twice.clone(), ..Default::default() };
+        let answer = node.ask(&request, 4).await.expect("an answer");
+        assert_eq!(answer.coordinators.len(), 2, "{answer:?}");
+        let request =
+            DescribeTransactionsRequest { transactional_ids: twice, ..Default::default() };
+        let answer = node.ask(&request, 0).await.expect("an answer");
+        assert_eq!(answer.transaction_states.len(), 2, "{answer:?}");
+        let broker = |id: &str| DescribeConfigsResource {
+            resource_type: 4,
+            resource_name: id.to_owned(),
+            ..Default::default()
+        };
+        let resources = ["1", "01", "+1", ""].map(broker).to_vec();
+        let request = DescribeConfigsRequest { resources, ..Default::default() };
+        let answer = node.ask(&request, 4).await.expect("an answer");
+        let names: Vec<_> = answer.results.iter().map(|one| one.resource_name.as_str()).collect();
+        assert_eq!(names, ["1", ""]);
+
+        node.ask(&create("t", 1, &[]), CREATE).await.expect("an answer");
+        let mut code = -1;
+        // Until the shard of the group has begun.
+        while code != 0 {
+            let answer = node.ask(&commit("g", "t", 7), COMMIT).await.expect("an answer");
+            code = answer.topics[0].partitions[0].error_code;
+        }
+        let mut request = committed("g", "t");
+        let topics = request.groups[0].topics.as_mut().expect("it names topics");
+        topics[0].partition_indexes = vec![0; 1_000];
+        topics.push(topics[0].clone());
+        let answer = node.ask(&request, COMMITTED).await.expect("an answer");
+        let topics = &answer.groups[0].topics;
+        let offsets =
+            topics.iter().flat_map(|topic| &topic.partitions).map(|one| one.committed_offset);
+        assert_eq!((topics.len(), offsets.collect::<Vec<_>>()), (1, vec![7]));
+
+        // Three million groups without a name, in as many bytes.
+        let groups = vec![String::new(); 3_000_000];
+        let request = DescribeGroupsRequest { groups, ..Default::default() };
+        let frame: Bytes = exchange::encode(&request, 5, 7, None).expect("encodes");
+        let who = session(ListenerKind::Broker, "User:ANONYMOUS");
+        let answer =
+            vltava_requests::api::dispatch(&node.parts.context, &who, frame, Instant::now().into());
+        assert!(matches!(answer, Err(Refusal::Malformed(DecodeError::Room))));
+        node.stop().await;
+    });
+}
+
+#[test]
+fn settings_of_brokers_are_validated_only_for_authorized_users() {
+    actix_rt::System::new().block_on(async {
+        let node = Node::fresh(&ACLS).await;
+        // Else everybody may change what is the cluster's.
+        let cluster = ResourceType::Cluster;
+        let nodes = allow(cluster, "kafka-cluster", "User:ANONYMOUS", Operation::ClusterAction);
+        entries(&node, &[nodes]).await;
+        let request = setting("log.dirs", "/x");
+        let (denied, wrong) = (ErrorCode::ClusterAuthorizationFailed, ErrorCode::InvalidRequest);
+        for (who, code) in [("User:b", denied), ("User:admin", wrong)] {
+            let who = session(ListenerKind::Broker, who);
+            let answer = node.ask_as(&who, &request, 1).await.expect("an answer");
+            assert_eq!(answer.responses[0].error_code, code.code(), "{answer:?}");
+        }
+        node.stop().await;
+    });
+}
+
+#[test]
+fn a_topic_is_described_once_whatever_names_stand_beside_its_id() {
+    actix_rt::System::new().block_on(async {
+        let node = Node::fresh(&[]).await;
+        node.ask(&create("t", 1, &[]), CREATE).await.expect("an answer");
+        let topic_id = node.parts.context.image().topics.by_name("t").expect("it is there").id;
+        let named = |name: &str| MetadataRequestTopic {
+            topic_id,
+            name: Some(name.to_owned()),
+            ..Default::default()
+        };
+        let topics = Some(vec![named("a"), named("b"), named("t")]);
+        let request = MetadataRequest { topics, ..Default::default() };
+        let answer = node.ask(&request, 12).await.expect("an answer");
+        let names: Vec<_> = answer.topics.iter().map(|topic| topic.name.as_deref()).collect();
+        assert_eq!(names, [Some("t")]);
+        node.stop().await;
+    });
+}
+
+/// CVE-2018-17196: one look at the request is not enough, as each batch may belong to a transaction.
+#[test]
+fn a_transactional_batch_without_a_transactional_id_fails_its_request() {
+    actix_rt::System::new().block_on(async {
+        let node = Node::fresh(&[]).await;
+        node.ask(&create("t", 2, &[]), CREATE).await.expect("an answer");
+        let batch = |transactional| {
+            let mut batch = BatchBuilder::new().producer(7, 0, 0).transactional(transactional);
+            batch.append(1_000, None, Some(b"x"));
+            batch.build()
+        };
+        let mut request = produce("t", 0, batch(false));
+        let (mut first, second) = (request.topic_data, produce("t", 1, batch(true)).topic_data);
+        for topic in first.iter_mut() {
+            let others = second.iter().flat_map(|topic| topic.partition_data.iter()).cloned();
+            others.for_each(|partition| topic.partition_data.push(partition));
+        }
+        request.topic_data = first;
+        let answer = node.ask(&request, PRODUCE).await.expect("an answer");
+        let told = answer.responses[0].partition_responses.iter();
+        let refused = ErrorCode::TransactionalIdAuthorizationFailed.code();
+        assert_eq!(told.map(|one| one.error_code).collect::<Vec<_>>(), [refused; 2]);
+        node.stop().await;
+    });
+}
+
+#[test]
+fn records_are_deleted_where_nothing_is_compacted() {
+    actix_rt::System::new().block_on(async {
+        let node = Node::fresh(&[]).await;
+        for (policy, code) in
+            [("", 0), ("compact,delete", 0), ("compact", ErrorCode::PolicyViolation.code())]
+        {
+            let name = format!("t{}", policy.len());
+            let answer = node.ask(&create(&name, 1, &[("cleanup.policy", policy)]), CREATE).await;
+            assert_eq!(answer.expect("an answer").topics[0].error_code, 0, "{policy}");
+            let partition = DeleteRecordsPartition { offset: -1, ..Default::default() };
+            let topic =
+                DeleteRecordsTopic { name, partitions: vec![partition], ..Default::default() };
+            let request = DeleteRecordsRequest {
+                topics: vec![topic],
+                timeout_ms: 9_000,
+                ..Default::default()
+            };
+            let answer = node.ask(&request, 2).await.expect("an answer");
+            assert_eq!(answer.topics[0].partitions[0].error_code, code, "{policy}");
+        }
+        node.stop().await;
+    });
+}

@@ -1,0 +1,77 @@
+//! Members of a share group that wait for records.
+
+use std::time::Duration;
+
+use super::dead_letters::{GROUP, begin};
+use super::harness::Node;
+use super::requests::{CREATE, PRODUCE, batch, create, produce, produced};
+use vltava_protocol::types::{Offset, TopicIdPartition};
+use vltava_protocol::wire::messages::share_fetch::{
+    FetchPartition, FetchTopic, ShareFetchRequest, ShareFetchResponse,
+};
+use vltava_runtime::together::together;
+
+const MEMBERS: i64 = 20;
+
+fn fetch(member: i64, id: TopicIdPartition, epoch: i32, max_wait_ms: i32) -> ShareFetchRequest {
+    let partition = FetchPartition { partition_index: id.partition, ..Default::default() };
+    let topic =
+        FetchTopic { topic_id: id.topic_id, partitions: vec![partition], ..Default::default() };
+    ShareFetchRequest {
+        group_id: Some(GROUP.to_owned()),
+        member_id: Some(format!("member-{member}")),
+        share_session_epoch: epoch,
+        max_wait_ms,
+        min_bytes: 1,
+        max_records: 1,
+        share_acquire_mode: 1,
+        topics: if epoch == 0 { vec![topic] } else { Vec::new() },
+        ..Default::default()
+    }
+}
+
+fn acquired(response: &ShareFetchResponse) -> Vec<(Offset, Offset)> {
+    let partitions = response.responses.iter().flat_map(|topic| &topic.partitions);
+    let ranges = partitions.flat_map(|partition| &partition.acquired_records);
+    ranges.map(|range| (range.first_offset, range.last_offset)).collect()
+}
+
+/// All wait for much longer than the test may take, so each must be woken for its record.
+#[test]
+fn each_member_is_woken_for_a_record() {
+    actix_rt::System::new().block_on(async {
+        let node = Node::fresh(&[
+            ("share.coordinator.state.topic.replication.factor", "1"),
+            ("share.coordinator.state.topic.min.isr", "1"),
+            ("share.coordinator.state.topic.num.partitions", "1"),
+        ])
+        .await;
+        node.ask(&create("jobs", 1, &[]), CREATE).await.expect("an answer");
+        let topic_id = node.parts.context.image().topics.id("jobs").expect("it was created");
+        let id = TopicIdPartition { topic_id, partition: 0 };
+        begin(&node, id).await;
+        for member in 0..MEMBERS {
+            let first = node.ask(&fetch(member, id, 0, 0), 2).await.expect("an answer");
+            assert_eq!((first.error_code, acquired(&first)), (0, Vec::new()));
+        }
+        let members = together((0..MEMBERS).map(async |member| {
+            let answer = node.ask(&fetch(member, id, 1, 600_000), 2).await.expect("an answer");
+            acquired(&answer)
+        }));
+        let records = async {
+            // One record alone, and then many at once, of which each member takes one.
+            for count in [1, usize::try_from(MEMBERS).expect("few") - 1] {
+                let values = vec!["job".to_owned(); count];
+                let written = node.ask(&produce("jobs", 0, batch(&values, None)), PRODUCE).await;
+                assert_eq!(produced(&written.expect("an answer")).error_code, 0);
+                tokio::task::yield_now().await;
+            }
+        };
+        let all = async { tokio::join!(members, records).0 };
+        let all = tokio::time::timeout(Duration::from_secs(60), all).await;
+        let mut all: Vec<_> = all.expect("nobody waits in vain").into_iter().flatten().collect();
+        all.sort_unstable();
+        assert_eq!(all, (0..MEMBERS).map(|offset| (offset, offset)).collect::<Vec<_>>());
+        node.stop().await;
+    });
+}

@@ -1,0 +1,202 @@
+//! Faults that Kafka once had, by their CVE numbers, against a whole node. Others stand beside the code that could have
+//! them: `grep -r CVE- src` finds all.
+
+use std::time::Duration;
+
+use tokio::io::AsyncWriteExt;
+use tokio::net::TcpStream;
+
+use super::harness::{Node, session};
+use super::requests::{CREATE, FETCH, PRODUCE, create, fetch, fetched, produce, produced};
+use super::rights::{ACLS, allow, entries};
+use crate::binding::bound_port;
+use vltava_protocol::error::ErrorCode;
+use vltava_protocol::wire::compression::Codec;
+use vltava_protocol::wire::messages::describe_configs::{
+    DescribeConfigsRequest, DescribeConfigsResource,
+};
+use vltava_protocol::wire::records::{BatchBuilder, BatchHeader, BatchMut};
+use vltava_requests::api::context::ListenerKind;
+use vltava_security::vocabulary::{Operation, ResourceType};
+use vltava_testing::{reserved_mib, until};
+
+const LOGIN: [(&str, &str); 4] = [
+    ("listeners", "PLAINTEXT://127.0.0.1:0,LOGIN://127.0.0.1:0,CONTROLLER://127.0.0.1:0"),
+    (
+        "listener.security.protocol.map",
+        "PLAINTEXT:PLAINTEXT,CONTROLLER:PLAINTEXT,LOGIN:SASL_PLAINTEXT",
+    ),
+    ("sasl.enabled.mechanisms", "PLAIN"),
+    (
+        "listener.name.login.plain.sasl.jaas.config",
+        "org.apache.kafka.common.security.plain.PlainLoginModule required user_a=\"x\";",
+    ),
+];
+
+async fn connect(port: u16) -> TcpStream {
+    TcpStream::connect(("127.0.0.1", port)).await.expect("the node accepts")
+}
+
+/// CVE-2022-34917: peers that have not logged in claim lengths, and send nothing.
+#[test]
+fn a_claimed_length_is_no_reason_to_reserve_memory() {
+    actix_rt::System::new().block_on(async {
+        let node = Node::fresh(&LOGIN).await;
+        node.ask(&create("t", 1, &[]), CREATE).await.expect("an answer");
+        let before = reserved_mib();
+        let mut open = Vec::new();
+        for listener in ["PLAINTEXT", "LOGIN"] {
+            let port = bound_port(&node.parts.bound, listener).expect("it is bound");
+            for _ in 0..100 {
+                let mut stream = connect(port).await;
+                // The longest frame that there may be, with the first bytes of a header.
+                stream.write_all(&[6, 64, 0, 0, 0, 3]).await.expect("sent");
+                // A list of a billion topics: Metadata, version 0.
+                let mut other = connect(port).await;
+                let topics =
+                    [0, 0, 0, 14, 0, 3, 0, 0, 0, 0, 0, 1, 0xff, 0xff, 0x3f, 0xff, 0xff, 0xff];
+                // The node may have closed it already.
+                let _ = other.write_all(&topics).await;
+                open.extend([stream, other]);
+            }
+        }
+        // Others are served meanwhile, after all of these were read.
+        let client = node.connect("other").await;
+        for _ in 0..20 {
+            let answer = client.send(&fetch("t", 0, 0), FETCH).await.expect("an answer");
+            assert_eq!(fetched(&answer).0, 0);
+        }
+        let grown = reserved_mib() - before;
+        assert!(grown < 2_000, "{grown} MiB");
+        drop((open, client));
+        node.stop().await;
+    });
+}
+
+/// CVE-2023-34455: a chunk of snappy that claims to be long, and one that claims to become long.
+#[test]
+fn the_claimed_size_of_a_compressed_batch_reserves_no_memory() {
+    actix_rt::System::new().block_on(async {
+        let node = Node::fresh(&[]).await;
+        node.ask(&create("t", 1, &[]), CREATE).await.expect("an answer");
+        let send = async |payload: &[u8]| {
+            let mut builder = BatchBuilder::new().compression(Codec::Snappy);
+            builder.append(1_000, None, Some(&payload.repeat(2)));
+            let mut batch = builder.build().to_vec();
+            batch.truncate(BatchHeader::SIZE);
+            batch.extend_from_slice(payload);
+            let length = i32::try_from(batch.len() - 12).expect("it is short");
+            batch[8..12].copy_from_slice(&length.to_be_bytes());
+            BatchMut::parse(&mut batch).expect("a batch").expect("all of it").seal();
+            let answer = node.ask(&produce("t", 0, batch.into()), PRODUCE).await;
+            produced(&answer.expect("an answer")).error_code
+        };
+        let before = reserved_mib();
+        // The header of snappy-java, and then the length of a chunk.
+        let header = [0x82, b'S', b'N', b'A', b'P', b'P', b'Y', 0, 0, 0, 0, 1, 0, 0, 0, 1];
+        let two_gib = [0xff, 0xff, 0xff, 0xff, 0x07];
+        for claim in
+            [&[0x7f, 0xff, 0xff, 0xff][..], &[0xff; 4], &[&[0, 0, 0, 5][..], &two_gib].concat()]
+        {
+            assert_ne!(send(&[&header[..], claim].concat()).await, 0, "{claim:?}");
+        }
+        assert_ne!(send(&two_gib).await, 0);
+        let grown = reserved_mib() - before;
+        assert!(grown < 1_500, "{grown} MiB");
+        node.stop().await;
+    });
+}
+
+/// CVE-2018-1288: a client that calls itself a replica would count as one in sync.
+#[test]
+fn only_nodes_fetch_as_replicas() {
+    actix_rt::System::new().block_on(async {
+        let node = Node::fresh(&ACLS).await;
+        node.ask(&create("t", 1, &[]), CREATE).await.expect("an answer");
+        let read = allow(ResourceType::Topic, "t", "User:reader", Operation::Read);
+        let nodes = allow(
+            ResourceType::Cluster,
+            "kafka-cluster",
+            "User:ANONYMOUS",
+            Operation::ClusterAction,
+        );
+        entries(&node, &[read, nodes]).await;
+        let reader = session(ListenerKind::Broker, "User:reader");
+        let mut request = fetch("t", 0, 0);
+        let answer = node.ask_as(&reader, &request, FETCH).await.expect("an answer");
+        assert_eq!(fetched(&answer).0, 0);
+        request.replica_id = 1;
+        let answer = node.ask_as(&reader, &request, FETCH).await.expect("an answer");
+        assert_eq!(fetched(&answer).0, ErrorCode::TopicAuthorizationFailed.code());
+        node.stop().await;
+    });
+}
+
+/// CVE-2023-25194 and CVE-2025-27819: somebody who may change settings has the broker load a class from elsewhere.
+#[test]
+fn dynamic_settings_load_no_login_modules() {
+    actix_rt::System::new().block_on(async {
+        let node = Node::fresh(&LOGIN).await;
+        let socket = std::net::TcpListener::bind("127.0.0.1:0").expect("there is a free port");
+        socket.set_nonblocking(true).expect("set");
+        let address = socket.local_addr().expect("it is bound");
+        for module in ["JndiLoginModule", "LdapLoginModule"] {
+            let jaas = format!(
+                "com.sun.security.auth.module.{module} required user.provider.url=\"ldap://{address}/x\" \
+                 userProvider=\"ldap://{address}/x\";"
+            );
+            let key = "listener.name.login.plain.sasl.jaas.config";
+            let why = node.configure(key, &jaas).await.expect("it is refused");
+            assert!(why.contains("No LoginModule found"), "{why}");
+            // Kafka accepts settings of listeners that there are not. They do nothing.
+            let key = "listener.name.other.plain.sasl.jaas.config";
+            assert_eq!(node.configure(key, &jaas).await, None);
+        }
+        let protocol = "PLAINTEXT:PLAINTEXT,CONTROLLER:PLAINTEXT,LOGIN:PLAINTEXT";
+        let why = node.configure("listener.security.protocol.map", protocol).await;
+        assert!(why.expect("it is refused").contains("cannot be updated for existing listener"));
+        // Later changes have been applied.
+        assert_eq!(node.configure("message.max.bytes", "1000").await, None);
+        until(|| node.parts.current.load().message_max_bytes() == 1000).await;
+        assert!(socket.accept().is_err(), "somebody has asked");
+        node.stop().await;
+    });
+}
+
+/// CVE-2024-31141: references to files and variables, in settings that come over the network.
+#[test]
+fn dynamic_settings_read_no_files() {
+    actix_rt::System::new().block_on(async {
+        let folder = tempfile::tempdir().expect("a folder");
+        let file = folder.path().join("hidden");
+        std::fs::write(&file, "bytes=7654321\n").expect("written");
+        let node = Node::fresh(&[]).await;
+        let reference = format!("${{file:{}:bytes}}", file.display());
+        let why = node.configure("message.max.bytes", &reference).await.expect("it is no number");
+        assert!(why.contains("${file:") && !why.contains("7654321"), "{why}");
+        let key = "listener.name.plaintext.ssl.truststore.location";
+        assert_eq!(node.configure(key, &reference).await, None);
+        let resource = DescribeConfigsResource {
+            resource_type: 4,
+            resource_name: "1".to_owned(),
+            ..Default::default()
+        };
+        let request = DescribeConfigsRequest { resources: vec![resource], ..Default::default() };
+        let value = async || {
+            let answer = node.ask(&request, 4).await.expect("an answer");
+            assert!(!format!("{answer:?}").contains("7654321"));
+            let found = answer.results[0].configs.iter().find(|one| one.name == key).cloned();
+            found.and_then(|one| one.value)
+        };
+        let mut shown = None;
+        for _ in 0..2_000 {
+            shown = value().await;
+            if shown.is_some() {
+                break;
+            }
+            tokio::time::sleep(Duration::from_millis(5)).await;
+        }
+        assert_eq!(shown, Some(reference));
+        node.stop().await;
+    });
+}

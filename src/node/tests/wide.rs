@@ -1,0 +1,46 @@
+//! The work of a fetch follows its records, not the partitions of its session.
+
+use std::sync::atomic::Ordering;
+
+use tokio::time::Instant;
+
+use super::harness::Node;
+use super::requests::{CREATE, FETCH, PRODUCE, batch, create, fetch, fetched, produce, produced};
+use vltava_testing::until;
+
+const PARTITIONS: u64 = 500;
+const RECORDS: i32 = 50;
+
+#[test]
+fn a_waiting_fetch_looks_only_at_the_partitions_with_records() {
+    actix_rt::System::new().block_on(async {
+        let node = Node::fresh(&[]).await;
+        node.ask(&create("t", PARTITIONS as i32, &[]), CREATE).await.expect("an answer");
+        until(|| node.image().topics.id("t").is_some()).await;
+        let connection = node.connect("reader").await;
+        let mut request = fetch("t", 0, 0);
+        request.topics.extend((1..PARTITIONS as i32).flat_map(|at| fetch("t", at, 0).topics));
+        (request.session_epoch, request.max_wait_ms) = (0, 0);
+        request.session_id = connection.send(&request, FETCH).await.expect("an answer").session_id;
+        let looks = || node.parts.context.metrics.fetched_partitions.load(Ordering::Relaxed);
+        let (before, begun) = (looks(), Instant::now());
+        (request.max_wait_ms, request.min_bytes, request.topics) = (60_000, 1, Vec::new());
+        for partition in 0..RECORDS {
+            request.session_epoch += 1;
+            let waiting = connection.start(&request, FETCH).expect("it is sent");
+            let record = produce("t", partition, batch(&[partition.to_string()], None));
+            assert_eq!(
+                produced(&node.ask(&record, PRODUCE).await.expect("an answer")).error_code,
+                0
+            );
+            let answer = waiting.wait().await.expect("an answer");
+            assert_eq!(fetched(&answer), (0, vec![(0, partition.to_string())]));
+            request.topics = fetch("t", partition, 1).topics;
+        }
+        // Each partition is reviewed once in five seconds, and once after its log was opened.
+        let others = PARTITIONS * (2 + begun.elapsed().as_secs() / 5);
+        let looks = looks() - before;
+        assert!(looks <= 4 * RECORDS as u64 + others, "{looks} looks");
+        node.stop().await;
+    });
+}

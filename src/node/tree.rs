@@ -1,0 +1,278 @@
+//! THE SUPERVISION TREE: every actor of a node, its supervisor, and what a death leads to.
+//!
+//! Children start in the order written here and stop in the reverse, partitions together. A child that keeps failing
+//! ends its parent, and the top ends the process, which systemd starts again; but a partition or a shard goes offline
+//! alone.
+//!
+//! The order follows the dependencies: the metadata log first, since everything follows from it; the controller, which
+//! writes it; the broker's actors; then the publisher, so that all receivers of images are there; the listeners at
+//! last. In the reverse order no actor is asked for anything after it has stopped.
+//!
+//! An intensity bounds the restarts that a supervisor accepts. Where one child's deaths say nothing of its siblings
+//! (partitions, shards), it has its own count and goes offline by itself: a corrupt partition must not take the node
+//! down.
+//!
+//! [`children`] is the only list: the running tree ([`build`]) and the picture of it ([`describe`]) are made from it.
+
+use std::fmt::Write;
+use std::sync::Arc;
+use std::time::Duration;
+
+use crate::parts::NodeParts;
+use vltava_config::Config;
+use vltava_runtime::supervision::{Child, Handle, Intensity, Supervisor};
+
+/// The facts that decide on the shape of a tree.
+struct Shape<'a> {
+    config: &'a Config,
+    /// The names of the listeners, which may change while the node runs.
+    listeners: Vec<String>,
+}
+
+/// One child of a supervisor.
+struct Entry {
+    name: String,
+    /// When it is started again, for the picture.
+    restarts: &'static str,
+    /// The folder that it comes from, and its task.
+    task: &'static str,
+    kind: Kind,
+}
+
+enum Kind {
+    /// Made from the node's parts, under the name of its entry.
+    Actor(fn(&Arc<NodeParts>, &str) -> Child),
+    /// A supervisor with children of its own.
+    Supervisor(Intensity, fn(&Shape<'_>) -> Vec<Entry>),
+    /// Many, which an actor beside them adds and removes while the node runs.
+    Added,
+}
+
+fn actor(name: &str, task: &'static str, make: fn(&Arc<NodeParts>, &str) -> Child) -> Entry {
+    Entry { name: name.to_owned(), restarts: "always", task, kind: Kind::Actor(make) }
+}
+
+fn supervisor(
+    name: &str,
+    task: &'static str,
+    restarts: usize,
+    children: fn(&Shape<'_>) -> Vec<Entry>,
+) -> Entry {
+    let kind = Kind::Supervisor(Intensity::per_minute(restarts), children);
+    Entry { name: name.to_owned(), restarts: "always", task, kind }
+}
+
+fn added(name: &str, restarts: &'static str, task: &'static str) -> Entry {
+    Entry { name: name.to_owned(), restarts, task, kind: Kind::Added }
+}
+
+const ROOT: &str = "node";
+const ROOT_INTENSITY: Intensity = Intensity::per_minute(3);
+
+/// The children of the root, in the order of their start.
+fn children(shape: &Shape<'_>) -> Vec<Entry> {
+    let config = shape.config;
+    let mut all = vec![actor("quorum", "raft: the metadata log", NodeParts::quorum_child)];
+    if config.is_controller() {
+        all.extend([
+            actor(
+                "controller",
+                "controller: decides on topics, brokers, leaders",
+                NodeParts::controller_child,
+            ),
+            actor("registrar", "broker: makes this controller known", NodeParts::registrar_child),
+            actor("healer", "node: moves replicas where needed", NodeParts::healer_child),
+        ]);
+    }
+    if config.is_broker() {
+        all.push(supervisor("broker", "", 3, broker));
+    }
+    if crate::tiering::is_on(config) {
+        all.push(supervisor("tiering", "", 10, |_| {
+            vec![
+                actor(
+                    "metadata",
+                    "tiering: reads __remote_log_metadata",
+                    NodeParts::remote_metadata_child,
+                ),
+                actor(
+                    "copier",
+                    "tiering: copies segments, deletes copies",
+                    NodeParts::copier_child,
+                ),
+            ]
+        }));
+    }
+    if config.is_broker() && !config.audit_log_topic().is_empty() {
+        all.push(actor("audit", "audit: decisions to a topic", NodeParts::audit_child));
+    }
+    if config.is_broker() {
+        all.push(actor(
+            "schemas",
+            "api: the state of the schema registry",
+            NodeParts::schemas_child,
+        ));
+    }
+    if config.is_broker() && config.schema_registry_listener().is_some() {
+        all.push(actor(
+            "gateway",
+            "gateway: the schema registry over HTTP",
+            NodeParts::gateway_child,
+        ));
+    }
+    if config.metrics_listener().is_some() {
+        all.push(actor("metrics", "net: metrics, status and health", NodeParts::metrics_child));
+    }
+    if config.console_listener().is_some() {
+        all.push(actor("console", "console: the cluster in a browser", NodeParts::console_child));
+    }
+    all.extend([
+        actor("publisher", "broker: committed metadata to images", NodeParts::publisher_child),
+        supervisor("listeners", "started last, stopped first", 30, listeners),
+    ]);
+    all
+}
+
+fn broker(_: &Shape<'_>) -> Vec<Entry> {
+    vec![
+        supervisor("partitions", "", 10, |_| {
+            vec![
+                actor("manager", "partition: metadata to replicas", NodeParts::partitions_child),
+                added(
+                    "<topic>-<n>",
+                    "3 a minute, then offline alone",
+                    "partition: one writer each",
+                ),
+            ]
+        }),
+        actor("disks", "partition: finds disks that do not answer", NodeParts::disks_child),
+        actor("upkeep", "partition: retention, syncs, checkpoints", NodeParts::upkeep_child),
+        actor("cleaner", "partition: compaction", NodeParts::cleaner_child),
+        actor("mover", "partition: replicas to other log directories", NodeParts::mover_child),
+        actor("load", "node: disks and traffic for the healer", NodeParts::load_child),
+        actor("assignments", "broker: tells where replicas lie", NodeParts::assignments_child),
+        supervisor("replication", "", 10, |_| {
+            vec![
+                actor("manager", "replication: metadata to fetchers", NodeParts::fetchers_child),
+                added("<leader>-<n>", SHARD_RESTARTS, "replication: copies one leader's records"),
+            ]
+        }),
+        actor("mirrors", "api: copies topics from other clusters", NodeParts::mirrors_child),
+        actor("in-sync", "broker: tells which replicas are in sync", NodeParts::in_sync_child),
+        supervisor("groups", "", 10, |_| {
+            vec![
+                actor("manager", "coordinator: which shards are here", NodeParts::groups_child),
+                added("__consumer_offsets-<n>", SHARD_RESTARTS, "group: one shard each"),
+            ]
+        }),
+        supervisor("transactions", "", 10, |_| {
+            vec![
+                actor(
+                    "manager",
+                    "coordinator: which shards are here",
+                    NodeParts::transactions_child,
+                ),
+                added("__transaction_state-<n>", SHARD_RESTARTS, "transaction: one shard each"),
+                actor("markers", "transaction: ends to all partitions", NodeParts::markers_child),
+            ]
+        }),
+        supervisor("share-state", "", 10, |_| {
+            vec![
+                actor(
+                    "manager",
+                    "coordinator: which shards are here",
+                    NodeParts::share_state_child,
+                ),
+                added(
+                    "__share_group_state-<n>",
+                    SHARD_RESTARTS,
+                    "share_coordinator: one shard each",
+                ),
+            ]
+        }),
+        actor("lifecycle", "broker: registration and heartbeats", NodeParts::lifecycle_child),
+    ]
+}
+
+const SHARD_RESTARTS: &str = "10 a minute, then after a minute";
+
+fn listeners(shape: &Shape<'_>) -> Vec<Entry> {
+    let listener = |name: &String| {
+        actor(name, "net: accepts, owns its connections", NodeParts::listener_child)
+    };
+    let mut all: Vec<_> = shape.listeners.iter().map(listener).collect();
+    let task = "node: changes of listeners and certificates";
+    all.push(actor("manager", task, NodeParts::listeners_child));
+    all
+}
+
+/// The tree of a node of these parts, not yet started.
+pub(super) fn build(parts: &Arc<NodeParts>) -> Supervisor {
+    crate::directories::watch(parts);
+    let root = Supervisor::new(ROOT, ROOT_INTENSITY, parts.clock.clone());
+    with_children(root.noted_in(parts.status.clone()), children, parts)
+}
+
+fn with_children(
+    supervisor: Supervisor,
+    children: fn(&Shape<'_>) -> Vec<Entry>,
+    parts: &Arc<NodeParts>,
+) -> Supervisor {
+    let listeners = parts.bound.lock().iter().map(|bound| bound.listener.name.clone()).collect();
+    let entries = children(&Shape { config: &parts.config, listeners });
+    entries.into_iter().fold(supervisor, |supervisor, entry| match entry.kind {
+        Kind::Actor(make) => supervisor.child(make(parts, &entry.name)),
+        Kind::Supervisor(intensity, children) => {
+            supervisor.child(branch(parts, entry.name, intensity, children))
+        }
+        Kind::Added => supervisor,
+    })
+}
+
+/// A supervisor as the child of another.
+fn branch(
+    parts: &Arc<NodeParts>,
+    name: String,
+    intensity: Intensity,
+    children: fn(&Shape<'_>) -> Vec<Entry>,
+) -> Child {
+    let (parts, own_name) = (parts.clone(), name.clone());
+    Child::new(name, MAILBOX, &Handle::default(), move |watch| {
+        let supervisor = Supervisor::new(own_name.as_str(), intensity, parts.clock.clone());
+        with_children(supervisor.under(watch), children, &parts)
+    })
+    .stop_within(BRANCH_STOP_MAX)
+}
+
+/// How long a branch may take to stop. Its children have their own bounds, and those of partitions are wide.
+const BRANCH_STOP_MAX: Duration = Duration::from_secs(60 * 60);
+
+/// Children that may be added at once, and deaths that may be told.
+const MAILBOX: usize = 65_536;
+
+/// The tree that a node of this configuration runs, as a picture.
+pub fn describe(config: &Config) -> String {
+    let listeners = config.listeners().iter().map(|listener| listener.name.clone()).collect();
+    let shape = Shape { config, listeners };
+    let mut picture = String::new();
+    row(&mut picture, ROOT, "", "ends the process when a child gives up");
+    draw(&mut picture, &children(&shape), &shape, "");
+    picture
+}
+
+fn draw(picture: &mut String, entries: &[Entry], shape: &Shape<'_>, stem: &str) {
+    for (n, entry) in entries.iter().enumerate() {
+        let is_last = n + 1 == entries.len();
+        let (branch, below) = if is_last { ("└─ ", "   ") } else { ("├─ ", "│  ") };
+        row(picture, &format!("{stem}{branch}{}", entry.name), entry.restarts, entry.task);
+        if let Kind::Supervisor(_, children) = entry.kind {
+            draw(picture, &children(shape), shape, &format!("{stem}{below}"));
+        }
+    }
+}
+
+fn row(picture: &mut String, name: &str, restarts: &str, task: &str) {
+    let row = format!("{name:<34}{restarts:<34}{task}");
+    // Writing to a string cannot fail.
+    let _ = writeln!(picture, "{}", row.trim_end());
+}

@@ -1,0 +1,143 @@
+//! The brokers, the partitions and the controllers of a cluster at one moment.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use vltava_protocol::types::{NodeId, TopicPartition};
+
+/// The replicas of partitions, the preferred leader first.
+pub type Assignment = BTreeMap<TopicPartition, Vec<NodeId>>;
+
+/// A registered broker.
+#[derive(Clone, Debug, Default)]
+pub struct Broker {
+    /// The host and the port for clients.
+    pub host: String,
+    /// Its `broker.rack`.
+    pub rack: Option<String>,
+    /// False for a fenced one.
+    pub serves: bool,
+}
+
+/// A partition.
+#[derive(Clone, Debug, Default)]
+pub struct Partition {
+    /// The preferred leader first.
+    pub replicas: Vec<NodeId>,
+    /// The replicas in sync.
+    pub in_sync: Vec<NodeId>,
+    /// The replicas whose broker or log directory is down.
+    pub offline: Vec<NodeId>,
+    /// The leader, if there is one.
+    pub leader: Option<NodeId>,
+    /// The number of the latest election.
+    pub epoch: i32,
+    /// The replicas that must be in sync for writes with acks=all.
+    pub min_in_sync: usize,
+    /// The size of one replica; 0 if nobody has asked for it.
+    pub bytes: u64,
+}
+
+impl Partition {
+    /// The replicas that are not in sync.
+    pub(crate) fn lagging(&self) -> Vec<NodeId> {
+        self.replicas.iter().copied().filter(|id| !self.in_sync.contains(id)).collect()
+    }
+}
+
+/// See the module.
+#[derive(Clone, Debug, Default)]
+pub struct Layout {
+    /// The registered brokers.
+    pub brokers: BTreeMap<NodeId, Broker>,
+    /// All partitions.
+    pub partitions: BTreeMap<TopicPartition, Partition>,
+    /// The brokers that take no new replicas (KIP-1066).
+    pub cordoned: BTreeSet<NodeId>,
+    /// The free bytes of the brokers that have told them.
+    pub room: BTreeMap<NodeId, u64>,
+    /// The controllers that vote, and whether each follows the active one.
+    pub voters: BTreeMap<NodeId, bool>,
+}
+
+impl Layout {
+    /// Whether a broker is registered and not fenced.
+    pub fn serves(&self, id: NodeId) -> bool {
+        self.brokers.get(&id).is_some_and(|broker| broker.serves)
+    }
+
+    /// The same cluster once `nodes` serve again and their replicas are in sync.
+    pub fn with_recovered(mut self, nodes: &BTreeSet<NodeId>) -> Self {
+        for id in nodes {
+            self.voters.entry(*id).and_modify(|follows| *follows = true);
+            self.brokers.entry(*id).or_default().serves = true;
+        }
+        for partition in self.partitions.values_mut() {
+            let in_sync = partition.in_sync.clone();
+            let is_in = |id: &&NodeId| nodes.contains(id) || in_sync.contains(id);
+            partition.in_sync = partition.replicas.iter().filter(is_in).copied().collect();
+            partition.offline.retain(|id| !nodes.contains(id));
+            partition.leader = partition.leader.or(partition.in_sync.first().copied());
+        }
+        self
+    }
+
+    /// The partitions with a replica on a broker.
+    pub fn hosted(&self, id: NodeId) -> impl Iterator<Item = (&TopicPartition, &Partition)> {
+        self.partitions.iter().filter(move |(_, partition)| partition.replicas.contains(&id))
+    }
+
+    /// The number of partitions that a broker leads.
+    pub fn led(&self, id: NodeId) -> usize {
+        self.partitions.values().filter(|partition| partition.leader == Some(id)).count()
+    }
+
+    /// The replicas of a partition that could lead it without `id`.
+    pub fn others_in_sync(
+        &self,
+        partition: &Partition,
+        id: NodeId,
+    ) -> impl Iterator<Item = NodeId> {
+        let others = partition.in_sync.iter().copied().filter(move |other| *other != id);
+        others.filter(|other| self.serves(*other))
+    }
+
+    /// The number of partitions that each serving broker prefers to lead.
+    pub fn preferred(&self) -> BTreeMap<NodeId, usize> {
+        let serving = self.brokers.iter().filter(|(_, broker)| broker.serves);
+        let mut counts: BTreeMap<_, _> = serving.map(|(id, _)| (*id, 0)).collect();
+        for first in self.partitions.values().filter_map(|partition| partition.replicas.first()) {
+            if let Some(count) = counts.get_mut(first) {
+                *count += 1;
+            }
+        }
+        counts
+    }
+}
+
+impl Layout {
+    /// For tests: brokers with the ids from 1 on, all in sync, and partitions of 1 GB with these replicas.
+    pub fn of(racks: &[&str], replicas: &[&[NodeId]]) -> Self {
+        let broker = |(id, rack): (NodeId, &&str)| {
+            let rack = (!rack.is_empty()).then(|| (*rack).to_owned());
+            (id, Broker { host: format!("node{id}"), rack, serves: true })
+        };
+        let partition = |(number, replicas): (i32, &&[NodeId])| {
+            let partition = Partition {
+                replicas: replicas.to_vec(),
+                in_sync: replicas.to_vec(),
+                leader: replicas.first().copied(),
+                min_in_sync: 1,
+                bytes: 1_000_000_000,
+                ..Partition::default()
+            };
+            (TopicPartition::new("t", number), partition)
+        };
+        Self {
+            cordoned: BTreeSet::new(),
+            room: BTreeMap::new(),
+            brokers: (1..).zip(racks).map(broker).collect(),
+            partitions: (0..).zip(replicas).map(partition).collect(),
+            voters: BTreeMap::new(),
+        }
+    }
+}

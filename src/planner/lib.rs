@@ -1,0 +1,98 @@
+//! Plans which replicas move when brokers come or go, or are loaded unevenly. Pure: equal layouts give equal plans.
+//!
+//! 1. Replicas leave the brokers that are to be emptied.
+//! 2. Partitions whose replicas could be spread better over the racks are spread.
+//! 3. Replicas go from the brokers with the most to those with the fewest, until the numbers differ by one.
+//! 4. Where the bytes still differ much, a large replica is exchanged for a small one.
+//! 5. The preferred leaders are spread, by another order of the same replicas.
+//!
+//! If brokers come or go, only the steps for these are taken, and no other partition changes. No replica moves to a
+//! broker that does not serve or lacks the room, and `racks` says which moves are safe. A partition without a leader
+//! stays as it is: nobody can copy its records, and its move would never end.
+//!
+//! The tools `rebalance` and `drain` take whole plans, in [`stages()`]. The healer takes a few moves at a time from the
+//! same `board`.
+
+pub mod board;
+pub mod layout;
+mod leaders;
+pub mod racks;
+mod stages;
+#[cfg(test)]
+mod tests;
+
+use std::collections::BTreeSet;
+
+use board::Board;
+use layout::{Assignment, Layout};
+pub use stages::stages;
+use vltava_protocol::types::{NodeId, TopicPartition};
+
+/// The brokers that come and go. Without any, the whole cluster is evened out.
+#[derive(Clone, Debug, Default)]
+pub struct Wish {
+    /// The brokers that get a share.
+    pub onto: BTreeSet<NodeId>,
+    /// The brokers that are emptied. They may be lost already.
+    pub off: BTreeSet<NodeId>,
+    /// Whether their replicas leave even if a rack then has more replicas of a partition than any had before.
+    pub ignores_racks: bool,
+}
+
+/// See the module.
+#[derive(Debug, Default, PartialEq, Eq)]
+pub struct Plan {
+    /// The replicas of the partitions that change.
+    pub targets: Assignment,
+    /// Partitions that keep a replica on a broker that is to be emptied: no other broker can take it safely, or the
+    /// partition has no leader.
+    pub stuck: BTreeSet<TopicPartition>,
+}
+
+/// The plan for a layout.
+pub fn plan(layout: &Layout, wish: &Wish) -> Plan {
+    let mut led = layout.clone();
+    led.partitions.retain(|_, partition| partition.leader.is_some());
+    let mut plan = plan_led(&led, wish);
+    for (place, partition) in &layout.partitions {
+        let leaves = partition.replicas.iter().any(|id| wish.off.contains(id));
+        if leaves && partition.leader.is_none() {
+            plan.stuck.insert(place.clone());
+        }
+    }
+    plan
+}
+
+/// The plan for a layout whose partitions all have leaders.
+fn plan_led(layout: &Layout, wish: &Wish) -> Plan {
+    // A cordoned broker is to be stopped, or was emptied.
+    let takes = |id: &NodeId| !layout.cordoned.contains(id) || wish.onto.contains(id);
+    let serving = layout.brokers.iter().filter(|(id, broker)| broker.serves && takes(id));
+    let serving = serving.map(|(id, _)| *id);
+    let open: BTreeSet<NodeId> = serving.filter(|id| !wish.off.contains(id)).collect();
+    let is_general = wish.onto.is_empty() && wish.off.is_empty();
+    let mut board = Board::new(layout, open.clone());
+    let stuck = board.leave(&wish.off, wish.ignores_racks);
+    if is_general {
+        board.spread_racks();
+        board.level_counts(&open);
+        // An exchange may make room for a move that was not possible before.
+        while board.level_bytes() {
+            board.level_counts(&open);
+        }
+    } else {
+        board.level_counts(&wish.onto);
+    }
+    let mut partitions = board.into_partitions();
+    let is_changed = |(index, before): (usize, Vec<NodeId>)| {
+        let is_free = is_general || partitions[index].replicas != before || stuck.contains(&index);
+        is_free.then_some(index)
+    };
+    let before = || layout.partitions.values().map(|partition| partition.replicas.clone());
+    let free: BTreeSet<usize> = before().enumerate().filter_map(is_changed).collect();
+    leaders::spread(&mut partitions, &free, &open);
+    let stuck = stuck.iter().map(|index| partitions[*index].name.clone()).collect();
+    let changed = partitions.into_iter().zip(before()).filter(|(now, old)| now.replicas != *old);
+    let targets = changed.map(|(now, _)| (now.name.clone(), now.replicas)).collect();
+    Plan { targets, stuck }
+}

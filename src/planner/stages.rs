@@ -1,0 +1,68 @@
+//! Divides a plan into stages, in each of which a partition gets one new replica. Pure.
+//!
+//! A reassignment ends when all new replicas are in sync. Until then the first of them stand beside the old ones, and
+//! one rack could have enough replicas in sync to acknowledge records alone.
+
+use crate::layout::{Assignment, Layout};
+use crate::racks::Racks;
+use vltava_protocol::types::NodeId;
+
+/// The assignments that lead to `targets`, one after the other. Without racks there is only one.
+pub fn stages(layout: &Layout, targets: &Assignment) -> Vec<Assignment> {
+    let (racks, mut stages) = (Racks::new(layout), Vec::new());
+    for (place, target) in targets {
+        let now = layout.partitions.get(place).map_or(target, |partition| &partition.replicas);
+        let steps = steps(&racks, now.clone(), target);
+        stages.resize_with(stages.len().max(steps.len()), Assignment::new);
+        for (stage, step) in stages.iter_mut().zip(steps) {
+            stage.insert(place.clone(), step);
+        }
+    }
+    stages
+}
+
+fn steps(racks: &Racks, mut now: Vec<NodeId>, target: &[NodeId]) -> Vec<Vec<NodeId>> {
+    let mut steps = Vec::new();
+    while let Some((from, to)) = next_move(racks, &now, target) {
+        now.iter_mut().filter(|id| **id == from).for_each(|id| *id = to);
+        // The controller refuses an assignment with a broker that is not registered.
+        let is_valid = now.iter().all(|id| racks.of(*id).is_some());
+        if is_valid && target.iter().any(|id| !now.contains(id)) {
+            steps.push(now.clone());
+        }
+    }
+    steps.push(target.to_vec());
+    steps
+}
+
+/// The move towards `target` that spreads the replicas best.
+fn next_move(racks: &Racks, now: &[NodeId], target: &[NodeId]) -> Option<(NodeId, NodeId)> {
+    let coming = || target.iter().filter(|id| !racks.is_empty() && !now.contains(id));
+    let leaving = now.iter().filter(|id| !target.contains(id));
+    let moves = leaving.flat_map(|from| coming().map(move |to| (*from, *to)));
+    moves.min_by_key(|(from, to)| {
+        let crowding = now.len() + racks.beside(now, *from, *to) - racks.beside(now, *from, *from);
+        (racks.of(*from).is_some(), crowding)
+    })
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use vltava_protocol::types::TopicPartition;
+
+    fn way(layout: &Layout, target: &[NodeId]) -> Vec<Vec<NodeId>> {
+        let targets = [(TopicPartition::new("t", 0), target.to_vec())].into();
+        stages(layout, &targets).into_iter().flat_map(Assignment::into_values).collect()
+    }
+
+    #[test]
+    fn a_partition_gets_one_new_replica_at_a_time() {
+        let mut layout = Layout::of(&["a", "a", "b", "b", "b", "a"], &[&[1, 2, 3, 4]]);
+        assert_eq!(way(&layout, &[5, 2, 6, 4]), [[6, 2, 3, 4], [5, 2, 6, 4]]);
+        assert_eq!(way(&layout, &[2, 1, 3, 4]), [[2, 1, 3, 4]]);
+        layout.brokers.retain(|id, _| ![1, 3].contains(id));
+        assert_eq!(way(&layout, &[5, 2, 6, 4]), [[5, 2, 6, 4]]);
+        assert_eq!(way(&Layout::of(&[""; 4], &[&[1, 2]]), &[3, 4]), [[3, 4]]);
+    }
+}

@@ -1,0 +1,187 @@
+//! The usage of each client. The number of sensors is limited, and unused ones are removed after an hour.
+//!
+//! A client can choose any client id. When the limit is reached, all new ones share one sensor for each quota, so that
+//! invented names gain nothing.
+
+use std::collections::HashMap;
+use std::sync::Arc;
+use std::sync::atomic::{AtomicI64, Ordering};
+
+use parking_lot::Mutex;
+
+use crate::average::Average;
+use crate::bucket::{Bucket, Fill};
+use crate::limits::Found;
+use crate::rate::{Rate, Shape};
+use vltava_protocol::types::Millis;
+
+/// The largest number of sensors for one kind of quota.
+const SENSORS_MAX: usize = 10_000;
+/// The longest client id with a sensor of its own, in bytes. A request can have one of 32 KiB.
+const CLIENT_ID_BYTES_MAX: usize = 512;
+/// Unused sensors are removed after this time, as in Kafka.
+const IDLE_MS: Millis = 3_600_000;
+/// The time between two searches for unused sensors.
+const SWEEP_MS: Millis = 60_000;
+/// The user name of the shared sensors. No principal has it.
+const OTHERS: &str = "\0";
+
+/// The usage of one client.
+#[derive(Debug, Default)]
+pub(super) struct Sensor {
+    state: Mutex<State>,
+    /// The last use, in ms.
+    used: AtomicI64,
+}
+
+#[derive(Debug, Default)]
+struct State {
+    /// For metrics.
+    rate: Rate,
+    /// For throttling.
+    tokens: Bucket,
+    /// For metrics.
+    throttle: Average,
+}
+
+/// The values of a sensor.
+#[derive(Clone, Copy, Debug)]
+pub(super) struct Reading {
+    pub(super) rate: f64,
+    pub(super) throttle_ms: f64,
+}
+
+impl Sensor {
+    /// Adds `value`, and takes as many tokens from the bucket if there is one. Returns the time to wait for the debt,
+    /// in ms.
+    pub(super) fn record(
+        &self,
+        value: f64,
+        fill: Option<Fill>,
+        shape: Shape,
+        now: Millis,
+    ) -> Millis {
+        let mut state = self.state.lock();
+        state.rate.record(value, shape, now);
+        let Some(fill) = fill else { return 0 };
+        let left = state.tokens.spend(value, fill, now);
+        if left < 0.0 { fill.time(-left).max(1) } else { 0 }
+    }
+
+    /// The time to wait for the current debt, in ms; 0 without one.
+    pub(super) fn debt(&self, fill: Fill, now: Millis) -> Millis {
+        let tokens = self.state.lock().tokens.tokens(fill, now);
+        if tokens < 0.0 { fill.time(-tokens).max(1) } else { 0 }
+    }
+
+    /// Adds `value` if the bucket has at least `least` tokens. Returns the time until then otherwise, in ms.
+    pub(super) fn admit(
+        &self,
+        value: f64,
+        least: f64,
+        fill: Fill,
+        shape: Shape,
+        now: Millis,
+    ) -> Result<(), Millis> {
+        let mut state = self.state.lock();
+        let tokens = state.tokens.tokens(fill, now);
+        if tokens < least {
+            return Err(fill.time(least - tokens).max(1));
+        }
+        state.rate.record(value, shape, now);
+        state.tokens.spend(value, fill, now);
+        Ok(())
+    }
+
+    /// Records a throttle time.
+    pub(super) fn throttled(&self, throttle_ms: Millis, now: Millis) {
+        self.state.lock().throttle.record(throttle_ms as f64, now);
+    }
+
+    fn read(&self, shape: Shape, now: Millis) -> Reading {
+        let mut state = self.state.lock();
+        Reading { rate: state.rate.measure(shape, now), throttle_ms: state.throttle.measure(now) }
+    }
+}
+
+#[derive(Debug, Default)]
+struct Table {
+    /// In two levels, so that a look-up needs no key in memory of its own.
+    by_user: HashMap<Box<str>, HashMap<Box<str>, Arc<Sensor>>>,
+    /// The number of sensors.
+    count: usize,
+    /// The last search for unused sensors.
+    swept: Millis,
+}
+
+/// The sensors of one kind, by user and client id.
+#[derive(Debug, Default)]
+pub(super) struct Sensors(Mutex<Table>);
+
+impl Sensors {
+    /// The sensor for a quota, created if necessary; none if the limit is reached and the client has no quota.
+    pub(super) fn get(&self, found: &Found<'_>, now: Millis) -> Option<Arc<Sensor>> {
+        let mut table = self.0.lock();
+        let known = table.by_user.get(found.user).and_then(|clients| clients.get(found.client_id));
+        if let Some(sensor) = known {
+            sensor.used.store(now, Ordering::Relaxed);
+            return Some(sensor.clone());
+        }
+        if now - table.swept >= SWEEP_MS || table.count >= SENSORS_MAX {
+            table.sweep(now);
+        }
+        if table.count < SENSORS_MAX && found.client_id.len() <= CLIENT_ID_BYTES_MAX {
+            return Some(table.make(found.user, found.client_id, now));
+        }
+        let limit = found.limit?.to_string();
+        Some(table.make(OTHERS, &limit, now))
+    }
+
+    /// All sensors: user, client id, and values.
+    pub(super) fn read(&self, shape: Shape, now: Millis) -> Vec<(String, String, Reading)> {
+        let mut table = self.0.lock();
+        table.sweep(now);
+        let mut readings = Vec::with_capacity(table.count);
+        for (user, clients) in &table.by_user {
+            readings.extend(clients.iter().map(|(client_id, sensor)| {
+                let user = if &**user == OTHERS { "<others>" } else { user };
+                (user.to_owned(), client_id.to_string(), sensor.read(shape, now))
+            }));
+        }
+        readings
+    }
+
+    #[cfg(test)]
+    pub(super) fn len(&self) -> usize {
+        self.0.lock().count
+    }
+}
+
+impl Table {
+    fn make(&mut self, user: &str, client_id: &str, now: Millis) -> Arc<Sensor> {
+        let clients = self.by_user.entry(user.into()).or_default();
+        if let Some(sensor) = clients.get(client_id) {
+            return sensor.clone();
+        }
+        let sensor = Arc::new(Sensor::default());
+        sensor.used.store(now, Ordering::Relaxed);
+        clients.insert(client_id.into(), sensor.clone());
+        self.count += 1;
+        sensor
+    }
+
+    fn sweep(&mut self, now: Millis) {
+        // A full table is searched more often, but not for each new name.
+        if now - self.swept < SWEEP_MS.min(1_000) {
+            return;
+        }
+        self.swept = now;
+        let mut count = 0;
+        self.by_user.retain(|_, clients| {
+            clients.retain(|_, sensor| now - sensor.used.load(Ordering::Relaxed) < IDLE_MS);
+            count += clients.len();
+            !clients.is_empty()
+        });
+        self.count = count;
+    }
+}

@@ -1,0 +1,234 @@
+//! The voters of a running quorum change (KIP-853): the way in for requests and for the active controller, and the
+//! actor's own requests to the leader and to future voters. The machine decides.
+
+use std::sync::Arc;
+
+use actix::{ActorFutureExt, AsyncContext, Context, Handler, Message, WrapFuture};
+use tokio::sync::oneshot;
+
+use crate::actor::QuorumActor;
+use crate::handle::{ProposalAnswer, Quorum};
+use crate::machine::step::{Event, FetchTarget, Report, VoterChange};
+use crate::peers::{Address, Answer};
+use crate::voters::{ReplicaKey, Voter};
+use vltava_client::ClientError;
+use vltava_metadata::features::KRAFT_VERSION;
+use vltava_protocol::error::{ApiError, ErrorCode};
+use vltava_protocol::types::{LeaderEpoch, NodeId, Offset};
+use vltava_protocol::wire::messages::add_raft_voter::{self as add, AddRaftVoterRequest};
+use vltava_protocol::wire::messages::api_versions::{ApiVersionsRequest, ApiVersionsResponse};
+use vltava_protocol::wire::messages::remove_raft_voter::RemoveRaftVoterRequest;
+use vltava_protocol::wire::messages::update_raft_voter::{self as update, UpdateRaftVoterRequest};
+use vltava_runtime::supervision::Refused;
+
+/// How many addresses of leaders are remembered. Those that are needed are told again.
+const ADDRESSES_MAX: usize = 64;
+
+/// Change the voters.
+pub(crate) struct ChangeVoters {
+    change: VoterChange,
+    answer: oneshot::Sender<Result<(), ApiError>>,
+}
+
+impl Message for ChangeVoters {
+    type Result = ();
+}
+
+/// The active controller gives voters their place in the log.
+pub(crate) struct WriteVoters {
+    epoch: LeaderEpoch,
+    first: Option<Offset>,
+    upgrade: bool,
+    answer: oneshot::Sender<Result<Offset, ErrorCode>>,
+}
+
+impl Message for WriteVoters {
+    type Result = ();
+}
+
+impl Quorum {
+    /// Changes the voters, and waits until that is committed, unless the change says otherwise.
+    ///
+    /// Errors: `NOT_LEADER_OR_FOLLOWER` unless this node leads; `REQUEST_TIMED_OUT` while another change is under way,
+    /// or if a majority does not answer; what is wrong with the voter.
+    pub async fn change_voters(&self, change: VoterChange) -> Result<(), ApiError> {
+        let outcome = self.ask(|answer| ChangeVoters { change, answer }).await;
+        outcome.map_err(ApiError::from)?
+    }
+
+    /// Writes the voters that are due, or with `upgrade` those of the configuration, as [`Self::propose`] writes
+    /// metadata. They take up [`voters_len`](crate::control::voters_len) offsets.
+    pub fn write_voters(
+        &self,
+        epoch: LeaderEpoch,
+        first: Option<Offset>,
+        upgrade: bool,
+    ) -> ProposalAnswer {
+        let (answer, answered) = oneshot::channel();
+        let message = WriteVoters { epoch, first, upgrade, answer };
+        if let Err(Refused::Full(message) | Refused::Down(message)) = self.0.actor.try_send(message)
+        {
+            // The controller may have gone.
+            let _ = message.answer.send(Err(ErrorCode::NotController));
+        }
+        answered
+    }
+
+    /// Whether the voters of the configuration can move into the log, with `level` of `kraft.version`.
+    ///
+    /// Errors: `INVALID_UPDATE_VERSION` while this leader does not know the directories and versions of all of them.
+    pub fn check_upgrade(&self, level: i16) -> Result<(), ApiError> {
+        let known = self.0.known_voters.load_full();
+        known.unwrap_or_else(|| self.voters()).check_upgrade(level)
+    }
+
+    /// Another node has told where a leader is reached.
+    pub fn hear_address(&self, id: NodeId, address: Address) {
+        let mut known = self.0.addresses.lock();
+        if known.len() >= ADDRESSES_MAX && !known.contains_key(&id) {
+            known.clear();
+        }
+        known.insert(id, address);
+    }
+}
+
+impl Handler<ChangeVoters> for QuorumActor {
+    type Result = ();
+
+    fn handle(&mut self, ChangeVoters { change, answer }: ChangeVoters, ctx: &mut Context<Self>) {
+        let ticket = self.next_ticket();
+        // Without files the answer is dropped, which says that this node is not available.
+        let Some(core) = &mut self.core else { return };
+        core.changes.insert(ticket, answer);
+        self.step(Event::ChangeVoters { ticket, change }, ctx);
+    }
+}
+
+impl Handler<WriteVoters> for QuorumActor {
+    type Result = ();
+
+    fn handle(&mut self, write: WriteVoters, ctx: &mut Context<Self>) {
+        let WriteVoters { epoch, first, upgrade, answer } = write;
+        let ticket = self.next_ticket();
+        let Some(core) = &mut self.core else { return };
+        core.answers.insert(ticket, answer);
+        self.step(Event::WriteVoters { ticket, epoch, first, upgrade }, ctx);
+    }
+}
+
+fn versions_of(response: &ApiVersionsResponse) -> Result<(i16, i16), ErrorCode> {
+    match ErrorCode::from_code(response.error_code) {
+        Some(ErrorCode::None) => {}
+        code => return Err(code.unwrap_or(ErrorCode::UnknownServerError)),
+    }
+    let found = response.supported_features.iter().find(|feature| feature.name == KRAFT_VERSION);
+    Ok(found.map_or((0, 0), |feature| (feature.min_version, feature.max_version)))
+}
+
+impl QuorumActor {
+    /// Asks a future voter at its own endpoint, so that no voter is added that nobody can reach.
+    pub(crate) fn ask_versions(&mut self, ticket: u64, voter: &Voter, ctx: &mut Context<Self>) {
+        let Some(at) = voter.at(self.quorum.listener()) else { return };
+        let request = ApiVersionsRequest {
+            client_software_name: "vltava".to_owned(),
+            client_software_version: env!("CARGO_PKG_VERSION").to_owned(),
+            ..Default::default()
+        };
+        let answer = self.spec.peers.versions(&(at.host.clone(), at.port), request);
+        ctx.spawn(answer.into_actor(self).map(move |answered, actor: &mut Self, ctx| {
+            let versions = answered.map_err(ErrorCode::from);
+            let versions = versions.and_then(|response| versions_of(&response));
+            actor.step(Event::VersionsOf { ticket, versions }, ctx);
+        }));
+    }
+
+    /// Tells the leader about this node. Whatever goes wrong, the machine tries again.
+    pub(crate) fn report(
+        &mut self,
+        to: NodeId,
+        epoch: LeaderEpoch,
+        report: Report,
+        ctx: &mut Context<Self>,
+    ) {
+        let Some(address) = self.address(FetchTarget::Leader(to)) else { return };
+        let peers = Arc::clone(&self.spec.peers);
+        let code: Answer<i16> = match report {
+            Report::Update => {
+                let answer = peers.update_voter(&address, self.update_request(epoch));
+                Box::pin(async { answer.await.map(|response| response.error_code) })
+            }
+            Report::Join => {
+                let answer = peers.add_voter(&address, self.join_request());
+                Box::pin(async { answer.await.map(|response| response.error_code) })
+            }
+            Report::Replace(ReplicaKey { id, directory_id }) => {
+                let request = RemoveRaftVoterRequest {
+                    cluster_id: Some(self.spec.cluster_id.clone()),
+                    voter_id: id,
+                    voter_directory_id: directory_id,
+                    ..Default::default()
+                };
+                let answer = peers.remove_voter(&address, request);
+                Box::pin(async { answer.await.map(|response| response.error_code) })
+            }
+        };
+        ctx.spawn(code.into_actor(self).map(move |answered, actor: &mut Self, ctx| {
+            let code = answered
+                .map(|code| ErrorCode::from_code(code).unwrap_or(ErrorCode::UnknownServerError));
+            tracing::info!(?report, ?code, "told the leader of the metadata quorum");
+            // A leader that does not know the request will not know it later.
+            let is_known = matches!(
+                code,
+                Ok(ErrorCode::None | ErrorCode::UnsupportedVersion)
+                    | Err(ClientError::Unsupported(_))
+            );
+            if report == Report::Update && is_known {
+                actor.step(Event::Reported, ctx);
+            }
+        }));
+    }
+
+    fn update_request(&self, current_leader_epoch: LeaderEpoch) -> UpdateRaftVoterRequest {
+        let spec = &self.spec;
+        let listeners = spec.endpoints.iter().map(|at| update::Listener {
+            name: at.name.clone(),
+            host: at.host.clone(),
+            port: at.port,
+            ..Default::default()
+        });
+        let (min_supported_version, max_supported_version) = crate::voters::KRAFT_VERSIONS;
+        UpdateRaftVoterRequest {
+            cluster_id: Some(spec.cluster_id.clone()),
+            current_leader_epoch,
+            voter_id: spec.me.id,
+            voter_directory_id: spec.me.directory_id,
+            listeners: listeners.collect(),
+            kraft_version_feature: update::KRaftVersionFeature {
+                min_supported_version,
+                max_supported_version,
+                ..Default::default()
+            },
+            ..Default::default()
+        }
+    }
+
+    fn join_request(&self) -> AddRaftVoterRequest {
+        let spec = &self.spec;
+        let listeners = spec.endpoints.iter().map(|at| add::Listener {
+            name: at.name.clone(),
+            host: at.host.clone(),
+            port: at.port,
+            ..Default::default()
+        });
+        AddRaftVoterRequest {
+            cluster_id: Some(spec.cluster_id.clone()),
+            timeout_ms: i32::try_from(spec.request_timeout_ms).unwrap_or(i32::MAX),
+            voter_id: spec.me.id,
+            voter_directory_id: spec.me.directory_id,
+            listeners: listeners.collect(),
+            // The commit needs this node's fetches, and it learns of it with them.
+            ack_when_committed: false,
+            ..Default::default()
+        }
+    }
+}

@@ -1,0 +1,297 @@
+//! The state of the quorum's actor while its files are open: the machine, the log, and the batches between the two. It
+//! begins anew with every life of the actor.
+//!
+//! Never waits: the actor syncs what is written here, and tells the subscribers.
+//!
+//! ```text
+//!              first                          high watermark          written     end of the machine's log
+//!   ── log ──────┼───────────────────────────────────┼───────────────────┼───────────────┤
+//!                ╰── tail: kept for subscribers who have not been told ──┴── unwritten ──╯
+//! ```
+
+use std::collections::{BTreeMap, VecDeque};
+use std::sync::Arc;
+
+use bytes::{Bytes, BytesMut};
+use tokio::sync::oneshot;
+
+use crate::batch;
+use crate::control::{self, LeaderChange};
+use crate::events::{CommittedBatch, VersionedRecord};
+use crate::machine::role::Role;
+use crate::machine::{LeaderAndEpoch, Machine};
+use crate::quorum_state::ElectionState;
+use crate::store::Store;
+use crate::subscriber::{Source, Subscriber};
+use vltava_metadata::Image;
+use vltava_protocol::error::{ApiError, Error, ErrorCode};
+use vltava_protocol::types::{LeaderEpoch, Millis, NodeId, Offset};
+use vltava_protocol::wire::records::{Batch, split};
+
+/// How many batches are kept in memory for subscribers that have not been told yet; more are read from the log.
+const TAIL_BATCHES_MAX: usize = 4_096;
+/// How many bytes of proposals may wait to be written. Beyond, proposals are refused.
+const UNWRITTEN_BYTES_MAX: usize = 256 << 20;
+/// How far the log may have moved on for a loaded state to be given to another subscriber too.
+const LOADED_LAG_MAX: Offset = 1_000;
+
+/// A proposal whose machine has not said yet what becomes of it.
+pub(crate) struct Proposal {
+    pub(crate) encoded: Vec<Vec<Bytes>>,
+    pub(crate) batches: Vec<Vec<VersionedRecord>>,
+}
+
+/// Everything of a life that has opened its files.
+pub(crate) struct Core {
+    pub(crate) machine: Machine,
+    pub(crate) store: Store,
+    /// Whether the log has caught up since it was opened. No subscriber begins sooner: the leader's snapshot, or what
+    /// damage has left here, may be older than the metadata that this node and its partitions had before the restart.
+    pub(crate) is_current: bool,
+    proposal: Option<Proposal>,
+    /// The answers to proposals that wait for their commit, by ticket. Dropped with the core, which refuses them.
+    pub(crate) answers: BTreeMap<u64, oneshot::Sender<Result<Offset, ErrorCode>>>,
+    /// The answers to requests that change the voters.
+    pub(crate) changes: BTreeMap<u64, oneshot::Sender<Result<(), ApiError>>>,
+    /// The election state that is on the disk.
+    pub(crate) durable: ElectionState,
+    /// Batches that have their offsets and wait to be written together.
+    unwritten: BytesMut,
+    /// The end of the log, and some of what is before it, in order and without gaps.
+    tail: VecDeque<Arc<CommittedBatch>>,
+    /// The state that the last subscriber began with, for the others that begin at the same time.
+    loaded: Option<Arc<Image>>,
+    /// Bytes appended since the log was opened, and those that were there before and no snapshot covers.
+    pub(crate) uncovered_bytes: u64,
+}
+
+impl Core {
+    pub(crate) fn new(machine: Machine, store: Store, durable: ElectionState) -> Self {
+        Self {
+            machine,
+            uncovered_bytes: store.uncovered_bytes(),
+            store,
+            is_current: false,
+            proposal: None,
+            answers: BTreeMap::new(),
+            changes: BTreeMap::new(),
+            durable,
+            unwritten: BytesMut::new(),
+            tail: VecDeque::new(),
+            loaded: None,
+        }
+    }
+
+    /// Keeps a proposal for the step that tells the machine of it, and its answer until the commit.
+    pub(crate) fn propose(
+        &mut self,
+        ticket: u64,
+        proposal: Proposal,
+        answer: oneshot::Sender<Result<Offset, ErrorCode>>,
+    ) {
+        self.proposal = Some(proposal);
+        self.answers.insert(ticket, answer);
+    }
+
+    /// Whether so much waits to be written that nothing more may be proposed.
+    pub(crate) fn is_congested(&self) -> bool {
+        self.unwritten.len() > UNWRITTEN_BYTES_MAX
+    }
+
+    pub(crate) fn has_unwritten(&self) -> bool {
+        !self.unwritten.is_empty()
+    }
+
+    /// Writes what waits for it. Where the disk was full in the middle, the rest goes on waiting.
+    pub(crate) fn write(&mut self, now: Millis) -> Result<(), Error> {
+        if self.unwritten.is_empty() {
+            return Ok(());
+        }
+        let batches = self.unwritten.split().freeze();
+        let (written, outcome) = self.append_whole(&batches, now);
+        self.unwritten.extend_from_slice(&batches[written..]);
+        outcome
+    }
+
+    /// Appends batches that have their offsets; and how many of their bytes the log has now, which may be some where
+    /// that fails.
+    pub(crate) fn append_whole(
+        &mut self,
+        batches: &Bytes,
+        now: Millis,
+    ) -> (usize, Result<(), Error>) {
+        let outcome = self.store.append(batches, now);
+        let written = match &outcome {
+            Ok(()) => batches.len(),
+            Err(_) => written_of(batches, self.store.log().log_end_offset()),
+        };
+        self.uncovered_bytes += written as u64;
+        (written, outcome)
+    }
+
+    pub(crate) fn append_leader_change(
+        &mut self,
+        epoch: LeaderEpoch,
+        first: Offset,
+        granting: &[NodeId],
+        bootstrap: bool,
+        now: Millis,
+    ) {
+        let bytes = LeaderChange {
+            epoch,
+            first,
+            leader_id: self.machine.me().id,
+            voters: self.machine.voters(),
+            granting,
+            bootstrap: bootstrap.then_some(self.machine.history().kraft_version()),
+        }
+        .to_batch(now);
+        let last = self.machine.shape().end - 1;
+        self.append(
+            bytes,
+            CommittedBatch { first, last, epoch, timestamp: now, bytes: 0, records: Vec::new() },
+        );
+    }
+
+    pub(crate) fn append_voters(
+        &mut self,
+        epoch: LeaderEpoch,
+        first: Offset,
+        version: Option<i16>,
+        now: Millis,
+    ) {
+        let bytes = control::voters_batch((first, epoch), version, self.machine.voters(), now);
+        let last = self.machine.shape().end - 1;
+        self.append(
+            bytes,
+            CommittedBatch { first, last, epoch, timestamp: now, bytes: 0, records: Vec::new() },
+        );
+    }
+
+    pub(crate) fn append_proposal(&mut self, epoch: LeaderEpoch, mut first: Offset, now: Millis) {
+        let Some(Proposal { encoded, batches }) = self.proposal.take() else { return };
+        for (encoded, records) in encoded.into_iter().zip(batches) {
+            let last = first + Offset::try_from(encoded.len()).unwrap_or(0) - 1;
+            let bytes = batch::encode(first, epoch, now, &encoded);
+            let records = records.into_iter().map(|(record, _)| record).collect();
+            self.append(
+                bytes,
+                CommittedBatch { first, last, epoch, timestamp: now, bytes: 0, records },
+            );
+            first = last + 1;
+        }
+        debug_assert_eq!(first, self.machine.shape().end, "the machine counts otherwise");
+    }
+
+    fn append(&mut self, bytes: Bytes, batch: CommittedBatch) {
+        debug_assert!(self.tail.back().is_none_or(|one| one.last + 1 == batch.first), "a gap");
+        self.tail.push_back(Arc::new(CommittedBatch { bytes: bytes.len(), ..batch }));
+        self.unwritten.extend_from_slice(&bytes);
+    }
+
+    pub(crate) fn answer(&mut self, ticket: u64, outcome: Result<Offset, ErrorCode>) {
+        if let Some(answer) = self.answers.remove(&ticket) {
+            // The proposer may have gone.
+            let _ = answer.send(outcome);
+        }
+    }
+
+    /// Cuts the log, and drops what was not written yet. True if snapshots were deleted too.
+    pub(crate) fn truncate(&mut self, to: Offset, now: Millis) -> Result<bool, Error> {
+        self.unwritten.clear();
+        self.tail.clear();
+        if to >= self.store.log().log_end_offset() {
+            return Ok(false);
+        }
+        self.store.truncate(to, now)
+    }
+
+    /// Another node leads: the log goes on without passing through the tail.
+    pub(crate) fn forget_tail(&mut self) {
+        self.tail.clear();
+    }
+
+    /// The log was replaced by a snapshot.
+    pub(crate) fn forget_log(&mut self) {
+        self.tail.clear();
+        self.loaded = None;
+        self.uncovered_bytes = 0;
+    }
+
+    /// Keeps of the tail what some subscriber has not been told, within bounds.
+    pub(crate) fn forget_told<'a>(&mut self, subscribers: impl Iterator<Item = &'a Subscriber>) {
+        let committed = self.machine.high_watermark().unwrap_or(0);
+        let told =
+            subscribers.filter_map(Subscriber::next).min().unwrap_or(committed).min(committed);
+        while self.tail.front().is_some_and(|batch| {
+            batch.last < told || batch.last < committed && self.tail.len() > TAIL_BATCHES_MAX
+        }) {
+            self.tail.pop_front();
+        }
+        if self
+            .loaded
+            .as_ref()
+            .is_some_and(|image| committed - image.provenance.offset > LOADED_LAG_MAX)
+        {
+            self.loaded = None;
+        }
+    }
+}
+
+impl Source for Core {
+    fn high_watermark(&self) -> Option<Offset> {
+        self.machine.high_watermark().filter(|_| self.is_current)
+    }
+
+    fn end(&self) -> Offset {
+        self.machine.shape().end
+    }
+
+    fn leader(&self) -> (LeaderAndEpoch, NodeId) {
+        let mut leader = self.machine.leader();
+        if matches!(self.machine.role(), Role::Leader(leader) if leader.high_watermark.is_none()) {
+            // Nothing of this epoch is committed yet: it cannot be led on from.
+            leader.leader_id = None;
+        }
+        (leader, self.machine.me().id)
+    }
+
+    fn wishes(&self) -> (Option<u64>, bool) {
+        self.machine.wishes()
+    }
+
+    fn load(&mut self) -> Result<(Arc<Image>, u64), Error> {
+        // The log must still have the records that follow.
+        let start = self.start();
+        let known = self.loaded.take().filter(|known| known.provenance.snapshot_offset() >= start);
+        let image = match known {
+            Some(image) => image,
+            None => Arc::new(self.store.load(self.machine.high_watermark().unwrap_or(0))?),
+        };
+        self.loaded = Some(Arc::clone(&image));
+        Ok((image, self.uncovered_bytes))
+    }
+
+    fn start(&self) -> Offset {
+        let start = self.store.log().log_start_offset();
+        self.tail.front().map_or(start, |batch| batch.first.min(start))
+    }
+
+    fn read(&self, from: Offset) -> Result<Vec<Arc<CommittedBatch>>, Error> {
+        let committed = self.machine.high_watermark().unwrap_or(0);
+        if self.tail.front().is_some_and(|batch| batch.first <= from) {
+            let at = self.tail.partition_point(|batch| batch.last < from);
+            let batches = self.tail.range(at..).take_while(|batch| batch.last < committed);
+            return Ok(batches.cloned().collect());
+        }
+        let read = self.store.read(from, committed)?;
+        Ok(read.into_iter().map(|decoded| Arc::new(decoded.batch)).collect())
+    }
+}
+
+/// How many bytes of `batches` are in a log that ends at `end`.
+fn written_of(batches: &[u8], end: Offset) -> usize {
+    let there = |batch: &Batch<'_>| batch.header().base_offset < end;
+    let written = split(batches).map_while(Result::ok).take_while(there);
+    written.map(|batch| batch.bytes().len()).sum()
+}

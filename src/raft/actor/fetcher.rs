@@ -1,0 +1,446 @@
+//! The quorum's actor as a client of the leader: a node that does not lead fetches the log and its snapshots. Sends the
+//! requests that the machine asks for, and passes the responses on to it.
+//!
+//! One fetch is always under way, to the leader or, while none is known, to the voters and the bootstrap servers in
+//! turn: every node names the leader in its response (KIP-595). A snapshot is fetched piece by piece into a `.part`
+//! file (KIP-630), renamed when it is whole and synced, and the log begins anew behind it.
+
+use std::collections::BTreeSet;
+use std::sync::Arc;
+
+use actix::{ActorFutureExt, AsyncContext, Context, SpawnHandle, WrapFuture};
+use bytes::Bytes;
+
+use crate::actor::QuorumActor;
+use crate::actor::messenger::leader_of;
+use crate::batch;
+use crate::machine::shape::OffsetAndEpoch;
+use crate::machine::step::{Event, FetchTarget, Fetched};
+use crate::peers::{Address, Answer};
+use vltava_client::ClientError;
+use vltava_log::files::File;
+use vltava_metadata::snapshot::SnapshotId;
+use vltava_protocol::error::{Error, ErrorCode};
+use vltava_protocol::types::{LeaderEpoch, METADATA_TOPIC, Millis, NodeId, Offset, Uuid};
+use vltava_protocol::wire::messages::fetch::{
+    FetchPartition, FetchRequest, FetchResponse, FetchTopic, ReplicaState,
+};
+use vltava_protocol::wire::messages::fetch_snapshot::{
+    FetchSnapshotRequest, FetchSnapshotResponse, PartitionSnapshot, SnapshotId as WireSnapshotId,
+    TopicSnapshot,
+};
+
+/// How long a leader may wait for something new before it answers, in milliseconds.
+const MAX_WAIT_MS: i32 = 500;
+/// `controller.quorum.fetch.max.bytes` and `controller.quorum.fetch.snapshot.max.bytes`.
+const MAX_BYTES: i32 = 1 << 20;
+
+/// How many reasons for failures are told, until something comes.
+const COMPLAINTS_MAX: usize = 16;
+
+/// A response that is of no use.
+const FAILED: Event = Event::FetchFailed { disconnected: false };
+
+/// The requests to the leader and their responses.
+#[derive(Default)]
+pub(crate) struct Following {
+    /// The one request under way.
+    task: Option<SpawnHandle>,
+    /// The number of that request.
+    number: u64,
+    /// The place of the next node to ask, among those that may know the leader.
+    round: usize,
+    /// The records of the last fetch.
+    fetched: Bytes,
+    /// The snapshot that is being fetched, kept across failures of single pieces.
+    part: Option<Part>,
+    /// The reasons for failures since the last success: each is logged once.
+    complaints: BTreeSet<String>,
+}
+
+/// A snapshot that is being fetched.
+struct Part {
+    id: SnapshotId,
+    file: Arc<dyn File>,
+    position: u64,
+}
+
+fn position_of(offset: Offset, epoch: LeaderEpoch) -> Option<OffsetAndEpoch> {
+    (offset >= 0 && epoch >= 0).then_some(OffsetAndEpoch::new(offset, epoch))
+}
+
+fn error_of(code: i16) -> Option<ErrorCode> {
+    match code {
+        0 => None,
+        code => Some(ErrorCode::from_code(code).unwrap_or(ErrorCode::UnknownServerError)),
+    }
+}
+
+impl QuorumActor {
+    /// The address of a target.
+    pub(crate) fn address(&mut self, target: FetchTarget) -> Option<Address> {
+        let voters = Arc::clone(self.core.as_ref()?.machine.voters());
+        let listener = self.quorum.listener().to_owned();
+        let of_voter = |id| {
+            let endpoint = voters.get(id)?.at(&listener)?;
+            Some((endpoint.host.clone(), endpoint.port))
+        };
+        if let FetchTarget::Leader(id) = target {
+            let told = self.quorum.0.addresses.lock().get(&id).cloned();
+            if let Some(known) = told.or_else(|| of_voter(id)) {
+                return Some(known);
+            }
+            // Whoever is asked knows where the leader is.
+        }
+        let mut known = self.spec.bootstrap_servers.clone();
+        known.extend(voters.iter().filter_map(|voter| of_voter(voter.key.id)));
+        known.extend(self.quorum.0.addresses.lock().values().cloned());
+        known.sort_unstable();
+        known.dedup();
+        let own: Vec<_> = self.spec.endpoints.iter().map(|at| (&*at.host, at.port)).collect();
+        known.retain(|(host, port)| !own.contains(&(&**host, *port)));
+        self.following.round = self.following.round.wrapping_add(1);
+        let at = self.following.round.checked_rem(known.len())?;
+        known.get(at).cloned()
+    }
+
+    fn fetch_request(&self, epoch: LeaderEpoch, position: OffsetAndEpoch) -> FetchRequest {
+        let me = self.spec.me;
+        let partition = FetchPartition {
+            partition: 0,
+            current_leader_epoch: epoch,
+            fetch_offset: position.offset,
+            last_fetched_epoch: position.epoch,
+            partition_max_bytes: MAX_BYTES,
+            high_watermark: self.quorum.high_watermark(),
+            replica_directory_id: me.directory_id,
+            ..Default::default()
+        };
+        FetchRequest {
+            cluster_id: Some(self.spec.cluster_id.clone()),
+            // Every controller that there may be takes version 15 or later, where this replaces `replica_id`.
+            replica_state: ReplicaState { replica_id: me.id, ..Default::default() },
+            max_wait_ms: MAX_WAIT_MS,
+            min_bytes: 0,
+            max_bytes: MAX_BYTES,
+            topics: vec![FetchTopic {
+                topic: METADATA_TOPIC.to_owned(),
+                topic_id: Uuid::ONE,
+                partitions: vec![partition],
+                ..Default::default()
+            }],
+            ..Default::default()
+        }
+    }
+
+    pub(crate) fn fetch(
+        &mut self,
+        from: FetchTarget,
+        epoch: LeaderEpoch,
+        position: OffsetAndEpoch,
+        ctx: &mut Context<Self>,
+    ) {
+        let request = self.fetch_request(epoch, position);
+        let answer = match self.address(from) {
+            Some(to) => self.spec.peers.fetch(&to, request),
+            None => nobody(),
+        };
+        self.await_answer(answer, ctx, |actor, response, ctx| actor.fetch_answered(response, ctx));
+    }
+
+    /// One request is under way at a time: another one means that the first is of no interest any more.
+    fn await_answer<T: 'static>(
+        &mut self,
+        answer: Answer<T>,
+        ctx: &mut Context<Self>,
+        then: impl FnOnce(&mut Self, T, &mut Context<Self>) + 'static,
+    ) {
+        if let Some(task) = self.following.task.take() {
+            ctx.cancel_future(task);
+        }
+        self.following.number += 1;
+        let number = self.following.number;
+        let task =
+            ctx.spawn(answer.into_actor(self).map(move |answered, actor: &mut Self, ctx| {
+                // Actix may still run a cancelled future whose answer has come. Two chains of fetches would go on side
+                // by side, and a snapshot of one would replace the records of the other.
+                if actor.following.number != number {
+                    return;
+                }
+                actor.following.task = None;
+                match answered {
+                    Ok(response) => then(actor, response, ctx),
+                    Err(error) => {
+                        actor.complain(error.to_string());
+                        let disconnected = matches!(error, ClientError::Disconnected(_));
+                        actor.step(Event::FetchFailed { disconnected }, ctx);
+                    }
+                }
+            }));
+        self.following.task = Some(task);
+    }
+
+    fn complain(&mut self, why: String) {
+        let told = &mut self.following.complaints;
+        if told.len() < COMPLAINTS_MAX && !told.contains(&why) {
+            tracing::warn!(why, "no metadata from the controllers");
+            told.insert(why);
+        }
+    }
+
+    fn fetch_answered(&mut self, response: FetchResponse, ctx: &mut Context<Self>) {
+        for node in response.node_endpoints {
+            if let Ok(port) = u16::try_from(node.port) {
+                self.quorum.hear_address(node.node_id, (node.host, port));
+            }
+        }
+        let partition = response.responses.into_iter().flat_map(|topic| topic.partitions).next();
+        let Some(partition) = partition.filter(|_| response.error_code == 0) else {
+            self.complain(match error_of(response.error_code) {
+                Some(ErrorCode::InconsistentClusterId) => {
+                    format!("they are not of this node's cluster, {}", self.spec.cluster_id)
+                }
+                code => code.map_or("an empty answer", ErrorCode::message).to_owned(),
+            });
+            return self.step(FAILED, ctx);
+        };
+        let bytes = partition.records.unwrap_or_default();
+        let read = batch::outline(&bytes).and_then(|all| Ok((all, batch::control(&bytes)?)));
+        let (batches, control) = match read {
+            Ok(read) => read,
+            Err(error) => {
+                self.complain(format!("the leader has sent damaged batches: {error}"));
+                return self.step(FAILED, ctx);
+            }
+        };
+        self.following.complaints.clear();
+        let (leader, diverging, snapshot) =
+            (partition.current_leader, partition.diverging_epoch, partition.snapshot_id);
+        self.following.fetched = bytes;
+        let fetched = Fetched {
+            code: error_of(partition.error_code),
+            leader: leader_of(leader.leader_id, leader.leader_epoch),
+            high_watermark: (partition.high_watermark >= 0).then_some(partition.high_watermark),
+            diverging: position_of(diverging.end_offset, diverging.epoch),
+            snapshot: position_of(snapshot.end_offset, snapshot.epoch),
+            batches,
+            control,
+        };
+        self.step(Event::Fetched(fetched), ctx);
+        self.following.fetched = Bytes::new();
+    }
+
+    pub(crate) fn append_fetched(
+        &mut self,
+        now: Millis,
+        ctx: &mut Context<Self>,
+    ) -> Result<(), Error> {
+        let bytes = std::mem::take(&mut self.following.fetched);
+        let Some(core) = self.core.as_mut() else { return Ok(()) };
+        match core.append_whole(&bytes, now).1 {
+            Ok(()) => self.write_and_sync(ctx),
+            Err(error) => self.unwritten(error, ctx),
+        }
+    }
+
+    /// Batches without room on the disk are fetched again: no subscriber has seen them. Any other error is fatal.
+    fn unwritten(&mut self, error: Error, ctx: &mut Context<Self>) -> Result<(), Error> {
+        let Some(core) = self.core.as_ref().filter(|_| error.is_shortage()) else {
+            return Err(error);
+        };
+        tracing::warn!(%error, "what the leader of the metadata quorum sends waits for what is short");
+        let end = core.store.log().log_end_offset();
+        self.step(Event::Unwritten { end }, ctx);
+        // The batches before it may be written. The next fetch waits for their sync.
+        self.write_and_sync(ctx)
+    }
+
+    pub(crate) fn fetch_snapshot(
+        &mut self,
+        from: NodeId,
+        epoch: LeaderEpoch,
+        id: SnapshotId,
+        ctx: &mut Context<Self>,
+    ) -> Result<(), Error> {
+        if self.following.part.as_ref().is_none_or(|part| part.id != id) {
+            let Some(core) = &self.core else { return Ok(()) };
+            match core.store.begin_snapshot(id) {
+                Ok(file) => self.following.part = Some(Part { id, file, position: 0 }),
+                Err(error) => return self.unwritten(error, ctx),
+            }
+        }
+        let position = self.following.part.as_ref().map_or(0, |part| part.position);
+        let request = self.snapshot_request(epoch, id, position);
+        let answer = match self.address(FetchTarget::Leader(from)) {
+            Some(to) => self.spec.peers.fetch_snapshot(&to, request),
+            None => nobody(),
+        };
+        self.await_answer(answer, ctx, move |actor, response, ctx| {
+            if let Err(error) = actor.snapshot_answered(from, epoch, response, ctx) {
+                actor.fail(&error, ctx);
+            }
+        });
+        Ok(())
+    }
+
+    fn snapshot_request(
+        &self,
+        epoch: LeaderEpoch,
+        id: SnapshotId,
+        position: u64,
+    ) -> FetchSnapshotRequest {
+        let me = self.spec.me;
+        let partition = PartitionSnapshot {
+            partition: 0,
+            current_leader_epoch: epoch,
+            snapshot_id: WireSnapshotId {
+                end_offset: id.offset,
+                epoch: id.epoch,
+                ..Default::default()
+            },
+            position: i64::try_from(position).unwrap_or(i64::MAX),
+            replica_directory_id: me.directory_id,
+            ..Default::default()
+        };
+        FetchSnapshotRequest {
+            cluster_id: Some(self.spec.cluster_id.clone()),
+            replica_id: me.id,
+            max_bytes: MAX_BYTES,
+            topics: vec![TopicSnapshot {
+                name: METADATA_TOPIC.to_owned(),
+                partitions: vec![partition],
+                ..Default::default()
+            }],
+            ..Default::default()
+        }
+    }
+
+    fn snapshot_answered(
+        &mut self,
+        from: NodeId,
+        epoch: LeaderEpoch,
+        response: FetchSnapshotResponse,
+        ctx: &mut Context<Self>,
+    ) -> Result<(), Error> {
+        let wanted =
+            self.core.as_ref().and_then(|core| core.machine.role().known_leader()?.snapshot);
+        let id = self
+            .following
+            .part
+            .as_ref()
+            .map(|part| OffsetAndEpoch::new(part.id.offset, part.id.epoch));
+        if wanted != id {
+            // The leader has changed meanwhile. A late answer must not replace the log.
+            self.following.part = None;
+            return Ok(());
+        }
+        let partition = response.topics.into_iter().flat_map(|topic| topic.partitions).next();
+        let (Some(partition), Some(part)) = (partition, &mut self.following.part) else {
+            self.step(FAILED, ctx);
+            return Ok(());
+        };
+        if let Some(code) = error_of(response.error_code).or(error_of(partition.error_code)) {
+            self.following.part = None;
+            let leader = leader_of(
+                partition.current_leader.leader_id,
+                partition.current_leader.leader_epoch,
+            );
+            self.step(
+                Event::Fetched(Fetched { code: Some(code), leader, ..Default::default() }),
+                ctx,
+            );
+            return Ok(());
+        }
+        let id = part.id;
+        if let Err(error) = part.file.write_at(&partition.unaligned_records, part.position) {
+            return self.unwritten(error.into(), ctx);
+        }
+        part.position += partition.unaligned_records.len() as u64;
+        let whole = u64::try_from(partition.size).is_ok_and(|size| part.position >= size);
+        if !whole && partition.unaligned_records.is_empty() {
+            self.step(FAILED, ctx);
+            return Ok(());
+        }
+        self.step(Event::SnapshotProgress, ctx);
+        if !whole {
+            return self.fetch_snapshot(from, epoch, id, ctx);
+        }
+        self.following.part = None;
+        self.snapshot_whole(id, ctx)
+    }
+
+    fn snapshot_whole(&mut self, id: SnapshotId, ctx: &mut Context<Self>) -> Result<(), Error> {
+        let now = self.now();
+        let Some(core) = self.core.as_mut() else { return Ok(()) };
+        let control = match core.store.finish_snapshot(id, now) {
+            // It is fetched again. The leader may have another one by then.
+            Err(Error::Corrupt(why)) => {
+                let end = core.store.log().log_end_offset();
+                self.complain(format!("the leader has sent a damaged snapshot: {why}"));
+                self.step(Event::Unwritten { end }, ctx);
+                return Ok(());
+            }
+            finished => finished?,
+        };
+        core.forget_log();
+        self.restart_subscribers();
+        let id = OffsetAndEpoch::new(id.offset, id.epoch);
+        self.step(Event::SnapshotFetched(id, control), ctx);
+        Ok(())
+    }
+}
+
+fn nobody<T>() -> Answer<T> {
+    Box::pin(async {
+        Err(ClientError::Protocol("the address of the metadata quorum's leader is unknown".into()))
+    })
+}
+
+#[cfg(test)]
+mod tests {
+    use actix::{Actor, Handler, Message};
+    use tokio::sync::{mpsc, oneshot};
+
+    use super::*;
+    use crate::Quorum;
+    use crate::actor_tests::spec;
+    use vltava_log::files::memory::MemoryFiles;
+    use vltava_runtime::supervision::DeathWatch;
+
+    /// Answers the first request, and sends a second one in the same step.
+    struct Replace(oneshot::Sender<()>, mpsc::Sender<u8>);
+
+    impl Message for Replace {
+        type Result = ();
+    }
+
+    impl Handler<Replace> for QuorumActor {
+        type Result = ();
+
+        fn handle(&mut self, Replace(first, taken): Replace, ctx: &mut Context<Self>) {
+            first.send(()).unwrap();
+            let second: Answer<u8> = Box::pin(async { Ok(2) });
+            self.await_answer(second, ctx, move |_, number, _| taken.try_send(number).unwrap());
+        }
+    }
+
+    #[test]
+    fn the_answer_to_a_replaced_request_is_not_taken() {
+        actix_rt::System::new().block_on(async {
+            let ((answer, answered), (taken, mut all)) = (oneshot::channel(), mpsc::channel(2));
+            let replace = Replace(answer, taken.clone());
+            let address = QuorumActor::create(move |ctx| {
+                let spec = spec(&MemoryFiles::new());
+                let mut actor = QuorumActor::new(spec, Quorum::default(), DeathWatch::nobody());
+                let first: Answer<u8> = Box::pin(async move {
+                    answered.await.unwrap();
+                    Ok(1)
+                });
+                actor.await_answer(first, ctx, move |_, number, _| taken.try_send(number).unwrap());
+                actor
+            });
+            address.send(replace).await.unwrap();
+            assert_eq!(all.recv().await, Some(2));
+        });
+    }
+}

@@ -1,0 +1,242 @@
+//! The quorum's actor as a client in elections: it asks voters for their votes, and tells them that this node leads or
+//! no longer does. Sends the requests that the machine asks for, and passes the responses on to it.
+
+use actix::{ActorContext, ActorFutureExt, AsyncContext, Context, WrapFuture};
+
+use crate::actor::QuorumActor;
+use crate::machine::LeaderAndEpoch;
+use crate::machine::shape::OffsetAndEpoch;
+use crate::machine::step::{Event, Voted};
+use crate::peers::{Address, Answer};
+use crate::voters::{Endpoint, ReplicaKey};
+use vltava_client::ClientError;
+use vltava_protocol::error::ErrorCode;
+use vltava_protocol::types::{LeaderEpoch, METADATA_TOPIC, NONE, NodeId, Uuid};
+use vltava_protocol::wire::messages::{begin_quorum_epoch, end_quorum_epoch, vote};
+
+/// The leader that a response names; none in epoch 0 for a response that was refused as a whole.
+macro_rules! named_leader {
+    ($response:expr) => {
+        $response
+            .topics
+            .first()
+            .and_then(|topic| topic.partitions.first())
+            .map_or(LeaderAndEpoch::default(), |partition| {
+                leader_of(partition.leader_id, partition.leader_epoch)
+            })
+    };
+}
+
+/// The leader as a response names it, with −1 for none.
+pub(crate) fn leader_of(leader_id: NodeId, epoch: LeaderEpoch) -> LeaderAndEpoch {
+    LeaderAndEpoch { leader_id: (leader_id != NONE).then_some(leader_id), epoch: epoch.max(0) }
+}
+
+impl QuorumActor {
+    /// The voter's key and address. A key without a directory is one whose directory is unknown.
+    fn voter(&self, id: NodeId) -> Option<(ReplicaKey, Address)> {
+        let voter = self.core.as_ref()?.machine.voters().get(id)?;
+        let at = voter.at(self.quorum.listener())?;
+        Some((voter.key, (at.host.clone(), at.port)))
+    }
+
+    /// Waits for a response aside. What comes of it is for the machine to judge, however late it is.
+    fn pass_on<T: 'static>(
+        &self,
+        answer: Answer<T>,
+        ctx: &mut Context<Self>,
+        event: impl FnOnce(Result<T, ClientError>) -> Option<Event> + 'static,
+    ) {
+        ctx.spawn(answer.into_actor(self).map(move |answered, actor: &mut Self, ctx| {
+            if let Some(event) = event(answered) {
+                actor.step(event, ctx);
+            }
+        }));
+    }
+
+    pub(crate) fn request_votes(
+        &mut self,
+        (epoch, last, pre_vote): (LeaderEpoch, OffsetAndEpoch, bool),
+        to: &[NodeId],
+        ctx: &mut Context<Self>,
+    ) {
+        tracing::info!(epoch, pre_vote, voters = ?to, "standing for election in the metadata quorum");
+        for &id in to {
+            let event = move |vote| Some(Event::Voted { voter: id, epoch, pre_vote, vote });
+            let answer: Answer<vote::VoteResponse> = match self.voter(id) {
+                Some((key, address)) => {
+                    let request = self.vote_request(key, epoch, last, pre_vote);
+                    self.spec.peers.vote(&address, request)
+                }
+                None => Box::pin(async { Err(ClientError::Protocol("unknown address".into())) }),
+            };
+            self.pass_on(answer, ctx, move |answered| {
+                event(match answered {
+                    Ok(response) => Some(voted(&response)),
+                    // A voter from before KIP-996 cannot be asked beforehand.
+                    Err(ClientError::Unsupported(_)) if pre_vote => {
+                        Some(Voted { granted: true, ..Voted::default() })
+                    }
+                    Err(error) => {
+                        tracing::debug!(voter = id, %error, "no vote");
+                        None
+                    }
+                })
+            });
+        }
+    }
+
+    fn vote_request(
+        &self,
+        voter: ReplicaKey,
+        epoch: LeaderEpoch,
+        last: OffsetAndEpoch,
+        pre_vote: bool,
+    ) -> vote::VoteRequest {
+        let me = self.spec.me;
+        let partition = vote::PartitionData {
+            replica_epoch: epoch,
+            replica_id: me.id,
+            replica_directory_id: me.directory_id,
+            voter_directory_id: voter.directory_id,
+            last_offset_epoch: last.epoch,
+            last_offset: last.offset,
+            pre_vote,
+            ..Default::default()
+        };
+        vote::VoteRequest {
+            cluster_id: Some(self.spec.cluster_id.clone()),
+            voter_id: voter.id,
+            topics: vec![vote::TopicData {
+                topic_name: METADATA_TOPIC.to_owned(),
+                partitions: vec![partition],
+                ..Default::default()
+            }],
+            ..Default::default()
+        }
+    }
+
+    /// The addresses by which the voters know this node, and its own idea of its other listeners.
+    fn own_endpoints(&self) -> Vec<Endpoint> {
+        let voters = self.core.as_ref().map(|core| core.machine.voters());
+        let known = voters.and_then(|voters| voters.get(self.spec.me.id));
+        let mut endpoints = known.map_or(Vec::new(), |voter| voter.endpoints.clone());
+        for own in &self.spec.endpoints {
+            if !endpoints.iter().any(|at| at.name == own.name) {
+                endpoints.push(own.clone());
+            }
+        }
+        endpoints
+    }
+
+    pub(crate) fn begin_epoch(
+        &mut self,
+        epoch: LeaderEpoch,
+        to: &[NodeId],
+        ctx: &mut Context<Self>,
+    ) {
+        for &id in to {
+            let Some((key, address)) = self.voter(id) else { continue };
+            let partition = begin_quorum_epoch::PartitionData {
+                voter_directory_id: key.directory_id,
+                leader_id: self.spec.me.id,
+                leader_epoch: epoch,
+                ..Default::default()
+            };
+            let endpoints =
+                self.own_endpoints().into_iter().map(|at| begin_quorum_epoch::LeaderEndpoint {
+                    name: at.name,
+                    host: at.host,
+                    port: at.port,
+                    ..Default::default()
+                });
+            let request = begin_quorum_epoch::BeginQuorumEpochRequest {
+                cluster_id: Some(self.spec.cluster_id.clone()),
+                voter_id: id,
+                topics: vec![begin_quorum_epoch::TopicData {
+                    topic_name: METADATA_TOPIC.to_owned(),
+                    partitions: vec![partition],
+                    ..Default::default()
+                }],
+                leader_endpoints: endpoints.collect(),
+                ..Default::default()
+            };
+            let answer = self.spec.peers.begin_epoch(&address, request);
+            let quorum = self.quorum.clone();
+            self.pass_on(answer, ctx, move |answered| match answered {
+                Ok(response) => Some(Event::LeaderNamed(named_leader!(response))),
+                Err(error) => {
+                    if error.is_refused_connection() {
+                        quorum.presence().refused(id);
+                    }
+                    tracing::debug!(voter = id, %error, "a voter does not hear of its leader");
+                    None
+                }
+            });
+        }
+    }
+
+    /// Tells the voters once. A voter that misses it notices the silence.
+    pub(crate) fn end_epoch(&mut self, epoch: LeaderEpoch, to: &[NodeId], ctx: &mut Context<Self>) {
+        let directory = |actor: &Self, id| {
+            let voters = actor.core.as_ref().map(|core| core.machine.voters());
+            voters
+                .and_then(|voters| voters.get(id))
+                .map_or(Uuid::ZERO, |voter| voter.key.directory_id)
+        };
+        let candidate = |id: &NodeId| end_quorum_epoch::ReplicaInfo {
+            candidate_id: *id,
+            candidate_directory_id: directory(self, *id),
+            ..Default::default()
+        };
+        let partition = end_quorum_epoch::PartitionData {
+            leader_id: self.spec.me.id,
+            leader_epoch: epoch,
+            preferred_successors: to.to_vec(),
+            preferred_candidates: to.iter().map(candidate).collect(),
+            ..Default::default()
+        };
+        let endpoints =
+            self.own_endpoints().into_iter().map(|at| end_quorum_epoch::LeaderEndpoint {
+                name: at.name,
+                host: at.host,
+                port: at.port,
+                ..Default::default()
+            });
+        let request = end_quorum_epoch::EndQuorumEpochRequest {
+            cluster_id: Some(self.spec.cluster_id.clone()),
+            topics: vec![end_quorum_epoch::TopicData {
+                topic_name: METADATA_TOPIC.to_owned(),
+                partitions: vec![partition],
+                ..Default::default()
+            }],
+            leader_endpoints: endpoints.collect(),
+            ..Default::default()
+        };
+        for &id in to {
+            let Some((_, address)) = self.voter(id) else { continue };
+            let answer = self.spec.peers.end_epoch(&address, request.clone());
+            self.farewells += 1;
+            ctx.spawn(answer.into_actor(self).map(|answered, actor: &mut Self, ctx| {
+                actor.farewells -= 1;
+                if actor.is_stopping && actor.farewells == 0 {
+                    return ctx.stop();
+                }
+                if let Ok(response) = answered {
+                    actor.step(Event::LeaderNamed(named_leader!(response)), ctx);
+                }
+            }));
+        }
+    }
+}
+
+fn voted(response: &vote::VoteResponse) -> Voted {
+    let partition = response.topics.first().and_then(|topic| topic.partitions.first());
+    let granted = partition.is_some_and(|partition| partition.vote_granted);
+    if let Some(code) =
+        ErrorCode::from_code(response.error_code).filter(|_| response.error_code != 0)
+    {
+        tracing::warn!(error = code.message(), "a voter of the metadata quorum refuses to answer");
+    }
+    Voted { leader: named_leader!(response), granted }
+}

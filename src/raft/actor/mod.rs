@@ -1,0 +1,506 @@
+//! The quorum's actor: passes events to the machine, and carries out the effects. Decides nothing.
+//!
+//! Proposals that arrive while a sync is under way are appended and synced together after it. Syncing and the writing
+//! of snapshots happen on the blocking pool, so that a slow disk holds up no other actor of the thread. A failing disk
+//! ends the actor; its successor opens the files anew, and leads in a new epoch.
+//!
+//! A full disk is waited for: nothing of the metadata log may be refused once it has an offset. A follower fetches
+//! again the records it had no room for, and goes on with the rest. A voter that cannot write its vote gives none:
+//! it opens its files anew, which brings back the last state that is on the disk.
+
+pub(super) mod changer;
+pub(super) mod core;
+pub(super) mod fetcher;
+pub(super) mod incoming;
+pub(super) mod messenger;
+pub(super) mod telling;
+pub(super) mod writer;
+
+use std::collections::BTreeMap;
+use std::path::PathBuf;
+use std::sync::Arc;
+use std::sync::atomic::Ordering;
+use std::time::Duration;
+
+use actix::{Actor, ActorContext, AsyncContext, Context, Handler, Message, SpawnHandle};
+
+use crate::actor::core::{Core, Proposal};
+use crate::actor::fetcher::Following;
+use crate::batch;
+use crate::configured;
+use crate::handle::{Propose, Quorum, Resign, Subscribed};
+use crate::machine::step::{Effect, Event};
+use crate::machine::{LeaderAndEpoch, Machine, Settings};
+use crate::peers::Peers;
+use crate::quorum_state::ElectionState;
+use crate::store::{Opened, Store, StoreSettings, snapshot_id};
+use crate::subscriber::Subscriber;
+use crate::voters::{Endpoint, ReplicaKey, VoterSet};
+use vltava_log::cache::Cache;
+use vltava_log::files::Files;
+use vltava_metadata::store::SnapshotBackup;
+use vltava_protocol::clock::Clock;
+use vltava_protocol::error::{Error, ErrorCode};
+use vltava_protocol::random::Random;
+use vltava_protocol::types::{Millis, Offset};
+use vltava_runtime::supervision::{Child, DeathWatch, Host, Stop};
+
+/// The pause before a write is repeated that found no room on the disk, or no file descriptor.
+pub(super) const SHORTAGE_RETRY: Duration = Duration::from_millis(500);
+
+/// How long a node that stops waits until the other voters know that it leads no longer.
+const FAREWELL_MAX: Duration = Duration::from_secs(1);
+
+/// The settings of the actor and the services that it uses. Cheap to clone.
+#[derive(Clone)]
+pub struct QuorumSpec {
+    /// This replica: `node.id`, and the id of the metadata log's directory.
+    pub me: ReplicaKey,
+    /// The cluster's id.
+    pub cluster_id: String,
+    /// `controller.quorum.voters`, if set: see [`VoterSet::fixed`].
+    pub fixed_voters: Option<VoterSet>,
+    /// The addresses of this node as a controller, if it is one.
+    pub endpoints: Vec<Endpoint>,
+    /// Whether no operator has configured the name by which others reach it.
+    pub is_host_guessed: bool,
+    /// `controller.quorum.bootstrap.servers`: nodes that may know the leader.
+    pub bootstrap_servers: Vec<(String, u16)>,
+    /// `metadata.log.dir`.
+    pub log_dir: PathBuf,
+    /// The file system.
+    pub files: Arc<dyn Files>,
+    /// Open files and loaded indexes, shared with the partitions.
+    pub cache: Arc<Cache>,
+    /// The settings of the log and its snapshots.
+    pub store: StoreSettings,
+    /// `controller.quorum.fetch.timeout.ms`.
+    pub fetch_timeout_ms: Millis,
+    /// `controller.quorum.election.timeout.ms`.
+    pub election_timeout_ms: Millis,
+    /// `controller.quorum.election.backoff.max.ms`.
+    pub election_backoff_max_ms: Millis,
+    /// `controller.quorum.retry.backoff.ms`.
+    pub retry_backoff_ms: Millis,
+    /// `controller.quorum.request.timeout.ms`.
+    pub request_timeout_ms: Millis,
+    /// `controller.quorum.auto.join.enable`.
+    pub auto_join: bool,
+    /// The connections to other nodes.
+    pub peers: Arc<dyn Peers>,
+    /// The backup of the latest snapshot, if one is kept.
+    pub backup: Option<SnapshotBackup>,
+    /// The seed of election timeouts, another for each node.
+    pub seed: u64,
+    /// The time.
+    pub clock: Clock,
+}
+
+impl std::fmt::Debug for QuorumSpec {
+    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        write!(f, "QuorumSpec({:?}, {})", self.me, self.log_dir.display())
+    }
+}
+
+/// The actor.
+pub struct QuorumActor {
+    pub(super) spec: QuorumSpec,
+    pub(super) quorum: Quorum,
+    pub(super) core: Option<Core>,
+    pub(super) subscribers: BTreeMap<String, Subscriber>,
+    next_ticket: u64,
+    /// Whether a `Flush` is on its way, or waits for room on the disk or a file descriptor.
+    pub(super) flush_due: bool,
+    /// Since when the log waits for its disk: for room, for descriptors, or for a sync.
+    pub(super) stalled_since: Option<Millis>,
+    pub(super) syncing: bool,
+    pub(super) tell_due: bool,
+    /// The time and the timer of the next tick.
+    wake: Option<(Millis, SpawnHandle)>,
+    /// The election state that a full disk has refused, and the timer that repeats its write.
+    pub(super) state_due: Option<(ElectionState, SpawnHandle)>,
+    pub(super) snapshotting: bool,
+    /// The number of voters that have not yet acknowledged this node's resignation.
+    pub(super) farewells: usize,
+    pub(super) is_stopping: bool,
+    pub(super) following: Following,
+    watch: DeathWatch,
+}
+
+pub(super) struct Flush;
+
+impl Message for Flush {
+    type Result = ();
+}
+
+impl QuorumActor {
+    /// The actor behind `quorum`.
+    pub fn new(spec: QuorumSpec, quorum: Quorum, watch: DeathWatch) -> Self {
+        Self {
+            spec,
+            quorum,
+            core: None,
+            subscribers: BTreeMap::new(),
+            next_ticket: 1,
+            flush_due: false,
+            stalled_since: None,
+            syncing: false,
+            tell_due: false,
+            wake: None,
+            state_due: None,
+            snapshotting: false,
+            farewells: 0,
+            is_stopping: false,
+            following: Following::default(),
+            watch,
+        }
+    }
+
+    /// The actor as a supervisor's child, on `host`.
+    pub fn child(spec: QuorumSpec, quorum: &Quorum, host: Host) -> Child {
+        let handle = quorum.actor().clone();
+        let quorum = quorum.clone();
+        let make = move |watch| Self::new(spec.clone(), quorum.clone(), watch);
+        Child::on("quorum", move || host.clone(), crate::MAILBOX, &handle, make)
+    }
+
+    /// The wall clock's time, for timestamps of records. The machine uses the monotonic clock.
+    pub(super) fn now(&self) -> Millis {
+        self.spec.clock.now()
+    }
+
+    fn open(&mut self) -> Result<(), Error> {
+        let lost = self.repair_files()?;
+        let spec = &self.spec;
+        let now = spec.clock.now();
+        let (mut store, opened) = Store::open(
+            Arc::clone(&spec.files),
+            &spec.log_dir,
+            Arc::clone(&spec.cache),
+            spec.store.clone(),
+            now,
+        )?;
+        let Opened { state, mut shape, history } = opened;
+        let history = history.with_fixed(spec.fixed_voters.clone().unwrap_or_default());
+        let (voters, may_vote) = (history.voters(), !spec.endpoints.is_empty());
+        if may_vote {
+            configured::follow_change(&store, state, &history)?;
+        }
+        let leads = voters.is_only(spec.me) && lost.offset == 0;
+        if !leads {
+            // The position of a voter's fetch promises the leader that the log before it is on the disk. And records
+            // that are not synced do not count as committed here: subscribers would wait for the next record.
+            shape.synced = store.flush(now)?;
+        }
+        let settings = Settings {
+            me: spec.me,
+            endpoints: spec.endpoints.clone(),
+            is_host_guessed: spec.is_host_guessed,
+            auto_join: spec.auto_join,
+            fetch_timeout_ms: spec.fetch_timeout_ms,
+            election_timeout_ms: spec.election_timeout_ms,
+            election_backoff_max_ms: spec.election_backoff_max_ms,
+            retry_backoff_ms: spec.retry_backoff_ms,
+            request_timeout_ms: spec.request_timeout_ms,
+        };
+        self.quorum.0.voters.store(Arc::clone(voters));
+        self.quorum.0.view.store(Some(Arc::clone(store.log().view())));
+        let monotonic = spec.clock.monotonic();
+        let random = Random::new(spec.seed ^ now.cast_unsigned());
+        let machine =
+            Machine::new(settings, history, state, shape, random, monotonic).with_lost(lost);
+        self.core = Some(Core::new(machine, store, state));
+        Ok(())
+    }
+
+    /// After an error of the files the actor ends, and its successor opens them anew.
+    pub(super) fn fail(&mut self, error: &Error, ctx: &mut Context<Self>) {
+        tracing::error!(%error, "the metadata quorum cannot go on");
+        let epoch = self.quorum.leader_and_epoch().epoch;
+        self.quorum.0.leader.store(Arc::new(LeaderAndEpoch { leader_id: None, epoch }));
+        self.core = None;
+        self.watch.fail();
+        ctx.stop();
+    }
+
+    /// Opens the files and begins. A full disk is waited for: nothing is promised yet, and the next life would find it
+    /// as full.
+    pub(super) fn begin(&mut self, ctx: &mut Context<Self>) {
+        let begun = self.open().and_then(|()| {
+            self.resubscribe();
+            self.take_in(Event::Start, ctx)
+        });
+        match begun {
+            Ok(()) => {}
+            Err(error) if error.is_shortage() => {
+                tracing::warn!(%error, "the metadata quorum waits for what is short");
+                self.core = None;
+                ctx.run_later(SHORTAGE_RETRY, Self::begin);
+            }
+            Err(error) => self.fail(&error, ctx),
+        }
+    }
+
+    /// Passes an event to the machine and carries out the effects.
+    pub(super) fn step(&mut self, event: Event, ctx: &mut Context<Self>) {
+        if let Err(error) = self.take_in(event, ctx) {
+            self.fail(&error, ctx);
+        }
+    }
+
+    fn take_in(&mut self, event: Event, ctx: &mut Context<Self>) -> Result<(), Error> {
+        let changed = self.change(ctx, |machine, now| ((), machine.step(event, now)));
+        changed.map(drop)
+    }
+
+    /// Has the machine answer a query of another node. The answer comes after the effects that it rests on; there is
+    /// none while the files are not open, and when they fail.
+    pub(super) fn query<T>(
+        &mut self,
+        ctx: &mut Context<Self>,
+        query: impl FnOnce(&mut Machine, Millis) -> (T, Vec<Effect>),
+    ) -> Option<T> {
+        match self.change(ctx, query) {
+            Ok(answer) => answer,
+            Err(error) => {
+                self.fail(&error, ctx);
+                None
+            }
+        }
+    }
+
+    fn change<T>(
+        &mut self,
+        ctx: &mut Context<Self>,
+        change: impl FnOnce(&mut Machine, Millis) -> (T, Vec<Effect>),
+    ) -> Result<Option<T>, Error> {
+        let now = self.now();
+        let Some(core) = self.core.as_mut() else { return Ok(None) };
+        let (answer, effects) = change(&mut core.machine, self.spec.clock.monotonic());
+        self.publish_voters();
+        for effect in effects {
+            self.perform(effect, now, ctx)?;
+        }
+        // The files are closed if a vote could not be written, or if a snapshot was given up.
+        let Some(core) = &self.core else { return Ok(None) };
+        self.quorum.note_role(&core.machine, self.spec.clock.monotonic());
+        self.wake(ctx);
+        Ok(Some(answer))
+    }
+
+    fn perform(
+        &mut self,
+        effect: Effect,
+        now: Millis,
+        ctx: &mut Context<Self>,
+    ) -> Result<(), Error> {
+        let Some(core) = self.core.as_mut() else { return Ok(()) };
+        match effect {
+            Effect::WriteState(state) => self.write_state(state, ctx)?,
+            Effect::AppendLeaderChange { epoch, first, granting, bootstrap } => {
+                core.append_leader_change(epoch, first, &granting, bootstrap, now);
+                self.flush_soon(ctx);
+            }
+            Effect::AppendVoters { epoch, first, version } => {
+                core.append_voters(epoch, first, version, now);
+                self.flush_soon(ctx);
+            }
+            Effect::Append { epoch, first, .. } => {
+                core.append_proposal(epoch, first, now);
+                self.flush_soon(ctx);
+            }
+            Effect::Committed { ticket, last } => {
+                self.quorum.metrics().settled(ticket, true, self.spec.clock.monotonic());
+                core.answer(ticket, Ok(last));
+            }
+            Effect::Refuse { ticket, code } => {
+                self.quorum.metrics().settled(ticket, false, self.spec.clock.monotonic());
+                core.answer(ticket, Err(code));
+            }
+            Effect::Changed { ticket, outcome } => {
+                if let Some(answer) = core.changes.remove(&ticket) {
+                    // The caller may have gone.
+                    let _ = answer.send(outcome);
+                }
+            }
+            Effect::VotersDue | Effect::Relieved => self.tell(ctx),
+            Effect::AskVersions { ticket, voter } => self.ask_versions(ticket, &voter, ctx),
+            Effect::Report { to, epoch, report } => self.report(to, epoch, report, ctx),
+            Effect::Advance(high_watermark) => {
+                core.is_current |= core.machine.has_caught_up();
+                core.store.set_high_watermark(high_watermark);
+                self.quorum.0.high_watermark.store(high_watermark, Ordering::Release);
+                self.tell(ctx);
+            }
+            Effect::Publish(leader) => self.publish(leader, ctx),
+            Effect::Fetch { from, epoch, position } => self.fetch(from, epoch, position, ctx),
+            Effect::FetchSnapshot { from, epoch, snapshot } => {
+                self.fetch_snapshot(from, epoch, snapshot_id(snapshot), ctx)?;
+            }
+            Effect::AppendFetched => self.append_fetched(now, ctx)?,
+            Effect::Truncate(to) => self.truncate(to, now, ctx)?,
+            Effect::RequestVotes { epoch, last, pre_vote, to } => {
+                self.request_votes((epoch, last, pre_vote), &to, ctx);
+            }
+            Effect::BeginEpoch { epoch, to } => self.begin_epoch(epoch, &to, ctx),
+            Effect::EndEpoch { epoch, to } => self.end_epoch(epoch, &to, ctx),
+        }
+        Ok(())
+    }
+
+    fn publish(&mut self, leader: LeaderAndEpoch, ctx: &mut Context<Self>) {
+        tracing::info!(leader = ?leader.leader_id, epoch = leader.epoch, "metadata quorum");
+        let name = leader.leader_id.map_or("no leader".to_owned(), |id| format!("leader {id}"));
+        self.watch.detail(format!("{name} in epoch {}", leader.epoch));
+        if leader.leader_id.is_some() {
+            self.quorum.metrics().count_leader();
+        }
+        self.quorum.0.leader.store(Arc::new(leader));
+        self.quorum.0.presence.forget();
+        if let Some(core) = &mut self.core {
+            if leader.leader_id != Some(core.machine.me().id) {
+                core.forget_tail();
+            }
+            core.store.log().view().waiters().wake_all();
+        }
+        self.tell(ctx);
+    }
+
+    /// Shares the voters if they have changed. A fetch that waits is looked at again: a voter's is answered sooner.
+    fn publish_voters(&self) {
+        let (Some(core), shared) = (&self.core, &self.quorum.0) else { return };
+        if !Arc::ptr_eq(&shared.voters.load(), core.machine.voters()) {
+            shared.voters.store(Arc::clone(core.machine.voters()));
+            core.store.log().view().waiters().wake_all();
+        }
+        let known = core.machine.known_voters();
+        if shared.known_voters.load().as_ref().map(Arc::as_ptr) != known.map(Arc::as_ptr) {
+            shared.known_voters.store(known.cloned());
+        }
+    }
+
+    fn truncate(&mut self, to: Offset, now: Millis, ctx: &mut Context<Self>) -> Result<(), Error> {
+        let Some(core) = self.core.as_mut() else { return Ok(()) };
+        if core.truncate(to, now)? {
+            tracing::warn!(
+                to,
+                "the leader has lost metadata that is in a snapshot here; giving it up too"
+            );
+            // The voters were known from that snapshot, so the files are read anew.
+            self.core = None;
+            ctx.run_later(Duration::ZERO, Self::begin);
+            return Ok(());
+        }
+        self.sync(ctx)
+    }
+
+    /// The number of another request.
+    pub(super) const fn next_ticket(&mut self) -> u64 {
+        self.next_ticket += 1;
+        self.next_ticket
+    }
+
+    /// Sets a timer for the machine's next deadline. A tick that comes too early only looks again.
+    fn wake(&mut self, ctx: &mut Context<Self>) {
+        let Some(at) = self.core.as_ref().and_then(|core| core.machine.next_wake()) else { return };
+        if self.wake.as_ref().is_some_and(|(due, _)| *due <= at) {
+            return;
+        }
+        if let Some((_, handle)) = self.wake.take() {
+            ctx.cancel_future(handle);
+        }
+        let wait_ms = at - self.spec.clock.monotonic();
+        let wait = Duration::from_millis(u64::try_from(wait_ms).unwrap_or(0).max(1));
+        let handle = ctx.run_later(wait, move |actor, ctx| {
+            // Actix may still run a cancelled timer. It would begin a second chain of ticks, which never ends.
+            if actor.wake.take_if(|(due, _)| *due == at).is_none() {
+                return;
+            }
+            actor.resign_if_stalled(ctx);
+            actor.step(Event::Tick, ctx);
+        });
+        self.wake = Some((at, handle));
+    }
+}
+
+impl Actor for QuorumActor {
+    type Context = Context<Self>;
+
+    fn started(&mut self, ctx: &mut Context<Self>) {
+        self.begin(ctx);
+    }
+}
+
+impl Handler<Flush> for QuorumActor {
+    type Result = ();
+
+    fn handle(&mut self, _: Flush, ctx: &mut Context<Self>) {
+        self.flush(ctx);
+    }
+}
+
+impl Handler<Propose> for QuorumActor {
+    type Result = ();
+
+    fn handle(&mut self, propose: Propose, ctx: &mut Context<Self>) {
+        let Propose { epoch, first, batches, answer } = propose;
+        let encoded: Result<Vec<_>, _> =
+            batches.iter().map(|batch| batch::encode_records(batch)).collect();
+        let refused = match (&mut self.core, encoded) {
+            (None, _) => ErrorCode::NotController,
+            (Some(core), _) if core.is_congested() => ErrorCode::NotController,
+            (Some(_), Err(error)) => {
+                tracing::error!(%error, "a record of metadata cannot be written");
+                ErrorCode::UnknownServerError
+            }
+            (Some(core), Ok(encoded)) => {
+                let count = encoded.iter().map(Vec::len).sum::<usize>();
+                self.next_ticket += 1;
+                let ticket = self.next_ticket;
+                core.propose(ticket, Proposal { encoded, batches }, answer);
+                self.quorum.metrics().proposed(ticket, self.spec.clock.monotonic());
+                let count = Offset::try_from(count).unwrap_or(0);
+                return self.step(Event::Propose { ticket, epoch, first, count }, ctx);
+            }
+        };
+        // The proposer may have gone.
+        let _ = answer.send(Err(refused));
+    }
+}
+
+impl Handler<Subscribed> for QuorumActor {
+    type Result = ();
+
+    fn handle(&mut self, _: Subscribed, ctx: &mut Context<Self>) {
+        self.resubscribe();
+        self.tell(ctx);
+    }
+}
+
+impl Handler<Resign> for QuorumActor {
+    type Result = ();
+
+    fn handle(&mut self, _: Resign, ctx: &mut Context<Self>) {
+        self.step(Event::Resign, ctx);
+    }
+}
+
+impl Handler<Stop> for QuorumActor {
+    type Result = ();
+
+    fn handle(&mut self, _: Stop, ctx: &mut Context<Self>) {
+        let now = self.now();
+        self.step(Event::Stop, ctx);
+        if let Some(core) = self.core.as_mut()
+            && let Err(error) = core.write(now).and_then(|()| core.store.close(now))
+        {
+            tracing::warn!(%error, "the metadata log is not closed in order");
+        }
+        if self.farewells == 0 {
+            return ctx.stop();
+        }
+        // The other voters elect a new leader at once if they hear of it.
+        self.is_stopping = true;
+        ctx.run_later(FAREWELL_MAX, |_, ctx| ctx.stop());
+    }
+}

@@ -1,0 +1,178 @@
+//! The quorum's actor as the writer of its files: it appends what waits, syncs it on the blocking pool, and writes the
+//! election state. It waits for room while the disk is full. A leader that waits long resigns, so that another voter
+//! leads.
+
+use actix::{ActorFutureExt, AsyncContext, Context, WrapFuture};
+
+use crate::actor::core::Core;
+use crate::actor::{Flush, QuorumActor, SHORTAGE_RETRY};
+use crate::machine::step::Event;
+use crate::quorum_state::ElectionState;
+use vltava_protocol::error::Error;
+use vltava_protocol::types::Millis;
+use vltava_runtime::faults;
+
+/// How many fetch timeouts a sync may take. An election costs syncs itself: where all disks are slow, one would follow
+/// the other without end.
+const SYNC_TIMEOUTS: Millis = 5;
+
+/// How long a leader waits for its disk before it resigns.
+const fn stall_max_ms(fetch_timeout_ms: Millis, is_syncing: bool) -> Millis {
+    if is_syncing { SYNC_TIMEOUTS * fetch_timeout_ms } else { fetch_timeout_ms }
+}
+
+impl QuorumActor {
+    /// Messages that are in the mailbox already are handled before the flush, and share its write and sync.
+    pub(crate) fn flush_soon(&mut self, ctx: &mut Context<Self>) {
+        if !self.flush_due && !self.syncing {
+            self.flush_due = true;
+            ctx.notify(Flush);
+        }
+    }
+
+    pub(crate) fn flush(&mut self, ctx: &mut Context<Self>) {
+        self.flush_due = false;
+        self.resign_if_stalled(ctx);
+        if let Err(error) = self.write_and_sync(ctx) {
+            self.fail(&error, ctx);
+        }
+    }
+
+    /// Resigns if nothing could be written for long, or if a sync hangs. The others still hear this leader, so none
+    /// would take over by itself, and the cluster would stand still. The only voter goes on waiting.
+    pub(crate) fn resign_if_stalled(&mut self, ctx: &mut Context<Self>) {
+        let now = self.spec.clock.monotonic();
+        let max_ms = stall_max_ms(self.spec.fetch_timeout_ms, self.syncing);
+        if self.stalled_since.is_some_and(|since| now - since >= max_ms) {
+            self.step(Event::Resign, ctx);
+        }
+    }
+
+    pub(crate) fn write_and_sync(&mut self, ctx: &mut Context<Self>) -> Result<(), Error> {
+        let now = self.now();
+        let Some(core) = self.core.as_mut() else { return Ok(()) };
+        let written = core.write(now);
+        match written.and_then(|()| self.sync(ctx)) {
+            Err(error) if error.is_shortage() => {
+                self.flush_later(&error, ctx);
+                Ok(())
+            }
+            done => done,
+        }
+    }
+
+    /// Writes and syncs again after a while. Until then, new proposals wait too.
+    fn flush_later(&mut self, error: &Error, ctx: &mut Context<Self>) {
+        let now = self.spec.clock.monotonic();
+        // Once, and not with each attempt.
+        if now - *self.stalled_since.get_or_insert(now) < SHORTAGE_RETRY.as_millis() as Millis {
+            tracing::warn!(%error, "the metadata log waits for what is short");
+        }
+        self.flush_due = true;
+        ctx.run_later(SHORTAGE_RETRY, Self::flush);
+    }
+
+    /// Only a vote binds this node, its own included. Whatever else the state says is written later if there is no room
+    /// for it; with a vote that has no place on the disk the node begins again from the state that has.
+    pub(crate) fn write_state(
+        &mut self,
+        state: ElectionState,
+        ctx: &mut Context<Self>,
+    ) -> Result<(), Error> {
+        if let Some((_, earlier)) = self.state_due.take() {
+            ctx.cancel_future(earlier);
+        }
+        let Some(core) = self.core.as_mut() else { return Ok(()) };
+        let (machine, known) = (&core.machine, core.durable);
+        let votes =
+            state.voted.is_some() && (state.epoch, state.voted) != (known.epoch, known.voted);
+        let binds = votes || state.leader_id == Some(machine.me().id);
+        let written = match faults::is_planted("vote-not-synced") {
+            true => Ok(()),
+            false => core.store.write_state(state, machine.history()),
+        };
+        match written {
+            Err(error) if error.is_shortage() && !binds => {
+                tracing::warn!(%error, "the election state waits for what is short");
+                let retry = ctx.run_later(SHORTAGE_RETRY, move |actor, ctx| {
+                    // Actix may still run a cancelled timer, and an old state must not replace a vote.
+                    if actor.state_due.take_if(|(due, _)| *due == state).is_some()
+                        && let Err(error) = actor.write_state(state, ctx)
+                    {
+                        actor.fail(&error, ctx);
+                    }
+                });
+                self.state_due = Some((state, retry));
+                Ok(())
+            }
+            Err(error) if error.is_shortage() && !machine.voters().is_only(machine.me()) => {
+                tracing::warn!(%error, "no vote in the metadata quorum: it cannot be written");
+                self.core = None;
+                ctx.run_later(SHORTAGE_RETRY, Self::begin);
+                Ok(())
+            }
+            Err(error) => Err(error),
+            Ok(()) => {
+                core.durable = state;
+                Ok(())
+            }
+        }
+    }
+
+    /// Syncs what is written, away from this thread.
+    pub(crate) fn sync(&mut self, ctx: &mut Context<Self>) -> Result<(), Error> {
+        let Some(core) = self.core.as_mut() else { return Ok(()) };
+        let Some(task) = core.store.prepare_flush()? else {
+            // An earlier sync may still hang.
+            if !self.syncing {
+                self.stalled_since = None;
+            }
+            return Ok(());
+        };
+        self.syncing = true;
+        self.stalled_since.get_or_insert(self.spec.clock.monotonic());
+        #[cfg(debug_assertions)]
+        let name = format!("{}-{}", self.spec.cluster_id, self.spec.me.id);
+        let running = vltava_runtime::blocking::spawn_blocking(move || {
+            #[cfg(debug_assertions)]
+            faults::pass("sync", &name);
+            task.run().map(|()| task)
+        });
+        ctx.spawn(running.into_actor(self).map(|ran, actor: &mut Self, ctx| {
+            actor.syncing = false;
+            let synced = ran.unwrap_or_else(|error| Err(Error::Io(std::io::Error::other(error))));
+            let now = actor.now();
+            let Some(core) = actor.core.as_mut() else { return };
+            match synced {
+                Err(error) if error.is_shortage() => actor.flush_later(&error, ctx),
+                Err(error) => actor.fail(&error, ctx),
+                Ok(task) => {
+                    actor.stalled_since = None;
+                    core.store.flushed(&task, now);
+                    // A log that was cut meanwhile does not count what has grown since as synced.
+                    let end = core.store.log().recovery_point();
+                    actor.step(Event::Synced { end }, ctx);
+                    let has_more = |core: &Core| {
+                        core.has_unwritten()
+                            || core.store.log().recovery_point() < core.store.log().log_end_offset()
+                    };
+                    if actor.core.as_ref().is_some_and(has_more) {
+                        actor.flush_soon(ctx);
+                    }
+                }
+            }
+        }));
+        Ok(())
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_slow_sync_costs_no_election_and_a_full_disk_does() {
+        assert!(stall_max_ms(2_000, true) > 5_000, "every disk of a busy machine may take so long");
+        assert_eq!(stall_max_ms(2_000, false), 2_000);
+    }
+}

@@ -1,0 +1,451 @@
+//! Repairs the metadata log if a batch of it is damaged. To open a log cuts it before its first damaged batch. That is
+//! not enough here, because committed records may come behind it:
+//!
+//! * Where a snapshot covers the damage, the log begins anew behind the snapshot, with all that follows.
+//! * A torn end was never committed, and is cut off.
+//! * Committed records that are lost here come from the leader again. Until then this node votes for nobody who lacks
+//!   them, and does not stand for election. The only voter does not start: the operator decides how to go on.
+//!
+//! The checksum of a batch covers neither its offset nor its epoch. But in this log no offset is missing, and an epoch
+//! begins with a control batch, the change of leader.
+
+use std::io;
+use std::path::{Path, PathBuf};
+
+use crate::batch;
+use crate::machine::history::History;
+use crate::machine::shape::OffsetAndEpoch;
+use crate::store::control_of;
+use vltava_log::files::{Durability, Files, remove_if_there, replace};
+use vltava_log::names;
+use vltava_log::salvage::sound_batches;
+use vltava_log::scan::{Bad, Scanner};
+use vltava_metadata::snapshot::{self, BATCH_UNPACKED_MAX, SnapshotId};
+use vltava_protocol::error::Error;
+use vltava_protocol::types::{LeaderEpoch, Millis, Offset};
+use vltava_protocol::wire::records::{Batch, BatchHeader, split};
+
+/// Records that are so much older than the last ones were committed, and are no torn end: a leader without a majority
+/// resigns after seconds, and systems write everything to their disks within a minute.
+const SETTLED_MS: Millis = 120_000;
+
+/// The batch that must come next in a sound log.
+#[derive(Clone, Copy, Debug)]
+struct Expected {
+    offset: Offset,
+    /// The epoch of the batch before; none at the log's beginning.
+    last_epoch: Option<LeaderEpoch>,
+}
+
+impl Expected {
+    const fn at(offset: Offset) -> Self {
+        Self { offset, last_epoch: None }
+    }
+
+    /// Whether this batch is the expected one. Then the next one is expected behind it.
+    fn accepts(&mut self, header: &BatchHeader) -> bool {
+        let epoch = header.partition_leader_epoch;
+        let is_led = |last: LeaderEpoch| epoch == last || epoch > last && header.is_control();
+        let is_expected = header.base_offset == self.offset
+            && header.last_offset_delta >= 0
+            && self.last_epoch.is_none_or(is_led);
+        if is_expected {
+            *self = Self { offset: header.next_offset(), last_epoch: Some(epoch) };
+        }
+        is_expected
+    }
+}
+
+/// A file of records, and the offset in its name.
+type Segment = (Offset, PathBuf);
+
+/// The first place at which the log is not sound.
+#[derive(Debug)]
+struct Damage {
+    /// The end of the sound batches before it.
+    offset: Offset,
+    /// The segment that it is in, by its first offset.
+    segment: Offset,
+    /// Its place in the segment's file.
+    position: u64,
+}
+
+/// Repairs the log in `dir`, if it is damaged. Gives the end of the committed records that are lost here, if any are.
+/// `is_only` says whether this node is the only one of these voters.
+///
+/// Errors: `Io`; `Corrupt` if the only voter has lost committed records. Then the files are left as they are.
+pub(super) fn repair(
+    files: &dyn Files,
+    dir: &Path,
+    is_only: impl FnOnce(History) -> bool,
+) -> Result<Option<OffsetAndEpoch>, Error> {
+    let segments = segments(files, dir)?;
+    let Some(damage) = find_damage(files, &segments)? else { return Ok(None) };
+    let latest = snapshot::list(files, dir)?.pop();
+    let covered = latest.map_or(0, |id| id.offset);
+    let sound = SoundBatches::read(files, &segments, covered)?;
+    let lost = sound.lost();
+    let segment = dir.join(names::file(damage.segment, names::LOG));
+    if let Some(lost) = lost
+        && is_only(read_history(files, dir, latest, &sound)?)
+    {
+        return Err(refusal(&segments, &segment, &damage, lost.offset));
+    }
+    tracing::warn!(segment = %segment.display(), offset = damage.offset, position = damage.position,
+        "the metadata log is not sound from here on");
+    match damage.offset < covered {
+        true => begin_at(files, dir, &segments, covered, &sound.contiguous)?,
+        false => cut(files, dir, &segments, &damage)?,
+    }
+    if let Some(OffsetAndEpoch { offset: end, .. }) = lost {
+        tracing::warn!(
+            end,
+            "committed records are lost here, and must come from another controller. Until then this node votes for \
+             none that lacks them. Its next start takes that back"
+        );
+    }
+    Ok(lost)
+}
+
+/// The voters by the latest snapshot and the sound batches.
+fn read_history(
+    files: &dyn Files,
+    dir: &Path,
+    latest: Option<SnapshotId>,
+    sound: &SoundBatches,
+) -> Result<History, Error> {
+    let mut history = History::default();
+    if let Some(id) = latest {
+        let contents = snapshot::decode(&snapshot::read(files, dir, id)?, |_| Ok(()))?;
+        history.restart_at(id.offset, &control_of(contents));
+    }
+    for (at, control) in batch::control(&[&*sound.contiguous, &*sound.separated].concat())? {
+        history.add(at, &control);
+    }
+    Ok(history)
+}
+
+/// The error of the only voter, which has lost the committed records up to `lost`: the operator decides. Later segments
+/// have to go with the records before them, or the next start would refuse those. A running broker cuts no committed
+/// records off, so it must restart if it has more than the copy.
+fn refusal(segments: &[Segment], segment: &Path, damage: &Damage, lost: Offset) -> Error {
+    let later = segments.iter().filter(|(base, _)| *base > damage.segment);
+    let later: Vec<String> = later.map(|(_, path)| path.display().to_string()).collect();
+    let removal = match later.is_empty() {
+        true => String::new(),
+        false => format!(" && rm {}", later.join(" ")),
+    };
+    Error::Corrupt(format!(
+        "{0}: the record at offset {1} is damaged, and committed records up to {lost} are behind it. No other \
+         controller has them. Replace the file's directory by that of a stopped broker, and restart all other brokers \
+         too. If there is no other broker, restore a backup, or give up all changes of the metadata from there on: \
+         truncate --size={2} {0}{removal}",
+        segment.display(),
+        damage.offset,
+        damage.position
+    ))
+}
+
+/// The segments in `dir`, in their order.
+fn segments(files: &dyn Files, dir: &Path) -> Result<Vec<Segment>, Error> {
+    let entries = match files.list(dir) {
+        Ok(entries) => entries,
+        Err(error) if error.kind() == io::ErrorKind::NotFound => return Ok(Vec::new()),
+        Err(error) => return Err(Error::io(dir.display())(error)),
+    };
+    let of = |name: &str| Some((names::offset(name, names::LOG)?, dir.join(name)));
+    let mut segments: Vec<Segment> = entries.iter().filter_map(|entry| of(&entry.name)).collect();
+    segments.sort_unstable();
+    Ok(segments)
+}
+
+/// Looks for the first batch that is damaged, or does not come next.
+fn find_damage(files: &dyn Files, segments: &[Segment]) -> Result<Option<Damage>, Error> {
+    let mut expected = Expected::at(segments.first().map_or(0, |(base, _)| *base));
+    for (base, path) in segments {
+        let file = files.open(path).map_err(Error::io(path.display()))?;
+        let size = file.len().map_err(Error::io(path.display()))?;
+        let mut scanner = Scanner::batches(&*file, 0, size, *base);
+        loop {
+            let damage =
+                Damage { offset: expected.offset, segment: *base, position: scanner.position() };
+            // The segment before it may have lost its end.
+            if *base > expected.offset {
+                return Ok(Some(damage));
+            }
+            match check_next(&mut scanner, &mut expected) {
+                Ok(Some(true)) => {}
+                Ok(None) => break,
+                Err(Bad::Io(error)) => return Err(Error::io(path.display())(error)),
+                Ok(Some(false)) | Err(_) => return Ok(Some(damage)),
+            }
+        }
+    }
+    Ok(None)
+}
+
+/// Whether the next batch of a segment is the expected one; none at the segment's end.
+fn check_next(scanner: &mut Scanner<'_>, expected: &mut Expected) -> Result<Option<bool>, Bad> {
+    let Some(found) = scanner.next_header()? else { return Ok(None) };
+    scanner.batch(&found)?.check_crc()?;
+    Ok(Some(expected.accepts(&found.header)))
+}
+
+/// The sound batches of a damaged log that no snapshot covers.
+#[derive(Debug, Default)]
+struct SoundBatches {
+    /// Those that follow the snapshot without a gap.
+    contiguous: Vec<u8>,
+    /// Those behind the next damage.
+    separated: Vec<u8>,
+}
+
+impl SoundBatches {
+    fn read(files: &dyn Files, segments: &[Segment], covered: Offset) -> Result<Self, Error> {
+        let (mut sound, mut expected) = (Self::default(), Expected::at(covered));
+        for (base, path) in segments {
+            let mut before = *base;
+            // A damaged offset agrees with neither neighbour. So a batch that the one before does not place waits.
+            let mut waiting: Option<(BatchHeader, Vec<u8>)> = None;
+            let see = |batch: &Batch<'_>| {
+                let header = *batch.header();
+                let is_placed = header.base_offset == before;
+                before = header.next_offset();
+                if let Some((header, bytes)) = waiting.take().filter(|_| is_placed) {
+                    sound.add(&header, &bytes, &mut expected);
+                }
+                match is_placed {
+                    true => sound.add(&header, batch.bytes(), &mut expected),
+                    false => waiting = Some((header, batch.bytes().to_vec())),
+                }
+            };
+            let read =
+                files.open(path).and_then(|file| sound_batches(&*file, BATCH_UNPACKED_MAX, see));
+            read.map_err(Error::io(path.display()))?;
+        }
+        Ok(sound)
+    }
+
+    fn add(&mut self, header: &BatchHeader, bytes: &[u8], expected: &mut Expected) {
+        if header.next_offset() <= expected.offset {
+            return;
+        }
+        if self.separated.is_empty() && expected.accepts(header) {
+            self.contiguous.extend_from_slice(bytes);
+        } else {
+            self.separated.extend_from_slice(bytes);
+        }
+    }
+
+    /// The end of the records behind the damage that were committed for certain.
+    fn lost(&self) -> Option<OffsetAndEpoch> {
+        let batches = split(&self.separated).filter_map(Result::ok);
+        let headers: Vec<BatchHeader> = batches.map(|batch| *batch.header()).collect();
+        let newest = headers.iter().map(|header| header.max_timestamp).max()?;
+        let is_settled =
+            |header: &BatchHeader| header.max_timestamp <= newest.saturating_sub(SETTLED_MS);
+        let last = headers.iter().rposition(is_settled)?;
+        // Epochs never go down, except for a damaged one.
+        let epoch = headers.iter().skip(last).map(|header| header.partition_leader_epoch).min()?;
+        Some(OffsetAndEpoch::new(headers.get(last)?.next_offset(), epoch))
+    }
+}
+
+/// Lets the log begin at `start` with these batches. After a crash in between the later segments repeat some of them,
+/// and are cut off.
+fn begin_at(
+    files: &dyn Files,
+    dir: &Path,
+    segments: &[Segment],
+    start: Offset,
+    batches: &[u8],
+) -> Result<(), Error> {
+    let path = dir.join(names::file(start, names::LOG));
+    replace(files, &path, batches, Durability::All).map_err(Error::io(path.display()))?;
+    let others = segments.iter().filter(|(base, _)| *base != start);
+    others.rev().try_for_each(|(base, _)| remove(files, dir, *base))
+}
+
+/// Cuts the log before the damage, from its end on: a crash in between leaves no gap.
+fn cut(files: &dyn Files, dir: &Path, segments: &[Segment], damage: &Damage) -> Result<(), Error> {
+    let first = segments.first().map_or(0, |(base, _)| *base);
+    for (base, path) in segments.iter().rev().take_while(|(base, _)| *base >= damage.segment) {
+        if *base > damage.segment || damage.position == 0 && *base > first {
+            remove(files, dir, *base)?;
+            continue;
+        }
+        let file = files.open(path).map_err(Error::io(path.display()))?;
+        let shortened = file.truncate(damage.position).and_then(|()| file.fdatasync());
+        shortened.map_err(Error::io(path.display()))?;
+    }
+    Ok(())
+}
+
+fn remove(files: &dyn Files, dir: &Path, segment: Offset) -> Result<(), Error> {
+    names::SEGMENT_SUFFIXES.iter().try_for_each(|suffix| {
+        let path = dir.join(names::file(segment, suffix));
+        remove_if_there(files, &path).map_err(Error::io(path.display()))
+    })
+}
+
+#[cfg(test)]
+mod tests {
+    use bytes::Bytes;
+
+    use super::*;
+    use crate::control::LeaderChange;
+    use crate::machine::Machine;
+    use crate::machine::role::Role;
+    use crate::machine::shape::Shape;
+    use crate::machine::step::{Effect, ElectionRequest, Event, Voted};
+    use crate::quorum_state::ElectionState;
+    use crate::tests::settings;
+    use crate::voters::{ReplicaKey, VoterSet};
+    use vltava_log::files::memory::MemoryFiles;
+    use vltava_metadata::Image;
+    use vltava_metadata::snapshot::Contents;
+    use vltava_protocol::random::Random;
+    use vltava_protocol::types::{NONE, Uuid};
+
+    const DIR: &str = "/metadata";
+    const DAMAGED: usize = 5;
+
+    /// The change of leader that begins epoch 1, and a record in each of the next minutes.
+    fn batches() -> Vec<Bytes> {
+        let voters = VoterSet::default();
+        let (epoch, first, leader_id) = (1, 0, 1);
+        let change = LeaderChange {
+            epoch,
+            first,
+            leader_id,
+            voters: &voters,
+            granting: &[],
+            bootstrap: None,
+        };
+        let record =
+            |at: Offset| batch::encode(at, epoch, at * 60_000, &[Bytes::from_static(b"a")]);
+        [change.to_batch(0)].into_iter().chain((1..12).map(record)).collect()
+    }
+
+    fn log(base: Offset) -> PathBuf {
+        Path::new(DIR).join(names::file(base, names::LOG))
+    }
+
+    /// The log with one bit of a batch in the middle flipped, for each of its bits.
+    fn damaged() -> impl Iterator<Item = MemoryFiles> {
+        let batches = batches();
+        let start = batches[..DAMAGED].iter().map(Bytes::len).sum::<usize>() * 8;
+        (start..start + batches[DAMAGED].len() * 8).map(move |bit| {
+            let files = MemoryFiles::new();
+            files.create_dir(Path::new(DIR)).unwrap();
+            files.create(&log(0)).unwrap().write_at(&batches.concat(), 0).unwrap();
+            files.flip_bit(&log(0), bit as u64).unwrap();
+            files
+        })
+    }
+
+    #[test]
+    fn a_voter_notes_its_lost_records_and_the_only_voter_cuts_nothing() {
+        let (batches, lost) = (batches(), OffsetAndEpoch::new(10, 1));
+        for files in damaged() {
+            let before = files.read(&log(0)).unwrap();
+            let refused = repair(&files, Path::new(DIR), |_| true).unwrap_err().to_string();
+            assert!(refused.contains("the record at offset 5 is damaged"), "{refused}");
+            assert_eq!(files.read(&log(0)).unwrap(), before);
+            assert_eq!(repair(&files, Path::new(DIR), |_| false).unwrap(), Some(lost));
+            assert_eq!(files.read(&log(0)).unwrap(), batches[..DAMAGED].concat());
+            assert_eq!(repair(&files, Path::new(DIR), |_| true).unwrap(), None);
+        }
+    }
+
+    #[test]
+    fn the_only_voter_starts_again_when_its_operator_has_cut_the_damaged_log() {
+        let batches = batches();
+        let files = MemoryFiles::new();
+        files.create_dir(Path::new(DIR)).unwrap();
+        for (base, end) in [(0, 3), (3, 6), (6, 9), (9, 12)] {
+            let bytes = batches[base..end].concat();
+            files.create(&log(base as Offset)).unwrap().write_at(&bytes, 0).unwrap();
+        }
+        let position = batches[3].len() as u64;
+        files.flip_bit(&log(3), (position + 30) * 8).unwrap();
+        let refused = repair(&files, Path::new(DIR), |_| true).unwrap_err().to_string();
+        let [damaged, third, last] = [3, 6, 9].map(|base| log(base).display().to_string());
+        let way_on = format!("truncate --size={position} {damaged} && rm {third} {last}");
+        assert!(refused.ends_with(&way_on), "{refused}");
+        files.open(&log(3)).unwrap().truncate(position).unwrap();
+        [6, 9].iter().for_each(|base| files.remove(&log(*base)).unwrap());
+        assert_eq!(repair(&files, Path::new(DIR), |_| true).unwrap(), None);
+        assert_eq!(files.read(&log(3)).unwrap(), batches[3]);
+    }
+
+    #[test]
+    fn damage_that_a_snapshot_covers_costs_nothing() {
+        let id = SnapshotId { offset: 8, epoch: 1 };
+        let snapshot = snapshot::encode(&Image::default(), &Contents::default(), 0).unwrap();
+        for files in damaged() {
+            snapshot::write(&files, Path::new(DIR), id, &snapshot).unwrap();
+            assert_eq!(repair(&files, Path::new(DIR), |_| true).unwrap(), None);
+            assert_eq!(files.read(&log(8)).unwrap(), batches()[8..].concat());
+            assert!(files.read(&log(0)).is_err(), "the damaged file is left");
+            assert_eq!(repair(&files, Path::new(DIR), |_| true).unwrap(), None);
+        }
+    }
+
+    #[test]
+    fn a_torn_end_is_cut_off() {
+        let batches = batches();
+        let whole = batches.concat();
+        for len in 0..whole.len() {
+            let files = MemoryFiles::new();
+            files.create_dir(Path::new(DIR)).unwrap();
+            files.create(&log(0)).unwrap().write_at(&whole[..len], 0).unwrap();
+            assert_eq!(repair(&files, Path::new(DIR), |_| true).unwrap(), None);
+            let left = files.read(&log(0)).unwrap();
+            assert!(whole.starts_with(&left) && len - left.len() < batches[0].len(), "{len}");
+        }
+    }
+
+    /// One of these voters. Its log ends at 5, and has lost committed records up to 10.
+    fn damaged_voter(voters: VoterSet) -> Machine {
+        let mut shape = Shape::default();
+        shape.append(1, 5);
+        shape.synced = 5;
+        let history = History::default().with_fixed(voters);
+        let state = ElectionState { epoch: 1, ..ElectionState::default() };
+        let machine = Machine::new(settings(1), history, state, shape, Random::new(1), 0);
+        machine.with_lost(OffsetAndEpoch::new(10, 1))
+    }
+
+    #[test]
+    fn a_voter_that_has_lost_the_voter_set_does_not_lead_alone() {
+        let mut machine = damaged_voter(VoterSet::fixed("C", [(1, "a", 1)]));
+        for (event, now) in [(Event::Start, 0), (Event::Tick, 10_000)] {
+            let effects = machine.step(event, now);
+            let asks = effects.iter().any(|effect| matches!(effect, Effect::Fetch { .. }));
+            assert!(asks && matches!(machine.role(), Role::Unattached(_)), "{effects:?}");
+        }
+    }
+
+    #[test]
+    fn a_voter_that_has_lost_records_helps_nobody_to_lead_without_them() {
+        let voters = VoterSet::fixed("C", [(1, "a", 1), (2, "b", 1), (3, "c", 1)]);
+        let mut machine = damaged_voter(voters);
+        let mut votes_for = |end: Offset| {
+            let request = ElectionRequest::Vote {
+                candidate: ReplicaKey::new(2, Uuid::ZERO),
+                epoch: 1,
+                last: OffsetAndEpoch::new(end, 1),
+                voter: ReplicaKey::new(NONE, Uuid::ZERO),
+                pre_vote: true,
+            };
+            machine.elect(&request, 0).0.granted
+        };
+        assert!(!votes_for(9) && votes_for(10));
+        machine.step(Event::Tick, 10_000);
+        assert!(matches!(machine.role(), Role::Prospective(_)));
+        let vote = Some(Voted { granted: true, ..Voted::default() });
+        machine.step(Event::Voted { voter: 2, epoch: 1, pre_vote: true, vote }, 10_000);
+        assert!(matches!(machine.role(), Role::Unattached(_)), "{:?}", machine.role());
+    }
+}

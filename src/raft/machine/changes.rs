@@ -1,0 +1,373 @@
+//! Changes of the voters (KIP-853), as the leader makes them. Pure, as all of [`machine`](crate::machine).
+//!
+//! One voter changes at a time, so that any majority of the old set and any majority of the new one have a voter in
+//! common. A change begins only when a record of the leader's own epoch is committed, and so is the change before it
+//! (Ongaro's thesis, section 4, with the correction of 2015).
+//!
+//! ```text
+//!   Asking ──▶ CatchingUp ──▶ Due ──▶ Written ──▶ committed
+//!   the new voter's versions   │        │
+//!   removals and updates ──────╯        ╰ in effect, and answered if the sender does not wait for the commit
+//! ```
+//!
+//! The active controller numbers the records of the log. So it is asked to write a change that is due
+//! ([`Event::WriteVoters`](super::step::Event::WriteVoters)): else its own next record would come at another offset
+//! than it believes.
+
+use std::sync::Arc;
+
+use crate::control::{Control, voters_len};
+use crate::machine::Machine;
+use crate::machine::leader::Waiting;
+use crate::machine::role::Role;
+use crate::machine::step::{Effect, VoterChange};
+use crate::voters::{Voter, VoterSet};
+use vltava_protocol::error::{ApiError, ErrorCode};
+use vltava_protocol::types::{LeaderEpoch, Millis, Offset};
+
+/// The level of `kraft.version` at which the voters are in the log.
+const DYNAMIC: i16 = 1;
+
+/// How far a change has come.
+#[derive(Clone, Debug, PartialEq, Eq)]
+enum Stage {
+    /// The new voter is asked for the versions that it supports.
+    Asking(Voter),
+    /// It must have what the leader has.
+    CatchingUp(Voter),
+    /// The active controller is asked to write the new voters.
+    Due(VoterSet),
+    /// They are at this offset of the log.
+    Written(Offset),
+}
+
+/// A change of the voters that is under way.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub(crate) struct Change {
+    /// Which one it is.
+    id: u64,
+    /// The request, until it is answered.
+    ticket: Option<u64>,
+    /// Whether the answer waits for the commit.
+    ack_when_committed: bool,
+    stage: Stage,
+    /// When the request is answered at the latest, unless it is answered.
+    pub(crate) expires_at: Option<Millis>,
+}
+
+impl Change {
+    fn answer(&mut self, outcome: Result<(), ApiError>) -> Option<Effect> {
+        self.ticket.take().map(|ticket| Effect::Changed { ticket, outcome })
+    }
+}
+
+/// The leadership ends, and with it the change.
+pub(crate) fn abandon(change: Option<Change>) -> Option<Effect> {
+    change.and_then(|mut change| change.answer(Err(ErrorCode::NotLeaderOrFollower.into())))
+}
+
+fn timed_out(why: impl Into<String>) -> ApiError {
+    ApiError::new(ErrorCode::RequestTimedOut, why)
+}
+
+/// Beginning a change.
+impl Machine {
+    /// Changes the voters, or says why not.
+    pub(crate) fn change_voters(
+        &mut self,
+        ticket: u64,
+        change: VoterChange,
+        now: Millis,
+    ) -> Vec<Effect> {
+        match self.begin_change(ticket, change, now) {
+            Ok(effects) => effects,
+            Err(error) => vec![Effect::Changed { ticket, outcome: Err(error) }],
+        }
+    }
+
+    fn begin_change(
+        &mut self,
+        ticket: u64,
+        change: VoterChange,
+        now: Millis,
+    ) -> Result<Vec<Effect>, ApiError> {
+        let epoch = match &change {
+            VoterChange::Update { epoch, .. } => *epoch,
+            _ => self.epoch(),
+        };
+        self.check_leader(epoch)?;
+        let high_watermark = self.check_idle()?;
+        let level = self.history.kraft_version();
+        if let VoterChange::Update { voter, .. } = &change
+            && !voter.supports(level)
+        {
+            return Err(ErrorCode::InvalidRequest.into());
+        }
+        if level < DYNAMIC {
+            return match change {
+                VoterChange::Update { voter, .. } => self.know_voter(ticket, voter),
+                VoterChange::Add { .. } => Err(unsupported("adding", level)),
+                VoterChange::Remove(_) => Err(unsupported("removing", level)),
+            };
+        }
+        self.check_settled(high_watermark)?;
+        let effect = match self.first_stage(&change)? {
+            None => Effect::Changed { ticket, outcome: Ok(()) },
+            Some(stage) => {
+                let effect = match &stage {
+                    Stage::Asking(voter) => Effect::AskVersions { ticket, voter: voter.clone() },
+                    _ => Effect::VotersDue,
+                };
+                let expires_at = Some(now + self.settings.request_timeout_ms);
+                let ack_when_committed = match change {
+                    VoterChange::Add { ack_when_committed, .. } => ack_when_committed,
+                    VoterChange::Remove(_) => true,
+                    VoterChange::Update { .. } => false,
+                };
+                if let Role::Leader(leader) = &mut self.role {
+                    let (id, ticket) = (ticket, Some(ticket));
+                    leader.change =
+                        Some(Change { id, ticket, ack_when_committed, stage, expires_at });
+                }
+                effect
+            }
+        };
+        Ok(vec![effect])
+    }
+
+    /// Where a change begins; nowhere if there is nothing to change.
+    fn first_stage(&self, change: &VoterChange) -> Result<Option<Stage>, ApiError> {
+        let voters = self.history.voters();
+        match change {
+            VoterChange::Add { voter, .. } if voters.get(voter.key.id).is_some() => {
+                let key = voter.key;
+                let why = format!(
+                    "The voter id for {key} is already part of the set of voters {voters}."
+                );
+                Err(ApiError::new(ErrorCode::DuplicateVoter, why))
+            }
+            VoterChange::Add { voter, .. } => Ok(Some(Stage::Asking(voter.clone()))),
+            VoterChange::Remove(key) => match voters.without(*key) {
+                Some(fewer) => Ok(Some(Stage::Due(fewer))),
+                None => {
+                    let why = format!("Cannot remove voter {key} from the set of voters {voters}");
+                    Err(ApiError::new(ErrorCode::VoterNotFound, why))
+                }
+            },
+            VoterChange::Update { voter, .. } => {
+                let updated = voters.updated(voter.clone(), false);
+                let updated = updated.ok_or(ErrorCode::VoterNotFound)?;
+                Ok((updated != **voters).then_some(Stage::Due(updated)))
+            }
+        }
+    }
+
+    /// No other change may be under way, and something of this epoch must be committed; the high watermark.
+    fn check_idle(&self) -> Result<Offset, ApiError> {
+        let Role::Leader(leader) = &self.role else {
+            return Err(ErrorCode::NotLeaderOrFollower.into());
+        };
+        if leader.leaves_at.is_some() {
+            return Err(ErrorCode::NotLeaderOrFollower.into());
+        }
+        if leader.change.is_some() {
+            return Err(timed_out(
+                "Request timed out waiting for leader to handle previous voter change request",
+            ));
+        }
+        leader.high_watermark.ok_or_else(|| {
+            timed_out(
+                "Request timed out waiting for leader to establish HWM and fence previous voter changes",
+            )
+        })
+    }
+
+    /// The voters in effect must be committed.
+    fn check_settled(&self, high_watermark: Offset) -> Result<(), ApiError> {
+        match self.history.voters_at() {
+            Some(at) if at < high_watermark => Ok(()),
+            at => {
+                let at = at.map_or("Optional.empty".to_owned(), |at| format!("Optional[{at}]"));
+                Err(timed_out(format!(
+                    "Request timed out waiting for voters to commit the latest voter change at {at} with HWM \
+                     {high_watermark}"
+                )))
+            }
+        }
+    }
+
+    /// A configured voter names its directory. That is not written, but allows a later upgrade.
+    fn know_voter(&mut self, ticket: u64, voter: Voter) -> Result<Vec<Effect>, ApiError> {
+        let Role::Leader(leader) = &mut self.role else { return Ok(Vec::new()) };
+        let known = leader.known_voters.as_ref().unwrap_or_else(|| self.history.voters());
+        let updated = known.updated(voter, true).ok_or(ErrorCode::VoterNotFound)?;
+        leader.known_voters = Some(Arc::new(updated));
+        Ok(vec![Effect::Changed { ticket, outcome: Ok(()) }])
+    }
+}
+
+fn unsupported(what: &str, level: i16) -> ApiError {
+    let why = format!(
+        "Cluster doesn't support {what} voter because the kraft.version feature is {level}"
+    );
+    ApiError::new(ErrorCode::UnsupportedVersion, why)
+}
+
+/// The way of a change through its stages.
+impl Machine {
+    /// The new voter has said which levels of `kraft.version` it supports, or has not answered.
+    pub(crate) fn versions_known(
+        &mut self,
+        ticket: u64,
+        versions: Result<(i16, i16), ErrorCode>,
+        now: Millis,
+    ) -> Vec<Effect> {
+        let level = self.history.kraft_version();
+        let Role::Leader(leader) = &mut self.role else { return Vec::new() };
+        let Some(change) = leader.change.as_mut().filter(|change| change.ticket == Some(ticket))
+        else {
+            return Vec::new();
+        };
+        let Stage::Asking(voter) = &change.stage else { return Vec::new() };
+        let outcome = versions.map(|kraft_versions| Voter { kraft_versions, ..voter.clone() });
+        let refusal = match outcome {
+            Ok(voter) if voter.supports(level) => {
+                change.stage = Stage::CatchingUp(voter);
+                return self.catch_up(now);
+            }
+            Ok(Voter { key, kraft_versions: (min, max), .. }) => ApiError::new(
+                ErrorCode::InvalidRequest,
+                format!(
+                    "Aborted add voter operation for {key} since the kraft.version range (min: {min}, max: {max}) \
+                     doesn't support the finalized version {level}"
+                ),
+            ),
+            Err(code) => timed_out(format!(
+                "Aborted add voter operation for since API_VERSIONS returned an error {code}"
+            )),
+        };
+        leader
+            .change
+            .take()
+            .and_then(|mut change| change.answer(Err(refusal)))
+            .into_iter()
+            .collect()
+    }
+
+    /// Goes on with a new voter that has caught up.
+    pub(crate) fn catch_up(&mut self, now: Millis) -> Vec<Effect> {
+        let Role::Leader(leader) = &mut self.role else { return Vec::new() };
+        let Some(Change { stage: Stage::CatchingUp(voter), .. }) = &leader.change else {
+            return Vec::new();
+        };
+        if !leader.is_caught_up(voter.key, now, &self.settings) {
+            return Vec::new();
+        }
+        let more = self.history.voters().with(voter.clone());
+        if let (Some(more), Some(change)) = (more, &mut leader.change) {
+            change.stage = Stage::Due(more);
+        }
+        vec![Effect::VotersDue]
+    }
+
+    /// The wishes of a leader to the active controller: the number of the change that is to be written, and whether
+    /// this node should give up leadership.
+    pub(crate) fn wishes(&self) -> (Option<u64>, bool) {
+        let Role::Leader(leader) = &self.role else { return (None, false) };
+        let due = leader.change.as_ref().filter(|change| matches!(change.stage, Stage::Due(_)));
+        (due.map(|change| change.id), leader.leaves_at.is_some())
+    }
+
+    /// The active controller writes the voters that are due, or with `upgrade` those of the configuration, at `first`.
+    pub(crate) fn write_voters(
+        &mut self,
+        ticket: u64,
+        epoch: LeaderEpoch,
+        first: Option<Offset>,
+        upgrade: bool,
+        now: Millis,
+    ) -> Vec<Effect> {
+        let refuse = |code| vec![Effect::Refuse { ticket, code }];
+        let Role::Leader(leader) = &mut self.role else { return refuse(ErrorCode::NotController) };
+        if leader.epoch != epoch || first.is_some_and(|first| first != self.shape.end) {
+            return refuse(ErrorCode::NotController);
+        }
+        let voters = if upgrade {
+            let known = leader.known_voters.as_deref();
+            known.filter(|known| known.check_upgrade(DYNAMIC).is_ok()).cloned()
+        } else {
+            match &leader.change {
+                Some(Change { stage: Stage::Due(voters), .. }) => Some(voters.clone()),
+                _ => None,
+            }
+        };
+        let Some(voters) = voters.filter(|_| upgrade == (self.history.kraft_version() < DYNAMIC))
+        else {
+            return refuse(ErrorCode::InvalidUpdateVersion);
+        };
+        let count = voters_len(upgrade);
+        let first = self.shape.append(epoch, count);
+        let last = first + count - 1;
+        leader.waiting.push_back(Waiting { ticket, last });
+        if upgrade {
+            self.history.add(first, &Control::KraftVersion(DYNAMIC));
+            leader.known_voters = None;
+        }
+        self.history.add(last, &Control::Voters(voters));
+        let version = upgrade.then_some(DYNAMIC);
+        let mut effects = vec![Effect::AppendVoters { epoch, first, version }];
+        if let Some(change) = leader.change.as_mut().filter(|_| !upgrade) {
+            change.stage = Stage::Written(last);
+            if !change.ack_when_committed {
+                effects.extend(change.answer(Ok(())));
+            }
+        }
+        let others = self.history.voters().iter().any(|voter| voter.key.id != self.settings.me.id);
+        leader.follow_voters(others, now, &self.settings);
+        effects
+    }
+
+    /// Ends a change that is committed. A leader that is no voter any more leaves: it finishes its work, and resigns.
+    pub(crate) fn settle_change(&mut self, now: Millis) -> Vec<Effect> {
+        let Role::Leader(leader) = &mut self.role else { return Vec::new() };
+        let committed = leader.high_watermark.unwrap_or(0);
+        let mut effects = Vec::new();
+        if let Some(Change { stage: Stage::Written(last), .. }) = leader.change
+            && last < committed
+        {
+            let answer = leader.change.take().and_then(|mut change| change.answer(Ok(())));
+            effects.extend(answer);
+        }
+        let (voters, me) = (self.history.voters(), self.settings.me);
+        let is_settled = self.history.voters_at().is_some_and(|at| at < committed);
+        if is_settled && !voters.contains(me) && leader.leaves_at.is_none() {
+            tracing::info!(%voters, "this node is no voter of the metadata quorum any more, and gives up leadership");
+            leader.leaves_at = Some(now + self.settings.fetch_timeout_ms);
+            effects.push(Effect::Relieved);
+        }
+        effects
+    }
+
+    /// Answers a request that has waited too long. Voters that are written may be committed all the same.
+    pub(crate) fn expire_change(&mut self, now: Millis) -> Option<Vec<Effect>> {
+        let Role::Leader(leader) = &mut self.role else { return None };
+        let change = leader
+            .change
+            .as_mut()
+            .filter(|change| change.expires_at.is_some_and(|at| at <= now))?;
+        let why = match &change.stage {
+            Stage::CatchingUp(Voter { key, .. }) => timed_out(format!(
+                "Aborted add voter operation for {key} since it is lagging behind"
+            )),
+            _ => ErrorCode::RequestTimedOut.into(),
+        };
+        let answer = change.answer(Err(why));
+        match &change.stage {
+            // The controller may be about to write them.
+            Stage::Due(_) => change.expires_at = None,
+            // The next change waits for their commit.
+            _ => leader.change = None,
+        }
+        Some(answer.into_iter().collect())
+    }
+}

@@ -1,0 +1,480 @@
+//! The machine's way to leadership and out of it: requests of the election protocol, the node's own candidacy,
+//! resignation. Pure, as all of [`machine`](crate::machine).
+//!
+//! An election has two rounds. First the node asks whether it would win (KIP-996): voters that hear their leader say
+//! no, so a node that was merely cut off disturbs nobody. Only then it raises the epoch and asks for binding votes.
+//!
+//! A candidate may be a voter that this node does not know of yet, and a node may be asked for its vote before it knows
+//! that it has one (KIP-853). Its log decides then, too; but while it hears a leader, no stranger is listened to.
+//!
+//! Other than Apache Kafka: a follower whose connection to the leader is lost asks for pre-votes at once instead of
+//! after the fetch timeout, and a voter that cannot be reached counts as a refusal, so that the next try comes soon.
+
+use std::ops::RangeInclusive;
+use std::sync::Arc;
+
+use crate::control::Control;
+use crate::machine::changes::abandon;
+use crate::machine::history::FORMATTED;
+use crate::machine::role::{Observer, Resigned, Role, Unattached};
+use crate::machine::shape::OffsetAndEpoch;
+use crate::machine::step::{Effect, ElectionAnswer, ElectionRequest, Voted};
+use crate::machine::transitions::refuse;
+use crate::machine::{LeaderAndEpoch, Machine};
+use crate::voters::ReplicaKey;
+use vltava_protocol::error::ErrorCode;
+use vltava_protocol::types::{LeaderEpoch, Millis, NONE, NodeId, Offset};
+
+/// The step by which the backoff after a lost election grows.
+const BACKOFF_STEP_MS: Millis = 100;
+/// How often the backoff may double.
+const BACKOFF_DOUBLINGS_MAX: u32 = 20;
+/// The epochs that other nodes may claim. Each election adds one, so no real epoch is later, and there is room for the
+/// next.
+const EPOCHS: RangeInclusive<LeaderEpoch> = 0..=1 << 30;
+
+/// Requests of other nodes.
+impl Machine {
+    /// Answers a request of the election protocol. The answer may leave when the effects are carried out.
+    pub fn elect(
+        &mut self,
+        request: &ElectionRequest,
+        now: Millis,
+    ) -> (ElectionAnswer, Vec<Effect>) {
+        if let Role::Resigned(Resigned { election_at: None, .. }) = self.role {
+            let code = Some(ErrorCode::BrokerNotAvailable);
+            return (ElectionAnswer { code, granted: false }, Vec::new());
+        }
+        let outcome: Result<_, ErrorCode> = self.soundly(|machine| match *request {
+            ElectionRequest::Vote { candidate, epoch, last, voter, pre_vote } => {
+                machine.check_vote(candidate, epoch, last, voter, pre_vote)?;
+                Ok(machine.vote(candidate, epoch, last, pre_vote, now))
+            }
+            ElectionRequest::BeginEpoch { leader_id, epoch, voter } => {
+                Ok((false, machine.begin_epoch(leader_id, epoch, voter, now)?))
+            }
+            ElectionRequest::EndEpoch { leader_id, epoch, ref successors } => {
+                Ok((false, machine.end_epoch(leader_id, epoch, successors, now)?))
+            }
+        });
+        match outcome {
+            Ok((granted, effects)) => (ElectionAnswer { code: None, granted }, effects),
+            Err(code) => (ElectionAnswer { code: Some(code), granted: false }, Vec::new()),
+        }
+    }
+
+    /// A candidate has raised its epoch before it asks, so its log ends in an earlier one. For a pre-vote it has not.
+    fn check_vote(
+        &self,
+        candidate: ReplicaKey,
+        epoch: LeaderEpoch,
+        last: OffsetAndEpoch,
+        voter: ReplicaKey,
+        pre_vote: bool,
+    ) -> Result<(), ErrorCode> {
+        if !EPOCHS.contains(&epoch) {
+            return Err(ErrorCode::InvalidRequest);
+        }
+        if last.offset < 0 || last.epoch < 0 || last.epoch > epoch - i32::from(!pre_vote) {
+            return Err(ErrorCode::InvalidRequest);
+        }
+        if epoch < self.epoch() {
+            return Err(ErrorCode::FencedLeaderEpoch);
+        }
+        if candidate.id < 0 {
+            return Err(ErrorCode::InvalidRequest);
+        }
+        self.check_voter(voter)
+    }
+
+    fn check_voter(&self, voter: ReplicaKey) -> Result<(), ErrorCode> {
+        let me = self.settings.me;
+        let directory = voter.directory_id == me.directory_id || voter.directory_id.is_zero();
+        let is_me = voter.id == NONE || voter.id == me.id && directory;
+        if is_me { Ok(()) } else { Err(ErrorCode::InvalidVoterKey) }
+    }
+
+    /// Whether the candidate gets this node's vote. With fixed voters a candidate that is none moves nothing, not even
+    /// the epoch, which in Apache Kafka it does. Nor does one that is unknown here while there is a leader, unless it
+    /// asks for a pre-vote in a later epoch.
+    ///
+    /// A controller that knows no voters at all may lack the record that moved them into the log, and the one that made
+    /// it a voter.
+    fn vote(
+        &mut self,
+        candidate: ReplicaKey,
+        epoch: LeaderEpoch,
+        last: OffsetAndEpoch,
+        pre_vote: bool,
+        now: Millis,
+    ) -> (bool, Vec<Effect>) {
+        let me = self.settings.me;
+        let voters = self.voters();
+        let is_known = voters.contains(candidate) && voters.contains(me);
+        let may_be_in_log = self.history.kraft_version() > 0 || voters.is_empty();
+        let may_be_new = may_be_in_log && !self.hears_leader();
+        let is_later = epoch > self.epoch();
+        if candidate.id == me.id {
+            return (false, Vec::new());
+        }
+        if !is_known && !may_be_new {
+            // It was removed while it was cut off, in a later epoch than the present leader's, which it can never
+            // follow. A pre-vote raises no epoch, so this happens once.
+            let votes = self.history.kraft_version() > 0 && voters.contains(me);
+            let is_ahead = pre_vote && is_later && votes;
+            let effects = if is_ahead { self.move_to(epoch, None, now) } else { Vec::new() };
+            return (false, effects);
+        }
+        let end = self.shape.end();
+        // The epoch decides; the offset counts only between equal epochs.
+        let is_complete =
+            (last.epoch, last.offset) >= (end.epoch, end.offset) && self.may_lead_from(last);
+        let granted = is_complete && (is_later || self.may_vote(candidate, pre_vote));
+        if pre_vote && !is_known {
+            return (granted, Vec::new());
+        }
+        let vote = (granted && !pre_vote).then_some(candidate);
+        let is_new = vote.is_some() && self.election_state().voted != vote;
+        if !is_later && !is_new {
+            return (granted, Vec::new());
+        }
+        (granted, self.move_to(epoch, vote, now))
+    }
+
+    /// Follows nobody in this epoch until its leader is known.
+    fn move_to(
+        &mut self,
+        epoch: LeaderEpoch,
+        vote: Option<ReplicaKey>,
+        now: Millis,
+    ) -> Vec<Effect> {
+        let role = self.unattached(epoch, vote, now);
+        let mut effects = self.enter(role);
+        effects.extend(self.fetch_now());
+        effects
+    }
+
+    /// Whether a log that ends at `end` can have the committed records that this one has lost.
+    pub(crate) const fn may_lead_from(&self, end: OffsetAndEpoch) -> bool {
+        end.offset >= self.lost.offset && end.epoch >= self.lost.epoch
+    }
+
+    /// Whether this node leads, or follows a leader that answers.
+    fn hears_leader(&self) -> bool {
+        let is_live = self.role.known_leader().is_some_and(|leader| leader.is_live);
+        is_live || matches!(self.role, Role::Leader(_))
+    }
+
+    /// Whether the role allows a vote for a candidate of the same epoch.
+    fn may_vote(&self, candidate: ReplicaKey, pre_vote: bool) -> bool {
+        let may_vote = |voted: Option<ReplicaKey>| voted.is_none_or(|voted| voted == candidate);
+        match &self.role {
+            Role::Leader(_) => false,
+            Role::Observer(role) => match &role.leader {
+                Some(leader) => pre_vote && !leader.is_live,
+                None => pre_vote || may_vote(role.voted),
+            },
+            Role::Follower(role) => pre_vote && !role.leader.is_live,
+            Role::Resigned(_) | Role::Candidate(_) => pre_vote,
+            Role::Unattached(role) => pre_vote || may_vote(role.voted),
+            Role::Prospective(role) => pre_vote || role.leader_id.is_none() && may_vote(role.voted),
+        }
+    }
+
+    /// A second leader of one epoch cannot be; Kafka dies of it. Voters in the log may have changed since this node
+    /// read it.
+    fn check_claim(&self, leader_id: NodeId, epoch: LeaderEpoch) -> Result<(), ErrorCode> {
+        if epoch < self.epoch() {
+            return Err(ErrorCode::FencedLeaderEpoch);
+        }
+        if leader_id < 0 || !EPOCHS.contains(&epoch) {
+            return Err(ErrorCode::InvalidRequest);
+        }
+        let known = self.leader();
+        let is_other = known.leader_id.is_some_and(|known| known != leader_id);
+        let is_stranger =
+            self.history.kraft_version() == 0 && self.voters().get(leader_id).is_none();
+        // Nobody wins an election without the vote of the only voter. But its leader may just have left the voters.
+        let is_followed = known == LeaderAndEpoch { leader_id: Some(leader_id), epoch };
+        let me = self.settings.me;
+        let is_impossible = self.voters().is_only(me) && leader_id != me.id && !is_followed;
+        if is_stranger || is_impossible || epoch == known.epoch && is_other {
+            return Err(ErrorCode::InconsistentVoterSet);
+        }
+        Ok(())
+    }
+
+    fn begin_epoch(
+        &mut self,
+        leader_id: NodeId,
+        epoch: LeaderEpoch,
+        voter: ReplicaKey,
+        now: Millis,
+    ) -> Result<Vec<Effect>, ErrorCode> {
+        if epoch >= self.epoch() {
+            self.check_voter(voter)?;
+        }
+        self.check_claim(leader_id, epoch)?;
+        if leader_id == self.settings.me.id {
+            let leads = matches!(self.role, Role::Leader(_)) && epoch == self.epoch();
+            return if leads { Ok(Vec::new()) } else { Err(ErrorCode::InconsistentVoterSet) };
+        }
+        match &self.role {
+            // The leader that counted as lost is there.
+            Role::Prospective(role) if role.epoch == epoch && role.leader_id == Some(leader_id) => {
+                let deadline = now + self.settings.fetch_timeout_ms;
+                let follower = role.to_follower(leader_id, deadline);
+                let mut effects = self.enter(Role::Follower(follower));
+                effects.extend(self.fetch_now());
+                Ok(effects)
+            }
+            _ => Ok(self.learn(LeaderAndEpoch { leader_id: Some(leader_id), epoch }, now)),
+        }
+    }
+
+    /// The leader has resigned: its followers stand for election one after the other, the preferred ones first.
+    fn end_epoch(
+        &mut self,
+        leader_id: NodeId,
+        epoch: LeaderEpoch,
+        successors: &[ReplicaKey],
+        now: Millis,
+    ) -> Result<Vec<Effect>, ErrorCode> {
+        self.check_claim(leader_id, epoch)?;
+        if leader_id == self.settings.me.id {
+            return Ok(Vec::new());
+        }
+        let mut effects = self.learn(LeaderAndEpoch { leader_id: Some(leader_id), epoch }, now);
+        let me = self.settings.me;
+        let place =
+            successors.iter().position(|key| self.check_voter(*key).is_ok() && key.id == me.id);
+        let delay_ms = self.succession_delay(place, successors.len());
+        let Role::Follower(follower) = &mut self.role else { return Ok(effects) };
+        follower.leader.is_live = false;
+        follower.leader.deadline = now + delay_ms;
+        if delay_ms == 0 {
+            effects.extend(self.ask_for_pre_votes(now));
+        }
+        Ok(effects)
+    }
+
+    /// Kafka's: the delay doubles with the place among the preferred successors, up to the longest backoff.
+    fn succession_delay(&self, place: Option<usize>, successors: usize) -> Millis {
+        let longest_ms = self.settings.election_backoff_max_ms;
+        match place {
+            Some(0) => 0,
+            None if successors == 0 => 0,
+            None => longest_ms,
+            Some(place) => {
+                let halvings = (successors - 1).min(30);
+                let doublings = (place - 1).min(30);
+                longest_ms.min((longest_ms >> halvings).max(1) << doublings)
+            }
+        }
+    }
+}
+
+/// The node's own candidacy.
+impl Machine {
+    /// Asks the other voters whether they would vote for this node.
+    pub(crate) fn ask_for_pre_votes(&mut self, now: Millis) -> Vec<Effect> {
+        let (election_at, ballot) = (now + self.election_timeout(), self.ballot());
+        let is_won = ballot.is_won();
+        let prospective = match &self.role {
+            Role::Unattached(role) => role.to_prospective(ballot, election_at),
+            Role::Follower(role) => role.to_prospective(ballot, election_at),
+            Role::Candidate(role) => role.to_prospective(self.settings.me, ballot, election_at),
+            _ => return Vec::new(),
+        };
+        let mut effects = self.enter(Role::Prospective(prospective));
+        if is_won {
+            // The others are no voters any more.
+            effects.extend(self.stand(now));
+            return effects;
+        }
+        effects.push(self.request_votes(true));
+        effects
+    }
+
+    fn request_votes(&self, pre_vote: bool) -> Effect {
+        let (epoch, last, to) = (self.epoch(), self.shape.end(), self.other_voters());
+        Effect::RequestVotes { epoch, last, pre_vote, to }
+    }
+
+    /// Counts a vote. No answer is a refusal.
+    pub(crate) fn voted(
+        &mut self,
+        voter: NodeId,
+        epoch: LeaderEpoch,
+        pre_vote: bool,
+        vote: Option<Voted>,
+        now: Millis,
+    ) -> Vec<Effect> {
+        let Voted { leader, granted } = vote.unwrap_or_default();
+        let effects = self.learn(leader, now);
+        if !effects.is_empty() {
+            return effects;
+        }
+        match &mut self.role {
+            Role::Prospective(role) if pre_vote && role.epoch == epoch => {
+                role.ballot.record(voter, granted);
+                match (role.ballot.is_won(), role.ballot.is_lost()) {
+                    (true, _) => self.stand(now),
+                    (false, true) => self.give_up(now),
+                    (false, false) => Vec::new(),
+                }
+            }
+            Role::Candidate(role) if !pre_vote && role.epoch == epoch => {
+                role.ballot.record(voter, granted);
+                if role.ballot.is_won() {
+                    return self.lead(now);
+                }
+                if role.ballot.is_lost() && !role.is_backing_off {
+                    role.is_backing_off = true;
+                    let retries = role.retries;
+                    let retry_at = now + self.backoff(retries);
+                    if let Role::Candidate(role) = &mut self.role {
+                        role.election_at = retry_at;
+                    }
+                }
+                Vec::new()
+            }
+            _ => Vec::new(),
+        }
+    }
+
+    /// Kafka's, and never nothing: random, so that two candidates do not meet again, and longer with each retry.
+    fn backoff(&mut self, retries: u32) -> Millis {
+        let doublings = retries.saturating_sub(1).min(BACKOFF_DOUBLINGS_MAX);
+        let backoff_ms = BACKOFF_STEP_MS * self.below(2 << doublings);
+        backoff_ms.min(self.settings.election_backoff_max_ms).max(self.settings.retry_backoff_ms)
+    }
+
+    /// No majority would vote for this node: it goes back to the leader that it knows, or waits for one.
+    pub(crate) fn give_up(&mut self, now: Millis) -> Vec<Effect> {
+        let Role::Prospective(role) = &self.role else { return Vec::new() };
+        let role = role.clone();
+        if let Some(leader_id) = role.leader_id {
+            let follower = role.to_follower(leader_id, now + self.settings.fetch_timeout_ms);
+            let effects = self.enter(Role::Follower(follower));
+            self.retry_at = Some(now + self.backoff(role.retries));
+            return effects;
+        }
+        let election_at = now + self.election_timeout();
+        let mut effects = self.enter(Role::Unattached(role.to_unattached(election_at)));
+        effects.extend(self.fetch_now());
+        effects
+    }
+
+    /// Raises the epoch, votes for itself and asks for votes.
+    fn stand(&mut self, now: Millis) -> Vec<Effect> {
+        if !self.may_lead_from(self.shape.end()) {
+            return self.give_up(now);
+        }
+        let (election_at, ballot) = (now + self.election_timeout(), self.ballot());
+        let Role::Prospective(role) = &self.role else { return Vec::new() };
+        let is_won = ballot.is_won();
+        let candidate = role.to_candidate(ballot, election_at);
+        let mut effects = self.enter(Role::Candidate(candidate));
+        if is_won {
+            effects.extend(self.lead(now));
+            return effects;
+        }
+        effects.push(self.request_votes(false));
+        effects
+    }
+
+    /// Begins to lead. Nothing of earlier epochs is committed before a record of this one is, so the first record comes
+    /// at once.
+    pub(crate) fn lead(&mut self, now: Millis) -> Vec<Effect> {
+        let Role::Candidate(candidate) = &self.role else { return Vec::new() };
+        let candidate = candidate.clone();
+        let epoch = candidate.epoch;
+        let (first, bootstrap) = self.begin_log(epoch);
+        let others = self.other_voters();
+        let mut leader = candidate.to_leader(first);
+        if self.history.kraft_version() == 0 && self.settings.is_controller() {
+            leader.known_voters = self.voters().updated(self.settings.voter(), true).map(Arc::new);
+        }
+        if !others.is_empty() {
+            leader.expect_followers(now, &self.settings);
+        }
+        let granting = candidate.ballot.granting().collect();
+        self.role = Role::Leader(leader);
+        self.retry_at = None;
+        let mut effects = vec![
+            Effect::WriteState(self.election_state()),
+            Effect::AppendLeaderChange { epoch, first, granting, bootstrap },
+            Effect::Publish(self.leader()),
+        ];
+        if !others.is_empty() {
+            effects.push(Effect::BeginEpoch { epoch, to: others });
+        }
+        effects
+    }
+
+    /// The place of the epoch's first records, and whether the level of `kraft.version` and the voters are among them:
+    /// when they are in no log yet, and when this voter has moved.
+    fn begin_log(&mut self, epoch: LeaderEpoch) -> (Offset, bool) {
+        let (voter, level) = (self.settings.voter(), self.history.kraft_version());
+        let is_outdated = self.voters().is_outdated_by(&voter, self.settings.is_host_guessed);
+        if level == 0 || !is_outdated && self.history.voters_at() != Some(FORMATTED) {
+            return (self.shape.append(epoch, 1), false);
+        }
+        let first = self.shape.append(epoch, 3);
+        let voters = self.voters();
+        let updated = voters.updated(voter, false).filter(|_| is_outdated);
+        let voters = updated.unwrap_or_else(|| (**voters).clone());
+        self.history.add(first + 1, &Control::KraftVersion(level));
+        self.history.add(first + 2, &Control::Voters(voters));
+        (first, true)
+    }
+
+    /// Gives up leadership.
+    pub(crate) fn resign(&mut self, now: Millis) -> Vec<Effect> {
+        let election_at = Some(now + self.election_timeout());
+        let Role::Leader(leader) = &self.role else { return Vec::new() };
+        let (epoch, to) =
+            (leader.epoch, leader.successors(self.history.voters(), self.settings.me));
+        let resigned = leader.to_resigned(election_at);
+        let mut effects = self.enter(Role::Resigned(resigned));
+        effects.push(Effect::EndEpoch { epoch, to });
+        effects.extend(self.fetch_now());
+        effects
+    }
+
+    pub(crate) fn return_from_resignation(&mut self, now: Millis) -> Vec<Effect> {
+        let Role::Resigned(role) = &self.role else { return Vec::new() };
+        let unattached = role.to_unattached(now);
+        if !self.stands() {
+            let Unattached { epoch, voted, .. } = unattached;
+            let observer = Observer { epoch, leader: None, voted, is_leader_lost: false };
+            let mut effects = self.enter(Role::Observer(observer));
+            effects.extend(self.fetch_now());
+            return effects;
+        }
+        let mut effects = self.enter(Role::Unattached(unattached));
+        effects.extend(self.ask_for_pre_votes(now));
+        effects
+    }
+
+    /// Whatever the role was. A proposal that waits for its commit is refused: the record may be committed all the
+    /// same, as with every answer that is lost.
+    pub(crate) fn stop(&mut self) -> Vec<Effect> {
+        let epoch = self.epoch();
+        let mut effects = Vec::new();
+        let mut to = Vec::new();
+        if let Role::Leader(leader) = &mut self.role {
+            effects.extend(leader.waiting.drain(..).map(refuse));
+            effects.extend(abandon(leader.change.take()));
+            to = leader.successors(self.history.voters(), self.settings.me);
+        }
+        self.retry_at = None;
+        self.role = Role::Resigned(Resigned { epoch, election_at: None });
+        effects.push(Effect::Publish(self.leader()));
+        if !to.is_empty() {
+            effects.push(Effect::EndEpoch { epoch, to });
+        }
+        effects
+    }
+}

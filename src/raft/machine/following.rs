@@ -1,0 +1,217 @@
+//! The machine while it does not lead: the fetches that it sends, and what it makes of the responses. Pure, as all of
+//! [`machine`](crate::machine).
+//!
+//! The position of a fetch tells the leader that everything before it is on this node's disk. So a controller, which
+//! may vote some day, fetches only when all of its log is synced.
+
+use crate::control::Control;
+use crate::machine::Machine;
+use crate::machine::role::{Observer, Resigned, Role};
+use crate::machine::shape::OffsetAndEpoch;
+use crate::machine::step::{Effect, FetchTarget, Fetched};
+use vltava_protocol::types::{Millis, Offset};
+
+/// How long a node waits for room on the disk, or for descriptors, before it fetches again what it could not write.
+const SHORTAGE_RETRY_MS: Millis = 500;
+
+impl Machine {
+    /// The one request that a node of this role sends next.
+    pub(crate) fn fetch_now(&mut self) -> Option<Effect> {
+        self.retry_at = None;
+        let (epoch, position) = (self.epoch(), self.shape.end());
+        let may_vote = self.settings.is_controller() || !matches!(self.role, Role::Observer(_));
+        if may_vote && self.shape.synced < self.shape.end {
+            return None;
+        }
+        let leader = match &self.role {
+            Role::Leader(_) | Role::Prospective(_) | Role::Candidate(_) => return None,
+            Role::Resigned(Resigned { election_at: None, .. }) => return None,
+            Role::Observer(Observer { is_leader_lost: true, .. }) => None,
+            role => role.known_leader(),
+        };
+        Some(match leader {
+            None => Effect::Fetch { from: FetchTarget::Anyone, epoch, position },
+            Some(leader) => match leader.snapshot {
+                Some(snapshot) => Effect::FetchSnapshot { from: leader.id, epoch, snapshot },
+                None => Effect::Fetch { from: FetchTarget::Leader(leader.id), epoch, position },
+            },
+        })
+    }
+
+    fn fetch_on(&mut self) -> Vec<Effect> {
+        self.fetch_now().into_iter().collect()
+    }
+
+    /// Nothing came of a fetch: the next is after `controller.quorum.retry.backoff.ms`.
+    fn back_off(&mut self, now: Millis) -> Vec<Effect> {
+        self.fetch_at(now + self.settings.retry_backoff_ms)
+    }
+
+    fn fetch_at(&mut self, at: Millis) -> Vec<Effect> {
+        let fetches = match &self.role {
+            Role::Unattached(_) | Role::Follower(_) | Role::Observer(_) => true,
+            Role::Resigned(role) => role.election_at.is_some(),
+            Role::Prospective(_) | Role::Candidate(_) | Role::Leader(_) => false,
+        };
+        self.retry_at = fetches.then_some(at);
+        Vec::new()
+    }
+
+    /// A fetch has failed. A voter that has lost the connection to its leader stands for election; an observer asks
+    /// others for the leader's successor, in turn with the leader.
+    pub(crate) fn fetch_failed(&mut self, disconnected: bool, now: Millis) -> Vec<Effect> {
+        match &mut self.role {
+            Role::Follower(_) if disconnected => self.ask_for_pre_votes(now),
+            Role::Observer(role) => {
+                role.is_leader_lost = disconnected && !role.is_leader_lost;
+                if let Some(leader) = role.leader.as_mut().filter(|_| disconnected) {
+                    leader.is_live = false;
+                }
+                self.back_off(now)
+            }
+            _ => self.back_off(now),
+        }
+    }
+
+    /// Part of a fetch is not here, and is fetched again. The leader is not lost for that, and may have a later
+    /// snapshot by then.
+    pub(crate) fn unwritten(&mut self, end: Offset, now: Millis) -> Vec<Effect> {
+        let timeout_ms = self.settings.fetch_timeout_ms;
+        let Some(leader) = self.role.known_leader_mut() else { return Vec::new() };
+        leader.deadline = now + timeout_ms;
+        leader.snapshot = None;
+        self.shape.truncate(end);
+        self.history.truncate(end);
+        self.fetch_at(now + SHORTAGE_RETRY_MS)
+    }
+
+    pub(crate) fn fetched(&mut self, fetched: &Fetched, now: Millis) -> Vec<Effect> {
+        let effects = self.learn(fetched.leader, now);
+        if !effects.is_empty() {
+            return effects;
+        }
+        let (end, epoch) = (self.shape.end, self.epoch());
+        let timeout_ms = self.settings.fetch_timeout_ms;
+        if let Role::Observer(role) = &mut self.role {
+            role.is_leader_lost = false;
+        }
+        let Some(leader) = self.role.known_leader_mut() else { return self.back_off(now) };
+        if fetched.code.is_some() {
+            leader.snapshot = None;
+        }
+        let is_answer =
+            fetched.leader.epoch == epoch && fetched.leader.leader_id == Some(leader.id);
+        if fetched.code.is_some() || !is_answer {
+            return self.back_off(now);
+        }
+        leader.is_live = true;
+        leader.goal = leader.goal.or(fetched.high_watermark);
+        leader.deadline = now + timeout_ms;
+        self.retry_at = None;
+        if let Some(snapshot) = fetched.snapshot {
+            if self.committed.is_some_and(|committed| snapshot.offset < committed) {
+                tracing::error!(
+                    snapshot = snapshot.offset,
+                    "the leader offers less than was committed; not taking it"
+                );
+                return self.back_off(now);
+            }
+            leader.snapshot = Some(snapshot);
+        } else if fetched.diverging.is_none() {
+            // Only now this log is known to agree with the leader's as far as it goes.
+            leader.high_watermark = fetched.high_watermark.or(leader.high_watermark);
+        }
+        if let Role::Follower(follower) = &mut self.role {
+            follower.retries = 0;
+        }
+        if let Some(diverging) = fetched.diverging.filter(|_| fetched.snapshot.is_none()) {
+            return self.diverged(diverging, now);
+        }
+        if !fetched.batches.is_empty() && fetched.snapshot.is_none() {
+            return self.append(fetched, end, now);
+        }
+        let mut effects = self.follow_high_watermark();
+        effects.extend(self.fetch_on());
+        effects
+    }
+
+    /// Cuts the part of the log that the leader does not have. Committed records are never among it.
+    fn diverged(&mut self, diverging: OffsetAndEpoch, now: Millis) -> Vec<Effect> {
+        // The leader names the end of an epoch in *its* log. Later epochs of this log, which the leader never had, go
+        // first.
+        let mut to = diverging.offset;
+        if let Some(&(_, start)) =
+            self.shape.epochs.iter().find(|&&(epoch, _)| epoch > diverging.epoch)
+        {
+            to = to.min(start);
+        }
+        if to < self.committed.unwrap_or(self.shape.start) || to >= self.shape.end {
+            tracing::error!(to, "the leader's log lacks committed records; not cutting");
+            return self.back_off(now);
+        }
+        self.shape.truncate(to);
+        self.history.truncate(to);
+        let mut effects = vec![Effect::Truncate(to)];
+        effects.extend(self.fetch_on());
+        effects
+    }
+
+    /// Appends the batches of a fetch if they go on where the log ends. A leader that sends anything else is asked
+    /// again: its response may be to an older request.
+    fn append(&mut self, fetched: &Fetched, end: Offset, now: Millis) -> Vec<Effect> {
+        let (mut next, mut latest) = (end, self.shape.last_epoch());
+        for &(epoch, first, last) in &fetched.batches {
+            if first != next || last < first || last == Offset::MAX {
+                tracing::error!(
+                    expected = next,
+                    first,
+                    "the leader's response does not go on where this log ends"
+                );
+                return self.back_off(now);
+            }
+            // Epochs never go down in a log, and a leader has none above its own.
+            if epoch < latest || epoch > self.epoch() {
+                tracing::error!(epoch, latest, "the leader's response has an impossible epoch");
+                return self.back_off(now);
+            }
+            (next, latest) = (last + 1, epoch);
+        }
+        for &(epoch, first, last) in &fetched.batches {
+            self.shape.append(epoch, last + 1 - first);
+        }
+        fetched.control.iter().for_each(|(offset, control)| self.history.add(*offset, control));
+        vec![Effect::AppendFetched]
+    }
+
+    /// Commits what the leader has committed and this node holds.
+    pub(crate) fn follow_high_watermark(&mut self) -> Vec<Effect> {
+        let Some(leader) = self.role.known_leader() else { return Vec::new() };
+        let Some(high_watermark) = leader.high_watermark else { return Vec::new() };
+        // Only as far as it is on the disk here: after a power loss this node must not know less than it told its own
+        // subscribers.
+        let held = high_watermark.min(self.shape.synced);
+        if held <= 0 || self.committed.is_some_and(|old| old >= held) {
+            return Vec::new();
+        }
+        self.committed = Some(held);
+        vec![Effect::Advance(held)]
+    }
+
+    pub(crate) fn snapshot_fetched(
+        &mut self,
+        snapshot: OffsetAndEpoch,
+        control: &[Control],
+        now: Millis,
+    ) -> Vec<Effect> {
+        let timeout_ms = self.settings.fetch_timeout_ms;
+        let Some(leader) = self.role.known_leader_mut() else { return Vec::new() };
+        leader.snapshot = None;
+        leader.deadline = now + timeout_ms;
+        self.committed = Some(snapshot.offset);
+        self.shape.restart_at(snapshot);
+        self.history.restart_at(snapshot.offset, control);
+        let mut effects = vec![Effect::Advance(snapshot.offset)];
+        effects.extend(self.fetch_on());
+        effects
+    }
+}

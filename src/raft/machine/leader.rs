@@ -1,0 +1,373 @@
+//! The state of a leader: how far each replica has fetched, how far the log is committed, and whether a majority still
+//! follows. Never talks to anyone.
+//!
+//! The high watermark is the largest offset that a majority of voters holds: with their ends sorted downwards, the one
+//! in the middle. A voter's end is the position of its last fetch, since a voter fetches only behind the part of its
+//! log that it has synced. The leader's own end is the part that it has synced itself, and nothing behind that is
+//! committed: a leader never tells its process more than its own disk holds.
+
+use std::collections::{BTreeMap, BTreeSet, VecDeque};
+use std::sync::Arc;
+
+use crate::machine::Settings;
+use crate::machine::changes::Change;
+use crate::machine::role::Resigned;
+use crate::machine::shape::Shape;
+use crate::voters::{ReplicaKey, VoterSet};
+use vltava_protocol::types::{LeaderEpoch, Millis, NodeId, Offset};
+
+/// An observer that has not fetched for so long is forgotten.
+const OBSERVER_SESSION_MS: Millis = 300_000;
+
+/// How far a replica has come, as the leader sees it.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct Progress {
+    /// The replica holds everything before this.
+    pub end: Offset,
+    /// When it last fetched; −1 if never.
+    pub last_fetch_ms: Millis,
+    /// When it last held everything the leader did; −1 if never.
+    pub last_caught_up_ms: Millis,
+    /// The leader's end when it last fetched.
+    leader_end: Offset,
+}
+
+impl Progress {
+    const UNKNOWN: Self =
+        Self { end: -1, last_fetch_ms: -1, last_caught_up_ms: -1, leader_end: -1 };
+
+    fn fetched(&mut self, end: Offset, leader_end: Offset, now: Millis) {
+        // Kafka's rule (`ReplicaState.updateFollowerState`): caught up now if it has all there is, or at the time of
+        // its fetch before if it has all there was then.
+        if end >= leader_end {
+            self.last_caught_up_ms = now;
+        } else if end >= self.leader_end && self.leader_end >= 0 {
+            self.last_caught_up_ms = self.last_caught_up_ms.max(self.last_fetch_ms);
+        }
+        // A voter that has lost its disk begins anew, and no longer holds what it held.
+        *self = Self { end, last_fetch_ms: now, leader_end, ..*self };
+    }
+
+    fn ahead_by(&mut self, ahead_ms: Millis) {
+        for time in [&mut self.last_fetch_ms, &mut self.last_caught_up_ms] {
+            if *time >= 0 {
+                *time += ahead_ms;
+            }
+        }
+    }
+}
+
+/// The replicas and how far they have come, for DescribeQuorum.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub struct Described {
+    /// The voters.
+    pub voters: Vec<(ReplicaKey, Progress)>,
+    /// The replicas that only fetch.
+    pub observers: Vec<(ReplicaKey, Progress)>,
+}
+
+impl Described {
+    /// The same with the times of a clock that is so far ahead of the leader's: other nodes know the wall clock alone.
+    pub(crate) fn ahead_by(mut self, ahead_ms: Millis) -> Self {
+        let all = self.voters.iter_mut().chain(&mut self.observers);
+        all.for_each(|(_, progress)| progress.ahead_by(ahead_ms));
+        self
+    }
+}
+
+/// A proposal that waits for its last record to be committed.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct Waiting {
+    /// The proposal.
+    pub ticket: u64,
+    /// The offset of its last record.
+    pub last: Offset,
+}
+
+/// The state of a leader in one epoch.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct Leader {
+    /// Its epoch.
+    pub epoch: LeaderEpoch,
+    /// The offset of its first record: nothing is committed before that one is.
+    pub epoch_start: Offset,
+    /// Everything before this is committed; none until a record of this epoch is.
+    pub high_watermark: Option<Offset>,
+    /// Proposals in the order of the log.
+    pub waiting: VecDeque<Waiting>,
+    /// The voters that have fetched, and the observers that have lately, by node *and* directory: a disk that was
+    /// exchanged begins anew.
+    replicas: BTreeMap<ReplicaKey, Progress>,
+    /// The voters that have fetched since a majority last had.
+    heard: BTreeSet<NodeId>,
+    /// When the leader resigns, unless a majority fetches before; none for the only voter.
+    deserted_at: Option<Millis>,
+    /// When the other voters are told again that this node leads; none for the only voter.
+    announce_at: Option<Millis>,
+    /// The change of the voters that is under way.
+    pub(crate) change: Option<Change>,
+    /// At level 0 of `kraft.version`: the configured voters with their directories, as they have told this leader.
+    pub(crate) known_voters: Option<Arc<VoterSet>>,
+    /// When the leader resigns at the latest, once the record that removes it from the voters is committed.
+    pub(crate) leaves_at: Option<Millis>,
+}
+
+impl Leader {
+    /// A leader that will write its first record at `epoch_start`.
+    pub const fn new(epoch: LeaderEpoch, epoch_start: Offset) -> Self {
+        Self {
+            epoch,
+            epoch_start,
+            high_watermark: None,
+            waiting: VecDeque::new(),
+            replicas: BTreeMap::new(),
+            heard: BTreeSet::new(),
+            deserted_at: None,
+            announce_at: None,
+            change: None,
+            known_voters: None,
+            leaves_at: None,
+        }
+    }
+
+    /// There are other voters: a majority must fetch in time.
+    pub(crate) fn expect_followers(&mut self, now: Millis, settings: &Settings) {
+        self.heard.clear();
+        // Kafka's: half as long again as a follower's patience, for the time that requests are on their way.
+        self.deserted_at = Some(now + settings.fetch_timeout_ms * 3 / 2);
+        if self.announce_at.is_none() {
+            self.announce_at = Some(now + settings.fetch_timeout_ms / 2);
+        }
+    }
+
+    /// The voters have changed: from now on `others` must fetch, if there are any.
+    pub(crate) fn follow_voters(&mut self, others: bool, now: Millis, settings: &Settings) {
+        if !others {
+            (self.deserted_at, self.announce_at) = (None, None);
+        } else if self.deserted_at.is_none() {
+            self.expect_followers(now, settings);
+        }
+    }
+
+    /// When something happens by itself.
+    pub(crate) fn next_wake(&self) -> Option<Millis> {
+        let change = self.change.as_ref().and_then(|change| change.expires_at);
+        let times = [self.deserted_at, self.announce_at, self.leaves_at, change];
+        times.into_iter().flatten().min()
+    }
+
+    /// Whether no majority has fetched for too long.
+    pub(crate) fn is_deserted(&self, now: Millis) -> bool {
+        self.deserted_at.is_some_and(|at| at <= now)
+    }
+
+    /// Whether `replica` has all that there is, or had it a moment ago.
+    pub(crate) fn is_caught_up(
+        &self,
+        replica: ReplicaKey,
+        now: Millis,
+        settings: &Settings,
+    ) -> bool {
+        let progress = self.replicas.get(&replica).copied().unwrap_or(Progress::UNKNOWN);
+        let last = progress.last_caught_up_ms;
+        last >= 0 && now - last <= settings.fetch_timeout_ms
+    }
+
+    /// Whether it is time to tell the other voters that this node leads. Counts as done.
+    pub(crate) fn announces(&mut self, now: Millis, settings: &Settings) -> bool {
+        let is_due = self.announce_at.is_some_and(|at| at <= now);
+        if is_due {
+            self.announce_at = Some(now + settings.fetch_timeout_ms / 2);
+        }
+        is_due
+    }
+
+    /// `replica` follows this leader. With a majority, the leader itself included, the time begins anew.
+    pub(crate) fn heard_from(
+        &mut self,
+        replica: ReplicaKey,
+        voters: &VoterSet,
+        now: Millis,
+        settings: &Settings,
+    ) {
+        // A voter that is down stays known: an operator wants to see since when. Only its former directories go.
+        let stays = |known: ReplicaKey| known.id != replica.id && voters.contains(known);
+        self.replicas.retain(|known, progress| {
+            now - progress.last_fetch_ms <= OBSERVER_SESSION_MS || stays(*known)
+        });
+        if replica.id == settings.me.id || !voters.contains(replica) {
+            return;
+        }
+        self.heard.insert(replica.id);
+        self.heard.retain(|id| voters.get(*id).is_some());
+        // A leader that has just been removed from the voters is no part of the majority.
+        let own = usize::from(voters.contains(settings.me));
+        if self.heard.len() + own > voters.len() / 2 {
+            self.expect_followers(now, settings);
+        }
+    }
+
+    /// The nodes that have fetched lately and are no voters.
+    pub(crate) fn observers(
+        &self,
+        voters: &VoterSet,
+        now: Millis,
+    ) -> impl Iterator<Item = (ReplicaKey, Progress)> {
+        let all = self.replicas.iter().map(|(replica, progress)| (*replica, *progress));
+        all.filter(move |(replica, progress)| {
+            !voters.contains(*replica) && now - progress.last_fetch_ms <= OBSERVER_SESSION_MS
+        })
+    }
+
+    /// The other voters, those with the longest logs first.
+    pub(crate) fn successors(&self, voters: &VoterSet, me: ReplicaKey) -> Vec<NodeId> {
+        let others = voters.iter().filter(|voter| voter.key.id != me.id);
+        let mut ends: Vec<_> =
+            others.map(|voter| (-self.voter(voters, voter.key).end, voter.key.id)).collect();
+        ends.sort_unstable();
+        ends.into_iter().map(|(_, id)| id).collect()
+    }
+
+    /// Leads no longer; takes part in elections again at `election_at`.
+    pub(crate) const fn to_resigned(&self, election_at: Option<Millis>) -> Resigned {
+        Resigned { epoch: self.epoch, election_at }
+    }
+
+    /// Holds what must be true of every leader whose log is of this `shape`.
+    pub(crate) fn assert_sound(&self, shape: &Shape) {
+        assert!(self.epoch_start <= shape.end, "an epoch begins behind the log's end");
+        assert!(
+            self.high_watermark.is_none_or(|committed| committed > self.epoch_start),
+            "committed before a record of the leader's own epoch was"
+        );
+        let (first, last) = (self.waiting.front(), self.waiting.back());
+        debug_assert!(
+            self.waiting.iter().is_sorted_by(|one, next| one.last < next.last),
+            "proposals wait in another order than the log's"
+        );
+        debug_assert!(
+            self.replicas.values().all(|progress| progress.end <= shape.end),
+            "a replica has more than the leader"
+        );
+        assert!(
+            last.is_none_or(|waiting| waiting.last < shape.end),
+            "a proposal waits for nothing"
+        );
+        assert!(
+            first.is_none_or(|waiting| Some(waiting.last) >= self.high_watermark),
+            "a proposal waits and is committed"
+        );
+    }
+
+    /// `replica` holds everything before `end`, while the leader's log ends at `leader_end`.
+    pub fn fetched(&mut self, replica: ReplicaKey, end: Offset, leader_end: Offset, now: Millis) {
+        self.replicas.entry(replica).or_insert(Progress::UNKNOWN).fetched(end, leader_end, now);
+    }
+
+    /// The progress of a voter, under whatever directory it fetches.
+    fn voter(&self, voters: &VoterSet, key: ReplicaKey) -> Progress {
+        let of = self
+            .replicas
+            .iter()
+            .filter(|(replica, _)| replica.id == key.id && voters.contains(**replica));
+        of.map(|(_, progress)| *progress)
+            .max_by_key(|progress| progress.last_fetch_ms)
+            .unwrap_or(Progress::UNKNOWN)
+    }
+
+    /// Moves the high watermark to what a majority of `voters` holds; the new one if it moved. `me` has synced up to
+    /// `synced`.
+    pub fn advance(&mut self, voters: &VoterSet, me: ReplicaKey, synced: Offset) -> Option<Offset> {
+        let mut ends: Vec<Offset> = voters
+            .iter()
+            .map(
+                |voter| {
+                    if voter.key.id == me.id { synced } else { self.voter(voters, voter.key).end }
+                },
+            )
+            .collect();
+        ends.sort_unstable_by(|a, b| b.cmp(a));
+        let held = synced.min(*ends.get(ends.len() / 2)?);
+        // Records of earlier epochs are committed only together with one of this epoch (Raft, section 5.4.2).
+        let moved = held > self.epoch_start && self.high_watermark.is_none_or(|old| old < held);
+        moved.then(|| *self.high_watermark.insert(held))
+    }
+
+    /// The voters and the observers with their progress, for DescribeQuorum. The leader itself is always up to date.
+    pub fn describe(
+        &self,
+        voters: &VoterSet,
+        me: ReplicaKey,
+        end: Offset,
+        now: Millis,
+    ) -> Described {
+        let myself = Progress { end, last_fetch_ms: now, last_caught_up_ms: now, leader_end: end };
+        let voting = voters.iter().map(|voter| {
+            let progress =
+                if voter.key.id == me.id { myself } else { self.voter(voters, voter.key) };
+            (voter.key, progress)
+        });
+        Described { voters: voting.collect(), observers: self.observers(voters, now).collect() }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::tests::settings;
+    use vltava_protocol::types::Uuid;
+
+    fn key(id: i32) -> ReplicaKey {
+        ReplicaKey::new(id, Uuid::ZERO)
+    }
+
+    #[test]
+    fn a_majority_commits_from_this_epoch_on() {
+        let voters = VoterSet::fixed("C", [(1, "a", 1), (2, "b", 1), (3, "c", 1)]);
+        let mut leader = Leader::new(5, 10);
+        assert_eq!(leader.advance(&voters, key(1), 12), None);
+        leader.fetched(key(2), 10, 12, 0);
+        assert_eq!(leader.advance(&voters, key(1), 12), None, "nothing of this epoch yet");
+        leader.fetched(key(2), 11, 12, 1);
+        assert_eq!(leader.advance(&voters, key(1), 12), Some(11));
+        leader.fetched(key(9), 12, 12, 1);
+        assert_eq!(leader.advance(&voters, key(1), 12), None, "observers do not count");
+        leader.fetched(key(3), 12, 12, 1);
+        assert_eq!(leader.advance(&voters, key(1), 12), Some(12));
+        let described = leader.describe(&voters, key(1), 12, 2);
+        assert_eq!(
+            described.voters.iter().map(|(_, progress)| progress.end).collect::<Vec<_>>(),
+            [12, 11, 12]
+        );
+        assert_eq!(described.observers.len(), 1);
+        assert_eq!(leader.observers(&voters, 2 + OBSERVER_SESSION_MS).count(), 0, "it has gone");
+        let told = described.ahead_by(100);
+        assert_eq!((told.voters[0].1.last_fetch_ms, told.voters[1].1.last_fetch_ms), (102, 101));
+        assert_eq!(told.voters[1].1.last_caught_up_ms, -1, "never is never by any clock");
+    }
+
+    #[test]
+    fn a_voter_that_is_down_stays_known_and_an_observer_does_not() {
+        let voters = VoterSet::fixed("C", [(1, "a", 1), (2, "b", 1), (3, "c", 1)]);
+        let mut leader = Leader::new(5, 10);
+        let later = 10 + OBSERVER_SESSION_MS;
+        for (id, now) in [(2, 1), (9, 1), (3, later)] {
+            leader.fetched(key(id), 12, 12, now);
+            leader.heard_from(key(id), &voters, now, &settings(1));
+        }
+        assert_eq!(leader.replicas.keys().map(|one| one.id).collect::<Vec<_>>(), [2, 3]);
+        let described = leader.describe(&voters, key(1), 12, later);
+        assert_eq!((described.voters[1].1.end, described.voters[1].1.last_fetch_ms), (12, 1));
+    }
+
+    #[test]
+    fn an_observer_is_caught_up_as_of_when_it_knew_no_better() {
+        let mut progress = Progress::UNKNOWN;
+        progress.fetched(5, 10, 100);
+        assert_eq!(progress.last_caught_up_ms, -1);
+        progress.fetched(10, 12, 200);
+        assert_eq!(progress.last_caught_up_ms, 100);
+        progress.fetched(12, 12, 300);
+        assert_eq!(progress.last_caught_up_ms, 300);
+    }
+}

@@ -1,0 +1,122 @@
+//! The place of this node among the voters in effect: whether it votes, and its reports to the leader. Pure, as all
+//! of [`machine`](crate::machine).
+//!
+//! A controller that is no voter can become one at any moment. So it keeps a voter's rules: it fetches only behind what
+//! is on its disk, and gives its vote by its log when a candidate asks for it, which may know of new voters that it
+//! does not know of.
+
+use crate::machine::history::History;
+use crate::machine::role::{Follower, KnownLeader, Observer, Role, Unattached};
+use crate::machine::step::{Effect, Report};
+use crate::machine::{Machine, Settings};
+use crate::voters::{KRAFT_VERSIONS, Voter};
+use vltava_protocol::types::{Millis, Offset};
+
+impl Settings {
+    /// Whether this node is a controller, and so may vote some day.
+    pub const fn is_controller(&self) -> bool {
+        !self.endpoints.is_empty()
+    }
+
+    /// This node as a voter.
+    pub fn voter(&self) -> Voter {
+        let endpoints = self.endpoints.clone();
+        Voter { key: self.me, endpoints, kraft_versions: KRAFT_VERSIONS }
+    }
+}
+
+/// Whether a node may stand for election. One that was removed still may until it knows that its removal is committed:
+/// it may be the only one whose log is long enough.
+pub(crate) fn may_stand(settings: &Settings, history: &History, committed: Option<Offset>) -> bool {
+    let is_removal_open = || {
+        history.voters_at().is_some_and(|at| committed.is_none_or(|end| at >= end))
+            && history.earlier_voters().is_some_and(|voters| voters.contains(settings.me))
+    };
+    history.voters().contains(settings.me) || is_removal_open()
+}
+
+impl Machine {
+    /// Whether this node may stand for election.
+    pub(crate) fn stands(&self) -> bool {
+        may_stand(&self.settings, &self.history, self.committed)
+    }
+
+    /// The voters may have changed: a node that votes now begins to follow or to wait for an election, and one that
+    /// votes no more only observes. The vote that it has given in this epoch stays given.
+    pub(crate) fn follow_voters(&mut self, now: Millis) -> Vec<Effect> {
+        let (epoch, voted, stands) = (self.epoch(), self.election_state().voted, self.stands());
+        let role = match &self.role {
+            Role::Observer(role) if stands => match &role.leader {
+                Some(leader) => {
+                    let leader = KnownLeader {
+                        deadline: now + self.settings.fetch_timeout_ms,
+                        ..leader.clone()
+                    };
+                    Role::Follower(Follower { epoch, leader, voted, retries: 0 })
+                }
+                None => {
+                    let election_at = now + self.election_timeout();
+                    Role::Unattached(Unattached { epoch, voted, election_at })
+                }
+            },
+            Role::Follower(role) if !stands => {
+                let leader = Some(role.leader.clone());
+                Role::Observer(Observer { epoch, leader, voted, is_leader_lost: false })
+            }
+            Role::Unattached(_) | Role::Prospective(_) | Role::Candidate(_) if !stands => {
+                Role::Observer(Observer { epoch, leader: None, voted, is_leader_lost: false })
+            }
+            _ => return Vec::new(),
+        };
+        let retry_at = self.retry_at;
+        let fetches = !matches!(self.role, Role::Prospective(_) | Role::Candidate(_));
+        let mut effects = self.enter(role);
+        // A fetch that is under way, or due, goes on.
+        self.retry_at = retry_at;
+        if !fetches {
+            effects.extend(self.fetch_now());
+        }
+        effects
+    }
+
+    /// The news about this node that the leader should know, if there is any.
+    fn report(&self) -> Option<Report> {
+        let settings = &self.settings;
+        let leader = self.role.known_leader().filter(|_| settings.is_controller())?;
+        // Before that the leader can change nothing.
+        leader.high_watermark?;
+        let (voters, is_dynamic) = (self.history.voters(), self.history.kraft_version() > 0);
+        match &self.role {
+            Role::Follower(_) if is_dynamic => voters
+                .is_outdated_by(&settings.voter(), settings.is_host_guessed)
+                .then_some(Report::Update),
+            Role::Follower(_) => (!leader.knows_me).then_some(Report::Update),
+            Role::Observer(_) if is_dynamic && settings.auto_join => {
+                let earlier = voters.get(settings.me.id).map(|voter| voter.key);
+                Some(earlier.map_or(Report::Join, Report::Replace))
+            }
+            _ => None,
+        }
+    }
+
+    /// When the node reports to its leader.
+    pub(crate) fn report_at(&self) -> Option<Millis> {
+        self.report().and_then(|_| self.role.known_leader()).map(|leader| leader.report_at)
+    }
+
+    /// Tells the leader what it should know of this node, once in a while until it does.
+    pub(crate) fn report_when_due(&mut self, now: Millis) -> Option<Effect> {
+        let report = self.report()?;
+        let (epoch, timeout_ms) = (self.epoch(), self.settings.fetch_timeout_ms);
+        let leader = self.role.known_leader_mut().filter(|leader| leader.report_at <= now)?;
+        leader.report_at = now + timeout_ms;
+        Some(Effect::Report { to: leader.id, epoch, report })
+    }
+
+    /// The leader has taken note of this node.
+    pub(crate) fn reported(&mut self) {
+        if let Some(leader) = self.role.known_leader_mut() {
+            leader.knows_me = true;
+        }
+    }
+}

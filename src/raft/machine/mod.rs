@@ -1,0 +1,516 @@
+//! The decisions of the metadata quorum: an event and the time in, effects out. Never reads a clock, a file or a
+//! socket; chance follows from a seed.
+//!
+//! The effects of one step are carried out in their order, and each is finished before the next begins: the election
+//! state is durable before a message that rests on it leaves. The one exception is syncing the log, which is reported
+//! by an event. Queries of other nodes (votes, fetches) are answered by the methods themselves; the answer leaves after
+//! the effects that come with it.
+//!
+//! `elections` has the way to leadership and out of it, `following` the fetches of a node that does not lead, `changes`
+//! and `membership` the voters that come and go.
+
+pub(super) mod changes;
+pub(super) mod elections;
+pub(super) mod following;
+pub mod history;
+pub mod leader;
+pub(super) mod membership;
+pub mod role;
+pub mod shape;
+pub mod step;
+pub(super) mod transitions;
+
+use std::sync::Arc;
+
+use crate::machine::history::History;
+use crate::machine::leader::Waiting;
+use crate::machine::membership::may_stand;
+use crate::machine::role::{
+    Ballot, Candidate, Follower, KnownLeader, Observer, Prospective, Resigned, Role, Unattached,
+};
+use crate::machine::shape::{Compared, OffsetAndEpoch, Shape};
+use crate::machine::step::{Effect, Event};
+use crate::quorum_state::ElectionState;
+use crate::voters::{Endpoint, ReplicaKey, VoterSet};
+use vltava_protocol::error::ErrorCode;
+use vltava_protocol::random::Random;
+use vltava_protocol::types::{LeaderEpoch, Millis, NodeId, Offset};
+
+/// The leader, as far as a node knows.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub struct LeaderAndEpoch {
+    /// The leader, if known.
+    pub leader_id: Option<NodeId>,
+    /// The epoch.
+    pub epoch: LeaderEpoch,
+}
+
+/// The settings, which do not change while a node runs.
+#[derive(Clone, Debug)]
+pub struct Settings {
+    /// This replica.
+    pub me: ReplicaKey,
+    /// Where this node is reached as a controller, if it is one.
+    pub endpoints: Vec<Endpoint>,
+    /// Whether no operator has configured the name by which others reach it.
+    pub is_host_guessed: bool,
+    /// `controller.quorum.auto.join.enable`.
+    pub auto_join: bool,
+    /// `controller.quorum.fetch.timeout.ms`.
+    pub fetch_timeout_ms: Millis,
+    /// `controller.quorum.election.timeout.ms`.
+    pub election_timeout_ms: Millis,
+    /// `controller.quorum.election.backoff.max.ms`.
+    pub election_backoff_max_ms: Millis,
+    /// `controller.quorum.retry.backoff.ms`.
+    pub retry_backoff_ms: Millis,
+    /// `controller.quorum.request.timeout.ms`.
+    pub request_timeout_ms: Millis,
+}
+
+/// One node's part in the quorum.
+#[derive(Clone, Debug)]
+pub struct Machine {
+    pub(super) settings: Settings,
+    pub(super) history: History,
+    pub(super) shape: Shape,
+    pub(super) role: Role,
+    /// Everything before this is committed and here.
+    pub(super) committed: Option<Offset>,
+    /// The end of the committed records that this log has lost by damage. A leader needs them.
+    pub(super) lost: OffsetAndEpoch,
+    /// When to fetch again after a fetch that brought nothing, if that is waited for.
+    pub(super) retry_at: Option<Millis>,
+    pub(super) random: Random,
+}
+
+impl Machine {
+    /// A node that remembers `state` and has a log of this `shape`, which names the voters of `history`.
+    pub fn new(
+        settings: Settings,
+        history: History,
+        state: ElectionState,
+        shape: Shape,
+        random: Random,
+        now: Millis,
+    ) -> Self {
+        let epoch = state.epoch.max(shape.last_epoch());
+        let role = Role::Resigned(Resigned { epoch, election_at: None });
+        let lost = OffsetAndEpoch::default();
+        let (committed, retry_at) = (None, None);
+        let mut machine =
+            Self { settings, history, shape, role, committed, lost, retry_at, random };
+        machine.role = machine.first_role(epoch, state, now);
+        machine
+    }
+
+    /// The same node, whose log has lost the committed records before `lost` by damage.
+    pub(super) fn with_lost(self, lost: OffsetAndEpoch) -> Self {
+        Self { lost, ..self }
+    }
+
+    fn first_role(&mut self, epoch: LeaderEpoch, state: ElectionState, now: Millis) -> Role {
+        let me = self.settings.me;
+        // The log knows of a later epoch than the file: nothing of the file counts in it.
+        let state = if state.epoch == epoch { state } else { ElectionState::default() };
+        if !may_stand(&self.settings, &self.history, None) {
+            let voted = state.voted;
+            return Role::Observer(Observer { epoch, leader: None, voted, is_leader_lost: false });
+        }
+        let election_at = now + self.election_timeout();
+        match state.leader_id {
+            // It may have lost records of its epoch that it had not synced, so it must not go on in it.
+            Some(id) if id == me.id => {
+                Role::Resigned(Resigned { epoch, election_at: Some(election_at) })
+            }
+            Some(id) => {
+                let leader = KnownLeader::new(id, now + self.settings.fetch_timeout_ms);
+                Role::Follower(Follower { epoch, leader, voted: state.voted, retries: 0 })
+            }
+            None => Role::Unattached(Unattached { epoch, voted: state.voted, election_at }),
+        }
+    }
+
+    /// The node's role.
+    pub const fn role(&self) -> &Role {
+        &self.role
+    }
+
+    /// The outline of the log.
+    pub const fn shape(&self) -> &Shape {
+        &self.shape
+    }
+
+    /// The current voters.
+    pub fn voters(&self) -> &Arc<VoterSet> {
+        self.history.voters()
+    }
+
+    /// The voters and the level of `kraft.version` by offset.
+    pub const fn history(&self) -> &History {
+        &self.history
+    }
+
+    /// At level 0 of `kraft.version`, and if this node leads: the voters with the directories that they have told.
+    pub(crate) fn known_voters(&self) -> Option<&Arc<VoterSet>> {
+        match &self.role {
+            Role::Leader(leader) => leader.known_voters.as_ref(),
+            _ => None,
+        }
+    }
+
+    /// This replica.
+    pub const fn me(&self) -> ReplicaKey {
+        self.settings.me
+    }
+
+    /// The current epoch.
+    pub const fn epoch(&self) -> LeaderEpoch {
+        self.role.epoch()
+    }
+
+    /// The leader and the current epoch.
+    pub fn leader(&self) -> LeaderAndEpoch {
+        let leader_id = match &self.role {
+            Role::Unattached(_) | Role::Candidate(_) | Role::Resigned(_) => None,
+            Role::Prospective(Prospective { leader_id, .. }) => *leader_id,
+            Role::Follower(_) | Role::Observer(_) => {
+                self.role.known_leader().map(|leader| leader.id)
+            }
+            Role::Leader(_) => Some(self.settings.me.id),
+        };
+        LeaderAndEpoch { leader_id, epoch: self.epoch() }
+    }
+
+    /// The election state that goes with the role.
+    pub(crate) fn election_state(&self) -> ElectionState {
+        let me = self.settings.me;
+        let (leader_id, voted) = match &self.role {
+            Role::Unattached(role) => (None, role.voted),
+            Role::Prospective(role) => (role.leader_id, role.voted),
+            Role::Candidate(_) => (None, Some(me)),
+            Role::Follower(role) => (Some(role.leader.id), role.voted),
+            Role::Leader(_) | Role::Resigned(_) => (Some(me.id), None),
+            Role::Observer(role) => (role.leader.as_ref().map(|leader| leader.id), role.voted),
+        };
+        ElectionState { epoch: self.epoch(), leader_id, voted }
+    }
+
+    /// Everything before this is committed, as far as the node knows.
+    pub const fn high_watermark(&self) -> Option<Offset> {
+        self.committed
+    }
+
+    /// Whether all is here that was committed when the leader first answered.
+    pub fn has_caught_up(&self) -> bool {
+        let leader = self.role.known_leader();
+        leader.is_none_or(|leader| leader.goal.is_some() && self.committed >= leader.goal)
+    }
+
+    /// When something happens by itself.
+    pub(crate) fn next_wake(&self) -> Option<Millis> {
+        let deadline = match &self.role {
+            Role::Unattached(Unattached { election_at, .. })
+            | Role::Prospective(Prospective { election_at, .. })
+            | Role::Candidate(Candidate { election_at, .. }) => Some(*election_at),
+            Role::Follower(_) | Role::Observer(_) => {
+                self.role.known_leader().map(|leader| leader.deadline)
+            }
+            Role::Leader(leader) => leader.next_wake(),
+            Role::Resigned(role) => role.election_at,
+        };
+        deadline.into_iter().chain(self.retry_at).chain(self.report_at()).min()
+    }
+
+    /// Takes in one event.
+    ///
+    /// # Panics
+    /// When an invariant of the quorum is broken: then this node must not go on.
+    pub fn step(&mut self, event: Event, now: Millis) -> Vec<Effect> {
+        self.soundly(|machine| machine.take_in(event, now))
+    }
+
+    /// Changes the machine, and holds what must be true between two changes.
+    pub(super) fn soundly<T>(&mut self, change: impl FnOnce(&mut Self) -> T) -> T {
+        let led = matches!(self.role, Role::Leader(_));
+        let (epoch, committed) = (self.epoch(), self.committed);
+        let outcome = change(self);
+        assert!(self.epoch() >= epoch, "the epoch went back from {epoch} to {}", self.epoch());
+        assert!(self.committed >= committed, "what was committed is not any more");
+        assert!(
+            !led || self.epoch() > epoch
+                || matches!(self.role, Role::Leader(_) | Role::Resigned(_)),
+            "the leader of epoch {epoch} does not become anything else in it"
+        );
+        if let Some(leader) = self.role.known_leader() {
+            assert!(leader.id != self.settings.me.id, "follows itself");
+        }
+        self.shape.assert_sound();
+        assert!(self.committed.is_none_or(|end| end <= self.shape.end), "committed and not here");
+        if let Role::Leader(leader) = &self.role {
+            leader.assert_sound(&self.shape);
+        }
+        outcome
+    }
+
+    fn take_in(&mut self, event: Event, now: Millis) -> Vec<Effect> {
+        let mut effects = self.react(event, now);
+        effects.extend(self.follow_voters(now));
+        effects
+    }
+
+    fn react(&mut self, event: Event, now: Millis) -> Vec<Effect> {
+        match event {
+            Event::Start => self.start(now),
+            Event::Tick => self.tick(now),
+            Event::Propose { ticket, epoch, first, count } => {
+                self.propose(ticket, epoch, first, count)
+            }
+            Event::Synced { end } => self.synced(end, now),
+            Event::Fetched(fetched) => self.fetched(&fetched, now),
+            Event::FetchFailed { disconnected } => self.fetch_failed(disconnected, now),
+            Event::Unwritten { end } => self.unwritten(end, now),
+            Event::SnapshotProgress => {
+                if let Some(leader) = self.role.known_leader_mut() {
+                    leader.deadline = now + self.settings.fetch_timeout_ms;
+                }
+                Vec::new()
+            }
+            Event::SnapshotFetched(snapshot, control) => {
+                self.snapshot_fetched(snapshot, &control, now)
+            }
+            Event::SnapshotWritten(snapshot) => {
+                let (oldest, latest) = self.shape.snapshots.unwrap_or((snapshot, snapshot));
+                // A later one may have come from the leader while this one was written.
+                let latest = if latest.offset > snapshot.offset { latest } else { snapshot };
+                self.shape.snapshots = Some((oldest, latest));
+                self.history.forget_before(latest.offset);
+                Vec::new()
+            }
+            Event::Cleaned { start, oldest } => {
+                self.shape.advance_start(start);
+                let latest = self.shape.snapshots.map_or(oldest, |(_, latest)| latest);
+                self.shape.snapshots = Some((oldest, latest));
+                Vec::new()
+            }
+            Event::Voted { voter, epoch, pre_vote, vote } => {
+                self.voted(voter, epoch, pre_vote, vote, now)
+            }
+            Event::LeaderNamed(leader) => self.learn(leader, now),
+            Event::ChangeVoters { ticket, change } => self.change_voters(ticket, change, now),
+            Event::VersionsOf { ticket, versions } => self.versions_known(ticket, versions, now),
+            Event::WriteVoters { ticket, epoch, first, upgrade } => {
+                self.write_voters(ticket, epoch, first, upgrade, now)
+            }
+            Event::Reported => {
+                self.reported();
+                Vec::new()
+            }
+            Event::Resign if self.voters().is_only(self.settings.me) => Vec::new(),
+            Event::Resign => self.resign(now),
+            Event::Stop => self.stop(),
+        }
+    }
+
+    /// The only voter leads at once, in a new epoch: it may have led the last one, and lost the end of its log. If it
+    /// has lost committed records, these name other voters.
+    fn start(&mut self, now: Millis) -> Vec<Effect> {
+        if self.voters().is_only(self.settings.me) && self.may_lead_from(self.shape.end()) {
+            let candidate = Candidate::unopposed(self.epoch() + 1, self.ballot());
+            self.role = Role::Candidate(candidate);
+            return self.lead(now);
+        }
+        let mut effects = vec![Effect::Publish(self.leader())];
+        if let Role::Resigned(Resigned { epoch, .. }) = self.role {
+            // Voters that did not notice the restart would wait for this node.
+            let to = self.other_voters();
+            effects.push(Effect::EndEpoch { epoch, to });
+        }
+        effects.extend(self.fetch_now());
+        effects
+    }
+
+    fn tick(&mut self, now: Millis) -> Vec<Effect> {
+        if let Some(effects) = self.expire_change(now) {
+            return effects;
+        }
+        if let Some(report) = self.report_when_due(now) {
+            return vec![report];
+        }
+        match &mut self.role {
+            Role::Unattached(Unattached { election_at: at, .. })
+            | Role::Candidate(Candidate { election_at: at, .. })
+            | Role::Follower(Follower { leader: KnownLeader { deadline: at, .. }, .. })
+                if *at <= now =>
+            {
+                self.ask_for_pre_votes(now)
+            }
+            Role::Prospective(role) if role.election_at <= now => self.give_up(now),
+            Role::Resigned(Resigned { election_at: Some(at), .. }) if *at <= now => {
+                self.return_from_resignation(now)
+            }
+            Role::Observer(role)
+                if role.leader.as_ref().is_some_and(|leader| leader.deadline <= now) =>
+            {
+                role.leader = None;
+                let mut effects = vec![Effect::Publish(self.leader())];
+                effects.extend(self.fetch_now());
+                effects
+            }
+            Role::Leader(leader) if leader.is_deserted(now) => {
+                tracing::warn!("no majority of the metadata quorum's voters fetches; resigning");
+                self.resign(now)
+            }
+            Role::Leader(leader) if leader.leaves_at.is_some_and(|at| at <= now) => {
+                self.resign(now)
+            }
+            Role::Leader(leader) => {
+                if leader.announces(now, &self.settings) {
+                    return vec![Effect::BeginEpoch {
+                        epoch: self.epoch(),
+                        to: self.other_voters(),
+                    }];
+                }
+                Vec::new()
+            }
+            _ if self.retry_at.is_some_and(|at| at <= now) => {
+                self.fetch_now().into_iter().collect()
+            }
+            _ => Vec::new(),
+        }
+    }
+
+    fn propose(
+        &mut self,
+        ticket: u64,
+        epoch: LeaderEpoch,
+        first: Option<Offset>,
+        count: Offset,
+    ) -> Vec<Effect> {
+        let refuse = |code| vec![Effect::Refuse { ticket, code }];
+        let Role::Leader(leader) = &mut self.role else { return refuse(ErrorCode::NotController) };
+        let is_stale = leader.epoch != epoch || first.is_some_and(|first| first != self.shape.end);
+        if is_stale {
+            // A proposer that is wrong about the log decided on an outdated state: it must begin again.
+            return refuse(ErrorCode::NotController);
+        }
+        if count <= 0 {
+            return refuse(ErrorCode::InvalidRequest);
+        }
+        let epoch = leader.epoch;
+        let first = self.shape.append(epoch, count);
+        leader.waiting.push_back(Waiting { ticket, last: first + count - 1 });
+        vec![Effect::Append { ticket, epoch, first }]
+    }
+
+    /// More of the log is on the disk. A leader may commit it; a follower may too, and only now asks for more, so that
+    /// it never runs ahead of its own disk.
+    fn synced(&mut self, end: Offset, now: Millis) -> Vec<Effect> {
+        self.shape.synced = self.shape.synced.max(end.min(self.shape.end));
+        if let Role::Leader(_) = self.role {
+            return self.advance(now);
+        }
+        let mut effects = self.follow_high_watermark();
+        if self.retry_at.is_none() {
+            effects.extend(self.fetch_now());
+        }
+        effects
+    }
+
+    /// Commits what a majority holds, and answers the proposals that waited for it.
+    fn advance(&mut self, now: Millis) -> Vec<Effect> {
+        let Role::Leader(leader) = &mut self.role else { return Vec::new() };
+        let Some(high_watermark) =
+            leader.advance(self.history.voters(), self.settings.me, self.shape.synced)
+        else {
+            return Vec::new();
+        };
+        self.committed = Some(high_watermark);
+        let mut effects = vec![Effect::Advance(high_watermark)];
+        while let Some(&Waiting { ticket, last }) = leader.waiting.front()
+            && last < high_watermark
+        {
+            leader.waiting.pop_front();
+            effects.push(Effect::Committed { ticket, last });
+        }
+        effects.extend(self.settle_change(now));
+        effects
+    }
+
+    /// Compares the log of a replica that fetches with this one, and counts what the replica holds.
+    pub fn fetch(
+        &mut self,
+        replica: Option<ReplicaKey>,
+        epoch: LeaderEpoch,
+        position: OffsetAndEpoch,
+        now: Millis,
+    ) -> (Result<Compared, ErrorCode>, Vec<Effect>) {
+        if let Err(code) = self.check_leader(epoch) {
+            return (Err(code), Vec::new());
+        }
+        self.soundly(|machine| {
+            // A diverging log counts for nothing: its end is about to be cut.
+            let compared = machine.shape.compare(position);
+            let mut effects = Vec::new();
+            if let (Compared::Same, Some(replica), Role::Leader(leader)) =
+                (compared, replica, &mut machine.role)
+            {
+                leader.fetched(replica, position.offset, machine.shape.end, now);
+                leader.heard_from(replica, machine.history.voters(), now, &machine.settings);
+                effects = machine.advance(now);
+                effects.extend(machine.catch_up(now));
+            }
+            (Ok(compared), effects)
+        })
+    }
+
+    /// Checks a request for a part of a snapshot. A voter that fetches one follows the leader.
+    pub fn fetch_snapshot(
+        &mut self,
+        replica: Option<ReplicaKey>,
+        epoch: LeaderEpoch,
+        now: Millis,
+    ) -> Result<(), ErrorCode> {
+        self.check_leader(epoch)?;
+        if let (Some(replica), Role::Leader(leader)) = (replica, &mut self.role) {
+            leader.heard_from(replica, self.history.voters(), now, &self.settings);
+        }
+        Ok(())
+    }
+
+    /// Whether this node leads in the epoch that a request names.
+    pub(super) fn check_leader(&self, epoch: LeaderEpoch) -> Result<(), ErrorCode> {
+        match (&self.role, epoch.cmp(&self.epoch())) {
+            (Role::Resigned(Resigned { election_at: None, .. }), _) => {
+                Err(ErrorCode::BrokerNotAvailable)
+            }
+            (_, std::cmp::Ordering::Less) => Err(ErrorCode::FencedLeaderEpoch),
+            (_, std::cmp::Ordering::Greater) => Err(ErrorCode::UnknownLeaderEpoch),
+            (Role::Leader(_), std::cmp::Ordering::Equal) => Ok(()),
+            (_, std::cmp::Ordering::Equal) => Err(ErrorCode::NotLeaderOrFollower),
+        }
+    }
+
+    /// A majority that includes nobody else yet.
+    pub(super) fn ballot(&self) -> Ballot {
+        Ballot::new(self.voters(), self.settings.me.id)
+    }
+
+    /// The other voters, by id.
+    pub(super) fn other_voters(&self) -> Vec<NodeId> {
+        let ids = self.voters().iter().map(|voter| voter.key.id);
+        ids.filter(|id| *id != self.settings.me.id).collect()
+    }
+
+    /// Kafka's: between one and two times `controller.quorum.election.timeout.ms`.
+    pub(super) fn election_timeout(&mut self) -> Millis {
+        let timeout_ms = self.settings.election_timeout_ms.max(1);
+        timeout_ms + self.below(timeout_ms)
+    }
+
+    /// A number below `bound`.
+    pub(super) fn below(&mut self, bound: Millis) -> Millis {
+        let bound = usize::try_from(bound).unwrap_or(1).max(1);
+        Millis::try_from(self.random.below(bound)).unwrap_or(0)
+    }
+}

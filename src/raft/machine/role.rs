@@ -1,0 +1,316 @@
+//! The roles of a node in the quorum. Each role is a type, and a transition is a method of the role that it starts
+//! from, so that an illegal transition has no code. Pure values: times are passed in.
+//!
+//! | from | to | when |
+//! |---|---|---|
+//! | `Unattached` | `Prospective` | the election timeout is over |
+//! | `Follower` | `Prospective` | the leader is silent, unreachable, or has resigned |
+//! | `Prospective` | `Candidate` | a majority would vote for this node |
+//! | `Prospective` | `Follower`, `Unattached` | no majority would: back to the known leader, if there is one |
+//! | `Candidate` | `Leader` | a majority has voted for this node |
+//! | `Candidate` | `Prospective` | the election is lost, and the backoff is over |
+//! | `Leader` | `Resigned` | no majority fetches any more, or the node stops |
+//! | `Resigned` | `Unattached` | the election timeout is over; in a later epoch |
+//! | any | `Unattached`, `Follower` | a later epoch exists |
+//!
+//! A node without a vote is an `Observer`, until the log makes it a voter (KIP-853).
+
+use std::collections::BTreeMap;
+
+use crate::machine::leader::Leader;
+use crate::machine::shape::OffsetAndEpoch;
+use crate::voters::{ReplicaKey, VoterSet};
+use vltava_protocol::types::{LeaderEpoch, Millis, NodeId, Offset};
+
+/// The votes of one election.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub struct Ballot(BTreeMap<NodeId, Option<bool>>);
+
+impl Ballot {
+    /// An election among `voters`, in which `own` votes for itself.
+    pub fn new(voters: &VoterSet, own: NodeId) -> Self {
+        Self(
+            voters
+                .iter()
+                .map(|voter| (voter.key.id, (voter.key.id == own).then_some(true)))
+                .collect(),
+        )
+    }
+
+    /// Counts the vote of `voter`. A granted vote stays granted, and votes of strangers do not count.
+    pub fn record(&mut self, voter: NodeId, granted: bool) {
+        if let Some(vote) = self.0.get_mut(&voter) {
+            *vote = Some(granted || *vote == Some(true));
+        }
+    }
+
+    /// The voters that have granted their vote.
+    pub(crate) fn granting(&self) -> impl Iterator<Item = NodeId> {
+        self.0.iter().filter(|(_, vote)| **vote == Some(true)).map(|(id, _)| *id)
+    }
+
+    /// Whether a majority has granted its vote.
+    pub(crate) fn is_won(&self) -> bool {
+        self.granting().count() > self.0.len() / 2
+    }
+
+    /// Whether a majority is out of reach, whatever the open votes are.
+    pub fn is_lost(&self) -> bool {
+        let refused = self.0.values().filter(|vote| **vote == Some(false)).count();
+        self.0.len() - refused <= self.0.len() / 2
+    }
+}
+
+/// The leader that a node fetches from, as it knows it.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct KnownLeader {
+    /// The leader.
+    pub id: NodeId,
+    /// The leader's high watermark, as told with the last fetch.
+    pub high_watermark: Option<Offset>,
+    /// The high watermark in the leader's first answer: a node that has committed as much has caught up.
+    pub goal: Option<Offset>,
+    /// When the leader counts as lost.
+    pub deadline: Millis,
+    /// The snapshot being fetched.
+    pub snapshot: Option<OffsetAndEpoch>,
+    /// Whether a fetch from it has succeeded, and it has not resigned since: then nobody else is needed.
+    pub is_live: bool,
+    /// When it is told next what it should know of this node.
+    pub report_at: Millis,
+    /// Whether it knows this node's directory and endpoints.
+    pub knows_me: bool,
+}
+
+impl KnownLeader {
+    /// A leader that was only heard of.
+    pub const fn new(id: NodeId, deadline: Millis) -> Self {
+        Self {
+            id,
+            high_watermark: None,
+            goal: None,
+            deadline,
+            snapshot: None,
+            is_live: false,
+            report_at: 0,
+            knows_me: false,
+        }
+    }
+}
+
+/// A voter that knows an epoch and no leader.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct Unattached {
+    /// The latest epoch heard of.
+    pub epoch: LeaderEpoch,
+    /// The vote in this epoch.
+    pub voted: Option<ReplicaKey>,
+    /// When the node stands for election.
+    pub election_at: Millis,
+}
+
+/// A voter that asks whether it would win an election, without raising its epoch (KIP-996).
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct Prospective {
+    /// The epoch, which is not its own.
+    pub epoch: LeaderEpoch,
+    /// The leader of the epoch, from which nothing is heard any more.
+    pub leader_id: Option<NodeId>,
+    /// The vote in this epoch.
+    pub voted: Option<ReplicaKey>,
+    /// The answers.
+    pub ballot: Ballot,
+    /// How many elections in a row were tried.
+    pub retries: u32,
+    /// When the node gives up.
+    pub election_at: Millis,
+}
+
+/// A voter that stands for election in an epoch of its own.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct Candidate {
+    /// Its epoch.
+    pub epoch: LeaderEpoch,
+    /// The votes.
+    pub ballot: Ballot,
+    /// How many elections in a row were tried.
+    pub retries: u32,
+    /// When it tries again.
+    pub election_at: Millis,
+    /// Whether the election is lost already, and `election_at` is the end of the backoff.
+    pub is_backing_off: bool,
+}
+
+/// A voter that fetches from a leader.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct Follower {
+    /// The leader's epoch.
+    pub epoch: LeaderEpoch,
+    /// The leader.
+    pub leader: KnownLeader,
+    /// The vote in this epoch.
+    pub voted: Option<ReplicaKey>,
+    /// How many elections in a row were tried since the leader was last heard.
+    pub retries: u32,
+}
+
+/// A voter that leads no longer and must not lead again in this epoch, or a node that is about to stop.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct Resigned {
+    /// The epoch that it led.
+    pub epoch: LeaderEpoch,
+    /// When it takes part in elections again; never for a node that stops.
+    pub election_at: Option<Millis>,
+}
+
+/// A node without a vote.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct Observer {
+    /// The latest epoch heard of.
+    pub epoch: LeaderEpoch,
+    /// The leader, if known.
+    pub leader: Option<KnownLeader>,
+    /// The vote in this epoch: a candidate may know that this node votes before the node does.
+    pub voted: Option<ReplicaKey>,
+    /// Whether the leader cannot be reached, and others are asked for its successor.
+    pub is_leader_lost: bool,
+}
+
+/// The role of a node.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub enum Role {
+    /// Knows no leader.
+    Unattached(Unattached),
+    /// Asks whether it would win an election.
+    Prospective(Prospective),
+    /// Stands for election.
+    Candidate(Candidate),
+    /// Fetches from the leader.
+    Follower(Follower),
+    /// Leads.
+    Leader(Leader),
+    /// Led, or stops.
+    Resigned(Resigned),
+    /// Has no vote.
+    Observer(Observer),
+}
+
+impl Unattached {
+    /// Asks for pre-votes until `election_at`.
+    pub(crate) fn to_prospective(&self, ballot: Ballot, election_at: Millis) -> Prospective {
+        let (epoch, voted) = (self.epoch, self.voted);
+        Prospective { epoch, leader_id: None, voted, ballot, retries: 1, election_at }
+    }
+}
+
+impl Follower {
+    /// Asks for pre-votes until `election_at`.
+    pub(crate) fn to_prospective(&self, ballot: Ballot, election_at: Millis) -> Prospective {
+        let (epoch, voted, leader_id) = (self.epoch, self.voted, Some(self.leader.id));
+        Prospective { epoch, leader_id, voted, ballot, retries: self.retries + 1, election_at }
+    }
+}
+
+impl Prospective {
+    /// Stands for election in the next epoch until `election_at`.
+    pub(crate) fn to_candidate(&self, ballot: Ballot, election_at: Millis) -> Candidate {
+        let (epoch, retries) = (self.epoch + 1, self.retries);
+        Candidate { epoch, ballot, retries, election_at, is_backing_off: false }
+    }
+
+    /// Waits for a leader until `election_at`.
+    pub(crate) const fn to_unattached(&self, election_at: Millis) -> Unattached {
+        Unattached { epoch: self.epoch, voted: self.voted, election_at }
+    }
+
+    /// Goes back to the epoch's leader, which counts as lost at `deadline`.
+    pub(crate) const fn to_follower(&self, leader_id: NodeId, deadline: Millis) -> Follower {
+        let leader = KnownLeader::new(leader_id, deadline);
+        Follower { epoch: self.epoch, leader, voted: self.voted, retries: self.retries }
+    }
+}
+
+impl Candidate {
+    /// The only voter: it needs no other vote.
+    pub(crate) fn unopposed(epoch: LeaderEpoch, ballot: Ballot) -> Self {
+        Self { epoch, ballot, retries: 0, election_at: 0, is_backing_off: false }
+    }
+
+    /// Leads from `epoch_start` on.
+    pub(crate) const fn to_leader(&self, epoch_start: Offset) -> Leader {
+        Leader::new(self.epoch, epoch_start)
+    }
+
+    /// Asks for pre-votes until `election_at`.
+    pub(crate) fn to_prospective(
+        &self,
+        own: ReplicaKey,
+        ballot: Ballot,
+        election_at: Millis,
+    ) -> Prospective {
+        Prospective {
+            epoch: self.epoch,
+            leader_id: None,
+            voted: Some(own),
+            ballot,
+            retries: self.retries + 1,
+            election_at,
+        }
+    }
+}
+
+impl Resigned {
+    /// Waits for a leader of the next epoch until `election_at`. The own epoch is over for good: others may still name
+    /// this node as its leader.
+    pub(crate) const fn to_unattached(&self, election_at: Millis) -> Unattached {
+        Unattached { epoch: self.epoch + 1, voted: None, election_at }
+    }
+}
+
+impl Role {
+    /// The current epoch.
+    pub const fn epoch(&self) -> LeaderEpoch {
+        match self {
+            Self::Unattached(role) => role.epoch,
+            Self::Prospective(role) => role.epoch,
+            Self::Candidate(role) => role.epoch,
+            Self::Follower(role) => role.epoch,
+            Self::Leader(role) => role.epoch,
+            Self::Resigned(role) => role.epoch,
+            Self::Observer(role) => role.epoch,
+        }
+    }
+
+    /// The leader that the node fetches from.
+    pub(crate) const fn known_leader(&self) -> Option<&KnownLeader> {
+        match self {
+            Self::Follower(role) => Some(&role.leader),
+            Self::Observer(role) => role.leader.as_ref(),
+            _ => None,
+        }
+    }
+
+    /// The leader that the node fetches from.
+    pub(crate) const fn known_leader_mut(&mut self) -> Option<&mut KnownLeader> {
+        match self {
+            Self::Follower(role) => Some(&mut role.leader),
+            Self::Observer(role) => role.leader.as_mut(),
+            _ => None,
+        }
+    }
+
+    /// The role in the words of Kafka's metric `current-state`.
+    pub const fn name(&self) -> &'static str {
+        match self {
+            Self::Unattached(Unattached { voted: Some(_), .. }) => "unattached-voted",
+            Self::Unattached(_) => "unattached",
+            Self::Prospective(Prospective { voted: Some(_), .. }) => "prospective-voted",
+            Self::Prospective(_) => "prospective",
+            Self::Candidate(_) => "candidate",
+            Self::Follower(_) => "follower",
+            Self::Leader(_) => "leader",
+            Self::Resigned(_) => "resigned",
+            Self::Observer(_) => "observer",
+        }
+    }
+}

@@ -1,0 +1,349 @@
+//! The interface of the machine: the events that it takes in, the effects that it asks for, and the queries that it
+//! answers at once. Only values.
+//!
+//! Bytes stay outside: the actor keeps the records of a proposal or a fetch while the machine decides by offsets and
+//! epochs alone.
+
+use crate::control::Control;
+use crate::machine::LeaderAndEpoch;
+use crate::machine::shape::OffsetAndEpoch;
+use crate::quorum_state::ElectionState;
+use crate::voters::{ReplicaKey, Voter};
+use vltava_protocol::error::{ApiError, ErrorCode};
+use vltava_protocol::types::{LeaderEpoch, NodeId, Offset};
+
+/// The response to a fetch of the log.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub struct Fetched {
+    /// The partition's error.
+    pub code: Option<ErrorCode>,
+    /// The leader, as the answering node knows it.
+    pub leader: LeaderAndEpoch,
+    /// The leader's high watermark; none if unknown.
+    pub high_watermark: Option<Offset>,
+    /// The end of the common part of both logs.
+    pub diverging: Option<OffsetAndEpoch>,
+    /// The snapshot to fetch instead.
+    pub snapshot: Option<OffsetAndEpoch>,
+    /// The epoch, first and last offset of each batch that came along, in order.
+    pub batches: Vec<(LeaderEpoch, Offset, Offset)>,
+    /// The quorum's own records among them, by offset.
+    pub control: Vec<(Offset, Control)>,
+}
+
+/// The response to a request for a vote.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub struct Voted {
+    /// The leader, as the voter knows it.
+    pub leader: LeaderAndEpoch,
+    /// Whether the vote is granted.
+    pub granted: bool,
+}
+
+/// A request of the election protocol to this node.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub enum ElectionRequest {
+    /// A candidate wants a vote.
+    Vote {
+        /// The candidate.
+        candidate: ReplicaKey,
+        /// The epoch that it wants to lead, or for a pre-vote the epoch that it is in.
+        epoch: LeaderEpoch,
+        /// The end of its log.
+        last: OffsetAndEpoch,
+        /// The voter; an id of −1 is anyone.
+        voter: ReplicaKey,
+        /// Whether it only asks if it would get the vote (KIP-996).
+        pre_vote: bool,
+    },
+    /// A node leads.
+    BeginEpoch {
+        /// The leader.
+        leader_id: NodeId,
+        /// Its epoch.
+        epoch: LeaderEpoch,
+        /// The voter; an id of −1 is anyone.
+        voter: ReplicaKey,
+    },
+    /// A node leads no longer.
+    EndEpoch {
+        /// The former leader.
+        leader_id: NodeId,
+        /// The epoch that it led.
+        epoch: LeaderEpoch,
+        /// The other voters, those with the longest logs first.
+        successors: Vec<ReplicaKey>,
+    },
+}
+
+/// This node's answer to an [`ElectionRequest`].
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct ElectionAnswer {
+    /// The error, if the request was refused.
+    pub code: Option<ErrorCode>,
+    /// Whether the vote is granted.
+    pub granted: bool,
+}
+
+/// A change of the voters that someone asks the leader for (KIP-853).
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub enum VoterChange {
+    /// A new voter. Its versions are not known yet.
+    Add {
+        /// The voter.
+        voter: Voter,
+        /// Whether the answer waits for the commit (KIP-1186).
+        ack_when_committed: bool,
+    },
+    /// A voter less.
+    Remove(ReplicaKey),
+    /// A voter tells its endpoints and versions.
+    Update {
+        /// The voter.
+        voter: Voter,
+        /// The epoch of the leader that it means.
+        epoch: LeaderEpoch,
+    },
+}
+
+/// Something that a node tells the leader of itself.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Report {
+    /// Its endpoints and versions, with UpdateRaftVoter.
+    Update,
+    /// That it wants to vote (KIP-1186), with AddRaftVoter.
+    Join,
+    /// That its earlier directory votes no more, with RemoveRaftVoter. It joins afterwards.
+    Replace(ReplicaKey),
+}
+
+/// An event that concerns a node.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub enum Event {
+    /// The log and the election state are loaded. Once, first.
+    Start,
+    /// Time has passed.
+    Tick,
+    /// Append `count` records as the leader of `epoch`, the first at `first`.
+    Propose {
+        /// Names the proposal in the effects.
+        ticket: u64,
+        /// The epoch the proposer believes it leads.
+        epoch: LeaderEpoch,
+        /// The offset at which the proposer believes the log to end; none for any.
+        first: Option<Offset>,
+        /// How many records.
+        count: Offset,
+    },
+    /// Everything before `end` is on disk.
+    Synced {
+        /// The next offset.
+        end: Offset,
+    },
+    /// The response to this node's fetch.
+    Fetched(Fetched),
+    /// This node's fetch has failed.
+    FetchFailed {
+        /// Whether the connection is lost, or none can be made.
+        disconnected: bool,
+    },
+    /// There is no room for all of a fetch; the log ends at `end`.
+    Unwritten {
+        /// The log's end.
+        end: Offset,
+    },
+    /// Another part of the snapshot is here.
+    SnapshotProgress,
+    /// The snapshot is here and whole, with these records of the quorum's own; the log begins anew behind it.
+    SnapshotFetched(OffsetAndEpoch, Vec<Control>),
+    /// A snapshot of the committed state was written.
+    SnapshotWritten(OffsetAndEpoch),
+    /// Snapshots and the log before `start` were deleted; `oldest` is the oldest snapshot left.
+    Cleaned {
+        /// The first offset of the log.
+        start: Offset,
+        /// The oldest snapshot.
+        oldest: OffsetAndEpoch,
+    },
+    /// The response of a voter that was asked for its vote.
+    Voted {
+        /// The voter.
+        voter: NodeId,
+        /// The epoch of the request.
+        epoch: LeaderEpoch,
+        /// Whether it was a pre-vote.
+        pre_vote: bool,
+        /// The response; none if there was none.
+        vote: Option<Voted>,
+    },
+    /// Another node has named the leader in a response.
+    LeaderNamed(LeaderAndEpoch),
+    /// Change the voters.
+    ChangeVoters {
+        /// Names the request in the effects.
+        ticket: u64,
+        /// The change.
+        change: VoterChange,
+    },
+    /// The future voter of `ticket` has said which levels of `kraft.version` it supports.
+    VersionsOf {
+        /// The request to add it.
+        ticket: u64,
+        /// The lowest and the highest level, or the reason why they are not known.
+        versions: Result<(i16, i16), ErrorCode>,
+    },
+    /// The active controller has a place in the log for the voters that are due.
+    WriteVoters {
+        /// Names the proposal in the effects.
+        ticket: u64,
+        /// The epoch the controller believes it leads.
+        epoch: LeaderEpoch,
+        /// The offset at which the controller believes the log to end; none for any.
+        first: Option<Offset>,
+        /// Whether the voters of the configuration move into the log, with level 1 of `kraft.version`.
+        upgrade: bool,
+    },
+    /// The leader has taken note of a report.
+    Reported,
+    /// The node will stop soon, and still answers: another voter should lead.
+    Resign,
+    /// The node is about to stop.
+    Stop,
+}
+
+/// The node to fetch from.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum FetchTarget {
+    /// Any node that may know the leader: voters and configured servers, one after the other.
+    Anyone,
+    /// The leader.
+    Leader(NodeId),
+}
+
+/// An action that the actor carries out.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub enum Effect {
+    /// Make the election state durable. Always the first effect of a step: the others rest on it.
+    WriteState(ElectionState),
+    /// Append the first record of an epoch, the change of leader; with `bootstrap` the voters too.
+    AppendLeaderChange {
+        /// The epoch that begins.
+        epoch: LeaderEpoch,
+        /// Its first offset.
+        first: Offset,
+        /// The voters that elected the leader.
+        granting: Vec<NodeId>,
+        /// Whether the voters are so far only in a snapshot that was made by formatting.
+        bootstrap: bool,
+    },
+    /// Append the voters in effect.
+    AppendVoters {
+        /// The epoch of the record.
+        epoch: LeaderEpoch,
+        /// The first offset.
+        first: Offset,
+        /// The new level of `kraft.version`, which is written before them.
+        version: Option<i16>,
+    },
+    /// Tell the active controller that voters are to be written.
+    VotersDue,
+    /// Tell the active controller that this node should give up leadership.
+    Relieved,
+    /// Ask a future voter which levels of `kraft.version` it supports.
+    AskVersions {
+        /// The request to add it.
+        ticket: u64,
+        /// The voter.
+        voter: Voter,
+    },
+    /// Answer a request to change the voters.
+    Changed {
+        /// The request.
+        ticket: u64,
+        /// The reason if nothing was changed.
+        outcome: Result<(), ApiError>,
+    },
+    /// Tell the leader about this node.
+    Report {
+        /// The leader.
+        to: NodeId,
+        /// Its epoch.
+        epoch: LeaderEpoch,
+        /// The news.
+        report: Report,
+    },
+    /// Append the proposal of `ticket`.
+    Append {
+        /// The proposal.
+        ticket: u64,
+        /// The epoch of its records.
+        epoch: LeaderEpoch,
+        /// The first record's offset.
+        first: Offset,
+    },
+    /// The proposal of `ticket` is committed up to its last record.
+    Committed {
+        /// The proposal.
+        ticket: u64,
+        /// The last record's offset.
+        last: Offset,
+    },
+    /// The proposal of `ticket` is not committed, and may never be.
+    Refuse {
+        /// The proposal.
+        ticket: u64,
+        /// The reason.
+        code: ErrorCode,
+    },
+    /// Everything before this offset is committed.
+    Advance(Offset),
+    /// Tell the process which node leads.
+    Publish(LeaderAndEpoch),
+    /// Fetch the log.
+    Fetch {
+        /// The node to ask.
+        from: FetchTarget,
+        /// The epoch of this node.
+        epoch: LeaderEpoch,
+        /// The end of its log.
+        position: OffsetAndEpoch,
+    },
+    /// Fetch a snapshot from the leader.
+    FetchSnapshot {
+        /// The leader.
+        from: NodeId,
+        /// Its epoch.
+        epoch: LeaderEpoch,
+        /// The snapshot.
+        snapshot: OffsetAndEpoch,
+    },
+    /// Append and sync the batches of the fetch.
+    AppendFetched,
+    /// Cut the log.
+    Truncate(Offset),
+    /// Ask voters for their votes.
+    RequestVotes {
+        /// The epoch of this node.
+        epoch: LeaderEpoch,
+        /// The end of its log.
+        last: OffsetAndEpoch,
+        /// Whether it only asks if it would get them.
+        pre_vote: bool,
+        /// The voters.
+        to: Vec<NodeId>,
+    },
+    /// Tell voters that this node leads.
+    BeginEpoch {
+        /// Its epoch.
+        epoch: LeaderEpoch,
+        /// The voters.
+        to: Vec<NodeId>,
+    },
+    /// Tell voters that this node leads no longer.
+    EndEpoch {
+        /// The epoch that it led.
+        epoch: LeaderEpoch,
+        /// The voters, those with the longest logs first: the preferred successors.
+        to: Vec<NodeId>,
+    },
+}

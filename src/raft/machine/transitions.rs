@@ -1,0 +1,104 @@
+//! How the machine changes its role: what it learns of leaders, and what ends with the old role. Pure, as all of
+//! [`machine`](crate::machine).
+
+use crate::machine::changes::abandon;
+use crate::machine::leader::Waiting;
+use crate::machine::role::{Follower, KnownLeader, Observer, Resigned, Role, Unattached};
+use crate::machine::step::Effect;
+use crate::machine::{LeaderAndEpoch, Machine};
+use crate::voters::ReplicaKey;
+use vltava_protocol::error::ErrorCode;
+use vltava_protocol::types::{LeaderEpoch, Millis, NodeId};
+
+impl Machine {
+    /// Takes in which node leads, as another says; effects if that changed anything, the next fetch included.
+    pub(crate) fn learn(&mut self, named: LeaderAndEpoch, now: Millis) -> Vec<Effect> {
+        let me = self.settings.me;
+        let other = named.leader_id.filter(|id| *id != me.id);
+        let is_news = match &self.role {
+            Role::Resigned(Resigned { election_at: None, .. }) => false,
+            role if named.epoch != role.epoch() => named.epoch > role.epoch(),
+            Role::Leader(_) | Role::Resigned(_) | Role::Follower(_) => false,
+            _ => other.is_some() && self.leader().leader_id.is_none(),
+        };
+        if !is_news {
+            return Vec::new();
+        }
+        let epoch = named.epoch;
+        let role = match other {
+            Some(leader_id) => self.follower(epoch, leader_id, now),
+            // An epoch that this node led and has forgotten: as if it had voted for itself.
+            None => self.unattached(epoch, named.leader_id.map(|_| me), now),
+        };
+        let mut effects = self.enter(role);
+        effects.extend(self.fetch_now());
+        effects
+    }
+
+    fn follower(&self, epoch: LeaderEpoch, leader_id: NodeId, now: Millis) -> Role {
+        let leader = KnownLeader::new(leader_id, now + self.settings.fetch_timeout_ms);
+        // A vote stays given for as long as the epoch lasts.
+        let voted = self.election_state().voted.filter(|_| epoch == self.epoch());
+        if !self.stands() {
+            let leader = Some(leader);
+            return Role::Observer(Observer { epoch, leader, voted, is_leader_lost: false });
+        }
+        Role::Follower(Follower { epoch, leader, voted, retries: 0 })
+    }
+
+    /// A voter that waited for an election goes on waiting, unless it votes: then the candidate gets its time.
+    pub(crate) fn unattached(
+        &mut self,
+        epoch: LeaderEpoch,
+        voted: Option<ReplicaKey>,
+        now: Millis,
+    ) -> Role {
+        if !self.stands() {
+            return Role::Observer(Observer { epoch, leader: None, voted, is_leader_lost: false });
+        }
+        let election_at = match &self.role {
+            Role::Unattached(role) if voted.is_none() => role.election_at,
+            Role::Prospective(role) if voted.is_none() => role.election_at,
+            Role::Candidate(role) if voted.is_none() => role.election_at,
+            _ => now + self.election_timeout(),
+        };
+        Role::Unattached(Unattached { epoch, voted, election_at })
+    }
+
+    /// Changes the role: what rests on the old one ends, and the new one is written and published.
+    ///
+    /// A leader drops those of its own records that it has not synced: nobody counts on them, and some may not even be
+    /// written. Earlier ones stay. The only voter leads before its first sync, and they may be committed.
+    pub(crate) fn enter(&mut self, role: Role) -> Vec<Effect> {
+        let (known, written) = (self.leader(), self.election_state());
+        let mut left = Vec::new();
+        if let Role::Leader(leader) = &mut self.role {
+            left.extend(leader.waiting.drain(..).map(refuse));
+            left.extend(abandon(leader.change.take()));
+            let kept = self.shape.synced.max(leader.epoch_start);
+            if kept < self.shape.end {
+                self.shape.truncate(kept);
+                self.history.truncate(self.shape.end);
+                left.push(Effect::Truncate(self.shape.end));
+            }
+        }
+        self.retry_at = None;
+        self.role = role;
+        let (leader, state) = (self.leader(), self.election_state());
+        let is_new_leader = state.leader_id.is_some() && state.leader_id != written.leader_id;
+        let mut effects = Vec::new();
+        if (state.epoch, state.voted) != (written.epoch, written.voted) || is_new_leader {
+            effects.push(Effect::WriteState(state));
+        }
+        effects.extend(left);
+        if leader != known {
+            effects.push(Effect::Publish(leader));
+        }
+        effects
+    }
+}
+
+/// A proposal that waits for its commit is refused: the record may be committed all the same.
+pub(crate) const fn refuse(waiting: Waiting) -> Effect {
+    Effect::Refuse { ticket: waiting.ticket, code: ErrorCode::NotController }
+}

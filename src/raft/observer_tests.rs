@@ -1,0 +1,273 @@
+//! An observer of the quorum: its disk is full, its leader's is damaged, or no other node answers.
+
+use std::path::Path;
+use std::sync::Arc;
+
+use actix::Actor;
+use actix_rt::System;
+
+use crate::Quorum;
+use crate::actor::{QuorumActor, QuorumSpec};
+use crate::actor_tests::{image, leads, no_op, spec, start, topic, write_five};
+use crate::handle::SnapshotQuery;
+use crate::machine::shape::OffsetAndEpoch;
+use crate::store::StoreSettings;
+use crate::testing::{Network, thread_clock};
+use crate::voters::ReplicaKey;
+use vltava_log::files::Files;
+use vltava_log::files::disk::Disk;
+use vltava_log::files::memory::{Call, MemoryFiles};
+use vltava_metadata::Image;
+use vltava_metadata::snapshot::{self, SnapshotId};
+use vltava_metadata::store::SnapshotBackup;
+use vltava_protocol::clock::Clock;
+use vltava_protocol::types::{Offset, Uuid};
+use vltava_protocol::wire::records::split;
+use vltava_runtime::supervision::{End, Intensity, Stop, Supervisor};
+use vltava_testing::until;
+
+/// The observer 2, with its files in `files`.
+fn observer(files: &MemoryFiles, peers: &Arc<Network>) -> QuorumSpec {
+    QuorumSpec {
+        me: ReplicaKey::new(2, Uuid::from_bytes([2; 16])),
+        peers: peers.clone(),
+        ..spec(files)
+    }
+}
+
+#[test]
+fn an_observer_without_room_keeps_to_its_leader_and_waits() {
+    System::new().block_on(async {
+        let (files, far) = (MemoryFiles::new(), MemoryFiles::new());
+        let (leader, _top, _) = start(spec(&files));
+        leads(&leader, 1).await;
+        let network = Arc::new(Network::of([(9093, &leader)]));
+        let quorum = Quorum::default();
+        let patient = QuorumSpec { clock: thread_clock(), ..observer(&far, &network) };
+        let top = Supervisor::new("top", Intensity::per_minute(3), Clock::System)
+            .child(QuorumActor::child(patient, &quorum, Default::default()));
+        let status = top.status();
+        let _observing = top.start();
+        leads(&quorum, 1).await;
+        far.set_capacity(Some(far.used()));
+        // The leader's successor leads in a new epoch, which has no room either.
+        files.fail_next(Call::Sync, std::io::ErrorKind::Other);
+        let lost = leader.propose(1, None, vec![vec![topic("a")]]).await;
+        assert!(!matches!(lost, Ok(Ok(_))), "{lost:?}");
+        leads(&leader, 2).await;
+        let last = leader.propose(2, None, vec![vec![topic("b")]]).await;
+        let last = last.expect("it leads").expect("it commits");
+        until(|| quorum.leader_and_epoch() == leader.leader_and_epoch()).await;
+        let before = network.fetches();
+        until(|| network.fetches() > before + 2).await;
+        assert_eq!(quorum.leader_and_epoch(), leader.leader_and_epoch());
+        assert_eq!(quorum.high_watermark(), 1);
+        far.set_capacity(None);
+        until(|| quorum.high_watermark() == last + 1).await;
+        let state = || far.read(Path::new("/data/__cluster_metadata-0/quorum-state")).unwrap();
+        until(|| String::from_utf8(state()).unwrap().contains("\"leaderEpoch\":2")).await;
+        assert_eq!(status.snapshot().child("quorum").map(|quorum| quorum.restarts), Some(0));
+    });
+}
+
+#[test]
+fn an_observer_asks_again_when_the_wall_clock_is_set_back() {
+    System::new().block_on(async {
+        let (peers, clock) = (Arc::<Network>::default(), Clock::manual(1_700_000_000_000));
+        let (_quorum, _top, _) =
+            start(QuorumSpec { clock: clock.clone(), ..observer(&MemoryFiles::new(), &peers) });
+        let asked = |times| {
+            clock.advance(1);
+            peers.fetches() >= times
+        };
+        until(|| asked(1)).await;
+        clock.set_by(-3_600_000);
+        // One may have been due.
+        until(|| asked(4)).await;
+    });
+}
+
+#[test]
+fn an_observer_passes_over_damage_in_its_leaders_log() {
+    System::new().block_on(async {
+        let (files, far) = (MemoryFiles::new(), MemoryFiles::new());
+        let (leader, top, end) = start(spec(&files));
+        leads(&leader, 1).await;
+        let network = Arc::new(Network::of([(9093, &leader)]));
+        let (quorum, observing, observed) = start(observer(&far, &network));
+        until(|| quorum.high_watermark() == 1).await;
+        observing.do_send(Stop);
+        assert_eq!(observed.await, Ok(End::Stopped));
+
+        // Enough for an index: what is before its last entry is not checked when the log is opened.
+        let mut last: Offset = 0;
+        for _ in 0..200 {
+            let committed = leader.propose(1, None, vec![vec![no_op()]]).await;
+            last = committed.expect("it runs").expect("it commits");
+        }
+        leader.offer_image(image(last, 1, &Image::default()));
+        let dir = Path::new("/data/__cluster_metadata-0");
+        until(|| snapshot::list(&files, dir).unwrap().len() == 1).await;
+        top.do_send(Stop);
+        assert_eq!(end.await, Ok(End::Stopped));
+        let (leader, _top, _) = start(spec(&files));
+        leads(&leader, 2).await;
+        let log = dir.join("00000000000000000000.log");
+        let bytes = files.read(&log).unwrap();
+        let before: usize = split(&bytes).take(10).map(|batch| batch.unwrap().bytes().len()).sum();
+        files.flip_bit(&log, before as u64 * 8 - 1).unwrap();
+        let network = Arc::new(Network::of([(9093, &leader)]));
+        let (quorum, _observing, _) = start(observer(&far, &network));
+        until(|| quorum.high_watermark() == last + 2).await;
+    });
+}
+
+#[test]
+fn an_observer_joins_a_leader_whose_log_has_begun_anew() {
+    System::new().block_on(async {
+        let (files, far) = (MemoryFiles::new(), MemoryFiles::new());
+        let dir = Path::new("/data/__cluster_metadata-0");
+        let keeping = || {
+            let store = StoreSettings { retention_ms: -1, ..spec(&files).store };
+            QuorumSpec { store, ..spec(&files) }
+        };
+        // Two snapshots that end in different epochs.
+        for (epoch, snapshots) in [(1, 1), (2, 2)] {
+            let (leader, top, end) = start(keeping());
+            leads(&leader, epoch).await;
+            let last = leader.propose(epoch, None, vec![vec![no_op()]]).await;
+            let last = last.expect("it runs").expect("it commits");
+            leader.offer_image(image(last, epoch, &Image::default()));
+            until(|| snapshot::list(&files, dir).unwrap().len() == snapshots).await;
+            top.do_send(Stop);
+            assert_eq!(end.await, Ok(End::Stopped));
+        }
+        files.flip_bit(&dir.join("00000000000000000000.log"), 800).unwrap();
+        let (leader, _top, _) = start(keeping());
+        leads(&leader, 3).await;
+        assert_eq!(leader.view().map(|view| view.log_start_offset()), Some(4));
+        let network = Arc::new(Network::of([(9093, &leader)]));
+        let (quorum, _observing, _) = start(observer(&far, &network));
+        until(|| quorum.high_watermark() == 5).await;
+    });
+}
+
+#[test]
+fn an_observer_begins_with_all_that_it_knew() {
+    System::new().block_on(async {
+        let (files, far) = (MemoryFiles::new(), MemoryFiles::new());
+        let (leader, _top, _) = start(spec(&files));
+        leads(&leader, 1).await;
+        write_five(&leader).await;
+        let network = Arc::new(Network::of([(9093, &leader)]));
+        let (quorum, observing, observed) = start(observer(&far, &network));
+        until(|| quorum.high_watermark() == 6).await;
+        quorum.offer_image(image(2, 1, &Image::default()));
+        let dir = Path::new("/data/__cluster_metadata-0");
+        until(|| snapshot::list(&far, dir).unwrap().len() == 1).await;
+        observing.do_send(Stop);
+        assert_eq!(observed.await, Ok(End::Stopped));
+
+        // Nothing was written meanwhile. Its snapshot ends at 3.
+        let (quorum, _observing, _) = start(observer(&far, &network));
+        until(|| quorum.high_watermark() > 0).await;
+        assert_eq!(quorum.high_watermark(), 6);
+    });
+}
+
+#[test]
+fn an_observer_gives_up_a_snapshot_of_records_that_its_leader_has_lost() {
+    System::new().block_on(async {
+        let (files, far) = (MemoryFiles::new(), MemoryFiles::new());
+        let dir = Path::new("/data/__cluster_metadata-0");
+        let (leader, _top, _) = start(spec(&files));
+        leads(&leader, 1).await;
+        let earlier = files.after_kill();
+        write_five(&leader).await;
+        let network = Arc::new(Network::of([(9093, &leader)]));
+        let (quorum, observing, observed) = start(observer(&far, &network));
+        until(|| quorum.high_watermark() == 6).await;
+        quorum.offer_image(image(5, 1, &Image::default()));
+        until(|| snapshot::list(&far, dir).unwrap().len() == 1).await;
+        observing.do_send(Stop);
+        assert_eq!(observed.await, Ok(End::Stopped));
+
+        // The operator has given up the end of the only controller's log. It is shorter than the snapshot reaches.
+        let (leader, _top, _) = start(spec(&earlier));
+        leads(&leader, 2).await;
+        let network = Arc::new(Network::of([(9093, &leader)]));
+        for offset in [2, 3] {
+            let committed = leader.propose(2, None, vec![vec![no_op()]]).await;
+            assert_eq!(committed, Ok(Ok(offset)));
+            let (quorum, observing, observed) = start(observer(&far, &network));
+            until(|| quorum.high_watermark() == offset + 1).await;
+            observing.do_send(Stop);
+            assert_eq!(observed.await, Ok(End::Stopped));
+        }
+        assert_eq!(snapshot::list(&far, dir).unwrap(), []);
+    });
+}
+
+#[test]
+fn an_observer_refuses_a_damaged_snapshot_and_lives_on() {
+    System::new().block_on(async {
+        let (files, far) = (MemoryFiles::new(), MemoryFiles::new());
+        // So small that nothing but the latest snapshot may stay.
+        let store = StoreSettings { retention_bytes: 1, ..spec(&files).store };
+        let (leader, _top, _) = start(QuorumSpec { store, ..spec(&files) });
+        leads(&leader, 1).await;
+        let dir = Path::new("/data/__cluster_metadata-0");
+        for offset in [1, 2] {
+            let committed = leader.propose(1, None, vec![vec![no_op()]]).await;
+            assert_eq!(committed, Ok(Ok(offset)));
+            until(|| {
+                leader.offer_image(image(offset, 1, &Image::default()));
+                snapshot::list(&files, dir).unwrap().last().map(|id| id.offset) == Some(offset + 1)
+            })
+            .await;
+        }
+        until(|| leader.view().is_some_and(|view| view.log_start_offset() == 3)).await;
+        let path = dir.join(SnapshotId { offset: 3, epoch: 1 }.file_name());
+        files.flip_bit(&path, 800).unwrap();
+
+        let network = Arc::new(Network::of([(9093, &leader)]));
+        let quorum = Quorum::default();
+        let top = Supervisor::new("top", Intensity::per_minute(3), Clock::System)
+            .child(QuorumActor::child(observer(&far, &network), &quorum, Default::default()));
+        let status = top.status();
+        let _observing = top.start();
+        until(|| network.snapshots() > 1).await;
+        files.flip_bit(&path, 800).unwrap();
+        until(|| quorum.high_watermark() == 3).await;
+        assert_eq!(status.snapshot().child("quorum").map(|quorum| quorum.restarts), Some(0));
+    });
+}
+
+#[test]
+fn a_leader_repairs_a_snapshot_before_it_sends_it() {
+    System::new().block_on(async {
+        let folder = tempfile::tempdir().unwrap();
+        let dir = folder.path().join("__cluster_metadata-0");
+        let (leader, _top, _) = start(QuorumSpec {
+            files: Arc::new(Disk),
+            log_dir: folder.path().to_owned(),
+            backup: Some(SnapshotBackup::new(&dir)),
+            ..spec(&MemoryFiles::new())
+        });
+        leads(&leader, 1).await;
+        leader.offer_image(image(0, 1, &Image::default()));
+        let (replica, epoch) = (None, 1);
+        let (snapshot, position, max_bytes) = (OffsetAndEpoch::new(1, 1), 0, 1 << 20);
+        let query = SnapshotQuery { replica, epoch, snapshot, position, max_bytes };
+        let whole = loop {
+            match leader.fetch_snapshot(query).await {
+                Ok(part) => break part.bytes,
+                Err(_) => tokio::task::yield_now().await,
+            }
+        };
+        let mut damaged = whole.to_vec();
+        damaged[100] ^= 1;
+        std::fs::write(dir.join(SnapshotId { offset: 1, epoch: 1 }.file_name()), damaged).unwrap();
+        assert_eq!(leader.fetch_snapshot(query).await.unwrap().bytes, whole);
+    });
+}

@@ -1,0 +1,47 @@
+//! Repairs the files of the quorum before they are opened: the latest snapshot from its backup, and the log from its
+//! sound batches.
+
+use std::path::Path;
+use std::sync::Arc;
+
+use crate::actor::QuorumActor;
+use crate::log_repair;
+use crate::machine::history::History;
+use crate::machine::shape::OffsetAndEpoch;
+use crate::snapshot_backup;
+use vltava_log::files::Files;
+use vltava_metadata::store::SnapshotBackup;
+use vltava_protocol::error::Error;
+use vltava_protocol::types::METADATA_TOPIC;
+
+impl QuorumActor {
+    /// Repairs the files if they are damaged. Gives the end of the committed records that the log has lost by damage
+    /// since the process began.
+    pub(super) fn repair_files(&self) -> Result<OffsetAndEpoch, Error> {
+        let spec = &self.spec;
+        let dir = spec.log_dir.join(format!("{METADATA_TOPIC}-0"));
+        if let Some(backup) = &spec.backup {
+            repair_snapshot(&spec.files, &dir, backup)?;
+        }
+        let fixed = spec.fixed_voters.clone().unwrap_or_default();
+        let is_only = |history: History| history.with_fixed(fixed).voters().is_only(spec.me);
+        let found = log_repair::repair(&*spec.files, &dir, is_only)?;
+        let mut lost = self.quorum.0.lost.lock();
+        *lost = (*lost).max(found.unwrap_or_default());
+        Ok(*lost)
+    }
+}
+
+/// Repairs the latest snapshot, and renews the backup in the background.
+fn repair_snapshot(
+    files: &Arc<dyn Files>,
+    dir: &Path,
+    backup: &SnapshotBackup,
+) -> Result<(), Error> {
+    let Some(id) = snapshot_backup::repair(&**files, dir, backup)? else { return Ok(()) };
+    let (files, dir, backup) = (Arc::clone(files), dir.to_owned(), backup.clone());
+    drop(vltava_runtime::blocking::spawn_blocking(move || {
+        snapshot_backup::refresh(&*files, &dir, id, &backup);
+    }));
+    Ok(())
+}

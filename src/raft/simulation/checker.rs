@@ -1,0 +1,188 @@
+//! The nodes of a simulated quorum as seen from outside, and the invariants that hold over all of them.
+
+use std::collections::BTreeMap;
+
+use crate::control::Control;
+use crate::machine::Machine;
+use crate::machine::history::History;
+use crate::machine::role::Role;
+use crate::machine::shape::{Compared, OffsetAndEpoch, Shape};
+use crate::machine::step::Fetched;
+use crate::quorum_state::ElectionState;
+use crate::voters::{ReplicaKey, VoterSet};
+use vltava_protocol::error::ErrorCode;
+use vltava_protocol::types::{LeaderEpoch, Millis, NodeId, Offset, Uuid};
+
+/// A record.
+#[derive(Clone, Debug, PartialEq)]
+pub(super) struct Entry {
+    /// The epoch that wrote it.
+    pub(super) epoch: LeaderEpoch,
+    /// Something that no other record has.
+    pub(super) tag: u64,
+    /// Its meaning for the quorum.
+    pub(super) control: Control,
+}
+
+/// One node: its disk, and its machine while it runs.
+#[derive(Default)]
+pub(super) struct Node {
+    pub(super) machine: Option<Machine>,
+    /// Which disk it is.
+    pub(super) directory: u8,
+    /// The voters of formatting; none if the configuration names them, or for a node that joins later.
+    pub(super) formatted: Option<VoterSet>,
+    pub(super) state: ElectionState,
+    pub(super) log: Vec<Entry>,
+    /// Everything before this was deleted, and is in a snapshot.
+    pub(super) start: Offset,
+    pub(super) synced: Offset,
+    /// How often the log was cut: a sync that began before counts for nothing.
+    pub(super) cuts: u64,
+    /// The fetch that an answer is expected to.
+    pub(super) fetch: u64,
+    /// The records of the answer that is being taken in.
+    pub(super) fetched: Vec<Entry>,
+    /// When its machine is woken next.
+    pub(super) wake: Option<Millis>,
+}
+
+pub(super) fn len(entries: &[Entry]) -> Offset {
+    Offset::try_from(entries.len()).expect("a short log")
+}
+
+pub(super) fn at(offset: Offset) -> usize {
+    usize::try_from(offset).expect("an offset of a log")
+}
+
+/// The replica of a node on one of its disks; the first has no id, as with fixed voters.
+pub(super) fn key(id: NodeId, directory: u8) -> ReplicaKey {
+    ReplicaKey::new(id, Uuid::from_bytes([directory; 16]))
+}
+
+/// The quorum's own records among `entries`, the first of which is at `first`.
+fn control(entries: &[Entry], first: Offset) -> Vec<(Offset, Control)> {
+    let all = (first..).zip(entries.iter().map(|entry| entry.control.clone()));
+    all.filter(|(_, control)| *control != Control::Other).collect()
+}
+
+/// The quorum's own records in a snapshot of `entries`.
+pub(super) fn summary(entries: &[Entry]) -> Vec<Control> {
+    control(entries, 0).into_iter().map(|(_, control)| control).collect()
+}
+
+impl Node {
+    pub(super) fn shape(&self) -> Shape {
+        let mut shape = Shape::default();
+        if self.start > 0 {
+            let snapshot = OffsetAndEpoch::new(self.start, self.log[at(self.start) - 1].epoch);
+            shape.restart_at(snapshot);
+        }
+        for entry in &self.log[at(self.start)..] {
+            shape.append(entry.epoch, 1);
+        }
+        shape.synced = shape.end;
+        shape
+    }
+
+    /// The voters that its disk names.
+    pub(super) fn history(&self) -> History {
+        let mut history = History::default();
+        if let Some(voters) = &self.formatted {
+            let voters = Control::Voters(voters.clone());
+            history.restart_at(0, &[Control::KraftVersion(1), voters]);
+        }
+        if self.start > 0 {
+            history.restart_at(self.start, &summary(&self.log[..at(self.start)]));
+        }
+        for (offset, control) in control(&self.log[at(self.start)..], self.start) {
+            history.add(offset, &control);
+        }
+        history
+    }
+
+    /// Everything before this is committed, as far as the node knows.
+    pub(super) fn high_watermark(&self) -> Offset {
+        self.machine.as_ref().and_then(Machine::high_watermark).unwrap_or(0)
+    }
+
+    /// The answer to a fetch at `offset`.
+    pub(super) fn read(
+        &self,
+        compared: Result<Compared, ErrorCode>,
+        offset: Offset,
+    ) -> (Fetched, Vec<Entry>) {
+        let machine = self.machine.as_ref().expect("it runs");
+        let (leader, high_watermark) = (machine.leader(), machine.high_watermark());
+        let mut fetched = Fetched { leader, high_watermark, ..Fetched::default() };
+        let mut entries = Vec::new();
+        match compared {
+            Err(code) => fetched.code = Some(code),
+            Ok(Compared::Diverging(end)) => fetched.diverging = Some(end),
+            Ok(Compared::Snapshot(snapshot)) => fetched.snapshot = Some(snapshot),
+            Ok(Compared::Same) => {
+                entries = self.log[at(offset)..].iter().take(5).cloned().collect();
+                let batch = |(entry, offset): (&Entry, Offset)| (entry.epoch, offset, offset);
+                fetched.batches = entries.iter().zip(offset..).map(batch).collect();
+                fetched.control = control(&entries, offset);
+            }
+        }
+        (fetched, entries)
+    }
+}
+
+/// The invariants, over all that ever happened.
+#[derive(Default)]
+pub(super) struct Checker {
+    leaders: BTreeMap<LeaderEpoch, NodeId>,
+    votes: BTreeMap<(NodeId, u8, LeaderEpoch), NodeId>,
+    pub(super) committed: Vec<Entry>,
+    /// The latest epoch in which a leader has committed.
+    latest: LeaderEpoch,
+}
+
+impl Checker {
+    pub(super) fn vote(
+        &mut self,
+        (voter, directory): (NodeId, u8),
+        epoch: LeaderEpoch,
+        candidate: NodeId,
+    ) {
+        let first = *self.votes.entry((voter, directory, epoch)).or_insert(candidate);
+        assert_eq!(first, candidate, "node {voter} votes twice in epoch {epoch}");
+    }
+
+    pub(super) fn lead(&mut self, leader: NodeId, epoch: LeaderEpoch, log: &[Entry]) {
+        let first = *self.leaders.entry(epoch).or_insert(leader);
+        assert_eq!(first, leader, "two leaders of epoch {epoch}");
+        assert!(log.starts_with(&self.committed), "leader {leader} lacks committed records");
+    }
+
+    /// A node knows that everything before `end` is committed.
+    pub(super) fn commit(&mut self, nodes: &BTreeMap<NodeId, Node>, id: NodeId, end: Offset) {
+        let node = &nodes[&id];
+        let known = self.committed.len().min(at(end));
+        let recent = known.saturating_sub(20)..known;
+        assert_eq!(node.log[recent.clone()], self.committed[recent], "a committed record changed");
+        assert!(node.synced >= end, "node {id} knows more than its disk");
+        let Some(machine) = &node.machine else { return };
+        let Role::Leader(leader) = machine.role() else {
+            assert!(self.committed.len() >= at(end), "a follower commits before its leader");
+            return;
+        };
+        if leader.epoch >= self.latest {
+            assert!(at(end) >= self.committed.len(), "the high watermark falls");
+            self.latest = leader.epoch;
+        }
+        let holds = |voter: &ReplicaKey| {
+            let other = &nodes[&voter.id];
+            *voter == key(voter.id, other.directory)
+                && other.synced >= end
+                && other.log[known..at(end)] == node.log[known..at(end)]
+        };
+        let voters = machine.voters();
+        let holding = voters.iter().filter(|voter| holds(&voter.key)).count();
+        assert!(holding > voters.len() / 2, "committed to {end}, on {holding} disks of {voters}");
+        self.committed.extend_from_slice(&node.log[known..at(end)]);
+    }
+}

@@ -1,0 +1,67 @@
+//! The faults of the simulation.
+
+use super::checker::{Node, at, len};
+use super::{Happening, World};
+use crate::machine::Machine;
+use crate::machine::role::Role;
+use crate::machine::shape::OffsetAndEpoch;
+use crate::machine::step::Event;
+use vltava_protocol::types::{Millis, NodeId};
+
+impl World {
+    /// The machine is gone, and of the unsynced records some may be.
+    pub(super) fn crash(&mut self, id: NodeId) {
+        let node = self.nodes.get_mut(&id).expect("a node");
+        if node.machine.take().is_none() {
+            return;
+        }
+        let unsynced = len(&node.log) - node.synced;
+        let lost = Millis::try_from(self.random.below(at(unsynced) + 1)).expect("small");
+        node.log.truncate(at(len(&node.log) - lost));
+        node.cuts += 1;
+        node.fetch += 1;
+        node.wake = None;
+        self.later(10, 5_000, Happening::Restart(id));
+    }
+
+    /// Crashes, cuts, snapshots, resignations and lost disks, at random.
+    pub(super) fn fault(&mut self) {
+        if !self.faulty {
+            return;
+        }
+        let ids: Vec<NodeId> = self.nodes.keys().copied().collect();
+        let id = *self.random.one(&ids);
+        match self.below(12) {
+            0..=2 => self.crash(id),
+            3 => {
+                let leads = |node: &Node| {
+                    matches!(node.machine.as_ref().map(Machine::role), Some(Role::Leader(_)))
+                };
+                let leader = self.nodes.iter().find(|(_, node)| leads(node)).map(|(id, _)| *id);
+                leader.into_iter().for_each(|id| self.crash(id));
+            }
+            4..=5 => {
+                let other = *self.random.one(&ids);
+                self.cut.insert((id, other));
+            }
+            6 => self.cut.extend(ids.iter().flat_map(|other| [(id, *other), (*other, id)])),
+            7 => self.take_snapshot(id),
+            8 => self.step(id, Event::Resign),
+            9 => self.lose_disk(id),
+            _ => self.cut.clear(),
+        }
+        self.later(50, 1_500, Happening::Fault);
+    }
+
+    /// Deletes the committed part of the log.
+    fn take_snapshot(&mut self, id: NodeId) {
+        let node = self.nodes.get_mut(&id).expect("a node");
+        let committed = node.high_watermark();
+        if committed > node.start {
+            node.start = committed;
+            let snapshot = OffsetAndEpoch::new(committed, node.log[at(committed) - 1].epoch);
+            self.step(id, Event::SnapshotWritten(snapshot));
+            self.step(id, Event::Cleaned { start: committed, oldest: snapshot });
+        }
+    }
+}

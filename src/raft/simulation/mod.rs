@@ -1,0 +1,506 @@
+//! Whole quorums of pure machines over a network that delays, drops, repeats and partitions, with crashes that lose
+//! unsynced records: all from a seed. After each step the invariants of [`Checker`] hold; when the faults end the
+//! quorum commits again. With odd seeds voters come and go, too.
+//!
+//! `QUORUM_SEEDS=5000` runs more seeds, `QUORUM_SEED=7` one of them.
+
+mod checker;
+mod faults;
+mod voters;
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use checker::{Checker, Entry, Node, at, key, len, summary};
+
+use crate::control::Control;
+use crate::machine::role::Role;
+use crate::machine::shape::OffsetAndEpoch;
+use crate::machine::step::{
+    Effect, ElectionRequest, Event, FetchTarget, Fetched, Voted, VoterChange,
+};
+use crate::machine::{LeaderAndEpoch, Machine};
+use crate::voters::{ReplicaKey, VoterSet};
+use vltava_protocol::error::ErrorCode;
+use vltava_protocol::random::Random;
+use vltava_protocol::types::{LeaderEpoch, Millis, NodeId, Offset};
+
+/// How long a quorum lives with faults, and how long it may take to recover.
+const FAULTS_MS: Millis = 40_000;
+const RECOVERY_MS: Millis = 20_000;
+const REQUEST_TIMEOUT_MS: Millis = 2_000;
+
+#[derive(Clone, Debug)]
+enum Reply {
+    Voted { epoch: LeaderEpoch, pre_vote: bool, vote: Option<Voted> },
+    Named(LeaderAndEpoch),
+    Fetched { id: u64, fetched: Fetched, entries: Vec<Entry> },
+    Snapshot { id: u64, snapshot: OffsetAndEpoch, entries: Vec<Entry> },
+    Failed { id: u64, disconnected: bool },
+}
+
+#[derive(Clone, Debug)]
+enum Request {
+    Elect(ElectionRequest),
+    Fetch { id: u64, epoch: LeaderEpoch, position: OffsetAndEpoch },
+    Snapshot { id: u64, epoch: LeaderEpoch, snapshot: OffsetAndEpoch },
+    Change(VoterChange),
+}
+
+#[derive(Clone, Debug)]
+enum Happening {
+    Request {
+        from: NodeId,
+        to: NodeId,
+        request: Request,
+    },
+    Reply {
+        from: NodeId,
+        to: NodeId,
+        reply: Reply,
+    },
+    Wake(NodeId),
+    Synced {
+        node: NodeId,
+        end: Offset,
+        cuts: u64,
+    },
+    Restart(NodeId),
+    Fault,
+    Propose,
+    /// Someone wants other voters.
+    Change,
+    Versions {
+        node: NodeId,
+        ticket: u64,
+        versions: Result<(i16, i16), ErrorCode>,
+    },
+    WriteVoters(NodeId),
+    Resign(NodeId),
+}
+
+struct World {
+    random: Random,
+    now: Millis,
+    nodes: BTreeMap<NodeId, Node>,
+    queue: BTreeMap<(Millis, u64), Happening>,
+    sequence: u64,
+    /// Directions in which nothing arrives.
+    cut: BTreeSet<(NodeId, NodeId)>,
+    faulty: bool,
+    /// Whether controllers become voters by themselves.
+    joins: bool,
+    checker: Checker,
+}
+
+impl World {
+    fn new(seed: u64) -> Self {
+        let mut random = Random::new(seed);
+        let count = *random.one(&[3, 3, 5]);
+        let mut world = Self {
+            random,
+            now: 0,
+            nodes: (1..=count).map(|id| (id, Node::default())).collect(),
+            queue: BTreeMap::new(),
+            sequence: 0,
+            cut: BTreeSet::new(),
+            faulty: true,
+            joins: false,
+            checker: Checker::default(),
+        };
+        if seed % 2 == 1 {
+            world.make_dynamic();
+        }
+        for id in world.nodes.keys().copied().collect::<Vec<_>>() {
+            world.later(1, 500, Happening::Restart(id));
+        }
+        world.later(1, 100, Happening::Fault);
+        world.later(1, 100, Happening::Propose);
+        world
+    }
+
+    fn below(&mut self, bound: Millis) -> Millis {
+        Millis::try_from(self.random.below(usize::try_from(bound).expect("positive")))
+            .expect("small")
+    }
+
+    fn chance(&mut self, percent: Millis) -> bool {
+        self.faulty && self.below(100) < percent
+    }
+
+    fn later(&mut self, least: Millis, spread: Millis, happening: Happening) {
+        let time = self.now + least + self.below(spread);
+        self.at_time(time, happening);
+    }
+
+    fn at_time(&mut self, time: Millis, happening: Happening) {
+        self.sequence += 1;
+        self.queue.insert((time.max(self.now), self.sequence), happening);
+    }
+
+    /// Sends over a network that may lose a message, hold it back or deliver it twice.
+    fn send(&mut self, from: NodeId, to: NodeId, happening: Happening) {
+        if self.chance(2) || self.cut.contains(&(from, to)) {
+            return;
+        }
+        if self.chance(3) {
+            self.later(1, 2_000, happening.clone());
+        }
+        let spread = if self.chance(5) { 1_000 } else { 10 };
+        self.later(1, spread, happening);
+    }
+
+    fn run_until(&mut self, end: Millis) {
+        while let Some(entry) = self.queue.first_entry().filter(|entry| entry.key().0 <= end) {
+            let ((time, _), happening) = entry.remove_entry();
+            self.now = time;
+            self.happen(happening);
+        }
+        self.now = end;
+    }
+
+    fn happen(&mut self, happening: Happening) {
+        match happening {
+            Happening::Request { from, to, request } => self.serve(from, to, request),
+            Happening::Reply { from, to, reply } => self.reply(from, to, reply),
+            Happening::Wake(id) => {
+                let node = self.nodes.get_mut(&id).expect("a node");
+                if node.wake.take_if(|time| *time <= self.now).is_some() {
+                    self.step(id, Event::Tick);
+                }
+            }
+            Happening::Synced { node, end, cuts } => {
+                let disk = self.nodes.get_mut(&node).expect("a node");
+                if disk.machine.is_some() && disk.cuts == cuts {
+                    disk.synced = disk.synced.max(end);
+                    let end = disk.synced;
+                    self.step(node, Event::Synced { end });
+                }
+                self.sync(node);
+            }
+            Happening::Restart(id) => self.restart(id),
+            Happening::Fault => self.fault(),
+            Happening::Propose => self.propose(),
+            Happening::Change => self.change_voters(),
+            Happening::Versions { node, ticket, versions } => {
+                self.step(node, Event::VersionsOf { ticket, versions });
+            }
+            Happening::WriteVoters(id) => self.write_voters(id),
+            Happening::Resign(id) => self.step(id, Event::Resign),
+        }
+    }
+
+    fn restart(&mut self, id: NodeId) {
+        let ids = self.nodes.keys().map(|id| (*id, "host", 9093));
+        let voters = VoterSet::fixed("CONTROLLER", ids.collect::<Vec<_>>());
+        let (seed, now, settings) = (self.random.next_u64(), self.now, self.settings(id));
+        let node = self.nodes.get_mut(&id).expect("a node");
+        if node.machine.is_none() {
+            node.synced = len(&node.log);
+            let (state, shape) = (node.state, node.shape());
+            let random = Random::new(seed);
+            let history = match node.directory {
+                0 => node.history().with_fixed(voters),
+                _ => node.history(),
+            };
+            node.machine = Some(Machine::new(settings, history, state, shape, random, now));
+            self.step(id, Event::Start);
+        }
+    }
+
+    fn propose(&mut self) {
+        let leading: Vec<(NodeId, LeaderEpoch)> = self
+            .nodes
+            .iter()
+            .filter_map(|(id, node)| match node.machine.as_ref()?.role() {
+                Role::Leader(leader) => Some((*id, leader.epoch)),
+                _ => None,
+            })
+            .collect();
+        for (id, epoch) in leading {
+            let (ticket, count) = (self.random.next_u64(), 1 + self.below(3));
+            self.step(id, Event::Propose { ticket, epoch, first: None, count });
+        }
+        self.later(5, 200, Happening::Propose);
+    }
+
+    fn step(&mut self, id: NodeId, event: Event) {
+        let now = self.now;
+        let Some(machine) = self.nodes.get_mut(&id).expect("a node").machine.as_mut() else {
+            return;
+        };
+        let effects = machine.step(event, now);
+        self.perform(id, effects);
+    }
+
+    fn perform(&mut self, id: NodeId, effects: Vec<Effect>) {
+        for effect in effects {
+            self.perform_one(id, effect);
+        }
+        let node = self.nodes.get_mut(&id).expect("a node");
+        let next = node.machine.as_ref().and_then(Machine::next_wake);
+        if let Some(time) = next.filter(|next| node.wake.is_none_or(|known| *next < known)) {
+            node.wake = Some(time);
+            self.at_time(time, Happening::Wake(id));
+        }
+    }
+
+    fn perform_one(&mut self, id: NodeId, effect: Effect) {
+        let tag = self.random.next_u64();
+        let node = self.nodes.get_mut(&id).expect("a node");
+        match effect {
+            Effect::WriteState(state) => {
+                node.state = state;
+                if let Some(candidate) = state.voted {
+                    self.checker.vote((id, node.directory), state.epoch, candidate.id);
+                }
+            }
+            Effect::AppendLeaderChange { epoch, bootstrap, .. } => {
+                self.checker.lead(id, epoch, &node.log);
+                node.log.push(Entry { epoch, tag, control: Control::Other });
+                if bootstrap {
+                    self.append_voters(id, epoch, Some(1));
+                }
+                self.sync(id);
+            }
+            Effect::Append { epoch, first, .. } => {
+                assert_eq!(first, len(&node.log), "a proposal has another offset");
+                let end = node.machine.as_ref().expect("it runs").shape().end;
+                for offset in first..end {
+                    let tag = tag ^ offset.cast_unsigned();
+                    node.log.push(Entry { epoch, tag, control: Control::Other });
+                }
+                self.sync(id);
+            }
+            Effect::AppendFetched => {
+                let mut entries = std::mem::take(&mut node.fetched);
+                node.log.append(&mut entries);
+                self.sync(id);
+            }
+            Effect::Truncate(to) => {
+                node.log.truncate(at(to));
+                node.synced = node.synced.min(to);
+                node.cuts += 1;
+                self.sync(id);
+            }
+            Effect::Advance(end) => self.checker.commit(&self.nodes, id, end),
+            Effect::Committed { last, .. } => {
+                assert!(at(last) < self.checker.committed.len(), "answered before the commit");
+            }
+            Effect::Refuse { .. } | Effect::Publish(_) => {}
+            Effect::Fetch { from, epoch, position } => {
+                let request = Request::Fetch { id: self.next_fetch(id), epoch, position };
+                self.ask(id, from, request);
+            }
+            Effect::FetchSnapshot { from, epoch, snapshot } => {
+                let request = Request::Snapshot { id: self.next_fetch(id), epoch, snapshot };
+                self.ask(id, FetchTarget::Leader(from), request);
+            }
+            Effect::RequestVotes { .. } | Effect::BeginEpoch { .. } | Effect::EndEpoch { .. } => {
+                self.tell_voters(id, effect);
+            }
+            effect => self.perform_change(id, effect),
+        }
+    }
+
+    fn tell_voters(&mut self, id: NodeId, effect: Effect) {
+        match effect {
+            Effect::RequestVotes { epoch, last, pre_vote, to } => {
+                for voter in &to {
+                    let reply = Reply::Voted { epoch, pre_vote, vote: None };
+                    let time = self.now + REQUEST_TIMEOUT_MS;
+                    self.at_time(time, Happening::Reply { from: *voter, to: id, reply });
+                }
+                let candidate = key(id, self.nodes[&id].directory);
+                self.tell(id, to, |voter| ElectionRequest::Vote {
+                    candidate,
+                    epoch,
+                    last,
+                    voter,
+                    pre_vote,
+                });
+            }
+            Effect::BeginEpoch { epoch, to } => {
+                self.tell(id, to, |voter| ElectionRequest::BeginEpoch {
+                    leader_id: id,
+                    epoch,
+                    voter,
+                });
+            }
+            Effect::EndEpoch { epoch, to } => {
+                let successors: Vec<_> = to.iter().map(|to| self.key_of(id, *to)).collect();
+                self.tell(id, to, |_| {
+                    let successors = successors.clone();
+                    ElectionRequest::EndEpoch { leader_id: id, epoch, successors }
+                });
+            }
+            other => unreachable!("{other:?} concerns no other voter"),
+        }
+    }
+
+    fn tell(
+        &mut self,
+        from: NodeId,
+        voters: Vec<NodeId>,
+        request: impl Fn(ReplicaKey) -> ElectionRequest,
+    ) {
+        for to in voters {
+            let request = Request::Elect(request(self.key_of(from, to)));
+            self.send(from, to, Happening::Request { from, to, request });
+        }
+    }
+
+    /// A voter's key, as another node knows it.
+    fn key_of(&self, by: NodeId, id: NodeId) -> ReplicaKey {
+        let machine = self.nodes[&by].machine.as_ref();
+        let known = machine.and_then(|machine| machine.voters().get(id)).map(|voter| voter.key);
+        known.unwrap_or(key(id, 0))
+    }
+
+    fn next_fetch(&mut self, id: NodeId) -> u64 {
+        let node = self.nodes.get_mut(&id).expect("a node");
+        node.fetch += 1;
+        node.fetch
+    }
+
+    fn ask(&mut self, from: NodeId, target: FetchTarget, request: Request) {
+        let others: Vec<NodeId> = self.nodes.keys().copied().filter(|id| *id != from).collect();
+        let to = match target {
+            FetchTarget::Leader(id) => id,
+            FetchTarget::Anyone => *self.random.one(&others),
+        };
+        let id = self.nodes[&from].fetch;
+        let reply = Reply::Failed { id, disconnected: false };
+        let time = self.now + REQUEST_TIMEOUT_MS;
+        self.at_time(time, Happening::Reply { from: to, to: from, reply });
+        self.send(from, to, Happening::Request { from, to, request });
+    }
+
+    fn sync(&mut self, id: NodeId) {
+        let node = &self.nodes[&id];
+        let (end, cuts) = (len(&node.log), node.cuts);
+        if node.machine.is_some() && node.synced < end {
+            self.later(1, 20, Happening::Synced { node: id, end, cuts });
+        }
+    }
+
+    fn serve(&mut self, from: NodeId, to: NodeId, request: Request) {
+        let (now, ticket) = (self.now, self.random.next_u64());
+        let replica = Some(key(from, self.nodes[&from].directory));
+        let node = self.nodes.get_mut(&to).expect("a node");
+        let Some(machine) = node.machine.as_mut() else {
+            if let Request::Fetch { id, .. } | Request::Snapshot { id, .. } = request {
+                let reply = Reply::Failed { id, disconnected: true };
+                self.send(to, from, Happening::Reply { from: to, to: from, reply });
+            }
+            return;
+        };
+        let reply = match request {
+            Request::Change(change) => {
+                return self.step(to, Event::ChangeVoters { ticket, change });
+            }
+            Request::Elect(request) => {
+                let (answer, effects) = machine.elect(&request, now);
+                let leader = machine.leader();
+                self.perform(to, effects);
+                match request {
+                    ElectionRequest::Vote { epoch, pre_vote, .. } => {
+                        let vote = Some(Voted { leader, granted: answer.granted });
+                        Reply::Voted { epoch, pre_vote, vote }
+                    }
+                    _ => Reply::Named(leader),
+                }
+            }
+            Request::Fetch { id, epoch, position } => {
+                let (compared, effects) = machine.fetch(replica, epoch, position, now);
+                let (fetched, entries) = node.read(compared, position.offset);
+                self.perform(to, effects);
+                Reply::Fetched { id, fetched, entries }
+            }
+            Request::Snapshot { id, epoch, snapshot } => {
+                let allowed = machine.fetch_snapshot(replica, epoch, now);
+                if allowed.is_ok() && snapshot.offset == node.start {
+                    let entries = node.log[..at(snapshot.offset)].to_vec();
+                    Reply::Snapshot { id, snapshot, entries }
+                } else {
+                    let code = allowed.err().unwrap_or(ErrorCode::SnapshotNotFound);
+                    let (fetched, entries) = node.read(Err(code), 0);
+                    Reply::Fetched { id, fetched, entries }
+                }
+            }
+        };
+        self.send(to, from, Happening::Reply { from: to, to: from, reply });
+    }
+
+    /// An answer reaches the request that it belongs to, or nobody.
+    fn reply(&mut self, from: NodeId, to: NodeId, reply: Reply) {
+        let node = self.nodes.get_mut(&to).expect("a node");
+        let event = match reply {
+            Reply::Voted { epoch, pre_vote, vote } => {
+                Event::Voted { voter: from, epoch, pre_vote, vote }
+            }
+            Reply::Named(leader) => Event::LeaderNamed(leader),
+            Reply::Failed { id, disconnected } if id == node.fetch => {
+                node.fetch += 1;
+                Event::FetchFailed { disconnected }
+            }
+            Reply::Fetched { id, fetched, entries } if id == node.fetch => {
+                node.fetch += 1;
+                node.fetched = entries;
+                Event::Fetched(fetched)
+            }
+            Reply::Snapshot { id, snapshot, entries } if id == node.fetch => {
+                node.fetch += 1;
+                let known = node.machine.as_ref().and_then(|machine| machine.role().known_leader());
+                if known.is_none_or(|leader| leader.snapshot != Some(snapshot)) {
+                    return;
+                }
+                (node.start, node.synced) = (snapshot.offset, snapshot.offset);
+                let control = summary(&entries);
+                node.log = entries;
+                node.cuts += 1;
+                Event::SnapshotFetched(snapshot, control)
+            }
+            Reply::Failed { .. } | Reply::Fetched { .. } | Reply::Snapshot { .. } => return,
+        };
+        self.step(to, event);
+    }
+
+    /// Ends the faults, and waits until every node has what is committed now.
+    fn recover(&mut self) {
+        self.faulty = false;
+        self.cut.clear();
+        let ids: Vec<NodeId> = self.nodes.keys().copied().collect();
+        ids.into_iter().for_each(|id| self.restart(id));
+        let (end, committed) = (self.now + RECOVERY_MS, self.checker.committed.len());
+        while self.now < end {
+            self.run_until(self.now + 100);
+            let knows = |node: &Node| at(node.high_watermark()) > committed;
+            if self.nodes.values().all(knows) {
+                let all = &self.checker.committed[..committed];
+                let holds = |node: &Node| node.log.starts_with(all);
+                return assert!(self.nodes.values().all(holds), "a committed record is lost");
+            }
+        }
+        panic!("nothing is committed after the faults have ended");
+    }
+}
+
+#[test]
+fn a_quorum_keeps_its_promises_through_all_faults() {
+    let number = |name| std::env::var(name).ok().and_then(|text| text.parse::<u64>().ok());
+    let seeds = match number("QUORUM_SEED") {
+        Some(seed) => seed..seed + 1,
+        None => 0..number("QUORUM_SEEDS").unwrap_or(40),
+    };
+    let mut committed = 0;
+    for seed in seeds {
+        let run = std::panic::catch_unwind(|| {
+            let mut world = World::new(seed);
+            world.run_until(FAULTS_MS);
+            world.recover();
+            world.checker.committed.len()
+        });
+        committed += run.unwrap_or_else(|_| panic!("repeat with QUORUM_SEED={seed}"));
+    }
+    assert!(committed > 100, "hardly anything was committed: {committed}");
+}

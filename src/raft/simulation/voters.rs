@@ -1,0 +1,155 @@
+//! Voters that come, go and lose their disks in the simulation.
+
+use super::checker::{Entry, Node, key};
+use super::{Happening, Request, World};
+use crate::control::Control;
+use crate::machine::role::Role;
+use crate::machine::step::{Effect, Event, Report, VoterChange};
+use crate::machine::{Machine, Settings};
+use crate::tests::settings;
+use crate::voters::{Endpoint, KRAFT_VERSIONS, ReplicaKey, Voter, VoterSet};
+use vltava_protocol::error::ErrorCode;
+use vltava_protocol::types::{LeaderEpoch, NodeId};
+
+/// How many controllers there are beside the first voters.
+const SPARE: NodeId = 2;
+
+pub(super) fn voter(key: ReplicaKey) -> Voter {
+    let endpoint = Endpoint { name: "CONTROLLER".into(), host: "host".into(), port: 9093 };
+    Voter { key, endpoints: vec![endpoint], kraft_versions: KRAFT_VERSIONS }
+}
+
+impl World {
+    /// Adds controllers, and moves the voters from the configuration into the log.
+    pub(super) fn make_dynamic(&mut self) {
+        let count = NodeId::try_from(self.nodes.len()).expect("a few");
+        // The first voters may be few, so that the smallest quorums are seen, too.
+        let first = 1 + NodeId::try_from(self.random.below(usize::try_from(count).expect("a few")))
+            .expect("a few");
+        let voters = VoterSet::new((1..=first).map(|id| voter(key(id, 1))));
+        for id in 1..=count.max(first + SPARE) {
+            let formatted = (id <= first).then(|| voters.clone());
+            self.nodes.insert(id, Node { directory: 1, formatted, ..Node::default() });
+        }
+        self.joins = self.random.below(2) == 0;
+        self.later(500, 2_000, Happening::Change);
+    }
+
+    pub(super) fn settings(&self, id: NodeId) -> Settings {
+        let directory = self.nodes[&id].directory;
+        let Voter { key: me, endpoints, .. } = voter(key(id, directory));
+        match directory {
+            0 => settings(id),
+            _ => Settings { me, endpoints, auto_join: self.joins, ..settings(id) },
+        }
+    }
+
+    /// Has some leader add or remove someone, itself included.
+    pub(super) fn change_voters(&mut self) {
+        if self.faulty {
+            let leads = |node: &Node| {
+                matches!(node.machine.as_ref().map(Machine::role), Some(Role::Leader(_)))
+            };
+            let leaders = self.nodes.iter().filter(|(_, node)| leads(node)).map(|(id, _)| *id);
+            let leaders: Vec<_> = leaders.collect();
+            let ids: Vec<_> = self.nodes.keys().copied().collect();
+            for leader in leaders {
+                let id = *self.random.one(&ids);
+                let own = key(id, self.nodes[&id].directory);
+                let voters = self.nodes[&leader].machine.as_ref().expect("it leads").voters();
+                let is_whole = |voter: &Voter| {
+                    voter.key == key(voter.key.id, self.nodes[&voter.key.id].directory)
+                };
+                if !voters.iter().all(is_whole) {
+                    // With one voter lost for good, another less may leave no majority.
+                    continue;
+                }
+                let change = match voters.get(id) {
+                    Some(known) => VoterChange::Remove(known.key),
+                    None => VoterChange::Add { voter: voter(own), ack_when_committed: true },
+                };
+                let ticket = self.random.next_u64();
+                self.step(leader, Event::ChangeVoters { ticket, change });
+            }
+        }
+        self.later(100, 1_500, Happening::Change);
+    }
+
+    /// A voter gets another disk. Those that are left must be able to replace it.
+    pub(super) fn lose_disk(&mut self, id: NodeId) {
+        let committed = &self.checker.committed;
+        let voters = committed.iter().rev().find_map(|entry| match &entry.control {
+            Control::Voters(voters) => Some(voters.clone()),
+            _ => None,
+        });
+        let Some(voters) = voters.filter(|voters| self.joins && voters.len() >= 3) else { return };
+        let is_whole = |id: NodeId, node: &Node| {
+            let known = |set: &VoterSet| {
+                set.get(id).is_none_or(|voter| voter.key == key(id, node.directory))
+            };
+            known(&voters) && known(node.history().voters())
+        };
+        let agrees = |node: &Node| {
+            let wishes = node.machine.as_ref().map(Machine::wishes);
+            **node.history().voters() == voters && wishes.is_none_or(|(due, _)| due.is_none())
+        };
+        if !self.nodes.values().all(agrees)
+            || !self.nodes.iter().all(|(id, node)| is_whole(*id, node))
+        {
+            return;
+        }
+        self.crash(id);
+        let node = self.nodes.get_mut(&id).expect("a node");
+        let (directory, cuts, fetch) = (node.directory + 1, node.cuts + 1, node.fetch + 1);
+        *node = Node { directory, cuts, fetch, ..Node::default() };
+    }
+
+    /// Carries out an effect that concerns the voters.
+    pub(super) fn perform_change(&mut self, id: NodeId, effect: Effect) {
+        match effect {
+            Effect::AppendVoters { epoch, version, .. } => self.append_voters(id, epoch, version),
+            // The controller answers in its own time.
+            Effect::VotersDue => self.later(1, 50, Happening::WriteVoters(id)),
+            Effect::Relieved if self.below(10) > 0 => self.later(1, 50, Happening::Resign(id)),
+            Effect::Relieved | Effect::Changed { .. } => {}
+            Effect::AskVersions { ticket, voter } => {
+                let other = &self.nodes[&voter.key.id];
+                let is_there = other.machine.is_some() && !self.cut.contains(&(id, voter.key.id));
+                let versions =
+                    if is_there { Ok(KRAFT_VERSIONS) } else { Err(ErrorCode::NetworkException) };
+                self.later(1, 50, Happening::Versions { node: id, ticket, versions });
+            }
+            Effect::Report { to, epoch, report } => {
+                let own = voter(key(id, self.nodes[&id].directory));
+                let change = match report {
+                    Report::Update => VoterChange::Update { voter: own, epoch },
+                    Report::Join => VoterChange::Add { voter: own, ack_when_committed: false },
+                    Report::Replace(earlier) => VoterChange::Remove(earlier),
+                };
+                let request = Request::Change(change);
+                self.send(id, to, Happening::Request { from: id, to, request });
+            }
+            other => unreachable!("{other:?} does not concern the voters"),
+        }
+    }
+
+    /// Appends the voters in effect, and before them the level of `kraft.version`, if it is new.
+    pub(super) fn append_voters(&mut self, id: NodeId, epoch: LeaderEpoch, version: Option<i16>) {
+        let tag = self.random.next_u64();
+        let node = self.nodes.get_mut(&id).expect("a node");
+        let voters = node.machine.as_ref().expect("it runs").voters();
+        let voters = Control::Voters((**voters).clone());
+        let control = version.map(Control::KraftVersion).into_iter().chain([voters]);
+        for (nth, control) in (0..).zip(control) {
+            node.log.push(Entry { epoch, tag: tag ^ nth, control });
+        }
+        self.sync(id);
+    }
+
+    pub(super) fn write_voters(&mut self, id: NodeId) {
+        let ticket = self.random.next_u64();
+        let machine = self.nodes[&id].machine.as_ref();
+        let Some(epoch) = machine.map(Machine::epoch) else { return };
+        self.step(id, Event::WriteVoters { ticket, epoch, first: None, upgrade: false });
+    }
+}

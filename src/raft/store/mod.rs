@@ -1,0 +1,505 @@
+//! The files of the metadata log: its segments, its snapshots, `quorum-state`. Decides nothing but which old snapshots
+//! and segments may be deleted.
+//!
+//! ```text
+//! __cluster_metadata-0/
+//!   00000000000000000000.log, .index, …    the log, as any partition's
+//!   00000000000000004711-0000000003.checkpoint   a snapshot: all below 4711, the last record of epoch 3
+//!   quorum-state                           the election state
+//!   partition.metadata                     the fixed topic id
+//! ```
+//!
+//! Formatting writes `00000000000000000000-0000000000.checkpoint`: the first records of a cluster, before it has a
+//! leader. It stands for no part of the log.
+
+use std::path::{Path, PathBuf};
+use std::sync::Arc;
+
+use bytes::Bytes;
+
+use crate::batch::{self, Decoded};
+use crate::control::{Control, voters_of};
+use crate::events::CommittedBatch;
+use crate::machine::history::History;
+use crate::machine::shape::{OffsetAndEpoch, Shape};
+use crate::quorum_state::{self, ElectionState};
+use vltava_log::cache::Cache;
+use vltava_log::files::{Durability, File, Files, remove_if_there, replace};
+use vltava_log::flush::FlushTask;
+use vltava_log::settings::LogSettings;
+use vltava_log::{Log, OpenOptions, names, partition_metadata};
+use vltava_metadata::loader::Loader;
+use vltava_metadata::snapshot::{self, SnapshotId};
+use vltava_metadata::{Image, Provenance};
+use vltava_protocol::error::Error;
+use vltava_protocol::types::{METADATA_TOPIC, Millis, NONE, Offset, TopicPartition, Uuid};
+
+/// How much is read from the log at once.
+const READ_BYTES: usize = 1 << 20;
+/// How long a deleted segment's file stays (`internal.metadata.delete.delay.millis`).
+const DELETE_DELAY_MS: Millis = 60_000;
+
+/// How the files are kept.
+#[derive(Clone, Debug)]
+pub struct StoreSettings {
+    /// `metadata.log.segment.bytes`.
+    pub segment_bytes: u32,
+    /// `metadata.log.segment.ms`.
+    pub segment_ms: Millis,
+    /// `metadata.max.retention.bytes`; negative for no bound.
+    pub retention_bytes: i64,
+    /// `metadata.max.retention.ms`; negative for no bound.
+    pub retention_ms: Millis,
+}
+
+/// The contents of the files at the start.
+#[derive(Clone, Debug)]
+pub struct Opened {
+    /// The election state.
+    pub state: ElectionState,
+    /// The outline of the log.
+    pub shape: Shape,
+    /// The voters, as the latest snapshot and the log since name them.
+    pub history: History,
+}
+
+/// The files of the metadata log, in the hands of their one writer.
+#[derive(Debug)]
+pub struct Store {
+    files: Arc<dyn Files>,
+    dir: PathBuf,
+    log: Log,
+    settings: StoreSettings,
+    /// Oldest first.
+    snapshots: Vec<SnapshotId>,
+}
+
+const fn position(id: SnapshotId) -> OffsetAndEpoch {
+    OffsetAndEpoch::new(id.offset, id.epoch)
+}
+
+/// The snapshot that a position names.
+pub const fn snapshot_id(at: OffsetAndEpoch) -> SnapshotId {
+    SnapshotId { offset: at.offset, epoch: at.epoch }
+}
+
+impl Store {
+    /// Opens the metadata log in `log_dir` (`metadata.log.dir`), or begins one there.
+    ///
+    /// Errors: `Io`; `Corrupt` for an election state that cannot be read, or a log that lacks what no snapshot has.
+    pub fn open(
+        files: Arc<dyn Files>,
+        log_dir: &Path,
+        cache: Arc<Cache>,
+        settings: StoreSettings,
+        now: Millis,
+    ) -> Result<(Self, Opened), Error> {
+        let partition = TopicPartition::new(METADATA_TOPIC, 0);
+        let dir = log_dir.join(names::partition(&partition));
+        if files.list(&dir).is_err() {
+            files.create_dir(&dir).map_err(Error::io(dir.display()))?;
+        }
+        // An earlier process may have died between a rename and its sync. No vote or snapshot is read before its name
+        // is durable.
+        for synced in [log_dir, &dir] {
+            files.fsync_dir(synced).map_err(Error::io(synced.display()))?;
+        }
+        // The log has the secrets of cluster mirrors, and the credentials of users.
+        if let Err(error) = files.make_private(&dir) {
+            tracing::warn!(path = %dir.display(), %error, "other users of this machine may be able to read the metadata");
+        }
+        name_topic(&*files, &dir)?;
+        let snapshots = snapshot::list(&*files, &dir)?;
+        let latest = snapshots.last().copied();
+        let log_settings = LogSettings {
+            segment_bytes: settings.segment_bytes,
+            segment_ms: settings.segment_ms,
+            // Only what a snapshot covers may go, and that is decided here.
+            retention_ms: -1,
+            retention_bytes: -1,
+            file_delete_delay_ms: DELETE_DELAY_MS,
+            max_message_bytes: u32::MAX,
+            ..LogSettings::default()
+        };
+        let options = OpenOptions {
+            // The records that a snapshot covers were on the disk before it was written.
+            recovery_point: latest.map_or(0, |id| id.offset),
+            // The rest is written again. A sync may have failed, also in an earlier process: then records can be read
+            // that the disk never got, and no later sync covers them.
+            reopened: true,
+            cache,
+            now,
+            ..OpenOptions::default()
+        };
+        let log = Log::open(files.clone(), &dir, partition, Arc::new(log_settings), &options)?;
+        let mut store = Self { files, dir, log, settings, snapshots };
+        // In a directory that is locked by this process, so nobody is writing one.
+        store.remove_leftovers()?;
+        // The process ended between the snapshot's rename and the new beginning of the log.
+        if let Some(latest) = latest.filter(|latest| latest.offset > store.log.log_end_offset()) {
+            store.restart_at(position(latest), now)?;
+        }
+        store.check_whole()?;
+        let history = store.read_history()?;
+        let opened = Opened { state: store.read_state()?, shape: store.shape(), history };
+        Ok((store, opened))
+    }
+
+    /// About how many bytes of the log no snapshot covers.
+    pub(crate) fn uncovered_bytes(&self) -> u64 {
+        let covered = self.snapshots.last().map_or(0, |latest| latest.offset);
+        let segments = self.log.view().segments();
+        let first =
+            segments.partition_point(|segment| segment.base_offset() <= covered).saturating_sub(1);
+        let at =
+            segments.get(first).and_then(|segment| segment.locate(covered, segment.size()).ok()?);
+        let before = at.map_or(0, |found| found.position);
+        segments
+            .iter()
+            .skip(first)
+            .map(|segment| segment.size())
+            .sum::<u64>()
+            .saturating_sub(before)
+    }
+
+    /// The log's writer.
+    pub const fn log(&self) -> &Log {
+        &self.log
+    }
+
+    /// The directory.
+    pub fn dir(&self) -> &Path {
+        &self.dir
+    }
+
+    /// The file system.
+    pub const fn files(&self) -> &Arc<dyn Files> {
+        &self.files
+    }
+
+    /// Removes snapshots that were incomplete when the process ended, here or under Kafka.
+    fn remove_leftovers(&self) -> Result<(), Error> {
+        for entry in self.files.list(&self.dir)? {
+            let name = &entry.name;
+            let half = name.ends_with(".checkpoint.part") || name.ends_with(".checkpoint.tmp");
+            if half || name.ends_with(".checkpoint.deleted") {
+                remove_if_there(&*self.files, &self.dir.join(name))?;
+            }
+        }
+        Ok(())
+    }
+
+    fn check_whole(&self) -> Result<(), Error> {
+        let start = self.log.log_start_offset();
+        let covered = self.snapshots.last().map_or(0, |latest| latest.offset);
+        if start > covered {
+            let dir = self.dir.display();
+            let text = format!(
+                "{dir}: the log begins at {start}, and the latest snapshot ends at {covered}"
+            );
+            return Err(Error::Corrupt(text));
+        }
+        Ok(())
+    }
+
+    fn shape(&self) -> Shape {
+        let (start, end) = (self.log.log_start_offset(), self.log.log_end_offset());
+        let epochs = self.log.view().epochs();
+        // An empty log goes on from its snapshot. After a crash the file of epochs may be that of the log before.
+        let epochs = epochs.entries().iter().filter(|_| start < end);
+        // A log that has begun anew behind a snapshot does not go on from the older ones.
+        let oldest = self.snapshots.iter().find(|id| id.offset >= start);
+        let ends = oldest.zip(self.snapshots.last());
+        Shape {
+            start,
+            end,
+            synced: self.log.recovery_point().min(end),
+            epochs: epochs.map(|entry| (entry.epoch, entry.start_offset)).collect(),
+            snapshots: ends.map(|(oldest, latest)| (position(*oldest), position(*latest))),
+        }
+    }
+
+    /// The voters of the latest snapshot and of the log since.
+    fn read_history(&self) -> Result<History, Error> {
+        let mut history = History::default();
+        let (mut from, end) = (self.log.log_start_offset(), self.log.log_end_offset());
+        if let Some(&latest) = self.snapshots.last() {
+            let contents = match self.snapshot_contents(latest) {
+                // The first leader has written the same to the log.
+                Err(Error::Corrupt(_)) if latest == SnapshotId::BOOTSTRAP && end > 0 => {
+                    snapshot::Contents::default()
+                }
+                contents => contents?,
+            };
+            history.restart_at(latest.offset, &control_of(contents));
+            from = from.max(latest.offset);
+        }
+        while from < end {
+            let data = self.log.view().read(from, READ_BYTES, true, end)?;
+            for (offset, control) in batch::control(&data.to_vec()?)? {
+                if offset >= from {
+                    history.add(offset, &control);
+                }
+            }
+            if data.next_offset <= from {
+                break;
+            }
+            from = data.next_offset;
+        }
+        Ok(history)
+    }
+
+    /// The contents of a snapshot beside its records.
+    fn snapshot_contents(&self, id: SnapshotId) -> Result<snapshot::Contents, Error> {
+        let bytes = snapshot::read(&*self.files, &self.dir, id)?;
+        snapshot::decode(&bytes, |_| Ok(()))
+    }
+
+    fn read_state(&self) -> Result<ElectionState, Error> {
+        let path = self.dir.join(quorum_state::FILE);
+        match self.files.read(&path) {
+            Ok(text) => ElectionState::parse(&text),
+            Err(error) if error.kind() == std::io::ErrorKind::NotFound => {
+                Ok(ElectionState::default())
+            }
+            Err(error) => Err(Error::io(path.display())(error)),
+        }
+    }
+
+    /// Makes the election state durable.
+    pub(crate) fn write_state(&self, state: ElectionState, history: &History) -> Result<(), Error> {
+        let path = self.dir.join(quorum_state::FILE);
+        let text = state.to_text(history.kraft_version(), history.voters());
+        replace(&*self.files, &path, text.as_bytes(), Durability::All)
+            .map_err(Error::io(path.display()))
+    }
+
+    /// Appends whole batches that have their offsets and epochs.
+    pub fn append(&mut self, batches: &Bytes, now: Millis) -> Result<(), Error> {
+        self.log.append_as_follower(batches, NONE, now).map(drop)
+    }
+
+    /// The sync that makes all of the log durable. After a sync that found no room, the unsynced files are written
+    /// again first.
+    pub(crate) fn prepare_flush(&mut self) -> Result<Option<FlushTask>, Error> {
+        self.log.rewrite_unsynced()?;
+        self.log.prepare_flush(self.log.log_end_offset())
+    }
+
+    /// A task has run.
+    pub fn flushed(&mut self, task: &FlushTask, now: Millis) {
+        self.log.flushed(task, now);
+    }
+
+    /// Syncs all of the log at once, here.
+    pub fn flush(&mut self, now: Millis) -> Result<Offset, Error> {
+        self.log.flush(self.log.log_end_offset(), now)?;
+        Ok(self.log.log_end_offset())
+    }
+
+    /// Cuts the log. Snapshots that reach further contain records that were lost for good. They are deleted first, or
+    /// the next start would begin the log behind them. True if there were any.
+    pub fn truncate(&mut self, to: Offset, now: Millis) -> Result<bool, Error> {
+        let kept = self.snapshots.partition_point(|id| id.offset <= to);
+        let covered = self.snapshots[..kept].last().map_or(0, |latest| latest.offset);
+        if self.log.log_start_offset() > covered {
+            // The rest of the log would go on from no snapshot. It goes before the snapshots are deleted, because a log
+            // without them cannot be opened.
+            self.log.truncate_fully_and_start_at(0, now)?;
+        }
+        let beyond = self.snapshots.split_off(kept);
+        beyond.iter().try_for_each(|id| snapshot::remove(&*self.files, &self.dir, *id))?;
+        if !beyond.is_empty() {
+            self.files.fsync_dir(&self.dir)?;
+        }
+        self.log.truncate_to(to, now)?;
+        Ok(!beyond.is_empty())
+    }
+
+    /// Drops the log, to begin anew behind a snapshot.
+    pub(crate) fn restart_at(
+        &mut self,
+        snapshot: OffsetAndEpoch,
+        now: Millis,
+    ) -> Result<(), Error> {
+        self.log.truncate_fully_and_start_at(snapshot.offset, now)?;
+        self.snapshots = snapshot::list(&*self.files, &self.dir)?;
+        Ok(())
+    }
+
+    /// Moves the high watermark that readers see.
+    pub fn set_high_watermark(&mut self, offset: Offset) {
+        self.log.set_high_watermark(offset);
+    }
+
+    /// Some of the batches from `from` on, up to `up_to`; none at the end.
+    ///
+    /// Errors: `Io`, `Corrupt`.
+    pub fn read(&self, from: Offset, up_to: Offset) -> Result<Vec<Decoded>, Error> {
+        let data = self.log.view().read(from, READ_BYTES, true, up_to)?;
+        let bytes = data.to_vec()?;
+        let mut batches = Vec::new();
+        for decoded in batch::decode(&bytes) {
+            let decoded = decoded?;
+            if decoded.batch.last >= from {
+                batches.push(decoded);
+            }
+        }
+        Ok(batches)
+    }
+
+    /// The metadata as committed up to `high_watermark`: the latest snapshot before it, and the log since. If a
+    /// transaction is open there, what was before it.
+    ///
+    /// Errors: `Io`, `Corrupt`.
+    pub fn load(&self, high_watermark: Offset) -> Result<Image, Error> {
+        let usable = self.snapshots.iter().rfind(|id| id.offset <= high_watermark);
+        let mut loader = Loader::default();
+        let mut from = 0;
+        if let Some(&id) = usable.filter(|id| **id != SnapshotId::BOOTSTRAP) {
+            let bytes = snapshot::read(&*self.files, &self.dir, id)?;
+            loader = Loader::new(snapshot::image(&bytes, id)?.0);
+            from = id.offset;
+        }
+        let mut end = None;
+        while from < high_watermark {
+            let batches = self.read(from, high_watermark)?;
+            let Some(last) = batches.last().map(|last| last.batch.last) else { break };
+            for decoded in &batches {
+                replay(&mut loader, &decoded.batch)?;
+                end = Some(provenance(&decoded.batch));
+            }
+            from = last + 1;
+        }
+        Ok(end
+            .and_then(|end| loader.take(end))
+            .map_or_else(|| loader.image().clone(), |(image, _)| image))
+    }
+
+    /// Takes note of a snapshot that was written into the directory.
+    pub(crate) fn add_snapshot(&mut self, id: SnapshotId) {
+        if let Err(at) = self.snapshots.binary_search(&id) {
+            self.snapshots.insert(at, id);
+        }
+    }
+
+    /// The snapshots, oldest first.
+    pub fn snapshots(&self) -> &[SnapshotId] {
+        &self.snapshots
+    }
+
+    /// Deletes the oldest snapshots, and the log that the next one covers, while there is too much or it is too old.
+    /// Snapshots that end before the log begins are deleted in any case, because it does not continue them. The latest
+    /// snapshot stays. Returns the log's new start and the oldest snapshot left, if anything was deleted.
+    ///
+    /// Errors: `Io`.
+    pub fn clean(&mut self, now: Millis) -> Result<Option<(Offset, OffsetAndEpoch)>, Error> {
+        let mut changed = None;
+        while let [oldest, next, ..] = self.snapshots[..] {
+            if oldest.offset >= self.log.log_start_offset() && !self.is_excess(oldest, now)? {
+                break;
+            }
+            // First the log, then the snapshot: in between there is a snapshot too many, which harms nobody.
+            self.log.delete_records(next.offset)?;
+            snapshot::remove(&*self.files, &self.dir, oldest)?;
+            self.snapshots.remove(0);
+            changed = Some((self.log.log_start_offset(), position(next)));
+        }
+        self.log.retention(now)?;
+        Ok(changed)
+    }
+
+    fn is_excess(&self, oldest: SnapshotId, now: Millis) -> Result<bool, Error> {
+        if let Ok(most) = u64::try_from(self.settings.retention_bytes) {
+            let mut size = self.log.size();
+            for id in &self.snapshots {
+                size += self.files.len(&self.dir.join(id.file_name()))?;
+            }
+            if size > most {
+                return Ok(true);
+            }
+        }
+        if self.settings.retention_ms < 0 {
+            return Ok(false);
+        }
+        match self.snapshot_contents(oldest) {
+            Ok(contents) => {
+                Ok(now - contents.last_contained_log_timestamp > self.settings.retention_ms)
+            }
+            // There is a later one, and this one is of no use.
+            Err(Error::Corrupt(_)) => Ok(true),
+            Err(error) => Err(error),
+        }
+    }
+
+    /// A file that a snapshot is fetched into, piece by piece.
+    pub(crate) fn begin_snapshot(&self, id: SnapshotId) -> Result<Arc<dyn File>, Error> {
+        // Earlier fetches may have been given up, and the node may run for years.
+        for entry in self.files.list(&self.dir)? {
+            if entry.name.ends_with(".checkpoint.part") {
+                remove_if_there(&*self.files, &self.dir.join(&entry.name))?;
+            }
+        }
+        let path = self.part(id);
+        self.files.create(&path).map_err(Error::io(path.display()))
+    }
+
+    fn part(&self, id: SnapshotId) -> PathBuf {
+        self.dir.join(format!("{}.part", id.file_name()))
+    }
+
+    /// All pieces are there: checks the snapshot, and begins the log anew behind it. Returns the quorum's own records.
+    ///
+    /// Errors: `Corrupt` if it is not whole, `Io`.
+    pub(crate) fn finish_snapshot(
+        &mut self,
+        id: SnapshotId,
+        now: Millis,
+    ) -> Result<Vec<Control>, Error> {
+        let part = self.part(id);
+        let bytes = self.files.read(&part).map_err(Error::io(part.display()))?;
+        let contents = snapshot::decode(&bytes, |_| Ok(()))?;
+        self.files.open(&part)?.fdatasync()?;
+        self.files.rename(&part, &self.dir.join(id.file_name()))?;
+        self.files.fsync_dir(&self.dir)?;
+        self.restart_at(position(id), now)?;
+        Ok(control_of(contents))
+    }
+
+    /// Closes the log, so that the next start need not recover it.
+    pub fn close(&mut self, now: Millis) -> Result<(), Error> {
+        self.log.close(now)
+    }
+}
+
+/// The quorum's own records in a snapshot.
+pub(super) fn control_of(contents: snapshot::Contents) -> Vec<Control> {
+    let version = Control::KraftVersion(contents.kraft_version);
+    let voters = contents.voters.map(|record| Control::Voters(voters_of(record)));
+    [version].into_iter().chain(voters).collect()
+}
+
+/// Writes `partition.metadata` if it is missing or damaged. The topic id is a constant, so nothing is lost with it.
+fn name_topic(files: &dyn Files, dir: &Path) -> Result<(), Error> {
+    if partition_metadata::read(files, dir).is_ok_and(|id| id == Some(Uuid::ONE)) {
+        return Ok(());
+    }
+    remove_if_there(files, &dir.join(names::PARTITION_METADATA))
+        .map_err(Error::io(dir.display()))?;
+    partition_metadata::write(files, dir, Uuid::ONE)
+}
+
+/// Up to where an image reaches that holds `batch`.
+pub const fn provenance(batch: &CommittedBatch) -> Provenance {
+    Provenance { offset: batch.last, epoch: batch.epoch, timestamp: batch.timestamp }
+}
+
+/// Replays a batch's records.
+///
+/// Errors: `Corrupt` for a record that does not fit.
+pub fn replay(loader: &mut Loader, batch: &CommittedBatch) -> Result<(), Error> {
+    batch.records.iter().try_for_each(|record| loader.replay(record))
+}
+
+#[cfg(test)]
+mod tests;

@@ -1,0 +1,247 @@
+//! A subscriber of the committed log, and how far it has been told. A slow one holds up nobody: events that it has not
+//! taken are read from the log again.
+//!
+//! ```text
+//! Following ──▶ Loaded(image up to n) ──▶ Committed(n …) ──▶ Committed(…) ──▶ Leading(epoch, next offset)
+//!    ▲ as soon as a leader is known           ╰── each once, in order ──╯        if this node leads, after all else
+//! ```
+//!
+//! Behind `Leading` come the requests of the quorum to the active controller, `VotersDue` and `Relieved`.
+//!
+//! A full mailbox is tried again after a few milliseconds. A subscriber that is down begins again with the state,
+//! because its successor knows nothing.
+
+use std::collections::VecDeque;
+use std::sync::Arc;
+
+use crate::events::{CommittedBatch, QuorumEvent};
+use crate::machine::LeaderAndEpoch;
+use vltava_metadata::Image;
+use vltava_protocol::error::Error;
+use vltava_protocol::types::{NodeId, Offset};
+use vltava_runtime::supervision::{Port, Refused};
+
+/// The source of the events.
+pub(super) trait Source {
+    /// Everything before this is committed; none if that is not known, or while the log catches up after the start.
+    fn high_watermark(&self) -> Option<Offset>;
+    /// The end of the log, committed or not.
+    fn end(&self) -> Offset;
+    /// The leader, and the id of this node.
+    fn leader(&self) -> (LeaderAndEpoch, NodeId);
+    /// The number of the voters' change that the active controller is to write, and whether it should give up.
+    fn wishes(&self) -> (Option<u64>, bool);
+    /// The committed state, and how many bytes of the log no snapshot covers.
+    fn load(&mut self) -> Result<(Arc<Image>, u64), Error>;
+    /// The first offset that can be read. Retention removes what a snapshot covers.
+    fn start(&self) -> Offset;
+    /// Some committed batches from `from` on; at least one while `from` is below the high watermark.
+    fn read(&self, from: Offset) -> Result<Vec<Arc<CommittedBatch>>, Error>;
+}
+
+/// The outcome of telling a subscriber.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) enum Told {
+    /// Everything that there is.
+    All,
+    /// Its mailbox is full, or it is down: try again.
+    Again,
+}
+
+/// A subscriber of the committed log.
+#[derive(Debug)]
+pub(super) struct Subscriber {
+    port: Port<QuorumEvent>,
+    /// The number of the subscription under this name.
+    pub(super) life: u64,
+    /// The next offset to tell; none before a state was loaded.
+    next: Option<Offset>,
+    /// Read from the source and not yet taken.
+    queue: VecDeque<Arc<CommittedBatch>>,
+    /// The leader that it was told.
+    leader: Option<LeaderAndEpoch>,
+    /// The wishes that it was told.
+    wishes: (Option<u64>, bool),
+}
+
+impl Subscriber {
+    /// A subscriber that has been told nothing.
+    pub(super) const fn new(port: Port<QuorumEvent>, life: u64) -> Self {
+        Self { port, life, next: None, queue: VecDeque::new(), leader: None, wishes: (None, false) }
+    }
+
+    /// Begins again with the state.
+    pub(super) fn restart(&mut self) {
+        (self.next, self.leader, self.wishes) = (None, None, (None, false));
+        self.queue.clear();
+    }
+
+    /// The first offset it has not been told; none before a state was loaded.
+    pub(super) const fn next(&self) -> Option<Offset> {
+        self.next
+    }
+
+    fn send(&mut self, event: QuorumEvent) -> bool {
+        match self.port.try_send(event) {
+            Ok(()) => true,
+            Err(Refused::Full(_)) => false,
+            Err(Refused::Down(_)) => {
+                self.restart();
+                false
+            }
+        }
+    }
+
+    /// Tells all that it does not know, as far as its mailbox has room.
+    ///
+    /// Errors: the source's.
+    pub(super) fn tell(&mut self, source: &mut dyn Source) -> Result<Told, Error> {
+        let (leader, me) = source.leader();
+        if leader.leader_id != Some(me) && self.leader != Some(leader) {
+            if !self.send(QuorumEvent::Following(leader.leader_id)) {
+                return Ok(Told::Again);
+            }
+            self.leader = Some(leader);
+        }
+        let Some(high_watermark) = source.high_watermark() else { return Ok(Told::All) };
+        if self.next.is_some_and(|next| next < source.start()) {
+            self.restart();
+        }
+        if self.next.is_none() {
+            let (image, log_bytes) = source.load()?;
+            let next = image.provenance.snapshot_offset();
+            if !self.send(QuorumEvent::Loaded { image, log_bytes }) {
+                return Ok(Told::Again);
+            }
+            self.next = Some(next);
+        }
+        while let Some(next) = self.next.filter(|next| *next < high_watermark) {
+            if self.queue.front().is_none_or(|batch| batch.first > next) {
+                self.queue = source.read(next)?.into();
+            }
+            let Some(batch) = self.queue.front().cloned() else { break };
+            if batch.last >= high_watermark {
+                break;
+            }
+            debug_assert!(batch.first <= next, "a gap from {next} to {}", batch.first);
+            let last = batch.last;
+            if last >= next && !self.send(QuorumEvent::Committed(batch)) {
+                return Ok(Told::Again);
+            }
+            self.queue.pop_front();
+            self.next = Some(next.max(last + 1));
+        }
+        // A controller that has failed may have left records that are not committed yet. Its successor could write
+        // nothing before they are.
+        if leader.leader_id == Some(me)
+            && self.next == Some(high_watermark)
+            && source.end() == high_watermark
+            && self.leader != Some(leader)
+        {
+            if !self.send(QuorumEvent::Leading(leader.epoch, high_watermark)) {
+                return Ok(Told::Again);
+            }
+            (self.leader, self.wishes) = (Some(leader), (None, false));
+        }
+        if leader.leader_id == Some(me) && self.leader == Some(leader) {
+            return Ok(self.wish(source.wishes()));
+        }
+        Ok(Told::All)
+    }
+
+    /// Tells each wish of the quorum once.
+    fn wish(&mut self, (due, is_relieved): (Option<u64>, bool)) -> Told {
+        if due.is_some() && self.wishes.0 != due {
+            if !self.send(QuorumEvent::VotersDue) {
+                return Told::Again;
+            }
+            self.wishes.0 = due;
+        }
+        if is_relieved && !self.wishes.1 {
+            if !self.send(QuorumEvent::Relieved) {
+                return Told::Again;
+            }
+            self.wishes.1 = true;
+        }
+        Told::All
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use parking_lot::Mutex;
+
+    use super::*;
+    use vltava_metadata::Provenance;
+
+    /// A log that begins where nothing more is committed.
+    struct Shortened {
+        start: Offset,
+        end: Offset,
+    }
+
+    impl Source for Shortened {
+        fn high_watermark(&self) -> Option<Offset> {
+            Some(self.start)
+        }
+
+        fn end(&self) -> Offset {
+            self.end
+        }
+
+        fn leader(&self) -> (LeaderAndEpoch, NodeId) {
+            (LeaderAndEpoch { leader_id: Some(1), epoch: 1 }, 1)
+        }
+
+        fn wishes(&self) -> (Option<u64>, bool) {
+            (None, false)
+        }
+
+        fn load(&mut self) -> Result<(Arc<Image>, u64), Error> {
+            let provenance = Provenance { offset: self.start - 1, ..Provenance::default() };
+            Ok((Arc::new(Image { provenance, ..Image::default() }), 0))
+        }
+
+        fn start(&self) -> Offset {
+            self.start
+        }
+
+        fn read(&self, from: Offset) -> Result<Vec<Arc<CommittedBatch>>, Error> {
+            panic!("{from} is gone");
+        }
+    }
+
+    #[test]
+    fn a_subscriber_whose_next_records_are_gone_begins_again_with_the_state() {
+        let loaded = Arc::new(Mutex::new(Vec::new()));
+        let told = Arc::clone(&loaded);
+        let port = Port::from_fn(move |event| {
+            if let QuorumEvent::Loaded { image, .. } = event {
+                told.lock().push(image.provenance.offset);
+            }
+            Ok(())
+        });
+        let mut subscriber = Subscriber::new(port, 0);
+        for start in [5, 9] {
+            subscriber.tell(&mut Shortened { start, end: start }).expect("it is told");
+        }
+        assert_eq!(*loaded.lock(), [4, 8]);
+    }
+
+    #[test]
+    fn a_controller_begins_when_all_that_the_last_one_has_written_is_committed() {
+        let led = Arc::new(Mutex::new(Vec::new()));
+        let told = Arc::clone(&led);
+        let port = Port::from_fn(move |event| {
+            if let QuorumEvent::Leading(_, next) = event {
+                told.lock().push(next);
+            }
+            Ok(())
+        });
+        let mut subscriber = Subscriber::new(port, 0);
+        subscriber.tell(&mut Shortened { start: 5, end: 7 }).expect("it is told");
+        assert!(led.lock().is_empty());
+        subscriber.tell(&mut Shortened { start: 7, end: 7 }).expect("it is told");
+        assert_eq!(*led.lock(), [7]);
+    }
+}

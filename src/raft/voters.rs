@@ -1,0 +1,260 @@
+//! The voters and their addresses. Never the leader.
+//!
+//! The set is ordered by node id: a node is one voter, whatever directories it has had. Two requests about one node may
+//! name different directories, and then only one of them is a voter.
+
+use std::collections::BTreeMap;
+use std::fmt;
+
+use vltava_protocol::error::{ApiError, ErrorCode};
+use vltava_protocol::types::{NodeId, Uuid};
+
+/// The levels of `kraft.version` that this build supports.
+pub(crate) const KRAFT_VERSIONS: (i16, i16) = (0, 1);
+
+/// A replica of the metadata log: a node, and the directory that holds the log. The directory's id is zero if it is not
+/// known: in a configured set of voters, and in requests from before KIP-853.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
+pub struct ReplicaKey {
+    /// `node.id`.
+    pub id: NodeId,
+    /// `directory.id` of the metadata log's directory.
+    pub directory_id: Uuid,
+}
+
+impl ReplicaKey {
+    /// The replica of node `id` in a directory.
+    pub const fn new(id: NodeId, directory_id: Uuid) -> Self {
+        Self { id, directory_id }
+    }
+}
+
+/// In Kafka's words, for messages.
+impl fmt::Display for ReplicaKey {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        let Self { id, directory_id } = self;
+        match directory_id.is_zero() {
+            true => write!(f, "ReplicaKey(id={id}, directoryId=<undefined>)"),
+            false => write!(f, "ReplicaKey(id={id}, directoryId={directory_id})"),
+        }
+    }
+}
+
+/// A listener of a voter.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct Endpoint {
+    /// The listener's name.
+    pub name: String,
+    /// Host name or address.
+    pub host: String,
+    /// Port.
+    pub port: u16,
+}
+
+/// One voter.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct Voter {
+    /// The replica.
+    pub key: ReplicaKey,
+    /// Its listeners, the first controller listener first.
+    pub endpoints: Vec<Endpoint>,
+    /// The lowest and highest `kraft.version` it supports.
+    pub kraft_versions: (i16, i16),
+}
+
+impl Voter {
+    /// The address of its listener with this name; of the first if it has none, or the name is empty.
+    pub fn at(&self, listener: &str) -> Option<&Endpoint> {
+        self.endpoints.iter().find(|at| at.name == listener).or(self.endpoints.first())
+    }
+
+    /// Whether it supports this level of `kraft.version`.
+    pub const fn supports(&self, level: i16) -> bool {
+        self.kraft_versions.0 <= level && level <= self.kraft_versions.1
+    }
+}
+
+/// A set of voters.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub struct VoterSet(BTreeMap<NodeId, Voter>);
+
+/// The keys, in Kafka's words.
+impl fmt::Display for VoterSet {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        let keys: Vec<_> = self.0.values().map(|voter| voter.key.to_string()).collect();
+        write!(f, "[{}]", keys.join(", "))
+    }
+}
+
+impl VoterSet {
+    /// A set of these voters; of two with the same id the later one counts.
+    pub fn new(voters: impl IntoIterator<Item = Voter>) -> Self {
+        Self(voters.into_iter().map(|voter| (voter.key.id, voter)).collect())
+    }
+
+    /// The set of `controller.quorum.voters`: directories are unknown, and only `kraft.version` 0 is supported.
+    pub fn fixed<'a>(
+        listener: &str,
+        voters: impl IntoIterator<Item = (NodeId, &'a str, u16)>,
+    ) -> Self {
+        Self::new(voters.into_iter().map(|(id, host, port)| Voter {
+            key: ReplicaKey::new(id, Uuid::ZERO),
+            endpoints: vec![Endpoint { name: listener.to_owned(), host: host.to_owned(), port }],
+            kraft_versions: (0, 0),
+        }))
+    }
+
+    /// The voters by id.
+    pub fn iter(&self) -> impl Iterator<Item = &Voter> {
+        self.0.values()
+    }
+
+    /// The voter of that id.
+    pub fn get(&self, id: NodeId) -> Option<&Voter> {
+        self.0.get(&id)
+    }
+
+    /// How many there are.
+    pub fn len(&self) -> usize {
+        self.0.len()
+    }
+
+    /// Whether there are none: the node has not found its cluster yet.
+    pub fn is_empty(&self) -> bool {
+        self.0.is_empty()
+    }
+
+    /// Whether `replica` is a voter. The directory counts only if both sides know it.
+    pub fn contains(&self, replica: ReplicaKey) -> bool {
+        self.0.get(&replica.id).is_some_and(|voter| {
+            let directory_id = voter.key.directory_id;
+            directory_id.is_zero()
+                || replica.directory_id.is_zero()
+                || directory_id == replica.directory_id
+        })
+    }
+
+    /// Whether `voter` has moved or supports other versions than the set says. A `guessed` host is no news where an
+    /// operator has configured another one, nor is one that means another machine everywhere, like `localhost`.
+    pub(crate) fn is_outdated_by(&self, voter: &Voter, guessed: bool) -> bool {
+        let known = self.0.get(&voter.key.id).filter(|_| self.contains(voter.key));
+        let Some(known) = known.filter(|_| !voter.endpoints.is_empty()) else { return false };
+        let is_given = |at: &Endpoint| !matches!(&*at.host, "" | "0.0.0.0" | "::" | "localhost");
+        let guessed = guessed || !voter.endpoints.iter().all(is_given);
+        // A host that equals the guess was not configured by an operator.
+        let is_foreign =
+            |at: &Endpoint| is_given(at) && voter.endpoints.iter().all(|new| new.host != at.host);
+        if guessed && known.endpoints.iter().any(is_foreign) {
+            return false;
+        }
+        let same_endpoints = known.endpoints.len() == voter.endpoints.len()
+            && known.endpoints.iter().all(|at| voter.endpoints.contains(at));
+        !same_endpoints || known.kraft_versions != voter.kraft_versions
+    }
+
+    /// The set with a further voter; none if the node is in it already.
+    pub fn with(&self, voter: Voter) -> Option<Self> {
+        let mut voters = self.0.clone();
+        voters.insert(voter.key.id, voter).is_none().then_some(Self(voters))
+    }
+
+    /// The set without this voter; none if it is not in it, or is the only one.
+    pub fn without(&self, key: ReplicaKey) -> Option<Self> {
+        let mut voters = self.0.clone();
+        voters.remove(&key.id).filter(|voter| voter.key == key && !voters.is_empty())?;
+        Some(Self(voters))
+    }
+
+    /// The set with what is new about one of its voters; none if it is not in it. Voters that are `fixed` by the
+    /// configuration keep their addresses, by which the others reach them, but may have another directory after a disk
+    /// was lost.
+    pub fn updated(&self, voter: Voter, fixed: bool) -> Option<Self> {
+        let mut voters = self.0.clone();
+        let is_voter = fixed || self.contains(voter.key);
+        let known = voters.get_mut(&voter.key.id).filter(|_| is_voter)?;
+        let configured = std::mem::replace(known, voter).endpoints;
+        if fixed {
+            known.endpoints = configured;
+        }
+        Some(Self(voters))
+    }
+
+    /// The reason why these voters cannot be written to the log at that level of `kraft.version`, in Kafka's words.
+    ///
+    /// Errors: `INVALID_UPDATE_VERSION`.
+    pub(crate) fn check_upgrade(&self, level: i16) -> Result<(), ApiError> {
+        let refuse = |why| Err(ApiError::new(ErrorCode::InvalidUpdateVersion, why));
+        if self.0.values().any(|voter| !voter.supports(level)) {
+            return refuse(format!(
+                "Invalid upgrade of kraft.version to KRAFT_VERSION_{level} because not all of the voters support it"
+            ));
+        }
+        if self.0.values().any(|voter| voter.key.directory_id.is_zero()) {
+            return refuse(format!("Directory id must be known for all of the voters: {self}"));
+        }
+        Ok(())
+    }
+
+    /// Whether `replica` is the only voter, and so a majority by itself.
+    pub(crate) fn is_only(&self, replica: ReplicaKey) -> bool {
+        self.len() == 1 && self.contains(replica)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_directory_counts_where_it_is_known() {
+        let (here, there) = (Uuid::from_bytes([1; 16]), Uuid::from_bytes([2; 16]));
+        let fixed = VoterSet::fixed("CONTROLLER", [(1, "a", 1), (2, "b", 2)]);
+        assert!(
+            fixed.contains(ReplicaKey::new(1, here)) && !fixed.is_only(ReplicaKey::new(1, here))
+        );
+        let voter =
+            Voter { key: ReplicaKey::new(1, here), endpoints: Vec::new(), kraft_versions: (0, 1) };
+        let known = VoterSet::new([voter]);
+        assert!(
+            known.is_only(ReplicaKey::new(1, here))
+                && known.is_only(ReplicaKey::new(1, Uuid::ZERO))
+        );
+        assert!(
+            !known.contains(ReplicaKey::new(1, there)) && !known.contains(ReplicaKey::new(2, here))
+        );
+    }
+
+    #[test]
+    fn one_voter_changes_at_a_time() {
+        let voter = |id: u8, port| Voter {
+            key: ReplicaKey::new(id.into(), Uuid::from_bytes([id; 16])),
+            endpoints: vec![Endpoint { name: "C".into(), host: "h".into(), port }],
+            kraft_versions: KRAFT_VERSIONS,
+        };
+        let one = VoterSet::new([voter(1, 1)]);
+        let two = one.with(voter(2, 1)).expect("another node");
+        assert_eq!(two.with(voter(2, 9)), None, "a node is one voter");
+        assert_eq!(two.without(voter(2, 1).key), Some(one.clone()));
+        assert_eq!(one.without(voter(1, 1).key), None, "one must stay");
+        let elsewhere = ReplicaKey::new(2, Uuid::from_bytes([9; 16]));
+        assert_eq!(two.without(elsewhere), None, "another directory");
+        assert_eq!(two.updated(Voter { key: elsewhere, ..voter(2, 1) }, false), None);
+        assert!(
+            two.is_outdated_by(&voter(2, 7), false) && !two.is_outdated_by(&voter(3, 7), false)
+        );
+        let moved = two.updated(voter(2, 7), false).expect("it is in the set");
+        assert!(!moved.is_outdated_by(&voter(2, 7), false));
+    }
+
+    #[test]
+    fn voters_go_into_the_log_when_all_is_known_of_them() {
+        let fixed = VoterSet::fixed("C", [(1, "a", 1)]);
+        let why = |set: &VoterSet| set.check_upgrade(1).map_err(|error| error.text().to_owned());
+        assert!(why(&fixed).unwrap_err().ends_with("because not all of the voters support it"));
+        let own = Voter { kraft_versions: KRAFT_VERSIONS, ..fixed.get(1).expect("there").clone() };
+        let asked = fixed.updated(own.clone(), true).expect("there");
+        assert!(why(&asked).unwrap_err().contains("[ReplicaKey(id=1, directoryId=<undefined>)]"));
+        let key = ReplicaKey::new(1, Uuid::from_bytes([1; 16]));
+        assert_eq!(why(&asked.updated(Voter { key, ..own }, true).expect("there")), Ok(()));
+    }
+}

@@ -1,0 +1,108 @@
+//! Compares a new schema with as many earlier versions as the subject's level asks. The formats have the rules.
+
+use std::collections::BTreeSet;
+use std::sync::Arc;
+
+use crate::content::{Content, Version};
+use crate::fault::Fault;
+use crate::parsing::{Draft, parse_stored};
+use crate::scope::Scope;
+use crate::settings::Settings;
+use vltava_schemas::{Policy, Reader};
+
+/// The property that lists the fields which no version may have.
+const RESERVED: &str = "confluent:reserved";
+/// The most letters of an old schema in a message.
+const QUOTED_MAX: usize = 10 * 1024;
+
+/// The reasons why `draft` cannot follow `earlier`, which are oldest first. None if it can.
+pub(super) fn objections(
+    scope: Scope<'_>,
+    settings: &Settings,
+    draft: &Draft,
+    earlier: &[&Arc<Version>],
+) -> Result<Vec<String>, Fault> {
+    let validates_fields = settings.flag("validateFields") == Some(true);
+    let mut found = Vec::new();
+    if validates_fields {
+        draft.schema.check_fields()?;
+        found = about_reserved_fields(draft, earlier.last().map(|version| &*version.content));
+    }
+    let level = settings.level();
+    let count = match level {
+        "NONE" => 0,
+        _ if level.ends_with("_TRANSITIVE") => usize::MAX,
+        _ => 1,
+    };
+    let group = settings.text("compatibilityGroup");
+    let is_in_group = |version: &Version| {
+        group.is_none_or(|name| version.content.property(name) == draft.content.property(name))
+    };
+    for version in earlier.iter().rev().filter(|version| is_in_group(version)).take(count) {
+        let differences = compare(scope, settings, draft, version)?;
+        if !differences.is_empty() {
+            found.extend(differences);
+            break;
+        }
+    }
+    if !found.is_empty() {
+        found.push(format!("{{validateFields: '{validates_fields}', compatibility: '{level}'}}"));
+    }
+    Ok(found)
+}
+
+fn compare(
+    scope: Scope<'_>,
+    settings: &Settings,
+    draft: &Draft,
+    version: &Version,
+) -> Result<Vec<String>, Fault> {
+    if version.content.kind != draft.content.kind {
+        return Ok(vec!["Incompatible because of different schema type".to_owned()]);
+    }
+    let old = parse_stored(scope, version).map_err(|fault| {
+        let (number, why) = (version.number, fault.message);
+        Fault::new(fault.code, format!("The stored version {number} cannot be compared. {why}"))
+    })?;
+    let policy = match settings.text("compatibilityPolicy") {
+        Some("LENIENT") => Policy::Lenient,
+        _ => Policy::Strict,
+    };
+    let mut found = Vec::new();
+    if !settings.level().starts_with("BACKWARD") {
+        let all = old.incompatibilities(&draft.schema, policy);
+        found.extend(all.iter().map(|one| one.message(Reader::Old)));
+    }
+    if !settings.level().starts_with("FORWARD") {
+        let all = draft.schema.incompatibilities(&old, policy);
+        found.extend(all.iter().map(|one| one.message(Reader::New)));
+    }
+    if !found.is_empty() {
+        found.push(format!("{{oldSchemaVersion: {}}}", version.number));
+        let text = &version.content.text;
+        found.push(match text.char_indices().nth(QUOTED_MAX) {
+            Some((end, _)) => format!("{{oldSchema: <truncated> '{}...'}}", &text[..end]),
+            None => format!("{{oldSchema: '{text}'}}"),
+        });
+    }
+    Ok(found)
+}
+
+fn reserved_fields(content: &Content) -> BTreeSet<&str> {
+    let names = content.property(RESERVED).unwrap_or_default().split(',');
+    names.map(str::trim).filter(|name| !name.is_empty()).collect()
+}
+
+/// Clients look for the words of these messages.
+fn about_reserved_fields(draft: &Draft, latest: Option<&Content>) -> Vec<String> {
+    let (now, before) = (reserved_fields(&draft.content), latest.map(reserved_fields));
+    let freed = before.iter().flatten().filter(|name| !now.contains(*name)).map(|name| {
+        format!(
+            "The new schema has reserved field {name} removed from {RESERVED}: list it there again."
+        )
+    });
+    let used = now.iter().filter(|name| draft.schema.has_top_level_field(name)).map(|name| {
+        format!("A field of the new schema conflicts with the reserved field {name}: give it another name.")
+    });
+    freed.chain(used).collect()
+}

@@ -1,0 +1,178 @@
+//! A schema as the registry keeps it: a text that is not parsed, with its references, metadata and rules.
+
+use std::sync::{Arc, OnceLock};
+
+use md5::{Digest, Md5};
+use serde_json::{Value, json};
+
+use crate::contract::{Metadata, Rules};
+use crate::fault::Fault;
+use crate::json::{self, Object};
+use crate::names;
+use vltava_schemas::RecordNames;
+
+/// An MD5. That of a whole content is its guid.
+pub(super) type Hash = [u8; 16];
+
+/// The type of a schema that names none.
+pub(super) const AVRO: &str = "AVRO";
+/// The number that stands for the newest version that is not deleted.
+pub(super) const LATEST: i32 = -1;
+
+/// Another schema that a schema uses.
+#[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub(super) struct Reference {
+    pub(super) subject: String,
+    pub(super) version: i32,
+    /// The name by which the text knows it.
+    pub(super) name: String,
+}
+
+impl Reference {
+    fn read(object: &Object) -> Result<Self, Fault> {
+        let named = (json::text(object, "name")?, json::text(object, "subject")?);
+        match (named, json::number(object, "version")?) {
+            ((Some(name), Some(subject)), Some(version)) => Ok(Self { subject, version, name }),
+            _ => Err(Fault::invalid_schema("a reference needs a name, a subject and a version")),
+        }
+    }
+
+    /// The subject that it means in a schema of `referrer`.
+    pub(super) fn subject_from(&self, referrer: &str) -> String {
+        names::within(names::context_of(referrer), &self.subject)
+    }
+
+    pub(super) fn to_json(&self) -> Value {
+        json!({"name": self.name, "subject": self.subject, "version": self.version})
+    }
+}
+
+/// All that an id stands for.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub(super) struct Content {
+    /// The name of the format. Another registry may have written one that this one does not know.
+    pub(super) kind: String,
+    pub(super) text: String,
+    pub(super) references: Vec<Reference>,
+    pub(super) metadata: Option<Box<Metadata>>,
+    pub(super) rules: Option<Box<Rules>>,
+}
+
+impl Content {
+    /// The content in the body of a request, or in the value of a record.
+    pub(super) fn read(object: &Object) -> Result<Self, Fault> {
+        let references = json::objects(object, "references")?.into_iter().map(Reference::read);
+        let kind = json::text(object, "schemaType")?.filter(|kind| !kind.is_empty());
+        Ok(Self {
+            kind: kind.unwrap_or_else(|| AVRO.to_owned()),
+            text: json::text(object, "schema")?.unwrap_or_default(),
+            references: references.collect::<Result<_, _>>()?,
+            metadata: Metadata::read(object, "metadata")?.map(Box::new),
+            rules: Rules::read(object, "ruleSet")?.map(Box::new),
+        })
+    }
+
+    /// Adds its fields to an answer or a value. Old clients know no type for Avro.
+    pub(super) fn write(&self, object: &mut Object, names_avro: bool) {
+        if names_avro || self.kind != AVRO {
+            json::put(object, "schemaType", json!(self.kind));
+        }
+        json::put(object, "references", self.references.iter().map(Reference::to_json).collect());
+        object.extend(self.metadata.iter().map(|it| ("metadata".to_owned(), it.to_json())));
+        object.extend(self.rules.iter().map(|it| ("ruleSet".to_owned(), it.to_json())));
+        json::put(object, "schema", json!(self.text));
+    }
+
+    pub(super) fn property(&self, name: &str) -> Option<&str> {
+        self.metadata.as_ref()?.properties.get(name).map(String::as_str)
+    }
+
+    /// The hash that Confluent's registry gives it.
+    pub(super) fn guid(&self) -> Hash {
+        let mut digest = Md5::new_with_prefix(&self.text);
+        for reference in &self.references {
+            digest.update(&reference.name);
+            digest.update(&reference.subject);
+            digest.update(reference.version.to_be_bytes());
+        }
+        if let Some(metadata) = &self.metadata {
+            digest.update([1]);
+            metadata.hash(&mut digest);
+        }
+        if let Some(rules) = &self.rules {
+            digest.update([1]);
+            rules.hash(&mut digest);
+        }
+        digest.finalize().into()
+    }
+}
+
+/// The hashes of the texts by which a stored schema is recognised, although another registry has printed it.
+#[derive(Clone, Copy, Debug)]
+pub(super) struct Prints {
+    pub(super) canonical: Hash,
+    pub(super) normalized: Hash,
+    /// With the references written in.
+    pub(super) resolved: Hash,
+}
+
+/// One version of a subject.
+#[derive(Clone, Debug)]
+pub(super) struct Version {
+    pub(super) subject: Arc<str>,
+    pub(super) number: i32,
+    pub(super) id: i32,
+    /// Whether it is deleted softly.
+    pub(super) is_deleted: bool,
+    /// The time of its record.
+    pub(super) timestamp: i64,
+    pub(super) guid: Hash,
+    /// The guid in base64, if the record has one. Its writer has then encrypted a part of the metadata.
+    pub(super) stored_hash: Option<String>,
+    pub(super) content: Arc<Content>,
+    /// Computed at the first need; none if the schema cannot be parsed.
+    pub(super) prints: OnceLock<Option<Prints>>,
+    /// The hash of a Protobuf schema without the parts that a descriptor loses, computed at the first need.
+    pub(super) descriptor_print: OnceLock<Option<Hash>>,
+    /// Kept only for a validation that needs the name of a record.
+    pub(super) record_names: OnceLock<Option<Arc<RecordNames>>>,
+}
+
+impl Version {
+    pub(super) fn new(subject: Arc<str>, number: i32, id: i32, content: Content) -> Self {
+        Self {
+            subject,
+            number,
+            id,
+            is_deleted: false,
+            timestamp: 0,
+            guid: content.guid(),
+            stored_hash: None,
+            content: Arc::new(content),
+            prints: OnceLock::new(),
+            descriptor_print: OnceLock::new(),
+            record_names: OnceLock::new(),
+        }
+    }
+
+    pub(super) fn context(&self) -> &str {
+        names::context_of(&self.subject)
+    }
+
+    /// The same version after a soft deletion.
+    pub(super) fn deleted(&self) -> Self {
+        Self { is_deleted: true, ..self.clone() }
+    }
+}
+
+/// A guid as a UUID.
+pub(super) fn show_guid(guid: &Hash) -> String {
+    let hex = format!("{:032x}", u128::from_be_bytes(*guid));
+    [&hex[..8], &hex[8..12], &hex[12..16], &hex[16..20], &hex[20..]].join("-")
+}
+
+/// Reads a guid, with its hyphens or without.
+pub(super) fn read_guid(text: &str) -> Option<Hash> {
+    let hex = Some(text.replace('-', "")).filter(|hex| hex.len() == 32)?;
+    u128::from_str_radix(&hex, 16).ok().map(u128::to_be_bytes)
+}

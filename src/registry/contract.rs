@@ -1,0 +1,200 @@
+//! The metadata and the rules of a schema. Clients run the rules; the registry checks, merges and stores them.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use md5::{Digest, Md5};
+use serde_json::{Value, json};
+
+use crate::fault::Fault;
+use crate::json::{self, Object};
+
+/// The property that has the number of the version.
+pub(super) const VERSION_PROPERTY: &str = "confluent:version";
+
+/// Facts about a schema.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub(super) struct Metadata {
+    tags: BTreeMap<String, BTreeSet<String>>,
+    pub(super) properties: BTreeMap<String, String>,
+    sensitive: BTreeSet<String>,
+}
+
+impl Metadata {
+    /// The metadata in the field `name`.
+    pub(super) fn read(outer: &Object, name: &str) -> Result<Option<Self>, Fault> {
+        let Some(object) = json::object(outer, name)? else { return Ok(None) };
+        let mut tags = BTreeMap::new();
+        if let Some(all) = json::object(object, "tags")? {
+            for path in all.keys() {
+                tags.insert(path.clone(), json::text_set(all, path)?);
+            }
+        }
+        let properties = json::text_map(object, "properties")?;
+        Ok(Some(Self { tags, properties, sensitive: json::text_set(object, "sensitive")? }))
+    }
+
+    pub(super) fn to_json(&self) -> Value {
+        let mut object = Object::new();
+        json::put(&mut object, "tags", json!(self.tags));
+        json::put(&mut object, "properties", json!(self.properties));
+        json::put(&mut object, "sensitive", json!(self.sensitive));
+        object.into()
+    }
+
+    /// These metadata with `newer` laid over them.
+    pub(super) fn under(mut self, newer: Self) -> Self {
+        self.tags.extend(newer.tags);
+        self.properties.extend(newer.properties);
+        self.sensitive.extend(newer.sensitive);
+        self
+    }
+
+    pub(super) fn hash(&self, digest: &mut Md5) {
+        let tags = self.tags.iter().flat_map(|(path, tags)| [path].into_iter().chain(tags));
+        let properties = self.properties.iter().flat_map(|(key, value)| [key, value]);
+        tags.chain(properties).chain(&self.sensitive).for_each(|text| digest.update(text));
+    }
+}
+
+/// The lists of a rule set, each with the modes that its rules may have.
+const PHASES: [(&str, [&str; 3]); 3] = [
+    ("migrationRules", ["UPGRADE", "DOWNGRADE", "UPDOWN"]),
+    ("domainRules", ["WRITE", "READ", "WRITEREAD"]),
+    ("encodingRules", ["WRITE", "READ", "WRITEREAD"]),
+];
+/// The longest name of a rule, in letters.
+const NAME_MAX: usize = 256;
+
+/// The rules of a schema. Each has its fields in the order in which they are hashed.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub(super) struct Rules {
+    phases: [Vec<Object>; 3],
+    /// Where the rules run. Only newer clients send it.
+    enable_at: Option<String>,
+}
+
+impl Rules {
+    /// The rules in the field `name`.
+    pub(super) fn read(outer: &Object, name: &str) -> Result<Option<Self>, Fault> {
+        let Some(object) = json::object(outer, name)? else { return Ok(None) };
+        let mut rules = Self { enable_at: json::text(object, "enableAt")?, ..Self::default() };
+        for (list, (phase, _)) in rules.phases.iter_mut().zip(PHASES) {
+            let read = json::objects(object, phase)?.into_iter().map(read_rule);
+            *list = read.collect::<Result<_, _>>()?;
+        }
+        Ok(Some(rules))
+    }
+
+    pub(super) fn to_json(&self) -> Value {
+        let mut object = Object::new();
+        for (list, (phase, _)) in self.phases.iter().zip(PHASES) {
+            json::put(&mut object, phase, json!(list));
+        }
+        json::put(&mut object, "enableAt", json!(self.enable_at));
+        object.into()
+    }
+
+    /// Refuses rules that no client could run.
+    pub(super) fn check(&self) -> Result<(), Fault> {
+        let mut names = BTreeSet::new();
+        for (list, (phase, modes)) in self.phases.iter().zip(PHASES) {
+            for rule in list {
+                let name = text_of(rule, "name");
+                let checked = match names.insert(name) {
+                    true => check_rule(rule, modes),
+                    false => Err("another rule has this name".to_owned()),
+                };
+                let invalid = |why| format!("Invalid rule '{name}' in {phase}: {why}");
+                checked.map_err(|why| Fault::invalid_rules(invalid(why)))?;
+            }
+        }
+        Ok(())
+    }
+
+    /// These rules followed by `newer`, which replace those of the same names.
+    pub(super) fn under(mut self, newer: Self) -> Self {
+        for (list, added) in self.phases.iter_mut().zip(newer.phases) {
+            let names: BTreeSet<_> = added.iter().map(|rule| text_of(rule, "name")).collect();
+            list.retain(|rule| !names.contains(text_of(rule, "name")));
+            list.extend(added);
+        }
+        Self { enable_at: newer.enable_at.or(self.enable_at), ..self }
+    }
+
+    pub(super) fn has_type(&self, kind: &str) -> bool {
+        self.phases.iter().flatten().any(|rule| text_of(rule, "type") == kind)
+    }
+
+    pub(super) fn hash(&self, digest: &mut Md5) {
+        self.phases.iter().flatten().flat_map(Object::values).for_each(|it| hash(it, digest));
+    }
+}
+
+fn hash(value: &Value, digest: &mut Md5) {
+    match value {
+        Value::String(text) => digest.update(text),
+        Value::Bool(true) => digest.update([1]),
+        Value::Array(values) => values.iter().for_each(|value| hash(value, digest)),
+        Value::Object(pairs) => pairs.iter().for_each(|(key, value)| {
+            digest.update(key);
+            hash(value, digest);
+        }),
+        _ => {}
+    }
+}
+
+fn text_of<'a>(rule: &'a Object, name: &str) -> &'a str {
+    rule.get(name).and_then(Value::as_str).unwrap_or_default()
+}
+
+fn read_rule(sent: &Object) -> Result<Object, Fault> {
+    let mut rule = Object::new();
+    for name in [
+        "name",
+        "doc",
+        "kind",
+        "mode",
+        "type",
+        "tags",
+        "params",
+        "expr",
+        "onSuccess",
+        "onFailure",
+        "disabled",
+    ] {
+        let value = match name {
+            "kind" => json!(json::text(sent, name)?.as_deref().unwrap_or("TRANSFORM")),
+            "mode" => json!(json::text(sent, name)?.as_deref().unwrap_or("WRITEREAD")),
+            "tags" => json!(json::text_set(sent, name)?),
+            "params" => json!(json::text_map(sent, name)?),
+            "disabled" => json!(json::flag(sent, name)?.unwrap_or(false)),
+            _ => json!(json::text(sent, name)?.filter(|text| !text.is_empty())),
+        };
+        json::put(&mut rule, name, value);
+    }
+    Ok(rule)
+}
+
+fn check_rule(rule: &Object, modes: [&str; 3]) -> Result<(), String> {
+    let (name, mode) = (text_of(rule, "name"), text_of(rule, "mode"));
+    let is_name = name.starts_with(|first: char| first.is_alphabetic() || first == '_')
+        && name.chars().all(|letter| letter.is_alphanumeric() || matches!(letter, '_' | '-'))
+        && name.chars().count() <= NAME_MAX;
+    let has_two_actions =
+        ["onSuccess", "onFailure"].iter().any(|it| text_of(rule, it).contains(','));
+    if !is_name {
+        Err(format!(
+            "a name begins with a letter or _, and has at most {NAME_MAX} letters, digits, _ and -"
+        ))
+    } else if text_of(rule, "type").is_empty() {
+        Err("it has no type".to_owned())
+    } else if !matches!(text_of(rule, "kind"), "TRANSFORM" | "CONDITION") {
+        Err("its kind must be TRANSFORM or CONDITION".to_owned())
+    } else if !modes.contains(&mode) {
+        Err(format!("its mode must be one of {}", modes.join(", ")))
+    } else if has_two_actions && !matches!(mode, "WRITEREAD" | "UPDOWN") {
+        Err("only the modes WRITEREAD and UPDOWN have two actions".to_owned())
+    } else {
+        Ok(())
+    }
+}

@@ -1,0 +1,282 @@
+//! Parses a schema with its references, and recognises a schema among stored versions.
+
+use std::collections::BTreeSet;
+use std::sync::{Arc, OnceLock};
+
+use md5::{Digest, Md5};
+
+use crate::content::{Content, Hash, Prints, Version};
+use crate::contract::VERSION_PROPERTY;
+use crate::fault::Fault;
+use crate::scope::Scope;
+use vltava_schemas::{Format, Schema, Strictness, TEXT_BYTES_MAX};
+
+/// The longest chain of references.
+const DEPTH_MAX: usize = 100;
+/// The most schemas that one schema uses, directly or not, and their size together.
+const REFERENCES_MAX: usize = 1_000;
+const REFERENCED_BYTES_MAX: usize = 16 * TEXT_BYTES_MAX;
+
+/// The search for the texts that a schema needs.
+struct Search<'a> {
+    scope: Scope<'a>,
+    with_deleted: bool,
+    /// The versions on the way to the current one.
+    chain: Vec<&'a Version>,
+    names: BTreeSet<&'a str>,
+    /// Each text comes after those that it needs.
+    found: Vec<vltava_schemas::Reference<'a>>,
+    bytes: usize,
+}
+
+impl<'a> Search<'a> {
+    fn visit(&mut self, referrer: &str, content: &'a Content) -> Result<(), Fault> {
+        for reference in &content.references {
+            let (subject, number) = (reference.subject_from(referrer), reference.version);
+            self.scope.check_readable(&subject)?;
+            let Some(version) = self.scope.state.version(&subject, number, self.with_deleted)
+            else {
+                return Err(Fault::invalid_schema(format!(
+                    "No schema reference found for subject \"{subject}\" and version {number}"
+                )));
+            };
+            if self.chain.iter().any(|known| std::ptr::eq(*known, &**version)) {
+                let show = |one: &&Version| format!("{} version {}", one.subject, one.number);
+                let chain: Vec<_> = self.chain.iter().chain([&&**version]).map(show).collect();
+                let chain = chain.join(" -> ");
+                return Err(Fault::invalid_schema(format!(
+                    "its references form a circle: {chain}"
+                )));
+            }
+            if !self.names.insert(&reference.name) {
+                continue;
+            }
+            self.bytes += version.content.text.len();
+            self.check_limits()?;
+            self.chain.push(version);
+            self.visit(&version.subject, &version.content)?;
+            self.chain.pop();
+            self.found.push(vltava_schemas::Reference {
+                name: &reference.name,
+                text: &version.content.text,
+            });
+        }
+        Ok(())
+    }
+
+    fn check_limits(&self) -> Result<(), Fault> {
+        if self.chain.len() >= DEPTH_MAX {
+            Err(Fault::too_large(format!("its references are more than {DEPTH_MAX} deep")))
+        } else if self.names.len() > REFERENCES_MAX || self.bytes > REFERENCED_BYTES_MAX {
+            Err(Fault::too_large(format!(
+                "it refers to more than {REFERENCES_MAX} schemas, or {REFERENCED_BYTES_MAX} bytes"
+            )))
+        } else {
+            Ok(())
+        }
+    }
+}
+
+/// Parses a schema of `subject`. A new one cannot refer to deleted versions.
+fn parse(
+    scope: Scope<'_>,
+    subject: &str,
+    content: &Content,
+    (strictness, is_new): (Strictness, bool),
+) -> Result<Schema, Fault> {
+    let format = Format::from_name(&content.kind).ok_or_else(|| {
+        Fault::new(
+            42201,
+            format!("Invalid schema type {}: use AVRO, PROTOBUF or JSON", content.kind),
+        )
+    })?;
+    let found = references(scope, subject, content, is_new)?;
+    let texts = found.iter().map(|reference| reference.text).chain([&*content.text]);
+    let weight = texts.map(vltava_schemas::weight).sum();
+    scope.check_weight(weight)?;
+    scope.spend(weight)?;
+    Ok(Schema::parse(format, &content.text, &found, strictness)?)
+}
+
+/// The texts that a schema of `subject` needs, if the sender may read all of them.
+fn references<'a>(
+    scope: Scope<'a>,
+    subject: &str,
+    content: &'a Content,
+    is_new: bool,
+) -> Result<Vec<vltava_schemas::Reference<'a>>, Fault> {
+    let (chain, names, found) = Default::default();
+    let mut search = Search { scope, with_deleted: !is_new, chain, names, found, bytes: 0 };
+    search.visit(subject, content)?;
+    Ok(search.found)
+}
+
+pub(super) fn parse_stored(scope: Scope<'_>, version: &Version) -> Result<Schema, Fault> {
+    parse(scope, &version.subject, &version.content, (Strictness::Lenient, false))
+}
+
+fn hash(text: &str) -> Hash {
+    Md5::digest(text).into()
+}
+
+fn prints(scope: Scope<'_>, version: &Version) -> Option<Prints> {
+    kept(scope, &version.prints, || {
+        let schema = parse_stored(scope.hidden(), version).ok()?;
+        let canonical = hash(schema.canonical());
+        let resolved =
+            match schema.format() == Format::Avro && !version.content.references.is_empty() {
+                true => hash(&schema.formatted("resolved")),
+                false => canonical,
+            };
+        Some(Prints { canonical, normalized: hash(&schema.normalized()), resolved })
+    })
+}
+
+fn descriptor_print(scope: Scope<'_>, version: &Version) -> Option<Hash> {
+    let print =
+        || Some(hash(&parse_stored(scope.hidden(), version).ok()?.normalized_descriptor()?));
+    kept(scope, &version.descriptor_print, print)
+}
+
+/// The value in `place`, which `make` makes at the first need. Work that was cut short says nothing about a schema.
+fn kept<T: Copy>(
+    scope: Scope<'_>,
+    place: &OnceLock<Option<T>>,
+    make: impl FnOnce() -> Option<T>,
+) -> Option<T> {
+    if place.get().is_some() || scope.is_cut_short() {
+        return *place.get()?;
+    }
+    let made = make();
+    if made.is_none() && scope.is_cut_short() { None } else { *place.get_or_init(|| made) }
+}
+
+/// The treatment of a schema that a request has sent.
+#[derive(Clone, Copy)]
+pub(super) struct Terms {
+    pub(super) strictness: Strictness,
+    /// Whether it may become a version, and is not only looked up.
+    pub(super) is_new: bool,
+    pub(super) normalizes: bool,
+}
+
+/// A schema that a request has sent, in the form in which it would be stored.
+pub(super) struct Draft {
+    pub(super) content: Content,
+    pub(super) schema: Schema,
+    /// See [`Schema::former_text`].
+    former_text: Option<String>,
+}
+
+impl Draft {
+    pub(super) fn new(
+        scope: Scope<'_>,
+        subject: &str,
+        mut content: Content,
+        terms: Terms,
+    ) -> Result<Self, Fault> {
+        if content.text.trim().is_empty() {
+            return Err(Fault::new(42201, "Empty schema"));
+        }
+        let bytes = content.text.len();
+        if bytes >= TEXT_BYTES_MAX {
+            let why = format!("it has {bytes} bytes, and must have fewer than {TEXT_BYTES_MAX}");
+            return Err(Fault::too_large(why));
+        }
+        let schema = parse(scope, subject, &content, (terms.strictness, terms.is_new))?;
+        for reference in &mut content.references {
+            let meant =
+                scope.state.version(&reference.subject_from(subject), reference.version, true);
+            reference.version = meant.map_or(reference.version, |version| version.number);
+        }
+        if terms.normalizes {
+            content.text = schema.normalized();
+            content.references.sort();
+            content.references.dedup();
+        } else {
+            content.text = schema.canonical().to_owned();
+        }
+        let former_text = schema.former_text(terms.normalizes);
+        Ok(Self { content, schema, former_text })
+    }
+
+    /// Keeps the text of an import that is in the former spelling: records may name its guid.
+    pub(super) fn keeping(mut self, sent: &str) -> Self {
+        if let Some(former) = self.former_text.as_mut().filter(|former| *former == sent) {
+            std::mem::swap(former, &mut self.content.text);
+        }
+        self
+    }
+
+    /// The first of `versions` that is this schema. Stored schemas are parsed only if none has the very same text.
+    pub(super) fn find<'a>(
+        &self,
+        scope: Scope<'_>,
+        versions: &[&'a Arc<Version>],
+    ) -> Option<&'a Arc<Version>> {
+        let sent = &self.content;
+        let alike = || versions.iter().copied().filter(|version| self.has_contract_of(version));
+        let has_references = |version: &Version| version.content.references == sent.references;
+        let same = alike().find(|one| one.content.text == sent.text && has_references(one));
+        let former = || {
+            let text = self.former_text.as_ref()?;
+            alike().find(|one| one.content.text == *text && has_references(one))
+        };
+        let text = hash(&sent.text);
+        same.or_else(former).or_else(|| {
+            alike().find(|version| match has_references(version) {
+                true => prints(scope, version).is_some_and(|it| it.canonical == text),
+                false if sent.references.is_empty() && self.schema.format() == Format::Avro => {
+                    // A match would confirm a guess of the references.
+                    prints(scope, version).is_some_and(|it| it.resolved == text)
+                        && references(scope, &version.subject, &version.content, false).is_ok()
+                }
+                false => false,
+            })
+        })
+    }
+
+    /// The first of `versions` that differs from this schema only in its spelling, such as the order of keys. A
+    /// descriptor also finds a text with options that the registry does not keep of descriptors.
+    pub(super) fn find_normalized<'a>(
+        &self,
+        scope: Scope<'_>,
+        versions: &[&'a Arc<Version>],
+    ) -> Option<&'a Arc<Version>> {
+        let references: BTreeSet<_> = self.content.references.iter().collect();
+        let alike = || {
+            versions.iter().copied().filter(|version| {
+                self.has_contract_of(version)
+                    && version.content.references.iter().collect::<BTreeSet<_>>() == references
+            })
+        };
+        let with_text = |text: String| {
+            let text = hash(&text);
+            alike().find(|version| prints(scope, version).is_some_and(|it| it.normalized == text))
+        };
+        let found = with_text(self.schema.normalized());
+        let found = found.or_else(|| with_text(self.schema.former_text(true)?));
+        if found.is_some() || !self.schema.is_descriptor() {
+            return found;
+        }
+        let print = hash(&self.schema.normalized_descriptor()?);
+        alike().find(|version| descriptor_print(scope, version) == Some(print))
+    }
+
+    /// Whether type, rules and metadata agree. One side may lack the property with the number of the version.
+    fn has_contract_of(&self, version: &Version) -> bool {
+        let (sent, stored) = (&self.content, &*version.content);
+        let unnumbered = |content: &Content| {
+            let mut metadata = content.metadata.clone().unwrap_or_default();
+            metadata.properties.remove(VERSION_PROPERTY);
+            metadata
+        };
+        sent.kind == stored.kind
+            && sent.rules == stored.rules
+            && match (sent.property(VERSION_PROPERTY), stored.property(VERSION_PROPERTY)) {
+                (Some(number), None) if number.parse() != Ok(version.number) => false,
+                (Some(_), None) | (None, Some(_)) => unnumbered(sent) == unnumbered(stored),
+                _ => sent.metadata == stored.metadata,
+            }
+    }
+}

@@ -1,0 +1,147 @@
+//! A request to the registry and its answer, without HTTP around them.
+
+use serde_json::json;
+
+use crate::fault::Fault;
+use crate::names;
+
+/// A request of Confluent's REST interface.
+#[derive(Clone, Debug)]
+pub struct Request {
+    /// `GET`, `POST`, `PUT` or `DELETE`.
+    pub method: String,
+    /// The path and the query, escaped as in HTTP.
+    pub target: String,
+    /// JSON, or nothing.
+    pub body: Vec<u8>,
+    /// Whether the answer may have the fields that old Java clients fail on.
+    pub takes_new_fields: bool,
+}
+
+impl Request {
+    /// The request of a client that ignores the fields which it does not know.
+    pub fn new(method: &str, target: &str, body: Vec<u8>) -> Self {
+        Self { method: method.to_owned(), target: target.to_owned(), body, takes_new_fields: true }
+    }
+
+    /// Whether it may lead to records, so that only the writer may answer it.
+    pub fn is_change(&self) -> bool {
+        match self.method.as_str() {
+            "PUT" | "DELETE" => true,
+            "POST" => self.matches(|parts, _| matches!(parts, ["subjects", _, "versions"])),
+            _ => false,
+        }
+    }
+
+    /// Whether its answer takes only microseconds: it parses no schema, and does not go through all subjects.
+    pub fn is_quick(&self) -> bool {
+        self.method == "GET"
+            && self.matches(|parts, target| {
+                let is_list =
+                    matches!(parts, ["schemas" | "subjects" | "contexts"] | [.., "referencedby"]);
+                !is_list && target.value("format").is_none()
+            })
+    }
+
+    fn matches(&self, test: impl FnOnce(&[&str], &Target) -> bool) -> bool {
+        Target::parse(&self.target).is_ok_and(|target| test(&target.parts(), &target))
+    }
+}
+
+/// The answer to a request.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct Answer {
+    /// The status of HTTP.
+    pub status: u16,
+    /// JSON, or the bare text of a schema.
+    pub body: Vec<u8>,
+}
+
+impl Answer {
+    /// An error. The first three digits of its code are the status.
+    pub fn error(code: u32, message: &str) -> Self {
+        let status = u16::try_from(if code > 999 { code / 100 } else { code }).unwrap_or(500);
+        let body = json!({"error_code": code, "message": message});
+        Self { status, body: body.to_string().into_bytes() }
+    }
+}
+
+/// The path and the query of a request, without their escapes.
+pub(super) struct Target {
+    /// The context of a path that begins with `/contexts/NAME/`. The parts are the rest of that path.
+    pub(super) context: Option<String>,
+    parts: Vec<String>,
+    query: Vec<(String, String)>,
+}
+
+impl Target {
+    pub(super) fn parse(target: &str) -> Result<Self, Fault> {
+        let (path, query) = target.split_once('?').unwrap_or((target, ""));
+        let parts = path.split('/').filter(|part| !part.is_empty()).map(unescape);
+        let mut parts = parts.collect::<Result<Vec<_>, _>>()?;
+        let mut context = None;
+        if parts.len() > 2 && parts[0] == "contexts" {
+            context = Some(names::context_in_path(&parts[1])?);
+            parts.drain(..2);
+        }
+        let pair = |pair: &str| {
+            let pair = pair.replace('+', " ");
+            let (name, value) = pair.split_once('=').unwrap_or((&pair, ""));
+            Ok((unescape(name)?, unescape(value)?))
+        };
+        let query = query.split('&').filter(|pair| !pair.is_empty()).map(pair);
+        Ok(Self { context, parts, query: query.collect::<Result<_, Fault>>()? })
+    }
+
+    pub(super) fn parts(&self) -> Vec<&str> {
+        self.parts.iter().map(String::as_str).collect()
+    }
+
+    /// The one spelling of a name in this request.
+    pub(super) fn name(&self, name: &str) -> String {
+        names::within(self.context.as_deref().unwrap_or(names::DEFAULT), name)
+    }
+
+    pub(super) fn values(&self, name: &'static str) -> impl Iterator<Item = &str> {
+        self.query.iter().filter(move |(known, _)| known == name).map(|(_, value)| value.as_str())
+    }
+
+    /// The value of a parameter, unless it is empty.
+    pub(super) fn value(&self, name: &'static str) -> Option<&str> {
+        self.values(name).next().filter(|value| !value.is_empty())
+    }
+
+    pub(super) fn flag(&self, name: &'static str) -> bool {
+        self.value(name).is_some_and(|value| value.eq_ignore_ascii_case("true"))
+    }
+
+    /// The part of a list that `offset` and `limit` ask for, at most `limit_max` items.
+    pub(super) fn page<I: Iterator>(
+        &self,
+        items: I,
+        limit_max: usize,
+    ) -> Result<impl Iterator<Item = I::Item> + use<I>, Fault> {
+        let number = |name| match self.value(name).map(str::parse::<i64>) {
+            Some(Err(_)) => {
+                Err(Fault::malformed(format!("The parameter '{name}' must be a number")))
+            }
+            Some(Ok(number)) => Ok(usize::try_from(number).unwrap_or(0)),
+            None => Ok(0),
+        };
+        let limit = Some(number("limit")?).filter(|limit| (1..limit_max).contains(limit));
+        Ok(items.skip(number("offset")?).take(limit.unwrap_or(limit_max)))
+    }
+}
+
+fn unescape(text: &str) -> Result<String, Fault> {
+    let broken =
+        || Fault::malformed("The address has an escape that is not valid, or is not UTF-8");
+    let mut pieces = text.split('%');
+    let mut bytes = pieces.next().unwrap_or_default().as_bytes().to_vec();
+    for piece in pieces {
+        let (code, rest) = piece.split_at_checked(2).ok_or_else(broken)?;
+        bytes.push(u8::from_str_radix(code, 16).map_err(|_| broken())?);
+        bytes.extend(rest.as_bytes());
+    }
+    String::from_utf8(bytes).map_err(|_| broken())
+}

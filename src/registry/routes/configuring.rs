@@ -1,0 +1,123 @@
+//! The routes `/config` and `/mode`. Their owner is a subject or a context; an alias does not redirect them.
+
+use serde_json::{Value, json};
+
+use super::{Call, Need, deleting};
+use crate::fault::Fault;
+use crate::json::{self, Object};
+use crate::names::{self, GLOBAL};
+use crate::records::{Key, value_of};
+use crate::settings::{Mode, Settings, unknown};
+
+pub(super) fn route(call: &mut Call<'_>, kind: &str, name: &str) -> Result<Value, Fault> {
+    let (method, owner) = (call.request.method.as_str(), call.target.name(name));
+    call.need(if method == "GET" { Need::Read } else { Need::Configure }, &owner)?;
+    let inherits = call.target.flag("defaultToGlobal") || matches!(owner.as_str(), "" | GLOBAL);
+    match (kind, method) {
+        ("config", "GET") if inherits => Ok(json!(call.settings(&owner).fields())),
+        ("config", "GET") => own_settings(call, &owner).ok_or_else(|| {
+            let why =
+                format!("Subject '{owner}' does not have subject-level compatibility configured");
+            Fault::new(40408, why)
+        }),
+        ("config", "PUT") => change_settings(call, owner),
+        ("config", _) => delete_settings(call, owner),
+        (_, "GET") if inherits || call.state.own_mode(&owner).is_some() => {
+            Ok(json!({"mode": call.state.mode_in_effect(&owner).name()}))
+        }
+        (_, "GET") => {
+            let why = format!("Subject '{owner}' does not have subject-level mode configured");
+            Err(Fault::new(40409, why))
+        }
+        (_, "PUT") => change_mode(call, owner),
+        _ => delete_mode(call, &owner),
+    }
+}
+
+/// The owner's own settings, with the level in effect.
+fn own_settings(call: &Call<'_>, owner: &str) -> Option<Value> {
+    let own = call.state.own_settings(owner).cloned();
+    let own = own.or_else(|| matches!(owner, "" | GLOBAL).then(Settings::default))?;
+    Some(json!(own.or_level(call.settings(owner).level()).fields()))
+}
+
+fn change_settings(call: &mut Call<'_>, owner: String) -> Result<Value, Fault> {
+    let mut settings = call.state.own_settings(&owner).cloned().unwrap_or_default();
+    let body = call.body()?;
+    settings.change(&body)?;
+    if body.contains_key("alias")
+        && settings.text("alias").is_some()
+        && names::split(&owner).1.is_empty()
+    {
+        return Err(Fault::new(422, "Only a subject can have an alias"));
+    }
+    names::check(&owner, false)?;
+    call.check_writable(&owner)?;
+    // The alias would take the subject's producers, and the validation of its topic, to the other subject.
+    if let Some(alias) = settings.text("alias") {
+        call.need(Need::Read, &names::within(names::context_of(&owner), alias))?;
+    }
+    let value = value_of(&owner, settings.fields().clone());
+    call.write(&Key::Config(owner), Some(value));
+    Ok(settings.as_sent())
+}
+
+fn delete_settings(call: &mut Call<'_>, owner: String) -> Result<Value, Fault> {
+    let former = own_settings(call, &owner).ok_or_else(|| Fault::no_subject(&owner))?;
+    call.check_writable(&owner)?;
+    call.write(&Key::Config(owner), None);
+    Ok(former)
+}
+
+fn change_mode(call: &mut Call<'_>, owner: String) -> Result<Value, Fault> {
+    names::check(&owner, false)?;
+    let body = call.body()?;
+    // A misspelt field would remove the mode.
+    if let Some((name, _)) = body.iter().find(|(name, value)| *name != "mode" && !value.is_null()) {
+        return Err(unknown(name));
+    }
+    let Some(name) = json::text(&body, "mode")? else {
+        call.write(&Key::Mode(owner), None);
+        return Ok(json!({}));
+    };
+    let invalid =
+        "Invalid mode. Valid values are READWRITE, READONLY, READONLY_OVERRIDE and IMPORT.";
+    let mode = Mode::from_name(&name).ok_or_else(|| Fault::new(42204, invalid))?;
+    if mode == Mode::Forward && owner != GLOBAL {
+        return Err(Fault::new(42204, "Forward mode only supported on global level"));
+    }
+    let state = call.state;
+    let begins_import = mode == Mode::Import && state.mode_in_effect(&owner) != Mode::Import;
+    if begins_import && !call.target.flag("force") {
+        let present: Vec<_> =
+            state.all().filter(|one| names::covers(&owner, &one.subject)).collect();
+        if present.iter().any(|version| !version.is_deleted) {
+            return Err(Fault::not_permitted(
+                "Cannot import since found existing subjects: delete them, or set force=true",
+            ));
+        }
+        // Softly deleted versions would stand in the way of the import.
+        present.iter().try_for_each(|version| call.need(Need::Delete, &version.subject))?;
+        deleting::check_unreferenced(call, &present, true)?;
+        deleting::erase(call, &present);
+    }
+    let fields = Object::from_iter([("mode".to_owned(), json!(mode.name()))]);
+    let value = value_of(&owner, fields.clone());
+    call.write(&Key::Mode(owner), Some(value));
+    Ok(fields.into())
+}
+
+/// With `recursive` a context loses the modes of its subjects too.
+fn delete_mode(call: &mut Call<'_>, owner: &str) -> Result<Value, Fault> {
+    let (state, is_recursive) = (call.state, call.target.flag("recursive"));
+    let former = state.own_mode(owner).or(matches!(owner, "" | GLOBAL).then_some(Mode::ReadWrite));
+    if former.is_none() && !is_recursive {
+        return Err(Fault::no_subject(owner));
+    }
+    let is_meant = |name: &&str| *name == owner || is_recursive && names::covers(owner, name);
+    for name in state.mode_owners().filter(is_meant) {
+        call.need(Need::Configure, name)?;
+        call.write(&Key::Mode(name.to_owned()), None);
+    }
+    Ok(former.map_or(json!({}), |mode| json!({"mode": mode.name()})))
+}

@@ -1,0 +1,145 @@
+//! Versions from another registry, for the copier of a cluster mirror: which are missing, and the route that stores
+//! one with its id and its number. It works in every mode, so that a read-only registry can follow its source.
+
+use std::sync::Arc;
+
+use serde_json::{Value, json};
+
+use super::registering::IMPORTED_ID_MAX;
+use super::{Call, Need};
+use crate::content::Version;
+use crate::fault::Fault;
+use crate::records::{self, Key, value_of, version_value};
+use crate::request::Request;
+use crate::state::State;
+use crate::{json, names};
+use vltava_schemas::TEXT_BYTES_MAX;
+
+/// Whether `state` lacks the version. The error names the conflict that keeps it out.
+fn lacks(state: &State, version: &Version) -> Result<bool, String> {
+    let (id, number) = (version.id, version.number);
+    let is_rival = |other: &Arc<Version>| {
+        other.context() == version.context() && other.content != version.content
+    };
+    if state.with_id(id).iter().any(is_rival) {
+        return Err(format!("Conflict: the id {id} belongs to another schema here"));
+    }
+    // A record may name its own guid, by which consumers find a schema as well.
+    let is_known = || state.version(&version.subject, number, true).is_some();
+    let namesake = state.with_guid(&version.guid).first();
+    if namesake.is_some_and(|other| other.content.text != version.content.text) && !is_known() {
+        return Err(format!("Conflict: the guid of id {id} belongs to another schema here"));
+    }
+    match state.version(&version.subject, number, true).map(|known| known.id) {
+        Some(known) if known != id => {
+            Err(format!("Conflict: version {number} has the id {known} here, not {id}"))
+        }
+        known => Ok(known.is_none()),
+    }
+}
+
+/// The request that makes `name` an alias of `subject` in `state`, unless it is one.
+fn copy_alias(state: &State, name: &str, subject: &str) -> Result<Option<Request>, String> {
+    let meant = state.unaliased(name.to_owned());
+    if meant == subject {
+        return Ok(None);
+    }
+    if meant != name {
+        return Err(format!("Conflict: it is an alias of '{meant}' here, not of '{subject}'"));
+    }
+    let (context, bare) = names::split(subject);
+    // The source may have versions that its alias hides, but here they may be in use.
+    if state.has_subject(name, false) {
+        return Err(format!(
+            "Conflict: it is an alias of '{subject}' at the source, and has versions here"
+        ));
+    }
+    let body = json!({"subject": name, "alias": format!(":{context}:{bare}")});
+    Ok(Some(Request::new("PUT", "/copies", body.to_string().into_bytes())))
+}
+
+impl State {
+    /// The subject of each version, with the request that stores it in `other` unless it is there, or with the reason
+    /// why it cannot be. Older ids come first, since newer schemas refer to them. Aliases into another context
+    /// come last.
+    pub fn copies_for<'a>(
+        &'a self,
+        other: &'a Self,
+    ) -> impl Iterator<Item = (&'a str, Result<Option<Request>, String>)> {
+        let mut all: Vec<_> = self.all().collect();
+        all.sort_by_key(|version| version.id);
+        let versions =
+            all.into_iter().map(move |version| (&*version.subject, self.copy_for(other, version)));
+        // Such an alias decides in which context the ids in a topic's records count.
+        let aliases =
+            self.aliases().filter(|(name, to)| names::context_of(name) != names::context_of(to));
+        versions.chain(aliases.map(move |(name, to)| (name, copy_alias(other, name, &to))))
+    }
+
+    fn copy_for(&self, other: &Self, version: &Version) -> Result<Option<Request>, String> {
+        if !lacks(other, version)? {
+            return Ok(None);
+        }
+        for reference in &version.content.references {
+            let subject = reference.subject_from(&version.subject);
+            let ours = self.version(&subject, reference.version, true);
+            let both = ours.zip(other.version(&subject, reference.version, true));
+            if both.is_some_and(|(ours, theirs)| ours.content != theirs.content) {
+                return Err(format!("Conflict: it refers to '{subject}', which differs here"));
+            }
+        }
+        Ok(Some(Request::new("PUT", "/copies", version_value(version).to_string().into_bytes())))
+    }
+}
+
+fn store_alias(call: &mut Call<'_>, name: String, alias: &str) -> Result<Value, Fault> {
+    let subject = names::within(names::context_of(&name), alias);
+    call.need(Need::Configure, &name)?;
+    call.need(Need::Read, &subject)?;
+    if copy_alias(call.state, &name, &subject).map_err(|why| Fault::new(409, why))?.is_some() {
+        let own = call.state.own_settings(&name);
+        let mut fields = own.map(|own| own.fields().clone()).unwrap_or_default();
+        fields.insert("alias".to_owned(), alias.into());
+        let value = value_of(&name, fields);
+        call.write(&Key::Config(name), Some(value));
+    }
+    Ok(json!({"alias": alias}))
+}
+
+/// Stores the version in the body, which is the value of a SCHEMA record, or an alias. It needs the permissions of an
+/// import.
+pub(super) fn store(call: &mut Call<'_>) -> Result<Value, Fault> {
+    call.need(Need::Configure, "")?;
+    let (state, body) = (call.state, call.body()?);
+    let subject = names::within(names::DEFAULT, &json::text(&body, "subject")?.unwrap_or_default());
+    call.need(Need::Write, &subject)?;
+    names::check(&subject, true)?;
+    if let Some(alias) = json::text(&body, "alias")? {
+        return store_alias(call, subject, &alias);
+    }
+    let (subject, number): (Arc<str>, _) = (subject.into(), records::required(&body, "version")?);
+    let version = records::read_version((&subject, number), &body, 0)?;
+    if number < 1 || !(0..=IMPORTED_ID_MAX).contains(&version.id) {
+        return Err(Fault::not_permitted("The id or the number of the version is out of range"));
+    }
+    if version.content.text.len() >= TEXT_BYTES_MAX {
+        return Err(Fault::too_large(format!("it must have fewer than {TEXT_BYTES_MAX} bytes")));
+    }
+    for reference in &version.content.references {
+        let used = reference.subject_from(&subject);
+        call.need(Need::Read, &used)?;
+        if !version.is_deleted && state.version(&used, reference.version, true).is_none() {
+            return Err(Fault::invalid_schema(format!("its reference '{used}' is missing")));
+        }
+    }
+    if lacks(state, &version).map_err(|why| Fault::new(409, why))? {
+        let context = version.context();
+        if state.contexts().all(|known| known != context) {
+            let value = json!({"tenant": "default", "context": context});
+            call.write(&Key::Context(context.to_owned()), Some(value));
+        }
+        call.write(&Key::Schema(subject, number), Some(version_value(&version)));
+        call.registered += 1;
+    }
+    Ok(json!({"id": version.id}))
+}

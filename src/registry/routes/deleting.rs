@@ -1,0 +1,131 @@
+//! The routes that delete. A soft deletion hides a version, and its id stays readable. Only then can it be deleted for
+//! good.
+
+use std::collections::BTreeSet;
+use std::sync::Arc;
+
+use serde_json::{Value, json};
+
+use super::{Call, Need, version_number};
+use crate::content::Version;
+use crate::fault::Fault;
+use crate::names;
+use crate::records::{Key, version_value};
+use crate::request::Answer;
+
+pub(super) fn subject(call: &mut Call<'_>, name: &str) -> Result<Value, Fault> {
+    let (state, subject) = (call.state, call.subject(name, Need::Delete)?);
+    let is_permanent = call.target.flag("permanent");
+    let (all, live) = (state.versions(&subject), state.live(&subject).collect::<Vec<_>>());
+    let highest = all.last().ok_or_else(|| Fault::no_subject(&subject))?.number;
+    if !is_permanent && live.is_empty() {
+        let why = format!(
+            "Subject '{subject}' was soft deleted. Set permanent=true to delete it for good"
+        );
+        return Err(Fault::new(40404, why));
+    }
+    call.check_writable(&subject)?;
+    let gone = if is_permanent { all.iter().collect() } else { live.clone() };
+    check_unreferenced(call, &gone, is_permanent)?;
+    if !is_permanent {
+        // It replaces the last such record at a compaction, so it covers the versions of that one too.
+        let value = json!({"subject": subject, "version": highest});
+        call.write(&Key::DeleteSubject(subject), Some(value));
+        call.deleted += gone.len() as u64;
+    } else if live.is_empty() {
+        erase(call, &gone);
+        erase_settings(call, &subject);
+    } else {
+        let why =
+            format!("Subject '{subject}' was not deleted first before being permanently deleted");
+        return Err(Fault::new(40405, why));
+    }
+    Ok(gone.iter().map(|version| version.number).collect())
+}
+
+pub(super) fn version(call: &mut Call<'_>, name: &str, number: &str) -> Result<Value, Fault> {
+    let (state, subject) = (call.state, call.subject(name, Need::Delete)?);
+    let (number, is_permanent) = (version_number(number)?, call.target.flag("permanent"));
+    let version = state.version(&subject, number, true);
+    let version = version.ok_or_else(|| call.missing(&subject, true, Fault::no_version(number)))?;
+    let named = format!("Subject '{subject}' Version {}", version.number);
+    if !is_permanent && version.is_deleted {
+        let why = format!("{named} was soft deleted. Set permanent=true to delete it for good");
+        return Err(Fault::new(40406, why));
+    }
+    call.check_writable(&subject)?;
+    check_unreferenced(call, &[version], is_permanent)?;
+    if !is_permanent {
+        let key = Key::Schema(version.subject.clone(), version.number);
+        call.write(&key, Some(version_value(&version.deleted())));
+        call.deleted += 1;
+    } else if version.is_deleted {
+        erase(call, &[version]);
+        if state.versions(&subject).len() == 1 {
+            erase_settings(call, &subject);
+        }
+    } else {
+        let why = format!("{named} was not deleted first before being permanently deleted");
+        return Err(Fault::new(40407, why));
+    }
+    Ok(json!(version.number))
+}
+
+pub(super) fn context(call: &mut Call<'_>, name: &str) -> Result<Answer, Fault> {
+    let context = names::context_in_path(name)?;
+    call.need(Need::Delete, &names::join(&context, ""))?;
+    if call.state.subjects().any(|(subject, _)| names::context_of(subject) == context) {
+        return Err(Fault::new(42211, format!("The specified context '{context}' is not empty.")));
+    }
+    call.write(&Key::Context(context), None);
+    Ok(Answer { status: 204, body: Vec::new() })
+}
+
+/// Refuses to delete versions that others refer to. A softly deleted schema still decodes records, so its references
+/// cannot be deleted for good.
+pub(super) fn check_unreferenced(
+    call: &Call<'_>,
+    gone: &[&Arc<Version>],
+    is_permanent: bool,
+) -> Result<(), Fault> {
+    let places: BTreeSet<_> = gone.iter().map(|one| (&*one.subject, one.number)).collect();
+    let staying = call.state.all().filter(|one| !places.contains(&(&*one.subject, one.number)));
+    for referrer in staying.filter(|one| is_permanent || !one.is_deleted) {
+        for reference in &referrer.content.references {
+            let (subject, number) = (reference.subject_from(&referrer.subject), reference.version);
+            if places.contains(&(subject.as_str(), number)) {
+                let first = match call.rights.sees(&referrer.subject) {
+                    true => format!("the schema with the id {}", referrer.id),
+                    false => "the schemas that refer to it".to_owned(),
+                };
+                return Err(Fault::new(
+                    42206,
+                    format!(
+                        "One or more references exist to the schema {{subject={subject},version={number}}}: delete {first} first"
+                    ),
+                ));
+            }
+        }
+    }
+    Ok(())
+}
+
+/// Deletes versions for good.
+pub(super) fn erase(call: &mut Call<'_>, gone: &[&Arc<Version>]) {
+    for context in gone.iter().map(|version| version.context()).collect::<BTreeSet<_>>() {
+        keep_highest_id(call, context);
+    }
+    for version in gone {
+        call.write(&Key::Schema(version.subject.clone(), version.number), None);
+    }
+}
+
+/// Records the highest id of a context, so that it outlives the record of its schema.
+pub(super) fn keep_highest_id(call: &mut Call<'_>, context: &str) {
+    call.records.extend(call.state.records_for_highest_id(context));
+}
+
+fn erase_settings(call: &mut Call<'_>, subject: &str) {
+    call.write(&Key::Mode(subject.to_owned()), None);
+    call.write(&Key::Config(subject.to_owned()), None);
+}

@@ -1,0 +1,146 @@
+//! The routes that answer with lists. They leave out the subjects that the sender may not read.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Arc;
+
+use serde_json::{Value, json};
+
+use super::{Call, Need, reading};
+use crate::content::{Version, read_guid};
+use crate::fault::Fault;
+use crate::names;
+
+/// The most schemas in one answer, as in Confluent's registry, and their size together.
+const SCHEMAS_MAX: usize = 1_000;
+const SCHEMAS_BYTES_MAX: usize = 32 << 20;
+/// Lists of names and numbers are complete.
+const ALL: usize = usize::MAX;
+
+/// Whether `deleted` and `deletedOnly` ask for something that is deleted, or is not.
+fn is_wanted(call: &Call<'_>, is_deleted: bool) -> bool {
+    match call.target.flag("deletedOnly") {
+        true => is_deleted,
+        false => !is_deleted || call.target.flag("deleted"),
+    }
+}
+
+pub(super) fn subjects(call: &Call<'_>) -> Result<Value, Fault> {
+    let everywhere = if call.target.context.is_none() { ":*:" } else { "" };
+    let prefix = call.target.name(call.target.values("subjectPrefix").next().unwrap_or(everywhere));
+    let found = call.state.subjects().filter(|(name, versions)| {
+        names::has_prefix(name, &prefix)
+            && is_wanted(call, versions.iter().all(|version| version.is_deleted))
+            && call.rights.sees(name)
+    });
+    Ok(call.target.page(found, ALL)?.map(|(name, _)| name).collect())
+}
+
+pub(super) fn versions(call: &Call<'_>, name: &str) -> Result<Value, Fault> {
+    let subject = call.subject(name, Need::Read)?;
+    let as_negative = call.target.flag("deletedAsNegative");
+    if !call.state.has_subject(&subject, as_negative || is_wanted(call, true)) {
+        return Err(Fault::no_subject(&subject));
+    }
+    let found = call.state.versions(&subject).iter();
+    let found =
+        found.filter(|one| one.is_deleted && as_negative || is_wanted(call, one.is_deleted));
+    let sign = |version: &Version| if version.is_deleted && as_negative { -1 } else { 1 };
+    Ok(call.target.page(found, ALL)?.map(|one| i64::from(one.number) * sign(one)).collect())
+}
+
+pub(super) fn schemas(call: &Call<'_>) -> Result<String, Fault> {
+    let prefix = call.target.name(call.target.value("subjectPrefix").unwrap_or_default());
+    let mut aliases: BTreeMap<String, Vec<&str>> = BTreeMap::new();
+    for (name, subject) in call.state.aliases().filter(|_| call.target.flag("aliases")) {
+        if names::has_prefix(name, &prefix) && call.rights.sees(name) {
+            aliases.entry(subject).or_default().push(name);
+        }
+    }
+    let (is_latest_only, rule_type) =
+        (call.target.flag("latestOnly"), call.target.value("ruleType"));
+    let subjects = call.state.subjects().filter(|(name, _)| {
+        (names::has_prefix(name, &prefix) || aliases.contains_key(*name)) && call.rights.sees(name)
+    });
+    let found = subjects.flat_map(|(_, versions)| {
+        let wanted: Vec<_> =
+            versions.iter().filter(|one| is_wanted(call, one.is_deleted)).collect();
+        let older = if is_latest_only { wanted.len().saturating_sub(1) } else { 0 };
+        wanted.into_iter().skip(older)
+    });
+    let found = found.filter(|version| {
+        rule_type
+            .is_none_or(|kind| version.content.rules.as_ref().is_some_and(|it| it.has_type(kind)))
+    });
+    // As text: a tree of all of them would take many times as much.
+    let mut shown = String::from("[");
+    for (count, version) in call.target.page(found, SCHEMAS_MAX)?.enumerate() {
+        call.scope.spend(0)?;
+        let mut one = call.show_whole(version)?;
+        if let Some(names) = aliases.get(&*version.subject) {
+            one["aliases"] = json!(names);
+        }
+        let one = one.to_string();
+        if shown.len() + one.len() >= SCHEMAS_BYTES_MAX - 1 {
+            let why = format!("The answer is too large: ask with limit={}", count.max(1));
+            return Err(Fault::new(422, why));
+        }
+        shown.extend([if count > 0 { "," } else { "" }, &one]);
+    }
+    shown.push(']');
+    Ok(shown)
+}
+
+/// The newest version with this id in each subject.
+fn holders<'a>(call: &Call<'a>, id: &str) -> Result<Vec<&'a Arc<Version>>, Fault> {
+    let found = reading::find_id(call, id)?;
+    let all = call.state.with_id(found.id).iter().filter(|version| {
+        version.context() == found.context()
+            && is_wanted(call, version.is_deleted)
+            && call.rights.sees(&version.subject)
+    });
+    let newest: BTreeMap<_, _> = all.map(|version| (&version.subject, version)).collect();
+    Ok(call.target.page(newest.into_values(), ALL)?.collect())
+}
+
+pub(super) fn subjects_of_id(call: &Call<'_>, id: &str) -> Result<Value, Fault> {
+    Ok(holders(call, id)?.iter().map(|version| &*version.subject).collect())
+}
+
+pub(super) fn versions_of_id(call: &Call<'_>, id: &str) -> Result<Value, Fault> {
+    let show = |one: &Arc<Version>| json!({"subject": &*one.subject, "version": one.number});
+    Ok(holders(call, id)?.into_iter().map(show).collect())
+}
+
+pub(super) fn ids_of_guid(call: &Call<'_>, guid: &str) -> Value {
+    let holders = read_guid(guid).map_or(&[][..], |guid| call.state.with_guid(&guid));
+    let visible = holders.iter().filter(|version| call.rights.sees(&version.subject));
+    let ids: BTreeSet<_> = visible.map(|version| (version.context(), version.id)).collect();
+    ids.into_iter().map(|(context, id)| json!({"context": context, "id": id})).collect()
+}
+
+/// The ids of the schemas that refer to a version.
+pub(super) fn referrers(call: &Call<'_>, name: &str, number: &str) -> Result<Value, Fault> {
+    let version = reading::find_version(call, (name, number), true)?;
+    let found = call.state.referrers(&version.subject).into_iter();
+    let found = found.filter(|(one, to)| *to == version.number && is_wanted(call, one.is_deleted));
+    let found = found.filter(|(referrer, _)| call.rights.sees(&referrer.subject));
+    let ids: BTreeSet<_> = found.map(|(referrer, _)| referrer.id).collect();
+    Ok(call.target.page(ids.into_iter(), ALL)?.collect())
+}
+
+/// The default context, and those that the sender may read, as a whole or in one subject.
+pub(super) fn contexts(call: &Call<'_>) -> Result<Value, Fault> {
+    let prefix = call.target.value("contextPrefix").unwrap_or_default();
+    let mut visible = BTreeSet::from([names::DEFAULT]);
+    for (subject, _) in call.state.subjects() {
+        let context = names::context_of(subject);
+        if !visible.contains(context) && call.rights.sees(subject) {
+            visible.insert(context);
+        }
+    }
+    let found = call.state.contexts().filter(|context| {
+        context.starts_with(prefix)
+            && (visible.contains(*context) || call.rights.sees(&names::join(context, "")))
+    });
+    Ok(call.target.page(found, ALL)?.collect())
+}

@@ -1,0 +1,354 @@
+//! THE TABLE OF ROUTES, and the parts that all of them use. `reading` and `listing` answer from the state;
+//! `registering`, `copying`, `deleting` and `configuring` also make records.
+
+mod configuring;
+mod copying;
+mod deleting;
+mod listing;
+mod reading;
+mod registering;
+
+use std::cell::Cell;
+
+use serde_json::{Value, json};
+
+use crate::content::{AVRO, LATEST, Version, show_guid};
+use crate::fault::Fault;
+use crate::json::{self, Object};
+use crate::names::{self, GLOBAL};
+use crate::parsing::parse_stored;
+use crate::records::{Key, Record};
+use crate::request::{Answer, Request, Target};
+use crate::scope::{Scope, Sender};
+use crate::settings::Settings;
+use crate::state::State;
+
+/// The most values in a body. Each takes hundreds of bytes when it is parsed.
+const BODY_VALUES_MAX: usize = 50_000;
+
+/// The kinds of permissions.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Need {
+    /// To see schemas and settings.
+    Read,
+    /// To register.
+    Write,
+    /// To delete.
+    Delete,
+    /// To change levels and modes.
+    Configure,
+}
+
+/// The permissions of a request's sender, and the work that it may cause.
+pub trait Rights {
+    /// Whether the sender has the permission for a subject, or with none for the whole registry. This decides the
+    /// request.
+    fn may(&self, need: Need, subject: Option<&str>) -> bool;
+    /// Whether a list may show the subject.
+    fn sees(&self, subject: &str) -> bool;
+
+    /// The memory that one schema with its references may take when it is parsed.
+    fn weight_max(&self) -> usize {
+        usize::MAX
+    }
+
+    /// Whether the request may go on with a step that parses schemas of this weight.
+    fn may_spend(&self, _weight: usize) -> bool {
+        true
+    }
+}
+
+/// The facts that are not in the topic.
+#[derive(Clone, Copy, Debug)]
+pub struct Setup<'a> {
+    /// The id of the Kafka cluster.
+    pub cluster_id: &'a str,
+    /// The level of compatibility where nobody has set one.
+    pub level: &'a str,
+    /// The memory of a state from which on nothing more is stored. Every broker keeps all of it.
+    pub bytes_max: usize,
+}
+
+/// The result of a request.
+#[derive(Debug)]
+pub struct Outcome {
+    /// The answer. It may be sent when the records are committed.
+    pub answer: Answer,
+    /// The records to write, in one batch.
+    pub records: Vec<Record>,
+    /// Whether the request has failed for lack of something that a newer state may have.
+    pub is_miss: bool,
+    /// Whether it has failed because it might do no more work.
+    pub is_cut_short: bool,
+    /// The number of versions that they add.
+    pub registered: u64,
+    /// The number of versions that they delete.
+    pub deleted: u64,
+}
+
+/// Answers a request. Unless it [is quick](Request::is_quick), this may take long.
+pub fn answer(state: &State, setup: Setup<'_>, rights: &dyn Rights, request: &Request) -> Outcome {
+    let sender = Sender { rights, is_cut_short: Cell::new(false) };
+    let scope = Scope::of(state, &sender);
+    let outcome = Target::parse(&request.target).and_then(|target| {
+        let target = &target;
+        let (records, registered, deleted) = Default::default();
+        let mut call =
+            Call { state, scope, setup, rights, request, target, records, registered, deleted };
+        let answer = route(&mut call)?;
+        call.check_room()?;
+        let Call { records, registered, deleted, .. } = call;
+        Ok(Outcome { answer, records, is_miss: false, is_cut_short: false, registered, deleted })
+    });
+    // A search that was cut short has found nothing, and must not be taken for an answer.
+    let is_cut_short = scope.is_cut_short();
+    let outcome = if is_cut_short { Err(Fault::cut_short()) } else { outcome };
+    outcome.unwrap_or_else(|fault| {
+        let answer = Answer::error(fault.code, &fault.message);
+        let is_miss = matches!(fault.code, 40401..=40499 | 42201);
+        Outcome { answer, records: Vec::new(), is_miss, is_cut_short, registered: 0, deleted: 0 }
+    })
+}
+
+fn route(call: &mut Call<'_>) -> Result<Answer, Fault> {
+    let (method, parts) = (call.request.method.as_str(), call.target.parts());
+    let bare = |text: String| Answer { status: 200, body: text.into_bytes() };
+    let value = match (method, parts.as_slice()) {
+        ("GET" | "POST", []) => json!({}),
+        ("GET", ["schemas"]) => return listing::schemas(call).map(bare),
+        ("GET", ["schemas", "types"]) => json!(["JSON", "PROTOBUF", "AVRO"]),
+        ("GET", ["schemas", "ids", id]) => reading::by_id(call, id)?,
+        ("GET", ["schemas", "ids", id, "schema"]) => {
+            return reading::text_by_id(call, id).map(bare);
+        }
+        ("GET", ["schemas", "ids", id, "subjects"]) => listing::subjects_of_id(call, id)?,
+        ("GET", ["schemas", "ids", id, "versions"]) => listing::versions_of_id(call, id)?,
+        ("GET", ["schemas", "guids", guid]) => reading::by_guid(call, guid)?,
+        ("GET", ["schemas", "guids", guid, "ids"]) => listing::ids_of_guid(call, guid),
+        ("GET", ["subjects"]) => listing::subjects(call)?,
+        ("POST", ["subjects", name]) => registering::look_up(call, name)?,
+        ("DELETE", ["subjects", name]) => deleting::subject(call, name)?,
+        ("GET", ["subjects", name, "metadata"]) => reading::by_metadata(call, name)?,
+        ("GET", ["subjects", name, "versions"]) => listing::versions(call, name)?,
+        ("POST", ["subjects", name, "versions"]) => registering::register(call, name)?,
+        ("GET", ["subjects", name, "versions", n]) => reading::by_version(call, name, n)?,
+        ("DELETE", ["subjects", name, "versions", n]) => deleting::version(call, name, n)?,
+        ("GET", ["subjects", name, "versions", n, "schema"]) => {
+            return reading::text_by_version(call, name, n).map(bare);
+        }
+        ("GET", ["subjects", name, "versions", n, "referencedby"]) => {
+            listing::referrers(call, name, n)?
+        }
+        ("POST", ["subjects", _, "versions", _, "tags"]) => return Err(no_tags()),
+        ("POST", ["compatibility", "subjects", name, "versions", n @ ..]) if n.len() < 2 => {
+            registering::check(call, name, n.first().copied())?
+        }
+        ("GET" | "PUT" | "DELETE", [kind @ ("config" | "mode"), name @ ..]) if name.len() < 2 => {
+            configuring::route(call, kind, name.first().copied().unwrap_or_default())?
+        }
+        ("PUT", ["copies"]) => copying::store(call)?,
+        ("GET", ["contexts"]) => listing::contexts(call)?,
+        ("DELETE", ["contexts", name]) => return deleting::context(call, name),
+        ("GET", ["v1", "metadata", "id"]) => {
+            let clusters = json!({
+                "kafka-cluster": call.setup.cluster_id,
+                "schema-registry-cluster": "schema-registry",
+            });
+            json!({"scope": {"path": [], "clusters": clusters}, "id": call.setup.cluster_id})
+        }
+        ("GET", ["v1", "metadata", "version"]) => {
+            json!({"version": env!("CARGO_PKG_VERSION"), "commitId": "vltava"})
+        }
+        (_, parts) if is_route(parts) => {
+            return Err(Fault::new(405, "HTTP 405 Method Not Allowed"));
+        }
+        _ => return Err(Fault::new(404, "HTTP 404 Not Found")),
+    };
+    Ok(bare(value.to_string()))
+}
+
+/// Whether some method has this path.
+fn is_route(parts: &[&str]) -> bool {
+    matches!(
+        parts,
+        [] | ["schemas" | "subjects" | "config" | "mode" | "contexts"]
+            | ["subjects" | "config" | "mode" | "contexts", _]
+            | ["schemas", "types"]
+            | ["schemas", "ids" | "guids", _]
+            | ["subjects", _, "versions" | "metadata"]
+            | ["subjects", _, "versions", _]
+            | ["subjects", _, "versions", _, "schema" | "referencedby"]
+            | ["compatibility", "subjects", _, "versions", ..]
+    )
+}
+
+fn no_tags() -> Fault {
+    Fault::not_permitted("This registry does not change tags: register a schema that has them")
+}
+
+/// One request on its way.
+struct Call<'a> {
+    state: &'a State,
+    scope: Scope<'a>,
+    setup: Setup<'a>,
+    rights: &'a dyn Rights,
+    request: &'a Request,
+    target: &'a Target,
+    records: Vec<Record>,
+    registered: u64,
+    deleted: u64,
+}
+
+impl Call<'_> {
+    /// Checks a permission for a subject or a context.
+    fn need(&self, need: Need, owner: &str) -> Result<(), Fault> {
+        let subject = Some(owner).filter(|name| !matches!(*name, "" | GLOBAL));
+        if self.rights.may(need, subject) {
+            return Ok(());
+        }
+        let of = subject.map_or("the registry".to_owned(), |name| format!("the subject '{name}'"));
+        Err(Fault::denied(need, &of))
+    }
+
+    /// The subject that a path means, if the sender has the permission for it.
+    fn subject(&self, name: &str, need: Need) -> Result<String, Fault> {
+        let asked = self.target.name(name);
+        let subject = self.state.unaliased(asked.clone());
+        // The usual message would tell where an alias leads.
+        let denied = |_| Fault::denied(need, &format!("the subject '{asked}'"));
+        self.need(need, &subject).map_err(denied)?;
+        Ok(subject)
+    }
+
+    /// The subject, and after it the visible ones of that name in other contexts, unless it names a context.
+    fn in_all_contexts(&self, subject: &str) -> Vec<String> {
+        let is_open = names::context_of(subject) == names::DEFAULT;
+        let others = self.state.contexts().skip(1).filter(|_| is_open);
+        let others = others.map(|context| names::join(context, subject));
+        let others = others.filter(|it| self.state.has_subject(it, true) && self.rights.sees(it));
+        [subject.to_owned()].into_iter().chain(others).collect()
+    }
+
+    fn settings(&self, owner: &str) -> Settings {
+        self.state.settings_in_effect(owner, self.setup.level)
+    }
+
+    fn check_writable(&self, owner: &str) -> Result<(), Fault> {
+        match self.state.mode_in_effect(owner).is_read_only() {
+            true => Err(Fault::not_permitted(format!("{} is in read-only mode", named(owner)))),
+            false => Ok(()),
+        }
+    }
+
+    /// Refuses the records of the request if the registry is full. Deletions pass, since they make room.
+    fn check_room(&self) -> Result<(), Fault> {
+        let bytes_max = self.setup.bytes_max;
+        let adds =
+            self.request.method != "DELETE" && self.records.iter().any(|it| it.value.is_some());
+        if adds && self.state.bytes() >= bytes_max {
+            return Err(Fault::not_permitted(format!(
+                "The registry is full: it keeps at most {bytes_max} bytes. Delete schemas with permanent=true"
+            )));
+        }
+        Ok(())
+    }
+
+    fn body(&self) -> Result<Object, Fault> {
+        match self.request.body.trim_ascii() {
+            b"" | b"null" => Err(Fault::new(422, "The request needs a body")),
+            body if vltava_schemas::values_in(body) > BODY_VALUES_MAX => Err(Fault::too_large(
+                format!("a request has at most {BODY_VALUES_MAX} values of JSON"),
+            )),
+            body => json::parse(body),
+        }
+    }
+
+    /// Gives a key a value, or deletes it.
+    fn write(&mut self, key: &Key, value: Option<Value>) {
+        self.records.extend(self.state.records_for(key, value));
+    }
+
+    /// The error for a version or a schema that a subject lacks, unless the subject itself is missing.
+    fn missing(&self, subject: &str, with_deleted: bool, fault: Fault) -> Fault {
+        if self.state.has_subject(subject, with_deleted) {
+            fault
+        } else {
+            Fault::no_subject(subject)
+        }
+    }
+
+    /// The text of a version in the form that `format` asks for.
+    fn text(&self, version: &Version) -> Result<String, Fault> {
+        let applies = |format: &&str| {
+            let format = format.to_ascii_lowercase();
+            matches!(
+                (&*version.content.kind, &*format),
+                (AVRO, "resolved") | ("PROTOBUF", "serialized" | "ignore_extensions")
+            )
+        };
+        match self.target.value("format").filter(applies) {
+            Some(format) => Ok(parse_stored(self.scope, version)?.formatted(format)),
+            None => Ok(version.content.text.clone()),
+        }
+    }
+
+    /// A version as an answer. `naming` are those of `subject`, `version` and `id` that it has.
+    fn show(&self, version: &Version, naming: &[&str]) -> Result<Object, Fault> {
+        let is_modern = self.request.takes_new_fields;
+        let mut object = Object::new();
+        let names = [
+            ("subject", json!(&*version.subject)),
+            ("version", json!(version.number)),
+            ("id", json!(version.id)),
+        ];
+        for (name, value) in names.into_iter().filter(|(name, _)| naming.contains(name)) {
+            json::put(&mut object, name, value);
+        }
+        json::put(&mut object, "guid", json!(is_modern.then(|| show_guid(&version.guid))));
+        version.content.write(&mut object, is_modern);
+        if self.target.value("format").is_some() {
+            json::put(&mut object, "schema", self.text(version)?.into());
+        }
+        if self.target.value("referenceFormat") == Some("qualified") {
+            let qualified = version.content.references.iter().map(|reference| {
+                let mut shown = reference.to_json();
+                shown["subject"] = reference.subject_from(&version.subject).into();
+                shown
+            });
+            json::put(&mut object, "references", qualified.collect());
+        }
+        if is_modern && version.timestamp > 0 {
+            json::put(&mut object, "ts", json!(version.timestamp));
+            json::put(&mut object, "deleted", json!(version.is_deleted));
+        }
+        Ok(object)
+    }
+
+    fn show_whole(&self, version: &Version) -> Result<Value, Fault> {
+        self.show(version, &["subject", "version", "id"]).map(Value::Object)
+    }
+}
+
+/// The owner of a mode, at the start of a sentence.
+fn named(owner: &str) -> String {
+    match names::split(owner) {
+        (names::DEFAULT, "") => "The registry".to_owned(),
+        (context, "") => format!("Context {context}"),
+        _ => format!("Subject {owner}"),
+    }
+}
+
+/// The number of a version in a path.
+fn version_number(part: &str) -> Result<i32, Fault> {
+    let number = match part.trim() {
+        word if word.eq_ignore_ascii_case("latest") => Some(LATEST),
+        word => word.parse().ok().filter(|number| *number > 0 || *number == LATEST),
+    };
+    number.ok_or_else(|| {
+        let valid = "use a number from 1 to 2147483647, or \"latest\"";
+        Fault::new(
+            42202,
+            format!("The specified version '{part}' is not a valid version id: {valid}"),
+        )
+    })
+}

@@ -1,0 +1,126 @@
+//! The routes that answer with one stored schema: by its id, its guid, its version or its metadata.
+
+use std::sync::Arc;
+
+use serde_json::{Value, json};
+
+use super::{Call, Need, version_number};
+use crate::content::{Version, read_guid};
+use crate::fault::Fault;
+use crate::{json, names};
+
+/// The first of `holders` that the sender may read. All of them have the same schema.
+fn readable<'a>(
+    call: &Call<'_>,
+    mut holders: impl Iterator<Item = &'a Arc<Version>> + Clone,
+    name: &str,
+) -> Result<&'a Arc<Version>, Fault> {
+    let visible = holders.clone().find(|version| call.rights.sees(&version.subject));
+    let version = visible.or_else(|| holders.next()).ok_or_else(|| Fault::no_schema(name))?;
+    // The usual message would name the subject.
+    let denied = |_| Fault::denied(Need::Read, &format!("the schema {name}"));
+    call.need(Need::Read, &version.subject).map_err(denied)?;
+    Ok(version)
+}
+
+/// The subject that the parameter `subject` means.
+fn asked_subject(call: &Call<'_>) -> String {
+    call.state.unaliased(call.target.name(call.target.value("subject").unwrap_or_default()))
+}
+
+/// The version of `subject` among `holders`; for a subject without a context else that of its name in another one. The
+/// rights of the sender do not count here: they must not decide which schema an id means.
+fn of_subject<'a>(holders: &'a [Arc<Version>], subject: &str) -> Option<&'a Arc<Version>> {
+    let is_open = !subject.is_empty() && names::context_of(subject) == names::DEFAULT;
+    holders.iter().rfind(|version| *version.subject == *subject).or_else(|| {
+        let namesake =
+            holders.iter().find(|one| is_open && names::split(&one.subject).1 == subject)?;
+        holders.iter().rfind(|version| version.subject == namesake.subject)
+    })
+}
+
+/// `own`, and after it the holders that certainly have the same schema. References count by context too.
+fn with_equals<'a>(
+    own: &'a Arc<Version>,
+    holders: &'a [Arc<Version>],
+) -> impl Iterator<Item = &'a Arc<Version>> + Clone {
+    let is_equal = move |other: &&Arc<Version>| {
+        other.context() == own.context()
+            || other.content == own.content && own.content.references.is_empty()
+    };
+    [own].into_iter().chain(holders.iter().filter(is_equal))
+}
+
+/// A version with this id. Ids count by context, so the parameter `subject` decides between them.
+pub(super) fn find_id<'a>(call: &Call<'a>, id: &str) -> Result<&'a Arc<Version>, Fault> {
+    let holders =
+        call.state.with_id(id.parse().map_err(|_| Fault::new(404, "HTTP 404 Not Found"))?);
+    let subject = asked_subject(call);
+    let (context, bare) = names::split(&subject);
+    if let Some(own) = of_subject(holders, &subject) {
+        return readable(call, with_equals(own, holders), id);
+    }
+    // A consumer knows only the topic, and the strategy of the producer may have chosen another subject.
+    let holders = holders.iter().filter(|one| one.context() == context);
+    let is_elsewhere = context != names::DEFAULT && !bare.is_empty();
+    readable(call, holders.filter(|_| !is_elsewhere), id)
+}
+
+pub(super) fn by_id(call: &Call<'_>, id: &str) -> Result<Value, Fault> {
+    let version = find_id(call, id)?;
+    let names_subject = call.request.takes_new_fields && call.target.value("subject").is_some();
+    let mut shown =
+        call.show(version, if names_subject { &["subject", "version"] } else { &[] })?;
+    if call.target.flag("fetchMaxId") {
+        json::put(&mut shown, "maxId", json!(call.state.highest_id(version.context())));
+    }
+    Ok(shown.into())
+}
+
+pub(super) fn text_by_id(call: &Call<'_>, id: &str) -> Result<String, Fault> {
+    call.text(find_id(call, id)?)
+}
+
+pub(super) fn by_guid(call: &Call<'_>, guid: &str) -> Result<Value, Fault> {
+    let holders = read_guid(guid).map_or(&[][..], |guid| call.state.with_guid(&guid));
+    let in_default = holders.iter().filter(|one| one.context() == names::DEFAULT);
+    let version = match of_subject(holders, &asked_subject(call)) {
+        Some(own) => readable(call, with_equals(own, holders), guid)?,
+        None => readable(call, in_default.chain(holders), guid)?,
+    };
+    call.show(version, &[]).map(Value::Object)
+}
+
+/// The version that a path names.
+pub(super) fn find_version<'a>(
+    call: &Call<'a>,
+    (name, number): (&str, &str),
+    with_deleted: bool,
+) -> Result<&'a Arc<Version>, Fault> {
+    let (subject, number) = (call.subject(name, Need::Read)?, version_number(number)?);
+    let subjects = call.in_all_contexts(&subject);
+    let found =
+        subjects.iter().find_map(|subject| call.state.version(subject, number, with_deleted));
+    found.ok_or_else(|| call.missing(&subject, with_deleted, Fault::no_version(number)))
+}
+
+pub(super) fn by_version(call: &Call<'_>, name: &str, number: &str) -> Result<Value, Fault> {
+    call.show_whole(find_version(call, (name, number), call.target.flag("deleted"))?)
+}
+
+pub(super) fn text_by_version(call: &Call<'_>, name: &str, number: &str) -> Result<String, Fault> {
+    call.text(find_version(call, (name, number), call.target.flag("deleted"))?)
+}
+
+/// The newest version that has all the properties of the query.
+pub(super) fn by_metadata(call: &Call<'_>, name: &str) -> Result<Value, Fault> {
+    let (subject, with_deleted) = (call.subject(name, Need::Read)?, call.target.flag("deleted"));
+    let found = call.state.versions(&subject).iter().rfind(|version| {
+        let mut wanted = call.target.values("key").zip(call.target.values("value"));
+        (with_deleted || !version.is_deleted)
+            && version.content.metadata.is_some()
+            && wanted.all(|(key, value)| version.content.property(key) == Some(value))
+    });
+    let missing = || call.missing(&subject, with_deleted, Fault::new(40403, "Schema not found"));
+    call.show_whole(found.ok_or_else(missing)?)
+}

@@ -1,0 +1,312 @@
+//! The routes that are sent a schema: to register it, to look it up, or to check its compatibility.
+
+use std::sync::Arc;
+
+use serde_json::{Value, json};
+
+use super::{Call, Need, deleting, named, no_tags, version_number};
+use crate::compatibility::objections;
+use crate::content::{Content, LATEST, Version};
+use crate::contract::{Metadata, Rules, VERSION_PROPERTY};
+use crate::fault::Fault;
+use crate::parsing::{Draft, Terms};
+use crate::records::{Key, version_value};
+use crate::settings::{Mode, Settings};
+use crate::{json, names};
+use vltava_schemas::Strictness;
+
+/// The highest id to which an import may raise the count of a context. New schemas need the ids above it.
+pub(super) const IMPORTED_ID_MAX: i32 = 2_000_000_000;
+
+/// The body of these requests.
+struct Sent {
+    content: Content,
+    /// Only an import has one.
+    id: Option<i32>,
+    /// The number that the new version must get; 0 for the next, and [`LATEST`] for the next unless the latest version
+    /// is this schema.
+    number: i32,
+}
+
+impl Sent {
+    fn read(call: &Call<'_>, subject: &str) -> Result<Self, Fault> {
+        let body = call.body()?;
+        for name in ["schemaTagsToAdd", "schemaTagsToRemove"] {
+            if !json::objects(&body, name)?.is_empty() {
+                return Err(no_tags());
+            }
+        }
+        let content = Content::read(&body)?;
+        // The parsing checks the deeper ones.
+        for reference in &content.references {
+            call.need(Need::Read, &reference.subject_from(subject))?;
+        }
+        let id = json::number(&body, "id")?.filter(|id| *id >= 0);
+        Ok(Self { content, id, number: json::number(&body, "version")?.unwrap_or(0) })
+    }
+
+    fn accepts(&self, version: &Version) -> bool {
+        self.id.is_none_or(|id| id == version.id)
+            && (self.number <= 0 || self.id.is_some() && self.number == version.number)
+    }
+}
+
+/// The terms for a schema that is only looked for.
+fn lenient(call: &Call<'_>, settings: &Settings) -> Terms {
+    let normalizes = call.target.flag("normalize") || settings.flag("normalize") == Some(true);
+    Terms { strictness: Strictness::Lenient, is_new: false, normalizes }
+}
+
+/// The terms for a schema that may become a version.
+fn strict(call: &Call<'_>, settings: &Settings) -> Terms {
+    let strictness =
+        if settings.validate_new_schemas() { Strictness::Strict } else { Strictness::Lenient };
+    Terms { strictness, is_new: true, ..lenient(call, settings) }
+}
+
+/// Gives a content its metadata and rules: the defaults, under its own or else the latest version's, under the
+/// overrides.
+fn complete(
+    content: &mut Content,
+    settings: &Settings,
+    latest: Option<&Content>,
+) -> Result<(), Fault> {
+    let fields = settings.fields();
+    let own = content.metadata.take().or_else(|| latest?.metadata.clone()).map(|own| *own);
+    let layers = [
+        Metadata::read(fields, "defaultMetadata")?,
+        own,
+        Metadata::read(fields, "overrideMetadata")?,
+    ];
+    content.metadata = layers.into_iter().flatten().reduce(Metadata::under).map(Box::new);
+    let own = content.rules.take().or_else(|| latest?.rules.clone()).map(|own| *own);
+    let layers =
+        [Rules::read(fields, "defaultRuleSet")?, own, Rules::read(fields, "overrideRuleSet")?];
+    content.rules = layers.into_iter().flatten().reduce(Rules::under).map(Box::new);
+    Ok(())
+}
+
+pub(super) fn look_up(call: &Call<'_>, name: &str) -> Result<Value, Fault> {
+    let (subject, with_deleted) = (call.subject(name, Need::Read)?, call.target.flag("deleted"));
+    let content = Sent::read(call, &subject)?.content;
+    let has_text = !content.text.trim().is_empty();
+    let mut invalid = None;
+    for candidate in call.in_all_contexts(&subject).iter().filter(|_| has_text) {
+        match look_up_in(call, candidate, content.clone(), with_deleted) {
+            Ok(Some(version)) => return call.show_whole(version),
+            Err(fault) if *candidate == subject => invalid = Some(fault),
+            _ => {}
+        }
+    }
+    let missing = || call.missing(&subject, with_deleted, Fault::new(40403, "Schema not found"));
+    Err(invalid.unwrap_or_else(missing))
+}
+
+fn look_up_in<'a>(
+    call: &Call<'a>,
+    subject: &str,
+    content: Content,
+    with_deleted: bool,
+) -> Result<Option<&'a Arc<Version>>, Fault> {
+    let (state, settings) = (call.state, call.settings(subject));
+    let mut draft = Draft::new(call.scope, subject, content, lenient(call, &settings))?;
+    let versions = state.versions(subject).iter().rev();
+    let versions: Vec<_> = versions.filter(|one| with_deleted || !one.is_deleted).collect();
+    let find = |draft: &Draft| {
+        draft.find(call.scope, &versions).or_else(|| draft.find_normalized(call.scope, &versions))
+    };
+    if let Some(found) = find(&draft) {
+        return Ok(Some(found));
+    }
+    // The registration may have added metadata and rules.
+    let latest = state.version(subject, LATEST, false).map(|version| &*version.content);
+    complete(&mut draft.content, &settings, latest)?;
+    Ok(find(&draft))
+}
+
+pub(super) fn check(call: &Call<'_>, name: &str, number: Option<&str>) -> Result<Value, Fault> {
+    let (state, subject) = (call.state, call.subject(name, Need::Read)?);
+    let earlier: Vec<_> = match number.map(version_number).transpose()? {
+        None => state.live(&subject).collect(),
+        Some(number) => match state.version(&subject, number, false) {
+            None if number != LATEST => return Err(Fault::no_version(number)),
+            found => found.into_iter().collect(),
+        },
+    };
+    let (sent, settings) = (Sent::read(call, &subject)?, call.settings(&subject));
+    let found = Draft::new(call.scope, &subject, sent.content, strict(call, &settings))
+        .and_then(|draft| objections(call.scope, &settings, &draft, &earlier));
+    if !call.target.flag("verbose") {
+        return Ok(json!({"is_compatible": found?.is_empty()}));
+    }
+    let messages = match found {
+        Err(fault) if fault.code == Fault::DENIED => return Err(fault),
+        found => found.unwrap_or_else(|fault| vec![fault.message]),
+    };
+    Ok(json!({"is_compatible": messages.is_empty(), "messages": messages}))
+}
+
+pub(super) fn register(call: &mut Call<'_>, name: &str) -> Result<Value, Fault> {
+    let (state, subject) = (call.state, call.subject(name, Need::Write)?);
+    names::check(&subject, true)?;
+    let (sent, settings) = (Sent::read(call, &subject)?, call.settings(&subject));
+    if settings.flag("validateRules") != Some(false) {
+        sent.content.rules.iter().try_for_each(|rules| rules.check())?;
+    }
+    let newest =
+        state.live(&subject).rev().take(if sent.number == LATEST { 1 } else { usize::MAX });
+    let known: Vec<_> = newest.filter(|version| sent.accepts(version)).collect();
+    // A known schema is answered in every mode, even if it would not pass today's checks.
+    if !known.is_empty() && !settings.add_to_schemas() && !sent.content.text.trim().is_empty() {
+        let draft =
+            Draft::new(call.scope, &subject, sent.content.clone(), lenient(call, &settings))?;
+        if let Some(version) = draft.find(call.scope, &known) {
+            return show(call, version);
+        }
+    }
+    let mut draft = match draft(call, &subject, &sent, &settings) {
+        Ok(draft) => draft,
+        Err(fault) => return check_mode(call, &subject, &sent).and(Err(fault)),
+    };
+    if let Some(version) = draft.find(call.scope, &known) {
+        return show(call, version);
+    }
+    let mode = check_mode(call, &subject, &sent)?;
+    let number = choose_number(call, &subject, &sent, mode)?;
+    if !mode.imports() {
+        if sent.number != 0 || draft.content.property(VERSION_PROPERTY).is_some() {
+            let properties = &mut draft.content.metadata.get_or_insert_default().properties;
+            properties.insert(VERSION_PROPERTY.to_owned(), number.to_string());
+        }
+        check_compatible(call, &subject, &settings, &draft)?;
+    }
+    let id = choose_id(call, &subject, &sent, &draft)?;
+    let version = Version::new(subject.into(), number, id, draft.content);
+    add(call, &version)?;
+    show(call, &version)
+}
+
+fn check_mode(call: &Call<'_>, subject: &str, sent: &Sent) -> Result<Mode, Fault> {
+    call.check_writable(subject)?;
+    let mode = call.state.mode_in_effect(subject);
+    let why = match (mode.imports(), sent.id) {
+        (true, None) => "is not in read-write mode: an import needs an id",
+        (false, Some(_)) => "is not in import mode: only an import chooses its id",
+        _ => return Ok(mode),
+    };
+    Err(Fault::not_permitted(format!("{} {why}", named(subject))))
+}
+
+/// The schema as it would be stored. Without a text it is the latest version with other metadata or rules.
+fn draft(call: &Call<'_>, subject: &str, sent: &Sent, settings: &Settings) -> Result<Draft, Fault> {
+    let (state, mut content) = (call.state, sent.content.clone());
+    if state.mode_in_effect(subject).imports() {
+        let draft = Draft::new(call.scope, subject, content, lenient(call, settings))?;
+        return Ok(draft.keeping(&sent.content.text));
+    }
+    let latest = state.version(subject, LATEST, false).map(|version| &*version.content);
+    if let Some(latest) = latest.filter(|_| content.text.trim().is_empty()) {
+        content = Content { metadata: content.metadata, rules: content.rules, ..latest.clone() };
+    }
+    complete(&mut content, settings, latest)?;
+    Draft::new(call.scope, subject, content, strict(call, settings))
+}
+
+fn choose_number(call: &Call<'_>, subject: &str, sent: &Sent, mode: Mode) -> Result<i32, Fault> {
+    let highest = call.state.versions(subject).last().map_or(0, |version| version.number);
+    match (sent.number, highest.checked_add(1)) {
+        (1.., _) if mode.imports() => Ok(sent.number),
+        (_, None) => Err(Fault::not_permitted("The subject has used up the numbers of versions")),
+        (asked, Some(next)) if asked <= 0 || asked == next => Ok(next),
+        (_, Some(next)) => Err(Fault::new(
+            42201,
+            format!("Version is not one more than previous version: the next is {next}"),
+        )),
+    }
+}
+
+fn check_compatible(
+    call: &Call<'_>,
+    subject: &str,
+    settings: &Settings,
+    draft: &Draft,
+) -> Result<(), Fault> {
+    if call.target.flag("force") {
+        // It is the same as to set the level to NONE for a moment.
+        return call.need(Need::Configure, subject);
+    }
+    let earlier: Vec<_> = call.state.live(subject).collect();
+    let details = objections(call.scope, settings, draft, &earlier)?.join(", ");
+    if details.is_empty() {
+        return Ok(());
+    }
+    Err(Fault::new(
+        409,
+        format!(
+            "Schema being registered is incompatible with an earlier schema for subject \"{subject}\", details: [{details}]"
+        ),
+    ))
+}
+
+/// The id of an import, else the one that the schema has in its context, else a new one.
+fn choose_id(call: &Call<'_>, subject: &str, sent: &Sent, draft: &Draft) -> Result<i32, Fault> {
+    let (state, context) = (call.state, names::context_of(subject));
+    if let Some(id) = sent.id {
+        // The owner of one subject could otherwise use up the ids of all, for good.
+        if id > IMPORTED_ID_MAX.max(state.highest_id(context)) {
+            return Err(Fault::not_permitted(format!(
+                "The id {id} would leave too few for new schemas: an import has at most {IMPORTED_ID_MAX}"
+            )));
+        }
+        let holder = state.with_id(id).iter().find(|version| version.context() == context);
+        return match holder.is_none_or(|holder| draft.find(call.scope, &[holder]).is_some()) {
+            true => Ok(id),
+            false => Err(Fault::not_permitted(format!(
+                "Overwrite new schema with id {id} is not permitted: another schema has this id"
+            ))),
+        };
+    }
+    let mut alike = state.with_guid(&draft.content.guid()).iter();
+    let known = alike.find(|one| one.context() == context && *one.content == draft.content);
+    let id = known.map(|version| version.id).or_else(|| state.highest_id(context).checked_add(1));
+    id.ok_or_else(|| Fault::not_permitted(format!("The context {context} has used up its ids")))
+}
+
+/// Makes the records of a new version. It replaces the softly deleted ones of its subject that have its id.
+fn add(call: &mut Call<'_>, version: &Version) -> Result<(), Fault> {
+    let (state, subject, context) = (call.state, &version.subject, version.context());
+    let is_referenced = |number| state.referrers(subject).iter().any(|(_, to)| *to == number);
+    let replaced = state.version(subject, version.number, true).filter(|old| old.id != version.id);
+    if let Some(old) = replaced {
+        if !old.is_deleted || is_referenced(old.number) {
+            return Err(Fault::not_permitted(format!(
+                "Version {} of subject {subject} exists with the id {}: delete it first",
+                old.number, old.id
+            )));
+        }
+        deleting::keep_highest_id(call, context);
+    }
+    if state.contexts().all(|known| known != context) {
+        let value = json!({"tenant": "default", "context": context});
+        call.write(&Key::Context(context.to_owned()), Some(value));
+    }
+    // First, so that no reader of a part of the batch misses the id.
+    call.write(&Key::Schema(subject.clone(), version.number), Some(version_value(version)));
+    let older = state.versions(subject).iter().filter(|old| old.number < version.number);
+    for old in
+        older.filter(|old| old.is_deleted && old.id == version.id && !is_referenced(old.number))
+    {
+        call.write(&Key::Schema(subject.clone(), old.number), None);
+    }
+    call.registered += 1;
+    Ok(())
+}
+
+/// Old clients know only the id. Those that use metadata or rules need the rest too.
+fn show(call: &Call<'_>, version: &Version) -> Result<Value, Fault> {
+    let content = &version.content;
+    match call.request.takes_new_fields || content.metadata.is_some() || content.rules.is_some() {
+        true => call.show(version, &["version", "id"]).map(Value::Object),
+        false => Ok(json!({"id": version.id})),
+    }
+}

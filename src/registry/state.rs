@@ -1,0 +1,401 @@
+//! All that the records of the topic say. A clone is cheap, and later records do not change it.
+
+use std::collections::{BTreeSet, HashSet};
+use std::sync::{Arc, Mutex, PoisonError};
+
+use imbl::{OrdMap, OrdSet};
+use serde_json::{Value, json};
+
+use crate::content::{Hash, LATEST, Version};
+use crate::fault::Fault;
+use crate::json::{self, Object};
+use crate::names::{self, DEFAULT, GLOBAL};
+use crate::records::{self, Key, Record};
+use crate::settings::{Mode, Settings};
+use vltava_schemas::RecordNames;
+
+/// The most keys that one call of [`State::repairs`] removes.
+const REPAIRS_MAX: usize = 1_000;
+
+/// Versions by some key, each list in the order of subjects and numbers.
+type Index<K> = OrdMap<K, Arc<Vec<Arc<Version>>>>;
+
+/// See the module.
+#[derive(Clone, Debug, Default)]
+pub struct State {
+    subjects: Index<Arc<str>>,
+    /// Each context counts its own ids, so a list may have several schemas.
+    ids: Index<i32>,
+    guids: Index<Hash>,
+    settings: OrdMap<String, Arc<Settings>>,
+    modes: OrdMap<String, Mode>,
+    contexts: OrdSet<String>,
+    highest_ids: OrdMap<String, i32>,
+    /// The bytes of each key whose last record in the topic is no tombstone.
+    spellings: OrdMap<Key, Vec<Arc<[u8]>>>,
+    /// The keys that are deleted, but still have such a record. It would come back after a compaction.
+    leftovers: OrdSet<Key>,
+    /// The highest `seq` in the keys of Redpanda.
+    sequence: Option<i64>,
+    /// About the bytes in memory for each key that can be deleted, and their sum.
+    weights: OrdMap<Key, usize>,
+    bytes: usize,
+    /// The names that versions keep, each once: many small schemas may stand for one large import. Clones share them.
+    record_names: Arc<Mutex<HashSet<Arc<RecordNames>>>>,
+}
+
+fn place(list: &[Arc<Version>], version: &Version) -> Result<usize, usize> {
+    list.binary_search_by(|one| (&one.subject, one.number).cmp(&(&version.subject, version.number)))
+}
+
+fn add_to<K: Ord + Clone>(index: &mut Index<K>, key: K, version: &Arc<Version>) {
+    let Some(list) = index.get_mut(&key) else {
+        index.insert(key, Arc::new(vec![version.clone()]));
+        return;
+    };
+    let (Ok(at) | Err(at)) = place(list, version);
+    Arc::make_mut(list).insert(at, version.clone());
+}
+
+fn remove_from<K: Ord + Clone>(index: &mut Index<K>, key: &K, version: &Version) {
+    let Some(list) = index.get_mut(key) else { return };
+    if let Ok(at) = place(list, version) {
+        Arc::make_mut(list).remove(at);
+    }
+    if list.is_empty() {
+        index.remove(key);
+    }
+}
+
+fn listed(list: Option<&Arc<Vec<Arc<Version>>>>) -> &[Arc<Version>] {
+    list.map_or(&[], |list| list.as_slice())
+}
+
+impl State {
+    /// Applies the next record of the topic.
+    ///
+    /// # Errors
+    /// The reason why the record cannot be read. It is skipped.
+    pub fn apply(
+        &mut self,
+        key: &[u8],
+        value: Option<&[u8]>,
+        timestamp: i64,
+    ) -> Result<(), String> {
+        self.try_apply(key, value, timestamp).map_err(|fault| fault.message)
+    }
+
+    fn try_apply(&mut self, raw: &[u8], value: Option<&[u8]>, timestamp: i64) -> Result<(), Fault> {
+        let fields = json::parse(raw)?;
+        let key = Key::read(&fields)?;
+        if key == Key::Other {
+            return Ok(());
+        }
+        let Some(value) = value.filter(|value| !value.is_empty()) else {
+            self.remove(&key, raw);
+            return Ok(());
+        };
+        // Redpanda's nodes race to write the next number. The record of a loser stays in the topic, and means nothing.
+        let sequence = fields.get("seq").and_then(Value::as_i64);
+        if sequence.is_some() && sequence <= self.sequence && matches!(key, Key::Schema(..)) {
+            self.note_spelling(key, raw);
+            return Ok(());
+        }
+        self.sequence = self.sequence.max(sequence);
+        let value = json::parse(value)?;
+        // A name is in several maps.
+        let weight = json::weight(&value) + 4 * raw.len();
+        self.set(&key, value, timestamp)?;
+        if matches!(key, Key::Schema(..) | Key::Config(_) | Key::Mode(_) | Key::Context(_)) {
+            self.bytes += weight;
+            self.bytes -= self.weights.insert(key.clone(), weight).unwrap_or(0);
+        }
+        self.note_spelling(key, raw);
+        Ok(())
+    }
+
+    fn set(&mut self, key: &Key, value: Object, timestamp: i64) -> Result<(), Fault> {
+        match key {
+            Key::Schema(subject, number) => {
+                // The id is taken even if the rest cannot be read.
+                self.take_id(names::context_of(subject), records::required(&value, "id")?);
+                self.insert(records::read_version((subject, *number), &value, timestamp)?);
+            }
+            Key::Config(subject) => {
+                self.settings.insert(subject.clone(), Arc::new(Settings::of_record(value)));
+            }
+            Key::Mode(subject) => {
+                let mode = json::text(&value, "mode")?.and_then(|name| Mode::from_name(&name));
+                let mode = mode.ok_or_else(|| Fault::malformed("its mode is not known"))?;
+                self.modes.insert(subject.clone(), mode);
+            }
+            Key::Context(context) => {
+                self.contexts.insert(context.clone());
+            }
+            Key::DeleteSubject(subject) => {
+                let last = records::required(&value, "version")?;
+                let versions = self.versions(subject).iter().filter(|one| one.number <= last);
+                let deleted: Vec<_> = versions.map(|one| one.deleted()).collect();
+                deleted.into_iter().for_each(|version| self.insert(version));
+            }
+            Key::ClearSubject(owner) => {
+                let is_cleared =
+                    |one: &&Arc<Version>| one.is_deleted && names::covers(owner, &one.subject);
+                let cleared: Vec<_> = self.all().filter(is_cleared).cloned().collect();
+                for version in cleared {
+                    self.forget(&version.subject, version.number);
+                    self.leftovers.insert(Key::Schema(version.subject.clone(), version.number));
+                }
+            }
+            Key::HighestId(context) => self.take_id(context, records::required(&value, "id")?),
+            Key::Other => {}
+        }
+        Ok(())
+    }
+
+    /// Applies a tombstone.
+    fn remove(&mut self, key: &Key, raw: &[u8]) {
+        match key {
+            Key::Schema(subject, number) => self.forget(subject, *number),
+            Key::Config(subject) => drop(self.settings.remove(subject)),
+            Key::Mode(subject) => {
+                self.modes.remove(subject);
+            }
+            Key::Context(context) => drop(self.contexts.remove(context)),
+            _ => return,
+        }
+        self.bytes -= self.weights.remove(key).unwrap_or(0);
+        let Some(spellings) = self.spellings.get_mut(key) else { return };
+        spellings.retain(|known| **known != *raw);
+        if spellings.is_empty() {
+            self.spellings.remove(key);
+            self.leftovers.remove(key);
+        } else {
+            self.leftovers.insert(key.clone());
+        }
+    }
+
+    fn note_spelling(&mut self, key: Key, raw: &[u8]) {
+        let is_set = match &key {
+            Key::Schema(subject, number) => self.version(subject, *number, true).is_some(),
+            Key::Config(_) | Key::Mode(_) | Key::Context(_) => true,
+            _ => return,
+        };
+        if is_set {
+            self.leftovers.remove(&key);
+        } else {
+            self.leftovers.insert(key.clone());
+        }
+        let spellings = self.spellings.entry(key).or_insert_with(|| Vec::with_capacity(1));
+        if !spellings.iter().any(|known| **known == *raw) {
+            spellings.push(raw.into());
+        }
+    }
+
+    fn take_id(&mut self, context: &str, id: i32) {
+        if id > self.highest_id(context) {
+            self.highest_ids.insert(context.to_owned(), id);
+        }
+    }
+
+    fn insert(&mut self, version: Version) {
+        self.forget(&version.subject, version.number);
+        let version = Arc::new(version);
+        add_to(&mut self.subjects, version.subject.clone(), &version);
+        add_to(&mut self.ids, version.id, &version);
+        add_to(&mut self.guids, version.guid, &version);
+    }
+
+    fn forget(&mut self, subject: &str, number: i32) {
+        let known = self.version(subject, number, true).filter(|known| known.number == number);
+        let Some(version) = known.cloned() else { return };
+        remove_from(&mut self.subjects, &version.subject, &version);
+        remove_from(&mut self.ids, &version.id, &version);
+        remove_from(&mut self.guids, &version.guid, &version);
+    }
+
+    /// The records that give `key` this value, or delete it. The tombstones of other spellings come first, because
+    /// readers go by the meaning of a key and take its last record.
+    pub(super) fn records_for(&self, key: &Key, value: Option<Value>) -> Vec<Record> {
+        let value = value.map(|value| Record {
+            key: key.spelled(),
+            value: Some(value.to_string().into_bytes()),
+        });
+        let is_replaced = |raw: &[u8]| value.as_ref().is_some_and(|record| record.key == raw);
+        let known = self.spellings.get(key).into_iter().flatten().filter(|raw| !is_replaced(raw));
+        let mut records: Vec<_> =
+            known.map(|raw| Record { key: raw.to_vec(), value: None }).collect();
+        records.extend(value);
+        records
+    }
+
+    /// Whether [`State::repairs`] has records.
+    pub fn needs_repairs(&self) -> bool {
+        !self.leftovers.is_empty()
+    }
+
+    /// Tombstones for the records that another registry has deleted with other bytes in their keys.
+    pub fn repairs(&self) -> Vec<Record> {
+        let keys = self.leftovers.iter().take(REPAIRS_MAX);
+        let (mut contexts, mut tombstones) = (BTreeSet::new(), Vec::new());
+        for key in keys {
+            let records = self.records_for(key, None);
+            if let Key::Schema(subject, _) = key
+                && !records.is_empty()
+            {
+                contexts.insert(names::context_of(subject));
+            }
+            tombstones.extend(records);
+        }
+        let ids = contexts.into_iter().flat_map(|context| self.records_for_highest_id(context));
+        ids.chain(tombstones).collect()
+    }
+
+    /// The record by which the highest id of a context outlives the record of its schema. It goes before each
+    /// tombstone of a schema: the record of a higher id may be gone already.
+    pub(super) fn records_for_highest_id(&self, context: &str) -> Vec<Record> {
+        let value = json!({"id": self.highest_id(context)});
+        self.records_for(&Key::HighestId(context.to_owned()), Some(value))
+    }
+
+    /// The number of subjects, with those that are deleted softly.
+    pub fn subject_count(&self) -> usize {
+        self.subjects.len()
+    }
+
+    /// About the bytes that it takes in memory.
+    pub const fn bytes(&self) -> usize {
+        self.bytes
+    }
+
+    /// The one copy of these names. Those that no version keeps any more are forgotten.
+    pub(super) fn shared(&self, names: RecordNames) -> Arc<RecordNames> {
+        let mut all = self.record_names.lock().unwrap_or_else(PoisonError::into_inner);
+        if let Some(known) = all.get(&names) {
+            return known.clone();
+        }
+        all.retain(|known| Arc::strong_count(known) > 1);
+        let names = Arc::new(names);
+        all.insert(names.clone());
+        names
+    }
+
+    /// The number of different schemas.
+    pub fn schema_count(&self) -> usize {
+        self.guids.len()
+    }
+
+    /// The subjects in the order of their names, each with its versions.
+    pub(super) fn subjects(&self) -> impl Iterator<Item = (&str, &[Arc<Version>])> {
+        self.subjects.iter().map(|(name, versions)| (&**name, versions.as_slice()))
+    }
+
+    pub(super) fn all(&self) -> impl Iterator<Item = &Arc<Version>> {
+        self.subjects().flat_map(|(_, versions)| versions)
+    }
+
+    /// The versions of a subject, oldest first, with the softly deleted ones.
+    pub(super) fn versions(&self, subject: &str) -> &[Arc<Version>] {
+        listed(self.subjects.get(subject))
+    }
+
+    pub(super) fn live(
+        &self,
+        subject: &str,
+    ) -> impl DoubleEndedIterator<Item = &Arc<Version>> + use<'_> {
+        self.versions(subject).iter().filter(|version| !version.is_deleted)
+    }
+
+    pub(super) fn has_subject(&self, subject: &str, with_deleted: bool) -> bool {
+        self.versions(subject).iter().any(|version| with_deleted || !version.is_deleted)
+    }
+
+    /// A version by its number. [`LATEST`] is never a deleted one.
+    pub(super) fn version(
+        &self,
+        subject: &str,
+        number: i32,
+        with_deleted: bool,
+    ) -> Option<&Arc<Version>> {
+        if number == LATEST {
+            return self.live(subject).next_back();
+        }
+        let versions = self.versions(subject);
+        let found = &versions[versions.binary_search_by_key(&number, |one| one.number).ok()?];
+        Some(found).filter(|version| with_deleted || !version.is_deleted)
+    }
+
+    /// The versions with this id, in all contexts.
+    pub(super) fn with_id(&self, id: i32) -> &[Arc<Version>] {
+        listed(self.ids.get(&id))
+    }
+
+    pub(super) fn with_guid(&self, guid: &Hash) -> &[Arc<Version>] {
+        listed(self.guids.get(guid))
+    }
+
+    pub(super) fn highest_id(&self, context: &str) -> i32 {
+        self.highest_ids.get(context).copied().unwrap_or(0)
+    }
+
+    /// The versions that refer to one of `subject`, each with the number of that one.
+    pub(super) fn referrers<'a>(&'a self, subject: &str) -> Vec<(&'a Arc<Version>, i32)> {
+        let (_, bare) = names::split(subject);
+        let mut found = Vec::new();
+        for version in self.all() {
+            let alike = version.content.references.iter().filter(|it| it.subject.ends_with(bare));
+            let meant = alike.filter(|it| it.subject_from(&version.subject) == subject);
+            found.extend(meant.map(|reference| (version, reference.version)));
+        }
+        found
+    }
+
+    /// The contexts, the default one first.
+    pub(super) fn contexts(&self) -> impl Iterator<Item = &str> {
+        let others = self.contexts.iter().map(String::as_str).filter(|name| *name != DEFAULT);
+        [DEFAULT].into_iter().chain(others)
+    }
+
+    pub(super) fn own_settings(&self, owner: &str) -> Option<&Settings> {
+        self.settings.get(owner).map(|settings| &**settings)
+    }
+
+    /// The settings of a subject or a context, over those of its context and of all contexts.
+    pub(super) fn settings_in_effect(&self, owner: &str, default_level: &str) -> Settings {
+        let mut settings = self.own_settings(owner).cloned().unwrap_or_default();
+        for wider in [&names::join(names::context_of(owner), ""), GLOBAL] {
+            self.own_settings(wider).into_iter().for_each(|wider| settings.inherit(wider));
+        }
+        settings.or_level(default_level)
+    }
+
+    /// The subject that requests for this name go to.
+    pub(super) fn unaliased(&self, subject: String) -> String {
+        let settings = self.own_settings(&subject).filter(|_| !names::split(&subject).1.is_empty());
+        match settings.and_then(|settings| settings.text("alias")) {
+            Some(alias) => names::within(names::context_of(&subject), alias),
+            None => subject,
+        }
+    }
+
+    /// Each name that has an alias, with the subject that it stands for.
+    pub(super) fn aliases(&self) -> impl Iterator<Item = (&str, String)> {
+        let names = self.settings.keys().map(|name| (name.as_str(), self.unaliased(name.clone())));
+        names.filter(|(name, subject)| name != subject)
+    }
+
+    pub(super) fn own_mode(&self, owner: &str) -> Option<Mode> {
+        self.modes.get(owner).copied()
+    }
+
+    pub(super) fn mode_owners(&self) -> impl Iterator<Item = &str> {
+        self.modes.keys().map(String::as_str)
+    }
+
+    pub(super) fn mode_in_effect(&self, owner: &str) -> Mode {
+        let first = |owners: &[&str]| owners.iter().find_map(|owner| self.own_mode(owner));
+        let overriding = first(&["", GLOBAL]).filter(|mode| *mode == Mode::ReadOnlyOverride);
+        let context = names::join(names::context_of(owner), "");
+        overriding.or_else(|| first(&[owner, &context, GLOBAL])).unwrap_or(Mode::ReadWrite)
+    }
+}

@@ -1,0 +1,169 @@
+//! Checks that the keys or the values of a batch name schemas which are registered under the right subject.
+//!
+//! The data is not compared with its schema. Nothing is parsed here: a check that needs a parsed schema says so.
+
+use std::collections::BTreeMap;
+use std::sync::Arc;
+
+use crate::content::{Version, show_guid};
+use crate::names;
+use crate::parsing::parse_stored;
+use crate::scope::Scope;
+use crate::state::State;
+use vltava_schemas::framing::{self, Frame, KEY_HEADER, SchemaId, VALUE_HEADER};
+
+/// How many accepted ids a validator remembers.
+const ACCEPTED_MAX: usize = 16;
+
+/// The rule that gives the subject of a record.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Strategy {
+    /// `<topic>-key` or `<topic>-value`.
+    Topic,
+    /// The full name of the record.
+    Record,
+    /// `<topic>-<full name of the record>`.
+    TopicRecord,
+}
+
+/// Schemas that must be parsed before a batch can be checked.
+#[derive(Debug, Default)]
+pub struct Unparsed(BTreeMap<(Arc<str>, i32), Arc<Version>>);
+
+impl Unparsed {
+    /// Whether there are none.
+    pub fn is_empty(&self) -> bool {
+        self.0.is_empty()
+    }
+
+    /// Parses them one by one, and keeps only the names of their records for later checks. This may take long.
+    pub fn parse(&self, state: &State) {
+        for version in self.0.values() {
+            version.record_names.get_or_init(|| {
+                Some(state.shared(parse_stored(Scope::whole(state), version).ok()?.record_names()))
+            });
+        }
+    }
+}
+
+/// The check of one side of one batch.
+pub struct Validator<'a> {
+    state: &'a State,
+    topic: &'a str,
+    is_key: bool,
+    strategy: Strategy,
+    /// The last id that was accepted whatever follows it. Most batches have only one.
+    last: Option<[u8; 5]>,
+    /// The prefixes that were accepted.
+    accepted: Vec<Vec<u8>>,
+    /// Whether an id was refused that a newer state might know.
+    pub has_missed: bool,
+    /// The schemas whose records were refused only because their names are not known yet.
+    pub unparsed: Unparsed,
+}
+
+impl<'a> Validator<'a> {
+    /// A check of keys or of values that are written to `topic`.
+    pub fn new(state: &'a State, topic: &'a str, is_key: bool, strategy: Strategy) -> Self {
+        let (accepted, unparsed) = Default::default();
+        Self { state, topic, is_key, strategy, last: None, accepted, has_missed: false, unparsed }
+    }
+
+    /// The name of the header that may have the id.
+    pub const fn header(&self) -> &'static str {
+        if self.is_key { KEY_HEADER } else { VALUE_HEADER }
+    }
+
+    /// Checks a key or a value that is not null, with the value of its last such header.
+    ///
+    /// # Errors
+    /// The message for the producer.
+    #[inline]
+    pub fn check(&mut self, header: Option<&[u8]>, data: &[u8]) -> Result<(), String> {
+        let start = header.unwrap_or(data).first_chunk();
+        if start.is_some() && start == self.last.as_ref() {
+            return Ok(());
+        }
+        self.check_other(header, data)
+    }
+
+    fn check_other(&mut self, header: Option<&[u8]>, data: &[u8]) -> Result<(), String> {
+        let bytes = header.unwrap_or(data);
+        if self.accepted.iter().any(|prefix| bytes.starts_with(prefix)) {
+            return Ok(());
+        }
+        let side = if self.is_key { "key" } else { "value" };
+        let prefix = Frame::read(header, data)
+            .map_err(|error| error.message)
+            .and_then(|frame| self.check_frame(&frame, side))
+            .map_err(|why| format!("The {side} of the record has no valid schema: {why}"))?;
+        self.last = prefix.as_slice().try_into().ok();
+        if self.accepted.len() < ACCEPTED_MAX {
+            self.accepted.push(prefix);
+        }
+        Ok(())
+    }
+
+    /// Returns the bytes on which the acceptance depends.
+    fn check_frame(&mut self, frame: &Frame<'_>, side: &str) -> Result<Vec<u8>, String> {
+        let (state, topic) = (self.state, self.topic);
+        let (holders, mut prefix) = match frame.id {
+            SchemaId::Id(id) => (state.with_id(id), [&[0][..], &id.to_be_bytes()].concat()),
+            SchemaId::Guid(guid) => (state.with_guid(&guid), [&[1][..], &guid].concat()),
+        };
+        let (subject, named) = if self.strategy == Strategy::Topic {
+            (format!("{topic}-{side}"), None)
+        } else {
+            let holder = holders.iter().find(|one| one.context() == names::DEFAULT);
+            let Some(version) = holder.or(holders.first()) else {
+                return Err(self.miss(frame.id, "is not registered".to_owned()));
+            };
+            let name = self.record_name(frame, version, &mut prefix)?;
+            (
+                if self.strategy == Strategy::Record { name } else { format!("{topic}-{name}") },
+                Some(version),
+            )
+        };
+        let subject = state.unaliased(subject);
+        match holders.binary_search_by(|version| (*version.subject).cmp(&subject)) {
+            // An alias may lead into a context where the id means another schema than the one that has given the name.
+            Ok(at)
+                if named.is_none_or(|named| {
+                    named.context() == holders[at].context() || named.guid == holders[at].guid
+                }) =>
+            {
+                Ok(prefix)
+            }
+            _ => {
+                Err(self.miss(frame.id, format!("is not registered under the subject '{subject}'")))
+            }
+        }
+    }
+
+    /// The full name of the record. For Protobuf it depends on the indexes behind the id, so `prefix` gets them.
+    fn record_name(
+        &mut self,
+        frame: &Frame<'_>,
+        version: &Arc<Version>,
+        prefix: &mut Vec<u8>,
+    ) -> Result<String, String> {
+        let Some(known) = version.record_names.get() else {
+            self.unparsed.0.insert((version.subject.clone(), version.number), version.clone());
+            return Err("its schema is not loaded yet".to_owned());
+        };
+        let known = known.as_ref().ok_or("its schema cannot be parsed")?;
+        let (indexes, _) = frame.payload(known.format).map_err(|error| error.message)?;
+        prefix.clear();
+        framing::write_prefix(frame.id, known.format, &indexes, prefix);
+        let unnamed = "its schema names no record, which the subject name strategy needs";
+        known.get(&indexes).ok_or_else(|| unnamed.to_owned())
+    }
+
+    fn miss(&mut self, id: SchemaId, why: String) -> String {
+        self.has_missed = true;
+        match id {
+            SchemaId::Id(id) => format!("the schema id {id} {why}"),
+            SchemaId::Guid(guid) => format!("the schema {} {why}", show_guid(&guid)),
+        }
+    }
+}

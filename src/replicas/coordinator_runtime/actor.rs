@@ -1,0 +1,502 @@
+//! The actor of one shard: one partition of an internal topic with its machine.
+//!
+//! The first request makes the shard replay its partition. From then on it passes requests and timers to its machine,
+//! appends the records of the machine's decisions, and holds replies back until the records are committed. When an
+//! append fails or lands at an unexpected offset, the shard stops as failed. Its successor replays the log, which is
+//! the only way to recover. The actor itself decides nothing.
+//!
+//! A shard works for one leader epoch of its partition. Its appends carry that epoch, and the partition refuses them
+//! once the metadata has a later one. The shard then resigns: every open request gets NOT_COORDINATOR, and nothing is
+//! decided any more. The manager stops it, and starts another if this node leads again.
+
+use std::collections::{HashMap, VecDeque};
+use std::sync::Arc;
+use std::time::Duration;
+
+use actix::fut::{ActorFutureExt, wrap_future};
+use actix::{Actor, ActorContext, AsyncContext, Context, Handler, Message, SpawnHandle};
+use tokio::sync::oneshot;
+use tokio::sync::oneshot::error::RecvError;
+
+use super::timers::Timers;
+use super::transactional::EndTransaction;
+use crate::partition::append::{Acks, Append, AppendResult, Appended};
+use crate::partition::replica::Replica;
+use vltava_coordinator::{Decision, Machine, MakeMachine, StoredRecord, Ticket};
+use vltava_metadata::Image;
+use vltava_metrics::{Counted, ShardMetrics};
+use vltava_protocol::clock::Clock;
+use vltava_protocol::error::ErrorCode;
+use vltava_protocol::types::{LeaderEpoch, Millis, Offset};
+use vltava_protocol::wire::records::BatchBuilder;
+use vltava_runtime::supervision::{DeathWatch, Stop};
+
+/// The pause before a shard fails after a refused write: fewer than ten of its lives may end in a minute, or the
+/// supervisor gives it up.
+const STORAGE_PAUSE: Duration = Duration::from_secs(7);
+
+/// The capacity of a shard's mailbox.
+pub(super) const MAILBOX: usize = 4096;
+
+/// A request for the machine of a shard.
+pub struct Ask<M: Machine> {
+    /// The request.
+    pub request: M::Request,
+    /// Receives the reply.
+    pub reply: oneshot::Sender<M::Reply>,
+    /// Counts the request while it waits.
+    pub queued: Counted,
+}
+
+impl<M: Machine> Message for Ask<M> {
+    type Result = ();
+}
+
+/// The cluster's metadata has changed.
+pub struct ImageChanged(pub Arc<Image>);
+
+impl Message for ImageChanged {
+    type Result = ();
+}
+
+/// The shard's configuration and its links to other parts.
+pub struct ShardSpec<M: Machine> {
+    /// The partition that holds the shard's records.
+    pub replica: Arc<Replica>,
+    /// The leader epoch in which this node leads the partition.
+    pub leader_epoch: LeaderEpoch,
+    /// Makes an empty machine.
+    pub machine: MakeMachine<M>,
+    /// The current metadata.
+    pub image: Arc<arc_swap::ArcSwap<Image>>,
+    /// The clock, for timers and timestamps.
+    pub clock: Clock,
+    /// The metrics of all shards.
+    pub metrics: Arc<ShardMetrics>,
+}
+
+impl<M: Machine> Clone for ShardSpec<M> {
+    fn clone(&self) -> Self {
+        Self {
+            replica: self.replica.clone(),
+            leader_epoch: self.leader_epoch,
+            machine: self.machine.clone(),
+            image: self.image.clone(),
+            clock: self.clock.clone(),
+            metrics: self.metrics.clone(),
+        }
+    }
+}
+
+impl<M: Machine> ShardSpec<M> {
+    /// Whether this node still leads the partition, and has led it without a break.
+    pub(super) fn leads(&self) -> bool {
+        self.replica.leads() && self.replica.leader_epoch() == self.leader_epoch
+    }
+}
+
+/// Replies and deletions that wait for the records on which they rely.
+pub(super) enum Deferred<M: Machine> {
+    /// Replies to requests.
+    Replies(Vec<(Ticket, M::Reply)>),
+    /// The reply to the request to write a marker.
+    End(oneshot::Sender<Result<(), ErrorCode>>, Result<(), ErrorCode>),
+    /// The deletion of all records before this offset. Later ones have taken their place.
+    Prune(Offset),
+}
+
+struct Parked<M: Machine> {
+    /// All records before this offset must be committed first.
+    after: Offset,
+    held: Deferred<M>,
+}
+
+/// Something for the shard to do.
+pub(super) enum Work<M: Machine> {
+    /// Handle a request.
+    Ask(Ask<M>),
+    /// Write a transaction marker.
+    End(EndTransaction),
+}
+
+pub(super) enum Life<M: Machine> {
+    /// Idle, with nothing replayed. The first request starts the replay. The image is the metadata from which on the
+    /// shard has ignored changes.
+    AtRest(Arc<Image>),
+    /// Replaying the partition. Requests wait here, but not for long.
+    Loading { waiting: Vec<Work<M>>, limit: Option<SpawnHandle> },
+    /// At work.
+    Ready(M),
+    /// Failed, or no longer the coordinator. The machine may be ahead of the log, so it must answer no more requests.
+    Over,
+}
+
+/// The actor of one shard.
+pub struct Shard<M: Machine> {
+    pub(super) spec: ShardSpec<M>,
+    pub(super) life: Life<M>,
+    /// Counts the shard under its current state.
+    pub(super) standing: Option<Counted>,
+    /// The reason why the last load has failed.
+    pub(super) load_error: Option<ErrorCode>,
+    /// Work that waits for the partition to accept or refuse a transactional append. The mailbox waits too.
+    pub(super) backlog: VecDeque<Work<M>>,
+    pub(super) is_waiting: bool,
+    /// The offset of the next record.
+    pub(super) next_offset: Offset,
+    /// All records before this offset are committed.
+    pub(super) committed: Offset,
+    /// Replies that wait for their records to be committed, in the order of the log.
+    parked: VecDeque<Parked<M>>,
+    /// Open requests: their replies are held back or not decided yet.
+    waiting: HashMap<Ticket, oneshot::Sender<M::Reply>>,
+    /// Numbers the requests of this life; no ticket is used twice.
+    next_ticket: u64,
+    /// The timers of the machine.
+    timers: Timers<M::Timer>,
+    /// The runtime's one timer, set for the earliest of them.
+    alarm: Option<(Millis, SpawnHandle)>,
+    watch: DeathWatch,
+}
+
+impl<M: Machine> Shard<M> {
+    /// An idle shard.
+    pub fn new(spec: ShardSpec<M>, watch: DeathWatch) -> Self {
+        Self {
+            life: Life::AtRest(spec.image.load_full()),
+            spec,
+            standing: None,
+            load_error: None,
+            backlog: VecDeque::new(),
+            is_waiting: false,
+            next_offset: 0,
+            committed: 0,
+            parked: VecDeque::new(),
+            waiting: HashMap::new(),
+            next_ticket: 0,
+            timers: Timers::new(),
+            alarm: None,
+            watch,
+        }
+    }
+
+    pub(super) fn fail(&mut self, ctx: &mut Context<Self>, why: &str) {
+        if !self.spec.leads() {
+            return self.resign();
+        }
+        tracing::warn!(partition = %self.spec.replica.name, why, "coordinator shard gives up its state");
+        self.life = Life::Over;
+        self.watch.fail();
+        ctx.stop();
+    }
+
+    /// Ends the work because the leadership has moved. All open requests get NOT_COORDINATOR. The shard goes on to
+    /// refuse requests until the manager stops it: its end must not look like a failure, after which it would start
+    /// again.
+    fn resign(&mut self) {
+        tracing::info!(partition = %self.spec.replica.name, self.spec.leader_epoch, "coordinator shard resigns");
+        let refuse = |work: Work<M>| work.refuse(ErrorCode::NotCoordinator);
+        if let Life::Loading { waiting, .. } = std::mem::replace(&mut self.life, Life::Over) {
+            waiting.into_iter().for_each(refuse);
+        }
+        self.backlog.drain(..).for_each(refuse);
+        self.standing = None;
+        self.timers.clear();
+        self.parked.clear();
+        // Callers take a dropped sender for NOT_COORDINATOR.
+        self.waiting.clear();
+    }
+
+    /// Fails after a pause, so that a disk that stays full does not make the supervisor give the shard up.
+    fn fail_slowly(&mut self, ctx: &mut Context<Self>, why: &'static str) {
+        let pause = wrap_future::<_, Self>(tokio::time::sleep(STORAGE_PAUSE));
+        ctx.wait(pause.map(move |(), shard, ctx| shard.fail(ctx, why)));
+    }
+
+    /// Ends this life after an append that is missing from the log, or that landed at an unexpected offset.
+    pub(super) fn append_failed(
+        &mut self,
+        answer: &Result<AppendResult, RecvError>,
+        ctx: &mut Context<Self>,
+    ) {
+        if !self.spec.leads() {
+            return self.resign();
+        }
+        match answer {
+            // A full disk may refuse a large append and accept the small one after it.
+            Ok(Ok(_)) => self.fail_slowly(ctx, "an append has landed at an unforeseen offset"),
+            Ok(Err(error)) if error.code == ErrorCode::KafkaStorageError => {
+                self.fail_slowly(ctx, "the disk takes no append")
+            }
+            Ok(Err(_)) | Err(_) => self.fail(ctx, "an append failed"),
+        }
+    }
+
+    pub(super) fn take_image(&mut self, image: &Arc<Image>, ctx: &mut Context<Self>) {
+        let now = self.spec.clock.now();
+        if let Life::Ready(machine) = &mut self.life {
+            let decision = machine.image_changed(image, now);
+            self.carry_out(decision, ctx);
+        }
+    }
+
+    /// Does the waiting work, up to the next transactional append.
+    pub(super) fn go_on(&mut self, ctx: &mut Context<Self>) {
+        while !self.is_waiting
+            && matches!(self.life, Life::Ready(_))
+            && let Some(work) = self.backlog.pop_front()
+        {
+            match work {
+                Work::Ask(ask) => self.decide(ask, ctx),
+                Work::End(end) => self.end_transaction(end, ctx),
+            }
+        }
+    }
+
+    /// The machine, if the shard is at work.
+    pub(super) const fn machine(&mut self) -> Option<&mut M> {
+        match &mut self.life {
+            Life::Ready(machine) => Some(machine),
+            _ => None,
+        }
+    }
+
+    fn decide(&mut self, ask: Ask<M>, ctx: &mut Context<Self>) {
+        if M::writes(&ask.request) && !self.spec.replica.has_enough_in_sync() {
+            return Work::Ask(ask).refuse(ErrorCode::CoordinatorNotAvailable);
+        }
+        let ticket = Ticket(self.next_ticket);
+        self.next_ticket += 1;
+        self.waiting.insert(ticket, ask.reply);
+        let now = self.spec.clock.now();
+        let Life::Ready(machine) = &mut self.life else { return };
+        #[cfg(debug_assertions)]
+        vltava_runtime::faults::pass("decide", &self.spec.replica.id.topic_id.to_string());
+        let is_survey = M::surveys(&ask.request);
+        let decision = machine.decide(ticket, ask.request, now);
+        if is_survey {
+            return self.answer(decision.replies);
+        }
+        self.carry_out(decision, ctx);
+    }
+
+    pub(super) fn carry_out(&mut self, decision: Decision<M>, ctx: &mut Context<Self>) {
+        let Decision { records, replies, timers, transaction, redundant_before } = decision;
+        debug_assert!(
+            replies.iter().all(|(ticket, _)| self.waiting.contains_key(ticket)),
+            "{}: somebody is answered twice",
+            self.spec.replica.name
+        );
+        // The machine uses the timestamps of its records, and the wall clock may jump before the timer is due.
+        let ahead_ms = self.spec.clock.ahead_ms();
+        for (timer, at) in timers {
+            self.timers.set(timer, at.map(|at| at.saturating_sub(ahead_ms)));
+        }
+        if let Some(offset) = redundant_before {
+            self.hold(Deferred::Prune(offset));
+        }
+        if let Some(transaction) = transaction.filter(|_| !records.is_empty()) {
+            self.set_alarm(ctx);
+            return self.append_in_transaction(records, replies, transaction, ctx);
+        }
+        if !records.is_empty() && !self.append(&records, ctx) {
+            return;
+        }
+        // This includes decisions without records: their replies may depend on records that are not committed yet.
+        if !replies.is_empty() {
+            self.hold(Deferred::Replies(replies));
+        }
+        self.set_alarm(ctx);
+    }
+
+    /// Holds something back until everything that is written so far is committed.
+    pub(super) fn hold(&mut self, held: Deferred<M>) {
+        if self.committed >= self.next_offset {
+            return self.release(held);
+        }
+        debug_assert!(
+            self.parked.back().is_none_or(|last| last.after <= self.next_offset),
+            "answers wait in the order of the log"
+        );
+        self.parked.push_back(Parked { after: self.next_offset, held });
+    }
+
+    pub(super) fn release(&mut self, held: Deferred<M>) {
+        match held {
+            Deferred::Replies(replies) => self.answer(replies),
+            // The caller may have given up; nobody needs to know.
+            Deferred::End(reply, result) => drop(reply.send(result)),
+            Deferred::Prune(offset) => self.prune(offset),
+        }
+    }
+
+    /// Passes an append to the partition, which refuses it once the leadership has moved. Too few replicas in sync are
+    /// no reason to refuse it: the records may be applied already.
+    pub(super) fn send(&self, append: Append) -> Result<(), ErrorCode> {
+        let (leader_epoch, acks) = (self.spec.leader_epoch, Acks::AllWhenEnough);
+        self.spec.replica.append(Append { leader_epoch, acks, ..append })
+    }
+
+    /// Applies the records at once and sends them to the partition. Replies wait until they are committed.
+    fn append(&mut self, records: &[StoredRecord], ctx: &mut Context<Self>) -> bool {
+        let now = self.spec.clock.now();
+        let mut batch = BatchBuilder::new();
+        let base = self.next_offset;
+        for record in records {
+            batch.append(now, Some(&record.key), record.value.as_deref());
+        }
+        let (reply, appended) = oneshot::channel();
+        if self.send(Append::from_coordinator(batch.build(), reply)).is_err() {
+            self.fail(ctx, "the partition takes no append");
+            return false;
+        }
+        let Life::Ready(machine) = &mut self.life else { return false };
+        for (record, offset) in records.iter().zip(base..) {
+            machine.apply(offset, now, record);
+        }
+        self.next_offset = base + records.len() as Offset;
+        self.await_commit(base, self.next_offset, appended, ctx);
+        true
+    }
+
+    /// Waits for the partition's answer to the append of the records from `base` to `end`.
+    pub(super) fn await_commit(
+        &self,
+        base: Offset,
+        end: Offset,
+        answer: oneshot::Receiver<AppendResult>,
+        ctx: &mut Context<Self>,
+    ) {
+        ctx.spawn(wrap_future::<_, Self>(answer).map(move |answer, shard, ctx| match answer {
+            Ok(Ok(Appended { base_offset, .. })) if base_offset == base => shard.committed(end),
+            failed => shard.append_failed(&failed, ctx),
+        }));
+    }
+
+    fn committed(&mut self, end: Offset) {
+        debug_assert!(end <= self.next_offset, "committed to {end} of {}", self.next_offset);
+        self.committed = self.committed.max(end);
+        while self.parked.front().is_some_and(|parked| parked.after <= self.committed) {
+            if let Some(parked) = self.parked.pop_front() {
+                self.release(parked.held);
+            }
+        }
+    }
+
+    fn answer(&mut self, replies: Vec<(Ticket, M::Reply)>) {
+        for (ticket, reply) in replies {
+            if let Some(waiting) = self.waiting.remove(&ticket) {
+                // The caller may have given up; nobody needs to know.
+                let _ = waiting.send(reply);
+            }
+        }
+    }
+
+    /// Sets the runtime's timer for the earliest timer of the machine.
+    fn set_alarm(&mut self, ctx: &mut Context<Self>) {
+        match (self.timers.earliest(), &self.alarm) {
+            (None, _) => {}
+            (Some(at), Some((set, _))) if *set <= at => {}
+            (Some(at), _) => {
+                if let Some((_, alarm)) = self.alarm.take() {
+                    ctx.cancel_future(alarm);
+                }
+                let delay_ms = (at - self.spec.clock.monotonic()).max(0);
+                let delay = Duration::from_millis(delay_ms.unsigned_abs());
+                let alarm = ctx.run_later(delay, move |shard, ctx| {
+                    // Actix may still run a cancelled timer. It would begin a second chain of alarms.
+                    if shard.alarm.as_ref().is_some_and(|(set, _)| *set == at) {
+                        shard.ring(ctx);
+                    }
+                });
+                self.alarm = Some((at, alarm));
+            }
+        }
+    }
+
+    fn ring(&mut self, ctx: &mut Context<Self>) {
+        self.alarm = None;
+        self.fire_due(ctx);
+    }
+
+    /// Fires the timers that are due, unless a transactional append is under way: nothing may be written after it
+    /// before its offset is known. Runs again after the append, because under load the runtime's timer may fire late.
+    pub(super) fn fire_due(&mut self, ctx: &mut Context<Self>) {
+        let (now, due) = (self.spec.clock.now(), self.spec.clock.monotonic());
+        while !self.is_waiting
+            && let Some(timer) = self.timers.take_due(due)
+        {
+            let Life::Ready(machine) = &mut self.life else { return };
+            let decision = machine.fire(timer, now);
+            self.carry_out(decision, ctx);
+        }
+        if !self.is_waiting {
+            self.set_alarm(ctx);
+        }
+    }
+}
+
+impl<M: Machine> Actor for Shard<M> {
+    type Context = Context<Self>;
+}
+
+impl<M: Machine> Work<M> {
+    pub(super) fn refuse(self, code: ErrorCode) {
+        // The caller may have given up; nobody needs to know.
+        match self {
+            Self::Ask(ask) => drop(ask.reply.send(M::refused(&ask.request, code))),
+            Self::End(end) => drop(end.reply.send(Err(code))),
+        }
+    }
+}
+
+impl<M: Machine> Shard<M> {
+    pub(super) fn take_on(&mut self, work: Work<M>, ctx: &mut Context<Self>) {
+        if !self.spec.leads() && !matches!(self.life, Life::Over) {
+            self.resign();
+        }
+        match &mut self.life {
+            Life::AtRest(since) => {
+                let since = since.clone();
+                self.load(work, since, ctx);
+            }
+            Life::Loading { waiting, limit: Some(_) } if waiting.len() < MAILBOX => {
+                waiting.push(work)
+            }
+            Life::Loading { .. } => work.refuse(ErrorCode::CoordinatorLoadInProgress),
+            Life::Over => work.refuse(ErrorCode::NotCoordinator),
+            Life::Ready(_) => {
+                self.backlog.push_back(work);
+                self.go_on(ctx);
+            }
+        }
+    }
+}
+
+impl<M: Machine> Handler<Ask<M>> for Shard<M> {
+    type Result = ();
+
+    fn handle(&mut self, ask: Ask<M>, ctx: &mut Context<Self>) {
+        self.take_on(Work::Ask(ask), ctx);
+    }
+}
+
+impl<M: Machine> Handler<ImageChanged> for Shard<M> {
+    type Result = ();
+
+    fn handle(&mut self, ImageChanged(image): ImageChanged, ctx: &mut Context<Self>) {
+        self.take_image(&image, ctx);
+    }
+}
+
+impl<M: Machine> Handler<Stop> for Shard<M> {
+    type Result = ();
+
+    fn handle(&mut self, _: Stop, ctx: &mut Context<Self>) {
+        ctx.stop();
+    }
+}
+
+#[cfg(test)]
+#[path = "actor_tests.rs"]
+mod tests;

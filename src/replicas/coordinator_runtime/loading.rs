@@ -1,0 +1,197 @@
+//! Loads a shard: replays its partition into a new machine. Never writes.
+//!
+//! It reads up to the log's end, not to the high watermark. A new leader keeps records that were not committed before,
+//! and nothing else writes to the partition when a shard begins. The load is complete when all of these records are
+//! committed: otherwise a reply could rely on a record that the next leader does not have.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use actix::fut::{ActorFutureExt, wrap_future};
+use actix::{AsyncContext, Context};
+use bytes::Bytes;
+
+use super::actor::{Life, Shard, ShardSpec, Work};
+use crate::partition::replica::Replica;
+use vltava_coordinator::{Machine, StoredRecord};
+use vltava_metadata::Image;
+use vltava_metrics::ShardState;
+use vltava_protocol::error::ErrorCode;
+use vltava_protocol::types::Offset;
+use vltava_protocol::wire::records::{self, Batch, ControlType, RecordsError};
+
+/// The size of one read. Other actors of the thread may run between two reads. (`offsets.load.buffer.size` is 5 MiB.)
+const CHUNK_BYTES: usize = 1 << 20;
+/// The largest size that one batch may have uncompressed.
+const UNPACKED_BYTES_MAX: usize = 256 << 20;
+
+/// The first pause between two checks of the high watermark, and the longest.
+const COMMIT_CHECK_MS: (u64, u64) = (1, 64);
+
+/// How long requests wait while a shard loads. Later ones get COORDINATOR_LOAD_IN_PROGRESS at once.
+const LOAD_WAIT: Duration = Duration::from_secs(1);
+
+/// The pause after a load that could not read a record. Clients try again at once, and would have the partition read
+/// all the time.
+pub(super) const DAMAGE_PAUSE: Duration = Duration::from_millis(500);
+
+impl<M: Machine> Shard<M> {
+    /// Replays the partition into a fresh machine. This runs as a task of its own, so that other actors of the thread
+    /// can work meanwhile.
+    pub(super) fn load(&mut self, first: Work<M>, since: Arc<Image>, ctx: &mut Context<Self>) {
+        let limit = ctx.run_later(LOAD_WAIT, |shard, _| shard.end_load_wait());
+        self.life = Life::Loading { waiting: vec![first], limit: Some(limit) };
+        // After a failure it counts as failed until a load succeeds.
+        self.standing.get_or_insert_with(|| self.spec.metrics.count_shard(ShardState::Loading));
+        let spec = self.spec.clone();
+        let began = spec.clock.monotonic();
+        let loading = async move {
+            let image = spec.image.load_full();
+            let mut machine = (spec.machine)(&image);
+            let replayed = replay(&spec, &mut machine).await;
+            if matches!(replayed, Err(ErrorCode::CorruptMessage | ErrorCode::KafkaStorageError)) {
+                tokio::time::sleep(DAMAGE_PAUSE).await;
+            }
+            let end = replayed?;
+            Ok::<_, ErrorCode>((machine, end, image))
+        };
+        ctx.spawn(wrap_future::<_, Self>(loading).map(move |loaded, shard, ctx| match loaded {
+            Ok((machine, end, image)) => {
+                let ended = shard.spec.clock.monotonic();
+                shard.spec.metrics.loaded(ended, ended - began);
+                shard.loaded(machine, end, (&since, &image), ctx);
+            }
+            Err(code) => shard.not_loaded(code, since, ctx),
+        }));
+    }
+
+    /// The load takes long: clients are told so, and try again.
+    fn end_load_wait(&mut self) {
+        if let Life::Loading { waiting, limit } = &mut self.life {
+            *limit = None;
+            let all = std::mem::take(waiting);
+            all.into_iter().for_each(|work| work.refuse(ErrorCode::CoordinatorLoadInProgress));
+        }
+    }
+
+    /// Ends the load. Gives the waiting requests; none if the shard has resigned meanwhile.
+    fn end_load(&mut self, next: Life<M>, ctx: &mut Context<Self>) -> Option<Vec<Work<M>>> {
+        let Life::Loading { waiting, limit } = &mut self.life else { return None };
+        let waiting = std::mem::take(waiting);
+        if let Some(limit) = limit.take() {
+            ctx.cancel_future(limit);
+        }
+        self.life = next;
+        Some(waiting)
+    }
+
+    fn loaded(
+        &mut self,
+        mut machine: M,
+        end: Offset,
+        (since, seen): (&Arc<Image>, &Arc<Image>),
+        ctx: &mut Context<Self>,
+    ) {
+        let decision = machine.loaded(since, self.spec.clock.now());
+        let Some(waiting) = self.end_load(Life::Ready(machine), ctx) else { return };
+        tracing::info!(partition = %self.spec.replica.name, end, "coordinator shard loaded");
+        self.standing = Some(self.spec.metrics.count_shard(ShardState::Active));
+        self.next_offset = end;
+        self.committed = end;
+        self.carry_out(decision, ctx);
+        // The shard ignored new metadata while it loaded.
+        let image = self.spec.image.load_full();
+        if !Arc::ptr_eq(&image, seen) {
+            self.take_image(&image, ctx);
+        }
+        self.backlog.extend(waiting);
+        self.go_on(ctx);
+    }
+
+    fn not_loaded(&mut self, code: ErrorCode, since: Arc<Image>, ctx: &mut Context<Self>) {
+        let Some(all) = self.end_load(Life::AtRest(since), ctx) else { return };
+        self.standing = Some(self.spec.metrics.count_shard(ShardState::Failed));
+        let partition = &self.spec.replica.name;
+        // Each request tries again, so one warning is enough for one cause.
+        if self.load_error.replace(code) != Some(code) && self.spec.leads() {
+            tracing::warn!(%partition, %code, "a coordinator shard cannot be loaded: its clients wait");
+        } else {
+            tracing::debug!(%partition, %code, "coordinator shard not loaded");
+        }
+        // As in Kafka. Clients of a coordinator do not expect the errors of a log, and end.
+        all.into_iter().for_each(|work| work.refuse(ErrorCode::NotCoordinator));
+    }
+}
+
+/// Applies every record of the partition, and returns the offset after the last one.
+///
+/// # Errors
+/// `NOT_COORDINATOR` once the leadership has moved; those of the log.
+async fn replay<M: Machine>(spec: &ShardSpec<M>, machine: &mut M) -> Result<Offset, ErrorCode> {
+    let replica = &spec.replica;
+    // Appends of the shard's former life may still wait for the partition's actor, which writes them first.
+    let (mut next, end) =
+        replica.with_log(|log| (log.log_start_offset(), log.log_end_offset())).await?;
+    while next < end {
+        check(spec)?;
+        let chunk = replica.read_bytes(next, CHUNK_BYTES).await?;
+        if chunk.is_empty() {
+            // The log ends in offsets without records.
+            break;
+        }
+        for batch in records::split(&chunk) {
+            let batch = batch.map_err(|error| corrupt(replica, &error))?;
+            next = batch.header().next_offset();
+            apply(&batch, machine).map_err(|error| corrupt(replica, &error))?;
+        }
+        tokio::task::yield_now().await;
+    }
+    let view = replica.view().await?;
+    let mut pause_ms = COMMIT_CHECK_MS.0;
+    while view.high_watermark() < next.min(end) {
+        check(spec)?;
+        tokio::time::sleep(Duration::from_millis(pause_ms)).await;
+        pause_ms = (pause_ms * 2).min(COMMIT_CHECK_MS.1);
+    }
+    // The log may have been truncated and filled again under another leader.
+    check(spec)?;
+    Ok(end)
+}
+
+fn check<M: Machine>(spec: &ShardSpec<M>) -> Result<(), ErrorCode> {
+    if spec.leads() { Ok(()) } else { Err(ErrorCode::NotCoordinator) }
+}
+
+fn apply<M: Machine>(batch: &Batch<'_>, machine: &mut M) -> Result<(), RecordsError> {
+    let header = batch.header();
+    for record in batch.payload(UNPACKED_BYTES_MAX)?.records() {
+        let record = record?;
+        if header.is_control() {
+            match ControlType::parse(record.key)? {
+                ControlType::Commit => machine.end_transaction(header.producer_id, true),
+                ControlType::Abort => machine.end_transaction(header.producer_id, false),
+                _ => {}
+            }
+            continue;
+        }
+        let Some(key) = record.key else { continue };
+        let value = record.value.map(Bytes::copy_from_slice);
+        let stored = StoredRecord { key: Bytes::copy_from_slice(key), value };
+        if header.is_transactional() {
+            machine.apply_transactional(
+                record.offset,
+                record.timestamp,
+                header.producer_id,
+                &stored,
+            );
+        } else {
+            machine.apply(record.offset, record.timestamp, &stored);
+        }
+    }
+    Ok(())
+}
+
+fn corrupt(replica: &Replica, error: &RecordsError) -> ErrorCode {
+    tracing::error!(partition = %replica.name, %error, "the shard cannot be replayed");
+    ErrorCode::CorruptMessage
+}

@@ -1,0 +1,127 @@
+//! Sends requests to other brokers, through the inter-broker listener. Never retries.
+
+use std::pin::pin;
+use std::sync::Arc;
+use std::time::Duration;
+
+use arc_swap::ArcSwap;
+
+use vltava_client::{Pool, identity};
+use vltava_config::Config;
+use vltava_metadata::Image;
+use vltava_protocol::error::ErrorCode;
+use vltava_protocol::types::{NodeId, host_port};
+use vltava_protocol::wire::message::Request;
+
+/// The pause between two checks that a broker without a response is still alive.
+const ALIVE_CHECK: Duration = Duration::from_millis(250);
+
+/// Connections to other brokers. A broker answers one request of a connection at a time, so each kind of request has
+/// its own.
+pub struct Peers {
+    /// The node's configuration, which names the listener.
+    pub config: Arc<ArcSwap<Config>>,
+    /// The cluster's metadata.
+    pub image: Arc<ArcSwap<Image>>,
+    /// One connection to each broker.
+    pub connections: Arc<Pool>,
+}
+
+impl Peers {
+    /// Sends a request to the broker `node`.
+    ///
+    /// # Errors
+    /// `BROKER_NOT_AVAILABLE` if the metadata does not list it as alive, or no longer; `NETWORK_EXCEPTION` if it does
+    /// not answer; `UNSUPPORTED_VERSION`.
+    pub async fn ask<R: Request>(
+        &self,
+        node: NodeId,
+        request: &R,
+    ) -> Result<R::Response, ErrorCode> {
+        let address = self.address(node).ok_or(ErrorCode::BrokerNotAvailable)?;
+        let mut response = pin!(self.connections.ask(&address, request));
+        let response = loop {
+            match tokio::time::timeout(ALIVE_CHECK, &mut response).await {
+                Ok(response) => break response,
+                Err(_) if self.address(node).is_some() => {}
+                // A broker that hangs must not hold up what its successors can do. And the request must not reach it
+                // later, when it may lead again: a marker could end the producer's next transaction.
+                Err(_) => {
+                    self.connections.give_up(&address);
+                    return Err(ErrorCode::BrokerNotAvailable);
+                }
+            }
+        };
+        response.map_err(|error| {
+            tracing::debug!(api = R::NAME, node, %error, "no answer of a broker");
+            error.into()
+        })
+    }
+
+    /// Whether the broker `node` knows diskless topics, and has a store for them.
+    ///
+    /// # Errors
+    /// As for [`Peers::ask`].
+    pub async fn serves_diskless(&self, node: NodeId) -> Result<bool, ErrorCode> {
+        let address = self.address(node).ok_or(ErrorCode::BrokerNotAvailable)?;
+        let asking = async {
+            let connection = self.connections.connection(&address).await?;
+            identity::serves_diskless(&connection).await
+        };
+        asking.await.map_err(Into::into)
+    }
+
+    fn address(&self, node: NodeId) -> Option<String> {
+        let image = self.image.load();
+        let listener = self.config.load().inter_broker_listener_name();
+        let endpoint = image.cluster.endpoint(node, &listener);
+        let endpoint = endpoint.filter(|_| image.cluster.is_alive(node))?;
+        Some(host_port(&endpoint.host, endpoint.port))
+    }
+}
+
+impl Peers {
+    /// A cluster with the broker 2 at `address`, whose listener is the default one.
+    pub fn with_second(address: &str) -> Self {
+        use vltava_metadata::cluster::{BrokerRegistration, Endpoint};
+        let config = Config::combined([("log.dirs", "/data")]);
+        let (host, port) = address.rsplit_once(':').expect("a port");
+        let endpoint = Endpoint {
+            name: config.inter_broker_listener_name(),
+            host: host.to_owned(),
+            port: port.parse().expect("a number"),
+            ..Default::default()
+        };
+        let broker = BrokerRegistration { id: 2, listeners: vec![endpoint], ..Default::default() };
+        let mut image = Image::default();
+        image.cluster.brokers.insert(2, Arc::new(broker));
+        Self {
+            config: Arc::new(ArcSwap::from_pointee(config)),
+            image: Arc::new(ArcSwap::from_pointee(image)),
+            connections: Arc::new(Pool::new(vltava_client::Settings::default())),
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use vltava_client::testing;
+    use vltava_protocol::wire::api_key::ApiKey;
+    use vltava_protocol::wire::messages::write_txn_markers::WriteTxnMarkersRequest;
+
+    #[test]
+    fn a_request_that_a_lost_broker_has_not_answered_is_taken_back() {
+        actix_rt::System::new().block_on(async {
+            let address = testing::serve(&[(ApiKey::WriteTxnMarkers, 1)], |_| None).await;
+            let peers = Peers::with_second(&address);
+            let connection = peers.connections.connection(&address).await.expect("it connects");
+            let request = WriteTxnMarkersRequest::default();
+            let (answer, ()) = tokio::join!(peers.ask(2, &request), async {
+                peers.image.store(Arc::default());
+            });
+            assert_eq!(answer.err(), Some(ErrorCode::BrokerNotAvailable));
+            assert!(connection.is_late(), "it goes on, and may deliver the request");
+        });
+    }
+}

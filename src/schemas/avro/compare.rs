@@ -1,0 +1,212 @@
+//! The rules of Avro's schema resolution, with the kinds and paths of Java's `SchemaCompatibility`.
+
+use std::collections::HashMap;
+
+use super::{AvroSchema, Enum, Id, Kind, Primitive, Record, Type, split_name};
+use crate::comparison::{Comparison, Finding, Pair};
+use crate::misfit::short;
+use crate::{ADVICE, Incompatibility, READER, WRITER};
+
+pub(super) fn compare(reader: &AvroSchema, writer: &AvroSchema) -> Vec<Incompatibility> {
+    let rules = Rules { readers: &reader.types, writers: &writer.types };
+    Comparison::run((reader.root, writer.root), |pair, run| rules.judge(pair, run), explain)
+}
+
+struct Rules<'a> {
+    readers: &'a [Type],
+    writers: &'a [Type],
+}
+
+fn pair(reader: Id, writer: Id) -> Pair {
+    Pair { reader, writer, is_swapped: false }
+}
+
+impl Rules<'_> {
+    fn judge(&self, ids: Pair, run: &mut Comparison) {
+        let (reader, writer) = (&self.readers[ids.reader], &self.writers[ids.writer]);
+        if reader.keyword() == writer.keyword() {
+            names(reader, writer, run);
+        }
+        match (&reader.kind, &writer.kind) {
+            (Kind::Union(branches), _) => self.union(branches, ids.writer, run),
+            (_, Kind::Union(branches)) => {
+                for (position, branch) in branches.iter().enumerate() {
+                    run.require(pair(ids.reader, *branch), || format!("/{position}"));
+                }
+            }
+            (Kind::Primitive(reader), Kind::Primitive(writer)) if reads(*reader, *writer) => {}
+            (Kind::Array(reader), Kind::Array(writer)) => {
+                run.require(pair(*reader, *writer), || "/items".to_owned());
+            }
+            (Kind::Map(reader), Kind::Map(writer)) => {
+                run.require(pair(*reader, *writer), || "/values".to_owned());
+            }
+            (Kind::Record(reader), Kind::Record(writer)) => fields(reader, writer, run),
+            (Kind::Enum(reader), Kind::Enum(writer)) => symbols(reader, writer, run),
+            (Kind::Fixed(reader), Kind::Fixed(writer)) => {
+                if reader != writer {
+                    let detail = format!("expected: {writer}, found: {reader}");
+                    run.refuse("FIXED_SIZE_MISMATCH", "/size", &detail);
+                }
+            }
+            _ => {
+                let [reader, writer] = [reader, writer].map(|side| side.keyword().to_uppercase());
+                let detail =
+                    format!("reader type: {reader} not compatible with writer type: {writer}");
+                run.refuse("TYPE_MISMATCH", "", &detail);
+            }
+        }
+    }
+
+    /// Each type that the writer may write needs a branch of the reader. Named branches are found by their names.
+    fn union(&self, branches: &[Id], writer: Id, run: &mut Comparison) {
+        let mut by_name: HashMap<Option<&str>, Vec<Id>> = HashMap::new();
+        for branch in branches {
+            let name = self.readers[*branch].name.as_ref();
+            let aliases = name.iter().flat_map(|name| &name.aliases).map(|alias| Some(&**alias));
+            for key in aliases.chain([name.map(|name| split_name(&name.full).1)]) {
+                run.spend_on(key.unwrap_or_default());
+                by_name.entry(key).or_default().push(*branch);
+            }
+        }
+        let (written, is_union) = match &self.writers[writer].kind {
+            Kind::Union(ids) => (ids.as_slice(), true),
+            _ => (std::slice::from_ref(&writer), false),
+        };
+        for (position, id) in written.iter().enumerate() {
+            let writer = &self.writers[*id];
+            run.spend_on(writer.label());
+            let full = writer.name.as_ref().map(|name| name.full.as_str());
+            let keys = [full.map(|full| split_name(full).1), full];
+            let candidates = keys.iter().filter_map(|key| by_name.get(key)).flatten();
+            if run.first_fit(candidates.clone().map(|branch| pair(*branch, *id))).is_some() {
+                continue;
+            }
+            let path = if is_union { format!("/{position}") } else { String::new() };
+            let detail =
+                format!("reader union lacking writer type: {}", writer.keyword().to_uppercase());
+            run.refuse("MISSING_UNION_BRANCH", &path, &detail);
+            // Java stops here. But if the branch is there, the user needs to know why it does not fit.
+            let is_alike = |branch: &&Id| self.readers[**branch].keyword() == writer.keyword();
+            if let Some(branch) = candidates.into_iter().find(is_alike) {
+                run.require(pair(*branch, *id), || path);
+            }
+        }
+    }
+}
+
+fn reads(reader: Primitive, writer: Primitive) -> bool {
+    use Primitive::{Bytes, Double, Float, Int, Long, String};
+    reader == writer
+        || matches!(
+            (reader, writer),
+            (Long, Int)
+                | (Float, Int | Long)
+                | (Double, Int | Long | Float)
+                | (Bytes, String)
+                | (String, Bytes)
+        )
+}
+
+fn names(reader: &Type, writer: &Type, run: &mut Comparison) {
+    let (Some(reader), Some(writer)) = (&reader.name, &writer.name) else { return };
+    run.spend_on(&reader.full);
+    run.spend((1 + reader.aliases.len()) * (1 + writer.full.len() / 32));
+    if split_name(&reader.full).1 != split_name(&writer.full).1
+        && !reader.aliases.contains(&writer.full)
+    {
+        run.refuse("NAME_MISMATCH", "/name", &format!("expected: {}", short(&writer.full)));
+    }
+}
+
+fn fields(reader: &Record, writer: &Record, run: &mut Comparison) {
+    for (position, field) in reader.fields.iter().enumerate() {
+        let aliases = field.aliases.iter().filter(|alias| **alias != field.name);
+        let names = aliases.chain([&field.name]).inspect(|name| run.spend_on(name));
+        let written: Vec<_> = names.filter_map(|name| writer.field(name)).collect();
+        let kind = match written[..] {
+            [] if field.default.is_some() => continue,
+            [] => "READER_FIELD_MISSING_DEFAULT_VALUE",
+            [written] => {
+                run.require(pair(field.id, written.id), || format!("/fields/{position}/type"));
+                continue;
+            }
+            _ => "READER_FIELD_AMBIGUOUS",
+        };
+        run.refuse(kind, &format!("/fields/{position}"), &field.name);
+    }
+}
+
+fn symbols(reader: &Enum, writer: &Enum, run: &mut Comparison) {
+    if reader.default.is_some() {
+        return;
+    }
+    let symbols = writer.symbols.iter().map(String::as_str).inspect(|symbol| run.spend_on(symbol));
+    let mut missing: Vec<_> =
+        symbols.filter(|name| !reader.positions.contains_key(*name)).collect();
+    if !missing.is_empty() {
+        missing.sort_unstable();
+        run.refuse("MISSING_ENUM_SYMBOLS", "/symbols", &format!("[{}]", missing.join(", ")));
+    }
+}
+
+fn explain(Finding { kind, path, detail }: Finding) -> Incompatibility {
+    let path = if path.is_empty() { "/".to_owned() } else { path };
+    let (problem, advice) = match kind {
+        "READER_FIELD_MISSING_DEFAULT_VALUE" => (
+            format!(
+                "The {WRITER} schema does not write the field '{detail}', and the {READER} schema has no default for it"
+            ),
+            [
+                "Give the field a default, or its former name as an alias",
+                "Keep the field: only one with a default can be removed",
+            ],
+        ),
+        "READER_FIELD_AMBIGUOUS" => (
+            format!(
+                "The field '{detail}' of the {READER} schema matches several fields of the {WRITER} schema"
+            ),
+            [
+                "Remove one of its aliases",
+                "Do not use one of its aliases as the name of another field",
+            ],
+        ),
+        "NAME_MISMATCH" => (
+            "The type has another name".to_owned(),
+            ["Keep the name, or add the former full name to its aliases", "Keep the name"],
+        ),
+        "FIXED_SIZE_MISMATCH" => (
+            "The fixed type has another size".to_owned(),
+            ["Keep the size, and add another field"; 2],
+        ),
+        "MISSING_ENUM_SYMBOLS" => (
+            format!(
+                "The {WRITER} schema can write the symbols {detail}, which the {READER} schema does not know"
+            ),
+            [
+                "Keep these symbols, or give the enum a default",
+                "First register a version whose enum has a default",
+            ],
+        ),
+        "MISSING_UNION_BRANCH" => (
+            format!(
+                "The {WRITER} schema can write a type that no branch of the union in the {READER} schema reads"
+            ),
+            [
+                "Keep a branch that reads this type",
+                "Leave the union as it was, and add another field",
+            ],
+        ),
+        _ => (
+            format!("The type in the {READER} schema cannot read the type in the {WRITER} schema"),
+            [
+                "Keep the type, widen it (int to long, float to double), or use a union of both",
+                "Keep the type, and add another field",
+            ],
+        ),
+    };
+    let template = format!(
+        "{{errorType:'{kind}', description:'{problem} (path '{path}'). {ADVICE}', additionalInfo:'{detail}'}}"
+    );
+    Incompatibility::new(kind, path, template).with_advice(advice)
+}

@@ -1,0 +1,201 @@
+//! From Avro's binary encoding to JSON.
+//!
+//! No length in a payload is trusted: nothing is reserved for it, and each value is paid for from a budget.
+
+use serde_json::{Map, Number, Value};
+
+use super::{AvroSchema, Id, Kind, Logical, Primitive, Record, Type};
+use crate::SchemaError;
+use crate::document::{java_double, widen};
+use crate::framing::read_zigzag;
+use crate::limits::{Budget, VALUE_DEPTH_MAX};
+use crate::misfit::Misfit;
+
+#[derive(Clone, Copy, PartialEq)]
+pub(super) enum Form {
+    /// Avro's JSON encoding: `{"int": 1}` in a union, and logical types as they are stored.
+    Standard,
+    Readable,
+}
+
+/// Bytes behind the record are ignored, as Java ignores them.
+pub(super) fn decode(
+    schema: &AvroSchema,
+    payload: &[u8],
+    form: Form,
+) -> Result<Value, SchemaError> {
+    let budget = Budget::for_payload(payload.len());
+    let mut decoder = Decoder { types: &schema.types, rest: payload, form, budget };
+    if schema.is_bare_bytes() {
+        return Ok(decoder.bytes(payload.len(), schema.types[schema.root].logical)?);
+    }
+    Ok(decoder.value(schema.root, 0)?)
+}
+
+struct Decoder<'a> {
+    types: &'a [Type],
+    rest: &'a [u8],
+    form: Form,
+    budget: Budget,
+}
+
+fn cut_off() -> Misfit {
+    Misfit::new("the record is cut off, or was not written with this schema")
+}
+
+/// JSON has no numbers for NaN and the infinities.
+fn double(number: f64) -> Value {
+    Number::from_f64(number).map_or_else(|| Value::String(java_double(number)), Value::Number)
+}
+
+impl<'a> Decoder<'a> {
+    fn value(&mut self, id: Id, depth: usize) -> Result<Value, Misfit> {
+        self.budget.spend(64)?;
+        if depth > VALUE_DEPTH_MAX {
+            return Err(Misfit::fatal(format!(
+                "the record is nested too deeply: more than {VALUE_DEPTH_MAX} levels"
+            )));
+        }
+        let this = &self.types[id];
+        match &this.kind {
+            Kind::Primitive(primitive) => self.primitive(*primitive, this.logical),
+            Kind::Fixed(size) => self.bytes(*size, this.logical),
+            Kind::Enum(this) => {
+                let symbol = self.choose(&this.symbols, "symbol of the enum")?;
+                self.text(symbol).map(Value::String)
+            }
+            Kind::Array(id) => self.array(*id, depth + 1),
+            Kind::Map(id) => self.map(*id, depth + 1),
+            Kind::Record(record) => self.record(record, depth + 1),
+            Kind::Union(branches) => {
+                let id = *self.choose(branches, "branch of the union")?;
+                let branch = &self.types[id];
+                if self.form == Form::Readable || branch.is(Primitive::Null) {
+                    return self.value(id, depth);
+                }
+                let entry = (self.key(branch.label())?, self.value(id, depth + 1)?);
+                Ok(Value::Object(Map::from_iter([entry])))
+            }
+        }
+    }
+
+    fn primitive(
+        &mut self,
+        primitive: Primitive,
+        logical: Option<Logical>,
+    ) -> Result<Value, Misfit> {
+        Ok(match primitive {
+            Primitive::Null => Value::Null,
+            Primitive::Boolean => match self.chunk()? {
+                [byte @ (0 | 1)] => Value::Bool(byte == 1),
+                [byte] => return Err(Misfit::new(format!("the byte {byte} is not a boolean"))),
+            },
+            Primitive::Int | Primitive::Long => {
+                let number = self.long()?;
+                if primitive == Primitive::Int && i32::try_from(number).is_err() {
+                    return Err(Misfit::new("the number is too large for an int"));
+                }
+                let logical = logical.filter(|_| self.form == Form::Readable);
+                let text = logical.and_then(|logical| logical.show_number(number));
+                text.map_or(number.into(), Value::String)
+            }
+            Primitive::Float => double(widen(f32::from_le_bytes(self.chunk()?))),
+            Primitive::Double => double(f64::from_le_bytes(self.chunk()?)),
+            Primitive::Bytes => {
+                let length = self.length()?;
+                self.bytes(length, logical)?
+            }
+            Primitive::String => Value::String(self.string()?),
+        })
+    }
+
+    fn record(&mut self, record: &Record, depth: usize) -> Result<Value, Misfit> {
+        let mut values = Map::new();
+        for field in &record.fields {
+            let value = self.value(field.id, depth).map_err(|error| error.within(&field.name))?;
+            values.insert(self.key(&field.name)?, value);
+        }
+        Ok(Value::Object(values))
+    }
+
+    fn array(&mut self, id: Id, depth: usize) -> Result<Value, Misfit> {
+        let (mut items, mut left) = (Vec::new(), 0);
+        while self.has_next(&mut left)? {
+            let item = self.value(id, depth);
+            items.push(item.map_err(|error| error.within(&items.len().to_string()))?);
+        }
+        Ok(Value::Array(items))
+    }
+
+    fn map(&mut self, id: Id, depth: usize) -> Result<Value, Misfit> {
+        let (mut values, mut left) = (Map::new(), 0);
+        while self.has_next(&mut left)? {
+            self.budget.spend(64)?;
+            let key = self.string()?;
+            let value = self.value(id, depth).map_err(|error| error.within(&key))?;
+            values.insert(key, value);
+        }
+        Ok(Value::Object(values))
+    }
+
+    /// Elements come in blocks that begin with their count. A negative count is followed by the size in bytes.
+    fn has_next(&mut self, left: &mut u64) -> Result<bool, Misfit> {
+        if *left == 0 {
+            let count = self.long()?;
+            if count < 0 {
+                self.long()?;
+            }
+            *left = count.unsigned_abs();
+        }
+        Ok(left.checked_sub(1).map(|fewer| *left = fewer).is_some())
+    }
+
+    fn choose<'c, T>(&mut self, choices: &'c [T], noun: &str) -> Result<&'c T, Misfit> {
+        let index = self.long()?;
+        let choice = usize::try_from(index).ok().and_then(|index| choices.get(index));
+        choice.ok_or_else(|| Misfit::new(format!("no {noun} has the index {index}")))
+    }
+
+    /// Each byte becomes the character with its number.
+    fn bytes(&mut self, length: usize, logical: Option<Logical>) -> Result<Value, Misfit> {
+        let bytes = self.take(length)?;
+        self.budget.spend(length)?;
+        let logical = logical.filter(|_| self.form == Form::Readable);
+        let readable = logical.and_then(|logical| logical.show_bytes(bytes));
+        Ok(readable
+            .unwrap_or_else(|| Value::String(bytes.iter().copied().map(char::from).collect())))
+    }
+
+    fn string(&mut self) -> Result<String, Misfit> {
+        let length = self.length()?;
+        let text = String::from_utf8_lossy(self.take(length)?);
+        self.budget.spend(text.len())?;
+        Ok(text.into_owned())
+    }
+
+    fn text(&mut self, text: &str) -> Result<String, Misfit> {
+        self.budget.spend(text.len())?;
+        Ok(text.to_owned())
+    }
+
+    fn key(&mut self, name: &str) -> Result<String, Misfit> {
+        self.budget.spend(64)?;
+        self.text(name)
+    }
+
+    fn long(&mut self) -> Result<i64, Misfit> {
+        read_zigzag(&mut self.rest).ok_or_else(cut_off)
+    }
+
+    fn length(&mut self) -> Result<usize, Misfit> {
+        usize::try_from(self.long()?).map_err(|_| cut_off())
+    }
+
+    fn take(&mut self, length: usize) -> Result<&'a [u8], Misfit> {
+        self.rest.split_off(..length).ok_or_else(cut_off)
+    }
+
+    fn chunk<const N: usize>(&mut self) -> Result<[u8; N], Misfit> {
+        self.take(N)?.try_into().map_err(|_| cut_off())
+    }
+}

@@ -1,0 +1,111 @@
+//! Checks that the default of each field has the field's type, as closely as Java checks it.
+
+use std::collections::HashMap;
+
+use super::{Id, Kind, Primitive, Type};
+use crate::SchemaError;
+use crate::document::{Fractions, Json};
+use crate::limits::VALUE_DEPTH_MAX;
+use crate::misfit::short;
+
+/// The default of a record takes in the defaults of its fields, so a small schema can describe a huge value.
+const STEPS_MAX: usize = 2_000_000;
+
+pub(super) fn check(types: &[Type]) -> Result<(), SchemaError> {
+    let mut checker = Checker { types, steps: 0 };
+    for owner in types {
+        let Kind::Record(record) = &owner.kind else { continue };
+        for field in &record.fields {
+            let Some(default) = &field.default else { continue };
+            let problem = match checker.fits(field.id, default, 0) {
+                Some(true) => continue,
+                Some(false) => format!(
+                    "is {}, which does not fit its type {}",
+                    short(&default.print(Fractions::Double)),
+                    short(types[field.id].label())
+                ),
+                None => "is too large, or contains itself".to_owned(),
+            };
+            let (field, owner) = (short(&field.name), short(owner.label()));
+            return Err(SchemaError::invalid(format!(
+                "the default of the field \"{field}\" of {owner} {problem}"
+            )));
+        }
+    }
+    Ok(())
+}
+
+struct Checker<'a> {
+    types: &'a [Type],
+    steps: usize,
+}
+
+impl Checker<'_> {
+    /// `None` if a limit is reached.
+    fn fits(&mut self, id: Id, value: &Json, depth: usize) -> Option<bool> {
+        self.steps += 1;
+        if self.steps > STEPS_MAX || depth > VALUE_DEPTH_MAX {
+            return None;
+        }
+        let types = self.types;
+        match (&types[id].kind, value) {
+            (Kind::Primitive(primitive), _) => Some(is_primitive(*primitive, value)),
+            (Kind::Enum(_) | Kind::Fixed(_), Json::String(_)) => Some(true),
+            (Kind::Array(id), Json::Array(items)) => {
+                self.all(items.iter().map(|item| (*id, Some(item))), depth)
+            }
+            (Kind::Map(id), Json::Object(entries)) => {
+                self.all(entries.iter().map(|(_, value)| (*id, Some(value))), depth)
+            }
+            (Kind::Record(record), Json::Object(entries)) => {
+                self.steps += entries.iter().map(|(key, _)| 1 + key.len() / 32).sum::<usize>();
+                let given: HashMap<usize, &Json> = entries
+                    .iter()
+                    .filter_map(|(key, value)| Some((*record.positions.get(key)?, value)))
+                    .collect();
+                let fields = record.fields.iter().enumerate().map(|(position, field)| {
+                    (field.id, given.get(&position).copied().or(field.default.as_ref()))
+                });
+                self.all(fields, depth)
+            }
+            (Kind::Union(branches), _) => {
+                for branch in branches {
+                    if self.fits(*branch, value, depth)? {
+                        return Some(true);
+                    }
+                }
+                Some(false)
+            }
+            _ => Some(false),
+        }
+    }
+
+    fn all<'v>(
+        &mut self,
+        parts: impl Iterator<Item = (Id, Option<&'v Json>)>,
+        depth: usize,
+    ) -> Option<bool> {
+        for (id, value) in parts {
+            let Some(value) = value else { return Some(false) };
+            if !self.fits(id, value, depth + 1)? {
+                return Some(false);
+            }
+        }
+        Some(true)
+    }
+}
+
+fn is_primitive(primitive: Primitive, value: &Json) -> bool {
+    match (primitive, value) {
+        (Primitive::Null, Json::Null)
+        | (Primitive::Boolean, Json::Bool(_))
+        | (Primitive::Float | Primitive::Double, Json::Number(_))
+        | (Primitive::Bytes | Primitive::String, Json::String(_)) => true,
+        (Primitive::Float | Primitive::Double, Json::String(text)) => {
+            ["NaN", "Infinity", "-Infinity"].contains(&text.as_str())
+        }
+        (Primitive::Int, _) => value.as_integer::<i32>().is_some(),
+        (Primitive::Long, _) => value.as_integer::<i64>().is_some(),
+        _ => false,
+    }
+}

@@ -1,0 +1,260 @@
+//! From JSON to Avro's binary encoding.
+//!
+//! Avro's JSON encoding is taken as Java takes it. Where Java refuses, this also takes a branch of a union without its
+//! wrapper, a logical type in its readable form, and a record without the fields that have defaults.
+
+use serde_json::{Map, Value};
+
+use super::{AvroSchema, Field, Id, Kind, Primitive, Record, Type};
+use crate::SchemaError;
+use crate::framing::{read_zigzag, write_zigzag};
+use crate::limits::{Budget, VALUE_DEPTH_MAX};
+use crate::misfit::{Misfit, kind_of, short};
+use crate::spelling::Rounded;
+
+pub(super) fn encode(
+    schema: &AvroSchema,
+    value: &Value,
+    rounded: &Rounded,
+    out: &mut Vec<u8>,
+) -> Result<(), SchemaError> {
+    let (start, budget) = (out.len(), Budget::for_payload(usize::MAX));
+    let mut encoder = Encoder { types: &schema.types, rounded, out, budget, is_default: false };
+    encoder.value(schema.root, value, 0)?;
+    if schema.is_bare_bytes() {
+        let mut bytes = &out[start..];
+        read_zigzag(&mut bytes);
+        let end = out.len() - bytes.len();
+        out.drain(start..end);
+    }
+    Ok(())
+}
+
+struct Encoder<'a> {
+    types: &'a [Type],
+    rounded: &'a Rounded,
+    out: &'a mut Vec<u8>,
+    /// It pays for the branches that were tried in vain too.
+    budget: Budget,
+    /// A default has no wrappers, and may have fields that its record lacks.
+    is_default: bool,
+}
+
+fn expected(this: &Type, value: &Value) -> Misfit {
+    let readable = if this.logical.is_some() { " or a valid text of its logical type" } else { "" };
+    Misfit::new(format!("expected {}{readable}, found {}", short(this.label()), kind_of(value)))
+}
+
+impl Encoder<'_> {
+    fn spend(&mut self, bytes: usize) -> Result<(), Misfit> {
+        let error =
+            |_| Misfit::fatal("the value is too large, or fits too many branches of unions");
+        self.budget.spend(bytes).map_err(error)
+    }
+
+    fn value(&mut self, id: Id, value: &Value, depth: usize) -> Result<(), Misfit> {
+        self.spend(32 + value.as_str().map_or(0, str::len))?;
+        if depth > VALUE_DEPTH_MAX {
+            return Err(Misfit::fatal(format!(
+                "the value is nested too deeply: more than {VALUE_DEPTH_MAX} levels"
+            )));
+        }
+        let types = self.types;
+        match (&types[id].kind, value) {
+            (Kind::Union(branches), _) => self.union(branches, value, depth),
+            (Kind::Record(record), Value::Object(values)) => self.record(record, values, depth + 1),
+            (Kind::Array(id), Value::Array(items)) => {
+                self.begin_block(items.len());
+                for (index, item) in items.iter().enumerate() {
+                    let result = self.value(*id, item, depth + 1);
+                    result.map_err(|error| error.within(&index.to_string()))?;
+                }
+                self.out.push(0);
+                Ok(())
+            }
+            (Kind::Map(id), Value::Object(values)) => {
+                self.begin_block(values.len());
+                for (key, value) in values {
+                    self.spend(key.len())?;
+                    self.sized(key.as_bytes());
+                    self.value(*id, value, depth + 1).map_err(|error| error.within(key))?;
+                }
+                self.out.push(0);
+                Ok(())
+            }
+            _ => self.scalar(&types[id], value),
+        }
+    }
+
+    fn scalar(&mut self, this: &Type, value: &Value) -> Result<(), Misfit> {
+        let wrong = || expected(this, value);
+        match (&this.kind, value) {
+            (Kind::Primitive(Primitive::Null), Value::Null) => {}
+            (Kind::Primitive(Primitive::Boolean), Value::Bool(value)) => {
+                self.out.push((*value).into())
+            }
+            (Kind::Primitive(Primitive::Int | Primitive::Long), _) => {
+                let readable = || this.logical?.read_number(value.as_str()?);
+                let number = integer(value).or_else(readable).ok_or_else(wrong)?;
+                if this.is(Primitive::Int) && i32::try_from(number).is_err() {
+                    return Err(Misfit::new("the number is too large for an int"));
+                }
+                write_zigzag(number, self.out);
+            }
+            (Kind::Primitive(Primitive::Float), _) => {
+                let number = double(value).ok_or_else(wrong)?;
+                if number.is_finite() && (number as f32).is_infinite() {
+                    return Err(Misfit::new("the number is too large for a float"));
+                }
+                self.out.extend((number as f32).to_le_bytes());
+            }
+            (Kind::Primitive(Primitive::Double), _) => {
+                self.out.extend(double(value).ok_or_else(wrong)?.to_le_bytes());
+            }
+            (Kind::Primitive(Primitive::String), Value::String(text)) => {
+                self.sized(text.as_bytes())
+            }
+            (Kind::Primitive(Primitive::Bytes), _) => self.sized(&self.bytes(this, value, None)?),
+            (Kind::Fixed(size), _) => {
+                self.spend(*size)?;
+                let bytes = self.bytes(this, value, Some(*size))?;
+                if bytes.len() != *size {
+                    return Err(Misfit::new(format!(
+                        "expected {size} bytes, found {}",
+                        bytes.len()
+                    )));
+                }
+                self.out.extend(bytes);
+            }
+            (Kind::Enum(symbols), Value::String(symbol)) => {
+                let position = symbols.positions.get(symbol).ok_or_else(|| {
+                    Misfit::new(format!(
+                        "\"{}\" is not a symbol of {}",
+                        short(symbol),
+                        short(this.label())
+                    ))
+                })?;
+                write_zigzag(*position as i64, self.out);
+            }
+            _ => return Err(wrong()),
+        }
+        Ok(())
+    }
+
+    fn bytes(&self, this: &Type, value: &Value, size: Option<usize>) -> Result<Vec<u8>, Misfit> {
+        if let Some(logical) = this.logical.filter(|_| !self.is_default)
+            && let Some(bytes) =
+                logical.read_bytes(value, size, self.rounded).map_err(Misfit::new)?
+        {
+            return Ok(bytes);
+        }
+        let text = value.as_str().ok_or_else(|| expected(this, value))?;
+        let bytes: Result<_, _> = text.chars().map(u8::try_from).collect();
+        bytes.map_err(|_| Misfit::new("bytes are written as characters from \\u0000 to \\u00ff"))
+    }
+
+    fn record(
+        &mut self,
+        record: &Record,
+        values: &Map<String, Value>,
+        depth: usize,
+    ) -> Result<(), Misfit> {
+        for key in values.keys() {
+            self.spend(8 + key.len())?;
+            if !self.is_default && record.field(key).is_none() {
+                return Err(Misfit::new(format!("the schema has no field \"{}\"", short(key))));
+            }
+        }
+        for field in &record.fields {
+            self.spend(field.name.len() / 8)?;
+            match values.get(&field.name) {
+                Some(value) => {
+                    self.value(field.id, value, depth).map_err(|e| e.within(&field.name))?
+                }
+                None => self.default(field, depth)?,
+            }
+        }
+        Ok(())
+    }
+
+    fn default(&mut self, field: &Field, depth: usize) -> Result<(), Misfit> {
+        let Some(default) = &field.default else {
+            let name = short(&field.name);
+            return Err(Misfit::new(format!("the field \"{name}\" is missing and has no default")));
+        };
+        self.spend(default.size())?;
+        let outer = std::mem::replace(&mut self.is_default, true);
+        let result = self.value(field.id, &default.clone().into_value(), depth);
+        self.is_default = outer;
+        result.map_err(|error| error.within(&field.name))
+    }
+
+    /// Takes the branch that a wrapper names, or else the first that fits.
+    fn union(&mut self, branches: &[Id], value: &Value, depth: usize) -> Result<(), Misfit> {
+        let types = self.types;
+        let wrapper = value.as_object().filter(|wrapper| wrapper.len() == 1 && !self.is_default);
+        let wrapped = wrapper.and_then(|wrapper| wrapper.iter().next());
+        self.spend(branches.len() * (2 + wrapped.map_or(0, |(label, _)| label.len() / 32)))?;
+        let wrapped = wrapped.and_then(|(label, inner)| {
+            let named = branches.iter().position(|id| types[*id].label() == label)?;
+            Some((named, inner))
+        });
+        // A float would round a number that a later branch keeps.
+        let is_late =
+            |position: &usize| !self.is_default && types[branches[*position]].is(Primitive::Float);
+        let (late, early): (Vec<_>, Vec<_>) = (0..branches.len()).partition(is_late);
+        let bare = early.into_iter().chain(late).map(|position| (position, value));
+        let (start, mut best) = (self.out.len(), None::<Misfit>);
+        for (attempt, (position, value)) in wrapped.into_iter().chain(bare).enumerate() {
+            write_zigzag(position as i64, self.out);
+            let Err(error) = self.value(branches[position], value, depth) else { return Ok(()) };
+            self.out.truncate(start);
+            if error.is_fatal() {
+                return Err(error);
+            }
+            // The error of the branch that was most likely meant helps most.
+            let is_only = branches.len() == 2 && types[branches[1 - position]].is(Primitive::Null);
+            let is_meant = is_only || (attempt == 0 && wrapped.is_some()) || error.depth() > 0;
+            if is_meant && best.is_none() {
+                best = Some(error);
+            }
+        }
+        Err(best.unwrap_or_else(|| self.no_branch(branches, value)))
+    }
+
+    fn no_branch(&self, branches: &[Id], value: &Value) -> Misfit {
+        let labels: Vec<_> =
+            branches.iter().take(10).map(|id| short(self.types[*id].label())).collect();
+        Misfit::new(format!(
+            "{} fits no branch of the union: {}",
+            kind_of(value),
+            labels.join(", ")
+        ))
+    }
+
+    fn begin_block(&mut self, count: usize) {
+        if count > 0 {
+            write_zigzag(count as i64, self.out);
+        }
+    }
+
+    fn sized(&mut self, bytes: &[u8]) {
+        write_zigzag(bytes.len() as i64, self.out);
+        self.out.extend(bytes);
+    }
+}
+
+/// `1.0` is an integer too, as long as a double holds it exactly.
+fn integer(value: &Value) -> Option<i64> {
+    let is_whole = |number: &f64| number.fract() == 0.0 && number.abs() < 2_f64.powi(53);
+    value.as_i64().or_else(|| value.as_f64().filter(is_whole).map(|number| number as i64))
+}
+
+fn double(value: &Value) -> Option<f64> {
+    match value.as_str() {
+        Some("NaN") => Some(f64::NAN),
+        Some("Infinity") => Some(f64::INFINITY),
+        Some("-Infinity") => Some(f64::NEG_INFINITY),
+        _ => value.as_f64(),
+    }
+}

@@ -1,0 +1,234 @@
+//! Logical types: dates, times, decimals and UUIDs, between their stored values and the forms that people read.
+//!
+//! A stored value without such a form, like the year 20000, is shown as it is stored.
+
+use serde_json::Value;
+
+use super::{Kind, Primitive};
+use crate::decimal::Decimal;
+use crate::document::Json;
+use crate::spelling::Rounded;
+
+const DAY_SECONDS: i64 = 86_400;
+/// A JSON number with more digits does not survive a reader that makes it a double.
+const NUMBER_DIGITS_MAX: usize = 15;
+
+/// `digits` is the number of digits behind the seconds.
+#[derive(Clone, Copy, Debug)]
+pub(super) enum Logical {
+    Decimal {
+        precision: u32,
+        scale: u32,
+    },
+    Date,
+    Time {
+        digits: u32,
+    },
+    Timestamp {
+        digits: u32,
+        is_local: bool,
+    },
+    Uuid,
+    /// Valid, and shown as it is stored.
+    Other,
+}
+
+impl Logical {
+    /// Avro ignores a logical type that is unknown or does not go with the stored type.
+    pub(super) fn of(json: &Json, kind: &Kind) -> Option<Self> {
+        use Primitive::{Bytes, Int, Long, String};
+        let name = json.get("logicalType")?.as_str()?;
+        Some(match (name, kind) {
+            ("decimal", Kind::Primitive(Bytes) | Kind::Fixed(_)) => {
+                let precision = json.get("precision")?.as_integer::<u32>()?;
+                let scale = json.get("scale").map_or(Some(0), Json::as_integer)?;
+                let room = match kind {
+                    Kind::Fixed(size) => 2_f64.log10() * (8.0 * *size as f64 - 1.0),
+                    _ => f64::from(i32::MAX),
+                };
+                let is_valid = precision > 0 && scale <= precision && f64::from(precision) <= room;
+                is_valid.then_some(Self::Decimal { precision, scale })?
+            }
+            ("date", Kind::Primitive(Int)) => Self::Date,
+            ("time-millis", Kind::Primitive(Int)) => Self::Time { digits: 3 },
+            ("time-micros", Kind::Primitive(Long)) => Self::Time { digits: 6 },
+            ("uuid", Kind::Fixed(16)) => Self::Uuid,
+            ("uuid", Kind::Primitive(String))
+            | ("big-decimal", Kind::Primitive(Bytes))
+            | ("duration", Kind::Fixed(12)) => Self::Other,
+            (_, Kind::Primitive(Long)) => {
+                let local = name.strip_prefix("local-");
+                let digits = match local.unwrap_or(name) {
+                    "timestamp-millis" => 3,
+                    "timestamp-micros" => 6,
+                    "timestamp-nanos" => 9,
+                    _ => return None,
+                };
+                Self::Timestamp { digits, is_local: local.is_some() }
+            }
+            _ => return None,
+        })
+    }
+
+    /// A date or a time in ISO 8601.
+    pub(super) fn show_number(self, number: i64) -> Option<String> {
+        match self {
+            Self::Date => show_date(number),
+            Self::Time { digits } => show_time(number, digits),
+            Self::Timestamp { digits, is_local } => {
+                let day = DAY_SECONDS * 10_i64.pow(digits);
+                let date = show_date(number.div_euclid(day))?;
+                let time = show_time(number.rem_euclid(day), digits)?;
+                Some(format!("{date}T{time}{}", if is_local { "" } else { "Z" }))
+            }
+            _ => None,
+        }
+    }
+
+    pub(super) fn read_number(self, text: &str) -> Option<i64> {
+        match self {
+            Self::Date => read_date(text),
+            Self::Time { digits } => read_time(text, digits),
+            Self::Timestamp { digits, is_local } => {
+                let (date, time) = text.split_once(['T', ' '])?;
+                let (time, zone) = time.split_at(time.find(['Z', '+', '-']).unwrap_or(time.len()));
+                let offset = match (is_local, zone.split_at_checked(1)) {
+                    (true, None) | (false, Some(("Z", ""))) => 0,
+                    (false, Some(("+", offset))) => read_time(offset, 0)?,
+                    (false, Some(("-", offset))) => -read_time(offset, 0)?,
+                    _ => return None,
+                };
+                let seconds = i128::from(read_date(date)? * DAY_SECONDS - offset);
+                (seconds * 10_i128.pow(digits) + i128::from(read_time(time, digits)?))
+                    .try_into()
+                    .ok()
+            }
+            _ => None,
+        }
+    }
+
+    pub(super) fn show_bytes(self, bytes: &[u8]) -> Option<Value> {
+        match self {
+            Self::Decimal { scale, .. } => {
+                let decimal = Decimal::new(unscaled(bytes)?, scale);
+                let text = decimal.to_string();
+                let is_exact = decimal.significant_digits() <= NUMBER_DIGITS_MAX && scale < 300;
+                Some(if is_exact { Json::Number(text).into_value() } else { Value::String(text) })
+            }
+            Self::Uuid => {
+                let hex = format!("{:032x}", u128::from_be_bytes(bytes.try_into().ok()?));
+                let groups = [&hex[..8], &hex[8..12], &hex[12..16], &hex[16..20], &hex[20..]];
+                Some(Value::String(groups.join("-")))
+            }
+            _ => None,
+        }
+    }
+
+    /// The bytes for a readable value, or `Ok(None)` if the value is to be taken as bytes. `size` is that of a fixed.
+    pub(super) fn read_bytes(
+        self,
+        value: &Value,
+        size: Option<usize>,
+        rounded: &Rounded,
+    ) -> Result<Option<Vec<u8>>, String> {
+        let (precision, scale, text) = match (self, value) {
+            (Self::Uuid, Value::String(text)) if text.len() == 36 => {
+                let hex = Some(text.replace('-', "")).filter(|hex| hex.len() == 32);
+                let number = hex.and_then(|hex| u128::from_str_radix(&hex, 16).ok());
+                return Ok(number.map(|number| number.to_be_bytes().to_vec()));
+            }
+            (Self::Decimal { precision, scale }, Value::Number(number)) => {
+                (precision, scale, number.to_string())
+            }
+            // In Avro's JSON encoding a string holds the bytes. It is a number only if it cannot be that.
+            (Self::Decimal { precision, scale }, Value::String(text))
+                if size.is_some_and(|size| size != text.len())
+                    || !unscaled(text.as_bytes())
+                        .is_some_and(|number| has_room(number, precision)) =>
+            {
+                (precision, scale, text.clone())
+            }
+            _ => return Ok(None),
+        };
+        let Some(decimal) = Decimal::parse(&text) else { return Ok(None) };
+        // A long number may have been rounded to a short one.
+        let was_long = value.as_f64().is_some_and(|number| rounded.contains(&number.to_bits()));
+        if value.is_f64() && (was_long || decimal.significant_digits() > NUMBER_DIGITS_MAX) {
+            return Err(format!(
+                "a decimal of more than {NUMBER_DIGITS_MAX} digits may have been rounded: put it in quotes"
+            ));
+        }
+        let number = decimal.unscaled(scale).filter(|number| has_room(*number, precision));
+        let number = number.ok_or_else(|| {
+            format!("the decimal may have {precision} digits, {scale} of them behind the point")
+        })?;
+        let repeated = if number < 0 { number.leading_ones() } else { number.leading_zeros() };
+        let length = size.unwrap_or(16 - (repeated as usize - 1) / 8);
+        let mut bytes = vec![if number < 0 { 0xff } else { 0 }; length.saturating_sub(16)];
+        bytes.extend(&number.to_be_bytes()[16 - length.min(16)..]);
+        Ok(Some(bytes))
+    }
+}
+
+fn has_room(unscaled: i128, precision: u32) -> bool {
+    unscaled.unsigned_abs().checked_ilog10().unwrap_or(0) < precision
+}
+
+/// A big-endian number in two's complement, if it has at most 38 digits.
+fn unscaled(bytes: &[u8]) -> Option<i128> {
+    let (first, rest) = bytes.split_first()?;
+    let append = |number: i128, byte: &u8| Some(number.checked_mul(256)? + i128::from(*byte));
+    rest.iter().try_fold(i128::from(*first as i8), append)
+}
+
+/// The days from 1970 to the first of a month. Month 13 is January of the next year.
+fn days_before(year: i64, month: i64) -> i64 {
+    // With March as the first month, a leap day is the last day of its year.
+    let (year, month) = if month < 3 { (year - 1, month + 9) } else { (year, month - 3) };
+    let leap_days = year.div_euclid(4) - year.div_euclid(100) + year.div_euclid(400);
+    year * 365 + leap_days + (153 * month + 2) / 5 - 719_468
+}
+
+fn show_date(days: i64) -> Option<String> {
+    if !(days_before(0, 1)..days_before(10_000, 1)).contains(&days) {
+        return None;
+    }
+    let guess = 1970 + (days * 400).div_euclid(146_097);
+    let year = (guess - 1..=guess + 1).rfind(|year| days_before(*year, 1) <= days)?;
+    let month = (1..=12).rfind(|month| days_before(year, *month) <= days)?;
+    Some(format!("{year:04}-{month:02}-{:02}", days - days_before(year, month) + 1))
+}
+
+fn show_time(number: i64, digits: u32) -> Option<String> {
+    let unit = 10_i64.pow(digits);
+    let (seconds, fraction, width) = (number.div_euclid(unit), number % unit, digits as usize);
+    let (hour, minute, second) = (seconds / 3600, seconds / 60 % 60, seconds % 60);
+    (0..DAY_SECONDS)
+        .contains(&seconds)
+        .then(|| format!("{hour:02}:{minute:02}:{second:02}.{fraction:0width$}"))
+}
+
+fn read_digits(text: &str, count: usize) -> Option<i64> {
+    (text.len() == count && text.bytes().all(|byte| byte.is_ascii_digit()))
+        .then(|| text.parse().ok())?
+}
+
+fn read_date(text: &str) -> Option<i64> {
+    let (year, rest) = text.split_once('-')?;
+    let (month, day) = rest.split_once('-')?;
+    let (year, month, day) = (read_digits(year, 4)?, read_digits(month, 2)?, read_digits(day, 2)?);
+    let days = days_before(year, month) + day - 1;
+    ((1..=12).contains(&month) && day > 0 && days < days_before(year, month + 1)).then_some(days)
+}
+
+/// `HH:MM`, `HH:MM:SS` or `HH:MM:SS.fff`. A fraction that would be rounded is refused.
+fn read_time(text: &str, digits: u32) -> Option<i64> {
+    let (clock, fraction) = text.split_once('.').unwrap_or((text, ""));
+    let (hour, rest) = clock.split_once(':')?;
+    let (minute, second) = rest.split_once(':').unwrap_or((rest, "00"));
+    let part = |text, end| read_digits(text, 2).filter(|number| *number < end);
+    let seconds = part(hour, 24)? * 3600 + part(minute, 60)? * 60 + part(second, 60)?;
+    let width = digits as usize;
+    let fraction = format!("0{:0<width$}", fraction.trim_end_matches('0'));
+    Some(seconds * 10_i64.pow(digits) + read_digits(&fraction, width + 1)?)
+}

@@ -1,0 +1,184 @@
+//! Schemas for people: their texts, the lines in which two differ, and the reasons why two are incompatible.
+
+use serde_json::Value;
+
+use crate::indented;
+
+/// Longer texts are not indented, which could make them a hundred times as long.
+const INDENTED_BYTES_MAX: usize = 256 << 10;
+/// The largest table of a comparison. Beyond it, all lines between the first and the last difference count as changed.
+const CELLS_MAX: usize = 4 << 20;
+
+/// The fate of a line.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Change {
+    /// Both texts have it.
+    Kept,
+    /// Only the old text has it.
+    Removed,
+    /// Only the new text has it.
+    Added,
+}
+
+impl Change {
+    /// Its mark in a unified diff.
+    pub const fn mark(self) -> char {
+        match self {
+            Self::Kept => ' ',
+            Self::Removed => '-',
+            Self::Added => '+',
+        }
+    }
+}
+
+/// The text of a schema as the registry describes it. JSON is indented, since the registry keeps it in one line.
+pub fn readable(described: &Value) -> String {
+    let text = described["schema"].as_str().unwrap_or_default();
+    let lines = if text.len() <= INDENTED_BYTES_MAX { indented(text) } else { None };
+    lines.unwrap_or_else(|| text.trim_end().to_owned())
+}
+
+/// The lines of two described schemas, with their references, metadata and rules, and the fate of each.
+pub fn between(old: &Value, new: &Value) -> Vec<(Change, String)> {
+    let (old, new) = (with_extras(old), with_extras(new));
+    let (old, new): (Vec<_>, Vec<_>) = (old.lines().collect(), new.lines().collect());
+    // A property that gets a successor gets a comma, which is no change of its own.
+    let is_same = |(one, other): &(&&str, &&str)| bare(one) == bare(other);
+    let head = old.iter().zip(&new).take_while(is_same).count();
+    let tail = old[head..].iter().rev().zip(new[head..].iter().rev()).take_while(is_same).count();
+    let kept = |line: &&str| (Change::Kept, (*line).to_owned());
+    let mut lines: Vec<_> = new[..head].iter().map(kept).collect();
+    lines.extend(compare(&old[head..old.len() - tail], &new[head..new.len() - tail]));
+    lines.extend(new[new.len() - tail..].iter().map(kept));
+    lines
+}
+
+/// The messages in the answer to a check of compatibility, as sentences. The old schema is left out.
+pub fn reasons(answer: &Value) -> Vec<String> {
+    let messages = answer["messages"].as_array().into_iter().flatten().filter_map(Value::as_str);
+    let plain = |message: &str| {
+        let inner = message.strip_prefix('{').and_then(|inner| inner.strip_suffix('}'));
+        let Some((name, rest)) = inner.and_then(|inner| inner.split_once(':')) else {
+            return Some(message.to_owned());
+        };
+        let unquoted = |text: &str| {
+            let text = text.trim();
+            let text = text.strip_prefix(['\'', '"']).unwrap_or(text);
+            text.strip_suffix(['\'', '"']).unwrap_or(text).to_owned()
+        };
+        match (name, rest.split_once("description:")) {
+            ("oldSchema" | "validateFields", _) => None,
+            ("oldSchemaVersion", _) => Some(format!("(compared with version {})", rest.trim())),
+            ("errorType", Some((_, text))) => Some(match text.split_once(", additionalInfo:") {
+                Some((text, more)) if unquoted(more).contains(' ') => {
+                    format!("{}: {}", unquoted(text), unquoted(more))
+                }
+                Some((text, _)) => unquoted(text),
+                None => unquoted(text),
+            }),
+            _ => Some(message.to_owned()),
+        }
+    };
+    messages.filter_map(plain).collect()
+}
+
+fn bare(line: &str) -> &str {
+    line.trim_end_matches(',')
+}
+
+fn with_extras(described: &Value) -> String {
+    let mut text = readable(described);
+    for reference in described["references"].as_array().into_iter().flatten() {
+        let (name, subject) = (&reference["name"], &reference["subject"]);
+        text.push_str(&format!("\nreference {name}: {subject}, version {}", reference["version"]));
+    }
+    for extra in ["metadata", "ruleSet"].into_iter().filter(|extra| described[extra].is_object()) {
+        text.push_str(&format!("\n{extra}: {:#}", described[extra]));
+    }
+    text
+}
+
+/// Keeps the longest common subsequence.
+fn compare(old: &[&str], new: &[&str]) -> Vec<(Change, String)> {
+    let width = new.len() + 1;
+    let cells = (old.len() + 1).saturating_mul(width);
+    // The number of common lines from each pair of positions on.
+    let mut common = vec![0_u32; if cells <= CELLS_MAX { cells } else { 0 }];
+    let rows = if common.is_empty() { 0 } else { old.len() };
+    for row in (0..rows).rev() {
+        for column in (0..new.len()).rev() {
+            let at = row * width + column;
+            common[at] = match bare(old[row]) == bare(new[column]) {
+                true => common[at + width + 1] + 1,
+                false => common[at + width].max(common[at + 1]),
+            };
+        }
+    }
+    let (mut row, mut column, mut lines) = (0, 0, Vec::new());
+    loop {
+        let at = row * width + column;
+        let (change, line) = match (old.get(row), new.get(column)) {
+            (None, None) => return lines,
+            (Some(one), Some(other)) if bare(one) == bare(other) => (Change::Kept, other),
+            (Some(_), Some(other)) if rows > 0 && common[at + 1] > common[at + width] => {
+                (Change::Added, other)
+            }
+            (Some(one), _) => (Change::Removed, one),
+            (None, Some(other)) => (Change::Added, other),
+        };
+        row += usize::from(change != Change::Added);
+        column += usize::from(change != Change::Removed);
+        lines.push((change, (*line).to_owned()));
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use serde_json::json;
+
+    use super::*;
+
+    fn changes(old: &Value, new: &Value) -> Vec<String> {
+        let changed = between(old, new).into_iter().filter(|(change, _)| *change != Change::Kept);
+        changed.map(|(change, line)| format!("{}{}", change.mark(), line.trim())).collect()
+    }
+
+    #[test]
+    fn only_changed_lines_are_marked() {
+        let text = |text: &str| json!({"schema": text});
+        assert_eq!(changes(&text("a\nb\nc\nd\n"), &text("x\nb\nd\ne")), ["-a", "+x", "-c", "+e"]);
+        assert_eq!(changes(&text(r#"{"a":1}"#), &text(r#"{"a":1,"b":2}"#)), [r#"+"b": 2"#]);
+        assert!(changes(&text("a\na"), &text("a\na")).is_empty());
+        assert_eq!(changes(&text("a"), &text("a\na")), ["+a"]);
+    }
+
+    #[test]
+    fn a_new_version_of_a_reference_is_a_change() {
+        let with = |version| json!({"schema": "a", "references": [{"name": "n", "subject": "s", "version": version}]});
+        assert_eq!(changes(&with(1), &with(2))[1], r#"+reference "n": "s", version 2"#);
+    }
+
+    #[test]
+    fn reasons_are_sentences() {
+        let messages = [
+            "{errorType:'T', description:'The field 'a' is new', additionalInfo:'a'}",
+            "{errorType:'T', description:'The type differs', additionalInfo:'int is not long'}",
+            "{oldSchemaVersion: 2}",
+            "{oldSchema: '{}'}",
+            "Another type",
+        ];
+        let plain = [
+            "The field 'a' is new",
+            "The type differs: int is not long",
+            "(compared with version 2)",
+            "Another type",
+        ];
+        assert_eq!(reasons(&json!({"messages": messages})), plain);
+    }
+
+    #[test]
+    fn long_texts_are_compared_without_a_table() {
+        let text = |mark: &str| json!({"schema": (0..5_000).map(|line| format!("{mark}{line}\n")).collect::<String>()});
+        assert_eq!(changes(&text("a"), &text("b")).len(), 10_000);
+    }
+}

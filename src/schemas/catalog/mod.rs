@@ -1,0 +1,338 @@
+//! The client's side of a registry: finds schemas with their references, and writes and reads records with them.
+//!
+//! The tools, the console and the HTTP interface for records share it. Each brings a [`Source`], which carries the
+//! calls. Read this file, then `writer` and `readers`. `diff` shows schemas to people.
+//!
+//! Invariants:
+//! * Every schema comes from the source with the rights of its user. [`Cache`] saves only the parsing.
+//! * The number and the size of references are bounded, and a circle of them ends.
+//! * No record is written with a schema whose rules would have to run: it could leave without its encryption.
+
+pub mod diff;
+mod readers;
+#[cfg(test)]
+mod tests;
+mod writer;
+
+use std::collections::{HashMap, HashSet};
+use std::fmt::{self, Write as _};
+use std::sync::{Arc, Mutex, PoisonError};
+
+use serde_json::Value;
+
+use crate::framing::{KEY_HEADER, SchemaId, VALUE_HEADER};
+use crate::{Format, Reference, Schema, SchemaError, Strictness, weight};
+pub use readers::{Decoded, Readers, Style, id_text};
+pub use writer::{Choice, Naming, Writer};
+
+/// How many references a schema may have, those of its references included, and the size of all their texts.
+const REFERENCES_MAX: usize = 1_000;
+const REFERENCED_BYTES_MAX: usize = 16 << 20;
+/// How many parsed schemas a cache keeps, and their weight together.
+const CACHED_MAX: usize = 512;
+const CACHED_BYTES_MAX: usize = 48 << 20;
+/// The memory that they may take on top of that while they are used.
+const GROWN_BYTES_MAX: usize = 32 << 20;
+/// The memory of schemas at which a call uses those that it has, before it fetches more. A key and a value with
+/// patterns stay below it.
+pub const HELD_BYTES_MAX: usize = 72 << 20;
+
+/// The way to a registry.
+pub trait Source {
+    /// Calls a route. `target` is the escaped path with its query. [`answer`] reads the response.
+    fn call(
+        &self,
+        method: &str,
+        target: &str,
+        body: Option<&Value>,
+    ) -> impl Future<Output = Result<Value, Refusal>>;
+
+    /// The memory that one schema with its references may take when it is parsed.
+    fn weight_max(&self) -> usize {
+        usize::MAX
+    }
+
+    /// Does work that may take long, where it delays nobody.
+    fn compute<T: Send + 'static>(
+        &self,
+        work: impl FnOnce() -> T + Send + 'static,
+    ) -> impl Future<Output = Result<T, Refusal>>;
+}
+
+/// The reason why there is no schema, or why it does not fit a record.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct Refusal {
+    /// The HTTP status; 0 if the registry has not answered.
+    pub status: u16,
+    /// The reason, for people.
+    pub message: String,
+}
+
+impl Refusal {
+    /// A schema or a record is wrong.
+    pub fn invalid(message: impl Into<String>) -> Self {
+        Self { status: 422, message: message.into() }
+    }
+
+    /// Whether the registry does not have the subject, the version or the schema.
+    pub const fn is_missing(&self) -> bool {
+        self.status == 404
+    }
+}
+
+impl fmt::Display for Refusal {
+    fn fmt(&self, formatter: &mut fmt::Formatter<'_>) -> fmt::Result {
+        formatter.write_str(&self.message)
+    }
+}
+
+impl From<SchemaError> for Refusal {
+    fn from(error: SchemaError) -> Self {
+        Self::invalid(error.message)
+    }
+}
+
+/// The content of a registry's response, or its error.
+pub fn answer(status: u16, body: &[u8]) -> Result<Value, Refusal> {
+    let content = serde_json::from_slice::<Value>(body);
+    match (status, content) {
+        (200..=299, Ok(content)) => Ok(content),
+        (204, Err(_)) => Ok(Value::Null),
+        (200..=299, Err(_)) => {
+            let message = "the answer is not JSON: is this a schema registry?".to_owned();
+            Err(Refusal { status: 502, message })
+        }
+        (_, content) => {
+            let message =
+                content.ok().and_then(|error| Some(error["message"].as_str()?.to_owned()));
+            let unexplained = || format!("the registry answers with the status {status}");
+            Err(Refusal { status, message: message.unwrap_or_else(unexplained) })
+        }
+    }
+}
+
+/// A name as one segment of a path, or as a value in a query.
+pub fn escaped(name: &str) -> String {
+    let mut text = String::with_capacity(name.len());
+    for byte in name.bytes() {
+        if byte.is_ascii_alphanumeric() || b"-._~".contains(&byte) {
+            text.push(char::from(byte));
+        } else {
+            let _ = write!(text, "%{byte:02X}");
+        }
+    }
+    text
+}
+
+/// The subject that a reference of `referrer` means: a name without a context belongs to the referrer's.
+pub fn referred_subject(referrer: &str, subject: &str) -> String {
+    let context = referrer.strip_prefix(":.").and_then(|rest| rest.split_once(':'));
+    match context {
+        Some((context, _)) if !subject.starts_with(":.") => format!(":.{context}:{subject}"),
+        _ => subject.to_owned(),
+    }
+}
+
+/// The part of a record that has a schema.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
+pub enum Part {
+    /// Its key.
+    Key,
+    /// Its value.
+    Value,
+}
+
+impl Part {
+    /// `key` or `value`.
+    pub const fn name(self) -> &'static str {
+        match self {
+            Self::Key => "key",
+            Self::Value => "value",
+        }
+    }
+
+    /// The subject of a topic's keys or values.
+    pub fn subject(self, topic: &str) -> String {
+        format!("{topic}-{}", self.name())
+    }
+
+    /// The name of the header that may have the id of its schema.
+    pub const fn header(self) -> &'static [u8] {
+        match self {
+            Self::Key => KEY_HEADER.as_bytes(),
+            Self::Value => VALUE_HEADER.as_bytes(),
+        }
+    }
+}
+
+/// All that a parsed schema is made of: its format, its text, and the names and texts of its references.
+#[derive(PartialEq, Eq, Hash)]
+struct Texts {
+    format: Format,
+    text: String,
+    references: Vec<(String, String)>,
+}
+
+impl Texts {
+    fn weight(&self) -> usize {
+        let references = self.references.iter().map(|(name, text)| name.len() + weight(text));
+        weight(&self.text) + references.sum::<usize>()
+    }
+
+    fn parse(&self) -> Result<Schema, SchemaError> {
+        let references = self.references.iter().map(|(name, text)| Reference { name, text });
+        let references: Vec<_> = references.collect();
+        Schema::parse(self.format, &self.text, &references, Strictness::Lenient)
+    }
+}
+
+/// Parsed schemas by their texts, not by their ids: an id may be given anew after a hard deletion. Clones share them.
+#[derive(Clone, Default)]
+pub struct Cache(Arc<Mutex<HashMap<Texts, Weighed>>>);
+
+/// A schema and its weight.
+type Weighed = (Arc<Schema>, usize);
+
+impl Cache {
+    fn get(&self, texts: &Texts) -> Option<Arc<Schema>> {
+        let mut known = self.0.lock().unwrap_or_else(PoisonError::into_inner);
+        if known.values().map(|(schema, _)| schema.grown_bytes()).sum::<usize>() > GROWN_BYTES_MAX {
+            known.clear();
+        }
+        known.get(texts).map(|(schema, _)| schema.clone())
+    }
+
+    fn insert(&self, texts: Texts, schema: Arc<Schema>) {
+        let weight = texts.weight();
+        let mut known = self.0.lock().unwrap_or_else(PoisonError::into_inner);
+        let bytes: usize = known.values().map(|(_, weight)| weight).sum();
+        if known.len() >= CACHED_MAX || bytes + weight > CACHED_BYTES_MAX {
+            known.clear();
+        }
+        known.insert(texts, (schema, weight));
+    }
+}
+
+/// The schemas that one user sees.
+pub struct Catalog<S> {
+    /// The way to the registry.
+    pub source: S,
+    cache: Cache,
+}
+
+/// A step of the walk through references, which puts each behind its own.
+enum Step {
+    Fetch { name: String, subject: String, version: i64 },
+    Keep { name: String, text: String },
+}
+
+impl<S: Source> Catalog<S> {
+    /// The schemas of `source`.
+    pub const fn new(source: S, cache: Cache) -> Self {
+        Self { source, cache }
+    }
+
+    /// A version of a subject as the registry describes it, also a soft-deleted one. −1 is the latest.
+    pub async fn version(&self, subject: &str, version: i64) -> Result<Value, Refusal> {
+        let target = match version {
+            -1 => format!("/subjects/{}/versions/latest", escaped(subject)),
+            _ => format!("/subjects/{}/versions/{version}?deleted=true", escaped(subject)),
+        };
+        self.source.call("GET", &target, None).await
+    }
+
+    /// The schema of an id as the registry describes it. `subject` chooses the context.
+    pub async fn described(&self, id: SchemaId, subject: &str) -> Result<Value, Refusal> {
+        // The answer for a guid names no subject, so its references must name their context.
+        let (path, joint) = match id {
+            SchemaId::Guid(_) => {
+                (format!("/schemas/guids/{}?referenceFormat=qualified", id_text(id)), '&')
+            }
+            SchemaId::Id(id) => (format!("/schemas/ids/{id}"), '?'),
+        };
+        if !subject.is_empty() {
+            match self
+                .source
+                .call("GET", &format!("{path}{joint}subject={}", escaped(subject)), None)
+                .await
+            {
+                // Below `/contexts/NAME` only that very subject is searched, and the producer may have used another.
+                Err(refusal) if refusal.is_missing() && !subject.starts_with(":.") => {}
+                found => return found,
+            }
+        }
+        self.source.call("GET", &path, None).await
+    }
+
+    /// Parses a schema that is described as in the registry's interface. It belongs to `subject`, or names its own.
+    async fn parse(&self, described: &Value, subject: &str) -> Result<Arc<Schema>, Refusal> {
+        let name = described["schemaType"].as_str().unwrap_or(Format::Avro.name());
+        let unknown = || Refusal::invalid(format!("{name} is not a type of schema"));
+        let texts = Texts {
+            format: Format::from_name(name).ok_or_else(unknown)?,
+            text: text_of(described)?,
+            references: self.references(described, subject).await?,
+        };
+        if let Some(schema) = self.cache.get(&texts) {
+            return Ok(schema);
+        }
+        if texts.weight() > self.source.weight_max() {
+            return Err(Refusal::invalid(
+                "the schema with its references would take too much memory",
+            ));
+        }
+        let (parsed, texts) = self.source.compute(move || (texts.parse(), texts)).await?;
+        let schema = Arc::new(parsed?);
+        self.cache.insert(texts, schema.clone());
+        Ok(schema)
+    }
+
+    /// The names and texts of all references, each behind those that it uses.
+    async fn references(
+        &self,
+        described: &Value,
+        subject: &str,
+    ) -> Result<Vec<(String, String)>, Refusal> {
+        let (mut found, mut seen, mut bytes) = (Vec::new(), HashSet::new(), 0);
+        let mut steps = fetches(described, described["subject"].as_str().unwrap_or(subject));
+        while let Some(step) = steps.pop() {
+            match step {
+                Step::Keep { name, text } => found.push((name, text)),
+                Step::Fetch { name, subject, version } if seen.insert(name.clone()) => {
+                    let referred = self.version(&subject, version).await.map_err(|refusal| {
+                        let message = format!("the reference {name}: {refusal}");
+                        Refusal { message, ..refusal }
+                    })?;
+                    let text = text_of(&referred)?;
+                    bytes += text.len();
+                    if seen.len() > REFERENCES_MAX || bytes > REFERENCED_BYTES_MAX {
+                        return Err(Refusal::invalid("the schema has too many references"));
+                    }
+                    steps.push(Step::Keep { name, text });
+                    steps.extend(fetches(
+                        &referred,
+                        referred["subject"].as_str().unwrap_or(&subject),
+                    ));
+                }
+                Step::Fetch { .. } => {}
+            }
+        }
+        Ok(found)
+    }
+}
+
+fn text_of(described: &Value) -> Result<String, Refusal> {
+    let text = described["schema"].as_str().map(str::to_owned);
+    text.ok_or_else(|| Refusal::invalid("the text of the schema is missing"))
+}
+
+/// The steps for the references of a schema, the first one last.
+fn fetches(described: &Value, referrer: &str) -> Vec<Step> {
+    let references = described["references"].as_array().map(Vec::as_slice).unwrap_or_default();
+    let step = |reference: &Value| Step::Fetch {
+        name: reference["name"].as_str().unwrap_or_default().to_owned(),
+        subject: referred_subject(referrer, reference["subject"].as_str().unwrap_or_default()),
+        version: reference["version"].as_i64().unwrap_or(-1),
+    };
+    references.iter().rev().map(step).collect()
+}

@@ -1,0 +1,120 @@
+//! Decodes keys and values by the ids that they carry. The schemas are fetched first, so that decoding never waits.
+//!
+//! Each context of a registry counts its own ids. So an id is looked up, and kept, together with the topic and the
+//! part of the record: the registry finds the context by their subject.
+
+use std::collections::{HashMap, HashSet};
+use std::sync::Arc;
+
+use super::{Catalog, HELD_BYTES_MAX, Part, Refusal, Source};
+use crate::framing::{Frame, SchemaId};
+use crate::{Format, JsonText, Schema};
+
+/// The form of decoded records.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Style {
+    /// The format's own JSON encoding.
+    Exact,
+    /// For people: Avro's unions without their wrappers, and its logical types as dates and decimals.
+    Readable,
+}
+
+/// A decoded key or value.
+#[derive(Debug, PartialEq, Eq)]
+pub struct Decoded {
+    /// The id of its schema.
+    pub id: SchemaId,
+    /// A subject of the schema, if the id counts in another context than the default one.
+    pub qualified_subject: Option<Arc<str>>,
+    /// The format of its schema.
+    pub format: Format,
+    /// Its content.
+    pub value: JsonText,
+}
+
+#[derive(Clone)]
+struct Reader {
+    schema: Arc<Schema>,
+    qualified_subject: Option<Arc<str>>,
+}
+
+type OfTopic = HashMap<(Part, SchemaId), Result<Reader, Refusal>>;
+
+/// The schemas of some ids by topic, or the reasons why they are missing.
+#[derive(Clone, Default)]
+pub struct Readers(HashMap<String, OfTopic>);
+
+impl Readers {
+    /// Fetches the schema that `id` means in the keys or values of a topic, unless that was tried before.
+    pub async fn learn(
+        &mut self,
+        catalog: &Catalog<impl Source>,
+        (topic, part): (&str, Part),
+        id: SchemaId,
+    ) -> Result<(), Refusal> {
+        let outcome = |known: &Result<_, Refusal>| known.as_ref().map(drop).map_err(Refusal::clone);
+        if let Some(known) = self.get((topic, part), id) {
+            return outcome(known);
+        }
+        let fetching = async {
+            let described = catalog.described(id, &part.subject(topic)).await?;
+            let subject = described["subject"].as_str().filter(|subject| subject.starts_with(":."));
+            let schema = catalog.parse(&described, "").await?;
+            Ok(Reader { schema, qualified_subject: subject.map(Arc::from) })
+        };
+        let fetched = fetching.await.map_err(|refusal: Refusal| Refusal {
+            message: format!("the schema {}: {refusal}", id_text(id)),
+            ..refusal
+        });
+        outcome(self.0.entry(topic.to_owned()).or_default().entry((part, id)).or_insert(fetched))
+    }
+
+    fn get(&self, (topic, part): (&str, Part), id: SchemaId) -> Option<&Result<Reader, Refusal>> {
+        self.0.get(topic)?.get(&(part, id))
+    }
+
+    /// Whether its schemas take so much memory that no more should be fetched. The two of one record always fit.
+    pub fn is_full(&self) -> bool {
+        let all = || self.0.values().flat_map(HashMap::values);
+        let mut seen = HashSet::new();
+        let schemas = all().flatten().map(|reader| &reader.schema);
+        let schemas = schemas.filter(|schema| seen.insert(Arc::as_ptr(schema)));
+        let bytes: usize = schemas.map(|schema| schema.parsed_bytes() + schema.grown_bytes()).sum();
+        all().count() >= 2 && bytes >= HELD_BYTES_MAX
+    }
+
+    /// Forgets the ids without a schema, so that they are asked for again.
+    pub fn forget_failures(&mut self) {
+        self.0.values_mut().for_each(|known| known.retain(|_, reader| reader.is_ok()));
+    }
+
+    /// Decodes a key or a value. `header` is the value of the record's last header with the id of its schema.
+    pub fn decode(
+        &self,
+        of: (&str, Part),
+        header: Option<&[u8]>,
+        data: &[u8],
+        style: Style,
+    ) -> Result<Decoded, Refusal> {
+        let frame = Frame::read(header, data)?;
+        let unknown =
+            || Refusal::invalid(format!("the schema {} was not fetched", id_text(frame.id)));
+        let reader = self.get(of, frame.id).ok_or_else(unknown)?;
+        let Reader { schema, qualified_subject } = reader.as_ref().map_err(Refusal::clone)?;
+        let (indexes, payload) = frame.payload(schema.format())?;
+        let value = schema.decode_text(&indexes, payload, style == Style::Readable)?;
+        let qualified_subject = qualified_subject.clone();
+        Ok(Decoded { id: frame.id, qualified_subject, format: schema.format(), value })
+    }
+}
+
+/// The number of an id, or a guid in the form of a UUID.
+pub fn id_text(id: SchemaId) -> String {
+    match id {
+        SchemaId::Id(id) => id.to_string(),
+        SchemaId::Guid(bytes) => {
+            let hex = format!("{:032x}", u128::from_be_bytes(bytes));
+            [&hex[..8], &hex[8..12], &hex[12..16], &hex[16..20], &hex[20..]].join("-")
+        }
+    }
+}

@@ -1,0 +1,204 @@
+//! Finds or registers the schema for a topic's keys or values, and encodes them as Confluent's serialisers do.
+
+use std::sync::Arc;
+
+use serde_json::Value;
+
+use super::{Catalog, Part, Refusal, Source, escaped, referred_subject};
+use crate::framing::{SchemaId, write_prefix};
+use crate::{Format, Schema, TEXT_BYTES_MAX};
+
+/// The subject of a schema.
+#[derive(Clone, Debug, PartialEq, Eq, Hash)]
+pub enum Naming {
+    /// This one.
+    Subject(String),
+    /// `TOPIC-key` or `TOPIC-value`.
+    Topic,
+    /// The full name of the record.
+    Record,
+    /// The topic, a dash, and the full name of the record.
+    TopicRecord,
+}
+
+/// The way in which a writer chooses its schema.
+#[derive(Clone, Debug, PartialEq, Eq, Hash)]
+pub enum Choice {
+    /// By its id. The subject must have it.
+    Id(i32),
+    /// A version of the subject; −1 is the latest.
+    Version(i64),
+    /// By its content.
+    Given {
+        /// `schema`, and perhaps `schemaType` and `references`, as in the registry's interface.
+        described: Value,
+        /// Whether it is registered if the subject does not have it.
+        registers: bool,
+        /// The registry's option `normalize`.
+        normalizes: bool,
+    },
+}
+
+/// A registered schema that encodes keys or values.
+#[derive(Debug)]
+pub struct Writer {
+    /// Its id.
+    pub id: i32,
+    /// Its subject.
+    pub subject: String,
+    /// Its version in the subject.
+    pub version: Option<i64>,
+    schema: Arc<Schema>,
+    /// The place of the Protobuf message in its file.
+    indexes: Vec<i32>,
+}
+
+impl Writer {
+    /// The format of its schema.
+    pub fn format(&self) -> Format {
+        self.schema.format()
+    }
+
+    /// About the most memory that its schema takes while it encodes.
+    pub fn bytes_max(&self) -> usize {
+        self.schema.parsed_bytes() + self.schema.grown_bytes_max()
+    }
+
+    /// The bytes of a key or a value that is given as JSON, behind the id of the schema.
+    pub fn encode(&self, json: &[u8]) -> Result<Vec<u8>, Refusal> {
+        let value = serde_json::from_slice(json);
+        let value =
+            value.map_err(|error| Refusal::invalid(format!("this is not JSON: {error}")))?;
+        let mut bytes = Vec::new();
+        write_prefix(SchemaId::Id(self.id), self.format(), &self.indexes, &mut bytes);
+        self.schema.encode_text(&self.indexes, &value, json, &mut bytes)?;
+        Ok(bytes)
+    }
+}
+
+impl Naming {
+    /// The subject. Only two ways need `record`, the full name of the record.
+    fn subject(&self, topic: &str, part: Part, record: Option<String>) -> Result<String, Refusal> {
+        let record = record.ok_or_else(|| {
+            Refusal::invalid("a subject by the record's name needs a schema with a name, or its id")
+        });
+        Ok(match self {
+            Self::Subject(subject) => subject.clone(),
+            Self::Topic => part.subject(topic),
+            Self::Record => record?,
+            Self::TopicRecord => format!("{topic}-{}", record?),
+        })
+    }
+}
+
+impl<S: Source> Catalog<S> {
+    /// The writer of a topic's keys or values. `message` is the full name of a Protobuf message; without it the first
+    /// one of the file is written.
+    pub async fn writer(
+        &self,
+        (topic, part): (&str, Part),
+        naming: &Naming,
+        choice: &Choice,
+        message: Option<&str>,
+    ) -> Result<Writer, Refusal> {
+        let named = naming.subject(topic, part, None);
+        let context = named.as_deref().unwrap_or_default();
+        let described = match choice {
+            Choice::Id(id) => self.described(SchemaId::Id(*id), context).await?,
+            Choice::Version(version) => {
+                let number = if *version == -1 { "latest".to_owned() } else { version.to_string() };
+                let target = format!("/subjects/{}/versions/{number}", escaped(&named.clone()?));
+                self.source.call("GET", &target, None).await?
+            }
+            Choice::Given { described, .. } => {
+                // It is parsed before the registry has seen it, or the rights of its user.
+                if described["schema"].as_str().is_some_and(|text| text.len() >= TEXT_BYTES_MAX) {
+                    return Err(Refusal::invalid(format!(
+                        "the text of a schema must have less than {TEXT_BYTES_MAX} bytes"
+                    )));
+                }
+                described.clone()
+            }
+        };
+        let mut schema = self.parse(&described, context).await?;
+        let mut indexes = indexes_in(&schema, message)?;
+        let subject = naming.subject(topic, part, schema.record_name(&indexes))?;
+        let stored = match choice {
+            Choice::Id(id) => self.under_subject(described, *id, &subject).await?,
+            Choice::Version(_) => described,
+            Choice::Given { registers, normalizes, .. } => {
+                let stored =
+                    self.find_or_register(&described, &subject, *registers, *normalizes).await?;
+                // Readers get the stored one. It may have the references of another context, or other indexes.
+                if stored["schema"].is_string() {
+                    schema = self.parse(&stored, &subject).await?;
+                    indexes = indexes_in(&schema, message)?;
+                }
+                stored
+            }
+        };
+        refuse_rules(&stored)?;
+        let id = stored["id"].as_i64().and_then(|id| i32::try_from(id).ok());
+        let id = id.ok_or_else(|| Refusal::invalid("the registry's answer has no id"))?;
+        Ok(Writer { id, subject, version: stored["version"].as_i64(), schema, indexes })
+    }
+
+    /// Adds its id, and its version in `subject`, to the description of a schema.
+    async fn under_subject(
+        &self,
+        mut described: Value,
+        id: i32,
+        subject: &str,
+    ) -> Result<Value, Refusal> {
+        let target = format!("/schemas/ids/{id}/versions?subject={}", escaped(subject));
+        let users = self.source.call("GET", &target, None).await?;
+        // The registry may have found the subject in another context.
+        let is_same = |holder: &&str| referred_subject(holder, subject) == *holder;
+        let holder = described["subject"].as_str().filter(is_same).unwrap_or(subject);
+        let found = users.as_array().into_iter().flatten().find(|user| user["subject"] == holder);
+        let foreign = || Refusal::invalid(format!("the schema {id} is no version of {subject}"));
+        described["version"] = found.ok_or_else(foreign)?["version"].clone();
+        described["id"] = id.into();
+        Ok(described)
+    }
+
+    /// Looks first, so that a user who may only read the subject can write records.
+    async fn find_or_register(
+        &self,
+        described: &Value,
+        subject: &str,
+        registers: bool,
+        normalizes: bool,
+    ) -> Result<Value, Refusal> {
+        let path = format!("/subjects/{}", escaped(subject));
+        let query = if normalizes { "?normalize=true" } else { "" };
+        let look_up = format!("{path}{query}");
+        match self.source.call("POST", &look_up, Some(described)).await {
+            Err(refusal) if refusal.is_missing() && registers => {}
+            found => return found,
+        }
+        let register = format!("{path}/versions{query}");
+        let registered = self.source.call("POST", &register, Some(described)).await?;
+        // The answer may have only the id, and the registry may have added the subject's rules.
+        Ok(self.source.call("POST", &look_up, Some(described)).await.unwrap_or(registered))
+    }
+}
+
+/// The place of the Protobuf message with this full name; empty without a name.
+fn indexes_in(schema: &Schema, message: Option<&str>) -> Result<Vec<i32>, Refusal> {
+    let Some(name) = message else { return Ok(Vec::new()) };
+    let missing = || Refusal::invalid(format!("the schema has no message {name}"));
+    schema.message_indexes(name).ok_or_else(missing)
+}
+
+fn refuse_rules(stored: &Value) -> Result<(), Refusal> {
+    let lists = ["domainRules", "encodingRules"].map(|kind| stored["ruleSet"][kind].as_array());
+    let runs = |rule: &&Value| rule["mode"] != "READ" && rule["disabled"] != true;
+    match lists.into_iter().flatten().flatten().find(runs) {
+        None => Ok(()),
+        Some(rule) => Err(Refusal::invalid(format!(
+            "the schema has the rule {}, which writers must run: use a client that runs rules",
+            rule["name"]
+        ))),
+    }
+}

@@ -1,0 +1,177 @@
+//! Compares two graphs of types without recursion. Avro and JSON Schema bring the rule for one pair of types.
+//!
+//! Every pair is taken to fit until its rule finds a reason against that. Then the pairs that relied on it are judged
+//! again. So circles need no special care, and a long chain of types needs no stack. A rule must be monotonic: it may
+//! not drop its last reason because another pair has failed.
+
+use std::collections::{HashMap, HashSet, VecDeque};
+
+use crate::Incompatibility;
+use crate::misfit::short;
+
+/// A look-up costs 1, and a new pair `PAIR_WORK`. This bounds both time and memory.
+const WORK_MAX: usize = 4_000_000;
+const PAIR_WORK: usize = 12;
+const FINDINGS_MAX: usize = 100;
+
+#[derive(Clone, Copy, PartialEq, Eq, Hash)]
+pub(super) struct Pair {
+    pub(super) reader: usize,
+    pub(super) writer: usize,
+    /// Below JSON Schema's `not` the two schemas change roles.
+    pub(super) is_swapped: bool,
+}
+
+/// A reason why a pair does not fit.
+pub(super) struct Finding {
+    pub(super) kind: &'static str,
+    /// Empty, or steps that each begin with `/`.
+    pub(super) path: String,
+    pub(super) detail: String,
+}
+
+enum Reason {
+    Own(Finding),
+    /// The pair with this number, at this path, does not fit.
+    Inner(String, usize),
+}
+
+struct State {
+    pair: Pair,
+    /// Empty while the pair is taken to fit.
+    reasons: Vec<Reason>,
+    /// The pairs that were judged while this one was taken to fit.
+    users: Vec<usize>,
+    is_queued: bool,
+}
+
+#[derive(Default)]
+pub(super) struct Comparison {
+    states: Vec<State>,
+    numbers: HashMap<Pair, usize>,
+    /// New pairs go to the front, so that a pair is judged again only when many of its parts are known.
+    queue: VecDeque<usize>,
+    current: usize,
+    reasons: Vec<Reason>,
+    work: usize,
+}
+
+impl Comparison {
+    /// Judges the two roots and all pairs that `rule` asks about, and has `explain` word the findings.
+    pub(super) fn run(
+        (reader, writer): (usize, usize),
+        rule: impl Fn(Pair, &mut Self),
+        explain: impl Fn(Finding) -> Incompatibility,
+    ) -> Vec<Incompatibility> {
+        let mut this = Self::default();
+        this.number(Pair { reader, writer, is_swapped: false });
+        while let Some(number) = this.queue.pop_front() {
+            this.current = number;
+            this.states[number].is_queued = false;
+            rule(this.states[number].pair, &mut this);
+            if !this.spend(1) {
+                let message = "{errorType:'COMPARISON_TOO_COMPLEX', description:'The schemas have too many \
+                    combinations of types to be compared. Use smaller unions, or register under the level NONE'}";
+                return vec![Incompatibility::new("COMPARISON_TOO_COMPLEX", "", message)];
+            }
+            if !this.reasons.is_empty() {
+                this.states[number].reasons = std::mem::take(&mut this.reasons);
+                for user in std::mem::take(&mut this.states[number].users) {
+                    if !std::mem::replace(&mut this.states[user].is_queued, true) {
+                        this.queue.push_back(user);
+                    }
+                }
+            }
+        }
+        this.findings().into_iter().map(explain).collect()
+    }
+
+    /// Counts work. After `false` the verdict is fixed, and a rule should end its loops.
+    pub(super) fn spend(&mut self, work: usize) -> bool {
+        self.work = self.work.saturating_add(work);
+        self.work <= WORK_MAX
+    }
+
+    /// Counts the look-up of a name.
+    pub(super) fn spend_on(&mut self, name: &str) {
+        self.spend(1 + name.len() / 32);
+    }
+
+    fn number(&mut self, pair: Pair) -> usize {
+        *self.numbers.entry(pair).or_insert_with(|| {
+            self.work = self.work.saturating_add(PAIR_WORK);
+            self.queue.push_front(self.states.len());
+            self.states.push(State { pair, reasons: vec![], users: vec![], is_queued: true });
+            self.states.len() - 1
+        })
+    }
+
+    /// The number of the pair, if it is known not to fit.
+    fn failure(&mut self, pair: Pair) -> Option<usize> {
+        if !self.spend(1) {
+            return None;
+        }
+        let number = self.number(pair);
+        let state = &mut self.states[number];
+        if state.reasons.is_empty() && state.users.last() != Some(&self.current) {
+            state.users.push(self.current);
+        }
+        (!state.reasons.is_empty()).then_some(number)
+    }
+
+    pub(super) fn fits(&mut self, pair: Pair) -> bool {
+        self.failure(pair).is_none()
+    }
+
+    /// The position of the first pair that fits. If the very first does not, all others are judged at once.
+    pub(super) fn first_fit(&mut self, pairs: impl Iterator<Item = Pair>) -> Option<usize> {
+        let mut found = None;
+        for (position, pair) in pairs.enumerate() {
+            if self.fits(pair) && *found.get_or_insert(position) == 0 {
+                break;
+            }
+        }
+        found
+    }
+
+    /// The current pair fits only if this one does. Returns whether it does.
+    pub(super) fn require(&mut self, pair: Pair, path: impl FnOnce() -> String) -> bool {
+        let Some(number) = self.failure(pair) else { return true };
+        let path = path();
+        self.spend(2 + path.len() / 8);
+        self.reasons.push(Reason::Inner(path, number));
+        false
+    }
+
+    /// The current pair does not fit.
+    pub(super) fn refuse(&mut self, kind: &'static str, path: &str, detail: &str) {
+        let (path, detail) = (short(path).to_owned(), short(detail).to_owned());
+        if self.spend(4 + (path.len() + detail.len()) / 8) {
+            self.reasons.push(Reason::Own(Finding { kind, path, detail }));
+        }
+    }
+
+    /// The reasons that the roots lead to. A pair that is used in several places is explained at the first.
+    fn findings(&self) -> Vec<Finding> {
+        let (mut found, mut path, mut seen) = (Vec::new(), String::new(), HashSet::from([0]));
+        let mut stack = vec![(self.states[0].reasons.iter(), 0)];
+        while let Some((reasons, length)) = stack.last_mut() {
+            path.truncate(*length);
+            match reasons.next() {
+                _ if found.len() == FINDINGS_MAX => break,
+                None => _ = stack.pop(),
+                Some(Reason::Own(Finding { kind, path: last, detail })) => {
+                    let path = [short(&path), last].concat();
+                    found.push(Finding { kind, path, detail: detail.clone() });
+                }
+                Some(Reason::Inner(step, number)) => {
+                    if seen.insert(*number) {
+                        path.push_str(step);
+                        stack.push((self.states[*number].reasons.iter(), path.len()));
+                    }
+                }
+            }
+        }
+        found
+    }
+}

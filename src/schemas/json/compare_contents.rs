@@ -1,0 +1,242 @@
+//! Compares the properties of two objects and the items of two arrays.
+//!
+//! Much depends on the content model: the rule for a property or an item that has no schema of its own. An open model
+//! allows any value there, a closed one none, and a partially open one the values of a schema.
+
+use super::JsonSchema;
+use super::compare::Judge;
+use super::model::{Additional, Array, Id, Kind, Object, Rest};
+use crate::Policy;
+use crate::misfit::short;
+
+enum Model {
+    Open,
+    Partial(Id),
+    Closed,
+}
+
+/// A keyword for the rest, with the kinds for a reader that forbids the rest, and for one that restricts it.
+struct RestKinds(&'static str, &'static str, &'static str);
+
+const OF_OBJECTS: [RestKinds; 2] = [
+    RestKinds(
+        "/additionalProperties",
+        "ADDITIONAL_PROPERTIES_REMOVED",
+        "ADDITIONAL_PROPERTIES_NARROWED",
+    ),
+    RestKinds(
+        "/unevaluatedProperties",
+        "UNEVALUATED_PROPERTIES_REMOVED",
+        "UNEVALUATED_PROPERTIES_NARROWED",
+    ),
+];
+const OF_ARRAYS: [RestKinds; 2] = [
+    RestKinds("/additionalItems", "ADDITIONAL_ITEMS_REMOVED", "ADDITIONAL_ITEMS_NARROWED"),
+    RestKinds("/unevaluatedItems", "UNEVALUATED_ITEMS_REMOVED", "UNEVALUATED_ITEMS_NARROWED"),
+];
+
+/// The changes that the policy LENIENT allows.
+pub(super) const LENIENTLY_ALLOWED: [&str; 9] = [
+    "ADDITIONAL_PROPERTIES_NARROWED",
+    "ADDITIONAL_PROPERTIES_REMOVED",
+    "UNEVALUATED_PROPERTIES_NARROWED",
+    "UNEVALUATED_PROPERTIES_REMOVED",
+    "OPTIONAL_PROPERTY_ADDED_TO_OPEN_CONTENT_MODEL",
+    "REQUIRED_PROPERTY_WITH_DEFAULT_ADDED_TO_OPEN_CONTENT_MODEL",
+    "PROPERTY_REMOVED_FROM_CLOSED_CONTENT_MODEL",
+    "PROPERTY_ADDED_NOT_COVERED_BY_PARTIALLY_OPEN_CONTENT_MODEL",
+    "PROPERTY_REMOVED_NOT_COVERED_BY_PARTIALLY_OPEN_CONTENT_MODEL",
+];
+
+fn model(schema: &JsonSchema, rest: Rest) -> Model {
+    match (rest.additional, rest.unevaluated.map(|id| (id, schema.kind(id)))) {
+        (Additional::Schema(id), _) => Model::Partial(id),
+        (Additional::False, _) | (_, Some((_, Kind::Never))) => Model::Closed,
+        (_, None | Some((_, Kind::Any))) => Model::Open,
+        (_, Some((id, _))) => Model::Partial(id),
+    }
+}
+
+impl Judge<'_> {
+    fn object_to(&mut self, kind: &'static str, path: &str) {
+        if self.policy == Policy::Strict || !LENIENTLY_ALLOWED.contains(&kind) {
+            self.refuse(kind, path);
+        }
+    }
+
+    /// The model for one name. As in Confluent's registry, an object with patterns is closed to names that match none.
+    fn model_for(&mut self, schema: &JsonSchema, object: &Object, name: &str) -> Model {
+        for (pattern, id) in &object.patterns {
+            match schema.patterns.finds(*pattern, name, |work| self.run.spend(work)) {
+                Ok(true) => return Model::Partial(*id),
+                Ok(false) => {}
+                Err(reason) => {
+                    self.run.refuse("PATTERN_NOT_COMPARABLE", "/patternProperties", &reason);
+                    break;
+                }
+            }
+        }
+        match model(schema, object.rest) {
+            Model::Open if !object.patterns.is_empty() => Model::Closed,
+            other => other,
+        }
+    }
+
+    pub(super) fn objects(&mut self, reader: &Object, writer: &Object) {
+        for (name, id) in &reader.properties {
+            self.run.spend_on(name);
+            let is_required = reader.required.contains(name);
+            let Some(written) = writer.properties.get(name) else {
+                self.property_added(name, *id, is_required, writer);
+                continue;
+            };
+            if is_required && !writer.required.contains(name) && !self.reader.nodes[*id].has_default
+            {
+                self.refuse("REQUIRED_ATTRIBUTE_ADDED", &format!("/required/{}", short(name)));
+            }
+            self.require(*id, *written, || format!("/properties/{}", short(name)));
+        }
+        for (name, written) in &writer.properties {
+            self.run.spend_on(name);
+            if !reader.properties.contains_key(name) {
+                self.property_removed(name, *written, reader);
+            }
+        }
+        self.dependencies(reader, writer);
+        self.rests(reader.rest, writer.rest, &OF_OBJECTS);
+    }
+
+    /// Only the reader has a schema for this property.
+    fn property_added(&mut self, name: &str, id: Id, is_required: bool, writer: &Object) {
+        let path = format!("/properties/{}", short(name));
+        let has_default = self.reader.nodes[id].has_default;
+        match self.model_for(self.writer, writer, name) {
+            Model::Open if matches!(self.reader.kind(id), Kind::Any) => return,
+            Model::Open => {
+                let kind = match (is_required, has_default) {
+                    (false, _) => "OPTIONAL_PROPERTY_ADDED_TO_OPEN_CONTENT_MODEL",
+                    (true, true) => "REQUIRED_PROPERTY_WITH_DEFAULT_ADDED_TO_OPEN_CONTENT_MODEL",
+                    (true, false) => "REQUIRED_PROPERTY_ADDED_TO_OPEN_CONTENT_MODEL",
+                };
+                return self.object_to(kind, &path);
+            }
+            Model::Partial(written) => {
+                if !self.require(id, written, || path.clone()) {
+                    self.object_to(
+                        "PROPERTY_ADDED_NOT_COVERED_BY_PARTIALLY_OPEN_CONTENT_MODEL",
+                        &path,
+                    );
+                }
+            }
+            Model::Closed => {}
+        }
+        if is_required && !has_default {
+            self.refuse("REQUIRED_PROPERTY_ADDED_TO_UNOPEN_CONTENT_MODEL", &path);
+        }
+    }
+
+    /// Only the writer has a schema for this property.
+    fn property_removed(&mut self, name: &str, written: Id, reader: &Object) {
+        let path = format!("/properties/{}", short(name));
+        let kind = match self.model_for(self.reader, reader, name) {
+            Model::Partial(id) if !self.require(id, written, || path.clone()) => {
+                "PROPERTY_REMOVED_NOT_COVERED_BY_PARTIALLY_OPEN_CONTENT_MODEL"
+            }
+            Model::Closed if !matches!(self.writer.kind(written), Kind::Never) => {
+                "PROPERTY_REMOVED_FROM_CLOSED_CONTENT_MODEL"
+            }
+            _ => return,
+        };
+        self.object_to(kind, &path);
+    }
+
+    fn dependencies(&mut self, reader: &Object, writer: &Object) {
+        let path = |name: &str| format!("/dependencies/{}", short(name));
+        for (name, needed) in &reader.dependent_names {
+            let written = writer.dependent_names.get(name);
+            let names = needed.iter().chain(written.into_iter().flatten()).chain([name]);
+            names.for_each(|name| self.run.spend_on(name));
+            let kind = match written {
+                None => "DEPENDENCY_ARRAY_ADDED",
+                Some(written) if needed.is_subset(written) => continue,
+                Some(written) if written.is_subset(needed) => "DEPENDENCY_ARRAY_EXTENDED",
+                Some(_) => "DEPENDENCY_ARRAY_CHANGED",
+            };
+            self.refuse(kind, &path(name));
+        }
+        for (name, id) in &reader.dependent_schemas {
+            self.run.spend_on(name);
+            match writer.dependent_schemas.get(name) {
+                None => self.refuse("DEPENDENCY_SCHEMA_ADDED", &path(name)),
+                Some(written) => _ = self.require(*id, *written, || path(name)),
+            }
+        }
+    }
+
+    fn rests(&mut self, reader: Rest, writer: Rest, [additional, unevaluated]: &[RestKinds; 2]) {
+        let RestKinds(path, removed, narrowed) = *additional;
+        match (reader.additional, writer.additional) {
+            (Additional::Absent | Additional::True, _) | (_, Additional::False) => {}
+            (Additional::False, _) => self.object_to(removed, path),
+            (Additional::Schema(id), Additional::Schema(written)) => {
+                self.require(id, written, || path.to_owned());
+            }
+            (Additional::Schema(_), _) => self.object_to(narrowed, path),
+        }
+        let RestKinds(path, removed, narrowed) = *unevaluated;
+        let Some(id) = reader.unevaluated else { return };
+        match (self.reader.kind(id), writer.unevaluated.map(|id| (id, self.writer.kind(id)))) {
+            (_, Some((_, Kind::Never))) | (Kind::Any, Some(_)) => {}
+            (Kind::Never, _) => self.object_to(removed, path),
+            (_, None | Some((_, Kind::Any))) => self.object_to(narrowed, path),
+            (_, Some((written, _))) => _ = self.require(id, written, || path.to_owned()),
+        }
+    }
+
+    pub(super) fn arrays(&mut self, reader: &Array, writer: &Array) {
+        match (reader.items, writer.items) {
+            (Some(id), Some(written)) => _ = self.require(id, written, || "/items".to_owned()),
+            (Some(_), None) => self.refuse("SCHEMA_ADDED", "/items"),
+            (None, _) => {}
+        }
+        let [readers, writers] =
+            [reader, writer].map(|array| array.tuple.as_deref().unwrap_or_default());
+        let models = (model(self.reader, reader.rest), model(self.writer, writer.rest));
+        for at in 0..readers.len().max(writers.len()) {
+            self.run.spend(1);
+            let path = || format!("/items/{at}");
+            let kind = match (readers.get(at).copied(), writers.get(at).copied(), &models) {
+                (Some(id), Some(written), _) => {
+                    self.require(id, written, path);
+                    continue;
+                }
+                (Some(id), None, (_, Model::Open))
+                    if !matches!(self.reader.kind(id), Kind::Any) =>
+                {
+                    "ITEM_ADDED_TO_OPEN_CONTENT_MODEL"
+                }
+                (Some(id), None, (_, Model::Partial(written)))
+                    if !self.require(id, *written, path) =>
+                {
+                    "ITEM_ADDED_NOT_COVERED_BY_PARTIALLY_OPEN_CONTENT_MODEL"
+                }
+                (None, Some(written), (Model::Partial(id), _))
+                    if !self.require(*id, written, path) =>
+                {
+                    "ITEM_REMOVED_NOT_COVERED_BY_PARTIALLY_OPEN_CONTENT_MODEL"
+                }
+                (None, Some(written), (Model::Closed, _))
+                    if !matches!(self.writer.kind(written), Kind::Never) =>
+                {
+                    "ITEM_REMOVED_FROM_CLOSED_CONTENT_MODEL"
+                }
+                _ => continue,
+            };
+            self.refuse(kind, &path());
+        }
+        self.rests(reader.rest, writer.rest, &OF_ARRAYS);
+        if reader.is_unique && !writer.is_unique {
+            self.refuse("UNIQUE_ITEMS_ADDED", "/uniqueItems");
+        }
+    }
+}

@@ -1,0 +1,468 @@
+//! From the JSON of a schema to nodes. Only the parts that the root uses are loaded, each of them once.
+//!
+//! A keyword with a wrong value is an error in a new schema, and is ignored in a stored one.
+
+use std::collections::{BTreeMap, HashMap, HashSet};
+
+use super::model::{
+    Additional, Array, BOUNDS, Branch, Criterion, Id, Kind, Limit, Measure, Node, Object, Rest,
+    Rules, Typed, key_of,
+};
+use super::pattern::{PatternId, Patterns, check_syntax};
+use super::refs::{Draft, Index, Place, REF_KEYWORDS, address, hash, meta_schema};
+use crate::document::Json;
+use crate::limits::{DEPTH_MAX, too_deep};
+use crate::misfit::short;
+use crate::{SchemaError, Strictness};
+
+/// Each type with the keywords that belong to it: in all drafts, and only in the modern ones.
+const TYPES: [(&str, &[&str], &[&str]); 7] = [
+    (
+        "array",
+        &["items", "additionalItems", "minItems", "maxItems", "uniqueItems", "contains"],
+        &["prefixItems", "unevaluatedItems"],
+    ),
+    (
+        "object",
+        &[
+            "properties",
+            "required",
+            "minProperties",
+            "maxProperties",
+            "dependencies",
+            "patternProperties",
+            "additionalProperties",
+            "propertyNames",
+        ],
+        &["dependentRequired", "dependentSchemas", "unevaluatedProperties"],
+    ),
+    ("number", &["minimum", "maximum", "exclusiveMinimum", "exclusiveMaximum", "multipleOf"], &[]),
+    ("string", &["minLength", "maxLength", "pattern", "format"], &[]),
+    ("integer", &[], &[]),
+    ("boolean", &[], &[]),
+    ("null", &[], &[]),
+];
+
+/// The values of all `enum`s and `const`s. A `$ref` may lead into such a value, so that each level repeats the next.
+const KEY_BYTES_MAX: usize = 32 << 20;
+
+type Loaded<T> = Result<T, SchemaError>;
+
+/// Returns the nodes, the root and the patterns.
+pub(super) fn load(
+    root: &Json,
+    references: &[(&str, Json)],
+    strictness: Strictness,
+) -> Loaded<(Vec<Node>, Id, Patterns)> {
+    if !matches!(root, Json::Object(_) | Json::Bool(_)) {
+        return Err(SchemaError::invalid("a JSON Schema must be an object, true or false"));
+    }
+    let draft = Draft::of(root, Draft::Seven);
+    let mut loader = Loader {
+        index: Index::new((root, draft), references),
+        is_strict: strictness == Strictness::Strict,
+        draft,
+        depth: 0,
+        key_bytes: 0,
+        nodes: Vec::new(),
+        patterns: Patterns::default(),
+        loaded: HashMap::new(),
+        targets: Vec::new(),
+    };
+    let root = loader.schema(root, "the root")?;
+    while let Some((id, (json, draft), uri)) = loader.targets.pop() {
+        loader.draft = draft;
+        let target = loader.schema(json, "$ref").map_err(|error| {
+            SchemaError::invalid(format!("in the target of \"{}\": {error}", short(uri)))
+        })?;
+        loader.nodes[id].kind = Kind::Ref(target);
+    }
+    loader.shorten_refs()?;
+    loader.nodes.shrink_to_fit();
+    Ok((loader.nodes, root, loader.patterns))
+}
+
+struct Loader<'a> {
+    index: Index<'a>,
+    is_strict: bool,
+    draft: Draft,
+    depth: usize,
+    key_bytes: usize,
+    nodes: Vec<Node>,
+    patterns: Patterns,
+    /// By the address of their JSON.
+    loaded: HashMap<usize, Id>,
+    /// The `$ref`s that wait for their targets. Loading these later keeps a chain of them off the stack.
+    targets: Vec<(Id, Place<'a>, &'a str)>,
+}
+
+impl<'a> Loader<'a> {
+    fn complain(&self, message: String) -> Loaded<()> {
+        if self.is_strict { Err(SchemaError::invalid(message)) } else { Ok(()) }
+    }
+
+    /// The value of a keyword, if it is there and `read` takes it.
+    fn get<T>(
+        &self,
+        json: &'a Json,
+        key: &str,
+        expected: &str,
+        read: impl FnOnce(&'a Json) -> Option<T>,
+    ) -> Loaded<Option<T>> {
+        let value = json.get(key).map(read);
+        if let Some(None) = value {
+            self.complain(format!("\"{}\" must be {expected}", short(key)))?;
+        }
+        Ok(value.flatten())
+    }
+
+    fn add(&mut self, kind: Kind) -> Id {
+        self.nodes.push(kind.into());
+        self.nodes.len() - 1
+    }
+
+    /// A part of an object of the text. `keyword` tells it from the other parts.
+    fn part(&mut self, keyword: &str, kind: Kind) -> Branch {
+        Branch { id: self.add(kind), digest: hash(keyword) }
+    }
+
+    fn schema(&mut self, json: &'a Json, owner: &str) -> Loaded<Id> {
+        if let Some(id) = self.loaded.get(&address(json)) {
+            return Ok(*id);
+        }
+        let id = match json {
+            Json::Bool(false) => self.add(Kind::Never),
+            Json::Bool(true) => self.add(Kind::Any),
+            Json::Object(_) if self.depth > DEPTH_MAX => return Err(too_deep()),
+            Json::Object(_) => {
+                self.depth += 1;
+                let parts = self.parts(json)?;
+                let id = self.join(json, parts)?;
+                self.depth -= 1;
+                id
+            }
+            _ => {
+                self.complain(format!(
+                    "the schema for \"{}\" must be an object, true or false",
+                    short(owner)
+                ))?;
+                self.add(Kind::Any)
+            }
+        };
+        self.loaded.insert(address(json), id);
+        Ok(id)
+    }
+
+    fn child(&mut self, json: &'a Json, key: &str) -> Loaded<Option<Id>> {
+        json.get(key).map(|child| self.schema(child, key)).transpose()
+    }
+
+    fn modern_child(&mut self, json: &'a Json, key: &str) -> Loaded<Option<Id>> {
+        if self.draft == Draft::Modern { self.child(json, key) } else { Ok(None) }
+    }
+
+    fn entries(&self, json: &'a Json, key: &str) -> Loaded<&'a [(String, Json)]> {
+        Ok(self.get(json, key, "an object", Json::as_object)?.unwrap_or_default())
+    }
+
+    /// Makes one node of the parts of an object.
+    fn join(&mut self, json: &'a Json, parts: Vec<Branch>) -> Loaded<Id> {
+        for key in ["title", "description"] {
+            self.get(json, key, "a string", Json::as_str)?;
+        }
+        let id = match parts[..] {
+            [] => self.add(Kind::Any),
+            [only] => only.id,
+            _ => self.add(Kind::Combined(Criterion::All, parts)),
+        };
+        let properties = self.modern_child(json, "unevaluatedProperties")?;
+        let items = self.modern_child(json, "unevaluatedItems")?;
+        let node = &mut self.nodes[id];
+        (node.unevaluated_properties, node.unevaluated_items) = (properties, items);
+        node.has_default = json.get("default").is_some();
+        node.is_connect_bytes = json.get("connect.type").and_then(Json::as_str) == Some("bytes");
+        Ok(id)
+    }
+
+    fn parts(&mut self, json: &'a Json) -> Loaded<Vec<Branch>> {
+        let mut parts = self.refs(json)?;
+        if !parts.is_empty() && self.draft != Draft::Modern {
+            return Ok(parts);
+        }
+        self.values(json, &mut parts)?;
+        self.combinations(json, &mut parts)?;
+        self.types(json, &mut parts)?;
+        if self.draft != Draft::Four && json.get("if").is_some() {
+            let (test, then) = (self.child(json, "if")?, self.child(json, "then")?);
+            let otherwise = self.child(json, "else")?;
+            parts.push(self.part("if", Kind::Conditional { test, then, otherwise }));
+        }
+        Ok(parts)
+    }
+
+    fn refs(&mut self, json: &'a Json) -> Loaded<Vec<Branch>> {
+        let mut parts = Vec::new();
+        for key in &REF_KEYWORDS[..if self.draft == Draft::Modern { 3 } else { 1 }] {
+            let Some(uri) = self.get(json, key, "a string", Json::as_str)? else { continue };
+            let is_meta_schema = meta_schema(uri).is_some();
+            let part = self.part(key, Kind::Foreign { uri: uri.to_owned(), is_meta_schema });
+            match self.index.find(json, uri) {
+                Some(target) => self.targets.push((part.id, target, uri)),
+                None if is_meta_schema => {}
+                None => self.complain(format!(
+                    "the {key} \"{}\" is not in the schema or its references; nothing is fetched, so register it and name it in the references",
+                    short(uri)
+                ))?,
+            }
+            parts.push(part);
+        }
+        Ok(parts)
+    }
+
+    fn values(&mut self, json: &'a Json, parts: &mut Vec<Branch>) -> Loaded<()> {
+        if let Some(values) = self.get(json, "enum", "an array", Json::as_array)? {
+            let keys = values.iter().map(|value| self.key(value)).collect::<Loaded<_>>()?;
+            parts.push(self.part("enum", Kind::Enum(keys)));
+        }
+        if let Some(value) = json.get("const").filter(|_| self.draft != Draft::Four) {
+            let key = self.key(value)?;
+            parts.push(self.part("const", Kind::Const(key)));
+        }
+        Ok(())
+    }
+
+    fn key(&mut self, value: &Json) -> Loaded<String> {
+        let key = key_of(&value.clone().into_value());
+        self.key_bytes += key.len();
+        if self.key_bytes > KEY_BYTES_MAX {
+            return Err(SchemaError::too_large(
+                "the values of \"enum\" and \"const\" are too large",
+            ));
+        }
+        Ok(key)
+    }
+
+    fn combinations(&mut self, json: &'a Json, parts: &mut Vec<Branch>) -> Loaded<()> {
+        let criteria =
+            [("allOf", Criterion::All), ("anyOf", Criterion::Any), ("oneOf", Criterion::One)];
+        for (key, criterion) in criteria {
+            let Some(schemas) = self.get(json, key, "an array", Json::as_array)? else { continue };
+            let mut branches = Vec::new();
+            for schema in schemas {
+                branches.push(Branch {
+                    id: self.schema(schema, key)?,
+                    digest: self.index.digest(schema),
+                });
+            }
+            parts.push(self.part(key, Kind::Combined(criterion, branches)));
+        }
+        if let Some(id) = self.child(json, "not")? {
+            parts.push(self.part("not", Kind::Not(id)));
+        }
+        Ok(())
+    }
+
+    /// The types that `type` demands, and then those that only their keywords stand for.
+    fn types(&mut self, json: &'a Json, parts: &mut Vec<Branch>) -> Loaded<()> {
+        let read = |value: &'a Json| {
+            let names = value.as_str().map(|name| vec![name]).or_else(|| value.as_strings())?;
+            let is_known = |name: &&str| TYPES.iter().any(|(known, ..)| known == name);
+            names.iter().all(is_known).then_some(names)
+        };
+        let expected =
+            "array, boolean, integer, null, number, object or string, or a list of these";
+        let demanded = self.get(json, "type", expected, read)?;
+        let (mut names, mut branches) = (Vec::new(), Vec::new());
+        for name in demanded.iter().flatten() {
+            if !names.contains(name) {
+                names.push(*name);
+                branches.push(self.typed(json, name, true)?);
+            }
+        }
+        if demanded.is_some() && json.get("type").and_then(Json::as_array).is_some() {
+            parts.push(self.part("type", Kind::Combined(Criterion::Any, branches)));
+        } else {
+            parts.extend(branches);
+        }
+        let is_modern = self.draft == Draft::Modern;
+        for (name, keywords, modern) in &TYPES {
+            let keywords = keywords.iter().filter(|key| !(is_modern && **key == "format"));
+            let mut keywords = keywords.chain(modern.iter().filter(|_| is_modern));
+            let is_done = names.contains(name) || (*name == "number" && names.contains(&"integer"));
+            if !is_done && keywords.any(|key| json.get(key).is_some()) {
+                parts.push(self.typed(json, name, false)?);
+            }
+        }
+        Ok(())
+    }
+
+    fn typed(&mut self, json: &'a Json, name: &str, is_demanded: bool) -> Loaded<Branch> {
+        let (rules, measures): (_, &[_]) = match name {
+            "null" => (Rules::Null, &[]),
+            "boolean" => (Rules::Boolean, &[]),
+            "array" => (self.array(json)?, &[Measure::Items, Measure::Contained]),
+            "object" => (self.object(json)?, &[Measure::Properties]),
+            "string" => (self.string(json)?, &[Measure::Length]),
+            _ => (self.number(json, name == "integer")?, &[Measure::Value]),
+        };
+        let limits = self.limits(json, measures)?;
+        Ok(self.part(name, Kind::Typed(Typed { is_demanded, limits, rules })))
+    }
+
+    fn string(&mut self, json: &'a Json) -> Loaded<Rules> {
+        let source = self.get(json, "pattern", "a string", Json::as_str)?;
+        Ok(Rules::String { pattern: source.map(|source| self.pattern(source)).transpose()? })
+    }
+
+    fn number(&self, json: &'a Json, is_integer: bool) -> Loaded<Rules> {
+        let read = |value: &Json| value.as_number().filter(|number| number.as_f64() != Some(0.0));
+        let multiple_of = self.get(json, "multipleOf", "a number other than 0", read)?;
+        Ok(Rules::Number { is_integer, multiple_of })
+    }
+
+    fn pattern(&mut self, source: &str) -> Loaded<PatternId> {
+        if self.is_strict
+            && let Err(error) = check_syntax(source)
+        {
+            self.complain(format!("the pattern {} is not valid: {error}", short(source)))?;
+        }
+        Ok(self.patterns.add(source))
+    }
+
+    fn limits(&self, json: &'a Json, measures: &[Measure]) -> Loaded<Vec<Limit>> {
+        let mut limits = Vec::new();
+        for bound in BOUNDS.iter().filter(|bound| measures.contains(&bound.measure)) {
+            let (key, is_count) = (bound.keyword, bound.measure != Measure::Value);
+            let is_exclusive = key.starts_with("exclusive");
+            let has_contains = self.draft == Draft::Modern && json.get("contains").is_some();
+            if bound.measure == Measure::Contained && !has_contains {
+                continue;
+            }
+            // In draft 4 `exclusiveMaximum` is a switch for `maximum`.
+            if is_exclusive && self.draft == Draft::Four {
+                let is_on = self.get(json, key, "true or false in draft 4", Json::as_bool)?;
+                let is_its = |limit: &&mut Limit| limit.bound.beyond() == bound.beyond();
+                if let Some(limit) = limits.iter_mut().find(is_its) {
+                    limit.is_exclusive = is_on == Some(true);
+                }
+                continue;
+            }
+            let read = |value: &Json| {
+                value
+                    .as_number()
+                    .filter(|n| !is_count || n.as_f64().is_some_and(|n| n.fract() == 0.0))
+            };
+            let value =
+                self.get(json, key, if is_count { "an integer" } else { "a number" }, read)?;
+            let value = value.or((key == "minContains").then(|| 1.into()));
+            limits.extend(value.map(|value| Limit { bound, value, is_exclusive }));
+        }
+        Ok(limits)
+    }
+
+    fn additional(&mut self, json: &'a Json, key: &str) -> Loaded<Additional> {
+        Ok(match json.get(key) {
+            None => Additional::Absent,
+            Some(Json::Bool(true)) => Additional::True,
+            Some(Json::Bool(false)) => Additional::False,
+            Some(schema) => Additional::Schema(self.schema(schema, key)?),
+        })
+    }
+
+    fn array(&mut self, json: &'a Json) -> Loaded<Rules> {
+        let is_modern = self.draft == Draft::Modern;
+        let prefix = if is_modern {
+            self.get(json, "prefixItems", "an array", Json::as_array)?
+        } else {
+            None
+        };
+        let (schemas, rest, has_items) = match (prefix, json.get("items")) {
+            (Some(prefix), _) => (Some(prefix), "items", false),
+            (None, Some(Json::Array(tuple))) => (Some(tuple.as_slice()), "additionalItems", false),
+            (None, Some(Json::Bool(_))) if is_modern => (Some(&[][..]), "items", false),
+            (None, _) => (None, "additionalItems", true),
+        };
+        let mut tuple = Vec::new();
+        for schema in schemas.unwrap_or_default() {
+            tuple.push(self.schema(schema, "items")?);
+        }
+        let additional = self.additional(json, rest)?;
+        Ok(Rules::Array(Box::new(Array {
+            items: if has_items { self.child(json, "items")? } else { None },
+            tuple: schemas.map(|_| tuple),
+            rest: Rest { additional, unevaluated: self.modern_child(json, "unevaluatedItems")? },
+            contains: if self.draft == Draft::Four { None } else { self.child(json, "contains")? },
+            is_unique: self.get(json, "uniqueItems", "true or false", Json::as_bool)? == Some(true),
+        })))
+    }
+
+    fn object(&mut self, json: &'a Json) -> Loaded<Rules> {
+        let mut object = self.object_head(json)?;
+        for (name, schema) in self.entries(json, "properties")? {
+            // Schemas in use have put the `$id` of an object among its properties, and Confluent's registry allows it.
+            let id_keyword = if self.draft == Draft::Four { "id" } else { "$id" };
+            if name != id_keyword || schema.as_str().is_none() {
+                object.properties.insert(name.clone(), self.schema(schema, name)?);
+            }
+        }
+        for (source, schema) in self.entries(json, "patternProperties")? {
+            object.patterns.push((self.pattern(source)?, self.schema(schema, source)?));
+        }
+        let keys = ["dependencies", "dependentRequired", "dependentSchemas"];
+        for key in &keys[..if self.draft == Draft::Modern { 3 } else { 1 }] {
+            for (name, value) in self.entries(json, key)? {
+                if let Some(names) = value.as_strings() {
+                    let needed = object.dependent_names.entry(name.clone()).or_default();
+                    needed.extend(names.into_iter().map(str::to_owned));
+                } else {
+                    object.dependent_schemas.insert(name.clone(), self.schema(value, name)?);
+                }
+            }
+        }
+        object.dependent_names.retain(|_, names| !names.is_empty());
+        Ok(Rules::Object(object))
+    }
+
+    /// The keywords of an object that have a single value.
+    fn object_head(&mut self, json: &'a Json) -> Loaded<Box<Object>> {
+        let additional = self.additional(json, "additionalProperties")?;
+        let required = self.get(json, "required", "an array of strings", Json::as_strings)?;
+        Ok(Box::new(Object {
+            properties: BTreeMap::new(),
+            patterns: Vec::new(),
+            rest: Rest {
+                additional,
+                unevaluated: self.modern_child(json, "unevaluatedProperties")?,
+            },
+            required: required.into_iter().flatten().map(str::to_owned).collect(),
+            names: if self.draft == Draft::Four {
+                None
+            } else {
+                self.child(json, "propertyNames")?
+            },
+            dependent_names: BTreeMap::new(),
+            dependent_schemas: BTreeMap::new(),
+        }))
+    }
+
+    /// Points each `$ref` at the end of its chain.
+    fn shorten_refs(&mut self) -> Loaded<()> {
+        for start in 0..self.nodes.len() {
+            let (mut chain, mut end) = (HashSet::new(), start);
+            while let Kind::Ref(target) = self.nodes[end].kind {
+                chain.insert(end);
+                end = target;
+                if chain.contains(&end) {
+                    self.complain(
+                        "a $ref leads in a circle of $refs, and never to a schema".to_owned(),
+                    )?;
+                    end = self.add(Kind::Any);
+                }
+            }
+            for id in chain {
+                self.nodes[id].kind = Kind::Ref(end);
+            }
+        }
+        Ok(())
+    }
+}

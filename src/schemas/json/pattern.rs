@@ -1,0 +1,212 @@
+//! The regular expressions of one schema. Each is compiled when it is first used, within a budget of memory.
+
+use std::collections::HashMap;
+use std::sync::OnceLock;
+use std::sync::atomic::{AtomicUsize, Ordering};
+
+use fancy_regex::{Assertion, Error, Expr, ParseError, Regex, RegexBuilder};
+
+use crate::misfit::short;
+
+/// A pattern is compiled with the first of these sizes that is enough, and pays for that.
+const SIZES: [usize; 3] = [32 << 10, 512 << 10, 8 << 20];
+const ALL_SIZES_MAX: usize = 32 << 20;
+/// The price of a wide class under `(?i)`. It takes little memory, but its compilation may visit all of Unicode.
+const FOLD_COST: usize = 256 << 10;
+const BACKTRACKS_MAX: usize = 20_000;
+/// The classes of a pattern take memory before its size is known.
+const SOURCE_BYTES_MAX: usize = 10_000;
+
+pub(super) type PatternId = usize;
+
+#[derive(Debug, Default)]
+pub(super) struct Patterns {
+    all: Vec<(String, OnceLock<Option<Box<Compiled>>>)>,
+    ids: HashMap<String, PatternId>,
+    spent: AtomicUsize,
+}
+
+#[derive(Debug)]
+struct Compiled {
+    regex: Regex,
+    /// The work for a match, and for 64 bytes of text.
+    work: (usize, usize),
+    /// Its states. At worst an automaton visits all of them for each byte, and 64 such visits count as 1.
+    states: usize,
+    /// Whether it may read the text anew from each position.
+    rereads: bool,
+}
+
+impl Compiled {
+    /// The most work for a text of this length.
+    fn work_for(&self, bytes: usize) -> usize {
+        let passes = if self.rereads { bytes } else { 1 };
+        let rate = self.work.1.max(self.states.saturating_mul(passes));
+        self.work.0 + bytes.saturating_mul(rate) / 64
+    }
+}
+
+impl Patterns {
+    pub(super) fn add(&mut self, source: &str) -> PatternId {
+        *self.ids.entry(source.to_owned()).or_insert_with(|| {
+            self.all.push((source.to_owned(), OnceLock::new()));
+            self.all.len() - 1
+        })
+    }
+
+    pub(super) fn source(&self, id: PatternId) -> &str {
+        &self.all[id].0
+    }
+
+    /// The most memory that its patterns may take.
+    pub(super) fn budget(&self) -> usize {
+        if self.all.is_empty() { 0 } else { ALL_SIZES_MAX }
+    }
+
+    /// The part of the budget that compiled patterns have taken.
+    pub(super) fn spent(&self) -> usize {
+        self.spent.load(Ordering::Relaxed)
+    }
+
+    /// Whether the pattern is found in the text. `spend` is asked first, and may forbid the work.
+    pub(super) fn finds(
+        &self,
+        id: PatternId,
+        text: &str,
+        spend: impl FnOnce(usize) -> bool,
+    ) -> Result<bool, String> {
+        let (source, compiled) = &self.all[id];
+        let failed = |reason| format!("the pattern {} {reason}", short(source));
+        let compiled = compiled.get_or_init(|| self.compile(source)).as_ref();
+        let compiled = compiled
+            .ok_or_else(|| failed("is too large, or has a syntax that is not supported"))?;
+        let is_allowed = spend(compiled.work_for(text.len()));
+        let found = is_allowed.then(|| compiled.regex.is_match(text).ok()).flatten();
+        found.ok_or_else(|| failed("takes too long"))
+    }
+
+    fn compile(&self, source: &str) -> Option<Box<Compiled>> {
+        let source = (source.len() <= SOURCE_BYTES_MAX).then(|| translate(source))?;
+        // Such a pattern is cut into pieces, each with an automaton of its own, and is matched by backtracking.
+        let tree = Expr::parse_tree(&source).ok()?;
+        let pieces = backtracking_parts(&tree.expr);
+        let folding = wide_folds(&tree.expr).saturating_mul(FOLD_COST);
+        let (states, rereads) = (states(&tree.expr), pieces.is_some() && !looks_once(&tree.expr));
+        SIZES.into_iter().find_map(|size| {
+            let cost = size.saturating_mul(pieces.unwrap_or(1)).saturating_add(folding);
+            let pay = |spent: usize| spent.checked_add(cost).filter(|all| *all <= ALL_SIZES_MAX);
+            self.spent.fetch_update(Ordering::Relaxed, Ordering::Relaxed, pay).ok()?;
+            let mut builder = RegexBuilder::new(&source);
+            builder.backtrack_limit(BACKTRACKS_MAX).delegate_size_limit(size);
+            let regex = builder.delegate_dfa_size_limit(size).build().ok()?;
+            let per_text = size / SIZES[0];
+            let work = if pieces.is_some() { (300, 512 * per_text) } else { (1, 4 * per_text) };
+            Some(Box::new(Compiled { regex, work, states, rereads }))
+        })
+    }
+}
+
+/// The number of parts of an expression, if it needs more than an automaton: look-around, or a back reference.
+fn backtracking_parts(root: &Expr) -> Option<usize> {
+    let (mut left, mut count, mut is_plain) = (vec![root], 0, true);
+    while let Some(expr) = left.pop() {
+        match expr {
+            Expr::Empty | Expr::Literal { .. } | Expr::Assertion(_) => {}
+            Expr::Any { .. } | Expr::Delegate { .. } => count += 1,
+            Expr::Concat(_) | Expr::Alt(_) | Expr::Group(_) | Expr::Repeat { .. } => {}
+            // It is copied wherever it is called. JSON Schema has no such thing.
+            Expr::SubroutineCall(_) => return Some(usize::MAX),
+            _ => is_plain = false,
+        }
+        left.extend(expr.children_iter());
+    }
+    (!is_plain).then_some(count + 1)
+}
+
+/// The number of parts of an expression, with its counted repetitions written out.
+fn states(root: &Expr) -> usize {
+    let (mut left, mut count) = (vec![(root, 1_usize)], 0_usize);
+    while let Some((expr, times)) = left.pop() {
+        count = count.saturating_add(times);
+        let copies = match expr {
+            Expr::Repeat { lo, hi, .. } if *hi == usize::MAX => (*lo).max(1),
+            Expr::Repeat { hi, .. } => *hi,
+            _ => 1,
+        };
+        left.extend(expr.children_iter().map(|child| (child, times.saturating_mul(copies))));
+    }
+    count
+}
+
+/// Whether an expression looks around only right behind its `^`, as in `^(?=.*a)(?!b).+`. Each piece then runs once.
+fn looks_once(root: &Expr) -> bool {
+    let Expr::Concat(parts) = root else { return false };
+    let [Expr::Assertion(Assertion::StartText), rest @ ..] = parts.as_slice() else { return false };
+    let looks = rest.iter().take_while(|part| matches!(part, Expr::LookAround(..))).count();
+    let inner = rest[..looks].iter().flat_map(|look| look.children_iter());
+    inner.chain(&rest[looks..]).all(|piece| backtracking_parts(piece).is_none())
+}
+
+/// The number of parts of classes that ignore case and may reach beyond ASCII: escapes, inner classes, other letters.
+fn wide_folds(root: &Expr) -> usize {
+    let (mut left, mut count) = (vec![root], 0);
+    while let Some(expr) = left.pop() {
+        if let Expr::Delegate { inner, casei: true } = expr {
+            let members = inner.strip_prefix('[').unwrap_or(inner.as_str());
+            count += members.matches(|c: char| c == '\\' || c == '[' || !c.is_ascii()).count();
+        }
+        left.extend(expr.children_iter());
+    }
+    count
+}
+
+/// Refuses only the mistakes that every dialect refuses. Java knows escapes that are unknown here.
+pub(super) fn check_syntax(source: &str) -> Result<(), String> {
+    match Expr::parse_tree(&translate(source)) {
+        Err(Error::ParseError(
+            _,
+            error @ (ParseError::GeneralParseError(_)
+            | ParseError::UnclosedOpenParen
+            | ParseError::InvalidClass
+            | ParseError::TrailingBackslash
+            | ParseError::RecursionExceeded),
+        )) => Err(error.to_string()),
+        _ => Ok(()),
+    }
+}
+
+/// In JSON Schema `\d` and `\w` are ASCII, an escaped sign is that sign, and a class has no classes or operators in it.
+fn translate(source: &str) -> String {
+    let (mut out, mut in_class, mut characters) = (String::new(), false, source.chars().peekable());
+    while let Some(character) = characters.next() {
+        match character {
+            '\\' => match characters.next() {
+                Some(letter @ ('d' | 'D' | 'w' | 'W' | 's' | 'S')) => {
+                    out.push_str(match letter {
+                        'd' => "[0-9]",
+                        'D' => "[^0-9]",
+                        'w' => "[0-9A-Za-z_]",
+                        'W' => "[^0-9A-Za-z_]",
+                        's' => "\\s",
+                        _ => "\\S",
+                    });
+                    if in_class && characters.next_if_eq(&'-').is_some() {
+                        out.push_str("\\-");
+                    }
+                }
+                Some(letter) if letter.is_ascii_alphanumeric() => out.extend(['\\', letter]),
+                Some(sign) => out.push_str(&format!("\\x{{{:x}}}", u32::from(sign))),
+                None => out.push('\\'),
+            },
+            '[' | '&' | '~' if in_class => {
+                out.push_str(&format!("\\x{{{:x}}}", u32::from(character)))
+            }
+            '[' | ']' => {
+                in_class = character == '[';
+                out.push(character);
+            }
+            _ => out.push(character),
+        }
+    }
+    out
+}

@@ -1,0 +1,214 @@
+//! Finds the target of a `$ref` in the schema and its references. Nothing is ever fetched.
+
+use std::collections::HashMap;
+use std::hash::{DefaultHasher, Hash, Hasher};
+use std::rc::Rc;
+
+use crate::document::Json;
+
+/// A longer `$id` is ignored, because every `$id` below it would repeat it.
+const URI_BYTES_MAX: usize = 1024;
+pub(super) const REF_KEYWORDS: [&str; 3] = ["$ref", "$dynamicRef", "$recursiveRef"];
+
+#[derive(Clone, Copy, Debug, PartialEq)]
+pub(super) enum Draft {
+    Four,
+    /// Draft 6 too, which only lacks `if`.
+    Seven,
+    /// 2019-09 and 2020-12.
+    Modern,
+}
+
+impl Draft {
+    pub(super) fn of(json: &Json, default: Self) -> Self {
+        let uri = json.get("$schema").and_then(Json::as_str).unwrap_or_default();
+        match meta_schema(uri).map(|path| path.trim_end_matches('#')) {
+            Some("schema" | "draft-04/schema") => Self::Four,
+            Some("draft-06/schema" | "draft-07/schema") => Self::Seven,
+            Some("draft/2019-09/schema" | "draft/2020-12/schema") => Self::Modern,
+            _ => default,
+        }
+    }
+}
+
+/// The path of a URI at json-schema.org.
+pub(super) fn meta_schema(uri: &str) -> Option<&str> {
+    uri.strip_prefix("http://json-schema.org/").or(uri.strip_prefix("https://json-schema.org/"))
+}
+
+/// A part of a text, with the draft that it is written in.
+pub(super) type Place<'a> = (&'a Json, Draft);
+
+/// Identifies a part of a text.
+pub(super) fn address(json: &Json) -> usize {
+    std::ptr::from_ref(json).addr()
+}
+
+pub(super) fn hash(value: impl Hash) -> u64 {
+    let mut hasher = DefaultHasher::new();
+    value.hash(&mut hasher);
+    hasher.finish()
+}
+
+/// A document, or a part with an `$id`: the `$ref`s in it are relative to it.
+#[derive(Clone)]
+struct Scope<'a> {
+    uri: Rc<str>,
+    top: Place<'a>,
+}
+
+#[derive(Default)]
+pub(super) struct Index<'a> {
+    by_uri: HashMap<Rc<str>, Place<'a>>,
+    /// By the address of their scope's top, and their name.
+    anchors: HashMap<(usize, &'a str), &'a Json>,
+    /// The scope of each object with a `$ref`.
+    scopes: HashMap<usize, Scope<'a>>,
+    /// The objects that pointers have led through, so that a large `definitions` is searched once.
+    tables: HashMap<usize, HashMap<&'a str, &'a Json>>,
+    /// By address, so that a branch in a branch is hashed once.
+    digests: HashMap<usize, u64>,
+}
+
+impl<'a> Index<'a> {
+    pub(super) fn new(root: Place<'a>, references: &'a [(&str, Json)]) -> Self {
+        let mut index = Self::default();
+        let base = index.scan(root.0, &Scope { uri: "".into(), top: root });
+        for (name, json) in references {
+            let name = name.trim_end_matches('#');
+            let top = (json, Draft::of(json, root.1));
+            let uri: Rc<str> = join(&base, name).into();
+            // The registered name counts more than an `$id` of the same spelling.
+            index.by_uri.insert(join("", name).into(), top);
+            index.by_uri.insert(uri.clone(), top);
+            let uri = if uri.len() <= URI_BYTES_MAX { uri } else { "".into() };
+            index.scan(json, &Scope { uri, top });
+        }
+        index
+    }
+
+    /// Notes the ids, anchors and `$ref`s. Returns the URI of the scope that holds inside `json`.
+    fn scan(&mut self, json: &'a Json, outer: &Scope<'a>) -> Rc<str> {
+        let scope = self.enter(json, outer);
+        for item in json.as_array().unwrap_or_default() {
+            self.scan(item, &scope);
+        }
+        for (_, value) in json.as_object().unwrap_or_default() {
+            self.scan(value, &scope);
+        }
+        scope.uri
+    }
+
+    fn enter(&mut self, json: &'a Json, outer: &Scope<'a>) -> Scope<'a> {
+        let (mut scope, draft) = (outer.clone(), outer.top.1);
+        let text = |key: &str| json.get(key).and_then(Json::as_str);
+        let id = text(if draft == Draft::Four { "id" } else { "$id" }).unwrap_or_default();
+        let (id, anchor) = id.split_once('#').unwrap_or((id, ""));
+        // Before 2019-09 the keywords beside a `$ref` mean nothing.
+        let is_ignored =
+            draft != Draft::Modern && text("$ref").is_some() && !std::ptr::eq(json, outer.top.0);
+        if !id.is_empty() && !is_ignored && outer.uri.len() + id.len() <= URI_BYTES_MAX {
+            scope = Scope { uri: join(&outer.uri, id).into(), top: (json, Draft::of(json, draft)) };
+            self.by_uri.entry(scope.uri.clone()).or_insert(scope.top);
+        }
+        for name in [Some(anchor), text("$anchor"), text("$dynamicAnchor")].into_iter().flatten() {
+            if !name.is_empty() {
+                self.anchors.entry((address(scope.top.0), name)).or_insert(json);
+            }
+        }
+        if REF_KEYWORDS.into_iter().any(|key| text(key).is_some()) {
+            self.scopes.insert(address(json), scope.clone());
+        }
+        scope
+    }
+
+    /// The target of the `$ref` that stands in the object `from`.
+    pub(super) fn find(&mut self, from: &Json, reference: &str) -> Option<Place<'a>> {
+        let scope = self.scopes.get(&address(from))?;
+        let (document, fragment) = reference.split_once('#').unwrap_or((reference, ""));
+        let relative_to = |base: &str| self.by_uri.get(join(base, document).as_str()).copied();
+        let (top, draft) = match document {
+            "" => scope.top,
+            _ => relative_to(&scope.uri).or_else(|| relative_to(""))?,
+        };
+        let fragment = unescape(fragment);
+        if !fragment.is_empty() && !fragment.starts_with('/') {
+            return Some((self.anchor(top, &fragment)?, draft));
+        }
+        // Confluent's registry lets `$defs` stand for `definitions`.
+        let older = fragment.strip_prefix("/$defs/").map(|rest| format!("/definitions/{rest}"));
+        let found = self.walk(top, &fragment).or_else(|| self.walk(top, &older?))?;
+        Some((found, draft))
+    }
+
+    /// A hash of a part of a text. The order of keys does not count.
+    pub(super) fn digest(&mut self, json: &Json) -> u64 {
+        let mut digest = match (self.digests.get(&address(json)), json) {
+            (Some(known), _) => return *known,
+            (None, Json::Array(_)) => 1_u64,
+            (None, Json::Object(_)) => 2,
+            (None, _) => return hash(json),
+        };
+        for item in json.as_array().unwrap_or_default() {
+            digest = hash((digest, self.digest(item)));
+        }
+        for (key, value) in json.as_object().unwrap_or_default() {
+            digest = digest.wrapping_add(hash((key, self.digest(value))));
+        }
+        self.digests.insert(address(json), digest);
+        digest
+    }
+
+    fn anchor(&self, top: &Json, name: &str) -> Option<&'a Json> {
+        let anchors: &HashMap<(usize, &str), &'a Json> = &self.anchors;
+        anchors.get(&(address(top), name)).copied()
+    }
+
+    fn walk(&mut self, top: &'a Json, pointer: &str) -> Option<&'a Json> {
+        pointer.split('/').skip(1).try_fold(top, |json, step| match json {
+            Json::Array(items) => items.get(step.parse::<usize>().ok()?),
+            Json::Object(entries) => {
+                let table = || entries.iter().map(|(key, value)| (key.as_str(), value)).collect();
+                let table = self.tables.entry(address(json)).or_insert_with(table);
+                table.get(step.replace("~1", "/").replace("~0", "~").as_str()).copied()
+            }
+            _ => None,
+        })
+    }
+}
+
+fn unescape(fragment: &str) -> String {
+    let mut pieces = fragment.split('%');
+    let mut bytes = pieces.next().unwrap_or_default().as_bytes().to_vec();
+    for piece in pieces {
+        let byte = piece.get(..2).and_then(|hex| u8::from_str_radix(hex, 16).ok());
+        bytes.push(byte.unwrap_or(b'%'));
+        bytes.extend(piece.bytes().skip(if byte.is_some() { 2 } else { 0 }));
+    }
+    String::from_utf8_lossy(&bytes).into_owned()
+}
+
+/// A URI without a fragment, seen from `base`. The base may be relative too, as the names of references often are.
+fn join(base: &str, uri: &str) -> String {
+    if uri.split('/').next().is_some_and(|first| first.contains(':')) {
+        return uri.to_owned();
+    }
+    let host = base.find("://").map(|end| end + 3);
+    let path = host.map_or(0, |host| base[host..].find('/').map_or(base.len(), |end| host + end));
+    let (origin, path) = base.split_at(path);
+    if let (Some(host), Some(rest)) = (host, uri.strip_prefix("//")) {
+        return [&base[..host], rest].concat();
+    }
+    let folder =
+        path.rsplit_once('/').filter(|_| !uri.starts_with('/')).map_or("", |(folder, _)| folder);
+    let mut steps = Vec::new();
+    for step in folder.split('/').chain(uri.split('/')) {
+        match step {
+            "" | "." => {}
+            ".." if steps.last().is_some_and(|last| *last != "..") => _ = steps.pop(),
+            _ => steps.push(step),
+        }
+    }
+    let end = if uri.ends_with('/') && !steps.is_empty() { "/" } else { "" };
+    [origin, if origin.is_empty() { "" } else { "/" }, &steps.join("/"), end].concat()
+}

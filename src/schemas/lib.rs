@@ -1,0 +1,399 @@
+//! Schemas in Avro, Protobuf and JSON Schema, behind one interface: [`Schema`].
+//!
+//! Read this file first, then `framing` (how a record names its schema) and `limits`. Each format has a folder with a
+//! parser, a printer, a comparer and a codec. Avro and JSON Schema share `document` (JSON as Java reads and prints it),
+//! `comparison` (the walk over two schemas), `decimal` and `misfit`. `spelling` keeps the digits of numbers in records.
+//!
+//! Invariants:
+//! * No input or output, and no clock. A reference is resolved only among the texts that the caller passes in.
+//! * The canonical text is the one that Confluent's registry stores, because ids are found by its hash. Where that
+//!   one is wrong, [`Schema::former_text`] has it.
+//! * No schema and no payload costs more than `limits` allows, and none overflows a stack of 2 MiB.
+//! * A comparison that reaches a limit is an incompatibility, never a silent "compatible".
+
+// The client's side of a registry: schemas by id or by subject, with their references.
+mod avro;
+pub mod catalog;
+mod comparison;
+mod decimal;
+mod document;
+pub mod framing;
+mod json;
+mod limits;
+mod misfit;
+mod protobuf;
+mod record_names;
+mod spelling;
+#[cfg(test)]
+mod tests;
+mod weight;
+
+use std::fmt;
+
+use serde_json::Value;
+
+use avro::AvroSchema;
+use json::JsonSchema;
+pub use limits::TEXT_BYTES_MAX;
+use protobuf::ProtobufSchema;
+pub use record_names::RecordNames;
+pub use spelling::JsonText;
+use spelling::Rounded;
+pub(crate) use spelling::indented;
+pub use weight::{Quoting, values_in, weight};
+
+/// The language of a schema.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, PartialOrd, Ord)]
+pub enum Format {
+    /// Apache Avro.
+    Avro,
+    /// Protocol Buffers.
+    Protobuf,
+    /// JSON Schema.
+    Json,
+}
+
+impl Format {
+    /// The format with this `schemaType`.
+    pub fn from_name(name: &str) -> Option<Self> {
+        [Self::Avro, Self::Protobuf, Self::Json].into_iter().find(|format| format.name() == name)
+    }
+
+    /// The `schemaType` of this format.
+    pub fn name(self) -> &'static str {
+        match self {
+            Self::Avro => "AVRO",
+            Self::Protobuf => "PROTOBUF",
+            Self::Json => "JSON",
+        }
+    }
+}
+
+/// A schema that another one uses.
+#[derive(Clone, Copy, Debug)]
+pub struct Reference<'a> {
+    /// The name under which it is used: a type of Avro, an import of Protobuf, or a `$ref`.
+    pub name: &'a str,
+    /// Its text.
+    pub text: &'a str,
+}
+
+/// How closely a text is checked.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Strictness {
+    /// For a new schema.
+    Strict,
+    /// For a stored schema, which a registry with other rules may have accepted.
+    Lenient,
+}
+
+/// The registry's `compatibilityPolicy`. Only JSON Schema has two.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub enum Policy {
+    /// An open object may hold any property that its schema does not name.
+    #[default]
+    Strict,
+    /// An open object is taken to hold only the properties that its schema names.
+    Lenient,
+}
+
+/// The schema that reads in a comparison. It chooses the words of a message.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Reader {
+    /// The new schema reads: a backward check.
+    New,
+    /// The old schema reads: a forward check.
+    Old,
+}
+
+/// The kind of a [`SchemaError`].
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum ErrorKind {
+    /// The text, the payload or the value is wrong.
+    Invalid,
+    /// It is larger than the limit.
+    TooLarge,
+}
+
+/// The reason why a schema, a payload or a value was refused.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct SchemaError {
+    /// Its kind.
+    pub kind: ErrorKind,
+    /// The reason, for people.
+    pub message: String,
+}
+
+impl SchemaError {
+    fn invalid(message: impl Into<String>) -> Self {
+        Self { kind: ErrorKind::Invalid, message: message.into() }
+    }
+
+    fn too_large(message: impl Into<String>) -> Self {
+        Self { kind: ErrorKind::TooLarge, message: message.into() }
+    }
+
+    fn in_reference(self, reference: &Reference<'_>) -> Self {
+        let name = misfit::short(reference.name);
+        Self { message: format!("in the reference \"{name}\": {}", self.message), ..self }
+    }
+}
+
+impl fmt::Display for SchemaError {
+    fn fmt(&self, formatter: &mut fmt::Formatter<'_>) -> fmt::Result {
+        formatter.write_str(&self.message)
+    }
+}
+
+impl std::error::Error for SchemaError {}
+
+/// Stands for "new" or "old" in the template of a message. These are Unicode's noncharacters, made for such use.
+const READER: &str = "\u{fdd0}";
+const WRITER: &str = "\u{fdd1}";
+const ADVICE: &str = "\u{fdd2}";
+
+/// One reason why a schema cannot read the data of another.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct Incompatibility {
+    /// Confluent's `errorType`, such as `TYPE_MISMATCH`.
+    pub kind: &'static str,
+    /// The place in the schema.
+    pub path: String,
+    template: String,
+    /// The words for `ADVICE`: if the new schema reads, and if the old one does. Only the new one can be changed.
+    advice: [&'static str; 2],
+}
+
+impl Incompatibility {
+    fn new(kind: &'static str, path: impl Into<String>, template: impl Into<String>) -> Self {
+        Self { kind, path: path.into(), template: template.into(), advice: [""; 2] }
+    }
+
+    fn with_advice(self, advice: [&'static str; 2]) -> Self {
+        Self { advice, ..self }
+    }
+
+    /// The message in the shape of Confluent's registry.
+    pub fn message(&self, reader: Reader) -> String {
+        let (reader, writer, advice) = match reader {
+            Reader::New => ("new", "old", self.advice[0]),
+            Reader::Old => ("old", "new", self.advice[1]),
+        };
+        self.template.replace(ADVICE, advice).replace(READER, reader).replace(WRITER, writer)
+    }
+}
+
+/// A parsed schema, with all that it refers to.
+#[derive(Debug)]
+pub struct Schema(Parsed, TextBytes);
+
+/// The size of a text together with those of its references.
+type TextBytes = usize;
+
+#[derive(Debug)]
+enum Parsed {
+    Avro(Box<AvroSchema>),
+    Protobuf(Box<ProtobufSchema>),
+    Json(Box<JsonSchema>),
+}
+
+impl Schema {
+    /// Parses a text. `references` has the references of references too, each before the first one that uses it.
+    pub fn parse(
+        format: Format,
+        text: &str,
+        references: &[Reference<'_>],
+        strictness: Strictness,
+    ) -> Result<Self, SchemaError> {
+        limits::check_texts(text, references, strictness)?;
+        let text = text.strip_prefix('\u{feff}').unwrap_or(text);
+        let referred: usize = references.iter().map(|reference| reference.text.len()).sum();
+        let parsed = match format {
+            Format::Avro => Parsed::Avro(AvroSchema::parse(text, references, strictness)?.into()),
+            Format::Protobuf => {
+                Parsed::Protobuf(ProtobufSchema::parse(text, references, strictness)?.into())
+            }
+            Format::Json => Parsed::Json(JsonSchema::parse(text, references, strictness)?.into()),
+        };
+        Ok(Self(parsed, text.len() + referred))
+    }
+
+    /// Its language.
+    pub fn format(&self) -> Format {
+        match &self.0 {
+            Parsed::Avro(_) => Format::Avro,
+            Parsed::Protobuf(_) => Format::Protobuf,
+            Parsed::Json(_) => Format::Json,
+        }
+    }
+
+    /// The text that a registry stores.
+    pub fn canonical(&self) -> &str {
+        match &self.0 {
+            Parsed::Avro(schema) => schema.canonical(),
+            Parsed::Protobuf(schema) => schema.canonical(),
+            Parsed::Json(schema) => schema.canonical(),
+        }
+    }
+
+    /// The text that a registry stores with `normalize=true`.
+    pub fn normalized(&self) -> String {
+        match &self.0 {
+            Parsed::Avro(schema) => schema.normalized(),
+            Parsed::Protobuf(schema) => schema.normalized(),
+            Parsed::Json(schema) => schema.normalized(),
+        }
+    }
+
+    /// The canonical or normalised text as Confluent's registry and earlier releases store it, where that differs: in a
+    /// few cases it is invalid for `protoc`, or has lost a group. Stored schemas must still be found by it.
+    pub fn former_text(&self, is_normalized: bool) -> Option<String> {
+        let Parsed::Protobuf(schema) = &self.0 else { return None };
+        schema.former_text(is_normalized)
+    }
+
+    /// Whether it was given as a descriptor of Protobuf.
+    pub fn is_descriptor(&self) -> bool {
+        matches!(&self.0, Parsed::Protobuf(schema) if schema.is_descriptor())
+    }
+
+    /// The normalised text of a Protobuf schema with only those parts that the registry keeps of a descriptor.
+    pub fn normalized_descriptor(&self) -> Option<String> {
+        let Parsed::Protobuf(schema) = &self.0 else { return None };
+        schema.normalized_descriptor()
+    }
+
+    /// The text for a request with `format=`. A format that is unknown gives the canonical text.
+    pub fn formatted(&self, format: &str) -> String {
+        match &self.0 {
+            Parsed::Avro(schema) if format.eq_ignore_ascii_case("resolved") => schema.resolved(),
+            Parsed::Protobuf(schema) => schema.formatted(format),
+            _ => self.canonical().to_owned(),
+        }
+    }
+
+    /// The name for the strategies that name a subject after its record. No indexes mean Protobuf's first message.
+    pub fn record_name(&self, indexes: &[i32]) -> Option<String> {
+        match &self.0 {
+            Parsed::Avro(schema) => schema.record_name(),
+            Parsed::Protobuf(schema) => schema.record_name(indexes),
+            Parsed::Json(schema) => schema.record_name(),
+        }
+    }
+
+    /// The names of all its records.
+    pub fn record_names(&self) -> RecordNames {
+        let package = match &self.0 {
+            Parsed::Protobuf(schema) => Some(schema.named_package()),
+            _ => None,
+        };
+        RecordNames { format: self.format(), first: self.record_name(&[]), package }
+    }
+
+    /// The most memory that it has taken since it was parsed. A short pattern can become a large automaton.
+    pub(crate) fn grown_bytes(&self) -> usize {
+        match &self.0 {
+            Parsed::Json(schema) => schema.grown_bytes(),
+            _ => 0,
+        }
+    }
+
+    /// About its memory before it grows.
+    pub(crate) fn parsed_bytes(&self) -> usize {
+        1_024 + 32 * self.1
+    }
+
+    /// The limit of [`Self::grown_bytes`].
+    pub(crate) fn grown_bytes_max(&self) -> usize {
+        match &self.0 {
+            Parsed::Json(schema) => schema.grown_bytes_max(),
+            _ => 0,
+        }
+    }
+
+    /// The indexes of a message of Protobuf.
+    pub(crate) fn message_indexes(&self, full_name: &str) -> Option<Vec<i32>> {
+        match &self.0 {
+            Parsed::Protobuf(schema) => schema.message_indexes(full_name),
+            _ => None,
+        }
+    }
+
+    /// The reasons why this schema cannot read all that `writer` can write. None means that it can.
+    pub fn incompatibilities(&self, writer: &Self, policy: Policy) -> Vec<Incompatibility> {
+        match (&self.0, &writer.0) {
+            (Parsed::Avro(reader), Parsed::Avro(writer)) => reader.incompatibilities(writer),
+            (Parsed::Protobuf(reader), Parsed::Protobuf(writer)) => {
+                reader.incompatibilities(writer)
+            }
+            (Parsed::Json(reader), Parsed::Json(writer)) => {
+                reader.incompatibilities(writer, policy)
+            }
+            _ => {
+                let message = "Incompatible because of different schema type";
+                vec![Incompatibility::new("SCHEMA_TYPE_CHANGED", "", message)]
+            }
+        }
+    }
+
+    /// Whether the outermost record has this field. `confluent:reserved` asks.
+    pub fn has_top_level_field(&self, name: &str) -> bool {
+        match &self.0 {
+            Parsed::Avro(schema) => schema.has_top_level_field(name),
+            Parsed::Protobuf(schema) => schema.has_top_level_field(name),
+            Parsed::Json(schema) => schema.has_top_level_field(name),
+        }
+    }
+
+    /// The further checks of `validateFields`. Avro has none: its parser checks every name.
+    pub fn check_fields(&self) -> Result<(), SchemaError> {
+        match &self.0 {
+            Parsed::Avro(_) => Ok(()),
+            Parsed::Protobuf(schema) => schema.check_fields(),
+            Parsed::Json(schema) => schema.check_fields(),
+        }
+    }
+
+    /// A payload without its prefix as JSON, in the form of Confluent's REST proxy and console consumers.
+    pub fn decode(&self, indexes: &[i32], payload: &[u8]) -> Result<Value, SchemaError> {
+        match &self.0 {
+            Parsed::Avro(schema) => schema.decode(payload),
+            Parsed::Protobuf(schema) => schema.decode(indexes, payload),
+            Parsed::Json(schema) => schema.decode(payload),
+        }
+    }
+
+    /// A payload as JSON for people: Avro's unions have no wrapper, and its logical types are dates and decimals.
+    pub(crate) fn decode_readable(
+        &self,
+        indexes: &[i32],
+        payload: &[u8],
+    ) -> Result<Value, SchemaError> {
+        match &self.0 {
+            Parsed::Avro(schema) => schema.decode_readable(payload),
+            _ => self.decode(indexes, payload),
+        }
+    }
+
+    /// Appends the payload of a value, without a prefix. After an error `out` is as it was.
+    pub fn encode(
+        &self,
+        indexes: &[i32],
+        value: &Value,
+        out: &mut Vec<u8>,
+    ) -> Result<(), SchemaError> {
+        let start = out.len();
+        let result = match &self.0 {
+            Parsed::Avro(schema) => schema.encode(value, &Rounded::new(), out),
+            Parsed::Protobuf(schema) => schema.encode(indexes, value, out),
+            Parsed::Json(schema) => schema.encode(value, out),
+        };
+        result.inspect_err(|_| out.truncate(start))
+    }
+}
+
+// Schemas are shared between the threads of connections.
+const _: () = {
+    const fn is_shared<T: Send + Sync>() {}
+    is_shared::<Schema>();
+};

@@ -1,0 +1,344 @@
+//! Whether one schema reads the records of another, by the rules of Confluent's registry.
+//!
+//! Messages are paired by name, and fields by number. The messages of references count as far as a field uses them.
+//! Such pairs wait in a list, because a chain of types may be longer than the stack.
+
+use std::collections::{BTreeMap, HashMap, HashSet};
+use std::sync::Arc;
+
+use super::ProtobufSchema;
+use super::names::{Id, Kind, Scope, Shape};
+use super::tree::{Field, File, Label, Message, Scalar, Type};
+use crate::{Incompatibility, READER, WRITER};
+
+/// The work of a comparison. A field costs [`FIELD_WORK`], and a finding the bytes of its message.
+const WORK_MAX: usize = 64 << 20;
+const FIELD_WORK: usize = 64;
+const REPORTED_MAX: usize = 100;
+const NEW_NUMBER: &str = "keep the type, or add a field with a new number";
+
+pub(super) fn schemas(writer: &ProtobufSchema, reader: &ProtobufSchema) -> Vec<Incompatibility> {
+    let packages = Pair { writer: writer.package(), reader: reader.package() };
+    let files = Pair { writer: &*writer.file, reader: &*reader.file };
+    let mut comparer = Comparer {
+        files,
+        pairs: vec![packages],
+        places: HashMap::new(),
+        current: 0,
+        findings: Vec::new(),
+        work: 0,
+    };
+    if files.writer.package != files.reader.package {
+        let Pair { writer, reader } = files.map(|file| &file.package);
+        let problem = format!(
+            "The package is '{writer}' in the {WRITER} schema and '{reader}' in the {READER} schema: keep the package, or use another subject"
+        );
+        comparer.report("PACKAGE_CHANGED", "#/", &problem);
+    }
+    comparer.nested(packages, "#", files.map(|file| file.messages.as_slice()));
+    while let Some(&pair) = comparer.pairs.get(comparer.current + 1) {
+        comparer.current += 1;
+        comparer.message(pair, &format!("#/{}", local_name(pair.writer).replace('.', "/")));
+    }
+    if comparer.work > WORK_MAX {
+        let problem =
+            "The schemas are too large to compare: make them smaller, or use the level NONE";
+        return vec![incompatibility("SCHEMA_TOO_COMPLEX", "#/", problem)];
+    }
+    comparer.incompatibilities()
+}
+
+fn incompatibility(kind: &'static str, path: &str, problem: &str) -> Incompatibility {
+    Incompatibility::new(kind, path, format!("{{errorType:\"{kind}\", description:\"{problem}\"}}"))
+}
+
+/// The same thing in both schemas.
+#[derive(Clone, Copy)]
+struct Pair<T> {
+    writer: T,
+    reader: T,
+}
+
+impl<T> Pair<T> {
+    fn map<U>(self, change: impl Fn(T) -> U) -> Pair<U> {
+        Pair { writer: change(self.writer), reader: change(self.reader) }
+    }
+}
+
+struct Finding {
+    /// The pair in which it was found.
+    pair: usize,
+    /// If there is one, the finding holds only if that pair is incompatible.
+    depends_on: Option<usize>,
+    incompatibility: Incompatibility,
+}
+
+struct Comparer<'a> {
+    files: Pair<&'a File>,
+    /// The two packages, and then the pairs of messages of which one at least is in a reference.
+    pairs: Vec<Pair<Scope<'a>>>,
+    places: HashMap<(Id, Id), usize>,
+    /// The pair that is being compared.
+    current: usize,
+    findings: Vec<Finding>,
+    work: usize,
+}
+
+impl<'a> Comparer<'a> {
+    fn report(&mut self, kind: &'static str, path: &str, problem: &str) {
+        self.report_if(None, kind, path, problem);
+    }
+
+    fn report_if(
+        &mut self,
+        depends_on: Option<usize>,
+        kind: &'static str,
+        path: &str,
+        problem: &str,
+    ) {
+        self.work += problem.len() + path.len();
+        if self.work <= WORK_MAX {
+            let incompatibility = incompatibility(kind, path, problem);
+            self.findings.push(Finding { pair: self.current, depends_on, incompatibility });
+        }
+    }
+
+    /// The findings that hold, causes before their effects.
+    fn incompatibilities(mut self) -> Vec<Incompatibility> {
+        let mut users = vec![Vec::new(); self.pairs.len()];
+        let mut waiting = Vec::new();
+        for finding in &self.findings {
+            match finding.depends_on {
+                Some(used) => users[used].push(finding.pair),
+                None => waiting.push(finding.pair),
+            }
+        }
+        let mut incompatible = HashSet::new();
+        while let Some(pair) = waiting.pop() {
+            if incompatible.insert(pair) {
+                waiting.append(&mut users[pair]);
+            }
+        }
+        self.findings.sort_by_key(|finding| finding.depends_on.is_some());
+        let mut seen = HashSet::new();
+        self.findings
+            .into_iter()
+            .filter(|finding| finding.depends_on.is_none_or(|used| incompatible.contains(&used)))
+            .map(|finding| finding.incompatibility)
+            .filter(|found| seen.insert((found.kind, found.path.clone())))
+            .take(REPORTED_MAX)
+            .collect()
+    }
+
+    /// Compares the messages that two files or two messages declare. Enums may change freely.
+    fn nested(&mut self, scopes: Pair<Scope<'a>>, path: &str, declared: Pair<&'a [Arc<Message>]>) {
+        self.work += FIELD_WORK * (declared.writer.len() + declared.reader.len());
+        let mut kept: HashSet<&String> =
+            declared.reader.iter().map(|message| &message.name).collect();
+        // A descriptor has the body of a group as a message.
+        let fields = scopes.reader.message().into_iter().flat_map(|message| &message.fields);
+        kept.extend(fields.filter_map(Field::group).map(|body| &body.name));
+        let mut seen = HashSet::new();
+        for name in
+            declared.writer.iter().map(|message| &message.name).filter(|name| seen.insert(*name))
+        {
+            let (inner, path) = (scopes.map(|scope| scope.child(name)), format!("{path}/{name}"));
+            if kept.contains(name) {
+                self.message(inner, &path);
+            } else if inner.writer.map_entry().is_none() {
+                let problem = format!(
+                    "The message at '{path}' is in the {WRITER} schema, but not in the {READER} schema: declare it in both"
+                );
+                self.report("MESSAGE_REMOVED", &path, &problem);
+            }
+        }
+    }
+
+    fn message(&mut self, scopes: Pair<Scope<'a>>, path: &str) {
+        let (Some(writer), Some(reader)) = (scopes.writer.message(), scopes.reader.message())
+        else {
+            return;
+        };
+        self.work += FIELD_WORK * (1 + writer.fields.len() + reader.fields.len());
+        if self.work > WORK_MAX {
+            return;
+        }
+        let messages = Pair { writer, reader };
+        let fields: Pair<BTreeMap<i32, &Field>> = messages
+            .map(|message| message.fields.iter().map(|field| (field.number, field)).collect());
+        self.oneofs(messages, &fields, path);
+        for (number, field) in &fields.writer {
+            match fields.reader.get(number) {
+                Some(other) => {
+                    let path = field_path(path, reader, other);
+                    self.field(scopes, Pair { writer: field, reader: other }, &path);
+                }
+                None if field.label == Some(Label::Required) => {
+                    self.required("REQUIRED_FIELD_REMOVED", path, field, WRITER);
+                }
+                None => {}
+            }
+        }
+        for (number, field) in &fields.reader {
+            if field.label == Some(Label::Required) && !fields.writer.contains_key(number) {
+                self.required("REQUIRED_FIELD_ADDED", path, field, READER);
+            }
+        }
+        self.nested(scopes, path, messages.map(|message| message.messages.as_slice()));
+    }
+
+    fn required(&mut self, kind: &'static str, path: &str, field: &Field, side: &str) {
+        let path = format!("{path}/{}", field.number);
+        let problem = format!(
+            "The required field '{}' at '{path}' is only in the {side} schema: keep required fields, and make new fields optional",
+            field.name
+        );
+        self.report(kind, &path, &problem);
+    }
+
+    fn oneofs(
+        &mut self,
+        messages: Pair<&Message>,
+        fields: &Pair<BTreeMap<i32, &Field>>,
+        path: &str,
+    ) {
+        // Fields that a record could have together must not come to exclude each other.
+        for (oneof, members) in messages.reader.oneofs.iter().zip(messages.reader.oneof_members()) {
+            let known = || members.iter().filter_map(|member| fields.writer.get(&member.number));
+            let free = known().filter(|field| field.oneof.is_none()).count();
+            let oneofs: HashSet<usize> = known().filter_map(|field| field.oneof).collect();
+            if free + oneofs.len() > 1 {
+                let path = format!("{path}/{}", oneof.name);
+                let kind = if free > 1 {
+                    "MULTIPLE_FIELDS_MOVED_TO_ONEOF"
+                } else {
+                    "FIELD_MOVED_TO_EXISTING_ONEOF"
+                };
+                let problem = format!(
+                    "The oneof at '{path}' in the {READER} schema has fields that can be set together in the {WRITER} schema: leave the fields where they were, or give them new numbers"
+                );
+                self.report(kind, &path, &problem);
+            }
+        }
+        // A oneof may go as a whole, but not lose a member.
+        let names: HashSet<&String> =
+            messages.reader.oneofs.iter().map(|oneof| &oneof.name).collect();
+        for (oneof, members) in messages.writer.oneofs.iter().zip(messages.writer.oneof_members()) {
+            let (kept, lost): (Vec<&Field>, Vec<&Field>) =
+                members.into_iter().partition(|member| fields.reader.contains_key(&member.number));
+            if kept.is_empty() && !names.contains(&oneof.name) {
+                continue;
+            }
+            for field in lost {
+                let path = field_path(path, messages.writer, field);
+                let problem = format!(
+                    "The field '{}' of the oneof at '{path}' is in the {WRITER} schema, but not in the {READER} schema: declare it in both",
+                    field.name
+                );
+                self.report("ONEOF_FIELD_REMOVED", &path, &problem);
+            }
+        }
+    }
+
+    fn field(&mut self, scopes: Pair<Scope<'a>>, fields: Pair<&'a Field>, path: &str) {
+        let (writer, reader) =
+            (scopes.writer.shape(fields.writer), scopes.reader.shape(fields.reader));
+        let differs = |writer: &str, reader: &str, advice: &str| {
+            format!(
+                "The field '{}' at '{path}' is {writer} in the {WRITER} schema and {reader} in the {READER} schema: {advice}",
+                fields.reader.name
+            )
+        };
+        let other_type = |advice: &str| differs(&type_text(writer), &type_text(reader), advice);
+        let families = (family(writer.kind), family(reader.kind));
+        let keys =
+            Pair { writer, reader }.map(|shape| shape.key.map(Kind::Scalar).and_then(family));
+        if keys.writer.is_some() != keys.reader.is_some()
+            || families.0.is_some() != families.1.is_some()
+        {
+            self.report("FIELD_KIND_CHANGED", path, &other_type(NEW_NUMBER));
+        } else if keys.writer != keys.reader || families.0 != families.1 {
+            self.report("FIELD_SCALAR_KIND_CHANGED", path, &other_type(NEW_NUMBER));
+        } else if let Some(family) = families.0 {
+            if let (Some(from), Some(to)) = (fields.writer.label, fields.reader.label)
+                && from != to
+                && family != Scalar::Bytes
+                && writer.key.is_none()
+            {
+                let advice = "keep the label, or add a field with a new number";
+                self.report(
+                    "FIELD_NUMERIC_LABEL_CHANGED",
+                    path,
+                    &differs(from.name(), to.name(), advice),
+                );
+            }
+        } else if let (Kind::Message(from), Kind::Message(to)) = (writer.kind, reader.kind) {
+            let types = Pair { writer: scopes.writer.at(from), reader: scopes.reader.at(to) };
+            let has_group = fields.writer.group().is_some();
+            if local_name(types.writer) != local_name(types.reader) {
+                self.report("FIELD_NAMED_TYPE_CHANGED", path, &other_type(NEW_NUMBER));
+            } else if let Some(pair) = self.pair_to_compare(types, has_group) {
+                let problem = format!(
+                    "The field '{}' at '{path}' has the type {}, which has changed in an incompatible way: use a compatible version of it",
+                    fields.reader.name,
+                    types.reader.full_name()
+                );
+                self.report_if(Some(pair), "FIELD_NAMED_TYPE_CHANGED", path, &problem);
+            }
+        } else if writer.written.text() != reader.written.text() {
+            self.report("FIELD_NAMED_TYPE_CHANGED", path, &other_type(NEW_NUMBER));
+        }
+    }
+
+    /// The place of two messages in the list. None if they are the same, or are compared where they are declared.
+    fn pair_to_compare(&mut self, types: Pair<Scope<'a>>, has_group: bool) -> Option<usize> {
+        let is_in =
+            |scope: Scope<'_>, file| scope.file().is_some_and(|own| std::ptr::eq(own, file));
+        let are_own =
+            is_in(types.writer, self.files.writer) && is_in(types.reader, self.files.reader);
+        let (writer, reader) = (types.writer.id, types.reader.id);
+        if (are_own && !has_group) || (writer.is_bundled && writer == reader) {
+            return None;
+        }
+        Some(*self.places.entry((writer, reader)).or_insert_with(|| {
+            self.pairs.push(types);
+            self.pairs.len() - 1
+        }))
+    }
+}
+
+fn field_path(path: &str, message: &Message, field: &Field) -> String {
+    match field.oneof.and_then(|index| message.oneofs.get(index)) {
+        Some(oneof) => format!("{path}/{}/{}", oneof.name, field.number),
+        None => format!("{path}/{}", field.number),
+    }
+}
+
+/// The name of a type without its package.
+fn local_name(scope: Scope<'_>) -> String {
+    let (name, package) = (scope.full_name(), scope.file().map_or("", |file| &file.package));
+    name.strip_prefix(package).unwrap_or(&name).trim_start_matches('.').to_owned()
+}
+
+fn type_text(shape: Shape<'_>) -> String {
+    match shape.key {
+        Some(key) => Type::Map(key, Box::new(shape.written.clone())).text(),
+        None => shape.written.text(),
+    }
+}
+
+/// One type for all that read each other's values. None for a message.
+fn family(kind: Kind) -> Option<Scalar> {
+    Some(match kind {
+        Kind::Message(_) | Kind::Unknown => return None,
+        Kind::Enum(_)
+        | Kind::Scalar(Scalar::Int32 | Scalar::Uint32 | Scalar::Uint64 | Scalar::Bool) => {
+            Scalar::Int64
+        }
+        Kind::Scalar(Scalar::Sint32) => Scalar::Sint64,
+        Kind::Scalar(Scalar::Sfixed32) => Scalar::Fixed32,
+        Kind::Scalar(Scalar::Sfixed64) => Scalar::Fixed64,
+        Kind::Scalar(Scalar::String) => Scalar::Bytes,
+        Kind::Scalar(other) => other,
+    })
+}

@@ -1,0 +1,291 @@
+//! A position in a `.proto` text: skips comments, and reads words, strings and options.
+
+use std::collections::HashMap;
+
+use super::tree::{Literal, Setting};
+use super::{Reading, Result};
+use crate::SchemaError;
+
+/// The nesting of the value of an option.
+const OPTION_DEPTH_MAX: usize = 32;
+
+pub(super) struct Cursor<'a> {
+    text: &'a str,
+    line_end: char,
+    pub(super) at: usize,
+    elements: usize,
+    elements_max: usize,
+    reading: Reading,
+}
+
+pub(super) fn is_word_byte(byte: u8) -> bool {
+    byte.is_ascii_alphanumeric() || matches!(byte, b'_' | b'.' | b'-' | b'+')
+}
+
+/// CR ends lines only in a text without LF between them. In other texts it ends no comment, as for `protoc`.
+fn line_end(text: &str) -> char {
+    let inner = text.trim_end();
+    if !inner.contains('\n') && inner.contains('\r') { '\r' } else { '\n' }
+}
+
+/// An error with its line and column.
+pub(super) fn error_at(text: &str, at: usize, message: &str) -> SchemaError {
+    let before = &text.as_bytes()[..at.min(text.len())];
+    let end = line_end(text);
+    let line = before.iter().filter(|byte| char::from(**byte) == end).count() + 1;
+    let column = before.iter().rev().take_while(|byte| char::from(**byte) != end).count() + 1;
+    SchemaError::invalid(format!("line {line}, column {column}: {message}"))
+}
+
+impl<'a> Cursor<'a> {
+    pub(super) fn new(text: &'a str, elements_max: usize, reading: Reading) -> Self {
+        Self { text, line_end: line_end(text), at: 0, elements: 0, elements_max, reading }
+    }
+
+    pub(super) fn fail<T>(&self, message: &str) -> Result<T> {
+        Err(error_at(self.text, self.at, message))
+    }
+
+    pub(super) fn unexpected<T>(&self, expected: &str) -> Result<T> {
+        match self.rest().chars().next() {
+            Some(found) => self.fail(&format!("expected {expected}, but found {found:?}")),
+            None => self.fail(&format!("expected {expected}, but the text ends")),
+        }
+    }
+
+    /// Counts a declaration or a value. Each takes far more memory than its text.
+    pub(super) fn count(&mut self) -> Result<()> {
+        self.elements += 1;
+        if self.elements > self.elements_max {
+            return Err(SchemaError::too_large(format!(
+                "the schema has more than {} declarations and values: move parts of it into references",
+                self.elements_max
+            )));
+        }
+        Ok(())
+    }
+
+    fn rest(&self) -> &'a str {
+        &self.text[self.at..]
+    }
+
+    /// The next byte that is neither blank nor in a comment.
+    pub(super) fn peek(&mut self) -> Result<Option<u8>> {
+        loop {
+            match &self.text.as_bytes()[self.at..] {
+                [b' ' | b'\t'..=b'\r', ..] => self.at += 1,
+                [b'/', b'/', ..] => {
+                    self.at += self.rest().find(self.line_end).unwrap_or(self.rest().len());
+                }
+                [b'/', b'*', ..] => match self.rest()[2..].find("*/") {
+                    Some(length) => self.at += length + 4,
+                    None => return self.fail("the comment does not end"),
+                },
+                rest => return Ok(rest.first().copied()),
+            }
+        }
+    }
+
+    pub(super) fn eat(&mut self, byte: u8) -> Result<bool> {
+        let is_next = self.peek()? == Some(byte);
+        self.at += usize::from(is_next);
+        Ok(is_next)
+    }
+
+    pub(super) fn require(&mut self, byte: u8) -> Result<()> {
+        if self.eat(byte)? { Ok(()) } else { self.unexpected(&format!("'{}'", char::from(byte))) }
+    }
+
+    /// A name with its dots, or a number.
+    pub(super) fn word(&mut self) -> Result<&'a str> {
+        self.word_of(is_word_byte)
+    }
+
+    fn word_of(&mut self, belongs: fn(u8) -> bool) -> Result<&'a str> {
+        self.peek()?;
+        let rest = self.rest();
+        let length = rest.bytes().take_while(|byte| belongs(*byte)).count();
+        if length == 0 {
+            return self.unexpected("a name or a value");
+        }
+        self.at += length;
+        Ok(&rest[..length])
+    }
+
+    /// A string, together with those that follow it. The cursor stays behind the last quote.
+    pub(super) fn string(&mut self) -> Result<String> {
+        Ok(self.string_and_bytes()?.0)
+    }
+
+    /// The same as the value of an option. Its escapes stand for bytes, which need not be UTF-8.
+    pub(super) fn string_value(&mut self) -> Result<Literal> {
+        let (letters, bytes) = self.string_and_bytes()?;
+        Ok(match (self.reading, String::from_utf8(bytes)) {
+            (Reading::Former, _) => Literal::Text(letters),
+            (Reading::Exact, Ok(text)) => Literal::Text(text),
+            (Reading::Exact, Err(error)) => Literal::Bytes(error.into_bytes()),
+        })
+    }
+
+    /// The string with a character for each escaped byte, and its bytes.
+    fn string_and_bytes(&mut self) -> Result<(String, Vec<u8>)> {
+        let (mut result, mut bytes, mut end) = (String::new(), Vec::new(), self.at);
+        while let Some(quote @ (b'"' | b'\'')) = self.peek()? {
+            let start = self.at;
+            self.at += 1;
+            loop {
+                let is_byte = self.rest().starts_with('\\') && !self.rest().starts_with("\\u");
+                let letter = match self.letter() {
+                    None => return Err(error_at(self.text, start, "the string does not end")),
+                    Some(letter) if letter == char::from(quote) => break,
+                    Some('\\') => self.escape()?,
+                    Some(letter) => letter,
+                };
+                result.push(letter);
+                match u8::try_from(letter) {
+                    Ok(byte) if is_byte => bytes.push(byte),
+                    _ => bytes.extend(letter.encode_utf8(&mut [0; 4]).as_bytes()),
+                }
+            }
+            end = self.at;
+        }
+        self.at = end;
+        Ok((result, bytes))
+    }
+
+    fn letter(&mut self) -> Option<char> {
+        let letter = self.rest().chars().next()?;
+        self.at += letter.len_utf8();
+        Some(letter)
+    }
+
+    fn escape(&mut self) -> Result<char> {
+        if self.rest().starts_with(|letter: char| letter.is_digit(8)) {
+            return self.code(8, 3);
+        }
+        Ok(match self.letter() {
+            Some('a') => '\x07',
+            Some('b') => '\x08',
+            Some('f') => '\x0c',
+            Some('n') => '\n',
+            Some('r') => '\r',
+            Some('t') => '\t',
+            Some('v') => '\x0b',
+            Some('x' | 'X') => self.code(16, 2)?,
+            Some('u') => self.digits(16, 4).unwrap_or('u'),
+            Some(letter) => letter,
+            None => return self.fail("the string does not end"),
+        })
+    }
+
+    fn code(&mut self, radix: u32, digits_max: usize) -> Result<char> {
+        let letter = self.digits(radix, digits_max);
+        letter.map_or_else(|| self.unexpected("the digits of a character"), Ok)
+    }
+
+    /// The same without an error, whose line is counted from the start of the text.
+    fn digits(&mut self, radix: u32, digits_max: usize) -> Option<char> {
+        let rest = self.rest();
+        let length =
+            rest.chars().take(digits_max).take_while(|digit| digit.is_digit(radix)).count();
+        let letter = u32::from_str_radix(&rest[..length], radix).ok().and_then(char::from_u32)?;
+        self.at += length;
+        Some(letter)
+    }
+
+    /// `name = value`.
+    pub(super) fn setting(&mut self) -> Result<Setting> {
+        let is_extension = self.eat(b'(')?;
+        let name = self.word()?.to_owned();
+        if is_extension {
+            self.require(b')')?;
+        }
+        let mut path = Vec::new();
+        while self.eat(b'.')? {
+            self.count()?;
+            // The normal form nests a map for each name, also around an empty list, which has no element to check.
+            self.check_depth(path.len() + 1)?;
+            if self.eat(b'(')? {
+                path.push(format!("({})", self.word()?));
+                self.require(b')')?;
+            } else {
+                path.push(self.word_of(|byte| byte != b'.' && is_word_byte(byte))?.to_owned());
+            }
+        }
+        self.require(b'=')?;
+        let value = self.literal(path.len())?;
+        Ok(Setting { name, is_extension, path, value })
+    }
+
+    fn literal(&mut self, depth: usize) -> Result<Literal> {
+        if !self.eat(b'[')? {
+            return self.element(depth);
+        }
+        let mut elements = Vec::new();
+        while !self.eat(b']')? {
+            elements.push(self.element(depth)?);
+            if !self.eat(b',')? {
+                self.require(b']')?;
+                break;
+            }
+        }
+        Ok(Literal::List(elements))
+    }
+
+    fn check_depth(&self, depth: usize) -> Result<()> {
+        if depth > OPTION_DEPTH_MAX {
+            return self.fail(&format!("the option is nested more than {OPTION_DEPTH_MAX} deep"));
+        }
+        Ok(())
+    }
+
+    fn element(&mut self, depth: usize) -> Result<Literal> {
+        self.count()?;
+        self.check_depth(depth)?;
+        match self.peek()? {
+            Some(b'{') => self.map(b'}', depth + 1),
+            Some(b'<') => self.map(b'>', depth + 1),
+            Some(b'"' | b'\'') => self.string_value(),
+            _ => Ok(Literal::Word(self.word()?.to_owned())),
+        }
+    }
+
+    /// A message in Protobuf's text format. The values of a key that comes again become a list.
+    fn map(&mut self, close: u8, depth: usize) -> Result<Literal> {
+        self.at += 1;
+        let mut entries: Vec<(String, Literal)> = Vec::new();
+        let mut places = HashMap::new();
+        while !self.eat(close)? {
+            self.count()?;
+            let key = self.key()?;
+            if !self.eat(b':')? && !matches!(self.peek()?, Some(b'{' | b'<' | b'[')) {
+                return self.unexpected("':'");
+            }
+            let value = self.literal(depth)?;
+            let place = *places.entry(key.clone()).or_insert(entries.len());
+            match entries.get_mut(place) {
+                None => entries.push((key, value)),
+                Some((_, Literal::List(earlier))) => earlier.extend_from_slice(value.elements()),
+                Some((_, earlier)) => {
+                    *earlier = Literal::List([earlier.elements(), value.elements()].concat());
+                }
+            }
+            if !self.eat(b',')? {
+                self.eat(b';')?;
+            }
+        }
+        Ok(Literal::Map(entries))
+    }
+
+    fn key(&mut self) -> Result<String> {
+        if !self.eat(b'[')? {
+            return Ok(self.word()?.to_owned());
+        }
+        let mut name = self.word()?.to_owned();
+        if self.eat(b'/')? {
+            name = format!("{name}/{}", self.word()?);
+        }
+        self.require(b']')?;
+        Ok(format!("[{name}]"))
+    }
+}

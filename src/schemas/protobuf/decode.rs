@@ -1,0 +1,249 @@
+//! From a payload to Protobuf's JSON mapping. Fields without presence are shown with their zeros; unknown fields and
+//! extensions are skipped.
+
+use std::collections::{BTreeMap, HashMap};
+
+use base64::Engine;
+use base64::engine::general_purpose::STANDARD;
+use serde_json::{Map, Value};
+
+use super::names::{Kind, Scope};
+use super::table::{Column, Special, Table};
+use super::tree::{Scalar, camel_case};
+use super::wire::{self, Input, Raw};
+use super::{Result, invalid, time};
+use crate::limits::{Budget, VALUE_DEPTH_MAX};
+
+/// The memory of a value of JSON, without its text.
+const VALUE_BYTES: usize = 64;
+
+pub(super) fn record(message: Scope<'_>, payload: &[u8]) -> Result<Value> {
+    let mut decoder = Decoder { budget: Budget::for_payload(payload.len()) };
+    decoder.message(message, &[Raw::Bytes(payload)], 1).map_err(|mut error| {
+        error.message = format!("the record is no valid '{}': {error}", message.full_name());
+        error
+    })
+}
+
+struct Decoder {
+    budget: Budget,
+}
+
+impl Decoder {
+    /// A message that occurs several times is read as one.
+    fn message(&mut self, scope: Scope<'_>, parts: &[Raw<'_>], depth: usize) -> Result<Value> {
+        if depth >= VALUE_DEPTH_MAX {
+            return invalid(format!("it is nested more than {VALUE_DEPTH_MAX} deep"));
+        }
+        let table = scope.table();
+        let mut object = Map::new();
+        for (place, values) in self.sort_out(table, parts)? {
+            let column = &table.columns[place];
+            self.budget.spend(VALUE_BYTES + column.json_name.len())?;
+            let value = match column.key {
+                Some(key) => self.map(scope, key, column.kind, &values, depth + 1)?,
+                None if column.is_repeated => self.list(scope, column.kind, &values, depth + 1)?,
+                None => self.single(scope, column.kind, &values, depth)?,
+            };
+            object.insert(column.json_name.clone(), value);
+        }
+        match table.special {
+            Some(Special::Any) => self.any(scope, object, depth),
+            Some(special) => Ok(special_form(special, object)),
+            None => Ok(Value::Object(object)),
+        }
+    }
+
+    /// The values of each column that JSON shows.
+    fn sort_out<'a>(
+        &mut self,
+        table: &Table,
+        parts: &[Raw<'a>],
+    ) -> Result<BTreeMap<usize, Vec<Raw<'a>>>> {
+        let mut found: BTreeMap<usize, Vec<Raw<'a>>> =
+            table.always_shown.iter().map(|place| (*place, Vec::new())).collect();
+        let mut chosen = HashMap::new();
+        for part in parts {
+            let mut input = Input(part.bytes());
+            while let Some((number, raw)) = input.field()? {
+                let Some(&place) = table.by_number.get(&number) else { continue };
+                let Some(column) = table.columns.get(place).filter(|column| fits(column, raw))
+                else {
+                    continue;
+                };
+                // The last member of a oneof wins.
+                let earlier = column.oneof.and_then(|oneof| chosen.insert(oneof, place));
+                if let Some(earlier) = earlier.filter(|earlier| *earlier != place) {
+                    found.remove(&earlier);
+                }
+                self.budget.spend(size_of::<Raw<'_>>())?;
+                found.entry(place).or_default().push(raw);
+            }
+        }
+        Ok(found)
+    }
+
+    fn list(
+        &mut self,
+        scope: Scope<'_>,
+        kind: Kind,
+        values: &[Raw<'_>],
+        depth: usize,
+    ) -> Result<Value> {
+        let mut list = Vec::new();
+        for raw in values {
+            if kind.arrives_as(*raw) {
+                list.push(self.single(scope, kind, &[*raw], depth)?);
+                continue;
+            }
+            let mut packed = Input(raw.bytes());
+            while !packed.0.is_empty() {
+                let raw = packed.bare(kind.zero().wire_type())?;
+                list.push(self.single(scope, kind, &[raw], depth)?);
+            }
+        }
+        Ok(Value::Array(list))
+    }
+
+    fn map(
+        &mut self,
+        scope: Scope<'_>,
+        key_type: Scalar,
+        kind: Kind,
+        entries: &[Raw<'_>],
+        depth: usize,
+    ) -> Result<Value> {
+        let mut object = Map::new();
+        for entry in entries {
+            let (mut key, mut values) = (Raw::zero(key_type), Vec::new());
+            let mut input = Input(entry.bytes());
+            while let Some((number, raw)) = input.field()? {
+                if number == 1 && Kind::Scalar(key_type).arrives_as(raw) {
+                    key = raw;
+                } else if number == 2 && kind.arrives_as(raw) {
+                    self.budget.spend(size_of::<Raw<'_>>())?;
+                    values.push(raw);
+                }
+            }
+            let key = match self.single(scope, Kind::Scalar(key_type), &[key], depth)? {
+                Value::String(text) => text,
+                other => other.to_string(),
+            };
+            object.insert(key, self.single(scope, kind, &values, depth)?);
+        }
+        Ok(Value::Object(object))
+    }
+
+    fn single(
+        &mut self,
+        scope: Scope<'_>,
+        kind: Kind,
+        values: &[Raw<'_>],
+        depth: usize,
+    ) -> Result<Value> {
+        let raw = values.last().copied().unwrap_or(kind.zero());
+        let value = match kind {
+            Kind::Scalar(own) => scalar(own, raw)?,
+            Kind::Enum(id) if scope.at(id).table().special == Some(Special::NullValue) => {
+                Value::Null
+            }
+            Kind::Enum(id) => {
+                let number = raw.bits() as i32;
+                scope.at(id).constant_name(number).map_or(number.into(), Value::from)
+            }
+            Kind::Message(id) => self.message(scope.at(id), values, depth + 1)?,
+            Kind::Unknown => {
+                return invalid(format!("a field of '{}' has an unknown type", scope.full_name()));
+            }
+        };
+        self.budget.spend(VALUE_BYTES + value.as_str().map_or(0, str::len))?;
+        Ok(value)
+    }
+
+    /// A message whose type the schema does not have stays base64.
+    fn any(
+        &mut self,
+        scope: Scope<'_>,
+        mut fields: Map<String, Value>,
+        depth: usize,
+    ) -> Result<Value> {
+        let mut text = |name: &str| match fields.remove(name) {
+            Some(Value::String(text)) => text,
+            _ => String::new(),
+        };
+        let (url, digits) = (text("typeUrl"), text("value"));
+        if url.is_empty() && digits.is_empty() {
+            return Ok(Value::Object(Map::new()));
+        }
+        let packed = scope.packed_type(&url);
+        let mut object = Map::from_iter([("@type".to_owned(), url.into())]);
+        let value = match (packed, STANDARD.decode(&digits)) {
+            (Some(packed), Ok(bytes)) => self.message(packed, &[Raw::Bytes(&bytes)], depth + 1)?,
+            _ => digits.into(),
+        };
+        match value {
+            Value::Object(own) if packed.is_some_and(|packed| packed.table().special.is_none()) => {
+                object.extend(own);
+            }
+            value => drop(object.insert("value".to_owned(), value)),
+        }
+        Ok(Value::Object(object))
+    }
+}
+
+/// A value with another wire type than its field is an unknown field.
+fn fits(column: &Column, raw: Raw<'_>) -> bool {
+    match raw {
+        Raw::Bytes(_) if column.is_repeated => true,
+        _ => column.key.is_none() && column.kind.arrives_as(raw),
+    }
+}
+
+fn scalar(scalar: Scalar, raw: Raw<'_>) -> Result<Value> {
+    let bits = raw.bits();
+    let zigzag = |bits: u64| (bits >> 1) as i64 ^ -((bits & 1) as i64);
+    Ok(match scalar {
+        Scalar::Double => float(f64::from_bits(bits)),
+        // By way of its digits, so that 0.1 does not become 0.10000000149011612.
+        Scalar::Float => float(f32::from_bits(bits as u32).to_string().parse().unwrap_or(f64::NAN)),
+        Scalar::Int32 | Scalar::Sfixed32 => (bits as i32).into(),
+        Scalar::Uint32 | Scalar::Fixed32 => (bits as u32).into(),
+        Scalar::Sint32 => zigzag(u64::from(bits as u32)).into(),
+        Scalar::Int64 | Scalar::Sfixed64 => (bits as i64).to_string().into(),
+        Scalar::Uint64 | Scalar::Fixed64 => bits.to_string().into(),
+        Scalar::Sint64 => zigzag(bits).to_string().into(),
+        Scalar::Bool => (bits != 0).into(),
+        Scalar::String => wire::text(raw)?.into(),
+        Scalar::Bytes => STANDARD.encode(raw.bytes()).into(),
+    })
+}
+
+fn float(number: f64) -> Value {
+    match number {
+        f64::INFINITY => "Infinity".into(),
+        f64::NEG_INFINITY => "-Infinity".into(),
+        _ if number.is_nan() => "NaN".into(),
+        _ => number.into(),
+    }
+}
+
+/// A time that is out of range keeps its two fields, so that the rest of the record can still be read.
+fn special_form(special: Special, mut fields: Map<String, Value>) -> Value {
+    let moment = || {
+        let seconds = fields.get("seconds")?.as_str()?.parse().ok()?;
+        Some((seconds, fields.get("nanos")?.as_i64()?))
+    };
+    let form = match special {
+        Special::Timestamp => moment().and_then(time::print_timestamp).map(Value::from),
+        Special::Duration => moment().and_then(time::print_duration).map(Value::from),
+        Special::FieldMask => fields.get("paths").and_then(Value::as_array).map(|paths| {
+            let paths: Vec<String> =
+                paths.iter().filter_map(Value::as_str).map(camel_case).collect();
+            paths.join(",").into()
+        }),
+        Special::Value => Some(fields.values_mut().next().map_or(Value::Null, Value::take)),
+        Special::Wrapper(name) => fields.remove(name),
+        Special::Any | Special::NullValue => None,
+    };
+    form.unwrap_or(Value::Object(fields))
+}

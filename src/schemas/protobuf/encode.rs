@@ -1,0 +1,289 @@
+//! From Protobuf's JSON mapping to a payload. A field may have its name from the schema or its name in JSON.
+
+use std::collections::{BTreeMap, HashMap};
+
+use base64::Engine;
+use base64::engine::general_purpose::STANDARD_NO_PAD;
+use serde_json::{Map, Value};
+
+use super::names::{Kind, Scope};
+use super::table::{Column, Special};
+use super::tree::Scalar;
+use super::wire::Raw;
+use super::{Result, invalid, time};
+use crate::SchemaError;
+use crate::limits::VALUE_DEPTH_MAX;
+
+pub(super) fn record(scope: Scope<'_>, value: &Value) -> Result<Vec<u8>> {
+    message(scope, value, 1).map_err(|mut error| {
+        error.message = format!("the value is no valid '{}': {error}", scope.full_name());
+        error
+    })
+}
+
+fn expected<T>(wanted: &str, value: &Value) -> Result<T> {
+    let found = match value {
+        Value::Array(_) => "an array".to_owned(),
+        Value::Object(_) => "an object".to_owned(),
+        single => single.to_string(),
+    };
+    invalid(format!("expected {wanted}, but found {found:.100}"))
+}
+
+fn message(scope: Scope<'_>, value: &Value, depth: usize) -> Result<Vec<u8>> {
+    if depth >= VALUE_DEPTH_MAX {
+        return invalid(format!("it is nested more than {VALUE_DEPTH_MAX} deep"));
+    }
+    let moment = |parsed: Option<(i64, i64)>, wanted: &str| match parsed {
+        Some((seconds, nanos)) => {
+            fields(scope, vec![("seconds", &seconds.into()), ("nanos", &nanos.into())], depth)
+        }
+        None => expected(wanted, value),
+    };
+    match (scope.table().special, value) {
+        (Some(Special::Wrapper(name)), _) => fields(scope, vec![(name, value)], depth),
+        (Some(Special::Value), _) => {
+            let name = match value {
+                Value::Null => "null_value",
+                Value::Bool(_) => "bool_value",
+                Value::Number(_) => "number_value",
+                Value::String(_) => "string_value",
+                Value::Array(_) => "list_value",
+                Value::Object(_) => "struct_value",
+            };
+            fields(scope, vec![(name, value)], depth)
+        }
+        (Some(Special::Any), Value::Object(object)) if !object.is_empty() => {
+            any(scope, object, depth)
+        }
+        (_, Value::Object(object)) => fields(scope, members(object), depth),
+        (Some(Special::Timestamp), _) => moment(
+            value.as_str().and_then(time::parse_timestamp),
+            "a time like 2025-01-31T12:00:00Z",
+        ),
+        (Some(Special::Duration), _) => {
+            moment(value.as_str().and_then(time::parse_duration), "a duration like 1.5s")
+        }
+        (Some(Special::FieldMask), Value::String(text)) => {
+            let paths = text.split(',').filter(|path| !path.is_empty()).map(snake_case).collect();
+            fields(scope, vec![("paths", &paths)], depth)
+        }
+        _ => expected("an object", value),
+    }
+}
+
+fn members(object: &Map<String, Value>) -> Vec<(&str, &Value)> {
+    object.iter().map(|(name, value)| (name.as_str(), value)).collect()
+}
+
+fn snake_case(path: &str) -> String {
+    let letters = path.chars().flat_map(|letter| {
+        letter.is_ascii_uppercase().then_some('_').into_iter().chain([letter.to_ascii_lowercase()])
+    });
+    letters.collect()
+}
+
+fn any(scope: Scope<'_>, object: &Map<String, Value>, depth: usize) -> Result<Vec<u8>> {
+    let Some(url) = object.get("@type").and_then(Value::as_str) else {
+        return invalid("an Any needs '@type' with the URL of its type");
+    };
+    let bytes = match (scope.packed_type(url), object.get("value")) {
+        (Some(packed), _) if packed.table().special.is_none() => {
+            let mut own = members(object);
+            own.retain(|(name, _)| *name != "@type");
+            fields(packed, own, depth + 1)?
+        }
+        (Some(packed), Some(value)) => message(packed, value, depth + 1)?,
+        (Some(_), None) => return invalid(format!("an Any of '{url:.100}' needs 'value'")),
+        (None, Some(value)) if object.len() == 2 => base64(value)?,
+        (None, _) => return invalid(format!("the schema and its references lack '{url:.100}'")),
+    };
+    let mut out = Vec::new();
+    for (number, bytes) in [(1, url.as_bytes()), (2, &bytes)] {
+        if !bytes.is_empty() {
+            Raw::Bytes(bytes).put(number, &mut out);
+        }
+    }
+    Ok(out)
+}
+
+/// Writes the members of an object in the order of their numbers.
+fn fields(scope: Scope<'_>, members: Vec<(&str, &Value)>, depth: usize) -> Result<Vec<u8>> {
+    let table = scope.table();
+    let (mut given, mut chosen) = (BTreeMap::new(), HashMap::new());
+    for (name, value) in members {
+        let Some(column) = table.column_named(name) else {
+            return invalid(format!("'{}' has no field '{name:.100}'", scope.full_name()));
+        };
+        if value.is_null() && !holds_null(scope, column) {
+            continue;
+        }
+        if given.insert(column.number, (column, value)).is_some() {
+            return invalid(format!("the field '{}' is given twice", column.name));
+        }
+        if let Some(other) = column.oneof.and_then(|oneof| chosen.insert(oneof, name)) {
+            return invalid(format!(
+                "'{other}' and '{name}' are in one oneof: give only one of them"
+            ));
+        }
+    }
+    let mut required = table.required.iter().map(|place| &table.columns[*place]);
+    if let Some(column) = required.find(|column| !given.contains_key(&column.number)) {
+        return invalid(format!("the required field '{}' is missing", column.name));
+    }
+    let mut out = Vec::new();
+    for (column, value) in given.into_values() {
+        field(scope, column, value, depth, &mut out).map_err(|error| SchemaError {
+            message: format!("in '{}': {error}", column.name),
+            ..error
+        })?;
+    }
+    Ok(out)
+}
+
+/// Whether `null` is a value of this field. For all others it means that the field is absent.
+fn holds_null(scope: Scope<'_>, column: &Column) -> bool {
+    let (Kind::Enum(id) | Kind::Message(id)) = column.kind else { return false };
+    let special = scope.at(id).table().special;
+    !column.is_repeated && matches!(special, Some(Special::Value | Special::NullValue))
+}
+
+fn field(
+    scope: Scope<'_>,
+    column: &Column,
+    value: &Value,
+    depth: usize,
+    out: &mut Vec<u8>,
+) -> Result<()> {
+    let mut put = |raw: Raw<'_>| match raw {
+        Raw::Bytes(bytes) if column.is_group => Raw::Group(bytes).put(column.number, out),
+        raw => raw.put(column.number, out),
+    };
+    let mut buffer = Vec::new();
+    if let Some(key_type) = column.key {
+        let Value::Object(entries) = value else { return expected("an object", value) };
+        for (key, value) in entries {
+            let mut entry = Vec::new();
+            scalar(key_type, &key.as_str().into(), &mut buffer)?.put(1, &mut entry);
+            single(scope, column.kind, value, depth + 1, &mut buffer)?.put(2, &mut entry);
+            put(Raw::Bytes(&entry));
+        }
+    } else if column.is_repeated {
+        let Value::Array(elements) = value else { return expected("an array", value) };
+        let mut packed = Vec::new();
+        for element in elements {
+            let raw = single(scope, column.kind, element, depth + 1, &mut buffer)?;
+            if column.is_packed { raw.put_bare(&mut packed) } else { put(raw) }
+        }
+        if !packed.is_empty() {
+            put(Raw::Bytes(&packed));
+        }
+    } else {
+        let raw = single(scope, column.kind, value, depth, &mut buffer)?;
+        if column.has_presence || raw != column.kind.zero() {
+            put(raw);
+        }
+    }
+    Ok(())
+}
+
+/// One value. `buffer` holds its bytes, unless the JSON has them as they are.
+fn single<'a>(
+    scope: Scope<'_>,
+    kind: Kind,
+    value: &'a Value,
+    depth: usize,
+    buffer: &'a mut Vec<u8>,
+) -> Result<Raw<'a>> {
+    match kind {
+        Kind::Scalar(own) => scalar(own, value, buffer),
+        Kind::Enum(id) => {
+            let declared = scope.at(id);
+            let is_null = value.is_null() && declared.table().special == Some(Special::NullValue);
+            let number = value.as_str().and_then(|name| declared.constant_number(name));
+            match number.or_else(|| whole(value)?.try_into().ok()).or(is_null.then_some(0)) {
+                Some(number) => Ok(Raw::int(number)),
+                None => expected(&format!("a constant of '{}'", declared.full_name()), value),
+            }
+        }
+        Kind::Message(id) => {
+            *buffer = message(scope.at(id), value, depth + 1)?;
+            Ok(Raw::Bytes(buffer))
+        }
+        Kind::Unknown => invalid("its type is unknown"),
+    }
+}
+
+fn scalar<'a>(scalar: Scalar, value: &'a Value, buffer: &'a mut Vec<u8>) -> Result<Raw<'a>> {
+    let int32 = || i32::try_from(whole(value)?).ok();
+    let int64 = || i64::try_from(whole(value)?).ok();
+    let uint32 = || u32::try_from(whole(value)?).ok();
+    let uint64 = || u64::try_from(whole(value)?).ok();
+    let zigzag = |number: i64| Raw::Varint(((number << 1) ^ (number >> 63)) as u64);
+    let raw = match scalar {
+        Scalar::Double => float(value).map(|number| Raw::Fixed64(number.to_bits())),
+        Scalar::Float => float(value)
+            .filter(|number| number.is_finite() == (*number as f32).is_finite())
+            .map(|number| Raw::Fixed32((number as f32).to_bits())),
+        Scalar::Int32 => int32().map(Raw::int),
+        Scalar::Int64 => int64().map(|number| Raw::Varint(number as u64)),
+        Scalar::Uint32 => uint32().map(|number| Raw::Varint(number.into())),
+        Scalar::Uint64 => uint64().map(Raw::Varint),
+        Scalar::Sint32 => int32().map(|number| zigzag(number.into())),
+        Scalar::Sint64 => int64().map(zigzag),
+        Scalar::Fixed32 => uint32().map(Raw::Fixed32),
+        Scalar::Fixed64 => uint64().map(Raw::Fixed64),
+        Scalar::Sfixed32 => int32().map(|number| Raw::Fixed32(number as u32)),
+        Scalar::Sfixed64 => int64().map(|number| Raw::Fixed64(number as u64)),
+        // The key of a map is always a string.
+        Scalar::Bool => {
+            let truth = value.as_bool().or_else(|| value.as_str()?.parse().ok());
+            truth.map(|truth| Raw::int(truth.into()))
+        }
+        Scalar::String => value.as_str().map(|text| Raw::Bytes(text.as_bytes())),
+        Scalar::Bytes => {
+            *buffer = base64(value)?;
+            Some(Raw::Bytes(buffer))
+        }
+    };
+    raw.map_or_else(|| expected(&format!("a value of the type {}", scalar.name()), value), Ok)
+}
+
+/// A whole number, also as a string or with an exponent. A float from 2^53 on may lack digits, and is refused.
+fn whole(value: &Value) -> Option<i128> {
+    let exact = match value {
+        Value::String(text) => text.parse().ok(),
+        _ => value.as_i64().map(i128::from).or(value.as_u64().map(i128::from)),
+    };
+    let is_whole = |number: &f64| number.fract() == 0.0 && number.abs() < (1_u64 << 53) as f64;
+    exact.or_else(|| float(value).filter(is_whole).map(|number| number as i128))
+}
+
+fn float(value: &Value) -> Option<f64> {
+    match value.as_str() {
+        Some("NaN") => Some(f64::NAN),
+        Some("Infinity") => Some(f64::INFINITY),
+        Some("-Infinity") => Some(f64::NEG_INFINITY),
+        Some(text) => text.parse().ok().filter(|number: &f64| number.is_finite()),
+        None => value.as_f64(),
+    }
+}
+
+/// Bytes in either alphabet of base64, with or without padding.
+fn base64(value: &Value) -> Result<Vec<u8>> {
+    let standard = |text: &str| text.trim_end_matches('=').replace('-', "+").replace('_', "/");
+    let bytes = value.as_str().and_then(|text| STANDARD_NO_PAD.decode(standard(text)).ok());
+    bytes.map_or_else(|| expected("bytes in base64", value), Ok)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn an_integer_is_never_rounded() {
+        let read = |json: &str| whole(&serde_json::from_str::<Value>(json).unwrap());
+        assert_eq!(read("9007199254740993"), Some(9_007_199_254_740_993));
+        assert_eq!((read("9007199254740993.0"), read("1e3")), (None, Some(1_000)));
+    }
+}

@@ -1,0 +1,324 @@
+//! From a `.proto` text to a tree. The library parses the skeleton, and its positions lead back to the outline.
+
+use std::collections::{BTreeMap, HashMap};
+use std::mem::take;
+use std::sync::Arc;
+
+use prost_types::field_descriptor_proto::Type as ParsedType;
+use prost_types::source_code_info::Location;
+use prost_types::{
+    DescriptorProto, EnumDescriptorProto, FieldDescriptorProto, ServiceDescriptorProto,
+};
+
+use super::cursor::{error_at, is_word_byte};
+use super::outline::{self, Outline, Statement};
+use super::tree::{
+    Argument, Constant, Enum, Extend, ExtensionRanges, Field, File, Label, Literal, Message,
+    Method, Oneof, Range, Reserved, Scalar, Service, Setting, Syntax, Type, option,
+};
+use super::{Reading, Result, invalid};
+use crate::Strictness;
+
+pub(super) fn file(text: &str, strictness: Strictness, reading: Reading) -> Result<File> {
+    let outline = outline::read(text, strictness, reading)?;
+    let mut parsed = protox_parse::parse("", &outline.skeleton).map_err(|error| {
+        error_at(text, error.span().map_or(text.len(), |span| span.start), &error.to_string())
+    })?;
+    let mut locations = parsed.source_code_info.take().unwrap_or_default().location;
+    locations.sort_by(|left, right| left.path.cmp(&right.path));
+    let mut builder =
+        Builder { outline, locations, reading, is_proto3: parsed.syntax() == "proto3" };
+
+    let declared = if builder.is_proto3 { Syntax::Proto3 } else { Syntax::Proto2 };
+    let mut file = File {
+        syntax: builder.span(&[12]).map(|_| declared),
+        package: parsed.package().to_owned(),
+        options: take(&mut builder.outline.options),
+        ..File::default()
+    };
+    let mut paths = Vec::new();
+    for index in 0..parsed.dependency.len() {
+        paths.push(builder.statement(&step(&[], 3, index))?.strings.pop());
+    }
+    let mut take_path = |index: &i32| paths.get_mut(usize::try_from(*index).ok()?)?.take();
+    file.public_imports = parsed.public_dependency.iter().filter_map(&mut take_path).collect();
+    // Otherwise a weak import becomes an ordinary one.
+    for index in parsed.weak_dependency.iter().filter(|_| reading == Reading::Former) {
+        take_path(index);
+    }
+    file.imports = paths.into_iter().flatten().collect();
+
+    let mut nested = builder.nested(&[], 4, &parsed.message_type)?;
+    file.extends = builder.extends(&[], 7, &parsed.extension, &mut nested)?;
+    file.messages = nested.declared.into_values().collect();
+    file.enums = builder.enums(&[], 5, &parsed.enum_type)?;
+    for (index, service) in parsed.service.iter().enumerate() {
+        file.services.push(builder.service(&step(&[], 6, index), service)?);
+    }
+    Ok(file)
+}
+
+/// The path of an element of a list. `field` is the number of that list in `descriptor.proto`.
+fn step(path: &[i32], field: i32, index: usize) -> Vec<i32> {
+    [path, &[field, i32::try_from(index).unwrap_or(i32::MAX)]].concat()
+}
+
+struct Builder {
+    outline: Outline,
+    /// Sorted by path.
+    locations: Vec<Location>,
+    reading: Reading,
+    is_proto3: bool,
+}
+
+/// The messages in a message or a file. The library has put the bodies of groups and the entries of maps among them.
+struct Nested<'a> {
+    /// By their statement. The field of a group takes its body out.
+    declared: BTreeMap<usize, Arc<Message>>,
+    /// In the order of their fields.
+    map_entries: std::vec::IntoIter<&'a DescriptorProto>,
+}
+
+impl Builder {
+    /// The offsets of an element. They are its columns, since the skeleton has one line.
+    fn span(&self, path: &[i32]) -> Option<std::ops::Range<usize>> {
+        let found = self.locations.binary_search_by(|location| location.path.as_slice().cmp(path));
+        let [_, start, end] = self.locations[found.ok()?].span[..] else { return None };
+        Some(usize::try_from(start).ok()?..usize::try_from(end).ok()?)
+    }
+
+    fn statement_index(&self, path: &[i32]) -> Result<usize> {
+        let index = self.span(path).and_then(|span| {
+            let statements = &self.outline.statements;
+            statements.partition_point(|statement| statement.start <= span.start).checked_sub(1)
+        });
+        index.map_or_else(|| invalid("the parser gave no position for a declaration"), Ok)
+    }
+
+    fn statement(&mut self, path: &[i32]) -> Result<&mut Statement> {
+        let index = self.statement_index(path)?;
+        Ok(&mut self.outline.statements[index])
+    }
+
+    fn inner_options(&mut self, path: &[i32]) -> Result<Vec<Setting>> {
+        Ok(take(&mut self.statement(path)?.inner_options))
+    }
+
+    fn nested<'a>(
+        &mut self,
+        path: &[i32],
+        list: i32,
+        messages: &'a [DescriptorProto],
+    ) -> Result<Nested<'a>> {
+        let (mut declared, mut map_entries) = (BTreeMap::new(), Vec::new());
+        for (index, message) in messages.iter().enumerate() {
+            // The skeleton has no options, so these are the library's own.
+            if message.options.is_some() {
+                map_entries.push(message);
+            } else {
+                let path = step(path, list, index);
+                declared.insert(self.statement_index(&path)?, self.message(&path, message)?);
+            }
+        }
+        Ok(Nested { declared, map_entries: map_entries.into_iter() })
+    }
+
+    fn message(&mut self, path: &[i32], parsed: &DescriptorProto) -> Result<Arc<Message>> {
+        let mut nested = self.nested(path, 3, &parsed.nested_type)?;
+        let ranges = parsed.reserved_range.iter().map(|range| (range.start(), range.end() - 1));
+        let mut message = Message {
+            name: parsed.name().to_owned(),
+            options: self.inner_options(path)?,
+            reserved: self.reserved(path, 9, ranges.collect(), parsed.reserved_name.len())?,
+            extends: self.extends(path, 6, &parsed.extension, &mut nested)?,
+            enums: self.enums(path, 4, &parsed.enum_type)?,
+            ..Message::default()
+        };
+        for (index, field) in parsed.field.iter().enumerate() {
+            message.fields.push(self.field(&step(path, 2, index), field, &mut nested)?);
+        }
+        message.messages = nested.declared.into_values().collect();
+        // The oneofs that stand for proto3's `optional` come last.
+        let count =
+            message.fields.iter().filter_map(|field| field.oneof).max().map_or(0, |at| at + 1);
+        for (index, oneof) in parsed.oneof_decl.iter().take(count).enumerate() {
+            let options = self.inner_options(&step(path, 8, index))?;
+            message.oneofs.push(Oneof { name: oneof.name().to_owned(), options });
+        }
+        let mut statements = BTreeMap::new();
+        for (index, range) in parsed.extension_range.iter().enumerate() {
+            let path = step(path, 5, index);
+            let options = take(&mut self.statement(&path)?.options);
+            statements
+                .entry(self.statement_index(&path)?)
+                .or_insert(ExtensionRanges { ranges: Vec::new(), options })
+                .ranges
+                .push(self.range(&path, range.start(), range.end() - 1));
+        }
+        message.extension_ranges = statements.into_values().collect();
+        Ok(Arc::new(message))
+    }
+
+    fn field(
+        &mut self,
+        path: &[i32],
+        parsed: &FieldDescriptorProto,
+        nested: &mut Nested<'_>,
+    ) -> Result<Field> {
+        let plain = |field: &FieldDescriptorProto| match field.r#type.and_then(Scalar::of) {
+            Some(scalar) => Type::Scalar(scalar),
+            None => Type::Named(field.type_name().to_owned()),
+        };
+        let kind = if parsed.r#type == Some(ParsedType::Group as i32) {
+            nested.declared.remove(&self.statement_index(path)?).map(Type::Group)
+        } else if parsed.r#type == Some(ParsedType::Message as i32) {
+            nested.map_entries.next().and_then(|entry| {
+                let [key, value] = entry.field.as_slice() else { return None };
+                Some(Type::Map(Scalar::of(key.r#type?)?, Box::new(plain(value))))
+            })
+        } else {
+            Some(plain(parsed))
+        };
+        let name = parsed.name().to_owned();
+        let Some(kind) = kind else { return invalid(format!("the field '{name}' has no type")) };
+        let oneof = parsed.oneof_index.filter(|_| !parsed.proto3_optional());
+        let label = Label::of(parsed.label, self.is_proto3, parsed.proto3_optional());
+        Ok(Field {
+            label: label.filter(|_| oneof.is_none() && !matches!(kind, Type::Map(..))),
+            number: parsed.number(),
+            oneof: oneof.and_then(|index| usize::try_from(index).ok()),
+            options: field_options(
+                take(&mut self.statement(path)?.options),
+                &name,
+                &kind,
+                self.reading,
+            )?,
+            name,
+            kind,
+        })
+    }
+
+    fn range(&self, path: &[i32], first: i32, last: i32) -> Range {
+        let text = self.span(path).and_then(|span| self.outline.skeleton.get(span));
+        Range { first, last: text.is_some_and(|text| text.contains("to")).then_some(last) }
+    }
+
+    /// The list of reserved names follows that of the ranges, in messages and in enums.
+    fn reserved(
+        &mut self,
+        path: &[i32],
+        list: i32,
+        ranges: Vec<(i32, i32)>,
+        names: usize,
+    ) -> Result<Vec<Vec<Reserved>>> {
+        let mut statements: BTreeMap<usize, Vec<Reserved>> = BTreeMap::new();
+        for (index, (first, last)) in ranges.into_iter().enumerate() {
+            let path = step(path, list, index);
+            let range = Reserved::Numbers(self.range(&path, first, last));
+            statements.entry(self.statement_index(&path)?).or_default().push(range);
+        }
+        for index in 0..names {
+            let statement = self.statement_index(&step(path, list + 1, index))?;
+            let strings = take(&mut self.outline.statements[statement].strings);
+            statements
+                .entry(statement)
+                .or_default()
+                .extend(strings.into_iter().map(Reserved::Name));
+        }
+        Ok(statements.into_values().collect())
+    }
+
+    fn extends(
+        &mut self,
+        path: &[i32],
+        list: i32,
+        fields: &[FieldDescriptorProto],
+        nested: &mut Nested<'_>,
+    ) -> Result<Vec<Extend>> {
+        let (mut extends, mut places) = (Vec::new(), HashMap::new());
+        for (index, parsed) in fields.iter().enumerate() {
+            let path = step(path, list, index);
+            let place = *places.entry(self.statement(&path)?.parent).or_insert_with(|| {
+                extends.push(Extend { target: parsed.extendee().to_owned(), fields: Vec::new() });
+                extends.len() - 1
+            });
+            extends[place].fields.push(self.field(&path, parsed, nested)?);
+        }
+        Ok(extends)
+    }
+
+    fn enums(
+        &mut self,
+        path: &[i32],
+        list: i32,
+        enums: &[EnumDescriptorProto],
+    ) -> Result<Vec<Arc<Enum>>> {
+        let mut result = Vec::new();
+        for (index, parsed) in enums.iter().enumerate() {
+            let path = step(path, list, index);
+            let mut constants = Vec::new();
+            for (index, constant) in parsed.value.iter().enumerate() {
+                constants.push(Constant {
+                    name: constant.name().to_owned(),
+                    number: constant.number(),
+                    options: take(&mut self.statement(&step(&path, 2, index))?.options),
+                });
+            }
+            let ranges = parsed.reserved_range.iter().map(|range| (range.start(), range.end()));
+            result.push(Arc::new(Enum {
+                name: parsed.name().to_owned(),
+                options: self.inner_options(&path)?,
+                reserved: self.reserved(&path, 4, ranges.collect(), parsed.reserved_name.len())?,
+                constants,
+            }));
+        }
+        Ok(result)
+    }
+
+    fn service(&mut self, path: &[i32], parsed: &ServiceDescriptorProto) -> Result<Service> {
+        let argument =
+            |message: &str, is_stream| Argument { message: message.to_owned(), is_stream };
+        let mut methods = Vec::new();
+        for (index, method) in parsed.method.iter().enumerate() {
+            methods.push(Method {
+                name: method.name().to_owned(),
+                request: argument(method.input_type(), method.client_streaming()),
+                response: argument(method.output_type(), method.server_streaming()),
+                options: self.inner_options(&step(path, 2, index))?,
+            });
+        }
+        Ok(Service { name: parsed.name().to_owned(), options: self.inner_options(path)?, methods })
+    }
+}
+
+/// Puts `default` and `json_name` last, each in the form that its type asks for.
+fn field_options(
+    mut options: Vec<Setting>,
+    field: &str,
+    kind: &Type,
+    reading: Reading,
+) -> Result<Vec<Setting>> {
+    for name in ["default", "json_name"] {
+        let Some(value) = option(&options, name) else { continue };
+        let text = value.as_str().unwrap_or_default().to_owned();
+        let value = match (name, kind) {
+            _ if matches!(value, Literal::Bytes(_)) => value.clone(),
+            _ if value.as_str().is_none() => {
+                return invalid(format!(
+                    "the {name} of the field '{field}' must be a single value"
+                ));
+            }
+            ("json_name", _) | (_, Type::Scalar(Scalar::String)) => Literal::Text(text),
+            (_, Type::Scalar(Scalar::Bytes)) => {
+                let bytes: Option<Vec<u8>> = text.chars().map(|c| u8::try_from(c).ok()).collect();
+                let bytes = bytes.filter(|_| reading == Reading::Former);
+                Literal::Bytes(bytes.unwrap_or_else(|| text.into_bytes()))
+            }
+            _ if !text.is_empty() && text.bytes().all(is_word_byte) => Literal::Word(text),
+            _ => Literal::Text(text),
+        };
+        options.retain(|setting| !setting.is(name));
+        options.push(Setting::plain(name, value));
+    }
+    Ok(options)
+}

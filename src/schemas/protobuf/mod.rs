@@ -1,0 +1,285 @@
+//! Protobuf schemas: `.proto` texts, and descriptors in base64.
+//!
+//! Read in this order:
+//! 1. `tree`: a file as it was written. `names`: the types of all files of a schema, with `bundled` behind them.
+//! 2. Reading: `cursor`, `outline` and `from_text` around the grammar of `protox-parse`; `from_descriptor`; `check`
+//!    and `check_options`.
+//! 3. Writing: `print`, `normalize`, `to_descriptor`. `option_bytes` reads and writes the options of descriptors.
+//! 4. `compare`: compatibility.
+//! 5. Records: `wire`, `table`, `decode`, `encode`, `time`.
+//!
+//! Invariants:
+//! * Every tree comes from a text that `outline` has bounded; a descriptor is printed and read again. So code may
+//!   recurse along the nesting of a tree. It never recurses along imports or the types of fields without a limit.
+//! * The canonical text reads back to itself.
+//! * Messages keep their order in every form, because records name a message by its position.
+
+mod bundled;
+mod check;
+mod check_options;
+mod compare;
+mod cursor;
+mod decode;
+mod encode;
+mod from_descriptor;
+mod from_text;
+mod names;
+mod normalize;
+mod option_bytes;
+mod outline;
+mod print;
+mod table;
+#[cfg(test)]
+mod tests;
+mod time;
+mod to_descriptor;
+mod tree;
+mod wire;
+
+use std::collections::HashMap;
+use std::sync::Arc;
+
+use base64::Engine;
+use base64::engine::general_purpose::{STANDARD, STANDARD_NO_PAD};
+use serde_json::Value;
+
+use crate::record_names::Named;
+use crate::{Incompatibility, Reference, SchemaError, Strictness};
+use names::{Names, Scope};
+use print::Extensions;
+use tree::{File, Message};
+
+type Result<T> = std::result::Result<T, SchemaError>;
+
+fn invalid<T>(message: impl Into<String>) -> Result<T> {
+    Err(SchemaError::invalid(message))
+}
+
+/// The way in which a text or a descriptor is read.
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum Reading {
+    /// As `protoc` does.
+    Exact,
+    /// As Confluent's registry does: an escaped byte is a character, weak imports are left out, and the groups of a
+    /// descriptor become plain messages.
+    Former,
+}
+
+#[derive(Debug)]
+pub(super) struct ProtobufSchema {
+    file: Arc<File>,
+    /// The references, by the path of their import.
+    references: HashMap<String, Arc<File>>,
+    /// The same in the order in which their types were added.
+    ordered: Vec<Arc<File>>,
+    names: Names,
+    canonical: String,
+    is_descriptor: bool,
+    /// The given text, if [`Reading::Former`] may make another tree of it.
+    source: Option<String>,
+}
+
+impl ProtobufSchema {
+    pub(super) fn parse(
+        text: &str,
+        references: &[Reference<'_>],
+        strictness: Strictness,
+    ) -> Result<Self> {
+        let file = Arc::new(read(text, strictness, Reading::Exact)?);
+        let (mut names, mut files, mut ordered) = (Names::new(), HashMap::new(), Vec::new());
+        for Reference { name, text } in references {
+            let in_reference = |error: SchemaError| SchemaError {
+                message: format!("in the reference '{name}': {error}"),
+                ..error
+            };
+            let text = text.strip_prefix('\u{feff}').unwrap_or(text);
+            let file =
+                Arc::new(read(text, Strictness::Lenient, Reading::Exact).map_err(in_reference)?);
+            names.add(&file).map_err(in_reference)?;
+            ordered.push(file.clone());
+            files.insert((*name).to_owned(), file);
+        }
+        names.add(&file)?;
+        let canonical = print::file(&file, Extensions::Keep);
+        let is_descriptor = descriptor(text).is_some();
+        let may_differ =
+            is_descriptor || !text.is_ascii() || text.contains('\\') || text.contains("weak");
+        let source = may_differ.then(|| text.to_owned());
+        let schema =
+            Self { file, references: files, ordered, names, canonical, is_descriptor, source };
+        if strictness == Strictness::Strict {
+            check::new_schema(&schema)?;
+        }
+        Ok(schema)
+    }
+
+    pub(super) fn canonical(&self) -> &str {
+        &self.canonical
+    }
+
+    pub(super) fn normalized(&self) -> String {
+        print::normalized(&normalize::file(&self.file, self.package()))
+    }
+
+    pub(super) fn is_descriptor(&self) -> bool {
+        self.is_descriptor
+    }
+
+    pub(super) fn former_text(&self, is_normalized: bool) -> Option<String> {
+        let former =
+            self.source.as_ref().map(|text| read(text, Strictness::Lenient, Reading::Former));
+        let file = former.transpose().ok()?.map_or_else(|| self.file.clone(), Arc::new);
+        if !is_normalized {
+            return Some(print::former(&file)).filter(|former| *former != self.canonical);
+        }
+        Some(print::former(&self.normal_form(&file)?)).filter(|former| *former != self.normalized())
+    }
+
+    pub(super) fn normalized_descriptor(&self) -> Option<String> {
+        let file = read_descriptor(&to_descriptor::file(self), Strictness::Lenient, Reading::Exact);
+        Some(print::normalized(&self.normal_form(&Arc::new(file.ok()?))?))
+    }
+
+    /// The normal form of another spelling of this schema's file.
+    fn normal_form(&self, file: &Arc<File>) -> Option<File> {
+        if Arc::ptr_eq(file, &self.file) {
+            return Some(normalize::file(file, self.package()));
+        }
+        let mut names = Names::new();
+        self.ordered.iter().chain([file]).try_for_each(|one| names.add(one)).ok()?;
+        Some(normalize::file(file, names.root().child(&file.package)))
+    }
+
+    pub(super) fn formatted(&self, format: &str) -> String {
+        match format.to_ascii_lowercase().as_str() {
+            "serialized" => STANDARD.encode(to_descriptor::file(self)),
+            "ignore_extensions" => print::file(&self.file, Extensions::Ignore),
+            _ => self.canonical.clone(),
+        }
+    }
+
+    pub(super) fn has_top_level_field(&self, name: &str) -> bool {
+        let mut fields = self.records().0.messages.iter().flat_map(|message| &message.fields);
+        fields.any(|field| field.name == name && field.oneof.is_none())
+    }
+
+    pub(super) fn record_name(&self, indexes: &[i32]) -> Option<String> {
+        let (file, package) = self.records();
+        if indexes.is_empty() && file.messages.is_empty() {
+            return Some(package.child(&file.enums.first()?.name).full_name());
+        }
+        Some(self.message_at(indexes).ok()?.full_name())
+    }
+
+    pub(super) fn named_package(&self) -> Named {
+        let (file, package) = self.records();
+        named(package.full_name(), &file.messages)
+    }
+
+    pub(super) fn message_indexes(&self, full_name: &str) -> Option<Vec<i32>> {
+        let file = self.records().0;
+        let name = full_name.strip_prefix('.').unwrap_or(full_name);
+        let name = match file.package.as_str() {
+            "" => name,
+            package => name.strip_prefix(package)?.strip_prefix('.')?,
+        };
+        let (mut messages, mut indexes) = (&file.messages, Vec::new());
+        for part in name.split('.') {
+            let index = messages.iter().position(|message| message.name == part)?;
+            indexes.push(i32::try_from(index).ok()?);
+            messages = &messages[index].messages;
+        }
+        Some(indexes)
+    }
+
+    pub(super) fn incompatibilities(&self, writer: &Self) -> Vec<Incompatibility> {
+        compare::schemas(writer, self)
+    }
+
+    pub(super) fn check_fields(&self) -> Result<()> {
+        check::numbers(&self.file)
+    }
+
+    pub(super) fn decode(&self, indexes: &[i32], payload: &[u8]) -> Result<Value> {
+        decode::record(self.message_at(indexes)?, payload)
+    }
+
+    pub(super) fn encode(&self, indexes: &[i32], value: &Value, out: &mut Vec<u8>) -> Result<()> {
+        out.extend(encode::record(self.message_at(indexes)?, value)?);
+        Ok(())
+    }
+
+    fn package(&self) -> Scope<'_> {
+        self.names.root().child(&self.file.package)
+    }
+
+    /// The file behind an import, and its package. A reference wins over a bundled file.
+    fn imported(&self, path: &str) -> Option<(&File, Scope<'_>)> {
+        let (file, root) = match self.references.get(path) {
+            Some(file) => (&**file, self.names.root()),
+            None => (bundled::file(path)?, self.names.bundled_root()),
+        };
+        Some((file, root.child(&file.package)))
+    }
+
+    /// The file whose messages the indexes count, and its package. A file with nothing but one public import stands
+    /// for the imported file.
+    fn records(&self) -> (&File, Scope<'_>) {
+        let file = &*self.file;
+        let is_empty = file.messages.is_empty()
+            && file.enums.is_empty()
+            && file.extends.is_empty()
+            && file.services.is_empty()
+            && file.imports.is_empty();
+        let imported = match file.public_imports.as_slice() {
+            [path] if is_empty => self.imported(path),
+            _ => None,
+        };
+        imported.unwrap_or_else(|| (file, self.package()))
+    }
+
+    fn message_at(&self, indexes: &[i32]) -> Result<Scope<'_>> {
+        let (file, mut scope) = self.records();
+        let mut messages = &file.messages;
+        let indexes = if indexes.is_empty() { &[0] } else { indexes };
+        for index in indexes {
+            let Some(message) = usize::try_from(*index).ok().and_then(|at| messages.get(at)) else {
+                let shown = &indexes[..indexes.len().min(outline::NESTING_MAX)];
+                return invalid(format!("the schema has no message with the indexes {shown:?}"));
+            };
+            scope = scope.child(&message.name);
+            messages = &message.messages;
+        }
+        Ok(scope)
+    }
+}
+
+fn named(name: String, messages: &[Arc<Message>]) -> Named {
+    let inner = messages.iter().map(|message| named(message.name.clone(), &message.messages));
+    Named { name, inner: inner.collect() }
+}
+
+/// Reads a text or a descriptor.
+fn read(text: &str, strictness: Strictness, reading: Reading) -> Result<File> {
+    let Some(bytes) = descriptor(text) else { return from_text::file(text, strictness, reading) };
+    read_descriptor(&bytes, strictness, reading).map_err(|error| SchemaError {
+        message: format!("neither a .proto text nor a valid FileDescriptorProto: {error}"),
+        ..error
+    })
+}
+
+/// The bytes of a text in base64. A text with a declaration is never that, because it has a semicolon or a brace.
+fn descriptor(text: &str) -> Option<Vec<u8>> {
+    let is_base64 = |byte: u8| byte.is_ascii_alphanumeric() || b"+/=\r\n".contains(&byte);
+    let trimmed = text.trim();
+    if trimmed.is_empty() || trimmed.starts_with("//") || !trimmed.bytes().all(is_base64) {
+        return None;
+    }
+    let digits: String = trimmed.split(['\r', '\n']).collect();
+    STANDARD_NO_PAD.decode(digits.trim_end_matches('=')).ok()
+}
+
+fn read_descriptor(bytes: &[u8], strictness: Strictness, reading: Reading) -> Result<File> {
+    let file = from_descriptor::file(bytes, reading)?;
+    from_text::file(&print::file(&file, Extensions::Keep), strictness, reading)
+}

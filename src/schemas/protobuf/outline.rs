@@ -1,0 +1,223 @@
+//! The pass over a text before the library's parser. It bounds the text, and takes comments, options and strings out.
+//!
+//! The library knows the grammar of declarations. It forgets how an option was spelled, which the canonical text must
+//! show, and it refuses options and comments that Confluent's registry has stored, such as a list as a value.
+
+use super::cursor::{Cursor, is_word_byte};
+use super::tree::Setting;
+use super::{Reading, Result};
+use crate::Strictness;
+
+/// Messages in messages, as in `protoc`.
+pub(super) const NESTING_MAX: usize = 31;
+/// The declarations and values of a new schema. A stored one may have twice as many: normalising adds some.
+const ELEMENTS_MAX: usize = 1 << 16;
+/// The bytes of a declaration, without options and strings.
+const DECLARATION_BYTES_MAX: usize = 2048;
+/// Each range of a statement `extensions` gets a copy of its options.
+const RANGES_WITH_OPTIONS_MAX: usize = 16;
+
+#[derive(Default)]
+pub(super) struct Outline {
+    /// The declarations in one line. Every token is at the same offset as in the text.
+    pub(super) skeleton: String,
+    /// In the order of the text.
+    pub(super) statements: Vec<Statement>,
+    /// The options of the file.
+    pub(super) options: Vec<Setting>,
+}
+
+/// A declaration, with the parts that were taken out of it.
+#[derive(Default)]
+pub(super) struct Statement {
+    pub(super) start: usize,
+    /// The statement in whose braces this one stands.
+    pub(super) parent: Option<usize>,
+    /// The options in brackets.
+    pub(super) options: Vec<Setting>,
+    /// The statements `option` in its braces.
+    pub(super) inner_options: Vec<Setting>,
+    pub(super) strings: Vec<String>,
+    is_oneof: bool,
+}
+
+pub(super) fn read(text: &str, strictness: Strictness, reading: Reading) -> Result<Outline> {
+    let elements_max =
+        if strictness == Strictness::Strict { ELEMENTS_MAX } else { 2 * ELEMENTS_MAX };
+    let mut reader = Reader {
+        text,
+        cursor: Cursor::new(text, elements_max, reading),
+        outline: Outline::default(),
+        blocks: Vec::new(),
+    };
+    let is_lenient = strictness == Strictness::Lenient;
+    while let Some(byte) = reader.cursor.peek()? {
+        let start = reader.cursor.at;
+        reader.cursor.count()?;
+        if byte == b'}' && is_lenient && reader.drop_empty_oneof() {
+            continue;
+        }
+        if byte == b';' || byte == b'}' {
+            reader.keep_sign();
+            if byte == b'}' {
+                reader.blocks.pop();
+            }
+            continue;
+        }
+        match reader.cursor.word()? {
+            "option" => reader.option()?,
+            // Some clients print the oneof that a descriptor has for proto3's `optional`, and the label too.
+            "optional" if is_lenient && reader.open_oneof().is_some() => {}
+            "edition" if reader.outline.statements.is_empty() => {
+                reader.cursor.at = start;
+                return reader.cursor.fail(
+                    "a text with an edition cannot be registered: register its descriptor, or use proto2 or proto3",
+                );
+            }
+            keyword => {
+                reader.cursor.at = start;
+                reader.statement(keyword)?;
+            }
+        }
+    }
+    Ok(reader.outline)
+}
+
+struct Reader<'a> {
+    text: &'a str,
+    cursor: Cursor<'a>,
+    outline: Outline,
+    /// The statements whose braces are open.
+    blocks: Vec<usize>,
+}
+
+impl Reader<'_> {
+    fn put(&mut self, start: usize, token: &str) {
+        let skeleton = &mut self.outline.skeleton;
+        skeleton.extend(std::iter::repeat_n(' ', start.saturating_sub(skeleton.len())));
+        skeleton.push_str(token);
+    }
+
+    fn keep_sign(&mut self) {
+        let (text, start) = (self.text, self.cursor.at);
+        self.cursor.at += 1;
+        self.put(start, &text[start..=start]);
+    }
+
+    /// The statement of the oneof in whose braces the cursor is.
+    fn open_oneof(&self) -> Option<usize> {
+        self.blocks.last().copied().filter(|block| self.outline.statements[*block].is_oneof)
+    }
+
+    /// At a closing brace, leaves out a oneof without fields, which other registries take. False for any other block.
+    fn drop_empty_oneof(&mut self) -> bool {
+        let is_last = |block: &usize| block + 1 == self.outline.statements.len();
+        let Some(block) = self.open_oneof().filter(is_last) else { return false };
+        self.outline.skeleton.truncate(self.outline.statements[block].start);
+        self.outline.statements.pop();
+        self.blocks.pop();
+        self.cursor.at += 1;
+        true
+    }
+
+    fn option(&mut self) -> Result<()> {
+        let setting = self.cursor.setting()?;
+        match self.blocks.last() {
+            Some(block) => self.outline.statements[*block].inner_options.push(setting),
+            None => self.outline.options.push(setting),
+        }
+        self.cursor.require(b';')
+    }
+
+    /// Reads up to the semicolon or the brace.
+    fn statement(&mut self, keyword: &str) -> Result<()> {
+        let parent = self.blocks.last().copied();
+        let mut statement = Statement {
+            start: self.cursor.at,
+            parent,
+            is_oneof: keyword == "oneof",
+            ..Statement::default()
+        };
+        let (mut bytes, mut commas, mut may_have_options) = (0, 0, false);
+        loop {
+            let next = self.cursor.peek()?;
+            let start = self.cursor.at;
+            match next {
+                None | Some(b'}') => break,
+                Some(sign @ (b';' | b'{')) => {
+                    self.keep_sign();
+                    if sign == b'{' {
+                        self.blocks.push(self.outline.statements.len());
+                    }
+                    break;
+                }
+                Some(b'[') if may_have_options => statement.options = self.brackets(commas)?,
+                Some(b'"' | b'\'') => statement.strings.push(self.string(keyword)?),
+                Some(b',') => {
+                    self.cursor.count()?;
+                    (bytes, commas) = (0, commas + 1);
+                    self.keep_sign();
+                }
+                Some(b'(' | b')' | b'<' | b'>' | b'=') => self.keep_sign(),
+                Some(byte) if is_word_byte(byte) => {
+                    let word = self.cursor.word()?;
+                    self.put(start, word);
+                    let is_number = byte.is_ascii_digit() || byte == b'-' || word == "max";
+                    may_have_options = is_number && keyword != "reserved";
+                    bytes += word.len();
+                }
+                Some(_) => return self.cursor.unexpected("a name, a number or ';'"),
+            }
+            bytes += 1;
+            if bytes > DECLARATION_BYTES_MAX {
+                let message =
+                    format!("the declaration has more than {DECLARATION_BYTES_MAX} bytes");
+                return self.cursor.fail(&message);
+            }
+        }
+        // The innermost message may hold an enum or a oneof. The library counts the messages themselves.
+        if self.blocks.len() > NESTING_MAX + 1 {
+            return self.cursor.fail(&format!("messages are nested more than {NESTING_MAX} deep"));
+        }
+        self.outline.statements.push(statement);
+        Ok(())
+    }
+
+    /// Reads a string. The library gets a short one in its place, except for the syntax.
+    fn string(&mut self, keyword: &str) -> Result<String> {
+        let start = self.cursor.at;
+        let string = self.cursor.string()?;
+        match (keyword, string.as_str()) {
+            ("syntax", "proto2" | "proto3") => self.put(start, &format!("\"{string}\"")),
+            ("syntax", _) => {
+                self.cursor.at = start;
+                return self.cursor.fail("the syntax must be \"proto2\" or \"proto3\"");
+            }
+            (_, "") => self.put(start, "\"\""),
+            _ => self.put(start, "\"a\""),
+        }
+        Ok(string)
+    }
+
+    fn brackets(&mut self, commas: usize) -> Result<Vec<Setting>> {
+        if commas >= RANGES_WITH_OPTIONS_MAX {
+            let message =
+                format!("at most {RANGES_WITH_OPTIONS_MAX} ranges can share their options");
+            return self.cursor.fail(&message);
+        }
+        self.cursor.at += 1;
+        let mut options = Vec::new();
+        loop {
+            self.cursor.count()?;
+            options.push(self.cursor.setting()?);
+            if !self.cursor.eat(b',')? {
+                break;
+            }
+        }
+        self.cursor.require(b']')?;
+        match self.cursor.peek()? {
+            Some(b';' | b'{') => Ok(options),
+            _ => self.cursor.unexpected("';'"),
+        }
+    }
+}

@@ -1,0 +1,39 @@
+//! The names of the records of a schema, which take far less memory than the schema.
+
+use crate::Format;
+
+/// A message of Protobuf, with those in it.
+#[derive(Debug, PartialEq, Eq, Hash)]
+pub(super) struct Named {
+    pub(super) name: String,
+    pub(super) inner: Vec<Self>,
+}
+
+/// See the module.
+#[derive(Debug, PartialEq, Eq, Hash)]
+pub struct RecordNames {
+    /// The format of the schema.
+    pub format: Format,
+    /// The name of a record without indexes.
+    pub(super) first: Option<String>,
+    /// The package of Protobuf, with its messages.
+    pub(super) package: Option<Named>,
+}
+
+impl RecordNames {
+    /// The same as [`Schema::record_name`](crate::Schema::record_name).
+    pub fn get(&self, indexes: &[i32]) -> Option<String> {
+        let Some(mut scope) = self.package.as_ref().filter(|_| !indexes.is_empty()) else {
+            return self.first.clone();
+        };
+        let mut name = scope.name.clone();
+        for index in indexes {
+            scope = scope.inner.get(usize::try_from(*index).ok()?)?;
+            if !name.is_empty() {
+                name.push('.');
+            }
+            name.push_str(&scope.name);
+        }
+        Some(name)
+    }
+}

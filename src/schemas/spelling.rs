@@ -1,0 +1,179 @@
+//! Texts of JSON whose numbers keep their digits. A `Value` rounds all that do not fit into 64 bits.
+
+use std::collections::HashSet;
+use std::fmt;
+
+use serde_json::Value;
+
+use crate::decimal::Decimal;
+use crate::document::{Fractions, Json, read_payload};
+use crate::{Parsed, Schema, SchemaError};
+
+/// A double keeps every number with so many digits.
+const KEPT_DIGITS: usize = 15;
+
+/// The bits of the doubles that stand for other numbers of a text.
+pub(super) type Rounded = HashSet<u64>;
+
+/// A decoded record as compact JSON.
+#[derive(Debug, PartialEq, Eq)]
+pub struct JsonText(String);
+
+impl fmt::Display for JsonText {
+    fn fmt(&self, formatter: &mut fmt::Formatter<'_>) -> fmt::Result {
+        formatter.write_str(&self.0)
+    }
+}
+
+impl Schema {
+    /// A payload as [`Self::decode`] gives it, or in the form for people.
+    pub(crate) fn decode_text(
+        &self,
+        indexes: &[i32],
+        payload: &[u8],
+        is_readable: bool,
+    ) -> Result<JsonText, SchemaError> {
+        Ok(JsonText(match &self.0 {
+            Parsed::Json(_) => read_payload(payload)?.print(Fractions::Spelled),
+            _ if is_readable => self.decode_readable(indexes, payload)?.to_string(),
+            _ => self.decode(indexes, payload)?.to_string(),
+        }))
+    }
+
+    /// Appends the payload of `value`, which was read from `text`.
+    pub(crate) fn encode_text(
+        &self,
+        indexes: &[i32],
+        value: &Value,
+        text: &[u8],
+        out: &mut Vec<u8>,
+    ) -> Result<(), SchemaError> {
+        match &self.0 {
+            Parsed::Avro(schema) => schema.encode(value, &rounded_in(text)?, out),
+            Parsed::Protobuf(_) => self.encode(indexes, value, out),
+            Parsed::Json(schema) => {
+                schema.validate(value)?;
+                // Printed anew, so that a repeated key has only the value that was checked.
+                out.extend(read_payload(text)?.print(Fractions::Spelled).into_bytes());
+                Ok(())
+            }
+        }
+    }
+}
+
+/// A text of JSON with a line for each value; none for another text.
+pub(crate) fn indented(text: &str) -> Option<String> {
+    let mut out = String::new();
+    indent(&read_payload(text.as_bytes()).ok()?, 0, &mut out);
+    Some(out)
+}
+
+fn indent(json: &Json, depth: usize, out: &mut String) {
+    let begin_line = |mark: char, depth: usize, out: &mut String| {
+        out.extend([mark, '\n']);
+        out.push_str(&"  ".repeat(depth));
+    };
+    let close = match json {
+        Json::Array(items) if !items.is_empty() => {
+            for (at, item) in items.iter().enumerate() {
+                begin_line(if at == 0 { '[' } else { ',' }, depth + 1, out);
+                indent(item, depth + 1, out);
+            }
+            ']'
+        }
+        Json::Object(entries) if !entries.is_empty() => {
+            for (at, (key, value)) in entries.iter().enumerate() {
+                begin_line(if at == 0 { '{' } else { ',' }, depth + 1, out);
+                out.push_str(&Json::text(key).print(Fractions::Spelled));
+                out.push_str(": ");
+                indent(value, depth + 1, out);
+            }
+            '}'
+        }
+        // A registry may store `1.50` as `1.5`. That is no difference from a file.
+        Json::Number(text) if is_short_fraction(text) => {
+            return out.push_str(&json.clone().into_value().to_string());
+        }
+        _ => return out.push_str(&json.print(Fractions::Spelled)),
+    };
+    out.push('\n');
+    out.push_str(&"  ".repeat(depth));
+    out.push(close);
+}
+
+/// Whether a number has a fraction or an exponent, and a double keeps it.
+fn is_short_fraction(text: &str) -> bool {
+    let is_zero = text.bytes().all(|byte| matches!(byte, b'-' | b'0' | b'.'));
+    text.contains(['.', 'e', 'E'])
+        && (is_zero || text.parse::<f64>().is_ok_and(f64::is_normal))
+        && Decimal::parse(text).is_some_and(|number| number.significant_digits() <= KEPT_DIGITS)
+}
+
+fn rounded_in(text: &[u8]) -> Result<Rounded, SchemaError> {
+    let mut rounded = Rounded::new();
+    let mut runs = text.split(|byte| !matches!(byte, b'0'..=b'9' | b'.'));
+    if runs.any(|run| run.len() > KEPT_DIGITS) {
+        add_rounded(&read_payload(text)?, &mut rounded);
+    }
+    Ok(rounded)
+}
+
+fn add_rounded(json: &Json, rounded: &mut Rounded) {
+    match json {
+        Json::Number(text) => {
+            let digits = Decimal::parse(text).map_or(0, |number| number.significant_digits());
+            let nearest = json.as_number().filter(|number| number.is_f64() && digits > KEPT_DIGITS);
+            rounded.extend(nearest.and_then(|number| number.as_f64()).map(f64::to_bits));
+        }
+        Json::Array(items) => items.iter().for_each(|item| add_rounded(item, rounded)),
+        Json::Object(entries) => entries.iter().for_each(|(_, value)| add_rounded(value, rounded)),
+        _ => {}
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::{Format, Strictness};
+
+    /// The record after it was written and read.
+    fn stored(format: Format, schema: &str, text: &str) -> Result<String, SchemaError> {
+        let schema = Schema::parse(format, schema, &[], Strictness::Strict)?;
+        let (value, mut bytes) = (serde_json::from_str::<Value>(text).unwrap(), Vec::new());
+        schema.encode_text(&[], &value, text.as_bytes(), &mut bytes)?;
+        Ok(schema.decode_text(&[], &bytes, true)?.to_string())
+    }
+
+    #[test]
+    fn a_record_of_json_schema_keeps_its_numbers() {
+        let stored = |text: &str| stored(Format::Json, r#"{"type":"array"}"#, text);
+        let text = "[123456789012345678901234567890,1.000000000000000001,1.10,1e3]";
+        assert_eq!(stored(text).as_deref(), Ok(text));
+        assert_eq!(stored(r#"[ {"a": 1, "a": 2} ]"#).as_deref(), Ok(r#"[{"a":2}]"#));
+        assert!(stored("1").is_err());
+    }
+
+    #[test]
+    fn a_decimal_of_avro_is_never_rounded() {
+        let decimals = r#"{"type":"array","items":{"type":"bytes","logicalType":"decimal","precision":38,"scale":18}}"#;
+        for text in ["[1.000000000000000001]", "[20000000000000000001]"] {
+            let error = stored(Format::Avro, decimals, text).unwrap_err();
+            assert!(error.message.ends_with("put it in quotes"), "{error}");
+        }
+        let exact =
+            stored(Format::Avro, decimals, r#"[1.500000000000000000,"1.000000000000000001"]"#);
+        assert_eq!(exact.as_deref(), Ok(r#"[1.5,"1.000000000000000001"]"#));
+        assert_eq!(stored(Format::Avro, "\"double\"", "0.10000000000000001").as_deref(), Ok("0.1"));
+    }
+
+    #[test]
+    fn an_indented_text_keeps_long_numbers() {
+        let usual = r#"{"a":[1,1.50,0.00,{"b\n":null},[]],"c":{},"d":"e"}"#;
+        let value = serde_json::from_str::<Value>(usual).unwrap();
+        assert_eq!(indented(usual), Some(format!("{value:#}")));
+        for number in ["123456789012345678901234567890", "1.000000000000000001", "1e-400"] {
+            assert_eq!(indented(&format!("[{number}]")), Some(format!("[\n  {number}\n]")));
+        }
+        assert_eq!(indented("message A {}"), None);
+    }
+}

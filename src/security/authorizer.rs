@@ -1,0 +1,284 @@
+//! Decides whether a principal may perform an operation, by the rules of Kafka's StandardAuthorizer.
+//!
+//! Pure and without locks: the ACLs are an immutable part of the metadata image that the caller holds. A decision costs
+//! a few look-ups in ordered maps, however many ACLs there are.
+//!
+//! * Members of `super.users` may do everything, whatever the ACLs say.
+//! * An ACL applies to a request if its pattern matches the resource, its principal is the caller's or `User:*`, its
+//!   host is the caller's or `*`, and its operation is the requested one or `ALL`. An ACL that allows to read, write,
+//!   delete or alter also allows to describe. One that allows to alter settings also allows to describe them. A denial
+//!   implies nothing else.
+//! * One denial wins over all permissions.
+//! * If no ACL's pattern matches the resource, `allow.everyone.if.no.acl.found` decides. Otherwise everything that is
+//!   not allowed is denied.
+
+use std::collections::BTreeSet;
+use std::fmt;
+
+use crate::cidr;
+use crate::vocabulary::{
+    OnOneLine, Operation, PermissionType, ResourceType, WILDCARD, WILDCARD_PRINCIPAL, bits,
+};
+use vltava_metadata::Image;
+use vltava_metadata::acls::{Acl, AclsImage, Patterns, Rules};
+
+/// The principal that sends a request, and its host.
+#[derive(Clone, Copy, Debug)]
+pub struct Subject<'a> {
+    /// The principal, such as `User:alice`.
+    pub principal: &'a str,
+    /// The address, as Java writes it.
+    pub host: &'a str,
+}
+
+/// The operation to authorize, and its resource.
+#[derive(Clone, Copy, Debug)]
+pub struct Action<'a> {
+    /// The operation.
+    pub operation: Operation,
+    /// The kind of resource.
+    pub resource_type: ResourceType,
+    /// The name of the resource.
+    pub name: &'a str,
+}
+
+/// The reason why an action is allowed or denied.
+#[derive(Clone, Copy, Debug, PartialEq)]
+pub enum Rule<'a> {
+    /// `super.users` contains the principal.
+    SuperUser,
+    /// This ACL decides.
+    Acl(&'a Acl),
+    /// No ACL matches the resource, and `allow.everyone.if.no.acl.found` is set.
+    DefaultAllow,
+    /// No ACL allows it.
+    DefaultDeny,
+    /// This node has not loaded the ACLs yet.
+    NotReady,
+}
+
+impl Rule<'_> {
+    /// Whether the action is allowed.
+    pub fn is_allowed(&self) -> bool {
+        match self {
+            Self::SuperUser | Self::DefaultAllow => true,
+            Self::Acl(acl) => acl.permission_type == PermissionType::Allow.code(),
+            Self::DefaultDeny | Self::NotReady => false,
+        }
+    }
+}
+
+/// The text of Kafka's audit log.
+impl fmt::Display for Rule<'_> {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        match self {
+            Self::SuperUser => f.write_str("SuperUser"),
+            Self::Acl(acl) => write!(f, "MatchingAcl(acl={})", Shown(acl)),
+            Self::DefaultAllow => f.write_str("DefaultAllow"),
+            Self::DefaultDeny => f.write_str("DefaultDeny"),
+            Self::NotReady => f.write_str("NotReady"),
+        }
+    }
+}
+
+struct Shown<'a>(&'a Acl);
+
+impl fmt::Display for Shown<'_> {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        use crate::vocabulary::PatternType;
+        let acl = self.0;
+        write!(
+            f,
+            "StandardAcl(resourceType={}, resourceName={}, patternType={}, principal={}, host={}, operation={}, \
+             permissionType={})",
+            ResourceType::from_code(acl.resource_type).map_or("UNKNOWN", ResourceType::name),
+            OnOneLine(&acl.resource_name),
+            PatternType::from_code(acl.pattern_type).map_or("UNKNOWN", PatternType::name),
+            OnOneLine(&acl.principal),
+            OnOneLine(&acl.host),
+            Operation::from_code(acl.operation).map_or("UNKNOWN", Operation::name),
+            PermissionType::from_code(acl.permission_type).map_or("UNKNOWN", PermissionType::name),
+        )
+    }
+}
+
+/// The authorizer's configuration.
+#[derive(Clone, Debug, Default)]
+pub struct Authorizer {
+    super_users: BTreeSet<String>,
+    allow_everyone_if_no_acl_found: bool,
+}
+
+/// The result so far of a search through the patterns.
+#[derive(Default)]
+struct Search<'a> {
+    covered: bool,
+    allow: Option<&'a Acl>,
+    deny: Option<&'a Acl>,
+}
+
+impl Authorizer {
+    /// An authorizer with the values of `super.users` and `allow.everyone.if.no.acl.found`.
+    pub fn new(super_users: impl IntoIterator<Item = String>, allow_everyone: bool) -> Self {
+        Self {
+            super_users: super_users.into_iter().collect(),
+            allow_everyone_if_no_acl_found: allow_everyone,
+        }
+    }
+
+    /// Whether `who` may perform `action`, and why.
+    pub fn decide<'a>(&self, image: &'a Image, who: Subject<'_>, action: Action<'_>) -> Rule<'a> {
+        if self.super_users.contains(who.principal) {
+            return Rule::SuperUser;
+        }
+        if image.provenance.offset < 0 {
+            return Rule::NotReady;
+        }
+        self.decide_by_acls(&image.acls, who, action)
+    }
+
+    fn decide_by_acls<'a>(
+        &self,
+        acls: &'a AclsImage,
+        who: Subject<'_>,
+        action: Action<'_>,
+    ) -> Rule<'a> {
+        let mut search = Search::default();
+        if let Some(patterns) = acls.patterns(action.resource_type.code()) {
+            search.through(patterns, who, action);
+        }
+        match search {
+            Search { deny: Some(acl), .. } | Search { allow: Some(acl), .. } => Rule::Acl(acl),
+            Search { covered: false, .. } if self.allow_everyone_if_no_acl_found => {
+                Rule::DefaultAllow
+            }
+            _ => Rule::DefaultDeny,
+        }
+    }
+
+    /// Whether `who` may perform this operation on any resource of this kind.
+    pub fn decide_by_resource_type(
+        &self,
+        image: &Image,
+        who: Subject<'_>,
+        operation: Operation,
+        resource_type: ResourceType,
+    ) -> bool {
+        let patterns = image.acls.patterns(resource_type.code());
+        let Some(patterns) = patterns.filter(|_| image.provenance.offset >= 0) else {
+            return false;
+        };
+        let says = |rules: &Rules, permission: PermissionType| {
+            let concerned = |acl: &Acl| {
+                is_host(acl, who.host)
+                    && acl.permission_type == permission.code()
+                    && (acl.operation == operation.code() || acl.operation == Operation::All.code())
+            };
+            both(rules, who.principal).any(concerned)
+        };
+        let denied =
+            |rules: Option<&Rules>| rules.is_some_and(|rules| says(rules, PermissionType::Deny));
+        let everywhere = patterns.literal(WILDCARD);
+        if denied(everywhere) {
+            return false;
+        }
+        if everywhere.is_some_and(|rules| says(rules, PermissionType::Allow)) {
+            return true;
+        }
+        let overruled =
+            |name: &str| patterns.prefixes_of(name).any(|rules| says(rules, PermissionType::Deny));
+        let by_name = patterns.literals().any(|(name, rules)| {
+            says(rules, PermissionType::Allow) && !denied(Some(rules)) && !overruled(name)
+        });
+        by_name
+            || patterns
+                .prefixes()
+                .any(|(name, rules)| says(rules, PermissionType::Allow) && !overruled(name))
+    }
+
+    /// The operations that `who` may perform on a resource, as responses carry them.
+    pub fn operations(
+        &self,
+        image: &Image,
+        who: Subject<'_>,
+        resource_type: ResourceType,
+        name: &str,
+    ) -> i32 {
+        let may = |operation: &Operation| {
+            let action = Action { operation: *operation, resource_type, name };
+            self.decide(image, who, action).is_allowed()
+        };
+        bits(resource_type.operations().iter().copied().filter(may))
+    }
+}
+
+impl<'a> Search<'a> {
+    fn through(&mut self, patterns: &'a Patterns, who: Subject<'_>, action: Action<'_>) {
+        if let Some(rules) = patterns.literal(action.name)
+            && self.look(rules, who, action)
+        {
+            return;
+        }
+        // The result borrows from the patterns, not from the name that is looked up.
+        let mut prefixes = patterns.prefixes_of(action.name);
+        if prefixes.any(|rules| self.look(rules, who, action)) {
+            return;
+        }
+        if let Some(rules) = patterns.literal(WILDCARD) {
+            self.look(rules, who, action);
+        }
+    }
+
+    /// Considers the ACLs of one pattern. Returns true at a denial, which ends the search.
+    fn look(&mut self, rules: &'a Rules, who: Subject<'_>, action: Action<'_>) -> bool {
+        self.covered = true;
+        for acl in both(rules, who.principal) {
+            if !is_host(acl, who.host) || !is_meant(acl, action.operation) {
+                continue;
+            }
+            if acl.permission_type == PermissionType::Allow.code() {
+                self.allow = Some(acl);
+            } else {
+                self.deny = Some(acl);
+                return true;
+            }
+        }
+        false
+    }
+}
+
+/// The ACLs of `principal` and those of everybody, in order.
+fn both<'a>(rules: &'a Rules, principal: &str) -> impl Iterator<Item = &'a Acl> {
+    let (own, all) = (rules.about(principal), rules.about(WILDCARD_PRINCIPAL));
+    let (first, second) = match principal.cmp(WILDCARD_PRINCIPAL) {
+        std::cmp::Ordering::Less => (own, all),
+        std::cmp::Ordering::Equal => (own, &all[..0]),
+        std::cmp::Ordering::Greater => (all, own),
+    };
+    first.iter().chain(second).map(|acl| &**acl)
+}
+
+fn is_host(acl: &Acl, host: &str) -> bool {
+    acl.host == WILDCARD || acl.host == host || acl.host.contains('/') && is_in_range(acl, host)
+}
+
+fn is_in_range(acl: &Acl, host: &str) -> bool {
+    let range = cidr::Range::parse(&acl.host);
+    range.is_ok_and(|range| host.parse().is_ok_and(|address| range.contains(address)))
+}
+
+/// Whether the ACL applies to `operation`, directly or by implication.
+fn is_meant(acl: &Acl, operation: Operation) -> bool {
+    use Operation::{All, Alter, AlterConfigs, Delete, Describe, DescribeConfigs, Read, Write};
+    if acl.operation == operation.code() || acl.operation == All.code() {
+        return true;
+    }
+    if acl.permission_type != PermissionType::Allow.code() {
+        return false;
+    }
+    match operation {
+        Describe => [Read, Write, Delete, Alter].iter().any(|one| one.code() == acl.operation),
+        DescribeConfigs => acl.operation == AlterConfigs.code(),
+        _ => false,
+    }
+}

@@ -1,0 +1,54 @@
+//! A filter for ACLs: Kafka's AclBindingFilter. Pure.
+
+use crate::vocabulary::{Operation, PatternType, PermissionType, ResourceType, WILDCARD};
+use vltava_metadata::acls::{Acl, LITERAL};
+
+/// Conditions on an ACL. A field that is none matches everything.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct AclFilter {
+    /// The kind of resource, or `Any`.
+    pub resource_type: ResourceType,
+    /// The name in the pattern. With `Match`, the name of a resource that the pattern must match.
+    pub name: Option<String>,
+    /// The kind of pattern, `Any`, or `Match` for all patterns that match the name.
+    pub pattern_type: PatternType,
+    /// The principal.
+    pub principal: Option<String>,
+    /// The host.
+    pub host: Option<String>,
+    /// The operation, or `Any`.
+    pub operation: Operation,
+    /// `Allow`, `Deny` or `Any`.
+    pub permission_type: PermissionType,
+}
+
+impl AclFilter {
+    /// Whether `acl` meets all conditions.
+    pub fn matches(&self, acl: &Acl) -> bool {
+        let same = |wanted: &Option<String>, found: &str| {
+            wanted.as_deref().is_none_or(|wanted| wanted == found)
+        };
+        (self.resource_type == ResourceType::Any || self.resource_type.code() == acl.resource_type)
+            && self.matches_pattern(acl)
+            && same(&self.principal, &acl.principal)
+            && same(&self.host, &acl.host)
+            && (self.operation == Operation::Any || self.operation.code() == acl.operation)
+            && (self.permission_type == PermissionType::Any
+                || self.permission_type.code() == acl.permission_type)
+    }
+
+    fn matches_pattern(&self, acl: &Acl) -> bool {
+        let any_pattern = matches!(self.pattern_type, PatternType::Any | PatternType::Match);
+        if !any_pattern && self.pattern_type.code() != acl.pattern_type {
+            return false;
+        }
+        let Some(name) = self.name.as_deref() else { return true };
+        match self.pattern_type {
+            PatternType::Match if acl.pattern_type == LITERAL => {
+                name == acl.resource_name || acl.resource_name == WILDCARD
+            }
+            PatternType::Match => name.starts_with(&acl.resource_name),
+            _ => name == acl.resource_name,
+        }
+    }
+}

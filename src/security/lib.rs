@@ -1,0 +1,22 @@
+//! The rules for peers: the protection of listeners and connections, credentials, ACLs. No sockets.
+
+// Decides whether a principal may perform an operation.
+pub mod authorizer;
+// Changes of open listeners.
+pub mod changes;
+// Ranges of addresses in ACLs.
+pub mod cidr;
+// Filters of ACLs.
+pub mod filter;
+// The protection of a listener.
+pub mod listener;
+// The protection of connections to other nodes.
+pub mod outbound;
+pub use vltava_network::sasl::scram;
+// Users, as logins need them.
+pub mod users;
+// Kinds of resources, patterns, operations, permissions.
+pub mod vocabulary;
+
+#[cfg(test)]
+mod tests;

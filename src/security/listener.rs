@@ -1,0 +1,134 @@
+//! The protection of one listener: TLS, the mechanisms of its logins, and their limits.
+//!
+//! Settings of a listener have the prefix `listener.name.NAME.`, those of one mechanism
+//! `listener.name.NAME.MECHANISM.`; a key without a prefix is for all listeners.
+
+use std::collections::BTreeMap;
+use std::time::Duration;
+
+use vltava_config::{Config, java_switch};
+use vltava_network::sasl::{self, Mechanism};
+use vltava_network::tls;
+use vltava_protocol::types::list_items;
+
+/// The error for a listener that `listener.security.protocol.map` does not have.
+pub(super) fn no_protocol(listener: &str) -> String {
+    format!("listener.security.protocol.map has no protocol for {listener}")
+}
+
+/// The names of all mechanisms, for error messages.
+pub fn names_of_all() -> String {
+    Mechanism::ALL.map(Mechanism::name).join(", ")
+}
+
+/// The setting `key` of a mechanism of a listener, as [`sasl`] asks for it.
+pub(super) fn of_mechanism(
+    config: &Config,
+    listener: &str,
+    mechanism: Mechanism,
+    key: &str,
+) -> Option<String> {
+    match key {
+        sasl::LISTENER => Some(listener.to_lowercase()),
+        // A container finds the file by itself. No dynamic setting may name one.
+        sasl::JAAS_FILE => java_switch(key).or_else(|| config.originals().get(key).cloned()),
+        sasl::JAVA_ALLOWED_URLS | sasl::JAVA_ALLOWED_FILES => java_switch(key),
+        _ => config.of_listener(listener, Some(mechanism.name()), key),
+    }
+}
+
+/// The pause before a refusal, unless `connection.failed.authentication.delay.ms` names another.
+pub const FAILURE_DELAY_DEFAULT: Duration = Duration::from_millis(100);
+
+/// See the module. A change of the settings makes another one.
+pub struct ListenerSecurity {
+    /// The node's certificate; none on a listener without TLS.
+    pub tls: Option<tls::Server>,
+    /// The logins; none on a listener without SASL.
+    pub logins: Option<Logins>,
+}
+
+/// The logins of a listener.
+pub struct Logins {
+    /// The mechanisms.
+    pub server: sasl::Server,
+    /// `sasl.server.max.receive.size`: the longest request before the peer is known.
+    pub frame_bytes_max: usize,
+    /// `connection.failed.authentication.delay.ms`.
+    pub failure_delay: Duration,
+    /// `connections.max.reauth.ms`, by mechanism.
+    reauth_max_ms: BTreeMap<&'static str, i64>,
+}
+
+impl Logins {
+    /// How long a session may last until the next login; 0 for ever.
+    pub fn reauth_max_ms(&self, mechanism: Mechanism) -> i64 {
+        self.reauth_max_ms.get(mechanism.name()).copied().unwrap_or(0)
+    }
+}
+
+/// The certificate of the listener called `name`; none without TLS.
+pub(super) fn server_of(config: &Config, name: &str) -> Result<Option<tls::Server>, String> {
+    let protocol = config.security_protocol(name).ok_or_else(|| no_protocol(name))?;
+    if !protocol.has_tls() {
+        return Ok(None);
+    }
+    let setting = |key: &str| match key {
+        // As in Kafka, clients that log in need no certificate, unless this very listener asks for one.
+        "ssl.client.auth" if protocol.has_sasl() => config.only_of_listener(name, key),
+        _ => config.of_listener(name, None, key),
+    };
+    let server = match config.is_for_nodes(name) {
+        true => tls::Server::load_for_nodes(&setting)?,
+        false => tls::Server::load(&setting)?,
+    };
+    Ok(Some(server))
+}
+
+impl ListenerSecurity {
+    /// The protection of the listener called `name`, by the current settings and the files that they name.
+    ///
+    /// # Errors
+    /// They say what is wrong, without any secret.
+    pub fn load(config: &Config, name: &str) -> Result<Self, String> {
+        let protocol = config.security_protocol(name).ok_or_else(|| no_protocol(name))?;
+        let tls = server_of(config, name)?;
+        let logins = protocol.has_sasl().then(|| Self::logins(config, name)).transpose()?;
+        Ok(Self { tls, logins })
+    }
+
+    /// Refuses `newer` in the place of this one: where its certificate is for other names and the settings do not allow
+    /// that, and where nodes could not connect to each other.
+    pub fn check_change(&self, newer: &Self) -> Result<(), String> {
+        match (&self.tls, &newer.tls) {
+            (Some(old), Some(new)) => old.check_change(new),
+            _ => Ok(()),
+        }
+    }
+
+    fn logins(config: &Config, listener: &str) -> Result<Logins, String> {
+        let names =
+            config.of_listener(listener, None, "sasl.enabled.mechanisms").unwrap_or_default();
+        let mut mechanisms = Vec::new();
+        for name in list_items(&names) {
+            let mechanism = Mechanism::from_name(name).ok_or_else(|| {
+                format!("sasl.enabled.mechanisms: there is no {name}; there are {}", names_of_all())
+            })?;
+            mechanisms.push(mechanism);
+        }
+        let setting =
+            |mechanism: Mechanism, key: &str| of_mechanism(config, listener, mechanism, key);
+        let reauth_max_ms = |mechanism: &Mechanism| {
+            let text = setting(*mechanism, "connections.max.reauth.ms").unwrap_or_default();
+            (mechanism.name(), text.trim().parse().unwrap_or(0))
+        };
+        let receive_bytes = config.of_listener(listener, None, "sasl.server.max.receive.size");
+        let delay_ms = u64::try_from(config.connection_failed_authentication_delay_ms());
+        Ok(Logins {
+            server: sasl::Server::load(&mechanisms, &setting)?,
+            frame_bytes_max: receive_bytes.and_then(|text| text.parse().ok()).unwrap_or(524_288),
+            failure_delay: delay_ms.map_or(FAILURE_DELAY_DEFAULT, Duration::from_millis),
+            reauth_max_ms: mechanisms.iter().map(reauth_max_ms).collect(),
+        })
+    }
+}

@@ -1,0 +1,146 @@
+//! The protection of this node's connections to others: its certificate, and its own login.
+//!
+//! A node connects by the settings of the listener that it connects to, which it has itself too.
+
+use std::sync::Arc;
+
+use arc_swap::ArcSwapOption;
+
+use crate::listener::{no_protocol, of_mechanism, server_of};
+use vltava_client::{Protection, Security};
+use vltava_config::Config;
+use vltava_network::sasl::{Login, Mechanism};
+use vltava_network::tls;
+
+/// The connections of a node, by the listeners that they lead to.
+#[derive(Clone, Debug, Default)]
+pub struct Outbound {
+    /// To other brokers.
+    pub brokers: Security,
+    /// To controllers.
+    pub controllers: Security,
+}
+
+impl Outbound {
+    /// The protection that the settings ask for.
+    ///
+    /// # Errors
+    /// They say what is wrong, without any secret.
+    pub fn load(config: &Config) -> Result<Self, String> {
+        let brokers = if config.is_broker() {
+            let mechanism = config.sasl_mechanism_inter_broker_protocol();
+            to(config, &config.inter_broker_listener_name(), mechanism)?
+        } else {
+            Security::default()
+        };
+        let mechanism = config.sasl_mechanism_controller_protocol();
+        let controllers = to(config, &config.controller_listener_name(), mechanism)?;
+        Ok(Self { brokers, controllers })
+    }
+}
+
+fn to(config: &Config, listener: &str, mechanism: &str) -> Result<Security, String> {
+    let protocol = config.security_protocol(listener).ok_or_else(|| no_protocol(listener))?;
+    let mut security = Protection::default();
+    if protocol.has_tls() {
+        let client = tls::Client::load(&|key| config.of_listener(listener, None, key))?;
+        security.tls = Some(Arc::new(client));
+    }
+    if protocol.has_sasl() {
+        let mechanism = Mechanism::from_name(mechanism).ok_or_else(|| {
+            format!("listener {listener}: there is no mechanism {mechanism} for connections between nodes")
+        })?;
+        let setting =
+            |mechanism: Mechanism, key: &str| of_mechanism(config, listener, mechanism, key);
+        security.login = Some(Arc::new(Login::load(mechanism, &setting)?));
+    }
+    Ok(Security::new(security))
+}
+
+/// A listener like those of the controllers, on a broker that has none itself. The broker tries new certificates on it
+/// before it uses them, or it could lock itself out. Empty where there is nothing to try: the node has the listener, or
+/// has only the settings of a client.
+pub struct Rehearsal(ArcSwapOption<tls::Server>);
+
+impl Rehearsal {
+    /// With the certificates of the present settings.
+    pub fn new(config: &Config) -> Self {
+        Self(ArcSwapOption::new(Self::listener(config).ok().flatten()))
+    }
+
+    fn listener(config: &Config) -> Result<Option<Arc<tls::Server>>, String> {
+        match config.is_controller() {
+            true => Ok(None),
+            false => Ok(server_of(config, &config.controller_listener_name())?.map(Arc::new)),
+        }
+    }
+
+    /// Tries files that have changed. This waits for disks.
+    ///
+    /// # Errors
+    /// They say why the broker should not use them.
+    pub fn reload(&self) -> Result<(), String> {
+        self.0.load().as_ref().map_or(Ok(()), |listener| listener.reload().map(drop))
+    }
+
+    /// Tries the files of new settings. This waits for disks.
+    ///
+    /// # Errors
+    /// They say why the broker should not use them.
+    pub fn renew(&self, config: &Config) -> Result<(), String> {
+        let Some(old) = self.0.load_full() else { return Ok(()) };
+        let newer = Self::listener(config)?;
+        if let Some(newer) = &newer {
+            old.check_change(newer)?;
+        }
+        self.0.store(newer);
+        Ok(())
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use std::fs;
+
+    use super::*;
+
+    fn stored(name: &str) -> String {
+        let path = format!("{}/../network/tls/tests/stores/{name}", env!("CARGO_MANIFEST_DIR"));
+        fs::read_to_string(path).expect("it is there")
+    }
+
+    #[test]
+    fn a_broker_does_not_lock_itself_out_from_the_controllers() {
+        let folder = tempfile::tempdir().expect("a folder");
+        let [key, trust] =
+            ["key", "trust"].map(|name| folder.path().join(name).display().to_string());
+        let put = |path: &str, texts: &[&str]| {
+            let texts = texts.iter().map(|name| stored(name));
+            fs::write(path, texts.collect::<String>()).expect("written");
+        };
+        put(&key, &["node.pem"]);
+        put(&trust, &["house.pem"]);
+        let config = Config::from_map([
+            ("process.roles", "broker"),
+            ("node.id", "1"),
+            ("listeners", "PLAINTEXT://127.0.0.1:9092"),
+            ("controller.listener.names", "C"),
+            ("controller.quorum.voters", "2@127.0.0.1:9093"),
+            ("listener.security.protocol.map", "PLAINTEXT:PLAINTEXT,C:SSL"),
+            ("listener.name.c.ssl.keystore.type", "PEM"),
+            ("listener.name.c.ssl.keystore.location", key.as_str()),
+            ("listener.name.c.ssl.truststore.type", "PEM"),
+            ("listener.name.c.ssl.truststore.location", trust.as_str()),
+            ("listener.name.c.ssl.client.auth", "required"),
+        ]);
+        let config = config.expect("a configuration");
+        let rehearsal = Rehearsal::new(&config);
+        assert_eq!((rehearsal.reload(), rehearsal.renew(&config)), (Ok(()), Ok(())));
+        // The controllers do not trust the authority of this certificate.
+        put(&key, &["stranger.pem"]);
+        for why in [rehearsal.reload(), rehearsal.renew(&config)] {
+            let why = why.expect_err("the controllers would refuse it");
+            assert!(why.contains("cannot connect"), "{why}");
+        }
+    }
+}

@@ -1,0 +1,136 @@
+//! The records of a share partition that are in flight or done, as ranges of offsets. Combines known ranges with new
+//! ones, as Kafka does.
+
+use std::collections::BinaryHeap;
+
+use vltava_protocol::types::{NONE, Offset};
+
+/// Records with the same delivery state and count.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct Batch {
+    /// The first record.
+    pub first: Offset,
+    /// The last record, included.
+    pub last: Offset,
+    /// Kafka's number of the state: 0 is available, 2 acknowledged, 4 archived.
+    pub state: i8,
+    /// How often the records were delivered.
+    pub count: i16,
+}
+
+/// The offset that stands for none, from which nothing is left out.
+const NO_START: Offset = NONE as Offset;
+
+/// The state of each record from `start` on, in as few ranges as possible.
+///
+/// If two ranges have the same record, that with more deliveries counts, and else that with the higher state. So it
+/// does not matter which of them is newer, or whether one is written twice.
+pub(crate) fn combine(known: &[Batch], new: &[Batch], start: Offset) -> Vec<Batch> {
+    let from = if start == NO_START { Offset::MIN } else { start };
+    let clipped = |batch: &Batch| Batch { first: batch.first.max(from), ..*batch };
+    let mut waiting: Vec<Batch> =
+        known.iter().chain(new).map(clipped).filter(|batch| batch.first <= batch.last).collect();
+    waiting.sort_unstable_by_key(|batch| std::cmp::Reverse(batch.first));
+    // The ranges that have begun, the one that counts first.
+    let mut begun: BinaryHeap<(i16, i8, Offset)> = BinaryHeap::new();
+    let mut out: Vec<Batch> = Vec::new();
+    let mut at = Offset::MIN;
+    loop {
+        while let Some(batch) = waiting.pop_if(|batch| batch.first <= at) {
+            begun.push((batch.count, batch.state, batch.last));
+        }
+        while begun.peek().is_some_and(|(_, _, last)| *last < at) {
+            begun.pop();
+        }
+        let next = waiting.last().map(|batch| batch.first);
+        match (begun.peek(), next) {
+            (Some(&(count, state, last)), next) => {
+                let last = next.map_or(last, |next| last.min(next - 1));
+                push(&mut out, Batch { first: at, last, state, count });
+                let Some(after) = last.checked_add(1) else { return out };
+                at = after;
+            }
+            (None, Some(next)) => at = next,
+            (None, None) => return out,
+        }
+    }
+}
+
+/// Adds a range, or makes the last one longer.
+fn push(out: &mut Vec<Batch>, batch: Batch) {
+    match out.last_mut() {
+        Some(last)
+            if last.last + 1 == batch.first
+                && (last.state, last.count) == (batch.state, batch.count) =>
+        {
+            last.last = batch.last;
+        }
+        _ => out.push(batch),
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use std::collections::BTreeMap;
+
+    use super::*;
+    use vltava_protocol::random::Random;
+
+    fn batch((first, last, state, count): (Offset, Offset, i8, i16)) -> Batch {
+        Batch { first, last, state, count }
+    }
+
+    /// The same, record by record.
+    fn one_by_one(known: &[Batch], new: &[Batch], start: Offset) -> Vec<Batch> {
+        let mut all = BTreeMap::new();
+        for batch in known.iter().chain(new) {
+            for offset in batch.first.max(start)..=batch.last {
+                let best = all.entry(offset).or_insert((batch.count, batch.state));
+                *best = (*best).max((batch.count, batch.state));
+            }
+        }
+        let mut out = Vec::new();
+        for (offset, (count, state)) in all {
+            push(&mut out, Batch { first: offset, last: offset, state, count });
+        }
+        out
+    }
+
+    #[test]
+    fn the_end_of_all_offsets_is_no_obstacle() {
+        let all = [(0, Offset::MAX, 0, 1), (Offset::MAX, Offset::MAX, 2, 1)].map(batch);
+        let combined = combine(&all, &[], NO_START);
+        assert_eq!(
+            combined,
+            [(0, Offset::MAX - 1, 0, 1), (Offset::MAX, Offset::MAX, 2, 1)].map(batch)
+        );
+        assert_eq!(combine(&[batch((5, 3, 0, 1))], &[], 0), []);
+    }
+
+    #[test]
+    fn ranges_say_the_same_as_single_records() {
+        let mut random = Random::new(1);
+        for _ in 0..20_000 {
+            let mut some = || {
+                let mut one = || {
+                    let first = random.below(20) as Offset;
+                    let last = first + random.below(6) as Offset;
+                    Batch {
+                        first,
+                        last,
+                        state: *random.one(&[0, 2, 4]),
+                        count: random.below(3) as i16,
+                    }
+                };
+                (0..4).map(|_| one()).collect::<Vec<_>>()
+            };
+            let (known, new) = (some(), some());
+            let start = random.below(12) as Offset;
+            assert_eq!(
+                combine(&known, &new, start),
+                one_by_one(&known, &new, start),
+                "{known:?} {new:?} {start}"
+            );
+        }
+    }
+}

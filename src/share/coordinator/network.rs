@@ -1,0 +1,252 @@
+//! Brings requests to the share coordinators, wherever they are, and tries again while that may help.
+//!
+//! The metadata say who the coordinator of a partition is. The shards of this node are asked directly. Questions of
+//! many callers to another broker go there in few requests, each for the partitions of one group.
+
+use std::collections::BTreeMap;
+use std::pin::Pin;
+use std::sync::Arc;
+use std::time::Duration;
+
+use arc_swap::ArcSwap;
+use tokio::time::Instant;
+
+use super::by_partition::ByPartition;
+use super::service::ShareCoordinator;
+use super::state::SharePartition;
+use vltava_metadata::Image;
+use vltava_metadata::topics::PartitionRegistration;
+use vltava_protocol::error::ErrorCode;
+use vltava_protocol::java::partition_for;
+use vltava_protocol::types::{NodeId, PartitionId, SHARE_TOPIC, TopicId};
+use vltava_protocol::wire::messages::delete_share_group_state::DeleteShareGroupStateRequest;
+use vltava_protocol::wire::messages::initialize_share_group_state::InitializeShareGroupStateRequest;
+use vltava_protocol::wire::messages::read_share_group_state::ReadShareGroupStateRequest;
+use vltava_protocol::wire::messages::read_share_group_state_summary::ReadShareGroupStateSummaryRequest;
+use vltava_protocol::wire::messages::write_share_group_state::WriteShareGroupStateRequest;
+use vltava_replicas::coordinator_runtime::broker_batches::{BatchItem, BrokerBatches};
+use vltava_replicas::coordinator_runtime::peers::Peers;
+use vltava_runtime::together::together;
+
+/// After this time a request is not sent again. A new coordinator is usually elected before.
+const TRIES_MAX: Duration = Duration::from_secs(15);
+/// The first pause between two tries, and the longest.
+const PAUSES: (Duration, Duration) = (Duration::from_millis(50), Duration::from_secs(2));
+
+/// Creates `__share_group_state`, and returns when this node knows it.
+pub type CreateTopic = Arc<dyn Fn() -> Pin<Box<dyn Future<Output = ()>>> + Send + Sync>;
+
+/// A partition within one group.
+type Key = (TopicId, PartitionId);
+type Results<R> = Vec<(Key, <R as ByPartition>::Result)>;
+
+/// The coordinators of the cluster.
+pub struct Network {
+    node_id: NodeId,
+    image: Arc<ArcSwap<Image>>,
+    here: ShareCoordinator,
+    create_topic: CreateTopic,
+    initializing: Arc<BrokerBatches<Part<InitializeShareGroupStateRequest>>>,
+    reading: Arc<BrokerBatches<Part<ReadShareGroupStateRequest>>>,
+    /// A broker answers one request of a connection at a time, and groups must not wait for each other for long.
+    writing: [Arc<BrokerBatches<Part<WriteShareGroupStateRequest>>>; 4],
+    deleting: Arc<BrokerBatches<Part<DeleteShareGroupStateRequest>>>,
+    summing_up: Arc<BrokerBatches<Part<ReadShareGroupStateSummaryRequest>>>,
+}
+
+/// Where requests of one kind wait for other brokers.
+pub(super) trait Lanes<R: ByPartition> {
+    /// The place of a group's requests.
+    fn lane(&self, group_id: &str) -> &Arc<BrokerBatches<Part<R>>>;
+}
+
+macro_rules! lanes {
+    ($($lane:ident: $request:ident;)*) => {$(
+        impl Lanes<$request> for Network {
+            fn lane(&self, _: &str) -> &Arc<BrokerBatches<Part<$request>>> {
+                &self.$lane
+            }
+        }
+    )*};
+}
+
+lanes! {
+    initializing: InitializeShareGroupStateRequest;
+    reading: ReadShareGroupStateRequest;
+    deleting: DeleteShareGroupStateRequest;
+    summing_up: ReadShareGroupStateSummaryRequest;
+}
+
+impl Lanes<WriteShareGroupStateRequest> for Network {
+    fn lane(&self, group_id: &str) -> &Arc<BrokerBatches<Part<WriteShareGroupStateRequest>>> {
+        let lane = partition_for(group_id, self.writing.len());
+        &self.writing[usize::try_from(lane).unwrap_or(0)]
+    }
+}
+
+/// A request of one caller to another broker about a group.
+pub(super) struct Part<R: ByPartition> {
+    group_id: Arc<str>,
+    partitions: BTreeMap<Key, R::Partition>,
+}
+
+impl<R: ByPartition> BatchItem for Part<R> {
+    type Request = R;
+    type Result = Results<R>;
+
+    fn conflicts(&self, other: &Self) -> bool {
+        self.group_id != other.group_id
+            || other.partitions.keys().any(|key| self.partitions.contains_key(key))
+    }
+
+    fn request(items: &[&Self]) -> R {
+        let group_id = items.first().map_or(String::new(), |item| item.group_id.to_string());
+        let all = items.iter().flat_map(|item| &item.partitions);
+        request(group_id, all.map(|(key, one)| (*key, one.clone())))
+    }
+
+    fn result(&self, response: &R::Response) -> Results<R> {
+        let keyed =
+            R::results(response).map(|(topic_id, one)| ((topic_id, R::outcome(one).0), one));
+        let own = keyed.filter(|(key, _)| self.partitions.contains_key(key));
+        own.map(|(key, one)| (key, one.clone())).collect()
+    }
+}
+
+fn request<R: ByPartition>(
+    group_id: String,
+    partitions: impl Iterator<Item = (Key, R::Partition)>,
+) -> R {
+    let mut topics: BTreeMap<TopicId, Vec<R::Partition>> = BTreeMap::new();
+    for ((topic_id, _), one) in partitions {
+        topics.entry(topic_id).or_default().push(one);
+    }
+    R::from_parts(group_id, topics.into_iter().collect())
+}
+
+impl Network {
+    /// The cluster of `image`. `peers` makes connections to other brokers for one kind of request.
+    pub fn new(
+        node_id: NodeId,
+        image: Arc<ArcSwap<Image>>,
+        here: ShareCoordinator,
+        create_topic: CreateTopic,
+        peers: impl Fn() -> Peers,
+    ) -> Self {
+        Self {
+            node_id,
+            image,
+            here,
+            create_topic,
+            initializing: BrokerBatches::new(peers()),
+            reading: BrokerBatches::new(peers()),
+            writing: std::array::from_fn(|_| BrokerBatches::new(peers())),
+            deleting: BrokerBatches::new(peers()),
+            summing_up: BrokerBatches::new(peers()),
+        }
+    }
+
+    /// Asks the coordinator of each partition, again and again where that may help.
+    pub(super) async fn ask<R: ByPartition>(&self, request: R) -> R::Response
+    where
+        Self: Lanes<R>,
+    {
+        let (group_id, topics) = request.into_parts();
+        let group_id: Arc<str> = group_id.into();
+        let numbers = |partitions: &[R::Partition]| partitions.iter().map(R::partition).collect();
+        let order: Vec<(TopicId, Vec<PartitionId>)> =
+            topics.iter().map(|(id, partitions)| (*id, numbers(partitions))).collect();
+        let keyed = |(id, partitions): (TopicId, Vec<R::Partition>)| {
+            partitions.into_iter().map(move |one| ((id, R::partition(&one)), one))
+        };
+        let mut open: BTreeMap<Key, R::Partition> = topics.into_iter().flat_map(keyed).collect();
+        let mut results: BTreeMap<Key, R::Result> = BTreeMap::new();
+        let (deadline, mut pause) = (Instant::now() + TRIES_MAX, PAUSES.0);
+        loop {
+            for (key, result) in self.try_once::<R>(&group_id, &open).await {
+                if !self.may_pass(key, R::outcome(&result).1) {
+                    open.remove(&key);
+                }
+                results.insert(key, result);
+            }
+            if open.is_empty() || Instant::now() + pause >= deadline {
+                break;
+            }
+            tokio::time::sleep(pause).await;
+            pause = (pause * 2).min(PAUSES.1);
+        }
+        let result = |key: Key| {
+            let missing = || R::refused(key.1, ErrorCode::CoordinatorNotAvailable.into());
+            results.get(&key).cloned().unwrap_or_else(missing)
+        };
+        let topic = |(id, numbers): (TopicId, Vec<PartitionId>)| {
+            (id, numbers.into_iter().map(|number| result((id, number))).collect())
+        };
+        R::response(order.into_iter().map(topic).collect())
+    }
+
+    /// Whether an error may be gone at the next try. The coordinator may not know a new topic yet.
+    fn may_pass(&self, (topic_id, partition): Key, code: i16) -> bool {
+        match ErrorCode::from_code(code) {
+            Some(
+                ErrorCode::CoordinatorNotAvailable
+                | ErrorCode::CoordinatorLoadInProgress
+                | ErrorCode::NotCoordinator
+                | ErrorCode::BrokerNotAvailable
+                | ErrorCode::NetworkException
+                | ErrorCode::RequestTimedOut,
+            ) => true,
+            Some(ErrorCode::UnknownTopicOrPartition) => {
+                self.image.load().topics.partition_by_id(topic_id, partition).is_some()
+            }
+            _ => false,
+        }
+    }
+
+    /// Asks each coordinator once. Partitions may be missing in the result.
+    async fn try_once<R: ByPartition>(
+        &self,
+        group_id: &Arc<str>,
+        open: &BTreeMap<Key, R::Partition>,
+    ) -> Results<R>
+    where
+        Self: Lanes<R>,
+    {
+        if self.image.load().topics.by_name(SHARE_TOPIC).is_none() {
+            (self.create_topic)().await;
+        }
+        let image = self.image.load_full();
+        let mut by_node: BTreeMap<NodeId, Part<R>> = BTreeMap::new();
+        for (key, one) in open {
+            let Some(node) = coordinator(&image, group_id, *key) else { continue };
+            let none = || Part { group_id: group_id.clone(), partitions: BTreeMap::new() };
+            by_node.entry(node).or_insert_with(none).partitions.insert(*key, one.clone());
+        }
+        let asked = by_node.into_iter().map(|(node, part)| self.ask_node(node, part));
+        together(asked).await.into_iter().flatten().collect()
+    }
+
+    async fn ask_node<R: ByPartition>(&self, node: NodeId, part: Part<R>) -> Results<R>
+    where
+        Self: Lanes<R>,
+    {
+        if node == self.node_id {
+            let response = self.here.serve(Part::request(&[&part])).await;
+            return part.result(&response);
+        }
+        let keys: Vec<Key> = part.partitions.keys().copied().collect();
+        let lane = self.lane(&part.group_id);
+        let refused = |code: ErrorCode| {
+            keys.into_iter().map(|key| (key, R::refused(key.1, code.into()))).collect()
+        };
+        lane.ask(node, part).await.unwrap_or_else(refused)
+    }
+}
+
+/// The broker with the state of a partition, if there is one at present.
+fn coordinator(image: &Image, group_id: &Arc<str>, (topic_id, partition): Key) -> Option<NodeId> {
+    let topic = image.topics.by_name(SHARE_TOPIC)?;
+    let of = SharePartition { topic_id, partition, group_id: group_id.clone() };
+    let shard = partition_for(&of.to_string(), topic.partitions.len());
+    topic.partition(shard).and_then(PartitionRegistration::leader)
+}

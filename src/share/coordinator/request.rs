@@ -1,0 +1,72 @@
+//! The requests and replies of one shard of the share coordinator. Each is about one share partition.
+
+use super::state::SharePartition;
+use vltava_protocol::error::ErrorCode;
+use vltava_protocol::wire::messages::{
+    delete_share_group_state as delete, initialize_share_group_state as initialize,
+    read_share_group_state as read, read_share_group_state_summary as summary,
+    write_share_group_state as write,
+};
+
+/// A request to a shard.
+#[derive(Clone, Debug)]
+pub struct ShareRequest {
+    /// The share partition.
+    pub partition: SharePartition,
+    /// The operation.
+    pub operation: Operation,
+}
+
+/// The operation of a request. The numbers of the partitions in it are not used.
+#[derive(Clone, Debug)]
+pub enum Operation {
+    /// Begins the state, or begins it anew.
+    Initialize(initialize::PartitionData),
+    /// Reads the state, and fences earlier leaders of the partition.
+    Read(read::PartitionData),
+    /// Changes the state.
+    Write(write::PartitionData),
+    /// Ends the state.
+    Delete(delete::PartitionData),
+    /// Reads where the partition starts.
+    Summary(summary::PartitionData),
+}
+
+/// The reply of a shard.
+#[derive(Clone, Debug, PartialEq)]
+pub enum ShareReply {
+    /// To [`Operation::Initialize`].
+    Initialize(initialize::PartitionResult),
+    /// To [`Operation::Read`].
+    Read(read::PartitionResult),
+    /// To [`Operation::Write`].
+    Write(write::PartitionResult),
+    /// To [`Operation::Delete`].
+    Delete(delete::PartitionResult),
+    /// To [`Operation::Summary`].
+    Summary(summary::PartitionResult),
+    /// To each of them.
+    Refused(Refusal),
+}
+
+/// Why a request fails.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct Refusal {
+    /// The error.
+    pub code: ErrorCode,
+    /// The reason, for the log of the leader that asked.
+    pub reason: &'static str,
+}
+
+impl From<ErrorCode> for Refusal {
+    fn from(code: ErrorCode) -> Self {
+        Self { code, reason: code.message() }
+    }
+}
+
+impl Refusal {
+    /// `INVALID_REQUEST` for a reason.
+    pub(super) const fn invalid(reason: &'static str) -> Self {
+        Self { code: ErrorCode::InvalidRequest, reason }
+    }
+}

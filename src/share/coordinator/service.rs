@@ -1,0 +1,87 @@
+//! Serves requests with the shards of this node. A request for a partition whose shard is elsewhere is refused.
+
+use std::sync::Arc;
+
+use tokio::sync::oneshot;
+use tokio::time::{Instant, timeout_at};
+
+use super::by_partition::ByPartition;
+use super::machine::ShareMachine;
+use super::request::{Refusal, ShareReply, ShareRequest};
+use super::settings::ShareStateSettings;
+use super::state::SharePartition;
+use vltava_coordinator::SettingsNow;
+use vltava_metrics::ShareStateMetrics;
+use vltava_protocol::clock::Clock;
+use vltava_protocol::error::ErrorCode;
+use vltava_protocol::types::{PartitionId, TopicId};
+use vltava_protocol::wire::api_key::ApiKey;
+use vltava_replicas::coordinator_runtime::shards::Shards;
+
+/// The share coordinator of this node. Cheap to clone.
+#[derive(Clone)]
+pub struct ShareCoordinator {
+    /// Its shards.
+    pub shards: Shards<ShareMachine>,
+    /// Its settings.
+    pub settings: SettingsNow<ShareStateSettings>,
+    /// The clock, for the metrics.
+    pub clock: Clock,
+    /// Counts the writes.
+    pub metrics: Arc<ShareStateMetrics>,
+}
+
+type Sent = Result<oneshot::Receiver<ShareReply>, ErrorCode>;
+
+impl ShareCoordinator {
+    /// Serves a request. As in Kafka, one without a group gets no results.
+    pub async fn serve<R: ByPartition>(&self, request: R) -> R::Response {
+        let (group_id, topics) = request.into_parts();
+        if group_id.is_empty() {
+            return R::response(Vec::new());
+        }
+        let (group_id, began) = (Arc::from(group_id), self.clock.monotonic());
+        let deadline = Instant::now() + (self.settings)().write_timeout;
+        // All are sent before the first is awaited.
+        let send = |(topic_id, partitions): (TopicId, Vec<R::Partition>)| {
+            let one = |one| (R::partition(&one), self.send::<R>(&group_id, topic_id, one));
+            (topic_id, partitions.into_iter().map(one).collect::<Vec<_>>())
+        };
+        let sent: Vec<_> = topics.into_iter().map(send).collect();
+        let mut results = Vec::with_capacity(sent.len());
+        for (topic_id, partitions) in sent {
+            let mut of_topic = Vec::with_capacity(partitions.len());
+            for (partition, sent) in partitions {
+                let result = finish(sent, deadline).await.and_then(R::result);
+                of_topic.push(result.unwrap_or_else(|why| R::refused(partition, why)));
+            }
+            results.push((topic_id, of_topic));
+        }
+        if R::KEY == ApiKey::WriteShareGroupState {
+            let ended = self.clock.monotonic();
+            self.metrics.wrote(ended, ended - began);
+        }
+        R::response(results)
+    }
+
+    fn send<R: ByPartition>(
+        &self,
+        group_id: &Arc<str>,
+        topic_id: TopicId,
+        one: R::Partition,
+    ) -> Sent {
+        let partition = R::partition(&one);
+        let partition = SharePartition { topic_id, partition, group_id: group_id.clone() };
+        let shard: Option<PartitionId> = self.shards.partition_for(&partition.to_string());
+        let request = ShareRequest { partition, operation: R::operation(one) };
+        self.shards.send(shard.ok_or(ErrorCode::NotCoordinator)?, request)
+    }
+}
+
+async fn finish(sent: Sent, deadline: Instant) -> Result<ShareReply, Refusal> {
+    match timeout_at(deadline, sent?).await {
+        Ok(reply) => reply.map_err(|_| ErrorCode::NotCoordinator.into()),
+        // The record may still be committed. The leader tries again, which does no harm.
+        Err(_) => Err(ErrorCode::CoordinatorNotAvailable.into()),
+    }
+}

@@ -1,0 +1,150 @@
+//! The state of one share partition: what its records say, and what the coordinator counts beside them.
+
+use std::fmt;
+use std::str::FromStr;
+use std::sync::Arc;
+
+use super::batches::{Batch, combine};
+use vltava_protocol::types::{LeaderEpoch, Millis, NONE, Offset, PartitionId, TopicId};
+
+/// A partition of a topic as one share group reads it.
+#[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
+pub struct SharePartition {
+    /// The topic.
+    pub topic_id: TopicId,
+    /// The number of the partition.
+    pub partition: PartitionId,
+    /// The group.
+    pub group_id: Arc<str>,
+}
+
+/// The key by which its coordinator is found: `group:topic id:partition`.
+impl fmt::Display for SharePartition {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        write!(f, "{}:{}:{}", self.group_id, self.topic_id, self.partition)
+    }
+}
+
+/// The text is no key of a share partition.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct NoSharePartition;
+
+impl FromStr for SharePartition {
+    type Err = NoSharePartition;
+
+    fn from_str(key: &str) -> Result<Self, NoSharePartition> {
+        let mut parts = key.rsplitn(3, ':');
+        let partition = parts.next().and_then(|partition| partition.parse().ok());
+        let topic_id = parts.next().and_then(|topic_id| topic_id.parse().ok());
+        let group_id = parts.next().filter(|group| !group.is_empty()).map(Arc::from);
+        let all = partition.zip(topic_id).zip(group_id).ok_or(NoSharePartition)?;
+        let ((partition, topic_id), group_id) = all;
+        Ok(Self { topic_id, partition, group_id })
+    }
+}
+
+/// The content of a snapshot.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub struct Snapshot {
+    /// Counts the snapshots.
+    pub snapshot_epoch: i32,
+    /// Counts the times that the group began the partition anew.
+    pub state_epoch: i32,
+    /// The leader epoch of the partition's leader that has read the state last.
+    pub leader_epoch: LeaderEpoch,
+    /// All records before it are done; −1 until the leader has chosen it.
+    pub start_offset: Offset,
+    /// How many records from the start offset on are done; −1 if that is unknown.
+    pub complete_count: i32,
+    /// The records from the start offset on that were delivered.
+    pub batches: Vec<Batch>,
+    /// The time of the last snapshot that a request has caused.
+    pub created_ms: Millis,
+    /// The time of this snapshot.
+    pub written_ms: Millis,
+}
+
+/// The content of an update, which belongs to the snapshot before it.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct Update {
+    /// The epoch of that snapshot.
+    pub snapshot_epoch: i32,
+    /// The leader epoch; −1 if it is the same.
+    pub leader_epoch: LeaderEpoch,
+    /// The start offset; −1 if it is the same.
+    pub start_offset: Offset,
+    /// How many records from the start offset on are done; −1 if that is unknown.
+    pub complete_count: i32,
+    /// The change.
+    pub batches: Vec<Batch>,
+}
+
+/// A share partition as its coordinator knows it.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct ShareState {
+    /// The latest snapshot with the updates since.
+    pub now: Snapshot,
+    /// The highest leader epoch that was ever written. A new beginning of the partition does not lower it.
+    pub leader_epoch_max: LeaderEpoch,
+    /// The highest state epoch that was ever written.
+    pub state_epoch_max: i32,
+    /// The updates since a snapshot was due.
+    pub updates: i32,
+    /// The offset of the latest snapshot. Earlier records about the partition are redundant.
+    pub snapshot_at: Offset,
+}
+
+impl ShareState {
+    /// The state after the first record about a partition.
+    pub fn new(now: Snapshot, at: Offset) -> Self {
+        Self {
+            leader_epoch_max: now.leader_epoch,
+            state_epoch_max: now.state_epoch,
+            updates: 0,
+            snapshot_at: at,
+            now,
+        }
+    }
+
+    /// Takes over a later snapshot. `updates_max` is the number of updates after which a snapshot is due.
+    pub fn replace(&mut self, now: Snapshot, at: Offset, updates_max: i32) {
+        self.leader_epoch_max = self.leader_epoch_max.max(now.leader_epoch);
+        self.state_epoch_max = self.state_epoch_max.max(now.state_epoch);
+        if self.updates >= updates_max {
+            self.updates = 0;
+        }
+        self.snapshot_at = at;
+        self.now = now;
+    }
+
+    /// Takes over an update.
+    pub fn update(&mut self, update: &Update) {
+        let now = &mut self.now;
+        if update.start_offset != Offset::from(NONE) {
+            now.start_offset = update.start_offset;
+        }
+        if update.leader_epoch != NONE {
+            now.leader_epoch = update.leader_epoch;
+        }
+        now.complete_count = update.complete_count;
+        now.batches = combine(&now.batches, &update.batches, now.start_offset);
+        self.leader_epoch_max = self.leader_epoch_max.max(update.leader_epoch);
+        self.updates = self.updates.saturating_add(1);
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_key_names_group_topic_and_partition() {
+        let key = "a:b:AAAAAAAAAAAAAAAAAAAAAQ:7";
+        let one: SharePartition = key.parse().unwrap();
+        assert_eq!((&*one.group_id, one.partition), ("a:b", 7));
+        assert_eq!(one.to_string(), key);
+        for wrong in ["", "g", "g:AAAAAAAAAAAAAAAAAAAAAQ", ":AAAAAAAAAAAAAAAAAAAAAQ:7", "g:x:7"] {
+            assert_eq!(wrong.parse::<SharePartition>(), Err(NoSharePartition), "{wrong}");
+        }
+    }
+}

@@ -1,0 +1,74 @@
+//! Keeps the topic small: deletes redundant records, renews old snapshots, and forgets deleted topics.
+//!
+//! The topic is not compacted. Its records before the oldest current snapshot are redundant. So a partition that is
+//! seldom used would hold back the deletion for all others, and its snapshot is written again from time to time.
+
+use tracing::info;
+
+use super::machine::{ShareMachine, Timer};
+use super::records;
+use super::state::{ShareState, Snapshot};
+use vltava_coordinator::Decision;
+use vltava_protocol::types::{Millis, Offset};
+
+impl ShareMachine {
+    /// The first offset that is still needed.
+    fn first_needed(&self) -> Offset {
+        let oldest = self.states.values().map(|state| state.snapshot_at).min();
+        oldest.unwrap_or(self.last_whole)
+    }
+
+    /// Has the records deleted that are not needed.
+    pub(super) fn prune(&mut self, now: Millis) -> Decision<Self> {
+        let first_needed = self.first_needed();
+        let is_new = first_needed > self.pruned_to;
+        self.pruned_to = first_needed;
+        let next = Some(now + self.settings.prune_interval_ms);
+        Decision {
+            redundant_before: is_new.then_some(first_needed),
+            timers: vec![(Timer::Prune, next)],
+            ..Decision::default()
+        }
+    }
+
+    /// Writes old snapshots again, unless all partitions are unused.
+    pub(super) fn write_cold_snapshots(&mut self, now: Millis) -> Decision<Self> {
+        let mut out = Decision::default();
+        let is_cold = |state: &ShareState| state.now.created_ms != state.now.written_ms;
+        if !self.states.values().all(is_cold) {
+            let before = now - self.settings.cold_interval_ms;
+            for (of, state) in self.states.iter().filter(|(_, one)| one.now.written_ms <= before) {
+                let renewed = Snapshot {
+                    snapshot_epoch: state.now.snapshot_epoch.saturating_add(1),
+                    written_ms: now,
+                    ..state.now.clone()
+                };
+                // One that cannot be written must not hold up the others.
+                let _ = self.put(records::snapshot(of, &renewed), &mut out);
+                if self.is_full(&out) {
+                    break;
+                }
+            }
+        }
+        let next = if self.is_full(&out) { now } else { now + self.settings.cold_interval_ms };
+        out.timers.push((Timer::Cold, Some(next)));
+        out
+    }
+
+    /// Ends the states of partitions whose topic is gone.
+    pub(super) fn end_deleted_topics(&mut self, now: Millis) -> Decision<Self> {
+        let mut out = Decision::default();
+        let gone = self.states.keys().filter(|of| self.image.topics.by_id(of.topic_id).is_none());
+        for of in gone {
+            let _ = self.put(records::tombstone(of), &mut out);
+            if self.is_full(&out) {
+                out.timers.push((Timer::DeletedTopics, Some(now)));
+                break;
+            }
+        }
+        if !out.records.is_empty() {
+            info!(count = out.records.len(), "share partitions of deleted topics are forgotten");
+        }
+        out
+    }
+}

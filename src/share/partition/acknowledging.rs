@@ -1,0 +1,157 @@
+//! Acknowledgements of members.
+
+use super::machine::{Machine, change, released};
+use super::request::AcknowledgementBatch;
+use super::runs::{Cause, Lock, Outcome, Run, Span, State};
+use super::settings::DeliverySettings;
+use vltava_protocol::error::ErrorCode;
+use vltava_protocol::types::{Millis, Offset};
+use vltava_protocol::wire::messages::write_share_group_state::StateBatch;
+
+/// A member's word about a record.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+enum Word {
+    /// There is no such record: the log is compacted, or it is a control record.
+    Gap,
+    Accept,
+    Release,
+    Reject,
+    Renew,
+}
+
+impl Word {
+    const fn of(code: i8) -> Result<Self, ErrorCode> {
+        match code {
+            0 => Ok(Self::Gap),
+            1 => Ok(Self::Accept),
+            2 => Ok(Self::Release),
+            3 => Ok(Self::Reject),
+            4 => Ok(Self::Renew),
+            _ => Err(ErrorCode::InvalidRequest),
+        }
+    }
+}
+
+impl Machine {
+    /// Applies the acknowledgements of a member, all or none. Returns the changes to store; they are final with
+    /// [`Machine::stored`]. Renewed locks need no storing.
+    ///
+    /// # Errors
+    /// `INVALID_REQUEST` for unknown types and for records behind the last one in flight; `INVALID_RECORD_STATE` for
+    /// records that the member does not hold, and for renewals that the group does not allow.
+    pub(super) fn acknowledge(
+        &mut self,
+        member: &str,
+        batches: &[AcknowledgementBatch],
+        now: Millis,
+        settings: &DeliverySettings,
+    ) -> Result<Vec<StateBatch>, ErrorCode> {
+        let mut changes = Vec::new();
+        for batch in batches {
+            let applied = self.acknowledge_batch(member, batch, now, settings, &mut changes);
+            if let Err(code) = applied {
+                self.stored(&changes, false);
+                return Err(code);
+            }
+        }
+        Ok(changes)
+    }
+
+    fn acknowledge_batch(
+        &mut self,
+        member: &str,
+        batch: &AcknowledgementBatch,
+        now: Millis,
+        settings: &DeliverySettings,
+        changes: &mut Vec<StateBatch>,
+    ) -> Result<(), ErrorCode> {
+        let words: Vec<Word> =
+            batch.types.iter().map(|code| Word::of(*code)).collect::<Result<_, _>>()?;
+        let records = Span::new(batch.first, batch.last);
+        let len = batch.last.checked_sub(batch.first).and_then(|len| usize::try_from(len).ok());
+        let len = len.ok_or(ErrorCode::InvalidRequest)?;
+        if words.is_empty() || words.len() > 1 && words.len() - 1 != len {
+            return Err(ErrorCode::InvalidRequest);
+        }
+        if records.last < self.start {
+            return Ok(());
+        }
+        if self.runs.is_empty() {
+            return Err(ErrorCode::InvalidRecordState);
+        }
+        if records.last >= self.next {
+            return Err(ErrorCode::InvalidRequest);
+        }
+        // Records before the start are done already.
+        let held = records.and(Span::new(self.start, records.last));
+        for (part, run) in self.copies(held) {
+            for (part, word) in alike(part, &words, records.first) {
+                self.apply(member, (part, &run), word, now, settings, changes)?;
+            }
+        }
+        Ok(())
+    }
+
+    /// Copies of the runs, or their parts, within `records`.
+    fn copies(&self, records: Span) -> Vec<(Span, Run)> {
+        self.runs.overlapping(records).map(|(part, run)| (part, run.clone())).collect()
+    }
+
+    /// Applies one word to records of one run.
+    fn apply(
+        &mut self,
+        member: &str,
+        (records, run): (Span, &Run),
+        word: Word,
+        now: Millis,
+        settings: &DeliverySettings,
+        changes: &mut Vec<StateBatch>,
+    ) -> Result<(), ErrorCode> {
+        let State::Acquired(lock) = &run.state else { return Err(ErrorCode::InvalidRecordState) };
+        if *lock.member != *member || word == Word::Renew && !settings.may_renew {
+            return Err(ErrorCode::InvalidRecordState);
+        }
+        let outcome = match word {
+            Word::Accept => Outcome::Acknowledged,
+            Word::Release => released(run, settings),
+            Word::Reject if settings.has_dead_letters => Outcome::Archiving(Cause::Rejected),
+            Word::Gap | Word::Reject => Outcome::Archived,
+            Word::Renew => {
+                let lock = Lock { until: settings.lock_end(now), ..lock.clone() };
+                self.runs.set(records, State::Acquired(lock), run.deliveries);
+                return Ok(());
+            }
+        };
+        self.settle(records, run, lock.clone(), outcome, changes);
+        Ok(())
+    }
+
+    fn settle(
+        &mut self,
+        records: Span,
+        run: &Run,
+        lock: Lock,
+        outcome: Outcome,
+        changes: &mut Vec<StateBatch>,
+    ) {
+        self.runs.set(records, State::Settling(lock, outcome), run.deliveries);
+        changes.push(change(records, outcome, run.deliveries));
+    }
+}
+
+/// The parts of `records` with equal words. The first word is for the record at `from`; a single one is for all.
+fn alike(records: Span, words: &[Word], from: Offset) -> Vec<(Span, Word)> {
+    if let [word] = words {
+        return vec![(records, *word)];
+    }
+    let mut parts: Vec<(Span, Word)> = Vec::new();
+    // Both are within the request's range, so the difference is a valid index.
+    let skipped = usize::try_from(records.first - from).unwrap_or(usize::MAX);
+    for (offset, word) in (records.first..=records.last).zip(words.iter().skip(skipped)) {
+        match parts.last_mut() {
+            Some((part, last)) if last == word => part.last = offset,
+            _ => parts.push((Span::new(offset, offset), *word)),
+        }
+    }
+    parts
+}

@@ -1,0 +1,281 @@
+//! Acquisition: which of the fetched records a member gets.
+//!
+//! Whole batches are acquired until the member has as many records as it wants, so that most batches stay in one piece
+//! (KIP-932). With the strict limit the last batch is cut (KIP-1206).
+//!
+//! Records that were delivered often come in ever smaller portions, and alone at their last delivery: if one of them
+//! makes its members fail, the others of its batch are spared.
+
+use super::machine::{Machine, lock};
+use super::request::{AcquireOrder, FetchedBatch};
+use super::rule::{Rule, Verdict};
+use super::runs::{Lock, Run, Span, State};
+use super::settings::DeliverySettings;
+use vltava_protocol::types::{Millis, Offset};
+use vltava_protocol::wire::messages::share_fetch::AcquiredRecords;
+
+/// No batch.
+const NOTHING: Span = Span::new(0, -1);
+
+/// One acquisition, as far as it has come.
+pub(super) struct Acquisition<'a> {
+    settings: &'a DeliverySettings,
+    rule: &'a dyn Rule,
+    lock: Lock,
+    wanted: i64,
+    is_strict: bool,
+    taken: i64,
+    portion: Portion,
+    /// Whether nothing more may be acquired.
+    is_over: bool,
+    ranges: Vec<(Span, i16)>,
+}
+
+/// The records that were taken from one batch.
+struct Portion {
+    batch: Span,
+    taken: i64,
+    /// The most records, if some were delivered often.
+    max: Option<i64>,
+}
+
+impl Machine {
+    /// Acquires records of the batches that were read at `order.from`. Returns their ranges with the delivery counts.
+    pub(super) fn acquire(
+        &mut self,
+        member: &str,
+        fetched: &[FetchedBatch],
+        order: &AcquireOrder,
+        rule: &dyn Rule,
+        now: Millis,
+        settings: &DeliverySettings,
+    ) -> Vec<AcquiredRecords> {
+        let (Some(head), Some(tail)) = (fetched.first(), fetched.last()) else { return Vec::new() };
+        let Some((wanted, last)) = self.room(order, tail.last, settings) else { return Vec::new() };
+        let first = head.base.max(self.start);
+        self.skip_missing(order.from, head.base);
+        let order = &AcquireOrder { records_max: usize::try_from(wanted).unwrap_or(0), ..*order };
+        let mut acquisition = Acquisition::new(member, order, rule, now, settings);
+        let known = Span::new(first, last.min(self.next - 1));
+        self.take_available(known, &mut acquisition);
+        acquisition.enter(NOTHING, false);
+        if !acquisition.is_over && self.next <= last {
+            let left = wanted - acquisition.taken;
+            let new = self.add_new(fetched, Span::new(first, last), left, order);
+            self.take_available(new, &mut acquisition);
+        }
+        self.advance();
+        acquisition.answer()
+    }
+
+    /// How many records may be acquired, and up to which one. None if none may.
+    fn room(
+        &self,
+        order: &AcquireOrder,
+        last: Offset,
+        settings: &DeliverySettings,
+    ) -> Option<(i64, Offset)> {
+        let wanted = i64::try_from(order.records_max).unwrap_or(i64::MAX);
+        if wanted == 0 || last < self.start {
+            return None;
+        }
+        let free = settings.in_flight_max - self.in_flight();
+        if free > 0 {
+            return Some((wanted.min(free), last));
+        }
+        // Nothing new may be acquired, only what has become available again.
+        let known = self.next - order.from.max(self.start);
+        (known > 0).then(|| (wanted.min(known), last.min(self.next - 1)))
+    }
+
+    /// Archives available records that the log does not have: it was read at `from`, and its first batch begins at
+    /// `base`. Compaction makes such gaps.
+    pub(super) fn skip_missing(&mut self, from: Offset, base: Offset) {
+        let missing = Span::new(from.max(self.start), base.min(self.next) - 1);
+        while let Some((records, run)) = self.runs.next_available(missing.first)
+            && records.first <= missing.last
+        {
+            let deliveries = run.deliveries;
+            self.runs.set(records.and(missing), State::Archived, deliveries);
+        }
+    }
+
+    /// Adds new records of `within`, to acquire `left` of them. Returns those that were added.
+    fn add_new(
+        &mut self,
+        fetched: &[FetchedBatch],
+        within: Span,
+        left: i64,
+        order: &AcquireOrder,
+    ) -> Span {
+        if self.runs.is_empty() && within.first > self.next {
+            (self.start, self.next) = (within.first, within.first);
+        } else if within.first > self.next {
+            // The log has no records between the two.
+            self.push(Span::new(self.next, within.first - 1), State::Archived, 0);
+        }
+        let first = self.next;
+        let enough = first.saturating_add(left - 1).min(within.last);
+        let last = if order.is_strict {
+            enough
+        } else {
+            let holding = fetched.iter().find(|batch| batch.last >= enough);
+            holding.filter(|batch| batch.base <= enough).map_or(enough, |batch| batch.last)
+        };
+        // Ranges of about the size that the member likes begin with batches of the log.
+        let batch_size = i64::try_from(order.batch_size).unwrap_or(i64::MAX);
+        let mut begin = first;
+        for batch in fetched.iter().filter(|_| !order.is_strict) {
+            if batch.base > begin && batch.base <= last && batch.base - begin >= batch_size {
+                self.push(Span::new(begin, batch.base - 1), State::Available, 0);
+                begin = batch.base;
+            }
+        }
+        self.push(Span::new(begin, last), State::Available, 0);
+        Span::new(first, last)
+    }
+
+    /// Acquires available records of `within`, batch by batch.
+    pub(super) fn take_available(&mut self, within: Span, acquisition: &mut Acquisition<'_>) {
+        let mut from = within.first;
+        while !acquisition.is_over
+            && let Some((records, run)) = self.runs.next_available(from)
+            && records.first <= within.last
+        {
+            let (records, run) = (records.and(within), run.clone());
+            if run.batch != acquisition.portion.batch {
+                // The first batch is taken in any case, so it need not be searched.
+                let is_often = acquisition.taken > 0
+                    && self.was_delivered_often(run.batch.and(within), acquisition.settings);
+                acquisition.enter(run.batch, is_often);
+                if acquisition.is_over {
+                    return;
+                }
+            }
+            let (last, verdict) = acquisition.rule.judge(records, run.deliveries);
+            // A rule that says nothing about the first record would never end.
+            let records = Span::new(records.first, last.clamp(records.first, records.last));
+            from = records.last + 1;
+            match verdict {
+                Verdict::Deliver => {
+                    if let Some(taken) = acquisition.acquire_from(records, &run) {
+                        let lock = State::Acquired(acquisition.lock.clone());
+                        self.runs.set(taken, lock, run.deliveries.saturating_add(1));
+                        from = taken.last + 1;
+                    }
+                }
+                Verdict::Archive => self.runs.set(records, State::Archived, run.deliveries),
+                Verdict::Later(time) => {
+                    self.runs.set(records, State::Resting(time), run.deliveries);
+                }
+                Verdict::Wait => {}
+            }
+        }
+    }
+
+    /// Whether some of the available records were delivered so often that fewer are delivered at once.
+    fn was_delivered_often(&self, records: Span, settings: &DeliverySettings) -> bool {
+        let mut from = records.first;
+        while let Some((found, run)) = self.runs.next_available(from)
+            && found.first <= records.last
+        {
+            if run.deliveries >= often(settings) {
+                return true;
+            }
+            from = found.last + 1;
+        }
+        false
+    }
+}
+
+/// The number of deliveries from which on records come in smaller portions: half of the limit.
+fn often(settings: &DeliverySettings) -> i16 {
+    const MIN: i16 = 2;
+    MIN.max(settings.deliveries_max.saturating_add(1) / 2)
+}
+
+impl<'a> Acquisition<'a> {
+    pub(super) fn new(
+        member: &str,
+        order: &AcquireOrder,
+        rule: &'a dyn Rule,
+        now: Millis,
+        settings: &'a DeliverySettings,
+    ) -> Self {
+        Self {
+            settings,
+            rule,
+            lock: lock(member, now, settings),
+            wanted: i64::try_from(order.records_max).unwrap_or(i64::MAX),
+            is_strict: order.is_strict,
+            taken: 0,
+            portion: Portion { batch: NOTHING, taken: 0, max: None },
+            is_over: false,
+            ranges: Vec::new(),
+        }
+    }
+
+    /// Begins with the records of another batch.
+    fn enter(&mut self, batch: Span, was_delivered_often: bool) {
+        let had_often = self.portion.max.is_some() && self.portion.taken > 0;
+        self.portion = Portion { batch, taken: 0, max: None };
+        self.is_over |=
+            self.taken >= self.wanted || had_often || was_delivered_often && self.taken > 0;
+    }
+
+    /// Takes available records of one run, from the first one on. None if it takes none of them.
+    fn acquire_from(&mut self, records: Span, run: &Run) -> Option<Span> {
+        let deliveries_max = self.settings.deliveries_max;
+        let mut count = records.len();
+        if run.deliveries >= often(self.settings) {
+            let shift = u32::try_from(run.deliveries - often(self.settings) + 1).unwrap_or(0);
+            let fewer = run.batch.len().checked_shr(shift).unwrap_or(0).max(1);
+            let max = *self.portion.max.get_or_insert(fewer);
+            count = count.min(max - self.portion.taken);
+        }
+        let is_last_delivery = deliveries_max > 2 && run.deliveries >= deliveries_max - 1;
+        if is_last_delivery {
+            count = count.min(1 - self.portion.taken);
+        }
+        if self.is_strict {
+            count = count.min(self.wanted - self.taken);
+        }
+        if count <= 0 {
+            self.is_over = true;
+            return None;
+        }
+        self.taken += count;
+        self.portion.taken += count;
+        self.is_over = is_last_delivery
+            || self.is_strict && self.taken >= self.wanted
+            || self.portion.max.is_some_and(|max| self.portion.taken >= max);
+        let taken = Span::new(records.first, records.first + count - 1);
+        self.note(taken, run);
+        Some(taken)
+    }
+
+    /// Adds the records to the answer, to the last range if that is of the same batch.
+    fn note(&mut self, taken: Span, run: &Run) {
+        let deliveries = run.deliveries.saturating_add(1);
+        match self.ranges.last_mut() {
+            Some((range, count))
+                if range.last + 1 == taken.first
+                    && *count == deliveries
+                    && range.first >= run.batch.first =>
+            {
+                range.last = taken.last;
+            }
+            _ => self.ranges.push((taken, deliveries)),
+        }
+    }
+
+    pub(super) fn answer(self) -> Vec<AcquiredRecords> {
+        let range = |(range, delivery_count): (Span, i16)| AcquiredRecords {
+            first_offset: range.first,
+            last_offset: range.last,
+            delivery_count,
+            ..Default::default()
+        };
+        self.ranges.into_iter().map(range).collect()
+    }
+}

@@ -1,0 +1,199 @@
+//! Chooses among the available records of a share group whose [`Selection`](super::selection::Selection) holds some of
+//! them back. Pure.
+//!
+//! A record is left out for good if the filter says so. It rests until it is due. It waits as long as an earlier record
+//! with the same key is not done: one that rests, that a member holds, or that nobody has acquired. Of the others those
+//! with the highest priority are chosen, and the oldest of them first. A choice has records of one priority only:
+//! members read a response in the order of offsets.
+
+use std::cmp::Reverse;
+use std::collections::HashSet;
+
+use super::rule::{Rule, Verdict, pause_end};
+use super::runs::{Runs, Span, State};
+use super::selection::Facts;
+use vltava_protocol::types::{Millis, Offset};
+
+/// The verdicts about available records.
+#[derive(Debug, Default)]
+pub(super) struct Choice {
+    /// In the order of offsets. Nobody gets the records between them at present.
+    verdicts: Vec<(Offset, Verdict)>,
+}
+
+impl Choice {
+    /// Chooses up to `wanted` of the available records of `within`.
+    pub(super) fn of(runs: &Runs, facts: &Facts, within: Span, wanted: usize, now: Millis) -> Self {
+        let mut verdicts = Vec::new();
+        let mut candidates = Vec::new();
+        // The keys of the records before the current one that are not done.
+        let mut busy = HashSet::new();
+        let in_order = runs.iter().take_while(|(records, _)| records.first <= within.last);
+        for (records, run) in in_order.filter(|(_, run)| !run.state.is_final()) {
+            let is_available = run.state == State::Available;
+            let seen = Span::new(records.first, records.last.min(within.last));
+            for (offset, fact) in facts.within(seen) {
+                let Some(fact) = fact.filter(|fact| !is_available || fact.is_wanted) else {
+                    // The log has no such record, or the group does not get it.
+                    if is_available {
+                        verdicts.push((offset, Verdict::Archive));
+                    }
+                    continue;
+                };
+                let is_first = fact.key.is_none_or(|key| busy.insert(key));
+                if !is_available || offset < within.first {
+                    continue;
+                }
+                if fact.due > now {
+                    verdicts.push((offset, Verdict::Later(pause_end(fact.due))));
+                } else if is_first {
+                    candidates.push((Reverse(fact.priority), offset));
+                }
+            }
+        }
+        candidates.sort_unstable();
+        let highest = candidates.first().map(|(priority, _)| *priority);
+        let chosen = candidates.into_iter().take(wanted);
+        let chosen = chosen.take_while(|(priority, _)| Some(*priority) == highest);
+        verdicts.extend(chosen.map(|(_, offset)| (offset, Verdict::Deliver)));
+        verdicts.sort_unstable_by_key(|(offset, _)| *offset);
+        Self { verdicts }
+    }
+}
+
+impl Rule for Choice {
+    fn judge(&self, records: Span, _: i16) -> (Offset, Verdict) {
+        let at = self.verdicts.partition_point(|(offset, _)| *offset < records.first);
+        let rest = &self.verdicts[at..];
+        match rest.first() {
+            Some(&(first, verdict)) if first == records.first => {
+                let same = (first..).zip(rest);
+                let same =
+                    same.take_while(|(next, (offset, other))| next == offset && *other == verdict);
+                let last = same.last().map_or(first, |(offset, _)| offset);
+                (last.min(records.last), verdict)
+            }
+            Some(&(next, _)) => (records.last.min(next - 1), Verdict::Wait),
+            None => (records.last, Verdict::Wait),
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::partition::runs::Lock;
+    use crate::partition::selection::{BatchFacts, Fact};
+
+    /// Ten records in one batch. The third is missing.
+    fn facts(change: impl Fn(&mut Fact)) -> Facts {
+        let fact = |offset| {
+            let mut fact = Fact { offset, due: 0, key: None, priority: 0, is_wanted: true };
+            change(&mut fact);
+            fact
+        };
+        let batch = Span::new(0, 9);
+        let mut facts = Facts::default();
+        facts.add([BatchFacts { batch, facts: (0..10).filter(|at| *at != 2).map(fact).collect() }]);
+        facts
+    }
+
+    fn runs(held: Option<Offset>) -> Runs {
+        let mut runs = Runs::default();
+        let all = Span::new(0, 9);
+        runs.push(all, State::Available, 0, all);
+        if let Some(offset) = held {
+            let lock = Lock { member: "m".into(), until: 100 };
+            runs.set(Span::new(offset, offset), State::Acquired(lock), 1);
+        }
+        runs
+    }
+
+    /// One letter a record: delivered, archived, resting, waiting.
+    fn verdicts(choice: &Choice) -> String {
+        let mut all = String::new();
+        let mut next = 0;
+        while next < 10 {
+            let (last, verdict) = choice.judge(Span::new(next, 9), 0);
+            let letter = match verdict {
+                Verdict::Deliver => "d",
+                Verdict::Archive => "a",
+                Verdict::Later(_) => "r",
+                Verdict::Wait => ".",
+            };
+            assert!(last >= next);
+            all += &letter.repeat((last - next + 1) as usize);
+            next = last + 1;
+        }
+        all
+    }
+
+    fn choose(held: Option<Offset>, wanted: usize, change: impl Fn(&mut Fact)) -> String {
+        verdicts(&Choice::of(&runs(held), &facts(change), Span::new(0, 9), wanted, 50))
+    }
+
+    #[test]
+    fn the_oldest_records_come_first() {
+        assert_eq!(choose(None, 4, |_| {}), "ddadd.....");
+        assert_eq!(choose(None, 100, |_| {}), "ddaddddddd");
+    }
+
+    #[test]
+    fn a_higher_priority_comes_first() {
+        assert_eq!(
+            choose(None, 3, |fact| fact.priority = i32::from(fact.offset >= 7)),
+            "..a....ddd"
+        );
+        assert_eq!(
+            choose(None, 4, |fact| fact.priority = i32::from(fact.offset >= 7)),
+            "..a....ddd",
+            "the others come with the next response"
+        );
+    }
+
+    #[test]
+    fn filtered_records_are_left_out() {
+        assert_eq!(choose(None, 2, |fact| fact.is_wanted = fact.offset % 2 == 1), "adada.a.a.");
+    }
+
+    #[test]
+    fn records_rest_until_they_are_due() {
+        assert_eq!(choose(None, 9, |fact| fact.due = fact.offset * 10), "ddadddrrrr");
+    }
+
+    #[test]
+    fn records_that_are_due_nearly_together_rest_as_one() {
+        let facts = facts(|fact| fact.due = 91 + fact.offset);
+        let choice = Choice::of(&runs(None), &facts, Span::new(0, 9), 9, 50);
+        assert_eq!(choice.judge(Span::new(3, 9), 0), (9, Verdict::Later(100)));
+    }
+
+    #[test]
+    fn one_record_of_a_key_comes_at_a_time() {
+        let by_parity = |fact: &mut Fact| fact.key = Some(fact.offset as u64 % 2);
+        assert_eq!(choose(None, 9, by_parity), "dda.......");
+        assert_eq!(choose(Some(0), 9, by_parity), ".da.......");
+        // A record that rests holds up those behind it.
+        assert_eq!(
+            choose(None, 9, |fact| {
+                by_parity(fact);
+                fact.due = if fact.offset == 1 { 60 } else { 0 };
+            }),
+            "dra......."
+        );
+        // Those that the group does not get hold up nobody.
+        assert_eq!(
+            choose(None, 9, |fact| {
+                by_parity(fact);
+                fact.is_wanted = fact.offset > 3;
+            }),
+            "aaaadd...."
+        );
+    }
+
+    #[test]
+    fn records_that_were_not_inspected_go_to_no_member() {
+        let choice = Choice::of(&runs(None), &Facts::default(), Span::new(0, 9), 9, 50);
+        assert_eq!(verdicts(&choice), "..........");
+    }
+}

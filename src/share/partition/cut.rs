@@ -1,0 +1,82 @@
+//! Brings the state of a share partition into line with a log that has lost its last records.
+//!
+//! That happens after a power failure, and after an unclean election. The group has had records that are gone, and
+//! others come in their place, which it has not seen.
+
+use super::surroundings::Surroundings;
+use super::writes::result_for_members;
+use vltava_log::view::PartitionView;
+use vltava_log::waiters::Watch;
+use vltava_protocol::error::ErrorCode;
+use vltava_protocol::types::{LeaderEpoch, Offset};
+use vltava_protocol::wire::messages::initialize_share_group_state as initialize;
+use vltava_protocol::wire::messages::read_share_group_state::PartitionResult;
+use vltava_protocol::wire::messages::write_share_group_state::StateBatch;
+use vltava_replicas::partition::replica::Replica;
+
+/// Where the log was cut before the leader of `leader_epoch` began, if `stored` has records that the log lacks. If it
+/// `is_older` than this leader, it can have none of this leader's records.
+pub(super) fn cut_at(
+    view: &PartitionView,
+    leader_epoch: LeaderEpoch,
+    stored: &PartitionResult,
+    is_older: bool,
+) -> Option<Offset> {
+    let last = stored.state_batches.last().map(|batch| batch.last_offset);
+    let end = view.offset(Watch::LogEnd);
+    // The records of this leader are new to the group.
+    let began =
+        view.end_offset_for_epoch(leader_epoch - 1).map_or(end, |(_, began)| began.min(end));
+    let known_end = if is_older { began } else { end };
+    let is_cut = stored.start_offset > known_end || last.is_some_and(|last| last >= known_end);
+    is_cut.then_some(began)
+}
+
+/// Forgets the records from `end` on, also in the share coordinator. Returns the rest of the state, and the changes
+/// that the share coordinator must be told again. Fails with `NOT_LEADER_OR_FOLLOWER` if another broker may lead.
+pub(super) async fn cut(
+    node: &Surroundings,
+    group: &str,
+    replica: &Replica,
+    (mut stored, end): (PartitionResult, Offset),
+) -> Result<(PartitionResult, Vec<StateBatch>), ErrorCode> {
+    // The log of a replaced leader ends early too, and the share coordinator takes a new beginning from anybody.
+    if !replica.still_leads().await {
+        return Err(ErrorCode::NotLeaderOrFollower);
+    }
+    tracing::warn!(%group, partition = %replica.name, end, "a share group goes back to where the log was cut");
+    stored.start_offset = stored.start_offset.min(end);
+    stored.state_batches.retain(|batch| batch.first_offset < end);
+    if let Some(last) = stored.state_batches.last_mut() {
+        last.last_offset = last.last_offset.min(end - 1);
+    }
+    // A state never goes back by a change, but it may begin anew.
+    let begun = initialize::PartitionData {
+        partition: replica.id.partition,
+        state_epoch: stored.state_epoch,
+        start_offset: stored.start_offset,
+        ..Default::default()
+    };
+    let topic = initialize::InitializeStateData {
+        topic_id: replica.id.topic_id,
+        partitions: vec![begun],
+        ..Default::default()
+    };
+    let request = initialize::InitializeShareGroupStateRequest {
+        group_id: group.to_owned(),
+        topics: vec![topic],
+        ..Default::default()
+    };
+    let response = node.persister.initialize(request).await;
+    let result = response.results.first().and_then(|topic| topic.partitions.first());
+    result_for_members(result.map_or(ErrorCode::UnknownServerError.code(), |one| one.error_code))?;
+    let again = stored.state_batches.iter().map(|batch| StateBatch {
+        first_offset: batch.first_offset,
+        last_offset: batch.last_offset,
+        delivery_state: batch.delivery_state,
+        delivery_count: batch.delivery_count,
+        ..Default::default()
+    });
+    let again = again.collect();
+    Ok((stored, again))
+}

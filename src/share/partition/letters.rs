@@ -1,0 +1,119 @@
+//! The records of a dead-letter queue (KIP-1191). Pure.
+
+use std::collections::BTreeMap;
+
+use bytes::Bytes;
+
+use super::surroundings::{DeadLetters, GivenUp};
+use vltava_protocol::types::{Millis, Offset};
+use vltava_protocol::wire::records::{BatchBuilder, RecordHeader};
+
+/// An upper bound for the lengths, offsets and times of one record and its headers, in bytes.
+const OVERHEAD: usize = 100;
+
+/// The key and the value of a record that is given up.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub struct Original {
+    /// The key.
+    pub key: Option<Bytes>,
+    /// The value.
+    pub value: Option<Bytes>,
+}
+
+impl Original {
+    fn len(&self) -> usize {
+        [&self.key, &self.value].into_iter().flatten().map(Bytes::len).sum()
+    }
+}
+
+impl DeadLetters {
+    /// The headers of the letter for the first of `records`, in Kafka's order.
+    fn headers(&self, records: &GivenUp) -> [(&'static str, String); 6] {
+        [
+            ("__dlq.errors.topic", self.name.topic.clone()),
+            ("__dlq.errors.partition", self.name.partition.to_string()),
+            ("__dlq.errors.offset", records.first.to_string()),
+            ("__dlq.errors.group", self.group.to_string()),
+            ("__dlq.errors.delivery.count", records.deliveries.to_string()),
+            ("__dlq.errors.message", records.why.to_owned()),
+        ]
+    }
+
+    /// A batch with the letters of the records from `from` to `last`, of at most `bytes_max` if it has more than one.
+    /// Also returns the offset from which the next letters are. A letter has the key and the value of its record where
+    /// `originals` has them.
+    pub fn batch(
+        &self,
+        (from, last): (Offset, Offset),
+        originals: &BTreeMap<Offset, Original>,
+        now: Millis,
+        bytes_max: usize,
+    ) -> (Bytes, Offset) {
+        let mut batch = BatchBuilder::new();
+        let mut next = from;
+        while let Some(records) = self.next(next).filter(|records| records.first <= last) {
+            let texts = self.headers(&records);
+            let headers_len: usize = texts.iter().map(|(name, text)| name.len() + text.len()).sum();
+            // As in Kafka, a letter that the queue would refuse for its size has its headers alone.
+            let original = originals.get(&records.first);
+            let original =
+                original.filter(|original| OVERHEAD + headers_len + original.len() <= bytes_max);
+            let size = OVERHEAD + headers_len + original.map_or(0, Original::len);
+            let (key, value) = original.map_or((None, None), |original| {
+                (original.key.as_deref(), original.value.as_deref())
+            });
+            if !batch.is_empty() && batch.uncompressed_size() + size > bytes_max {
+                return (batch.build(), records.first);
+            }
+            let headers = texts.iter().map(|(name, text)| RecordHeader {
+                key: name.as_bytes(),
+                value: Some(text.as_bytes()),
+            });
+            batch.append_with_headers(now, key, value, headers);
+            next = records.first + 1;
+        }
+        (batch.build(), last + 1)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use vltava_protocol::types::{TopicIdPartition, TopicPartition, Uuid};
+    use vltava_protocol::wire::records::split;
+
+    #[test]
+    fn a_letter_says_where_its_record_was_and_why_it_is_given_up() {
+        let why = "Offset rejected by client.";
+        let some = |first, last, deliveries| GivenUp { first, last, deliveries, why };
+        let letters = DeadLetters {
+            group: "packers".into(),
+            name: TopicPartition::new("orders", 3),
+            id: TopicIdPartition { topic_id: Uuid::ONE, partition: 3 },
+            given_up: vec![some(7, 8, 5), some(12, 12, 1)],
+        };
+        let original = Original { key: Some(Bytes::from("k")), value: Some(Bytes::from("v")) };
+        let large = Original { key: None, value: Some(Bytes::from(vec![b'v'; 700])) };
+        let originals = BTreeMap::from([(8, original), (12, large)]);
+        let mut found = Vec::new();
+        let mut next = 0;
+        let mut batches = 0;
+        while letters.next(next).is_some() {
+            let (batch, behind) = letters.batch((next, 20), &originals, 1_000, 700);
+            let batch = split(&batch).next().expect("a batch").expect("a sound one");
+            let mut records = batch.stream(1 << 20).expect("records");
+            while let Some(record) = records.next_record().expect("a sound record") {
+                let texts = record.headers.map(|header| {
+                    String::from_utf8_lossy(header.value.expect("a value")).into_owned()
+                });
+                let value = record.value.map(<[u8]>::to_vec);
+                found.push((value, texts.collect::<Vec<_>>().join("/")));
+            }
+            (next, batches) = (behind, batches + 1);
+        }
+        let text = |offset, deliveries| format!("orders/3/{offset}/packers/{deliveries}/{why}");
+        let expected =
+            vec![(None, text(7, 5)), (Some(b"v".to_vec()), text(8, 5)), (None, text(12, 1))];
+        assert_eq!((found, batches), (expected, 2));
+    }
+}

@@ -1,0 +1,147 @@
+//! The requests that wait for records of a share partition.
+//!
+//! Thousands may wait, and a record is for one of them. So an event wakes only the request that has waited longest. It
+//! wakes the next one if it leaves records behind ([`SharePartition::pass_on`]). If it is dropped after it was woken,
+//! the next one is woken in its place.
+//!
+//! [`SharePartition::pass_on`]: super::partition::SharePartition::pass_on
+
+use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
+
+use parking_lot::Mutex;
+use tokio::sync::Notify;
+
+use vltava_log::view::PartitionView;
+use vltava_log::waiters::{Guard, Wake, Watch};
+
+#[derive(Default)]
+pub(super) struct WaitingRequests {
+    queues: Arc<Queues>,
+    /// Wakes them when the log grows.
+    log: Mutex<Option<(Watch, Guard)>>,
+}
+
+#[derive(Default)]
+struct Queues {
+    /// Requests that are content with any record.
+    eager: Notify,
+    /// Requests that wait for more. Each event wakes all of them, because it is not known for whom there is enough.
+    patient: Notify,
+    /// The number of both.
+    waiting: AtomicUsize,
+    /// Whether new records are for nobody, because as many are in flight as may be.
+    is_full: AtomicBool,
+}
+
+impl Queues {
+    fn wake(&self) {
+        // A request counts itself before it looks for records, so it is counted, or finds them.
+        if self.waiting.load(Ordering::SeqCst) > 0 {
+            self.eager.notify_one();
+            self.patient.notify_waiters();
+        }
+    }
+
+    fn wake_all(&self) {
+        self.eager.notify_waiters();
+        self.patient.notify_waiters();
+    }
+}
+
+/// Counts a request as long as it waits.
+struct Counted<'a>(&'a AtomicUsize);
+
+impl Drop for Counted<'_> {
+    fn drop(&mut self) {
+        self.0.fetch_sub(1, Ordering::SeqCst);
+    }
+}
+
+impl WaitingRequests {
+    /// Resolves at the next event that is for the caller. It must be polled once before the caller looks for records.
+    pub(super) fn wait(&self, is_eager: bool) -> impl Future<Output = ()> + '_ {
+        let queues = &*self.queues;
+        queues.waiting.fetch_add(1, Ordering::SeqCst);
+        let counted = Counted(&queues.waiting);
+        let woken = if is_eager { queues.eager.notified() } else { queues.patient.notified() };
+        async move {
+            let _counted = counted;
+            woken.await;
+        }
+    }
+
+    /// Makes each growth of the log an event. `watch` is the end that the group sees.
+    pub(super) fn follow(&self, view: &PartitionView, watch: Watch) {
+        let mut log = self.log.lock();
+        // It is not parked after a change of the leader, which wakes all.
+        if log.as_ref().is_some_and(|(known, guard)| *known == watch && guard.is_parked()) {
+            return;
+        }
+        let queues = self.queues.clone();
+        let wake = Wake::Call(Box::new(move |end| {
+            // The end is negative after a change of the leader.
+            match end {
+                0.. if queues.is_full.load(Ordering::SeqCst) => {}
+                0.. => queues.wake(),
+                _ => queues.wake_all(),
+            }
+            end < 0
+        }));
+        *log = Some((watch, view.waiters().park(watch, view.offset(watch), wake)));
+    }
+
+    /// Sets whether the growth of the log is no event at present. The caller holds the lock of the share partition.
+    pub(super) fn set_full(&self, is_full: bool) {
+        self.queues.is_full.store(is_full, Ordering::SeqCst);
+    }
+
+    /// Whether nobody waits.
+    pub(super) fn is_empty(&self) -> bool {
+        self.queues.waiting.load(Ordering::SeqCst) == 0
+    }
+
+    /// Tells of records that are available again.
+    pub(super) fn wake(&self) {
+        self.queues.wake();
+    }
+
+    /// Lets all look, because the share partition is over.
+    pub(super) fn end(&self) {
+        self.log.lock().take();
+        self.queues.wake_all();
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use std::future::poll_fn;
+    use std::pin::{Pin, pin};
+    use std::task::Poll;
+
+    use super::*;
+
+    async fn is_woken(waiting: Pin<&mut impl Future<Output = ()>>) -> bool {
+        let mut waiting = waiting;
+        poll_fn(|cx| Poll::Ready(waiting.as_mut().poll(cx).is_ready())).await
+    }
+
+    #[tokio::test]
+    async fn an_event_wakes_one_request_and_one_that_is_gone_none() {
+        let line = WaitingRequests::default();
+        line.wake();
+        let mut second = pin!(line.wait(true));
+        {
+            let mut first = pin!(line.wait(true));
+            assert!(!is_woken(first.as_mut()).await, "nobody waited at the first event");
+            assert!(!is_woken(second.as_mut()).await);
+            line.wake();
+            assert!(!is_woken(second.as_mut()).await, "the event is for the first one");
+        }
+        assert!(is_woken(second.as_mut()).await, "the first one is gone");
+        let (mut some, mut others) = (pin!(line.wait(false)), pin!(line.wait(false)));
+        assert!(!is_woken(some.as_mut()).await && !is_woken(others.as_mut()).await);
+        line.wake();
+        assert!(is_woken(some.as_mut()).await && is_woken(others.as_mut()).await);
+    }
+}

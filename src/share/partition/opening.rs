@@ -1,0 +1,265 @@
+//! Opens a share partition: reads its state from the share coordinator, which fences the partition's earlier leaders.
+//!
+//! In a new leader epoch of the same broker, the share partition of the last one goes on: members keep their records.
+
+use std::sync::Arc;
+use std::sync::atomic::Ordering;
+use std::time::Duration;
+
+use tokio::time::Instant;
+
+use super::cut::{cut, cut_at};
+use super::machine::Machine;
+use super::partition::{SharePartition, SharedState};
+use super::settings::LiveSettings;
+use super::surroundings::Surroundings;
+use super::writes::{Stored, Write, Writes, result_for_members};
+use vltava_groups::share::settings::{OffsetReset, ShareSettings};
+use vltava_log::waiters::Watch;
+use vltava_protocol::error::ErrorCode;
+use vltava_protocol::types::{LeaderEpoch, NONE, Offset};
+use vltava_protocol::wire::messages::read_share_group_state::{
+    PartitionData, PartitionResult, ReadShareGroupStateRequest, ReadStateData,
+};
+use vltava_protocol::wire::messages::read_share_group_state_summary as summary;
+use vltava_replicas::partition::replica::Replica;
+use vltava_replicas::remote_read::first_since;
+
+/// The start offset of a group that has not begun to read the partition.
+const UNDECIDED: Offset = -1;
+/// How long a new group waits for a new leader that does not know yet how far its records are committed. It usually
+/// does after the next fetch of its followers.
+const COMMIT_WAIT: Duration = Duration::from_secs(5);
+/// The pause between two looks at that.
+const COMMIT_CHECK: Duration = Duration::from_millis(20);
+
+/// Opens the share partition of `group` for the leader of `leader_epoch`. `former` is the one that this broker has had
+/// last.
+pub(super) async fn open(
+    node: &Arc<Surroundings>,
+    group: &str,
+    replica: Arc<Replica>,
+    leader_epoch: LeaderEpoch,
+    former: Option<Arc<SharePartition>>,
+) -> Result<Arc<SharePartition>, ErrorCode> {
+    if let Some(former) = former.filter(|former| !former.has_ended()) {
+        // After an unclean election the share coordinator must learn of this leader: see `older_state`.
+        let must_read = former.read_in.load(Ordering::Acquire) != leader_epoch
+            && replica.is_unclean(leader_epoch);
+        if !must_read && may_go_on(&former, leader_epoch).await? {
+            former.go_on(leader_epoch);
+            return Ok(former);
+        }
+        former.end();
+    }
+    let older = older_state(node, group, &replica, leader_epoch).await?;
+    let mut stored = read(node, group, &replica, leader_epoch).await?;
+    let view = replica.view().await?;
+    let mut again = Vec::new();
+    let is_older = older == Some(stored.state_epoch);
+    if let Some(end) = cut_at(&view, leader_epoch, &stored, is_older) {
+        (stored, again) = cut(node, group, &replica, (stored, end)).await?;
+    }
+    let start = match stored.start_offset {
+        UNDECIDED => first_start(node, group, &replica, leader_epoch).await?,
+        start => start,
+    };
+    let settings = LiveSettings::default();
+    let (mut machine, letters) =
+        Machine::load(start, &stored.state_batches, &settings.now(node, group)).inspect_err(|_| {
+            tracing::error!(%group, partition = %replica.name, ?stored, "a state that contradicts itself");
+        })?;
+    let known = Stored { start: stored.start_offset, done: machine.done() };
+    machine.forget_before(view.log_start_offset());
+    let partition = Arc::new(SharePartition {
+        group: group.into(),
+        replica,
+        view,
+        read_in: leader_epoch.into(),
+        state_epoch: stored.state_epoch,
+        node: node.clone(),
+        settings,
+        state: SharedState::new(machine, Writes::new(known)),
+        line: Default::default(),
+        sooner: Default::default(),
+        valid_in: leader_epoch.into(),
+        has_ended: Default::default(),
+        lock_timeouts: Default::default(),
+    });
+    if stored.start_offset == UNDECIDED {
+        partition.write_start();
+    }
+    // This is repeated until the share coordinator has it. Otherwise accepted records would be delivered again.
+    partition.write(&mut partition.state.lock(), Write::of_past(again));
+    partition.give_up(&mut partition.state.lock(), letters);
+    Ok(partition)
+}
+
+/// Whether nobody else has had the state of the share partition since this broker has read it, and no earlier leader
+/// can get it any more.
+async fn may_go_on(former: &SharePartition, leader_epoch: LeaderEpoch) -> Result<bool, ErrorCode> {
+    // A change of the leader begins a new epoch. So there was no other one between two that follow each other.
+    if former.valid_in.load(Ordering::Acquire).checked_add(1) == Some(leader_epoch) {
+        return Ok(true);
+    }
+    let (before, next) = {
+        let state = former.state.lock();
+        (state.writes.stored, state.machine.next)
+    };
+    let end = former.view.end_offset_for_epoch(former.last_epoch()).map(|(_, end)| end);
+    if next > end.unwrap_or_else(|| former.view.offset(Watch::LogEnd)) {
+        // Another leader has cut the log, and may have written other records in the place of those.
+        return Ok(false);
+    }
+    let found = look(&former.node, &former.group, &former.replica, leader_epoch).await?;
+    // A change may be on its way. The state of a group that was deleted and created again begins elsewhere.
+    let now = former.state.lock().writes.stored;
+    let is_same = (before.start..=now.start).contains(&found.start_offset)
+        || former.is_busy() && found.start_offset >= before.start;
+    let is_fenced = found.leader_epoch > former.read_in.load(Ordering::Acquire);
+    if !is_same || is_fenced || found.state_epoch != former.state_epoch {
+        return Ok(false);
+    }
+    let has_no_gap = leader_epoch.saturating_sub(former.last_epoch()) <= 1;
+    Ok(has_no_gap || fence_others(former, leader_epoch).await?)
+}
+
+/// Fences the leaders between `former` and this one. Such a leader may be cut off, and read the state much later. It
+/// would fence this one, and take the state back to the end of its own log. False if it has just done something.
+async fn fence_others(
+    former: &SharePartition,
+    leader_epoch: LeaderEpoch,
+) -> Result<bool, ErrorCode> {
+    let stored = read(&former.node, &former.group, &former.replica, leader_epoch).await?;
+    former.read_in.store(leader_epoch, Ordering::Release);
+    let is_behind =
+        former.state.lock().machine.is_behind(stored.start_offset, &stored.state_batches);
+    Ok(stored.state_epoch == former.state_epoch && !is_behind)
+}
+
+/// The epoch of the state in the share coordinator, if this leader began by an unclean election and has not read it
+/// yet. The log may have other records at its offsets by now.
+async fn older_state(
+    node: &Surroundings,
+    group: &str,
+    replica: &Replica,
+    leader_epoch: LeaderEpoch,
+) -> Result<Option<i32>, ErrorCode> {
+    if !replica.is_unclean(leader_epoch) {
+        return Ok(None);
+    }
+    let found = look(node, group, replica, leader_epoch).await?;
+    // It is 0 if no leader has read the state since somebody set the group's offsets, perhaps to new records. The state
+    // that the first leader of a partition has left looks the same. It is cut only while the log ends before it.
+    let is_older = (1..leader_epoch).contains(&found.leader_epoch);
+    Ok(is_older.then_some(found.state_epoch))
+}
+
+/// Asks the share coordinator about the state, without fencing anybody.
+async fn look(
+    node: &Surroundings,
+    group: &str,
+    replica: &Replica,
+    leader_epoch: LeaderEpoch,
+) -> Result<summary::PartitionResult, ErrorCode> {
+    let partition = summary::PartitionData {
+        partition: replica.id.partition,
+        leader_epoch,
+        ..Default::default()
+    };
+    let topic = summary::ReadStateSummaryData {
+        topic_id: replica.id.topic_id,
+        partitions: vec![partition],
+        ..Default::default()
+    };
+    let request = summary::ReadShareGroupStateSummaryRequest {
+        group_id: group.to_owned(),
+        topics: vec![topic],
+        ..Default::default()
+    };
+    let response = node.persister.summary(request).await;
+    let found = response.results.into_iter().flat_map(|topic| topic.partitions).next();
+    let found = found.ok_or(ErrorCode::UnknownServerError)?;
+    result_for_members(found.error_code)?;
+    Ok(found)
+}
+
+/// Where the group begins to read the partition (`share.auto.offset.reset`).
+async fn first_start(
+    node: &Surroundings,
+    group: &str,
+    replica: &Arc<Replica>,
+    leader_epoch: LeaderEpoch,
+) -> Result<Offset, ErrorCode> {
+    let settings = ShareSettings::of(&node.config.load()).of_group(&node.image.load(), group);
+    let view = replica.view().await?;
+    let since = match settings.auto_offset_reset {
+        OffsetReset::Earliest => return Ok(view.log_start_offset()),
+        OffsetReset::Latest => None,
+        OffsetReset::Since(span) => Some(node.clock.now().saturating_sub(span)),
+    };
+    // Otherwise members would get records that are older than the group.
+    until_committed_is_known(replica, leader_epoch).await?;
+    let end = view.high_watermark();
+    let Some(since) = since else { return Ok(end) };
+    let search =
+        first_since(&node.table, (replica, &view), since, |one| replica.search_failed(one));
+    let found = Box::pin(search).await.map_err(|code| match code {
+        // Members wait on until remote storage can be searched.
+        ErrorCode::ReplicaNotAvailable | ErrorCode::KafkaStorageError if replica.is_tiered() => {
+            ErrorCode::OffsetNotAvailable
+        }
+        code => code,
+    })?;
+    // Without such a record the group begins with the next one that is written.
+    Ok(found.map_or(end, |found| found.offset.min(end)))
+}
+
+/// Waits until the leader of `leader_epoch` knows how far its records are committed. Errors: `OFFSET_NOT_AVAILABLE` if
+/// that takes long, `NOT_LEADER_OR_FOLLOWER` if there is another leader by then.
+async fn until_committed_is_known(
+    replica: &Replica,
+    leader_epoch: LeaderEpoch,
+) -> Result<(), ErrorCode> {
+    let deadline = Instant::now() + COMMIT_WAIT;
+    while !replica.knows_committed() {
+        if Instant::now() >= deadline {
+            return Err(ErrorCode::OffsetNotAvailable);
+        }
+        tokio::time::sleep(COMMIT_CHECK).await;
+    }
+    if replica.check_reader(NONE, false) != Ok(leader_epoch) {
+        return Err(ErrorCode::NotLeaderOrFollower);
+    }
+    Ok(())
+}
+
+/// The state in the share coordinator.
+async fn read(
+    node: &Surroundings,
+    group: &str,
+    replica: &Replica,
+    leader_epoch: LeaderEpoch,
+) -> Result<PartitionResult, ErrorCode> {
+    let partition =
+        PartitionData { partition: replica.id.partition, leader_epoch, ..Default::default() };
+    let topic = ReadStateData {
+        topic_id: replica.id.topic_id,
+        partitions: vec![partition],
+        ..Default::default()
+    };
+    let request = ReadShareGroupStateRequest {
+        group_id: group.to_owned(),
+        topics: vec![topic],
+        ..Default::default()
+    };
+    let response = node.persister.read(request).await;
+    let found = response.results.into_iter().flat_map(|topic| topic.partitions).next();
+    let found = found.ok_or(ErrorCode::UnknownServerError)?;
+    result_for_members(found.error_code)?;
+    // The leadership may have moved during the call. Then the share coordinator may not know it yet.
+    if replica.check_reader(NONE, false) != Ok(leader_epoch) {
+        return Err(ErrorCode::NotLeaderOrFollower);
+    }
+    Ok(found)
+}

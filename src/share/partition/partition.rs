@@ -1,0 +1,362 @@
+//! One share partition, as the handlers of requests see it: a state machine behind a lock.
+//!
+//! Requests of all connections use it at once, so a fetch needs no other thread. No method keeps the lock while it
+//! waits. Tasks of their own end the locks of silent members (`timing`), write changes to the share coordinator
+//! (`writes`), and write dead letters (`giving_up`).
+
+use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, AtomicI32, AtomicU64, Ordering};
+
+use parking_lot::{Mutex, MutexGuard};
+use tokio::sync::Notify;
+
+use super::line::WaitingRequests;
+use super::machine::{DeadLetter, Machine};
+pub use super::request::{AcknowledgementBatch, AcquireOrder, FetchedBatch};
+use super::rule::Committed;
+use super::runs::Span;
+use super::selection::{BatchFacts, Facts, Selection};
+use super::settings::{DeliverySettings, LiveSettings};
+use super::surroundings::Surroundings;
+use super::writes::Writes;
+use vltava_log::view::PartitionView;
+use vltava_log::waiters::Watch;
+use vltava_protocol::clock::Clock;
+use vltava_protocol::error::ErrorCode;
+use vltava_protocol::types::{LeaderEpoch, Millis, NONE, Offset, TopicPartition};
+use vltava_protocol::wire::messages::share_fetch::AcquiredRecords;
+use vltava_replicas::partition::replica::Replica;
+
+/// The records of one partition for one share group, as long as no other broker has them.
+pub struct SharePartition {
+    pub(super) group: Arc<str>,
+    pub(super) replica: Arc<Replica>,
+    /// The view of its log, which is the same object even if the log is opened again.
+    pub(super) view: Arc<PartitionView>,
+    /// The leader epoch in which the state was last read from the share coordinator. Whoever reads it in a later one
+    /// fences this share partition.
+    pub(super) read_in: AtomicI32,
+    /// The epoch of the state in the share coordinator. Whoever sets the group's offsets begins a new one.
+    pub(super) state_epoch: i32,
+    pub(super) node: Arc<Surroundings>,
+    pub(super) settings: LiveSettings,
+    pub(super) state: Mutex<SharedState>,
+    /// The requests that wait for records.
+    pub(super) line: WaitingRequests,
+    /// Wakes the task that ends locks, because one ends earlier than those before.
+    pub(super) sooner: Notify,
+    /// The leader epoch in which it gives records. The sign bit is set while it gives none, because its state is in
+    /// doubt.
+    pub(super) valid_in: AtomicI32,
+    /// Whether another leader, or another state, has taken its place.
+    pub(super) has_ended: AtomicBool,
+    /// The number of records whose locks have ended by themselves.
+    pub(super) lock_timeouts: AtomicU64,
+}
+
+/// The part of a share partition that is behind its lock.
+pub(super) struct SharedState {
+    pub(super) machine: Machine,
+    pub(super) writes: Writes,
+    /// The facts about the records in flight, if the group has a selection.
+    facts: Facts,
+    /// The time until which a task waits to end locks and pauses; none without such a task.
+    pub(super) timed: Option<Millis>,
+    /// The records whose dead letters must be written.
+    pub(super) letters: Vec<DeadLetter>,
+    /// Whether a task writes them.
+    pub(super) has_writer_of_letters: bool,
+}
+
+impl SharedState {
+    pub(super) fn new(machine: Machine, writes: Writes) -> Mutex<Self> {
+        Mutex::new(Self {
+            machine,
+            writes,
+            facts: Facts::default(),
+            timed: None,
+            letters: Vec::new(),
+            has_writer_of_letters: false,
+        })
+    }
+
+    /// Whether something goes on that a new share partition would not know.
+    fn is_busy(&self) -> bool {
+        let has_timer = self.machine.runs.next_end().is_some();
+        has_timer || self.has_writer_of_letters || self.writes.is_busy()
+    }
+}
+
+/// Ends the share partition if a task of it is dropped before its end.
+struct Running(Option<Arc<SharePartition>>);
+
+impl Drop for Running {
+    fn drop(&mut self) {
+        if let Some(partition) = &self.0 {
+            partition.end();
+        }
+    }
+}
+
+/// The present numbers of a share partition, for its metrics.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub struct Counts {
+    /// The records from the first to the last one in flight.
+    pub records: u64,
+    /// The batches in flight.
+    pub batches: u64,
+    /// The records whose locks have ended by themselves, since this broker leads the partition.
+    pub lock_timeouts: u64,
+}
+
+impl SharePartition {
+    /// The share group.
+    pub fn group(&self) -> &str {
+        &self.group
+    }
+
+    /// The partition.
+    pub fn name(&self) -> &TopicPartition {
+        &self.replica.name
+    }
+
+    /// The present numbers.
+    pub fn counts(&self) -> Counts {
+        let state = self.state.lock();
+        Counts {
+            records: u64::try_from(state.machine.in_flight()).unwrap_or(0),
+            batches: state.machine.runs.batches(),
+            lock_timeouts: self.lock_timeouts.load(Ordering::Relaxed),
+        }
+    }
+
+    /// The offset at which to read for the next acquisition. None while nothing can be acquired, because as many
+    /// records are in flight as may be.
+    pub fn next_fetch_offset(self: &Arc<Self>) -> Option<Offset> {
+        let (state, _, settings) = self.begin();
+        let next = state.machine.next_fetch_offset(&settings);
+        self.line.set_full(next.is_none());
+        next.filter(|_| !self.is_over())
+    }
+
+    /// Whether the group is done with all records below `end`, and has had no others. Then only new records, or another
+    /// leader, can give it anything to do.
+    pub fn is_done_up_to(self: &Arc<Self>, end: Offset) -> bool {
+        let (state, ..) = self.begin();
+        state.machine.is_done_up_to(end) && !self.is_over()
+    }
+
+    /// How many records from `first` to `last` nobody has, if the log has all of them.
+    pub fn available(&self, first: Offset, last: Offset) -> usize {
+        let count = self.state.lock().machine.available(Span::new(first, last));
+        usize::try_from(count).unwrap_or(0)
+    }
+
+    /// The offset from which on no member has had a record.
+    pub fn untouched(&self) -> Offset {
+        self.state.lock().machine.next
+    }
+
+    /// Acquires records of the batches that were read at `order.from`. Returns ranges with their delivery counts, as
+    /// ShareFetch answers them; none if others have acquired them in the meantime.
+    pub fn acquire(
+        self: &Arc<Self>,
+        member: &str,
+        fetched: &[FetchedBatch],
+        order: &AcquireOrder,
+    ) -> Vec<AcquiredRecords> {
+        let (mut state, now, settings) = self.begin();
+        if self.is_over() {
+            return Vec::new();
+        }
+        let rule = Committed(fetched);
+        let acquired = state.machine.acquire(member, fetched, order, &rule, now, &settings);
+        // The group may have had a selection before.
+        let start = state.machine.start;
+        state.facts.forget_before(start);
+        self.watch_locks(&mut state);
+        self.write_start_later(&mut state);
+        acquired
+    }
+
+    /// The group's wishes beyond Kafka. With some, [`SharePartition::select`] acquires its records.
+    pub fn selection(&self) -> Option<Arc<Selection>> {
+        self.settings.selection(&self.node, &self.group)
+    }
+
+    /// How many records may be in flight.
+    pub fn in_flight_max(&self) -> usize {
+        let settings = self.settings.now(&self.node, &self.group);
+        usize::try_from(settings.in_flight_max).unwrap_or(0)
+    }
+
+    /// The clock by which records become due.
+    pub fn clock(&self) -> &Clock {
+        &self.node.clock
+    }
+
+    /// Which of the batches must be looked at before [`SharePartition::select`].
+    pub fn unknown(&self, fetched: &[FetchedBatch]) -> Vec<bool> {
+        let state = self.state.lock();
+        fetched.iter().map(|batch| !batch.is_aborted && !state.facts.have(batch.base)).collect()
+    }
+
+    /// As [`SharePartition::acquire`], for a group with a selection. `facts` are about the batches that were unknown.
+    pub fn select(
+        self: &Arc<Self>,
+        member: &str,
+        fetched: &[FetchedBatch],
+        facts: Vec<BatchFacts>,
+        order: &AcquireOrder,
+    ) -> Vec<AcquiredRecords> {
+        let (mut state, now, settings) = self.begin();
+        if self.is_over() {
+            return Vec::new();
+        }
+        let SharedState { machine, facts: known, .. } = &mut *state;
+        known.add(facts);
+        // Nobody gets the records of aborted transactions, whatever is in them.
+        let aborted = fetched.iter().filter(|batch| batch.is_aborted);
+        known.add(aborted.map(|batch| BatchFacts::nothing(Span::new(batch.base, batch.last))));
+        let acquired = machine.select(member, fetched, order, known, now, &settings);
+        known.forget_before(machine.start);
+        self.watch_locks(&mut state);
+        self.write_start_later(&mut state);
+        acquired
+    }
+
+    /// Applies acknowledgements, all or none. Answers when the share coordinator has stored them.
+    ///
+    /// # Errors
+    /// `INVALID_RECORD_STATE` for records that the member does not hold, `INVALID_REQUEST` for ranges that make no
+    /// sense, and errors of the share coordinator.
+    pub async fn acknowledge(
+        self: &Arc<Self>,
+        member: &str,
+        batches: &[AcknowledgementBatch],
+    ) -> Result<(), ErrorCode> {
+        let stored = {
+            let (mut state, now, settings) = self.begin();
+            let changes = state.machine.acknowledge(member, batches, now, &settings)?;
+            self.give_back(&mut state, changes)
+        };
+        stored.await
+    }
+
+    /// Releases all records that the member holds: its session has ended, or it has left. Others may have them at once.
+    pub fn release(self: &Arc<Self>, member: &str) {
+        let (mut state, now, settings) = self.begin();
+        let before = state.machine.next_fetch_offset(&settings);
+        let freed = state.machine.release(member, &settings);
+        self.settle(&mut state, freed, now, &settings);
+        self.announce(before, &state, &settings);
+    }
+
+    /// Resolves when there may be records for the caller: new ones up to the end that `watch` names, or others that are
+    /// available again. The caller must poll it once before it looks for records. With `is_eager` any record contents
+    /// it, and an event wakes one such caller alone: it must [pass on](Self::pass_on) what it leaves.
+    pub fn wait(&self, watch: Watch, is_eager: bool) -> impl Future<Output = ()> + '_ {
+        self.line.follow(&self.view, watch);
+        self.line.wait(is_eager)
+    }
+
+    /// Wakes the next caller of [`SharePartition::wait`] if there are more records.
+    pub fn pass_on(self: &Arc<Self>, watch: Watch) {
+        if !self.line.is_empty()
+            && let Some(next) = self.next_fetch_offset()
+            && self.view.offset(watch) > next
+        {
+            self.line.wake();
+        }
+    }
+
+    /// Whether [`SharePartition::end`] was called.
+    pub(super) fn has_ended(&self) -> bool {
+        self.has_ended.load(Ordering::Acquire)
+    }
+
+    /// Whether this broker leads the partition, and has the present state. Another one may have led in between.
+    pub(super) fn leads(&self) -> bool {
+        !self.has_ended() && self.replica.check_reader(NONE, false).is_ok()
+    }
+
+    /// Whether it gives no records: another leader, or another state, may have taken its place.
+    pub fn is_over(&self) -> bool {
+        let valid_in = self.valid_in.load(Ordering::Acquire);
+        self.has_ended() || self.replica.check_reader(NONE, false) != Ok(valid_in)
+    }
+
+    /// Gives no records until it is known that the state is still the present one.
+    pub(super) fn doubt(&self) {
+        self.valid_in.fetch_or(LeaderEpoch::MIN, Ordering::AcqRel);
+    }
+
+    /// Whether it is not known that the state is still the present one.
+    pub(super) fn is_in_doubt(&self) -> bool {
+        self.valid_in.load(Ordering::Acquire) < 0
+    }
+
+    /// The last leader epoch in which it has given records.
+    pub(super) fn last_epoch(&self) -> LeaderEpoch {
+        self.valid_in.load(Ordering::Acquire) & LeaderEpoch::MAX
+    }
+
+    /// Gives records in another leader epoch.
+    pub(super) fn go_on(self: &Arc<Self>, leader_epoch: LeaderEpoch) {
+        self.valid_in.store(leader_epoch, Ordering::Release);
+        let (mut state, ..) = self.begin();
+        self.watch_locks(&mut state);
+        self.write_missed_later(&mut state);
+    }
+
+    /// Whether something goes on that a new share partition would not know.
+    pub(super) fn is_busy(&self) -> bool {
+        self.state.lock().is_busy()
+    }
+
+    /// Ends this share partition. The next request opens it anew.
+    pub(super) fn end(&self) {
+        self.has_ended.store(true, Ordering::Release);
+        self.state.lock().writes.clear();
+        self.sooner.notify_one();
+        self.line.end();
+    }
+
+    /// Runs a task of this share partition. If it does not come to its end, after a panic, nobody knows which of its
+    /// changes were made. Then the next request reads the state anew.
+    pub(super) fn run(self: &Arc<Self>, task: impl Future<Output = ()> + 'static) {
+        let mut running = Running(Some(self.clone()));
+        actix_rt::spawn(async move {
+            task.await;
+            drop(running.0.take());
+        });
+    }
+
+    /// The locked state at the present time, after the locks that have ended and the records that the log has deleted.
+    pub(super) fn begin(
+        self: &Arc<Self>,
+    ) -> (MutexGuard<'_, SharedState>, Millis, DeliverySettings) {
+        let (now, settings) =
+            (self.node.clock.monotonic(), self.settings.now(&self.node, &self.group));
+        let mut state = self.state.lock();
+        self.keep_time(&mut state, now, &settings);
+        (state, now, settings)
+    }
+
+    /// Wakes a waiting request if there is something for it that was not there before. Most acknowledgements change
+    /// nothing for others.
+    pub(super) fn announce(
+        &self,
+        before: Option<Offset>,
+        state: &SharedState,
+        settings: &DeliverySettings,
+    ) {
+        let now = state.machine.next_fetch_offset(settings);
+        self.line.set_full(now.is_none());
+        let is_earlier = now.is_some_and(|now| before.is_none_or(|before| now < before));
+        // A selection may have held back records behind those that are done.
+        if is_earlier || settings.has_selection {
+            self.line.wake();
+        }
+    }
+}

@@ -1,0 +1,209 @@
+//! The share partitions of this broker, by group and partition.
+//!
+//! A share partition is opened by the first request of a leader epoch. It goes on in the next one if no other broker
+//! has had its state in between.
+
+use std::collections::HashMap;
+use std::sync::Arc;
+
+use parking_lot::RwLock;
+use tokio::sync::OnceCell;
+
+pub use super::letters::Original;
+use super::opening;
+use super::partition::SharePartition;
+pub use super::settings::DEAD_LETTER_TOPIC;
+pub use super::surroundings::{DeadLetters, GivenUp, Surroundings, WriteLetters};
+use vltava_protocol::error::ErrorCode;
+use vltava_protocol::types::{LeaderEpoch, NONE, TopicIdPartition};
+use vltava_replicas::partition::replica::Replica;
+
+/// A share partition that is open, being opened, or could not be opened.
+#[derive(Clone)]
+struct Place {
+    replica: Arc<Replica>,
+    leader_epoch: LeaderEpoch,
+    /// All requests that have waited get the same error. The next request gets another place.
+    cell: Arc<OnceCell<Result<Arc<SharePartition>, ErrorCode>>>,
+    /// The share partition before it, which may go on.
+    former: Option<Arc<SharePartition>>,
+}
+
+impl Place {
+    /// The share partition, if it is open.
+    fn opened(&self) -> Option<&Arc<SharePartition>> {
+        self.cell.get()?.as_ref().ok()
+    }
+
+    /// Whether the broker still leads the partition in this epoch, and nothing has ended the share partition.
+    fn is_current(&self) -> bool {
+        let is_usable = |partition: &Arc<SharePartition>| !partition.has_ended();
+        self.replica.check_reader(NONE, false) == Ok(self.leader_epoch)
+            && self.cell.get().is_none_or(|opened| opened.as_ref().is_ok_and(is_usable))
+    }
+
+    /// The share partition that has the present state, as far as this broker knows.
+    fn latest(&self) -> Option<&Arc<SharePartition>> {
+        self.opened().or(self.former.as_ref()).filter(|partition| partition.leads())
+    }
+
+    /// Whether somebody uses it, or would miss it.
+    fn is_needed(&self) -> bool {
+        let is_being_opened = self.cell.get().is_none() && Arc::strong_count(&self.cell) > 1;
+        let is_open = self.opened().is_some_and(|partition| partition.leads());
+        is_open || is_being_opened || self.latest().is_some_and(|partition| partition.is_busy())
+    }
+
+    /// Keeps the share partition for a group that may come back.
+    fn retire(&mut self) {
+        self.former = self.latest().cloned();
+        self.cell = Arc::default();
+        if let Some(former) = &self.former {
+            former.doubt();
+        }
+    }
+}
+
+#[derive(Default)]
+struct Places {
+    places: HashMap<Arc<str>, HashMap<TopicIdPartition, Place>>,
+    count: usize,
+    /// The number of places at which those that nobody needs are removed.
+    crowded_at: usize,
+}
+
+impl Places {
+    fn get(&self, group: &str, id: &TopicIdPartition) -> Option<&Place> {
+        self.places.get(group)?.get(id)
+    }
+
+    fn tidy(&mut self) {
+        self.places.retain(|_, places| {
+            places.retain(|_, place| place.is_needed());
+            !places.is_empty()
+        });
+        self.count = self.places.values().map(HashMap::len).sum();
+        self.crowded_at = 64.max(2 * self.count);
+    }
+}
+
+/// The share partitions whose topic partitions this broker leads. Cheap to clone.
+#[derive(Clone)]
+pub struct SharePartitions {
+    node: Arc<Surroundings>,
+    places: Arc<RwLock<Places>>,
+}
+
+impl SharePartitions {
+    /// No share partition is open yet.
+    pub fn new(node: Surroundings) -> Self {
+        Self { node: Arc::new(node), places: Arc::default() }
+    }
+
+    /// The share partition. If it is used for the first time in this leader epoch, its state is read from the share
+    /// coordinator. That goes on if the caller does not wait for it.
+    ///
+    /// # Errors
+    /// `NOT_LEADER_OR_FOLLOWER`, `UNKNOWN_TOPIC_OR_PARTITION`, and errors of the share coordinator.
+    pub async fn open(
+        &self,
+        group: &str,
+        id: TopicIdPartition,
+    ) -> Result<Arc<SharePartition>, ErrorCode> {
+        if let Some(partition) = self.opened(group, id) {
+            return Ok(partition);
+        }
+        let place = self.current_place(group, id)?;
+        let (node, group) = (self.node.clone(), group.to_owned());
+        let opening = actix_rt::spawn(async move {
+            let Place { replica, leader_epoch, cell, former } = place;
+            let open = || opening::open(&node, &group, replica, leader_epoch, former);
+            // Requests that come together wait for one answer of the share coordinator. If each asked anew after an
+            // error, the requests of members that try again would pile up here while it is away.
+            cell.get_or_init(open).await.clone()
+        });
+        opening.await.unwrap_or(Err(ErrorCode::UnknownServerError))
+    }
+
+    /// The share partition, if it is open and gives records.
+    pub fn opened(&self, group: &str, id: TopicIdPartition) -> Option<Arc<SharePartition>> {
+        let places = self.places.read();
+        places.get(group, &id).filter(|place| place.is_current())?.opened().cloned()
+    }
+
+    /// The share partition that acknowledgements are for. In a new leader epoch that is the one of the last epoch,
+    /// until the first fetch: the share coordinator refuses what another leader has overtaken.
+    pub fn get(&self, group: &str, id: TopicIdPartition) -> Option<Arc<SharePartition>> {
+        self.places.read().get(group, &id)?.latest().cloned()
+    }
+
+    /// Closes the share partitions of a group of which no member is left on this broker. Records that rest, and changes
+    /// that are not stored yet, are kept for its next member.
+    pub fn forget_group(&self, group: &str) {
+        let mut places = self.places.write();
+        places
+            .places
+            .get_mut(group)
+            .into_iter()
+            .flat_map(HashMap::values_mut)
+            .for_each(Place::retire);
+    }
+
+    /// All open share partitions.
+    pub fn all(&self) -> Vec<Arc<SharePartition>> {
+        let places = self.places.read();
+        let places = places.places.values().flat_map(HashMap::values);
+        places
+            .filter(|place| place.is_current())
+            .filter_map(|place| place.opened().cloned())
+            .collect()
+    }
+
+    /// The place of a share partition in the present leader epoch.
+    fn current_place(&self, group: &str, id: TopicIdPartition) -> Result<Place, ErrorCode> {
+        let replica = self.replica(&id)?;
+        let leader_epoch = replica.check_reader(NONE, false)?;
+        let mut places = self.places.write();
+        if let Some(place) = places.get(group, &id).filter(|place| place.is_current()) {
+            return Ok(place.clone());
+        }
+        if places.count >= places.crowded_at {
+            places.tidy();
+        }
+        let before = places.get(group, &id).filter(|place| Arc::ptr_eq(&place.replica, &replica));
+        let former = before.and_then(Place::latest).cloned();
+        let place = Place { replica, leader_epoch, cell: Arc::default(), former };
+        let replaced = places.places.entry(group.into()).or_default().insert(id, place.clone());
+        places.count += usize::from(replaced.is_none());
+        Ok(place)
+    }
+
+    fn replica(&self, id: &TopicIdPartition) -> Result<Arc<Replica>, ErrorCode> {
+        let image = self.node.image.load();
+        let is_known = || image.topics.partition_by_id(id.topic_id, id.partition).is_some();
+        match self.node.table.get(id) {
+            Some(replica) => Ok(replica),
+            None if is_known() => Err(ErrorCode::NotLeaderOrFollower),
+            None => Err(ErrorCode::UnknownTopicOrPartition),
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use vltava_replicas::partition::testing::running;
+
+    #[test]
+    fn the_request_after_a_failure_tries_again() {
+        actix_rt::System::new().block_on(async {
+            let (replica, _partition) = running().await;
+            let place = |result| {
+                let (replica, cell) = (replica.clone(), Arc::new(OnceCell::new_with(result)));
+                Place { replica, leader_epoch: 0, cell, former: None }
+            };
+            assert!(place(None).is_current(), "it is being opened");
+            assert!(!place(Some(Err(ErrorCode::CoordinatorNotAvailable))).is_current());
+        });
+    }
+}

@@ -1,0 +1,54 @@
+//! Decides which of the fetched records a member may acquire, and when.
+//!
+//! The place for everything that holds records back for another reason than that somebody has them: aborted
+//! transactions, and features beyond Kafka such as delays and filters.
+
+use super::request::FetchedBatch;
+use super::runs::Span;
+use vltava_protocol::types::Millis;
+
+/// Pauses end in steps of so many milliseconds. So neighbours whose pauses end nearly together are one run, and wake a
+/// member once.
+const STEP_MS: Millis = 10;
+
+/// The end of a pause that lasts until `due`.
+pub(super) fn pause_end(due: Millis) -> Millis {
+    due.saturating_add(STEP_MS - 1) / STEP_MS * STEP_MS
+}
+
+/// The decision about neighbouring records.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) enum Verdict {
+    /// The member gets them.
+    Deliver,
+    /// Nobody ever gets them.
+    Archive,
+    /// Nobody gets them before this monotonic time.
+    Later(Millis),
+    /// Nobody gets them at present. They stay available.
+    Wait,
+}
+
+/// Decides about available records.
+pub(super) trait Rule {
+    /// The verdict about the first of `records`, and the last record for which it holds. `deliveries` counts the
+    /// earlier deliveries of all of them.
+    fn judge(&self, records: Span, deliveries: i16) -> (i64, Verdict);
+}
+
+/// Kafka's rule: nobody gets the records of aborted transactions.
+pub(super) struct Committed<'a>(pub(super) &'a [FetchedBatch]);
+
+impl Rule for Committed<'_> {
+    fn judge(&self, records: Span, _: i16) -> (i64, Verdict) {
+        let from = self.0.partition_point(|batch| batch.last < records.first);
+        let mut batches = self.0[from..].iter().take_while(|batch| batch.base <= records.last);
+        match batches.find(|batch| batch.is_aborted) {
+            Some(aborted) if aborted.base <= records.first => {
+                (records.last.min(aborted.last), Verdict::Archive)
+            }
+            Some(aborted) => (records.last.min(aborted.base - 1), Verdict::Deliver),
+            None => (records.last, Verdict::Deliver),
+        }
+    }
+}

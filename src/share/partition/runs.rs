@@ -1,0 +1,341 @@
+//! The records of a share partition from its start to the last one that was acquired, as runs of neighbours in the same
+//! state.
+//!
+//! A change splits a run only where the states differ, and equal neighbours join again. So the cost follows the number
+//! of different neighbours, not the number of records. Runs never overlap and leave no hole. Times are passed in.
+
+use std::collections::{BTreeMap, BTreeSet, HashMap};
+use std::sync::Arc;
+
+use vltava_protocol::types::{Millis, Offset};
+
+/// A range of offsets, both ends included.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) struct Span {
+    pub(super) first: Offset,
+    pub(super) last: Offset,
+}
+
+impl Span {
+    pub(super) const fn new(first: Offset, last: Offset) -> Self {
+        Self { first, last }
+    }
+
+    pub(super) const fn len(self) -> i64 {
+        self.last - self.first + 1
+    }
+
+    /// The part that both have; empty (`last` before `first`) if there is none.
+    pub(super) fn and(self, other: Self) -> Self {
+        Self { first: self.first.max(other.first), last: self.last.min(other.last) }
+    }
+
+    pub(super) const fn is_empty(self) -> bool {
+        self.last < self.first
+    }
+}
+
+/// A member's hold on records.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub(super) struct Lock {
+    pub(super) member: Arc<str>,
+    /// The monotonic time of its end.
+    pub(super) until: Millis,
+}
+
+/// The reason why a record goes to the dead-letter queue.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) enum Cause {
+    /// A member has rejected it.
+    Rejected,
+    /// It was delivered as often as it may be.
+    DeliveredTooOften,
+}
+
+/// The fate of records that a member gives back.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) enum Outcome {
+    Available,
+    Acknowledged,
+    Archived,
+    /// A dead letter is written first.
+    Archiving(Cause),
+}
+
+/// The state of a record.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub(super) enum State {
+    /// A member may acquire it.
+    Available,
+    /// A member may acquire it from this time on.
+    Resting(Millis),
+    /// A member holds it.
+    Acquired(Lock),
+    /// A member has given it back, and the outcome is being persisted.
+    Settling(Lock, Outcome),
+    /// Its dead letter is being written.
+    Archiving,
+    /// A member has accepted it.
+    Acknowledged,
+    /// Nobody gets it any more.
+    Archived,
+}
+
+impl State {
+    /// Whether the record is done for good.
+    pub(super) const fn is_final(&self) -> bool {
+        matches!(self, Self::Acknowledged | Self::Archived)
+    }
+
+    /// Whether the record counts as done for the group's lag (KIP-1226).
+    const fn is_complete(&self) -> bool {
+        matches!(
+            self,
+            Self::Acknowledged
+                | Self::Archived
+                | Self::Settling(_, Outcome::Acknowledged | Outcome::Archived)
+        )
+    }
+
+    /// The member that holds the record, and may still acknowledge it.
+    const fn holder(&self) -> Option<&Arc<str>> {
+        match self {
+            Self::Acquired(lock) => Some(&lock.member),
+            _ => None,
+        }
+    }
+
+    /// The time at which the state ends by itself.
+    const fn ends(&self) -> Option<Millis> {
+        match self {
+            Self::Resting(until) | Self::Acquired(Lock { until, .. }) => Some(*until),
+            _ => None,
+        }
+    }
+}
+
+/// Neighbours in the same state.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub(super) struct Run {
+    pub(super) last: Offset,
+    pub(super) state: State,
+    /// How often the records were delivered.
+    pub(super) deliveries: i16,
+    /// The batch in which the records were first acquired, or read from the share coordinator.
+    pub(super) batch: Span,
+}
+
+impl Run {
+    /// Whether the two may be one run, if they are neighbours. The past of records that are done does not matter.
+    fn is_like(&self, other: &Self) -> bool {
+        self.state == other.state
+            && (self.state.is_final()
+                || self.deliveries == other.deliveries && self.batch == other.batch)
+    }
+}
+
+/// All runs by their first offsets.
+#[derive(Clone, Debug, Default)]
+pub(super) struct Runs {
+    runs: BTreeMap<Offset, Run>,
+    /// The first offsets of the available runs.
+    available: BTreeSet<Offset>,
+    /// The first offsets of the runs whose states end by themselves, by that time.
+    ending: BTreeSet<(Millis, Offset)>,
+    /// The first offsets of the runs that each member holds.
+    held: HashMap<Arc<str>, BTreeSet<Offset>>,
+    complete: i64,
+}
+
+impl Runs {
+    pub(super) fn is_empty(&self) -> bool {
+        self.runs.is_empty()
+    }
+
+    /// The number of records that are done, or will be when their outcome is persisted.
+    pub(super) const fn complete(&self) -> i64 {
+        self.complete
+    }
+
+    /// The number of batches that have records here.
+    pub(super) fn batches(&self) -> u64 {
+        let mut last = None;
+        let is_new = |run: &&Run| last.replace(run.batch) != Some(run.batch);
+        self.runs.values().filter(is_new).count() as u64
+    }
+
+    /// The first run.
+    pub(super) fn first(&self) -> Option<(Span, &Run)> {
+        self.runs.first_key_value().map(with_span)
+    }
+
+    /// All runs in their order.
+    pub(super) fn iter(&self) -> impl Iterator<Item = (Span, &Run)> {
+        self.runs.iter().map(with_span)
+    }
+
+    /// The first available record at `from` or behind it, with those behind it in its run.
+    pub(super) fn next_available(&self, from: Offset) -> Option<(Span, &Run)> {
+        if let Some((span, run)) = self.runs.range(..=from).next_back().map(with_span)
+            && span.last >= from
+            && run.state == State::Available
+        {
+            return Some((Span::new(from, span.last), run));
+        }
+        let first = self.available.range(from..).next()?;
+        self.runs.get_key_value(first).map(with_span)
+    }
+
+    /// The first time at which a state ends by itself.
+    pub(super) fn next_end(&self) -> Option<Millis> {
+        self.ending.first().map(|(time, _)| *time)
+    }
+
+    /// A run whose state has ended by itself until `now`.
+    pub(super) fn ended(&self, now: Millis) -> Option<(Span, &Run)> {
+        let (time, first) = self.ending.first()?;
+        if *time > now {
+            return None;
+        }
+        self.runs.get_key_value(first).map(with_span)
+    }
+
+    /// The records that `member` holds.
+    pub(super) fn held_by(&self, member: &str) -> Vec<(Span, Run)> {
+        let runs = self.held.get(member).into_iter().flatten();
+        let runs = runs.filter_map(|first| self.runs.get_key_value(first)).map(with_span);
+        runs.map(|(span, run)| (span, run.clone())).collect()
+    }
+
+    /// The parts of the runs that lie within `within`.
+    pub(super) fn overlapping(&self, within: Span) -> impl Iterator<Item = (Span, &Run)> {
+        let from = self.runs.range(..=within.first).next_back().map_or(within.first, |(k, _)| *k);
+        let runs = self.runs.range(from..=within.last.max(from)).map(with_span);
+        runs.map(move |(span, run)| (span.and(within), run)).filter(|(span, _)| !span.is_empty())
+    }
+
+    /// Adds records behind the last one.
+    pub(super) fn push(&mut self, span: Span, state: State, deliveries: i16, batch: Span) {
+        debug_assert!(self.runs.last_key_value().is_none_or(|(_, run)| run.last + 1 == span.first));
+        self.put(span.first, Run { last: span.last, state, deliveries, batch });
+    }
+
+    /// Gives the records of `span`, which lie within one run, another state.
+    pub(super) fn set(&mut self, span: Span, state: State, deliveries: i16) {
+        let Some(first) = self.runs.range(..=span.first).next_back().map(|(first, _)| *first)
+        else {
+            return;
+        };
+        let Some(old) = self.remove_run(first) else { return };
+        debug_assert!(old.last >= span.last, "the records are in one run");
+        if first < span.first {
+            self.add(first, Run { last: span.first - 1, ..old.clone() });
+        }
+        if span.last < old.last {
+            self.add(span.last + 1, old.clone());
+        }
+        self.put(span.first, Run { last: span.last, state, deliveries, batch: old.batch });
+    }
+
+    /// Forgets all records before `offset`.
+    pub(super) fn forget_before(&mut self, offset: Offset) {
+        while let Some(first) = self.runs.first_key_value().map(|(first, _)| *first)
+            && first < offset
+            && let Some(run) = self.remove_run(first)
+        {
+            if run.last >= offset {
+                self.add(offset, run);
+            }
+        }
+    }
+
+    /// Adds a run and joins it with equal neighbours.
+    fn put(&mut self, mut first: Offset, mut run: Run) {
+        let before = self.runs.range(..first).next_back();
+        if let Some(before) =
+            before.filter(|(_, other)| other.last + 1 == first && run.is_like(other))
+        {
+            first = *before.0;
+            self.remove_run(first);
+        }
+        if self.runs.get(&(run.last + 1)).is_some_and(|after| run.is_like(after))
+            && let Some(after) = self.remove_run(run.last + 1)
+        {
+            run.last = after.last;
+        }
+        self.add(first, run);
+    }
+
+    fn add(&mut self, first: Offset, run: Run) {
+        if run.state == State::Available {
+            self.available.insert(first);
+        }
+        if let Some(time) = run.state.ends() {
+            self.ending.insert((time, first));
+        }
+        if let Some(member) = run.state.holder() {
+            self.held.entry(member.clone()).or_default().insert(first);
+        }
+        if run.state.is_complete() {
+            self.complete += run.last - first + 1;
+        }
+        self.runs.insert(first, run);
+    }
+
+    fn remove_run(&mut self, first: Offset) -> Option<Run> {
+        let run = self.runs.remove(&first)?;
+        if run.state == State::Available {
+            self.available.remove(&first);
+        }
+        if let Some(time) = run.state.ends() {
+            self.ending.remove(&(time, first));
+        }
+        if let Some(member) = run.state.holder()
+            && let Some(held) = self.held.get_mut(member)
+        {
+            held.remove(&first);
+            if held.is_empty() {
+                self.held.remove(member);
+            }
+        }
+        if run.state.is_complete() {
+            self.complete -= run.last - first + 1;
+        }
+        Some(run)
+    }
+
+    /// Panics if the runs do not fill `span`, or if an index differs from them.
+    #[cfg(test)]
+    pub(super) fn assert_sound(&self, span: Span) {
+        let mut next = span.first;
+        let (mut available, mut ending, mut complete) = (BTreeSet::new(), BTreeSet::new(), 0);
+        let mut held: HashMap<Arc<str>, BTreeSet<Offset>> = HashMap::new();
+        let mut before: Option<&Run> = None;
+        for (at, run) in self.iter() {
+            assert_eq!(at.first, next, "runs have no hole between them");
+            assert!(!at.is_empty(), "no run is empty");
+            assert!(
+                before.is_none_or(|before| !before.is_like(run)),
+                "equal neighbours are one run"
+            );
+            if run.state == State::Available {
+                available.insert(at.first);
+            }
+            ending.extend(run.state.ends().map(|time| (time, at.first)));
+            if let Some(member) = run.state.holder() {
+                held.entry(member.clone()).or_default().insert(at.first);
+            }
+            complete += if run.state.is_complete() { at.len() } else { 0 };
+            (next, before) = (at.last + 1, Some(run));
+        }
+        assert_eq!(next, span.last + 1, "the runs end with the last record");
+        assert_eq!(
+            (&available, &ending, &held, complete),
+            (&self.available, &self.ending, &self.held, self.complete)
+        );
+    }
+}
+
+fn with_span<'a>((first, run): (&Offset, &'a Run)) -> (Span, &'a Run) {
+    (Span::new(*first, run.last), run)
+}

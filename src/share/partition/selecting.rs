@@ -1,0 +1,82 @@
+//! Acquisition for a group whose [`Selection`](super::selection::Selection) holds records back.
+//!
+//! All records that were read become known at once, so that a later one may come before an earlier one.
+
+use super::acquiring::Acquisition;
+use super::choice::Choice;
+use super::machine::Machine;
+use super::request::{AcquireOrder, FetchedBatch};
+use super::rule::pause_end;
+use super::runs::{Span, State};
+use super::selection::Facts;
+use super::settings::DeliverySettings;
+use vltava_protocol::types::Millis;
+use vltava_protocol::wire::messages::share_fetch::AcquiredRecords;
+use vltava_protocol::wire::messages::write_share_group_state::StateBatch;
+
+/// The number of this state in `__share_group_state`.
+const AVAILABLE: i8 = 0;
+
+impl Machine {
+    /// As [`Machine::acquire`], by what is known about the records.
+    pub(super) fn select(
+        &mut self,
+        member: &str,
+        fetched: &[FetchedBatch],
+        order: &AcquireOrder,
+        facts: &Facts,
+        now: Millis,
+        settings: &DeliverySettings,
+    ) -> Vec<AcquiredRecords> {
+        let (Some(head), Some(tail)) = (fetched.first(), fetched.last()) else { return Vec::new() };
+        self.skip_missing(order.from, head.base);
+        self.look_ahead(fetched, settings);
+        let within = Span::new(head.base.max(self.start), tail.last.min(self.next - 1));
+        let choice = Choice::of(&self.runs, facts, within, order.records_max, now);
+        let mut acquisition = Acquisition::new(member, order, &choice, now, settings);
+        self.take_available(within, &mut acquisition);
+        self.advance();
+        acquisition.answer()
+    }
+
+    /// Lets the records that `changes` have made available rest before their next delivery.
+    pub(super) fn rest(
+        &mut self,
+        changes: &[StateBatch],
+        now: Millis,
+        settings: &DeliverySettings,
+    ) {
+        let is_available = |change: &&StateBatch| change.delivery_state == AVAILABLE;
+        for change in changes.iter().filter(is_available).filter(|_| settings.retry_ms > 0) {
+            let records = Span::new(change.first_offset, change.last_offset);
+            let parts = self.runs.overlapping(records);
+            let parts = parts.filter(|(_, run)| run.state == State::Available);
+            let parts: Vec<_> = parts.map(|(part, run)| (part, run.deliveries)).collect();
+            for (part, deliveries) in parts {
+                let until = pause_end(now.saturating_add(settings.pause(deliveries)));
+                self.runs.set(part, State::Resting(until), deliveries);
+            }
+        }
+    }
+
+    /// Adds the records that were read, until as many are in flight as may be.
+    fn look_ahead(&mut self, fetched: &[FetchedBatch], settings: &DeliverySettings) {
+        for batch in fetched {
+            if batch.last < self.next {
+                continue;
+            }
+            if self.in_flight() >= settings.in_flight_max {
+                return;
+            }
+            if self.runs.is_empty() {
+                self.start = self.start.max(batch.base);
+                self.next = self.start;
+            } else if batch.base > self.next {
+                // The log has no records between the two.
+                self.push(Span::new(self.next, batch.base - 1), State::Archived, 0);
+            }
+            let state = if batch.is_aborted { State::Archived } else { State::Available };
+            self.push(Span::new(self.next.max(batch.base), batch.last), state, 0);
+        }
+    }
+}

@@ -1,0 +1,132 @@
+//! The settings of a share group that its share partitions need.
+
+use std::sync::Arc;
+
+use parking_lot::Mutex;
+
+use super::selection::Selection;
+use super::surroundings::Surroundings;
+use vltava_config::Config;
+use vltava_groups::share::settings::ShareSettings;
+use vltava_metadata::Image;
+use vltava_metadata::configs::{ConfigMap, ResourceType};
+use vltava_metadata::features::SHARE_VERSION;
+use vltava_protocol::types::Millis;
+
+/// The setting of a group that names the topic of its dead letters.
+pub const DEAD_LETTER_TOPIC: &str = "errors.deadletterqueue.topic.name";
+/// The level of `share.version` that has dead-letter queues.
+const WITH_DEAD_LETTERS: i16 = 2;
+
+/// The settings of a share group. They may change at any time, and then hold for the next decision.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) struct DeliverySettings {
+    /// `share.record.lock.duration.ms`: how long a member may hold a record.
+    pub(super) lock_ms: i32,
+    /// `share.delivery.count.limit`: how often a record is delivered at most.
+    pub(super) deliveries_max: i16,
+    /// `share.partition.max.record.locks`: how many records may lie between the first and the last one in flight.
+    pub(super) in_flight_max: i64,
+    /// `share.renew.acknowledge.enable`: whether members may extend their locks.
+    pub(super) may_renew: bool,
+    /// Whether the group has a dead-letter queue.
+    pub(super) has_dead_letters: bool,
+    /// `share.retry.backoff.ms`: the first pause before a record is delivered again; 0 for none.
+    pub(super) retry_ms: Millis,
+    /// `share.retry.backoff.max.ms`: the longest such pause.
+    pub(super) retry_max_ms: Millis,
+    /// Whether the group has a [`Selection`].
+    pub(super) has_selection: bool,
+}
+
+impl DeliverySettings {
+    /// The time at which a lock ends that begins now.
+    pub(super) fn lock_end(&self, now: Millis) -> Millis {
+        now.saturating_add(Millis::from(self.lock_ms))
+    }
+
+    /// How long a record rests that was delivered so often. The pause doubles with each delivery.
+    pub(super) fn pause(&self, deliveries: i16) -> Millis {
+        let doublings = u32::try_from(deliveries - 1).unwrap_or(0).min(30);
+        self.retry_ms.saturating_mul(1 << doublings).min(self.retry_max_ms.max(self.retry_ms))
+    }
+
+    /// The settings with those that only the group itself can have.
+    fn with(self, own: &ConfigMap) -> Self {
+        let ms = |name: &str, or| own.get(name).and_then(|ms| ms.trim().parse().ok()).unwrap_or(or);
+        let retry_ms = ms("share.retry.backoff.ms", self.retry_ms);
+        Self { retry_ms, retry_max_ms: ms("share.retry.backoff.max.ms", self.retry_max_ms), ..self }
+    }
+
+    fn new(group: &ShareSettings, has_dead_letters: bool) -> Self {
+        Self {
+            lock_ms: group.record_lock_duration_ms.value,
+            deliveries_max: i16::try_from(group.delivery_count_limit.value).unwrap_or(i16::MAX),
+            in_flight_max: i64::from(group.partition_max_record_locks.value),
+            may_renew: group.may_renew,
+            has_dead_letters,
+            retry_ms: 0,
+            retry_max_ms: 60_000,
+            has_selection: false,
+        }
+    }
+}
+
+impl Default for DeliverySettings {
+    /// Kafka's defaults.
+    fn default() -> Self {
+        Self::new(&ShareSettings::default(), false)
+    }
+}
+
+/// The sources of settings, and the settings that were made of them.
+struct CachedSettings {
+    config: Arc<Config>,
+    own: Option<Arc<ConfigMap>>,
+    settings: DeliverySettings,
+    selection: Option<Arc<Selection>>,
+}
+
+/// The present settings of one group, made anew only when their sources have changed.
+#[derive(Default)]
+pub(super) struct LiveSettings(Mutex<Option<CachedSettings>>);
+
+impl LiveSettings {
+    /// The settings of `group` at this moment.
+    pub(super) fn now(&self, node: &Surroundings, group: &str) -> DeliverySettings {
+        let (config, image) = (node.config.load_full(), node.image.load());
+        let own = image.configs.get(ResourceType::GROUP, group);
+        let has_dead_letters = node.letters.is_some() && has_queue(&image, own);
+        let is_same = |cached: &CachedSettings| {
+            Arc::ptr_eq(&cached.config, &config)
+                && cached.own.as_ref().map(Arc::as_ptr) == own.map(Arc::as_ptr)
+                && cached.settings.has_dead_letters == has_dead_letters
+        };
+        let mut cached = self.0.lock();
+        if let Some(cached) = cached.as_ref().filter(|cached| is_same(cached)) {
+            return cached.settings;
+        }
+        let group = ShareSettings::of(&config).of_group(&image, group);
+        let mut settings = DeliverySettings::new(&group, has_dead_letters);
+        if let Some(own) = own {
+            settings = settings.with(own);
+        }
+        let selection = own.and_then(|own| Selection::of(own)).map(Arc::new);
+        settings.has_selection = selection.is_some();
+        *cached = Some(CachedSettings { config, own: own.cloned(), settings, selection });
+        settings
+    }
+
+    /// The wishes of `group` beyond Kafka; none if its records are delivered as Kafka does.
+    pub(super) fn selection(&self, node: &Surroundings, group: &str) -> Option<Arc<Selection>> {
+        self.now(node, group);
+        self.0.lock().as_ref()?.selection.clone()
+    }
+}
+
+/// Whether the cluster has dead-letter queues, and the group names one.
+fn has_queue(image: &Image, own: Option<&Arc<ConfigMap>>) -> bool {
+    let topic = own.and_then(|own| own.get(DEAD_LETTER_TOPIC));
+    topic.is_some_and(|topic| !topic.trim().is_empty())
+        && image.features.level(SHARE_VERSION) >= WITH_DEAD_LETTERS
+}

@@ -1,0 +1,77 @@
+//! Ends the locks of silent members, and the pauses of records, when their time has come.
+
+use std::sync::Arc;
+use std::sync::atomic::Ordering;
+use std::time::Duration;
+
+use super::machine::Freed;
+use super::partition::{SharePartition, SharedState};
+use super::settings::DeliverySettings;
+use super::writes::Write;
+use vltava_protocol::types::Millis;
+use vltava_protocol::wire::messages::write_share_group_state::StateBatch;
+
+impl SharePartition {
+    /// Ends what has ended by `now`, and forgets the records that the log has deleted.
+    pub(super) fn keep_time(
+        self: &Arc<Self>,
+        state: &mut SharedState,
+        now: Millis,
+        settings: &DeliverySettings,
+    ) {
+        let log_start = self.replica.open_view().map_or(0, |view| view.log_start_offset());
+        let is_due = state.machine.runs.next_end().is_some_and(|end| end <= now);
+        // Whoever has taken its place decides about the records.
+        if self.has_ended() || !is_due && log_start <= state.machine.start {
+            return;
+        }
+        let before = state.machine.next_fetch_offset(settings);
+        state.machine.forget_before(log_start);
+        let freed = state.machine.expire(now, settings);
+        let records = |change: &StateBatch| change.last_offset - change.first_offset + 1;
+        let count = freed.changes.iter().map(records).sum::<i64>();
+        self.lock_timeouts.fetch_add(u64::try_from(count).unwrap_or(0), Ordering::Relaxed);
+        self.settle(state, freed, now, settings);
+        self.announce(before, state, settings);
+    }
+
+    /// Carries out what has become of records that their members have lost.
+    pub(super) fn settle(
+        self: &Arc<Self>,
+        state: &mut SharedState,
+        freed: Freed,
+        now: Millis,
+        settings: &DeliverySettings,
+    ) {
+        state.machine.rest(&freed.changes, now, settings);
+        self.watch_locks(state);
+        self.write(state, Write::of_past(freed.changes));
+        self.give_up(state, freed.letters);
+    }
+
+    /// Makes sure that a task ends the next lock or pause in time.
+    pub(super) fn watch_locks(self: &Arc<Self>, state: &mut SharedState) {
+        let Some(next) = state.machine.runs.next_end() else { return };
+        match state.timed {
+            Some(timed) if timed <= next => return,
+            Some(_) => self.sooner.notify_one(),
+            None => self.run(self.clone().end_locks()),
+        }
+        state.timed = Some(next);
+    }
+
+    async fn end_locks(self: Arc<Self>) {
+        while let Some(wait_ms) = self.until_next_end() {
+            let wait = Duration::from_millis(u64::try_from(wait_ms).unwrap_or(0).max(1));
+            // It does not matter which of the two comes first.
+            let _ = tokio::time::timeout(wait, self.sooner.notified()).await;
+        }
+    }
+
+    /// The time until the next lock or pause ends. None if there is nothing to wait for.
+    fn until_next_end(self: &Arc<Self>) -> Option<Millis> {
+        let (mut state, now, _) = self.begin();
+        state.timed = state.machine.runs.next_end().filter(|_| self.leads());
+        state.timed.map(|next| next - now)
+    }
+}

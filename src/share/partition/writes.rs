@@ -1,0 +1,304 @@
+//! Writes the changes of a share partition to the share coordinator, in their order: one request at a time, with all
+//! changes that have come together since the last one.
+//!
+//! Changes of members are taken back if they cannot be stored. Others have happened already, such as the end of a lock.
+//! If they cannot be stored, they go with a later request, or the next leader would deliver records more often than it
+//! may.
+
+use std::future::Future;
+use std::sync::Arc;
+use std::sync::atomic::Ordering;
+use std::time::Duration;
+
+use tokio::sync::oneshot;
+
+use super::partition::{SharePartition, SharedState};
+use vltava_protocol::error::ErrorCode;
+use vltava_protocol::types::Offset;
+use vltava_protocol::wire::messages::write_share_group_state::{
+    PartitionData, StateBatch, WriteShareGroupStateRequest, WriteShareGroupStateResponse,
+    WriteStateData,
+};
+use vltava_runtime::faults;
+
+/// After this pause a request repeats what could not be stored, and tells of records that are done without a change.
+const LATER: Duration = Duration::from_secs(5);
+
+/// Changes that are stored together.
+pub(super) struct Write {
+    changes: Vec<StateBatch>,
+    /// Receives the result, for changes that a member has made: they are final only then. Others have happened already.
+    reply: Option<oneshot::Sender<Result<(), ErrorCode>>>,
+}
+
+impl Write {
+    /// Changes that are final whether they are stored or not: locks that have ended, records that were given up.
+    pub(super) fn of_past(changes: Vec<StateBatch>) -> Self {
+        Self { changes, reply: None }
+    }
+}
+
+/// The changes that wait for the share coordinator.
+#[derive(Default)]
+pub(super) struct Writes {
+    waiting: Vec<Write>,
+    /// Whether a task writes them.
+    is_served: bool,
+    /// Changes that have happened, but could not be stored.
+    missed: Vec<StateBatch>,
+    /// Whether a request follows after [`LATER`].
+    is_later: bool,
+    /// The latest values that the share coordinator has.
+    pub(super) stored: Stored,
+}
+
+/// Values that tell whether the share coordinator knows the present state.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub(super) struct Stored {
+    /// The first record that is not done.
+    pub(super) start: Offset,
+    /// How many records are done, those before the start included.
+    pub(super) done: i64,
+}
+
+impl Writes {
+    /// No changes wait, and the share coordinator has these values.
+    pub(super) fn new(stored: Stored) -> Self {
+        Self { stored, ..Self::default() }
+    }
+
+    /// Whether the share coordinator does not know everything yet.
+    pub(super) const fn is_busy(&self) -> bool {
+        self.is_served || !self.missed.is_empty()
+    }
+
+    /// Drops what waits. The members get an error.
+    pub(super) fn clear(&mut self) {
+        self.waiting.clear();
+        self.missed.clear();
+    }
+}
+
+impl SharePartition {
+    /// Stores changes that a member has made. The result comes when they are final.
+    pub(super) fn give_back(
+        self: &Arc<Self>,
+        state: &mut SharedState,
+        changes: Vec<StateBatch>,
+    ) -> impl Future<Output = Result<(), ErrorCode>> + use<> {
+        let result = (!changes.is_empty()).then(|| {
+            let (reply, result) = oneshot::channel();
+            self.write(state, Write { changes, reply: Some(reply) });
+            result
+        });
+        let result = result.filter(|_| !faults::is_planted("accepted-before-stored"));
+        async move {
+            let Some(result) = result else { return Ok(()) };
+            // The sender is dropped when the share partition ends.
+            result.await.unwrap_or(Err(ErrorCode::NotLeaderOrFollower))
+        }
+    }
+
+    /// Stores changes, with the next request to the share coordinator.
+    pub(super) fn write(self: &Arc<Self>, state: &mut SharedState, write: Write) {
+        if !write.changes.is_empty() {
+            self.queue(state, write);
+        }
+    }
+
+    /// Stores where the share partition starts. Otherwise the next leader would decide anew where a new group begins,
+    /// and skip what its members have not acknowledged yet.
+    pub(super) fn write_start(self: &Arc<Self>) {
+        self.queue(&mut self.state.lock(), Write::of_past(Vec::new()));
+    }
+
+    /// Tells the share coordinator soon if more records are done than it knows. Members have acknowledged none of
+    /// these: they were aborted, or the group does not get them. Without this its lag would grow.
+    pub(super) fn write_start_later(self: &Arc<Self>, state: &mut SharedState) {
+        if state.machine.done() > state.writes.stored.done {
+            self.write_later(state);
+        }
+    }
+
+    /// Stores soon what could not be stored before.
+    pub(super) fn write_missed_later(self: &Arc<Self>, state: &mut SharedState) {
+        if !state.writes.missed.is_empty() {
+            self.write_later(state);
+        }
+    }
+
+    fn write_later(self: &Arc<Self>, state: &mut SharedState) {
+        if self.has_ended() || std::mem::replace(&mut state.writes.is_later, true) {
+            return;
+        }
+        let partition = self.clone();
+        self.run(async move {
+            tokio::time::sleep(LATER).await;
+            let mut state = partition.state.lock();
+            state.writes.is_later = false;
+            let is_behind = state.machine.done() > state.writes.stored.done;
+            if is_behind || !state.writes.missed.is_empty() {
+                partition.queue(&mut state, Write::of_past(Vec::new()));
+            }
+        });
+    }
+
+    fn queue(self: &Arc<Self>, state: &mut SharedState, mut write: Write) {
+        if self.has_ended() {
+            return;
+        }
+        if self.is_in_doubt() {
+            // If the group was deleted, the state belongs to another one of the same name.
+            match write.reply {
+                Some(_) => drop(state.machine.stored(&write.changes, false)),
+                None => state.writes.missed.append(&mut write.changes),
+            }
+            return;
+        }
+        state.writes.waiting.push(write);
+        if !std::mem::replace(&mut state.writes.is_served, true) {
+            self.run(self.clone().serve());
+        }
+    }
+
+    async fn serve(self: Arc<Self>) {
+        while let Some((request, writes, stored)) = self.next_request() {
+            let response = self.node.persister.write(request).await;
+            self.written(writes, code_of(&response), stored);
+        }
+    }
+
+    /// The next request with everything that waits; none ends the service.
+    pub(super) fn next_request(&self) -> Option<(WriteShareGroupStateRequest, Vec<Write>, Stored)> {
+        let mut state = self.state.lock();
+        let SharedState { machine, writes: all, .. } = &mut *state;
+        let mut writes = std::mem::take(&mut all.waiting);
+        all.is_served = !writes.is_empty();
+        if writes.is_empty() {
+            return None;
+        }
+        let missed = std::mem::take(&mut all.missed).into_iter();
+        let missed = missed.filter(|change| change.last_offset >= machine.start).collect();
+        writes.insert(0, Write::of_past(missed));
+        let partition = PartitionData {
+            partition: self.replica.id.partition,
+            state_epoch: self.state_epoch,
+            leader_epoch: self.read_in.load(Ordering::Acquire),
+            start_offset: machine.start,
+            delivery_complete_count: i32::try_from(machine.runs.complete()).unwrap_or(i32::MAX),
+            state_batches: joined(writes.iter().flat_map(|write| &write.changes)),
+            ..Default::default()
+        };
+        let topic = WriteStateData {
+            topic_id: self.replica.id.topic_id,
+            partitions: vec![partition],
+            ..Default::default()
+        };
+        let request = WriteShareGroupStateRequest {
+            group_id: self.group.to_string(),
+            topics: vec![topic],
+            ..Default::default()
+        };
+        Some((request, writes, Stored { start: machine.start, done: machine.done() }))
+    }
+
+    /// Ends the changes of members, or takes them back.
+    pub(super) fn written(self: &Arc<Self>, writes: Vec<Write>, code: i16, stored: Stored) {
+        let result = result_for_members(code);
+        if result.is_err() {
+            let (group, name, error) =
+                (&self.group, &self.replica.name, ErrorCode::from_code(code));
+            tracing::warn!(%group, partition = %name, ?error, "the state of a share partition is not stored");
+        }
+        let settings = self.settings.now(&self.node, &self.group);
+        let mut state = self.state.lock();
+        let before = state.machine.next_fetch_offset(&settings);
+        let mut replies = Vec::new();
+        for Write { mut changes, reply } in writes {
+            match (reply, result) {
+                (Some(reply), _) => {
+                    let letters = state.machine.stored(&changes, result.is_ok());
+                    if result.is_ok() {
+                        state.machine.rest(&changes, self.node.clock.monotonic(), &settings);
+                    }
+                    self.give_up(&mut state, letters);
+                    replies.push(reply);
+                }
+                (None, Err(_)) => state.writes.missed.append(&mut changes),
+                (None, Ok(())) => {}
+            }
+        }
+        if result.is_ok() {
+            state.writes.stored = stored;
+        } else {
+            self.write_later(&mut state);
+        }
+        self.watch_locks(&mut state);
+        self.announce(before, &state, &settings);
+        drop(state);
+        if ends_share_partition(code) {
+            self.end();
+        }
+        for reply in replies {
+            // The member may be gone.
+            let _ = reply.send(result);
+        }
+    }
+}
+
+/// Joins neighbours with the same change.
+fn joined<'a>(changes: impl Iterator<Item = &'a StateBatch>) -> Vec<StateBatch> {
+    let mut joined: Vec<StateBatch> = Vec::new();
+    for change in changes {
+        match joined.last_mut() {
+            Some(last)
+                if last.last_offset + 1 == change.first_offset
+                    && last.delivery_state == change.delivery_state
+                    && last.delivery_count == change.delivery_count =>
+            {
+                last.last_offset = change.last_offset;
+            }
+            _ => joined.push(change.clone()),
+        }
+    }
+    joined
+}
+
+fn code_of(response: &WriteShareGroupStateResponse) -> i16 {
+    let partition = response.results.first().and_then(|topic| topic.partitions.first());
+    partition.map_or(ErrorCode::UnknownServerError.code(), |one| one.error_code)
+}
+
+/// The share coordinator's answer as members get it.
+pub(super) fn result_for_members(code: i16) -> Result<(), ErrorCode> {
+    if code == 0 {
+        return Ok(());
+    }
+    Err(match ErrorCode::from_code(code) {
+        Some(
+            ErrorCode::NotCoordinator
+            | ErrorCode::CoordinatorNotAvailable
+            | ErrorCode::CoordinatorLoadInProgress,
+        ) => ErrorCode::CoordinatorNotAvailable,
+        Some(code @ (ErrorCode::GroupIdNotFound | ErrorCode::UnknownTopicOrPartition)) => code,
+        Some(ErrorCode::FencedLeaderEpoch | ErrorCode::FencedStateEpoch) => {
+            ErrorCode::NotLeaderOrFollower
+        }
+        _ => ErrorCode::UnknownServerError,
+    })
+}
+
+/// Whether the error says that the state belongs to another leader, was begun anew, or is gone.
+fn ends_share_partition(code: i16) -> bool {
+    matches!(
+        ErrorCode::from_code(code),
+        Some(
+            ErrorCode::FencedLeaderEpoch
+                | ErrorCode::FencedStateEpoch
+                | ErrorCode::GroupIdNotFound
+                | ErrorCode::UnknownTopicOrPartition
+                // There is no state.
+                | ErrorCode::InvalidRequest
+        )
+    )
+}

@@ -1,0 +1,170 @@
+//! An administrator, who creates and deletes topics, moves replicas, elects preferred leaders, and removes voters of
+//! the metadata quorum.
+
+use super::{Client, PEARS, Shared};
+use crate::counts::Event;
+use crate::home::Voters;
+use vltava_client::{ClientError, requests};
+use vltava_protocol::error::ErrorCode;
+use vltava_protocol::types::{METADATA_TOPIC, NodeId, Offset, TopicPartition};
+use vltava_protocol::wire::messages::alter_partition_reassignments::{
+    AlterPartitionReassignmentsRequest, ReassignablePartition, ReassignableTopic,
+};
+use vltava_protocol::wire::messages::delete_records::{
+    DeleteRecordsPartition, DeleteRecordsRequest, DeleteRecordsTopic,
+};
+use vltava_protocol::wire::messages::delete_topics::{DeleteTopicState, DeleteTopicsRequest};
+use vltava_protocol::wire::messages::describe_quorum::{self, DescribeQuorumRequest};
+use vltava_protocol::wire::messages::elect_leaders::ElectLeadersRequest;
+use vltava_protocol::wire::messages::remove_raft_voter::RemoveRaftVoterRequest;
+
+/// The topic that comes and goes.
+const SCRATCH: &str = "scratch";
+/// The most topics that stay.
+const KEPT_MAX: usize = 6;
+/// The pause between two changes, in milliseconds.
+const PAUSE_MS: usize = 4_000;
+/// How long [`insist`] waits for its answer, in milliseconds.
+const INSISTENCE_MS: u64 = 15_000;
+
+/// Changes the cluster until the run is over.
+pub(super) async fn run(mut client: Client) {
+    while !client.is_over() {
+        client.pause(PAUSE_MS).await;
+        let changed = match client.random.below(9) {
+            0 => create(&mut client, SCRATCH).await,
+            1 => keep_one(&mut client).await,
+            2 | 3 => delete_scratch(&mut client).await,
+            4 | 5 => move_pears(&mut client).await,
+            6 if client.shared.site.voters == Voters::Removed => remove_voter(&mut client).await,
+            7 if client.shared.site.features.tiering => delete_pears(&mut client).await,
+            _ => elect(&mut client).await,
+        };
+        if changed.is_ok() {
+            client.succeeded();
+        }
+    }
+}
+
+/// Creates a topic that must be there at the end, if the cluster says that it is.
+async fn keep_one(client: &mut Client) -> Result<(), ClientError> {
+    let number = client.shared.kept.borrow().len();
+    if number < KEPT_MAX {
+        let name = format!("kept-{number}");
+        match create(client, &name).await {
+            // An earlier request took effect, and its answer did not arrive.
+            Err(ClientError::Api(error)) if error.code == ErrorCode::TopicAlreadyExists => {}
+            created => created?,
+        }
+        client.shared.kept.borrow_mut().push(name);
+    }
+    Ok(())
+}
+
+/// Asks one node for a topic, and waits until it answers or gives up. If it says that the topic is there, it must stay.
+pub(crate) async fn insist(shared: Shared, node: NodeId, topic: String) {
+    let Ok(connection) = shared.connect(node, INSISTENCE_MS).await else { return };
+    let mut request = requests::create(&topic, 1, &[]);
+    request.topics[0].replication_factor = 2;
+    let answer = connection.send(&request, requests::CREATE).await;
+    let code = answer.as_ref().map(|answer| answer.topics[0].error_code);
+    shared.diary.note(format!("node {node} is asked for {topic}, and says {code:?}"));
+    if matches!(code, Ok(0)) {
+        shared.kept.borrow_mut().push(topic);
+    }
+}
+
+async fn create(client: &mut Client, topic: &str) -> Result<(), ClientError> {
+    let mut request = requests::create(topic, 2, &[]);
+    request.topics[0].replication_factor = 2;
+    let answer = client.cluster.ask(&request).await?;
+    ClientError::check(answer.topics[0].error_code, None)
+}
+
+async fn delete_scratch(client: &mut Client) -> Result<(), ClientError> {
+    let topic = DeleteTopicState { name: Some(SCRATCH.to_owned()), ..Default::default() };
+    let request =
+        DeleteTopicsRequest { topics: vec![topic], timeout_ms: 5_000, ..Default::default() };
+    let answer = client.cluster.ask(&request).await?;
+    ClientError::check(answer.responses[0].error_code, None)
+}
+
+/// Moves a replica: the partition keeps one of its two nodes, or none. Now and then takes that back.
+async fn move_pears(client: &mut Client) -> Result<(), ClientError> {
+    let mut nodes = [1, 2, 3];
+    client.random.shuffle(&mut nodes);
+    let replicas = (client.random.below(4) > 0).then(|| nodes[..2].to_vec());
+    let text = format!("pears move to {replicas:?}");
+    let partition = ReassignablePartition { replicas, ..Default::default() };
+    let topic = ReassignableTopic {
+        name: PEARS.to_owned(),
+        partitions: vec![partition],
+        ..Default::default()
+    };
+    let request = AlterPartitionReassignmentsRequest {
+        timeout_ms: 5_000,
+        topics: vec![topic],
+        ..Default::default()
+    };
+    let answer = client.cluster.ask(&request).await?;
+    client.shared.diary.note(format!("{text}: {}", answer.error_code));
+    ClientError::check(answer.error_code, None)
+}
+
+/// Deletes some of the older half of the records, so that copies expire.
+async fn delete_pears(client: &mut Client) -> Result<(), ClientError> {
+    let place = TopicPartition::new(PEARS, 0);
+    let half = client.shared.known.borrow().end(&place) / 2;
+    let offset = client.random.below(half as usize + 1) as Offset;
+    // A lost object stays in the way until the end of the run.
+    let offset = offset.min(client.shared.known.borrow().first_excused(&place).unwrap_or(offset));
+    client.shared.known.borrow_mut().delete(&place, offset);
+    client.shared.diary.note(format!("pears are deleted up to {offset}"));
+    let partitions = vec![DeleteRecordsPartition { offset, ..Default::default() }];
+    let topics =
+        vec![DeleteRecordsTopic { name: place.topic.clone(), partitions, ..Default::default() }];
+    let request = DeleteRecordsRequest { topics, timeout_ms: 2_000, ..Default::default() };
+    let answer = client.ask_leader(&place, &request, 2).await?;
+    let code = answer.topics[0].partitions[0].error_code;
+    ClientError::check(code, None).inspect_err(|_| client.cluster.forget_leader(&place))?;
+    client.shared.diary.count(Event::Expiry, 1);
+    Ok(())
+}
+
+async fn elect(client: &mut Client) -> Result<(), ClientError> {
+    let request =
+        ElectLeadersRequest { topic_partitions: None, timeout_ms: 5_000, ..Default::default() };
+    let answer = client.cluster.ask(&request).await?;
+    match ErrorCode::from_code(answer.error_code) {
+        Some(ErrorCode::None | ErrorCode::ElectionNotNeeded) => Ok(()),
+        _ => ClientError::check(answer.error_code, None),
+    }
+}
+
+/// Removes one of the voters, the leader too. It joins again by itself.
+async fn remove_voter(client: &mut Client) -> Result<(), ClientError> {
+    let partition = describe_quorum::PartitionData::default();
+    let topic = describe_quorum::TopicData {
+        topic_name: METADATA_TOPIC.to_owned(),
+        partitions: vec![partition],
+        ..Default::default()
+    };
+    let request = DescribeQuorumRequest { topics: vec![topic], ..Default::default() };
+    let answer = client.cluster.ask(&request).await?;
+    ClientError::check(answer.error_code, None)?;
+    let known = answer.topics.first().and_then(|topic| topic.partitions.first());
+    let voters = known.map(|partition| partition.current_voters.clone()).unwrap_or_default();
+    if voters.len() < 3 {
+        return Ok(());
+    }
+    let voter = client.random.one(&voters);
+    let request = RemoveRaftVoterRequest {
+        cluster_id: None,
+        voter_id: voter.replica_id,
+        voter_directory_id: voter.replica_directory_id,
+        ..Default::default()
+    };
+    let answer = client.cluster.ask(&request).await?;
+    client.shared.diary.note(format!("voter {} leaves: {}", voter.replica_id, answer.error_code));
+    ClientError::check(answer.error_code, None)
+}

@@ -1,0 +1,80 @@
+//! Writes values and tombstones for a few keys to the compacted topic, in transactions of which many abort.
+
+use super::transactions::{self, Producer};
+use super::{Client, LEDGER};
+use crate::counts::Event;
+use crate::ledger::Entry;
+use vltava_client::ClientError;
+use vltava_protocol::wire::records::BatchBuilder;
+
+/// The pause between two transactions, in milliseconds.
+const PAUSE_MS: usize = 1_600;
+/// The pause within a transaction, in milliseconds: those of two clients overlap, and span segments.
+const OPEN_MS: usize = 400;
+/// The number of keys. The higher ones are rare, so that their last values are in old segments.
+const KEYS: usize = 24;
+
+/// Writes until the run is over. No transaction stays open.
+pub(super) async fn run(mut client: Client) {
+    let mut next_value = 0;
+    loop {
+        client.pause(200).await;
+        let Ok(mut producer) = transactions::begin(&mut client).await else { continue };
+        if client.is_over() {
+            return;
+        }
+        while !client.is_over() {
+            client.pause(PAUSE_MS).await;
+            let Ok(next) = book(&mut client, producer, &mut next_value).await else { break };
+            producer = next;
+            client.succeeded();
+        }
+    }
+}
+
+/// One transaction. Returns the id and the epoch of the next one.
+async fn book(
+    client: &mut Client,
+    producer: Producer,
+    next_value: &mut u64,
+) -> Result<Producer, ClientError> {
+    let mut entries = Vec::new();
+    for _ in 0..=client.random.below(2) {
+        let sequence = entries.len() as i32;
+        entries.extend(write(client, producer, sequence, next_value).await?);
+        client.pause(OPEN_MS).await;
+    }
+    let commits = client.random.below(5) < 3;
+    let number = commits.then(|| client.shared.ledger.borrow_mut().decide(entries));
+    let next = match commits || client.random.below(4) > 0 {
+        true => transactions::end(client, &transactions::ending(client, producer, commits)).await?,
+        // As after a restart of the client: the coordinator aborts.
+        false => transactions::begin(client).await?,
+    };
+    if let Some(number) = number {
+        client.shared.ledger.borrow_mut().confirm(number);
+    }
+    client.shared.diary.count(if commits { Event::Commit } else { Event::Abort }, 1);
+    Ok(next)
+}
+
+/// Writes one batch, and returns its records.
+async fn write(
+    client: &mut Client,
+    (id, epoch): Producer,
+    sequence: i32,
+    next_value: &mut u64,
+) -> Result<Vec<Entry>, ClientError> {
+    let mut batch = BatchBuilder::new().producer(id, epoch, sequence).transactional(true);
+    let mut records = Vec::new();
+    for _ in 0..=client.random.below(3) {
+        let keys = 1 + client.random.below(KEYS);
+        let key = client.random.below(keys) as u8;
+        *next_value += 1;
+        let value = (client.random.below(10) > 0).then(|| format!("{}/{next_value}", client.name));
+        batch.append(client.clock.now(), Some(&[key]), value.as_deref().map(str::as_bytes));
+        records.push((key, value.unwrap_or_default()));
+    }
+    let first = transactions::write(client, LEDGER, batch.build()).await?;
+    Ok((first..).zip(records).map(|(offset, (key, value))| Entry { offset, key, value }).collect())
+}

@@ -1,0 +1,82 @@
+//! A consumer without partitions of its own, which commits growing offsets and reads them back.
+//!
+//! A request without a response may take effect at any later time. So after one the client goes on with another group.
+//! That is often when a coordinator dies, so at the end all groups are read once more.
+
+use super::Client;
+use vltava_client::cluster::CoordinatorKind;
+use vltava_client::requests::{COMMIT, commit};
+use vltava_protocol::error::ErrorCode;
+use vltava_protocol::types::Offset;
+
+/// The pause between two commits, in milliseconds.
+const PAUSE_MS: usize = 1_000;
+
+/// A group, and what is known of its offset.
+struct Group {
+    name: String,
+    /// The last offset that was acknowledged or seen. It may not go back.
+    acknowledged: Offset,
+    /// The last offset that was sent.
+    tried: Offset,
+}
+
+/// Commits offsets until the run is over.
+pub(super) async fn run(mut client: Client) {
+    let mut groups = Vec::new();
+    while !client.is_over() {
+        let name = format!("group-{}", groups.len());
+        let mut group = Group { name, acknowledged: 0, tried: 0 };
+        group.commit(&mut client).await;
+        groups.push(group);
+    }
+    for group in &mut groups {
+        while !group.read(&mut client).await {
+            client.pause(PAUSE_MS).await;
+        }
+    }
+}
+
+impl Group {
+    /// Commits offsets until a request has no response, or the run is over.
+    async fn commit(&mut self, client: &mut Client) {
+        while !client.is_over() {
+            client.rest(PAUSE_MS).await;
+            if self.read(client).await {
+                client.succeeded();
+            }
+            self.tried += 1;
+            let request = commit(&self.name, "apples", self.tried);
+            match client.ask_coordinator(CoordinatorKind::Group, &self.name, &request, COMMIT).await
+            {
+                Ok(answer) => {
+                    match ErrorCode::from_code(answer.topics[0].partitions[0].error_code) {
+                        Some(ErrorCode::None) => self.acknowledged = self.tried,
+                        Some(code) if code.is_retriable() => {}
+                        code => {
+                            client.shared.diary.find(format!("{} is told {code:?}", self.name));
+                        }
+                    }
+                }
+                Err(_) => return,
+            }
+        }
+    }
+
+    /// Reads the offset back. False without an answer.
+    async fn read(&mut self, client: &mut Client) -> bool {
+        let Ok(answer) = client.committed(&self.name, "apples").await else { return false };
+        if answer.error_code != 0 {
+            return false;
+        }
+        let found = answer.topics[0].partitions[0].committed_offset.max(0);
+        if !(self.acknowledged..=self.tried).contains(&found) {
+            client.shared.diary.find(format!(
+                "{} has committed {found}, was told {}, and has tried {}",
+                self.name, self.acknowledged, self.tried
+            ));
+        }
+        self.acknowledged = found;
+        true
+    }
+}

@@ -1,0 +1,130 @@
+//! Copies records from one topic to another, each exactly once: records and offsets go into one transaction.
+//!
+//! After an error whose effect is unknown the client begins again from the committed offset, as a restarted process
+//! does. Now and then it repeats the request instead. And now and then the end of one transaction arrives a second time
+//! in the middle of the next.
+
+use super::transactions::{self, END, Producer, ask, begin, retry};
+use super::{Client, INPUT, OUTPUT, records};
+use vltava_client::ClientError;
+use vltava_client::cluster::CoordinatorKind;
+use vltava_protocol::types::{Offset, TopicPartition};
+use vltava_protocol::wire::messages::end_txn::EndTxnRequest;
+use vltava_protocol::wire::messages::txn_offset_commit::{
+    TxnOffsetCommitRequest, TxnOffsetCommitRequestPartition, TxnOffsetCommitRequestTopic,
+};
+
+/// The name of the client, of its transactional id, and of its group.
+pub(super) const ID: &str = "copier";
+/// The pause between two transactions, in milliseconds.
+const PAUSE_MS: usize = 800;
+
+/// Copies until the run is over and nothing is left.
+pub(super) async fn run(mut client: Client) {
+    let input = TopicPartition::new(INPUT, 0);
+    let (mut least, mut last_end) = (0, None);
+    loop {
+        client.pause(PAUSE_MS).await;
+        let Ok(mut producer) = begin(&mut client).await else { continue };
+        let Ok(mut position) = position(&mut client).await else { continue };
+        if position < least {
+            let text = format!("the offset of {ID} went back from {least} to {position}");
+            client.shared.diary.find(text);
+        }
+        loop {
+            least = position;
+            let is_drained = client.is_over() && client.shared.is_fed.get();
+            match copy(&mut client, producer, position, &mut last_end).await {
+                Ok(Some((next, successor))) => {
+                    (position, producer) = (next, successor);
+                    client.succeeded();
+                }
+                // A new leader may not know yet that its last records are committed, and gives none.
+                Ok(None) if is_drained && position >= client.shared.known.borrow().end(&input) => {
+                    return;
+                }
+                Ok(None) => client.succeeded(),
+                Err(error) => {
+                    client.shared.diary.note(format!("the copier begins again: {error}"));
+                    break;
+                }
+            }
+            client.rest(PAUSE_MS).await;
+        }
+    }
+}
+
+/// The committed offset of the input.
+async fn position(client: &mut Client) -> Result<Offset, ClientError> {
+    let group = client.committed(ID, INPUT).await?;
+    ClientError::check(group.error_code, None)?;
+    let partition = &group.topics[0].partitions[0];
+    ClientError::check(partition.error_code, None)?;
+    Ok(partition.committed_offset.max(0))
+}
+
+/// Copies some records in one transaction. Returns the next position, and the producer's next epoch; none if there was
+/// nothing to copy or the transaction was aborted on purpose.
+async fn copy(
+    client: &mut Client,
+    producer: Producer,
+    from: Offset,
+    last_end: &mut Option<EndTxnRequest>,
+) -> Result<Option<(Offset, Producer)>, ClientError> {
+    let input = TopicPartition::new(INPUT, 0);
+    let partition = client.fetch(&input, from, true).await?;
+    let read = records::read(&partition, from).map_err(ClientError::Protocol)?;
+    let (mut found, _) = read;
+    // The rest at the end of a run meets no faults, and need not take long.
+    found.truncate(if client.is_over() { 100 } else { 1 + client.random.below(5) });
+    let Some((last, _)) = found.last() else { return Ok(None) };
+    let next = last + 1;
+    let values = found.iter().map(|(_, value)| value);
+    let batch = records::write(&[], values, (producer.0, producer.1, 0), true, client.clock.now());
+    transactions::write(client, OUTPUT, batch).await?;
+    if client.random.below(5) == 0
+        && let Some(late) = last_end.take()
+    {
+        // It must not touch this transaction, which shows at the end. So the answer does not matter.
+        let _ = ask(client, CoordinatorKind::Transaction, &late, END).await;
+    }
+    commit_offset(client, producer, next).await?;
+    let committed = client.random.below(10) > 0;
+    if committed {
+        let mut known = client.shared.known.borrow_mut();
+        found.iter().for_each(|(_, value)| known.decide(value));
+    }
+    let request = transactions::ending(client, producer, committed);
+    let successor = transactions::end(client, &request).await?;
+    *last_end = Some(request);
+    let position = if committed { next } else { from };
+    Ok(Some((position, successor)))
+}
+
+/// Adds the offset to the transaction.
+async fn commit_offset(
+    client: &mut Client,
+    (producer_id, producer_epoch): Producer,
+    offset: Offset,
+) -> Result<(), ClientError> {
+    let partition =
+        TxnOffsetCommitRequestPartition { committed_offset: offset, ..Default::default() };
+    let topic = TxnOffsetCommitRequestTopic {
+        name: INPUT.to_owned(),
+        partitions: vec![partition],
+        ..Default::default()
+    };
+    let request = TxnOffsetCommitRequest {
+        transactional_id: ID.to_owned(),
+        group_id: ID.to_owned(),
+        producer_id,
+        producer_epoch,
+        topics: vec![topic],
+        ..Default::default()
+    };
+    retry(client, async |client| {
+        let answer = ask(client, CoordinatorKind::Group, &request, 5).await?;
+        ClientError::check(answer.topics[0].partitions[0].error_code, None)
+    })
+    .await
+}

@@ -1,0 +1,319 @@
+//! The clients of a simulated cluster. Each is a task of its own, and retries as real clients do.
+//!
+//! A client tells [`Shared::progress`] of each success: after all faults have ended, every client must have some.
+
+// Creates and deletes topics, and moves replicas.
+pub(super) mod administrator;
+
+// Writes to the compacted topic in transactions.
+mod bookkeeper;
+
+// Commits a group's offsets.
+mod committer;
+
+// Consumes, transforms and produces in transactions.
+mod copier;
+
+// Moves replicas between log directories.
+pub(super) mod mover;
+
+// Produces with idempotence.
+mod producer;
+
+// Consumes what others produce.
+mod reader;
+
+// Records of a fetch, without those of aborted transactions.
+pub(super) mod records;
+
+// The topics and their settings.
+pub(super) mod topics;
+
+// The requests of transactions.
+mod transactions;
+
+// Changes settings.
+mod tuner;
+
+// A member of the share group.
+pub(super) mod worker;
+
+// The producers of a mirrored topic.
+pub(super) mod writers;
+
+use std::cell::{Cell, RefCell};
+use std::collections::BTreeMap;
+use std::rc::Rc;
+use std::time::Duration;
+
+use tokio::task::JoinHandle;
+
+use crate::course::Features;
+use crate::deliveries::Deliveries;
+use crate::diary::Diary;
+use crate::home::{BEGINNING, Site};
+use crate::known::Known;
+use crate::ledger::Ledger;
+use vltava_client::cluster::CoordinatorKind;
+use vltava_client::requests::{COMMITTED, FETCH, committed, fetch};
+use vltava_client::{ClientError, Cluster, Connection, Route, Settings};
+use vltava_network::transport::Transport;
+use vltava_network::transport::memory::{Host, Network};
+use vltava_protocol::clock::Clock;
+use vltava_protocol::error::ErrorCode;
+use vltava_protocol::random::Random;
+use vltava_protocol::types::{NodeId, Offset, TopicPartition};
+use vltava_protocol::wire::message::Request;
+use vltava_protocol::wire::messages::fetch::PartitionData;
+use vltava_protocol::wire::messages::offset_fetch::OffsetFetchResponseGroup;
+
+pub(super) use topics::{INPUT, LEDGER, OUTPUT, PEARS, PLUMS};
+
+/// How long a client waits for a response, and retries, in milliseconds.
+const PATIENCE_MS: u64 = 3_000;
+/// The patience of a hasty client with a response. It sends its request again while the first one is on its way, so
+/// that this arrives late, perhaps after others.
+const HASTE_MS: u64 = 300;
+
+/// The clients' host has the address that a node with this id would have.
+pub(super) const CLIENTS: NodeId = 100;
+
+/// The values that all clients of a run share. Clones are the same.
+#[derive(Clone)]
+pub(super) struct Shared {
+    pub(super) diary: Diary,
+    pub(super) known: Rc<RefCell<Known>>,
+    pub(super) ledger: Rc<RefCell<Ledger>>,
+    pub(super) deliveries: Rc<RefCell<Deliveries>>,
+    host: Host,
+    pub(super) site: Rc<Site>,
+    pub(super) changes: Rc<RefCell<tuner::Changes>>,
+    /// The topics whose creation was acknowledged, and that nobody deletes.
+    pub(super) kept: Rc<RefCell<Vec<String>>>,
+    /// Set when the clients are to end.
+    pub(super) is_over: Rc<Cell<bool>>,
+    /// Set when nothing more comes for the client that copies.
+    pub(super) is_fed: Rc<Cell<bool>>,
+    /// Set when the share group is done with all records.
+    pub(super) is_drained: Rc<Cell<bool>>,
+    /// The successes of each client.
+    pub(super) progress: Rc<RefCell<BTreeMap<&'static str, u64>>>,
+}
+
+impl Shared {
+    pub(super) fn new(diary: &Diary, network: &Network, site: &Site) -> Self {
+        Self {
+            diary: diary.clone(),
+            known: Rc::new(RefCell::new(Known::new(diary.clone()))),
+            ledger: Rc::new(RefCell::new(Ledger::new(diary.clone()))),
+            deliveries: Rc::new(RefCell::new(Deliveries::new(diary.clone()))),
+            host: network.host(site.ip_of(CLIENTS)),
+            site: Rc::new(site.clone()),
+            changes: Rc::default(),
+            kept: Rc::default(),
+            is_over: Rc::default(),
+            is_fed: Rc::default(),
+            is_drained: Rc::default(),
+            progress: Rc::default(),
+        }
+    }
+
+    fn settings(&self, request_timeout_ms: u64) -> Settings {
+        Settings {
+            connect_timeout_ms: 1_000,
+            request_timeout_ms,
+            route: Route { transport: Transport::Memory(self.host.clone()), ..Route::default() },
+            ..Settings::default()
+        }
+    }
+
+    /// The cluster as a command sees it, which repeats its requests for `retries_max`.
+    pub(super) fn tool(&self, retries_max: Duration) -> Cluster {
+        Cluster::new(&self.site.bootstrap(), self.settings(PATIENCE_MS), retries_max)
+    }
+
+    /// A connection of its own to one node, which waits so many milliseconds for a response.
+    async fn connect(&self, node: NodeId, patience_ms: u64) -> Result<Connection, ClientError> {
+        Connection::open(&format!("{}:9092", self.site.ip_of(node)), self.settings(patience_ms))
+            .await
+    }
+}
+
+/// One client.
+pub(super) struct Client {
+    name: &'static str,
+    pub(super) cluster: Cluster,
+    clock: Clock,
+    random: Random,
+    pub(super) shared: Shared,
+}
+
+impl Client {
+    pub(super) fn new(name: &'static str, seed: u64, shared: &Shared) -> Self {
+        shared.progress.borrow_mut().insert(name, 0);
+        let mut random = Random::new(seed);
+        let timeout_ms = if random.below(3) == 0 { HASTE_MS } else { PATIENCE_MS };
+        let settings = Settings { client_id: name.to_owned(), ..shared.settings(timeout_ms) };
+        let patience = Duration::from_millis(PATIENCE_MS);
+        Self {
+            name,
+            cluster: Cluster::new(&shared.site.bootstrap(), settings, patience),
+            clock: Clock::simulated(BEGINNING, 0),
+            random,
+            shared: shared.clone(),
+        }
+    }
+
+    /// A client for one task, which is not hasty. Nobody waits for its successes.
+    pub(super) fn aside(name: &'static str, shared: &Shared) -> Self {
+        let cluster = shared.tool(Duration::from_millis(PATIENCE_MS));
+        let client = Self { cluster, ..Self::new(name, 0, shared) };
+        shared.progress.borrow_mut().remove(name);
+        client
+    }
+
+    fn is_over(&self) -> bool {
+        self.shared.is_over.get()
+    }
+
+    /// Notes a success.
+    fn succeeded(&self) {
+        *self.shared.progress.borrow_mut().entry(self.name).or_default() += 1;
+    }
+
+    /// Waits up to `most` milliseconds.
+    async fn pause(&mut self, most: usize) {
+        let pause = Duration::from_millis(self.random.below(most) as u64);
+        tokio::time::sleep(pause).await;
+    }
+
+    /// The pause of a client that every run has. It is twice as long beside the clients of a feature, so that all runs
+    /// have about the same traffic, and cost about the same.
+    async fn rest(&mut self, most: usize) {
+        let Features { share_group, directories, compaction, tiering, racks, .. } =
+            self.shared.site.features;
+        let has_feature = share_group || directories || compaction || tiering || racks;
+        self.pause(if has_feature { 2 * most } else { most }).await;
+    }
+
+    /// The node that leads a partition, as far as the client knows.
+    async fn leader(&mut self, place: &TopicPartition) -> Result<NodeId, ClientError> {
+        if self.cluster.leader(&place.topic, place.partition).is_none() {
+            self.cluster.metadata(Some(std::slice::from_ref(&place.topic)), false).await?;
+        }
+        let leader = self.cluster.leader(&place.topic, place.partition);
+        leader.ok_or_else(|| ClientError::api(ErrorCode::LeaderNotAvailable.code(), None))
+    }
+
+    /// Sends a request to the coordinator of `key`, once.
+    async fn ask_coordinator<R: Request>(
+        &mut self,
+        kind: CoordinatorKind,
+        key: &str,
+        request: &R,
+        version: i16,
+    ) -> Result<R::Response, ClientError> {
+        let node = self.cluster.coordinator(kind, key).await?;
+        self.cluster.node(node.id).await?.send(request, version).await
+    }
+
+    /// Sends a request to the leader of a partition, once.
+    async fn ask_leader<R: Request>(
+        &mut self,
+        place: &TopicPartition,
+        request: &R,
+        version: i16,
+    ) -> Result<R::Response, ClientError> {
+        let leader = self.leader(place).await?;
+        let answer = match self.cluster.node(leader).await {
+            Ok(connection) => connection.send(request, version).await,
+            Err(error) => Err(error),
+        };
+        if answer.is_err() {
+            self.cluster.forget_leader(place);
+        }
+        answer
+    }
+
+    /// The committed offsets of `group`, from the node that coordinates it.
+    async fn committed(
+        &mut self,
+        group: &str,
+        topic: &str,
+    ) -> Result<OffsetFetchResponseGroup, ClientError> {
+        let mut request = committed(group, topic);
+        request.require_stable = true;
+        let mut answer =
+            self.ask_coordinator(CoordinatorKind::Group, group, &request, COMMITTED).await?;
+        match answer.groups.pop() {
+            Some(group) => Ok(group),
+            None => Err(ClientError::Protocol("the group is missing".to_owned())),
+        }
+    }
+
+    /// Fetches records from `offset` on. An error of the partition is an error here.
+    pub(super) async fn fetch(
+        &mut self,
+        place: &TopicPartition,
+        offset: Offset,
+        committed: bool,
+    ) -> Result<PartitionData, ClientError> {
+        let mut request = fetch(&place.topic, place.partition, offset);
+        request.isolation_level = i8::from(committed);
+        let mut answer = self.ask_leader(place, &request, FETCH).await?;
+        let topic = answer.responses.pop().and_then(|mut topic| topic.partitions.pop());
+        let Some(partition) = topic else {
+            return Err(ClientError::Protocol("the partition is missing".to_owned()));
+        };
+        if partition.error_code != 0 {
+            self.cluster.forget_leader(place);
+        }
+        ClientError::check(partition.error_code, None)?;
+        Ok(partition)
+    }
+}
+
+/// The tasks of the clients, in the order in which they end.
+pub(super) struct Running {
+    /// Those that end when they are told that the run is over.
+    pub(super) first: Vec<JoinHandle<()>>,
+    /// The one that copies what the first ones have written.
+    pub(super) copier: JoinHandle<()>,
+    /// The members of the share group, who also read the copies.
+    pub(super) workers: Vec<JoinHandle<()>>,
+}
+
+/// Starts all clients.
+pub(super) fn start(random: &mut Random, shared: &Shared) -> Running {
+    let mut client = |name| Client::new(name, random.next_u64(), shared);
+    let first_of = |topic| TopicPartition::new(topic, 0);
+    let features = shared.site.features;
+    let apples = vec![first_of("apples"), TopicPartition::new("apples", 1)];
+    let mut fruit = vec![first_of("apples"), first_of(PEARS)];
+    fruit.extend(features.racks.then(|| first_of(topics::CHERRIES)));
+    fruit.extend(features.directories.then(|| first_of(PLUMS)));
+    let mut first = vec![
+        actix_rt::spawn(producer::run(client("producer-1"), apples)),
+        actix_rt::spawn(producer::run(client("producer-2"), fruit)),
+        actix_rt::spawn(producer::run(client("feeder"), vec![first_of(INPUT)])),
+        actix_rt::spawn(reader::run(client("reader-1"), first_of("apples"), false)),
+        actix_rt::spawn(reader::run(client("reader-2"), first_of(PEARS), false)),
+        actix_rt::spawn(reader::run(client("reader-3"), first_of(OUTPUT), true)),
+        actix_rt::spawn(committer::run(client("committer"))),
+        actix_rt::spawn(administrator::run(client("administrator"))),
+    ];
+    if features.directories {
+        first.push(actix_rt::spawn(mover::run(client("mover"))));
+    }
+    if features.settings {
+        first.push(actix_rt::spawn(tuner::run(client("tuner"))));
+    }
+    if features.compaction {
+        first.push(actix_rt::spawn(bookkeeper::run(client("bookkeeper-1"))));
+        first.push(actix_rt::spawn(bookkeeper::run(client("bookkeeper-2"))));
+        first.push(actix_rt::spawn(reader::run(client("reader-4"), first_of(LEDGER), true)));
+    }
+    let workers = ["worker-1", "worker-2"].into_iter().filter(|_| features.share_group);
+    let workers = workers.map(|name| actix_rt::spawn(worker::run(client(name)))).collect();
+    Running { first, copier: actix_rt::spawn(copier::run(client(copier::ID))), workers }
+}

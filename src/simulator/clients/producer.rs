@@ -1,0 +1,83 @@
+//! A producer with idempotence and `acks=all`. It sends each batch until it knows that the batch is there.
+
+use std::collections::BTreeMap;
+
+use super::{Client, records};
+use vltava_client::requests::{PRODUCE, produce};
+use vltava_protocol::error::ErrorCode;
+use vltava_protocol::types::{Offset, TopicPartition};
+use vltava_protocol::wire::messages::init_producer_id::InitProducerIdRequest;
+
+/// The pause between two batches, in milliseconds.
+const PAUSE_MS: usize = 600;
+
+/// Produces to `places` until the run is over.
+pub(super) async fn run(mut client: Client, places: Vec<TopicPartition>) {
+    let Some(producer_id) = new_producer(&mut client).await else { return };
+    let mut sequences: BTreeMap<TopicPartition, i32> = BTreeMap::new();
+    let mut next_value = 0;
+    while !client.is_over() {
+        client.rest(PAUSE_MS).await;
+        let place = client.random.one(&places).clone();
+        let count = 1 + client.random.below(4);
+        let name = client.name;
+        let values: Vec<_> = (0..count).map(|n| format!("{name}/{}", next_value + n)).collect();
+        next_value += count;
+        let sequence = sequences.entry(place.clone()).or_default();
+        let Some(offset) = send(&mut client, &place, &values, (producer_id, *sequence)).await
+        else {
+            return;
+        };
+        *sequence += count as i32;
+        let mut known = client.shared.known.borrow_mut();
+        for (offset, value) in (offset..).zip(&values) {
+            known.learn(&place, offset, value, "acknowledged");
+        }
+        drop(known);
+        client.succeeded();
+    }
+}
+
+async fn new_producer(client: &mut Client) -> Option<i64> {
+    let request = InitProducerIdRequest { transactional_id: None, ..Default::default() };
+    while !client.is_over() {
+        match client.cluster.ask(&request).await {
+            Ok(answer) if answer.error_code == 0 => return Some(answer.producer_id),
+            _ => client.pause(200).await,
+        }
+    }
+    None
+}
+
+/// Sends one batch until it is acknowledged. Returns its offset, or none if the producer must give up.
+async fn send(
+    client: &mut Client,
+    place: &TopicPartition,
+    values: &[String],
+    (producer_id, sequence): (i64, i32),
+) -> Option<Offset> {
+    // Long keys now and then, so that segments roll.
+    let is_large = client.shared.site.features.large_batches && client.random.below(20) == 0;
+    let key = vec![0; if is_large { 100_000 } else { 0 }];
+    let now = client.clock.now();
+    let records = records::write(&key, values, (producer_id, 0, sequence), false, now);
+    loop {
+        let request = produce(&place.topic, place.partition, records.clone());
+        if let Ok(answer) = client.ask_leader(place, &request, PRODUCE).await {
+            let told = &answer.responses[0].partition_responses[0];
+            match ErrorCode::from_code(told.error_code) {
+                Some(ErrorCode::None) => return Some(told.base_offset),
+                Some(code) if code.is_retriable() => {}
+                code => {
+                    client.shared.diary.find(format!(
+                        "{} is told {code:?} for {place}, {values:?}, sequence {sequence}",
+                        client.name
+                    ));
+                    return None;
+                }
+            }
+        }
+        client.cluster.forget_leader(place);
+        client.pause(200).await;
+    }
+}

@@ -1,0 +1,45 @@
+//! A consumer that reads a partition, and now and then begins again.
+
+use super::topics::is_tiered;
+use super::{Client, LEDGER, records};
+use vltava_protocol::types::{Offset, TopicPartition};
+
+/// The pause between two fetches, in milliseconds.
+const PAUSE_MS: usize = 800;
+
+/// Reads `place` until the run is over, without open and aborted transactions if only `committed` records count.
+pub(super) async fn run(mut client: Client, place: TopicPartition, committed: bool) {
+    let mut position: Offset = 0;
+    while !client.is_over() {
+        client.rest(PAUSE_MS).await;
+        position = position.max(client.shared.known.borrow().deleted(&place));
+        let Ok(partition) = client.fetch(&place, position, committed).await else {
+            // Behind a lost object it must be served again.
+            position = client.shared.known.borrow().next_readable(&place, position);
+            continue;
+        };
+        match records::read(&partition, position) {
+            Err(error) => client.shared.diary.find(format!("{place}@{position}: {error}")),
+            Ok((found, next)) if place.topic == LEDGER => {
+                client.shared.ledger.borrow_mut().check(client.name, position..next, &found);
+                position = next;
+            }
+            Ok((found, next)) => {
+                let mut known = client.shared.known.borrow_mut();
+                for (offset, value) in &found {
+                    match committed {
+                        true => known.learn_committed(&place, *offset, value, "consumed"),
+                        false => known.learn(&place, *offset, value, "consumed"),
+                    }
+                }
+                position = next;
+            }
+        }
+        client.succeeded();
+        // Compaction changes what was read before, and old records of tiered topics come from copies.
+        let changes = place.topic == LEDGER || is_tiered(&client.shared.site, &place.topic);
+        if client.random.below(if changes { 8 } else { 50 }) == 0 {
+            position = 0;
+        }
+    }
+}

@@ -1,0 +1,157 @@
+//! The topics of a run, and the settings that are made before the clients start.
+
+use super::{Client, Shared, worker};
+use crate::home::Site;
+use vltava_client::requests::create;
+use vltava_metadata::configs::ResourceType;
+use vltava_protocol::error::ErrorCode;
+use vltava_protocol::types::TopicPartition;
+use vltava_protocol::wire::messages::create_topics::{
+    CreatableReplicaAssignment, CreateTopicsRequest,
+};
+use vltava_protocol::wire::messages::incremental_alter_configs::{
+    AlterConfigsResource, AlterableConfig, IncrementalAlterConfigsRequest,
+};
+
+/// The records that transactions copy.
+pub(crate) const INPUT: &str = "input";
+/// The copies.
+pub(crate) const OUTPUT: &str = "output";
+/// The topic that an administrator moves between nodes. It has two replicas.
+pub(crate) const PEARS: &str = "pears";
+/// The topic with two replicas in each rack, in clusters with racks.
+pub(super) const CHERRIES: &str = "cherries";
+/// The compacted topic.
+pub(crate) const LEDGER: &str = "ledger";
+/// The topic with a single replica, in clusters with several log directories. Each batch is synced.
+pub(crate) const PLUMS: &str = "plums";
+
+/// The topics of a cluster, each with its number of partitions and replicas.
+fn topics(site: &Site) -> Vec<(&'static str, i32, i16)> {
+    let mut topics = vec![("apples", 2, 3), (PEARS, 1, 2), (INPUT, 1, 3), (OUTPUT, 1, 3)];
+    topics.extend(site.features.compaction.then_some((LEDGER, 1, 3)));
+    topics.extend(site.features.directories.then_some((PLUMS, 1, 1)));
+    topics.extend(site.features.racks.then_some((CHERRIES, 3, 4)));
+    topics
+}
+
+/// Whether a topic is tiered: the one that moves between nodes, the one with transactions, and the one without other
+/// replicas.
+pub(crate) fn is_tiered(site: &Site, topic: &str) -> bool {
+    site.features.tiering && [PEARS, OUTPUT, PLUMS].contains(&topic)
+}
+
+/// All partitions of these topics.
+pub(crate) fn partitions(site: &Site) -> Vec<TopicPartition> {
+    let of = |(topic, count, _)| (0..count).map(move |at| TopicPartition::new(topic, at));
+    topics(site).into_iter().flat_map(of).collect()
+}
+
+/// The partitions that the share group reads.
+pub(crate) fn shared_partitions(site: &Site) -> Vec<TopicPartition> {
+    let mut places = partitions(site);
+    places.retain(|place| {
+        site.features.share_group && [INPUT, OUTPUT, LEDGER].contains(&&*place.topic)
+    });
+    places
+}
+
+/// Creates the topics and makes the settings. Retries until all are there.
+pub(crate) async fn set_up(shared: &Shared, seed: u64) {
+    let mut client = Client::new("setup", seed, shared);
+    shared.progress.borrow_mut().clear();
+    for topic in topics(&shared.site) {
+        let request = creation(&mut client, topic);
+        loop {
+            let answer = client.cluster.ask(&request).await;
+            let code = answer.map_or(-1, |answer| answer.topics[0].error_code);
+            if code == 0 || code == ErrorCode::TopicAlreadyExists.code() {
+                break;
+            }
+            client.pause(200).await;
+        }
+    }
+    if shared.site.features.share_group {
+        let settings =
+            [("share.auto.offset.reset", "earliest"), ("share.isolation.level", "read_committed")];
+        set(&mut client, ResourceType::GROUP, worker::GROUP, &settings).await;
+    }
+    if shared.site.features.directories && client.random.below(2) == 0 {
+        // Moves of long logs take seconds then, and meet more faults.
+        let settings = [("replica.alter.log.dirs.io.max.bytes.per.second", "500000")];
+        set(&mut client, ResourceType::BROKER, "", &settings).await;
+    }
+}
+
+fn creation(
+    client: &mut Client,
+    (topic, count, replicas): (&str, i32, i16),
+) -> CreateTopicsRequest {
+    let settings: &[_] = match topic {
+        LEDGER => &[
+            ("cleanup.policy", "compact"),
+            ("segment.ms", *client.random.one(&["1500", "4000", "12000"])),
+            // As in Kafka, a replica that is away for longer misses tombstones and markers.
+            ("delete.retention.ms", "86400000"),
+        ],
+        PLUMS => &[("flush.messages", "1"), ("min.insync.replicas", "1")],
+        _ => &[],
+    };
+    let mut settings = settings.to_vec();
+    if is_tiered(&client.shared.site, topic) {
+        // By time even the active segment is rolled, and the disk is often without records.
+        let local =
+            *client.random.one(&[("local.retention.bytes", "1"), ("local.retention.ms", "4000")]);
+        settings.extend([("remote.storage.enable", "true"), ("segment.ms", "5000"), local]);
+    }
+    // The transactions read a diskless topic. In half of the runs they write to one, and one moves between nodes.
+    if client.shared.site.features.tiering
+        && (topic == INPUT || [PEARS, OUTPUT].contains(&topic) && client.random.below(2) == 0)
+    {
+        settings.push(("diskless.enable", "true"));
+    }
+    let mut request = create(topic, count, &settings);
+    let created = &mut request.topics[0];
+    created.replication_factor = replicas;
+    if let Some(node) = client.shared.site.sole_keeper.filter(|_| topic == PLUMS) {
+        (created.num_partitions, created.replication_factor) = (-1, -1);
+        created.assignments =
+            vec![CreatableReplicaAssignment { broker_ids: vec![node], ..Default::default() }];
+    }
+    request
+}
+
+/// Makes settings. Retries until the cluster agrees.
+pub(crate) async fn set(
+    client: &mut Client,
+    kind: ResourceType,
+    name: &str,
+    settings: &[(&str, &str)],
+) {
+    let request = alteration(kind, name, settings.iter().map(|(key, value)| (*key, Some(*value))));
+    while !client.cluster.ask(&request).await.is_ok_and(|told| told.responses[0].error_code == 0) {
+        client.pause(200).await;
+    }
+}
+
+/// The request that makes settings, and removes those without a value.
+pub(super) fn alteration<'a>(
+    kind: ResourceType,
+    name: &str,
+    settings: impl IntoIterator<Item = (&'a str, Option<&'a str>)>,
+) -> IncrementalAlterConfigsRequest {
+    let config = |(name, value): (&str, Option<&str>)| AlterableConfig {
+        name: name.to_owned(),
+        // 0 sets a value, and 1 deletes it.
+        config_operation: i8::from(value.is_none()),
+        value: value.map(str::to_owned),
+        ..Default::default()
+    };
+    let resource = AlterConfigsResource {
+        resource_type: kind.0,
+        resource_name: name.to_owned(),
+        configs: settings.into_iter().map(config).collect(),
+        ..Default::default()
+    };
+    IncrementalAlterConfigsRequest { resources: vec![resource], ..Default::default() }
+}

@@ -1,0 +1,104 @@
+//! An operator who changes settings of topics and brokers. None of these allows a record to go, and each change that
+//! was acknowledged must be there at the end.
+
+use std::collections::BTreeMap;
+
+use super::{Client, INPUT, LEDGER, OUTPUT, PATIENCE_MS, PEARS, topics};
+use crate::counts::Event;
+use crate::home::NODES;
+use vltava_metadata::Image;
+use vltava_metadata::configs::ResourceType;
+use vltava_protocol::types::NodeId;
+
+/// The pause between two changes, in milliseconds.
+const PAUSE_MS: usize = 5_000;
+const MONTH_MS: &str = "2592000000";
+
+/// A key, and its values.
+type Choice = (&'static str, &'static [&'static str]);
+
+const OF_TOPICS: &[Choice] = &[
+    ("compression.type", &["lz4", "snappy", "uncompressed"]),
+    ("flush.messages", &["1"]),
+    ("index.interval.bytes", &["64", "100000"]),
+    ("retention.bytes", &["1000000000", "-1"]),
+    ("retention.ms", &[MONTH_MS, "-1"]),
+    ("segment.bytes", &["1048576", "4194304"]),
+    ("segment.ms", &["2000", "8000"]),
+];
+const OF_TIERED_TOPICS: &[Choice] =
+    &[("local.retention.bytes", &["1", "100000"]), ("local.retention.ms", &["2000", "4000"])];
+const OF_BROKERS: &[Choice] = &[
+    ("follower.fetch.last.tiered.offset.enable", &["true", "false"]),
+    ("log.cleaner.threads", &["1", "2"]),
+    ("log.retention.ms", &[MONTH_MS]),
+    ("log.roll.ms", &["8000", "30000"]),
+    ("log.segment.delete.delay.ms", &["0", "5000"]),
+    ("num.replica.fetchers", &["1", "2"]),
+    ("remote.fetch.max.wait.ms", &["100", "1000"]),
+];
+
+/// The values that a setting may have. None stands for no value.
+#[derive(Default)]
+struct Values {
+    acknowledged: Option<Option<&'static str>>,
+    /// A request without a clear answer may take effect at any later time.
+    unanswered: Vec<Option<&'static str>>,
+}
+
+/// The changes so far, by resource and key.
+#[derive(Default)]
+pub(crate) struct Changes(BTreeMap<(ResourceType, String, &'static str), Values>);
+
+impl Changes {
+    /// Describes a setting of `image` that has none of the values that it may have.
+    pub(crate) fn find_wrong(&self, image: &Image) -> Option<String> {
+        self.0.iter().find_map(|((kind, name, key), values)| {
+            let (found, wanted) = (image.configs.value(*kind, name, key), values.acknowledged?);
+            (found != wanted && !values.unanswered.contains(&found))
+                .then(|| format!("{key} of {name:?} is {found:?}, and was set to {wanted:?}"))
+        })
+    }
+}
+
+/// Changes settings until the run is over.
+pub(super) async fn run(mut client: Client) {
+    while !client.is_over() {
+        let node = 1 + client.random.below(NODES as usize) as NodeId;
+        let (kind, name, (key, values)) = choose(&mut client, node);
+        let value = (client.random.below(4) > 0).then(|| *client.random.one(values));
+        let request = topics::alteration(kind, &name, [(key, value)]);
+        if let Ok(connection) = client.shared.connect(node, PATIENCE_MS).await {
+            let answer = connection.send(&request, 1).await;
+            let code = answer.map(|answer| answer.responses[0].error_code).ok();
+            client.shared.diary.note(format!("{key} of {name:?} becomes {value:?}: {code:?}"));
+            let mut changes = client.shared.changes.borrow_mut();
+            let known = changes.0.entry((kind, name, key)).or_default();
+            if code == Some(0) {
+                known.acknowledged = Some(value);
+                client.shared.diary.count(Event::Setting, 1);
+                client.succeeded();
+            } else {
+                known.unanswered.push(value);
+            }
+        }
+        client.pause(PAUSE_MS).await;
+    }
+}
+
+/// A setting of a topic, of all brokers, or of `node`.
+fn choose(client: &mut Client, node: NodeId) -> (ResourceType, String, Choice) {
+    let (site, random) = (&client.shared.site, &mut client.random);
+    let mut names = vec!["apples", PEARS, INPUT, OUTPUT];
+    names.extend(site.features.compaction.then_some(LEDGER));
+    let topic = *random.one(&names);
+    let (kind, name, choices) = match random.below(6) {
+        0 => (ResourceType::BROKER, String::new(), OF_BROKERS),
+        1 => (ResourceType::BROKER, node.to_string(), OF_BROKERS),
+        2 | 3 if topics::is_tiered(site, topic) => {
+            (ResourceType::TOPIC, topic.to_owned(), OF_TIERED_TOPICS)
+        }
+        _ => (ResourceType::TOPIC, topic.to_owned(), OF_TOPICS),
+    };
+    (kind, name, *random.one(choices))
+}

@@ -1,0 +1,274 @@
+//! A member of the share group. It accepts most records, releases or rejects some, and never copes with a few. Now and
+//! then it answers after its lock has ended, or not at all.
+//!
+//! Once it has an assignment it fetches from all partitions of the group, so that the members compete for records.
+
+use std::collections::BTreeMap;
+use std::time::Duration;
+
+use tokio::time::Instant;
+
+use super::{Client, LEDGER, records, topics};
+use crate::deliveries::Fetch;
+use vltava_client::cluster::CoordinatorKind;
+use vltava_client::{ClientError, Connection};
+use vltava_protocol::error::ErrorCode;
+use vltava_protocol::types::{NodeId, Offset, TopicPartition, Uuid};
+use vltava_protocol::wire::messages::describe_share_group_offsets::{
+    DescribeShareGroupOffsetsRequest, DescribeShareGroupOffsetsRequestGroup,
+};
+use vltava_protocol::wire::messages::share_acknowledge::{
+    AcknowledgePartition, AcknowledgeTopic, AcknowledgementBatch, ShareAcknowledgeRequest,
+};
+use vltava_protocol::wire::messages::share_fetch::{
+    FetchPartition, FetchTopic, ForgottenTopic, PartitionData, ShareFetchRequest,
+};
+use vltava_protocol::wire::messages::share_group_heartbeat::ShareGroupHeartbeatRequest;
+
+/// The name of the share group.
+pub(super) const GROUP: &str = "workers";
+/// `group.share.record.lock.duration.ms`.
+pub(crate) const LOCK_MS: u64 = 3_000;
+/// The pause between two fetches, in milliseconds; and the same when only the rest is left to do.
+const PAUSE_MS: usize = 800;
+const LAST_PAUSE_MS: usize = 50;
+/// The time between two heartbeats.
+const HEARTBEAT: Duration = Duration::from_secs(4);
+/// The records at the multiples of this offset are always released.
+const POISON: Offset = 53;
+/// The version of ShareFetch and ShareAcknowledge.
+const VERSION: i16 = 2;
+
+/// The types of acknowledgements.
+const GAP: i8 = 0;
+const ACCEPT: i8 = 1;
+const RELEASE: i8 = 2;
+const REJECT: i8 = 3;
+
+struct Worker {
+    client: Client,
+    places: Vec<TopicPartition>,
+    member_epoch: i32,
+    is_assigned: bool,
+    /// The epoch of the next request to each node with which it has a session.
+    sessions: BTreeMap<NodeId, i32>,
+}
+
+/// Works until the group has nothing left to do at the end of the run.
+pub(super) async fn run(client: Client) {
+    let places = topics::shared_partitions(&client.shared.site);
+    let sessions = BTreeMap::new();
+    let mut worker = Worker { client, places, member_epoch: 0, is_assigned: false, sessions };
+    let mut next_heartbeat = Instant::now();
+    while !worker.client.shared.is_drained.get() {
+        let is_hurried = worker.client.is_over();
+        worker.client.pause(if is_hurried { LAST_PAUSE_MS } else { PAUSE_MS }).await;
+        if !worker.is_assigned || Instant::now() >= next_heartbeat {
+            // After an error the next round tries again.
+            let _ = worker.heartbeat().await;
+            next_heartbeat = Instant::now() + HEARTBEAT;
+        }
+        let place = worker.client.random.one(&worker.places).clone();
+        match worker.is_assigned && worker.work(&place).await.is_ok() {
+            true => worker.client.succeeded(),
+            false => worker.client.cluster.forget_leader(&place),
+        }
+    }
+}
+
+impl Worker {
+    /// Stays in the group or joins it, and notes how far the group has come.
+    async fn heartbeat(&mut self) -> Result<(), ClientError> {
+        let topics = self.places.iter().map(|place| place.topic.clone());
+        let request = ShareGroupHeartbeatRequest {
+            group_id: GROUP.to_owned(),
+            member_id: self.client.name.to_owned(),
+            member_epoch: self.member_epoch,
+            // With the subscription the node repeats an assignment whose response was lost.
+            subscribed_topic_names: (!self.is_assigned).then(|| topics.collect()),
+            ..Default::default()
+        };
+        let answer =
+            self.client.ask_coordinator(CoordinatorKind::Group, GROUP, &request, 1).await?;
+        if let Err(error) = ClientError::check(answer.error_code, None) {
+            if !error.is_retriable() {
+                (self.member_epoch, self.is_assigned) = (0, false);
+            }
+            return Err(error);
+        }
+        self.member_epoch = answer.member_epoch;
+        self.is_assigned |= answer.assignment.is_some_and(|one| !one.topic_partitions.is_empty());
+
+        let group = DescribeShareGroupOffsetsRequestGroup {
+            group_id: GROUP.to_owned(),
+            topics: None,
+            ..Default::default()
+        };
+        let request =
+            DescribeShareGroupOffsetsRequest { groups: vec![group], ..Default::default() };
+        let answer =
+            self.client.ask_coordinator(CoordinatorKind::Group, GROUP, &request, 1).await?;
+        let mut deliveries = self.client.shared.deliveries.borrow_mut();
+        for topic in answer.groups.iter().flat_map(|group| &group.topics) {
+            for partition in topic.partitions.iter().filter(|one| one.error_code == 0) {
+                let place = TopicPartition::new(&*topic.topic_name, partition.partition_index);
+                deliveries.note_start(&place, partition.start_offset);
+            }
+        }
+        Ok(())
+    }
+
+    /// Fetches records of one partition, and acknowledges them.
+    async fn work(&mut self, place: &TopicPartition) -> Result<(), ClientError> {
+        let node = self.client.leader(place).await?;
+        let connection = self.client.cluster.node(node).await?;
+        let fetch = self.client.shared.deliveries.borrow_mut().begin(place, node);
+        let Some(partition) = self.fetch(&connection, &fetch).await? else { return Ok(()) };
+        let batches = self.process(&fetch, &partition);
+        if batches.is_empty() {
+            return Ok(());
+        }
+        match self.client.random.below(60) {
+            0 | 1 => return Ok(()),
+            2 => tokio::time::sleep(Duration::from_millis(LOCK_MS + 100)).await,
+            _ => self.client.pause(100).await,
+        }
+        let result = self.acknowledge(&connection, &fetch, &batches).await;
+        if code_of(&result) == Some(ErrorCode::InvalidRecordState) {
+            return result;
+        }
+        let mut deliveries = self.client.shared.deliveries.borrow_mut();
+        for batch in &batches {
+            for (offset, kind) in (batch.first_offset..).zip(&batch.acknowledge_types) {
+                if [ACCEPT, REJECT].contains(kind) {
+                    deliveries.finish(place, offset);
+                }
+                if *kind == ACCEPT && result.is_ok() {
+                    deliveries.confirm(&fetch, offset);
+                }
+            }
+        }
+        result
+    }
+
+    fn topic_id(&self, place: &TopicPartition) -> Uuid {
+        self.client.cluster.topic_id(&place.topic).unwrap_or(Uuid::ZERO)
+    }
+
+    /// The answer for the partition; none if the node has nothing to tell about it.
+    async fn fetch(
+        &mut self,
+        connection: &Connection,
+        fetch: &Fetch,
+    ) -> Result<Option<PartitionData>, ClientError> {
+        let epoch = self.sessions.remove(&fetch.node).unwrap_or(0);
+        let others = self.places.iter().filter(|other| epoch > 0 && **other != fetch.place);
+        let forgotten = others.map(|other| ForgottenTopic {
+            topic_id: self.topic_id(other),
+            partitions: vec![0],
+            ..Default::default()
+        });
+        let topic = FetchTopic {
+            topic_id: self.topic_id(&fetch.place),
+            partitions: vec![FetchPartition::default()],
+            ..Default::default()
+        };
+        let request = ShareFetchRequest {
+            group_id: Some(GROUP.to_owned()),
+            member_id: Some(self.client.name.to_owned()),
+            share_session_epoch: epoch,
+            topics: vec![topic],
+            forgotten_topics_data: forgotten.collect(),
+            max_wait_ms: 200,
+            min_bytes: 1,
+            max_records: *self.client.random.one(&[3, 20, 200]),
+            batch_size: 10,
+            share_acquire_mode: self.client.random.below(2) as i8,
+            ..Default::default()
+        };
+        let answer = connection.send(&request, VERSION).await;
+        let mut deliveries = self.client.shared.deliveries.borrow_mut();
+        let mut answer = answer.inspect_err(|_| deliveries.miss(fetch))?;
+        ClientError::check(answer.error_code, None)?;
+        self.sessions.insert(fetch.node, epoch + 1);
+        let partition = answer.responses.pop().and_then(|mut topic| topic.partitions.pop());
+        let result = ClientError::check(partition.as_ref().map_or(0, |one| one.error_code), None);
+        if code_of(&result) == Some(ErrorCode::KafkaStorageError) {
+            deliveries.miss(fetch);
+        }
+        result.map(|()| partition)
+    }
+
+    /// Notes the records that the member has acquired, and decides about each.
+    fn process(&mut self, fetch: &Fetch, partition: &PartitionData) -> Vec<AcknowledgementBatch> {
+        let (Client { name, random, shared, .. }, place) = (&mut self.client, &fetch.place);
+        // The broker itself must leave out aborted records.
+        let found = match records::parse(&partition.records, Vec::new(), 0) {
+            Ok((found, _)) => BTreeMap::from_iter(found),
+            Err(error) => {
+                shared.diary.find(format!("{name} gets damaged records of {place}: {error}"));
+                return Vec::new();
+            }
+        };
+        let mut decide = |offset: Offset, count: i16| {
+            let Some(value) = found.get(&offset) else { return GAP };
+            match &*place.topic {
+                LEDGER => shared.ledger.borrow_mut().see(name, offset, value),
+                _ => shared.known.borrow_mut().learn_committed(place, offset, value, "delivered"),
+            }
+            shared.deliveries.borrow_mut().deliver(fetch, offset, count);
+            match random.below(40) {
+                _ if offset % POISON == 0 => RELEASE,
+                0 | 1 => RELEASE,
+                2 => REJECT,
+                _ => ACCEPT,
+            }
+        };
+        let batches = partition.acquired_records.iter().map(|range| AcknowledgementBatch {
+            first_offset: range.first_offset,
+            last_offset: range.last_offset,
+            acknowledge_types: (range.first_offset..=range.last_offset)
+                .map(|offset| decide(offset, range.delivery_count))
+                .collect(),
+            ..Default::default()
+        });
+        batches.collect()
+    }
+
+    async fn acknowledge(
+        &mut self,
+        connection: &Connection,
+        fetch: &Fetch,
+        batches: &[AcknowledgementBatch],
+    ) -> Result<(), ClientError> {
+        let epoch = self.sessions.remove(&fetch.node).unwrap_or(0);
+        let partition = AcknowledgePartition {
+            acknowledgement_batches: batches.to_vec(),
+            ..Default::default()
+        };
+        let topic = AcknowledgeTopic {
+            topic_id: self.topic_id(&fetch.place),
+            partitions: vec![partition],
+            ..Default::default()
+        };
+        let request = ShareAcknowledgeRequest {
+            group_id: Some(GROUP.to_owned()),
+            member_id: Some(self.client.name.to_owned()),
+            share_session_epoch: epoch,
+            topics: vec![topic],
+            ..Default::default()
+        };
+        let answer = connection.send(&request, VERSION).await?;
+        ClientError::check(answer.error_code, None)?;
+        self.sessions.insert(fetch.node, epoch + 1);
+        ClientError::check(answer.responses[0].partitions[0].error_code, None)
+    }
+}
+
+/// The error with which a node has answered.
+fn code_of(result: &Result<(), ClientError>) -> Option<ErrorCode> {
+    match result {
+        Err(ClientError::Api(error)) => Some(error.code),
+        _ => None,
+    }
+}

@@ -1,0 +1,218 @@
+//! The producers of a mirrored topic, in the cluster that is its primary. Each acknowledgement goes into the book.
+
+use std::cell::RefCell;
+use std::rc::Rc;
+
+use tokio::task::JoinHandle;
+use tokio::time::Instant;
+
+use super::transactions::{self, Producer};
+use super::{Client, Shared, records};
+use crate::regions::book::{Batch, Book, Fate, Place};
+use crate::regions::{PARTITIONS, TOPIC};
+use vltava_client::ClientError;
+use vltava_client::requests::{PRODUCE, produce, produced};
+use vltava_protocol::error::ErrorCode;
+use vltava_protocol::random::Random;
+use vltava_protocol::types::{Offset, PartitionId, TopicPartition};
+
+/// The names of the producers. The first has idempotence, the others have transactions.
+pub(crate) const NAMES: [&str; 3] = ["writer", "teller-1", "teller-2"];
+/// The id of the idempotent producer in every cluster, so that it always collides. No run uses up a block of ids.
+/// A producer that follows another one in the same cluster has the next lower id.
+const PRODUCER_ID: i64 = 999;
+/// The pauses between two batches, between two transactions and within one, in milliseconds.
+const PAUSE_MS: usize = 900;
+const CLOSED_MS: usize = 2_500;
+const OPEN_MS: usize = 900;
+
+/// Starts all producers, after `earlier` others in this cluster. They write until the clients of `shared` are over.
+pub(crate) fn start(
+    random: &mut Random,
+    shared: &Shared,
+    book: &Rc<RefCell<Book>>,
+    earlier: i64,
+) -> Vec<JoinHandle<()>> {
+    shared.is_over.set(false);
+    let [first, second, third] = NAMES.map(|name| Client::new(name, random.next_u64(), shared));
+    vec![
+        actix_rt::spawn(write(first, PRODUCER_ID - earlier, book.clone())),
+        actix_rt::spawn(transact(second, book.clone())),
+        actix_rt::spawn(transact(third, book.clone())),
+    ]
+}
+
+/// Sends one record without idempotence, once. Returns the answer's code, if there is an answer.
+pub(crate) async fn intrude(client: &mut Client, value: String) -> Option<ErrorCode> {
+    let place = any_place(client);
+    let batch = records::write(&[], [value], (-1, -1, -1), false, client.clock.now());
+    let request = produce(TOPIC, place.partition, batch);
+    client.cluster.forget_leader(&place);
+    let answer = client.ask_leader(&place, &request, PRODUCE).await.ok()?;
+    ErrorCode::from_code(answer.responses[0].partition_responses[0].error_code)
+}
+
+/// Sends a batch without idempotence, once. Returns its offset if it is acknowledged.
+pub(crate) async fn append(
+    client: &mut Client,
+    book: &RefCell<Book>,
+    partition: PartitionId,
+    batch: Batch,
+) -> Option<Offset> {
+    let place = TopicPartition::new(TOPIC, partition);
+    let request = produce(TOPIC, partition, batch.bytes(-1, -1, false));
+    client.cluster.forget_leader(&place);
+    let answer = client.ask_leader(&place, &request, PRODUCE).await.ok()?;
+    let told = Some(produced(&answer)).filter(|told| told.error_code == 0)?;
+    book.borrow_mut().enter((partition, told.base_offset), batch, Fate::Visible, Instant::now());
+    Some(told.base_offset)
+}
+
+fn any_place(client: &mut Client) -> TopicPartition {
+    TopicPartition::new(TOPIC, client.random.below(PARTITIONS as usize) as PartitionId)
+}
+
+/// Produces with idempotence, from epoch 0 and sequence 0 on.
+async fn write(mut client: Client, id: i64, book: Rc<RefCell<Book>>) {
+    let (mut epoch, mut sequences) = (0, [0; PARTITIONS as usize]);
+    while !client.is_over() {
+        let place = any_place(&mut client);
+        let batch = book.borrow_mut().draft(id, 1 + client.random.below(3));
+        let sequence = &mut sequences[place.partition as usize];
+        let Some(offset) = send(&mut client, &place, &batch, (epoch, *sequence)).await else {
+            return;
+        };
+        *sequence += batch.values.len() as i32;
+        book.borrow_mut().enter((place.partition, offset), batch, Fate::Visible, Instant::now());
+        client.succeeded();
+        if client.random.below(40) == 0 {
+            // Real producers do so after some errors (KIP-360). This epoch must not fence one of the other cluster.
+            (epoch, sequences) = (epoch + 1, [0; PARTITIONS as usize]);
+        }
+        client.pause(PAUSE_MS).await;
+    }
+}
+
+/// Sends one batch until it is acknowledged. Returns its offset, or none after a finding.
+async fn send(
+    client: &mut Client,
+    place: &TopicPartition,
+    batch: &Batch,
+    (epoch, sequence): (i16, i32),
+) -> Option<Offset> {
+    let request = produce(TOPIC, place.partition, batch.bytes(epoch, sequence, false));
+    loop {
+        if let Ok(answer) = client.ask_leader(place, &request, PRODUCE).await {
+            let told = &answer.responses[0].partition_responses[0];
+            match ErrorCode::from_code(told.error_code) {
+                Some(ErrorCode::None) => return Some(told.base_offset),
+                // The leader may not have heard yet that the mirror is stopped.
+                Some(code) if code.is_retriable() || code == ErrorCode::PolicyViolation => {}
+                code => {
+                    client.shared.diary.find(format!(
+                        "a producer is told {code:?} for {place}, epoch {epoch}, sequence {sequence}"
+                    ));
+                    return None;
+                }
+            }
+        }
+        client.cluster.forget_leader(place);
+        client.pause(200).await;
+    }
+}
+
+/// Writes to the first partition in transactions. None stays open unless the task is aborted.
+async fn transact(mut client: Client, book: Rc<RefCell<Book>>) {
+    loop {
+        client.pause(200).await;
+        let Ok(mut producer) = transactions::begin(&mut client).await else { continue };
+        loop {
+            if client.is_over() {
+                return;
+            }
+            let Ok(next) = transaction(&mut client, producer, &book).await else { break };
+            producer = next;
+            client.succeeded();
+            client.pause(CLOSED_MS).await;
+        }
+    }
+}
+
+/// One transaction. Returns the id and the epoch of the next one.
+async fn transaction(
+    client: &mut Client,
+    (id, epoch): Producer,
+    book: &RefCell<Book>,
+) -> Result<Producer, ClientError> {
+    let (mut places, mut sequence) = (Vec::new(), 0);
+    for _ in 0..=client.random.below(2) {
+        let batch = book.borrow_mut().draft(id, 1 + client.random.below(3));
+        let count = batch.values.len() as i32;
+        places.push(add(client, book, batch, (epoch, sequence)).await?);
+        sequence += count;
+        client.pause(OPEN_MS).await;
+    }
+    let commits = client.random.below(3) > 0;
+    end(client, book, (id, epoch), &places, commits).await
+}
+
+/// Writes a batch in a transaction.
+async fn add(
+    client: &mut Client,
+    book: &RefCell<Book>,
+    batch: Batch,
+    (epoch, sequence): (i16, i32),
+) -> Result<Place, ClientError> {
+    let offset = transactions::write(client, TOPIC, batch.bytes(epoch, sequence, true)).await?;
+    book.borrow_mut().enter((0, offset), batch, Fate::Hidden, Instant::now());
+    Ok((0, offset))
+}
+
+/// Ends the transaction of the batches at `places`. Returns the id and the epoch of the next one.
+async fn end(
+    client: &mut Client,
+    book: &RefCell<Book>,
+    producer: Producer,
+    places: &[Place],
+    commits: bool,
+) -> Result<Producer, ClientError> {
+    if commits {
+        book.borrow_mut().decide(places, Fate::Unknown);
+    }
+    let request = transactions::ending(client, producer, commits);
+    let next = transactions::end(client, &request).await?;
+    if commits {
+        book.borrow_mut().decide(places, Fate::Visible);
+    }
+    Ok(next)
+}
+
+/// A producer that takes each step of its transactions on request.
+pub(crate) struct Teller {
+    client: Client,
+    book: Rc<RefCell<Book>>,
+    /// The producer and the batch of the open transaction.
+    open: Option<(Producer, Place)>,
+}
+
+impl Teller {
+    pub(crate) fn new(seed: u64, shared: &Shared, book: &Rc<RefCell<Book>>) -> Self {
+        Self { client: Client::new(NAMES[1], seed, shared), book: book.clone(), open: None }
+    }
+
+    /// Begins a transaction with one record, whose key no other has. This aborts one that is still open.
+    pub(crate) async fn write(&mut self) -> Result<(), ClientError> {
+        let (id, epoch) = transactions::begin(&mut self.client).await?;
+        let batch = self.book.borrow_mut().draft_with_own_key(id);
+        let place = add(&mut self.client, &self.book, batch, (epoch, 0)).await?;
+        self.open = Some(((id, epoch), place));
+        Ok(())
+    }
+
+    /// Ends the transaction. If that fails, the next one or the timeout does.
+    pub(crate) async fn end(&mut self, commits: bool) {
+        if let Some((producer, place)) = self.open.take() {
+            let _ = end(&mut self.client, &self.book, producer, &[place], commits).await;
+        }
+    }
+}

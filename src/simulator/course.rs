@@ -1,0 +1,193 @@
+//! The course of a run, drawn from its seed: which features the cluster uses, and the kinds of its steps.
+
+use crate::counts::{Counts, Event};
+use vltava_protocol::random::Random;
+
+/// The parts of a run that only some seeds have, so that a run stays cheap.
+#[derive(Clone, Copy, Debug, Default)]
+pub(super) struct Features {
+    /// A share group reads some topics.
+    pub(super) share_group: bool,
+    /// Each node has two log directories, and replicas move between them.
+    pub(super) directories: bool,
+    /// Transactions write to a compacted topic.
+    pub(super) compaction: bool,
+    /// Some batches are so large that segments fill, and messages come in pieces.
+    pub(super) large_batches: bool,
+    /// Some topics are tiered, and keep little on the disks.
+    pub(super) tiering: bool,
+    /// An operator takes backups, and restores one.
+    pub(super) backups: bool,
+    /// An operator copies the disks, and starts nodes from the copies.
+    pub(super) old_disks: bool,
+    /// An operator changes settings.
+    pub(super) settings: bool,
+    /// Four or five brokers stand in two racks, and the healer works.
+    pub(super) racks: bool,
+    /// The store loses an object.
+    pub(super) lost_object: bool,
+}
+
+/// A kind of step. [`World::step`](crate::world::World::step) names the function of each.
+#[derive(Clone, Copy, Debug)]
+pub(super) enum Step {
+    Wait,
+    Flap,
+    StrandController,
+    RestartJoining,
+    KillElectorate,
+    Revive,
+    Kill,
+    Stop,
+    LosePower,
+    Cut,
+    SlowDown,
+    Mend,
+    FailCall,
+    Wipe,
+    FillDisk,
+    HangDisk,
+    SlowDisk,
+    Rot,
+    SetClock,
+    FailShareLeader,
+    MoveWithoutController,
+    DieInMove,
+    KillDisk,
+    StartWithoutDisk,
+    ReturnDisks,
+    LosePowerInCompaction,
+    LosePowerAfterCleanStart,
+    UpsetStore,
+    LoseObject,
+    BackUp,
+    BackUpSlowly,
+    CopyDisks,
+    RunOldCluster,
+    StartFromOldDisks,
+    TurnHealerOn,
+    AddBroker,
+    LoseBroker,
+}
+
+impl Step {
+    /// For a long step: the number of steps that it counts as, and its event. It is not taken again after that.
+    const fn once(self) -> Option<(usize, Event)> {
+        match self {
+            Self::BackUpSlowly => Some((3, Event::SlowBackup)),
+            Self::RunOldCluster => Some((16, Event::OldCluster)),
+            Self::AddBroker => Some((4, Event::NewBroker)),
+            Self::LoseBroker => Some((12, Event::BrokerLoss)),
+            _ => None,
+        }
+    }
+}
+
+/// The steps of every run, with their weights.
+const COMMON: [(Step, usize); 19] = [
+    (Step::Wait, 25),
+    (Step::Flap, 1),
+    (Step::StrandController, 1),
+    (Step::RestartJoining, 2),
+    (Step::KillElectorate, 1),
+    (Step::Revive, 18),
+    (Step::Kill, 10),
+    (Step::Stop, 4),
+    (Step::LosePower, 9),
+    (Step::Cut, 9),
+    (Step::SlowDown, 6),
+    (Step::Mend, 6),
+    (Step::FailCall, 3),
+    (Step::Wipe, 2),
+    (Step::FillDisk, 1),
+    (Step::HangDisk, 3),
+    (Step::SlowDisk, 2),
+    (Step::Rot, 1),
+    (Step::SetClock, 1),
+];
+const WITH_SHARE_GROUP: [(Step, usize); 1] = [(Step::FailShareLeader, 3)];
+const WITH_DIRECTORIES: [(Step, usize); 5] = [
+    (Step::MoveWithoutController, 3),
+    (Step::DieInMove, 3),
+    (Step::KillDisk, 2),
+    (Step::StartWithoutDisk, 2),
+    (Step::ReturnDisks, 12),
+];
+const WITH_COMPACTION: [(Step, usize); 2] =
+    [(Step::LosePowerInCompaction, 3), (Step::LosePowerAfterCleanStart, 2)];
+const WITH_TIERING: [(Step, usize); 1] = [(Step::UpsetStore, 11)];
+const WITH_LOST_OBJECT: [(Step, usize); 1] = [(Step::LoseObject, 8)];
+const WITH_BACKUPS: [(Step, usize); 1] = [(Step::BackUp, 6)];
+const WITH_BACKUPS_AND_TIERING: [(Step, usize); 1] = [(Step::BackUpSlowly, 10)];
+const WITH_OLD_DISKS: [(Step, usize); 2] = [(Step::CopyDisks, 4), (Step::StartFromOldDisks, 4)];
+const WITH_OLD_DISKS_AND_TIERING: [(Step, usize); 1] = [(Step::RunOldCluster, 6)];
+const WITH_RACKS: [(Step, usize); 3] =
+    [(Step::TurnHealerOn, 4), (Step::AddBroker, 12), (Step::LoseBroker, 3)];
+
+/// Gives the next step, and knows what has happened so far. None ends the faults.
+pub(super) type Steps = Box<dyn FnMut(&Counts) -> Option<Step> + Send>;
+
+/// See the module.
+pub(super) struct Course {
+    pub(super) features: Features,
+    pub(super) steps: Steps,
+}
+
+impl Features {
+    /// Most are in a third of the seeds. Backups and old disks have more to meet where there is a store.
+    fn draw(random: &mut Random) -> Self {
+        let mut has = |percent| random.below(100) < percent;
+        let tiering = has(33);
+        Self {
+            share_group: has(33),
+            directories: has(33),
+            compaction: has(33),
+            large_batches: has(33),
+            tiering,
+            backups: has(if tiering { 60 } else { 20 }),
+            old_disks: has(if tiering { 60 } else { 20 }),
+            settings: has(33),
+            racks: has(20),
+            lost_object: tiering && has(33),
+        }
+    }
+
+    /// Its steps, each as often as its weight says.
+    fn lots(self) -> Vec<Step> {
+        let groups: [(bool, &[(Step, usize)]); 11] = [
+            (true, &COMMON),
+            (self.share_group, &WITH_SHARE_GROUP),
+            (self.directories, &WITH_DIRECTORIES),
+            (self.compaction, &WITH_COMPACTION),
+            (self.tiering, &WITH_TIERING),
+            (self.lost_object, &WITH_LOST_OBJECT),
+            (self.backups, &WITH_BACKUPS),
+            (self.backups && self.tiering, &WITH_BACKUPS_AND_TIERING),
+            (self.old_disks, &WITH_OLD_DISKS),
+            (self.old_disks && self.tiering, &WITH_OLD_DISKS_AND_TIERING),
+            (self.racks, &WITH_RACKS),
+        ];
+        let weighted = groups.into_iter().filter(|(has, _)| *has).flat_map(|(_, steps)| steps);
+        weighted.flat_map(|(step, weight)| std::iter::repeat_n(*step, *weight)).collect()
+    }
+}
+
+impl Course {
+    /// The course of a seed. The operator's work takes the place of some steps, so that all runs cost about the same.
+    pub(super) fn draw(seed: u64, steps: usize) -> Self {
+        // The world draws from the seed itself.
+        let mut random = Random::new(!seed);
+        let features = Features::draw(&mut random);
+        let mut lots = features.lots();
+        // Further brokers make each step dearer, and a restore needs a second cluster.
+        let percent = 100 - 30 * usize::from(features.racks) - 10 * usize::from(features.backups);
+        let mut left = steps.saturating_mul(percent).div_ceil(100);
+        let next = move |counts: &Counts| {
+            lots.retain(|step| step.once().is_none_or(|(_, event)| counts.of(event) == 0));
+            let step = (left > 0).then(|| *random.one(&lots))?;
+            left = left.saturating_sub(step.once().map_or(1, |(cost, _)| cost));
+            Some(step)
+        };
+        Self { features, steps: Box::new(next) }
+    }
+}

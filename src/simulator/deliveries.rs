@@ -1,0 +1,152 @@
+//! The deliveries to the members of the share group, and their rules: a record whose acceptance was confirmed
+//! is never delivered again, none is delivered more often than the limit allows, and in the end each one is accepted,
+//! rejected, or has reached the limit.
+//!
+//! A fetch without an answer may have been a delivery that nobody saw. So a record counts as being at the limit if its
+//! last known delivery and the unanswered fetches after it are enough for that.
+
+use std::collections::BTreeMap;
+
+use tokio::time::Instant;
+
+use crate::counts::Event;
+use crate::diary::Diary;
+use vltava_protocol::types::{NodeId, Offset, TopicPartition};
+
+/// `group.share.delivery.count.limit`.
+pub(super) const LIMIT: i16 = 6;
+/// The unanswered fetches that may take effect at another time than they are counted: one of each member, which is
+/// still on its way.
+const LATE: i64 = 2;
+
+/// A fetch at the time when it is sent.
+pub(super) struct Fetch {
+    pub(super) place: TopicPartition,
+    pub(super) node: NodeId,
+    sent: Instant,
+    /// The unanswered fetches of the partition before it.
+    unanswered: i64,
+}
+
+struct Record {
+    /// Its delivery count less the unanswered fetches before that delivery; the highest such number.
+    deliveries: i64,
+    /// Whether a member's acceptance or rejection may have taken effect.
+    may_be_done: bool,
+    /// The node that has confirmed its acceptance, and when.
+    accepted: Option<(NodeId, Instant)>,
+}
+
+#[derive(Default)]
+struct Partition {
+    records: BTreeMap<Offset, Record>,
+    /// The fetches so far that had no answer.
+    unanswered: i64,
+    /// That number before the first delivery of some records. No later record was delivered before then.
+    first_deliveries: BTreeMap<Offset, i64>,
+    /// That number when the group's start offset was seen. No earlier record was delivered after then.
+    starts: BTreeMap<Offset, i64>,
+}
+
+/// See the module.
+pub(super) struct Deliveries {
+    diary: Diary,
+    partitions: BTreeMap<TopicPartition, Partition>,
+    /// Accepted records that were delivered by another node than the one that confirmed it.
+    suspects: Vec<(TopicPartition, Offset, NodeId)>,
+}
+
+impl Deliveries {
+    /// Nothing is delivered yet.
+    pub(super) const fn new(diary: Diary) -> Self {
+        Self { diary, partitions: BTreeMap::new(), suspects: Vec::new() }
+    }
+
+    fn partition(&mut self, place: &TopicPartition) -> &mut Partition {
+        self.partitions.entry(place.clone()).or_default()
+    }
+
+    /// A member is about to fetch from `node`.
+    pub(super) fn begin(&mut self, place: &TopicPartition, node: NodeId) -> Fetch {
+        let unanswered = self.partition(place).unanswered;
+        Fetch { place: place.clone(), node, sent: Instant::now(), unanswered }
+    }
+
+    /// A fetch has failed, perhaps after it has acquired records.
+    pub(super) fn miss(&mut self, fetch: &Fetch) {
+        self.partition(&fetch.place).unanswered += 1;
+    }
+
+    /// A fetch has brought a record, with its delivery count.
+    pub(super) fn deliver(&mut self, fetch: &Fetch, offset: Offset, count: i16) {
+        let Fetch { place, node, sent, unanswered } = fetch;
+        self.diary.count(if count > 1 { Event::Redelivery } else { Event::Delivery }, 1);
+        self.diary.count(Event::LastDelivery, usize::from(count == LIMIT));
+        if !(1..=LIMIT).contains(&count) {
+            self.diary.find(format!("{place}@{offset} has the delivery count {count}"));
+        }
+        let partition = self.partition(place);
+        if count == 1 {
+            partition.first_deliveries.entry(offset).or_insert(*unanswered);
+        }
+        let deliveries = i64::from(count) - unanswered;
+        let new = Record { deliveries, may_be_done: false, accepted: None };
+        let record = partition.records.entry(offset).or_insert(new);
+        record.deliveries = record.deliveries.max(deliveries);
+        match record.accepted.filter(|(_, confirmed)| confirmed < sent) {
+            Some((confirmer, _)) if confirmer == *node => self.report_again(place, offset, *node),
+            Some(_) => self.suspects.push((place.clone(), offset, *node)),
+            None => {}
+        }
+    }
+
+    /// A member has accepted or rejected a record, and was not told that it does not hold it.
+    pub(super) fn finish(&mut self, place: &TopicPartition, offset: Offset) {
+        if let Some(record) = self.partition(place).records.get_mut(&offset) {
+            record.may_be_done = true;
+        }
+    }
+
+    /// The node of a fetch has confirmed the acceptance of a record.
+    pub(super) fn confirm(&mut self, fetch: &Fetch, offset: Offset) {
+        self.diary.count(Event::Acceptance, 1);
+        if let Some(record) = self.partition(&fetch.place).records.get_mut(&offset) {
+            record.accepted.get_or_insert((fetch.node, Instant::now()));
+        }
+    }
+
+    /// The group was described, and is done with all records before `start`.
+    pub(super) fn note_start(&mut self, place: &TopicPartition, start: Offset) {
+        let partition = self.partition(place);
+        partition.starts.entry(start).or_insert(partition.unanswered);
+    }
+
+    /// Judges the accepted records that another node has delivered again. As in Kafka, a leader that does not know yet
+    /// of its successor may do that: it asks nobody before it hands out records.
+    pub(super) fn check(&mut self, leader: impl Fn(&TopicPartition) -> Option<NodeId>) {
+        for (place, offset, node) in std::mem::take(&mut self.suspects) {
+            match leader(&place) == Some(node) {
+                true => self.report_again(&place, offset, node),
+                false => self.diary.count(Event::DeliveryByFormerLeader, 1),
+            }
+        }
+    }
+
+    /// Whether the group may be done with a record by right.
+    pub(super) fn is_settled(&self, place: &TopicPartition, offset: Offset) -> bool {
+        let Some(partition) = self.partitions.get(place) else { return false };
+        let deliveries = match partition.records.get(&offset) {
+            Some(record) if record.may_be_done => return true,
+            Some(record) => record.deliveries,
+            None => -partition.first_deliveries.range(..offset).next_back().map_or(0, |(_, n)| *n),
+        };
+        let passed = partition.starts.range(offset + 1..).next();
+        let unanswered = passed.map_or(partition.unanswered, |(_, unanswered)| *unanswered);
+        deliveries + unanswered + LATE >= i64::from(LIMIT)
+    }
+
+    fn report_again(&self, place: &TopicPartition, offset: Offset, node: NodeId) {
+        self.diary
+            .find(format!("{place}@{offset} was accepted, and node {node} delivers it again"));
+    }
+}

@@ -1,0 +1,131 @@
+//! The steps of nodes with two log directories: moves at bad moments, and disks that die or are missing at a start.
+//!
+//! A dead disk keeps its content, and comes back some time later. So it is as fair as a kill; and while a disk is away,
+//! no other node may lose records.
+
+use std::path::Path;
+use std::time::Duration;
+
+use crate::clients::{PLUMS, mover};
+use crate::counts::Event;
+use crate::home::DISKS;
+use crate::world::World;
+use vltava_protocol::types::TopicPartition;
+
+/// How long a node that was asked for moves may take to run into its trap.
+const MOVE_MAX: Duration = Duration::from_secs(2);
+
+impl World {
+    /// A node that reaches no controller moves all its replicas to one disk, takes more records, and dies. Mostly it
+    /// starts again without one of its disks.
+    pub(super) async fn move_without_controller(&mut self) {
+        let Some((node, to, replicas)) = self.choose_moves() else { return };
+        let id = self.homes[node].id;
+        self.diary.note(format!("node {id} is cut off, and moves its replicas to {to}"));
+        self.isolate(node);
+        if mover::ask(self.shared.clone(), id, to, replicas).await {
+            self.diary.count(Event::MoveWithoutController, 1);
+        }
+        self.pause(4_000).await;
+        self.die(node);
+        self.network.mend();
+        self.return_after_moves(node, to).await;
+    }
+
+    /// A node dies in one of the calls that make a copy, or that put it in the place of the log.
+    pub(super) async fn die_in_move(&mut self) {
+        if !self.gather().await {
+            return;
+        }
+        let Some((node, to, replicas)) = self.choose_moves() else { return };
+        let id = self.homes[node].id;
+        self.diary.note(format!("node {id} moves its replicas to {to}"));
+        let files = self.homes[node].files();
+        match self.random.below(2) {
+            0 => files.crash_after_creating(is_copy, self.random.below(200) as u64),
+            _ => files.crash_after_renaming(is_copy, self.random.below(8) as u64),
+        }
+        drop(actix_rt::spawn(mover::ask(self.shared.clone(), id, to, replicas)));
+        if self.wait_for_crash(node, MOVE_MAX).await {
+            self.diary.count(Event::DeathInMove, 1);
+            self.die(node);
+            self.return_after_moves(node, to).await;
+        }
+    }
+
+    /// A node that may die, a disk, and the node's replicas. The node with the only replica of a topic comes first,
+    /// because nobody makes up for its mistakes.
+    fn choose_moves(&mut self) -> Option<(usize, &'static str, Vec<TopicPartition>)> {
+        let sole = self.homes.iter().position(|home| home.is_sole_keeper() && home.node.is_some());
+        let node = sole.filter(|_| self.random.below(2) == 0).or_else(|| self.one(true));
+        let node = node.filter(|node| self.may_die(*node) && !self.homes[*node].lacks_disk())?;
+        let mut replicas = self.homes[node].node.as_ref()?.replicas().all();
+        replicas.sort_unstable_by(|one, other| one.name.cmp(&other.name));
+        self.random.shuffle(&mut replicas);
+        replicas.sort_by_key(|replica| replica.name.topic != PLUMS);
+        // At least the first one really moves.
+        let to = DISKS[usize::from(replicas.first()?.log_dir() == 0)];
+        Some((node, to, replicas.iter().map(|replica| replica.name.clone()).collect()))
+    }
+
+    /// Starts a node again, mostly without a disk: rather without the one that its replicas have moved `to`.
+    async fn return_after_moves(&mut self, node: usize, to: &'static str) {
+        self.pause(1_000).await;
+        match self.random.below(3) {
+            0 => self.take_disk(node, to),
+            1 => self.take_any_disk(node),
+            _ => {}
+        }
+        self.start(node);
+    }
+
+    /// A disk of a running node dies. The node notices with its next call.
+    pub(super) fn kill_disk(&mut self) {
+        let Some(node) = self.one(true) else { return };
+        if self.may_die(node) && !self.homes[node].lacks_disk() {
+            self.take_any_disk(node);
+            self.homes[node].has_bad_disk = true;
+            self.diary.count(Event::DiskDeath, 1);
+        }
+    }
+
+    /// A node starts, or restarts in good order, and one of its disks is not there.
+    pub(super) async fn start_without_disk(&mut self) {
+        let Some(node) = self.one(false).or_else(|| self.one(true)) else { return };
+        if self.may_die(node) && !self.homes[node].lacks_disk() {
+            self.stop_node(node).await;
+            self.take_any_disk(node);
+            self.start(node);
+        }
+    }
+
+    fn take_any_disk(&mut self, node: usize) {
+        let disk = *self.random.one(&DISKS);
+        self.take_disk(node, disk);
+    }
+
+    fn take_disk(&mut self, node: usize, disk: &'static str) {
+        self.diary.note(format!("the disk {disk} of node {} is dead", self.homes[node].id));
+        self.homes[node].set_dead_disk(Some(disk));
+    }
+
+    /// All dead disks work again. A node only uses such a disk after a restart.
+    pub(super) async fn return_disks(&mut self) {
+        for node in 0..self.homes.len() {
+            if !self.homes[node].lacks_disk() {
+                continue;
+            }
+            self.diary.note(format!("the disks of node {} work", self.homes[node].id));
+            self.homes[node].set_dead_disk(None);
+            if self.homes[node].lacks_disk() && self.may_die(node) {
+                self.stop_node(node).await;
+                self.start(node);
+            }
+        }
+    }
+}
+
+/// Whether this is the directory of a copy that is to replace a log.
+fn is_copy(path: &Path) -> bool {
+    path.to_string_lossy().ends_with("-future")
+}

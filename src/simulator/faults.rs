@@ -1,0 +1,336 @@
+//! The steps of a run: what breaks, and what comes back. Only fair faults: none may destroy the last copy of a record.
+//!
+//! A killed process loses nothing, so any number of nodes may be killed. A machine without power loses what is not
+//! synced, and a new disk is empty. Unless every batch is synced, that happens to one node while all replicas are in
+//! sync, and no other node may die until they are again: the controller cannot know which of the two has lost records,
+//! and lets neither lead by right (KIP-966). The same node may lose more until then, if the controller knows which
+//! replicas are eligible: else the last one in sync may be the one that has lost records.
+
+use std::io;
+use std::path::Path;
+use std::time::Duration;
+
+use crate::clients::CLIENTS;
+use crate::counts::Event;
+use crate::course::Step;
+use crate::home::{Home, METADATA, Voters};
+use crate::world::World;
+use vltava_log::files::memory::Call;
+use vltava_metadata::topics::PartitionRegistration;
+use vltava_network::transport::memory::Link;
+use vltava_node::embedded::Node;
+use vltava_protocol::types::NodeId;
+
+impl World {
+    /// One step.
+    pub(super) async fn step(&mut self, step: Step) {
+        match step {
+            Step::Wait => self.wait().await,
+            Step::Flap => self.flap().await,
+            Step::StrandController => self.strand_controller().await,
+            Step::RestartJoining => self.restart_joining().await,
+            Step::KillElectorate => self.kill_electorate().await,
+            Step::Revive => self.revive(),
+            Step::Kill => self.kill().await,
+            Step::Stop => self.stop().await,
+            Step::LosePower => self.lose_power().await,
+            Step::Cut => self.cut(),
+            Step::SlowDown => self.slow_down(),
+            Step::Mend => self.mend(),
+            Step::FailCall => self.fail_call(),
+            Step::Wipe => self.wipe(),
+            Step::FillDisk => self.fill_disk(),
+            Step::HangDisk => self.hang_disk().await,
+            Step::SlowDisk => self.slow_disk().await,
+            Step::Rot => self.rot().await,
+            Step::SetClock => self.set_clock(),
+            Step::FailShareLeader => self.fail_share_leader().await,
+            Step::MoveWithoutController => self.move_without_controller().await,
+            Step::DieInMove => self.die_in_move().await,
+            Step::KillDisk => self.kill_disk(),
+            Step::StartWithoutDisk => self.start_without_disk().await,
+            Step::ReturnDisks => self.return_disks().await,
+            Step::LosePowerInCompaction => self.lose_power_in_compaction().await,
+            Step::LosePowerAfterCleanStart => self.lose_power_after_clean_start().await,
+            Step::UpsetStore => self.upset_store(),
+            Step::LoseObject => self.lose_object().await,
+            Step::BackUp => self.back_up(),
+            Step::BackUpSlowly => self.back_up_slowly().await,
+            Step::CopyDisks => self.copy_disks().await,
+            Step::RunOldCluster => self.run_old_cluster().await,
+            Step::StartFromOldDisks => self.start_from_old_disks().await,
+            Step::TurnHealerOn => self.turn_healer_on(),
+            Step::AddBroker => self.add_broker().await,
+            Step::LoseBroker => self.lose_broker().await,
+        }
+        self.pause(300).await;
+    }
+
+    async fn wait(&mut self) {
+        let wait_ms = [100, 1_000, 3_000, 10_000][self.random.below(4)];
+        self.diary.note(format!("wait {wait_ms} ms"));
+        self.pass(Duration::from_millis(wait_ms)).await;
+    }
+
+    /// A random node that runs, or that does not.
+    pub(super) fn one(&mut self, runs: bool) -> Option<usize> {
+        let fits = |node: &usize| self.homes[*node].node.is_some() == runs;
+        let fitting: Vec<usize> = (0..self.homes.len()).filter(fits).collect();
+        (!fitting.is_empty()).then(|| *self.random.one(&fitting))
+    }
+
+    /// The node with this id.
+    pub(super) fn node_with(&self, id: Option<NodeId>) -> Option<usize> {
+        self.homes.iter().position(|home| Some(home.id) == id)
+    }
+
+    fn revive(&mut self) {
+        if let Some(node) = self.one(false) {
+            self.start(node);
+        }
+    }
+
+    async fn kill(&mut self) {
+        let Some(node) = self.one(true).filter(|node| self.may_die(*node)) else { return };
+        self.kill_node(node);
+        self.return_soon(node).await;
+    }
+
+    fn kill_node(&mut self, node: usize) {
+        self.diary.note(format!("kill node {}", self.homes[node].id));
+        self.homes[node].kill(&self.network);
+    }
+
+    /// Ends a node that may die, by a kill or, if that is fair, perhaps by a power failure.
+    pub(super) fn die(&mut self, node: usize) {
+        if self.random.below(3) == 0 {
+            self.kill_node(node);
+        } else {
+            self.take_power_or_kill(node);
+        }
+    }
+
+    /// Takes the power from a node that may die, if that is fair (true). Otherwise kills it.
+    pub(super) fn take_power_or_kill(&mut self, node: usize) -> bool {
+        let is_fair = self.site.is_durable || self.may_lose(node);
+        match is_fair {
+            true => self.take_power(node),
+            false => self.kill_node(node),
+        }
+        is_fair
+    }
+
+    /// Now and then a node is back before the others have noticed much.
+    async fn return_soon(&mut self, node: usize) {
+        if self.random.below(3) == 0 {
+            self.pause(1_000).await;
+            self.start(node);
+        }
+    }
+
+    /// Whether a node may die without notice.
+    pub(super) fn may_die(&mut self, node: usize) -> bool {
+        if self.is_whole() {
+            self.wounded = None;
+        }
+        self.wounded.is_none_or(|wounded| wounded == node)
+    }
+
+    /// Whether a node may lose records.
+    pub(super) fn may_lose(&self, node: usize) -> bool {
+        self.rotten.is_none_or(|rotten| rotten == node)
+            && (self.is_whole() || self.wounded == Some(node) && self.site.has_elr)
+    }
+
+    /// A node is about to lose records. No other one may die of an earlier fault.
+    pub(super) fn wound(&mut self, node: usize) {
+        self.wounded = Some(node);
+        self.homes.iter().for_each(Home::repair_disks);
+    }
+
+    /// A node that stops leaves the in-sync sets, perhaps to one that has lost its records and counts as alive.
+    async fn stop(&mut self) {
+        let Some(node) = self.one(true).filter(|node| self.may_die(*node)) else { return };
+        self.stop_node(node).await;
+    }
+
+    /// Stops a node in good order, if it runs.
+    pub(super) async fn stop_node(&mut self, node: usize) {
+        if self.homes[node].node.is_none() {
+            return;
+        }
+        self.diary.note(format!("stop node {}", self.homes[node].id));
+        let stopped = self.homes[node].stop(&self.network).await;
+        self.diary.note(format!("node {} has stopped: {stopped:?}", self.homes[node].id));
+    }
+
+    async fn lose_power(&mut self) {
+        let Some(node) = self.one(true).filter(|node| self.may_die(*node)) else { return };
+        if self.site.is_durable && self.wounded.is_none() && self.random.below(3) == 0 {
+            self.diary.note("the power fails everywhere");
+            for home in self.homes.iter_mut().filter(|home| home.node.is_some()) {
+                self.diary.count(Event::PowerFailure, 1);
+                home.lose_power(&self.network, self.random.next_u64());
+            }
+            return;
+        }
+        if self.site.is_durable || self.may_lose(node) {
+            self.take_power(node);
+            self.return_soon(node).await;
+        }
+    }
+
+    /// Takes the power from a node that may lose records.
+    pub(super) fn take_power(&mut self, node: usize) {
+        if !self.site.is_durable {
+            self.wound(node);
+        }
+        self.diary.note(format!("node {} loses its power", self.homes[node].id));
+        self.diary.count(Event::PowerFailure, 1);
+        self.homes[node].lose_power(&self.network, self.random.next_u64());
+    }
+
+    /// A node gets new disks, or one new disk if it has several.
+    fn wipe(&mut self) {
+        let Some(node) = self.one(true) else { return };
+        if !self.is_whole() || !self.may_lose(node) || self.homes[node].is_sole_keeper() {
+            return;
+        }
+        self.wound(node);
+        let (id, disks) = (self.homes[node].id, self.site.disks());
+        if disks.len() > 1 && self.random.below(3) > 0 {
+            let disk = *self.random.one(disks);
+            self.diary.note(format!("node {id} gets a new disk for {disk}"));
+            self.diary.count(Event::DiskReplacement, 1);
+            return self.homes[node].wipe(&self.network, &[disk]);
+        }
+        self.rotten = None;
+        self.diary.note(format!("node {id} gets new disks"));
+        let metadata = (self.site.voters == Voters::Replaced).then_some(METADATA);
+        self.homes[node].wipe(&self.network, &[disks, metadata.as_slice()].concat());
+        self.metadata.forget(id);
+    }
+
+    /// A node restarts, and one bit of its old records has changed. From then on nobody else may lose any. Now and then
+    /// somebody reads all of them, and the node repairs its records.
+    async fn rot(&mut self) {
+        let Some(node) = self.one(true).filter(|node| self.is_whole() && self.may_lose(*node))
+        else {
+            return;
+        };
+        self.wound(node);
+        self.homes[node].kill(&self.network);
+        if let Some(path) = self.homes[node].rot(&mut self.random) {
+            let id = self.homes[node].id;
+            self.diary.note(format!("node {id} restarts, with a damaged {}", path.display()));
+            self.rotten = Some(node);
+        }
+        self.start(node);
+        if self.random.below(2) == 0 {
+            self.pass(Duration::from_millis(3_000)).await;
+            self.read_logs(node).await;
+        }
+    }
+
+    /// Whether each partition has all its replicas in sync, in the eyes of every node, all controllers vote and no
+    /// disk is dead or hangs. Then every replica has all acknowledged records.
+    pub(super) fn is_whole(&self) -> bool {
+        let nodes: Vec<&Node> = self.homes.iter().filter_map(|home| home.node.as_ref()).collect();
+        let committed = nodes.iter().map(|node| node.quorum().high_watermark()).max();
+        nodes.len() == self.homes.len()
+            && !self.homes.iter().any(|home| home.lacks_disk() || home.has_sick_disk())
+            && nodes.iter().all(|node| Some(node.shown() + 1) >= committed && self.is_well(node))
+    }
+
+    /// Whether the metadata of `node` has all brokers alive, and all replicas in sync.
+    fn is_well(&self, node: &Node) -> bool {
+        let image = node.image();
+        let is_alive = |home: &Home| {
+            let broker = image.cluster.broker(home.id).filter(|broker| broker.is_active());
+            let life = home.node.as_ref().map(Node::incarnation_id);
+            broker.is_some_and(|broker| Some(broker.incarnation_id) == life)
+        };
+        let is_in_sync = |partition: &PartitionRegistration| {
+            partition.leader().is_some()
+                && !partition.is_reassigning()
+                && partition.isr.len() == partition.replicas.len()
+                && partition.replicas.iter().all(|id| self.node_with(Some(*id)).is_some())
+        };
+        let mut partitions = image.topics.iter().flat_map(|topic| topic.partitions.iter());
+        let voters = node.quorum().voters();
+        let votes = |home: &Home| voters.get(home.id).is_some() && home.role() != Some("observer");
+        self.homes.iter().all(|home| is_alive(home) && (votes(home) || !home.is_controller()))
+            && partitions.all(|(_, partition)| is_in_sync(partition))
+            && node.replicas().all().iter().all(|replica| replica.proposal().is_none())
+    }
+
+    /// Cuts a node off, or one of its links, in one direction or both. Clients may lose it too.
+    fn cut(&mut self) {
+        let node = self.random.below(self.homes.len());
+        let (id, here) = (self.homes[node].id, self.homes[node].ip);
+        let mut others: Vec<_> =
+            self.homes.iter().map(|home| home.ip).filter(|other| *other != here).collect();
+        if self.random.below(2) == 0 {
+            self.random.shuffle(&mut others);
+            others.truncate(1);
+        }
+        if self.random.below(3) == 0 {
+            others.push(self.site.ip_of(CLIENTS));
+        }
+        let way = self.random.below(3);
+        let names = ["all it sends", "all it receives", "everything"];
+        self.diary.note(format!("node {id} loses {} with {others:?}", names[way]));
+        let cut = Link { is_cut: true, ..Link::default() };
+        for other in others {
+            if way != 1 {
+                self.network.set_link(here, other, cut);
+            }
+            if way != 0 {
+                self.network.set_link(other, here, cut);
+            }
+        }
+    }
+
+    fn slow_down(&mut self) {
+        let nodes = self.homes.iter().map(|home| home.ip);
+        let hosts: Vec<_> = nodes.chain([self.site.ip_of(CLIENTS)]).collect();
+        let (from, to) = (*self.random.one(&hosts), *self.random.one(&hosts));
+        let delay_max_ms = [20, 200, 1_500][self.random.below(3)];
+        self.diary.note(format!("{from} to {to} takes up to {delay_max_ms} ms"));
+        self.network.set_link(from, to, Link { is_cut: false, delay_max_ms });
+    }
+
+    fn mend(&mut self) {
+        self.diary.note("the network is mended, and all disks answer and have room");
+        self.network.mend();
+        self.homes.iter().for_each(Home::make_room);
+        self.homes.iter().for_each(Home::wake_disks);
+        self.homes.iter().for_each(Home::mend_store);
+    }
+
+    /// A disk fails once, at whatever comes next.
+    fn fail_call(&mut self) {
+        let Some(node) = self.one(true).filter(|node| self.may_die(*node)) else { return };
+        let calls = [Call::Write, Call::Sync, Call::Read, Call::Open, Call::Create];
+        let call = *self.random.one(&calls);
+        self.diary.note(format!("the next {call:?} of node {} fails", self.homes[node].id));
+        self.homes[node].files().fail_next(call, io::ErrorKind::Other);
+        self.homes[node].has_bad_disk = true;
+    }
+
+    /// A disk has no room until the next mend, or until the process starts again.
+    fn fill_disk(&mut self) {
+        let Some(node) = self.one(true).filter(|node| self.may_die(*node)) else { return };
+        let directory = *self.random.one(&[self.site.disks(), &[METADATA]].concat());
+        self.diary.note(format!("node {} has no room in {directory}", self.homes[node].id));
+        self.homes[node].files().fill_under(Some(Path::new(directory)));
+        self.homes[node].has_bad_disk = true;
+    }
+
+    fn set_clock(&mut self) {
+        let node = self.random.below(self.homes.len());
+        let by_ms = [-3_600_000, -5_000, 5_000, 3_600_000][self.random.below(4)];
+        self.diary.note(format!("the clock of node {} is set by {by_ms} ms", self.homes[node].id));
+        self.homes[node].clock.set_by(by_ms);
+    }
+}

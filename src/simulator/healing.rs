@@ -1,0 +1,88 @@
+//! The end of all faults. From then on the cluster must serve every client again, and all replicas must come into sync.
+
+use std::time::Duration;
+
+use crate::home::Home;
+use crate::world::World;
+
+/// How long that may take.
+const HEALING_MAX: Duration = Duration::from_secs(180);
+/// The pause between two looks.
+const LOOK: Duration = Duration::from_millis(500);
+/// The successes that each client needs.
+const SUCCESSES: u64 = 2;
+
+impl World {
+    /// Ends all faults, and waits until the cluster is well.
+    pub(super) async fn heal(&mut self) {
+        self.diary.note("all faults end");
+        self.network.mend();
+        self.homes.iter().for_each(Home::repair_disks);
+        self.homes.iter().for_each(Home::mend_store);
+        self.homes.iter_mut().for_each(|home| home.set_dead_disk(None));
+        let before = self.shared.progress.borrow().clone();
+        let mut waited = Duration::ZERO;
+        loop {
+            for node in 0..self.homes.len() {
+                // Operators do this after a disk has failed.
+                if self.homes[node].has_offline_replicas() || self.homes[node].lacks_disk() {
+                    self.stop_node(node).await;
+                }
+                if self.homes[node].node.is_none() {
+                    self.start(node);
+                }
+            }
+            self.pass(LOOK).await;
+            waited += LOOK;
+            let progress = self.shared.progress.borrow().clone();
+            let hungry: Vec<_> = before
+                .iter()
+                .filter(|(name, count)| {
+                    progress.get(*name).is_none_or(|now| now - *count < SUCCESSES)
+                })
+                .map(|(name, _)| *name)
+                .collect();
+            if self.diary.has_findings() || (hungry.is_empty() && self.is_whole()) {
+                return;
+            }
+            if waited >= HEALING_MAX {
+                return self.complain(&hungry);
+            }
+        }
+    }
+
+    fn complain(&self, hungry: &[&str]) {
+        let seconds = HEALING_MAX.as_secs();
+        if !hungry.is_empty() {
+            self.diary.find(format!("{hungry:?} are not served {seconds} s after all faults"));
+        }
+        if self.is_whole() {
+            return;
+        }
+        self.diary.find(format!("replicas or voters are missing {seconds} s after all faults"));
+        for home in &self.homes {
+            let Some(node) = &home.node else { continue };
+            let image = node.image();
+            let (offset, quorum) = (image.provenance.offset, node.quorum());
+            self.diary.note(format!(
+                "node {}: metadata up to {offset} of {}, {} in {:?}, voters {}",
+                home.id,
+                quorum.high_watermark(),
+                quorum.role(),
+                quorum.leader_and_epoch(),
+                quorum.voters()
+            ));
+            for broker in image.cluster.brokers.values().filter(|broker| !broker.is_active()) {
+                self.diary.note(format!("  broker {} is fenced or stopping", broker.id));
+            }
+            for topic in image.topics.iter() {
+                for (id, partition) in topic.partitions.iter() {
+                    if partition.isr.len() < partition.replicas.len() || partition.is_reassigning()
+                    {
+                        self.diary.note(format!("  {}-{id}: {partition:?}", topic.name));
+                    }
+                }
+            }
+        }
+    }
+}

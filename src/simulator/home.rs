@@ -1,0 +1,464 @@
+//! One node's machine: its files and its clock, which outlive the process, and the process if it runs.
+
+use std::cell::Cell;
+use std::fmt;
+use std::net::{IpAddr, Ipv4Addr};
+use std::path::{Path, PathBuf};
+use std::sync::Arc;
+use std::time::Duration;
+
+use actix_rt::Arbiter;
+
+use crate::clients::{PLUMS, worker};
+use crate::course::Features;
+use crate::{deliveries, tiering};
+use vltava_config::Config;
+use vltava_log::files::Files;
+use vltava_log::files::memory::MemoryFiles;
+use vltava_metadata::features::ELR_VERSION;
+use vltava_network::transport::Transport;
+use vltava_network::transport::memory::Network;
+use vltava_node::Environment;
+use vltava_node::embedded::Node;
+use vltava_node::format::{InitialVoter, Request as Format};
+use vltava_objects::object_store::{Faults, Memory};
+use vltava_protocol::clock::Clock;
+use vltava_protocol::error::Error;
+use vltava_protocol::random::Random;
+use vltava_protocol::types::{Millis, NodeId, Uuid};
+use vltava_protocol::wire::records::split;
+use vltava_runtime::device::Fault;
+
+/// The time at which every simulation begins.
+pub(super) const BEGINNING: Millis = 1_700_000_000_000;
+/// The log directories of the partitions. Most clusters have only the first.
+pub(super) const DISKS: [&str; 2] = ["/data", "/more"];
+/// The directory of the metadata log.
+pub(super) const METADATA: &str = "/meta";
+/// The bytes at the beginning of a batch that its checksum does not cover.
+const UNCHECKED_BYTES: usize = 21;
+/// The number of nodes that are brokers and controllers. A cluster with racks has further brokers.
+pub(super) const NODES: i32 = 3;
+/// The racks of such a cluster.
+pub(super) const RACKS: [&str; 2] = ["even", "odd"];
+/// `healer.broker.gone.ms`.
+pub(super) const HEALER_GONE: Duration = Duration::from_secs(5);
+
+/// The voters of the metadata quorum.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) enum Voters {
+    /// They are fixed in the configuration.
+    Fixed,
+    /// They are in the log. An administrator removes some, which join again by themselves.
+    Removed,
+    /// They are in the log. Some lose the disk of their metadata log, and join again with a new one.
+    Replaced,
+}
+
+/// The things that the nodes of a cluster have in common.
+#[derive(Clone, Debug)]
+pub(super) struct Site {
+    pub(super) cluster_id: String,
+    /// The third byte of its addresses.
+    pub(super) subnet: u8,
+    pub(super) voters: Voters,
+    /// The voters in the log at the beginning.
+    initial_voters: Option<Vec<InitialVoter>>,
+    /// Whether the controller knows eligible leader replicas (KIP-966).
+    pub(super) has_elr: bool,
+    /// Whether each batch is synced before it is acknowledged. Then all machines may lose their power at once.
+    pub(super) is_durable: bool,
+    pub(super) features: Features,
+    /// The node with the only replica of [`PLUMS`]. It never gets a new disk.
+    pub(super) sole_keeper: Option<NodeId>,
+    /// The settings of its nodes for retention.
+    pub(super) defaults: Vec<(&'static str, &'static str)>,
+}
+
+impl fmt::Display for Site {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        let Self { voters, has_elr, is_durable, features, .. } = self;
+        write!(
+            f,
+            "a new cluster: voters {voters:?}, eligible replicas {has_elr}, synced {is_durable}, \
+             {features:?}"
+        )
+    }
+}
+
+impl Site {
+    /// A cluster that is not formatted yet.
+    pub(super) fn new(random: &mut Random, features: Features, subnet: u8) -> Self {
+        let voters = [Voters::Fixed, Voters::Removed, Voters::Replaced][random.below(3)];
+        let initial_voters = (1..=NODES).map(|id| InitialVoter {
+            id,
+            directory_id: Uuid::random(),
+            host: ip_in(subnet, id).to_string(),
+            port: 9093,
+        });
+        let is_durable = random.below(3) == 0;
+        Self {
+            cluster_id: Uuid::random().to_string(),
+            subnet,
+            voters,
+            initial_voters: (voters != Voters::Fixed).then(|| initial_voters.collect()),
+            // Without them, and without syncs, a node that has lost records may lead by right.
+            has_elr: !is_durable || random.below(4) > 0,
+            is_durable,
+            features,
+            sole_keeper: features.directories.then(|| 1 + random.below(NODES as usize) as NodeId),
+            defaults: vec![("log.retention.ms", "-1")],
+        }
+    }
+
+    /// The address of node `id`.
+    pub(super) fn ip_of(&self, id: NodeId) -> IpAddr {
+        ip_in(self.subnet, id)
+    }
+
+    /// The value of `bootstrap.servers`.
+    pub(super) fn bootstrap(&self) -> String {
+        (1..=NODES).map(|id| format!("{}:9092", self.ip_of(id))).collect::<Vec<_>>().join(",")
+    }
+
+    /// The log directories of each node.
+    pub(super) fn disks(&self) -> &'static [&'static str] {
+        if self.features.directories { &DISKS } else { &DISKS[..1] }
+    }
+}
+
+/// The rack of a broker, in a cluster with racks.
+pub(super) const fn rack_of(id: NodeId) -> &'static str {
+    RACKS[id.unsigned_abs() as usize % RACKS.len()]
+}
+
+fn ip_in(subnet: u8, id: NodeId) -> IpAddr {
+    Ipv4Addr::new(10, 0, subnet, id.unsigned_abs() as u8).into()
+}
+
+/// See the module.
+pub(super) struct Home {
+    pub(super) id: NodeId,
+    pub(super) ip: IpAddr,
+    pub(super) clock: Clock,
+    site: Site,
+    config: Config,
+    files: MemoryFiles,
+    /// The remote storage, with the faults that it has for this machine.
+    store: Memory,
+    /// Whether a disk has failed the present process, or will.
+    pub(super) has_bad_disk: bool,
+    /// The log directory whose disk fails at everything, also for later processes.
+    dead_disk: Option<&'static str>,
+    /// Whether a disk hangs or is slow for the present process.
+    has_disk_fault: Cell<bool>,
+    /// Whether a process has died since the compacted topic was read here.
+    pub(super) is_audit_due: bool,
+    pub(super) node: Option<Node>,
+}
+
+impl Home {
+    /// A machine with formatted directories. Its clock gains `gain` milliseconds in a million.
+    pub(super) fn new(id: NodeId, site: &Site, gain: i64, store: &Memory) -> Self {
+        let config = config(id, site);
+        let files = MemoryFiles::new();
+        let home = Self {
+            id,
+            ip: site.ip_of(id),
+            clock: Clock::simulated(BEGINNING, gain),
+            site: site.clone(),
+            config,
+            files,
+            store: store.apart(),
+            has_bad_disk: false,
+            dead_disk: None,
+            has_disk_fault: Cell::new(false),
+            is_audit_due: false,
+            node: None,
+        };
+        home.format(site.initial_voters.clone().filter(|_| home.is_controller()));
+        home
+    }
+
+    /// Formats the directories that are new.
+    fn format(&self, initial_voters: Option<Vec<InitialVoter>>) {
+        let mut request = Format::new(&self.config, self.site.cluster_id.as_str(), BEGINNING);
+        request.ignore_formatted = true;
+        request.initial_voters = initial_voters;
+        request.feature_levels.insert(ELR_VERSION.to_owned(), i16::from(self.site.has_elr));
+        request.run(&self.files, &mut std::io::sink()).expect("memory can be formatted");
+        // The directories are older than the node.
+        self.files.fsync_dir(Path::new("/")).expect("memory can be synced");
+    }
+
+    /// Starts the process.
+    pub(super) fn start(&mut self, network: &Network) -> Result<(), Error> {
+        let environment = Environment {
+            files: Arc::new(self.files.clone()),
+            clock: self.clock.clone(),
+            transport: Transport::Memory(network.host(self.ip)),
+            threads: Some([Arbiter::current()].into()),
+            store: Some(self.store.hasty_store(tiering::PATIENCE)),
+        };
+        self.has_bad_disk = false;
+        self.has_disk_fault.set(false);
+        self.set_dead_disk(self.dead_disk);
+        self.node = Some(Node::launch(self.config.clone(), environment)?);
+        Ok(())
+    }
+
+    /// Stops the process in good order.
+    pub(super) async fn stop(&mut self, network: &Network) -> Result<(), Error> {
+        // It would wait for a disk that hangs.
+        self.wake_disks();
+        let Some(node) = self.node.take() else { return Ok(()) };
+        let stopped = node.shut_down().await;
+        network.kill(self.ip);
+        self.files = self.files.after_kill();
+        stopped
+    }
+
+    /// Kills the process. Everything that it has written is there.
+    pub(super) fn kill(&mut self, network: &Network) {
+        let left = self.files.after_kill();
+        self.end(left);
+        network.kill(self.ip);
+    }
+
+    /// Takes the power from the machine. Anything that was not synced may be lost.
+    pub(super) fn lose_power(&mut self, network: &Network, seed: u64) {
+        let left = self.files.after_power_loss(seed);
+        self.end(left);
+        network.switch_off(self.ip);
+    }
+
+    /// Kills the process, and replaces the disks of these directories by new ones.
+    pub(super) fn wipe(&mut self, network: &Network, directories: &[&str]) {
+        self.kill(network);
+        for directory in directories {
+            self.files.remove_dir(Path::new(directory)).expect("memory can be wiped");
+        }
+        // The old disks are out before the new ones come: a power failure does not bring them back.
+        self.files.fsync_dir(Path::new("/")).expect("memory can be synced");
+        self.format(None);
+    }
+
+    /// Kills the process, and puts a copy of the disks in their place.
+    pub(super) fn put_back(&mut self, network: &Network, copy: &MemoryFiles) {
+        self.end(copy.after_kill());
+        network.kill(self.ip);
+    }
+
+    /// Gives the files to the next process, and has the present one fail at everything.
+    fn end(&mut self, left: MemoryFiles) {
+        self.files.crash_at(self.files.changes());
+        self.files = left;
+        self.is_audit_due = true;
+        if let Some(node) = self.node.take() {
+            drop(actix_rt::spawn(node.abandon()));
+        }
+    }
+
+    /// Whether a failed disk has taken replicas offline. They stay so until the next start.
+    pub(super) fn has_offline_replicas(&self) -> bool {
+        let node = self.node.as_ref();
+        node.is_some_and(|node| node.replicas().all().iter().any(|replica| replica.is_offline()))
+    }
+
+    /// Lets the disk of a log directory fail at everything; none lets it work again, with its content.
+    pub(super) fn set_dead_disk(&mut self, disk: Option<&'static str>) {
+        self.dead_disk = disk;
+        self.files.break_under(disk.map(Path::new));
+    }
+
+    /// Whether a disk is dead, or the process has given one up.
+    pub(super) fn lacks_disk(&self) -> bool {
+        self.dead_disk.is_some() || self.node.as_ref().is_some_and(Node::has_offline_directory)
+    }
+
+    /// Whether it has the only replica of a topic.
+    pub(super) fn is_sole_keeper(&self) -> bool {
+        self.site.sole_keeper == Some(self.id)
+    }
+
+    /// Whether it is a controller too.
+    pub(super) const fn is_controller(&self) -> bool {
+        self.id <= NODES
+    }
+
+    /// Whether its process runs, and is an active broker by its own metadata.
+    pub(super) fn serves(&self) -> bool {
+        self.node.as_ref().is_some_and(|node| {
+            let broker = node.image().cluster.broker(self.id).cloned();
+            broker.is_some_and(|one| one.is_active() && one.incarnation_id == node.incarnation_id())
+        })
+    }
+
+    /// Its role in the metadata quorum, while it runs.
+    pub(super) fn role(&self) -> Option<&'static str> {
+        self.node.as_ref().map(|node| node.quorum().role())
+    }
+
+    /// Changes one bit of a batch in a closed segment, and gives the segment's path; none if there is no such segment.
+    pub(super) fn rot(&self, random: &mut Random) -> Option<PathBuf> {
+        let mut closed = Vec::new();
+        for dir in self.replicated_logs() {
+            let names = self.files.list(&dir).ok()?.into_iter().map(|entry| entry.name);
+            let mut logs: Vec<_> = names.filter(|name| name.ends_with(".log")).collect();
+            logs.sort_unstable();
+            logs.pop();
+            closed.extend(logs.iter().map(|name| dir.join(name)));
+        }
+        closed.retain(|path| self.files.len(path).is_ok_and(|len| len > 0));
+        if closed.is_empty() {
+            return None;
+        }
+        let path = random.one(&closed).clone();
+        let bytes = self.files.read(&path).ok()?;
+        let sizes: Vec<_> =
+            split(&bytes).filter_map(Result::ok).map(|batch| batch.bytes().len()).collect();
+        let at = random.below(sizes.len().max(1));
+        let size = sizes.get(at).filter(|size| **size > UNCHECKED_BYTES)?;
+        let byte = sizes[..at].iter().sum::<usize>()
+            + UNCHECKED_BYTES
+            + random.below(size - UNCHECKED_BYTES);
+        self.files.flip_bit(&path, (byte * 8 + random.below(8)) as u64).ok()?;
+        Some(path)
+    }
+
+    /// The directories of the partitions that have other replicas too.
+    fn replicated_logs(&self) -> Vec<PathBuf> {
+        let mut dirs = Vec::new();
+        for disk in self.site.disks().iter().map(Path::new) {
+            let entries = self.files.list(disk).unwrap_or_default().into_iter();
+            let logs = entries.filter(|entry| entry.is_dir && !entry.name.starts_with(PLUMS));
+            dirs.extend(logs.map(|entry| disk.join(entry.name)));
+        }
+        dirs
+    }
+
+    /// Ends the faults of the disks, also those that have not happened yet. A dead disk stays dead.
+    pub(super) fn repair_disks(&self) {
+        self.files.forget_failures();
+        self.wake_disks();
+        self.make_room();
+    }
+
+    /// Lets the disk of a directory hang or be slow, until [`Home::wake_disks`] or the end of the process.
+    pub(super) fn set_disk_fault(&self, directory: &str, fault: Fault) {
+        self.node.iter().for_each(|node| node.set_disk_fault(Path::new(directory), fault));
+        self.has_disk_fault.set(true);
+    }
+
+    /// Lets all disks answer at once again.
+    pub(super) fn wake_disks(&self) {
+        self.node.iter().for_each(Node::end_disk_faults);
+        self.has_disk_fault.set(false);
+    }
+
+    /// Whether a disk hangs or is slow, or the process does not trust one yet. Its replicas may be about to leave.
+    pub(super) fn has_sick_disk(&self) -> bool {
+        self.has_disk_fault.get() || self.node.as_ref().is_some_and(Node::has_hung_disk)
+    }
+
+    /// Lets files grow again.
+    pub(super) fn make_room(&self) {
+        self.files.fill_under(None);
+    }
+
+    /// Sets the faults of the remote storage.
+    pub(super) fn set_store_faults(&self, faults: Faults) {
+        self.store.set_faults(faults);
+    }
+
+    /// Ends them.
+    pub(super) fn mend_store(&self) {
+        self.set_store_faults(Faults::default());
+    }
+
+    /// The disk, for faults.
+    pub(super) const fn files(&self) -> &MemoryFiles {
+        &self.files
+    }
+}
+
+fn config(id: NodeId, site: &Site) -> Config {
+    let ip = site.ip_of(id);
+    let (roles, listeners) = match id <= NODES {
+        true => ("broker,controller", format!("PLAINTEXT://{ip}:9092,CONTROLLER://{ip}:9093")),
+        false => ("broker", format!("PLAINTEXT://{ip}:9092")),
+    };
+    let is_dynamic = site.voters != Voters::Fixed;
+    let controller = |id| match is_dynamic {
+        true => format!("{}:9093", site.ip_of(id)),
+        false => format!("{id}@{}:9093", site.ip_of(id)),
+    };
+    let controllers = (1..=NODES).map(controller).collect::<Vec<_>>().join(",");
+    let quorum = match is_dynamic {
+        true => "controller.quorum.bootstrap.servers",
+        false => "controller.quorum.voters",
+    };
+    let flush = if site.is_durable { "1" } else { "9223372036854775807" };
+    let joins = if is_dynamic && id <= NODES { "true" } else { "false" };
+    let gone_ms = HEALER_GONE.as_millis().to_string();
+    let with_racks = [
+        ("broker.rack", rack_of(id)),
+        ("healer.broker.gone.ms", &gone_ms),
+        ("healer.exclude.topics", PLUMS),
+        ("healer.interval.ms", "1000"),
+        // Each empty record of the metadata log is work for every node.
+        ("metadata.max.idle.interval.ms", "2000"),
+    ];
+    let (id, disks) = (id.to_string(), site.disks().join(","));
+    let (lock_ms, limit) = (worker::LOCK_MS.to_string(), deliveries::LIMIT.to_string());
+    let settings = [
+        ("process.roles", roles),
+        ("node.id", id.as_str()),
+        ("listeners", &listeners),
+        ("controller.listener.names", "CONTROLLER"),
+        (quorum, &controllers),
+        ("controller.quorum.auto.join.enable", joins),
+        ("log.dirs", &disks),
+        ("metadata.log.dir", METADATA),
+        ("log.flush.interval.messages", flush),
+        ("group.share.record.lock.duration.ms", &lock_ms),
+        ("group.share.delivery.count.limit", &limit),
+    ];
+    let settings =
+        settings.into_iter().chain(with_racks.into_iter().filter(|_| site.features.racks));
+    let settings = settings.chain(SETTINGS.iter().chain(&site.defaults).copied());
+    let settings =
+        settings.chain(tiering::SETTINGS.iter().copied().filter(|_| site.features.tiering));
+    Config::from_map(settings).expect("the settings of a simulated node are sound")
+}
+
+/// The settings that all nodes of all clusters have.
+const SETTINGS: &[(&str, &str)] = &[
+    ("auto.create.topics.enable", "false"),
+    ("min.insync.replicas", "2"),
+    ("offsets.topic.replication.factor", "3"),
+    ("offsets.topic.num.partitions", "1"),
+    ("transaction.state.log.replication.factor", "3"),
+    ("transaction.state.log.min.isr", "2"),
+    ("transaction.state.log.num.partitions", "1"),
+    ("share.coordinator.state.topic.num.partitions", "1"),
+    // The state of the share group is written anew and pruned all along.
+    ("share.coordinator.snapshot.update.records.per.snapshot", "20"),
+    ("share.coordinator.state.topic.prune.interval.ms", "10000"),
+    ("group.share.min.record.lock.duration.ms", "1000"),
+    ("group.initial.rebalance.delay.ms", "0"),
+    // The clocks of nodes and clients may be hours apart.
+    ("log.message.timestamp.after.max.ms", "9223372036854775807"),
+    ("log.segment.bytes", "1048576"),
+    // The logs of the coordinators are compacted all along.
+    ("log.roll.ms", "15000"),
+    ("log.cleaner.backoff.ms", "3000"),
+    ("log.cleaner.min.cleanable.ratio", "0.01"),
+    ("log.cleaner.delete.retention.ms", "5000"),
+    ("replica.lag.time.max.ms", "5000"),
+    ("replica.socket.timeout.ms", "5000"),
+    ("request.timeout.ms", "5000"),
+    ("metadata.log.max.record.bytes.between.snapshots", "4000"),
+    ("metadata.log.segment.ms", "10000"),
+    ("metadata.max.retention.ms", "10000"),
+];

@@ -1,0 +1,149 @@
+//! The records that clients know of: each offset of a partition has one value for ever, and each value one offset.
+
+use std::collections::btree_map::Entry;
+use std::collections::{BTreeMap, BTreeSet};
+use std::ops::Range;
+
+use crate::clients::OUTPUT;
+use crate::diary::Diary;
+use vltava_protocol::types::{Offset, TopicPartition};
+
+/// The records of one partition.
+#[derive(Default)]
+struct Records {
+    by_offset: BTreeMap<Offset, String>,
+    offsets: BTreeMap<String, Offset>,
+    /// Somebody has asked to delete the records below this offset.
+    deleted: Offset,
+    /// The records in an object that the store has lost.
+    excused: Range<Offset>,
+}
+
+/// See the module.
+pub(super) struct Known {
+    diary: Diary,
+    partitions: BTreeMap<TopicPartition, Records>,
+    /// The values in transactions that a client has asked to commit.
+    decided: BTreeSet<String>,
+}
+
+impl Known {
+    /// Nothing is known yet.
+    pub(super) const fn new(diary: Diary) -> Self {
+        Self { diary, partitions: BTreeMap::new(), decided: BTreeSet::new() }
+    }
+
+    /// A client is about to commit a transaction with this value.
+    pub(super) fn decide(&mut self, value: &str) {
+        self.decided.insert(value.to_owned());
+    }
+
+    /// A consumer of committed records has seen the record, so its transaction cannot be open. If it was aborted, the
+    /// record is missing at the end, and its value is at another offset.
+    pub(super) fn learn_committed(
+        &mut self,
+        place: &TopicPartition,
+        offset: Offset,
+        value: &str,
+        how: &str,
+    ) {
+        if place.topic == OUTPUT && !self.decided.contains(value) {
+            self.diary.find(format!("{place}: {value} was {how}, and nobody has committed it"));
+        }
+        self.learn(place, offset, value, how);
+    }
+
+    /// A producer was told that the record is there, or a consumer has seen it.
+    pub(super) fn learn(&mut self, place: &TopicPartition, offset: Offset, value: &str, how: &str) {
+        let records = self.partitions.entry(place.clone()).or_default();
+        match records.by_offset.entry(offset) {
+            Entry::Occupied(known) if known.get() != value => {
+                let known = known.get();
+                self.diary.find(format!("{place}@{offset} was {known}, and is {value} as {how}"));
+            }
+            Entry::Occupied(_) => return,
+            Entry::Vacant(slot) => drop(slot.insert(value.to_owned())),
+        }
+        if let Some(other) = records.offsets.insert(value.to_owned(), offset)
+            && other != offset
+        {
+            self.diary.find(format!("{place} has {value} at {other} and at {offset}, as {how}"));
+        }
+    }
+
+    /// Compares everything that a partition has with everything that is known, and looks at its order.
+    pub(super) fn compare(&self, place: &TopicPartition, found: &BTreeMap<Offset, String>) {
+        let Some(records) = self.partitions.get(place) else { return };
+        let lost = records
+            .by_offset
+            .range(records.deleted..)
+            .find(|(offset, _)| !found.contains_key(offset) && !records.excused.contains(offset));
+        if let Some((offset, value)) = lost {
+            self.diary.find(format!("{place}@{offset}: {value} is lost"));
+        }
+        // A producer numbers its records, and sends one batch after the other.
+        let mut latest: BTreeMap<&str, u64> = BTreeMap::new();
+        for (offset, value) in found {
+            let (name, number) = value.split_once('/').unwrap_or_default();
+            let Ok(number) = number.parse::<u64>() else {
+                self.diary.find(format!("{place}@{offset}: nobody has sent {value:?}"));
+                continue;
+            };
+            if latest.insert(name, number).is_some_and(|before| before >= number) {
+                self.diary.find(format!("{place}@{offset}: {value} comes after a later record"));
+            }
+        }
+    }
+
+    /// A client is about to ask that the records below `offset` be deleted.
+    pub(super) fn delete(&mut self, place: &TopicPartition, offset: Offset) {
+        let records = self.partitions.entry(place.clone()).or_default();
+        records.deleted = records.deleted.max(offset);
+    }
+
+    /// The first offset of a partition that nobody has asked to delete.
+    pub(super) fn deleted(&self, place: &TopicPartition) -> Offset {
+        self.partitions.get(place).map_or(0, |records| records.deleted)
+    }
+
+    /// The offsets of the known records of a partition that nobody has asked to delete.
+    pub(super) fn kept(&self, place: &TopicPartition) -> impl Iterator<Item = Offset> {
+        let records = self.partitions.get(place).into_iter();
+        records.flat_map(|all| all.by_offset.range(all.deleted..)).map(|(offset, _)| *offset)
+    }
+
+    /// The store is about to lose the object with these records.
+    pub(super) fn excuse(&mut self, place: &TopicPartition, offsets: Range<Offset>) {
+        self.partitions.entry(place.clone()).or_default().excused = offsets;
+    }
+
+    /// Whether a record was in that object.
+    pub(super) fn is_excused(&self, place: &TopicPartition, offset: Offset) -> bool {
+        self.partitions.get(place).is_some_and(|records| records.excused.contains(&offset))
+    }
+
+    /// The first offset in that object, if there is one.
+    pub(super) fn first_excused(&self, place: &TopicPartition) -> Option<Offset> {
+        self.partitions.get(place)?.excused.clone().next()
+    }
+
+    /// The first offset from `offset` on that must be readable.
+    pub(super) fn next_readable(&self, place: &TopicPartition, offset: Offset) -> Offset {
+        let Some(Records { deleted, excused, .. }) = self.partitions.get(place) else {
+            return offset;
+        };
+        let offset = offset.max(*deleted);
+        if excused.contains(&offset) { excused.end } else { offset }
+    }
+
+    /// The offset behind the last record that is known of a partition.
+    pub(super) fn end(&self, place: &TopicPartition) -> Offset {
+        let last = self.partitions.get(place).and_then(|known| known.by_offset.last_key_value());
+        last.map_or(0, |(offset, _)| offset + 1)
+    }
+
+    /// The number of records that are known.
+    pub(super) fn len(&self) -> usize {
+        self.partitions.values().map(|records| records.by_offset.len()).sum()
+    }
+}

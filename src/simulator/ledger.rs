@@ -1,0 +1,121 @@
+//! The values that a reader of committed records may find in the compacted topic: none of a transaction that is open or
+//! aborted, and every committed one unless its key has a later value.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::ops::Range;
+
+use crate::counts::Event;
+use crate::diary::Diary;
+use vltava_protocol::types::Offset;
+
+/// A record that was acknowledged. A tombstone has the empty value.
+pub(super) struct Entry {
+    pub(super) offset: Offset,
+    pub(super) key: u8,
+    pub(super) value: String,
+}
+
+/// See the module.
+pub(super) struct Ledger {
+    diary: Diary,
+    /// The records of the transactions that a client has asked to commit, each with the number of its transaction.
+    entries: BTreeMap<Offset, (Entry, usize)>,
+    /// The last of them for each key.
+    latest: BTreeMap<u8, Offset>,
+    /// For each of these transactions, whether it is known to be committed.
+    committed: Vec<bool>,
+}
+
+impl Ledger {
+    /// Nothing is written yet.
+    pub(super) const fn new(diary: Diary) -> Self {
+        Self { diary, entries: BTreeMap::new(), latest: BTreeMap::new(), committed: Vec::new() }
+    }
+
+    /// A client is about to commit a transaction with these records. Returns its number.
+    pub(super) fn decide(&mut self, entries: Vec<Entry>) -> usize {
+        let number = self.committed.len();
+        self.committed.push(false);
+        for entry in entries {
+            let offset = entry.offset;
+            let latest = self.latest.entry(entry.key).or_default();
+            *latest = offset.max(*latest);
+            if self.entries.insert(offset, (entry, number)).is_some() {
+                self.diary.find(format!("the ledger has acknowledged offset {offset} twice"));
+            }
+        }
+        number
+    }
+
+    /// The commit of a transaction was acknowledged.
+    pub(super) fn confirm(&mut self, number: usize) {
+        self.committed[number] = true;
+    }
+
+    /// `reader` has got a record. From now on its whole transaction counts as committed.
+    pub(super) fn see(&mut self, reader: &str, offset: Offset, value: &str) {
+        match self.entries.get(&offset) {
+            Some((entry, number)) if entry.value == value => self.committed[*number] = true,
+            _ => self.diary.find(format!(
+                "{reader} finds {value:?} at {offset} of the ledger, which nobody has committed"
+            )),
+        }
+    }
+
+    /// `reader` has read the offsets `range`, and found these records.
+    pub(super) fn check(&mut self, reader: &str, range: Range<Offset>, found: &[(Offset, String)]) {
+        found.iter().for_each(|(offset, value)| self.see(reader, *offset, value));
+        let is_replaced = |entry: &&Entry| self.latest[&entry.key] > entry.offset;
+        if let Some(entry) = self.absent(range, found).find(|entry| !is_replaced(entry)) {
+            self.report_loss(reader, entry);
+        }
+    }
+
+    /// The same for a whole log, which ends at `end`. It shows which of the later values are really committed.
+    pub(super) fn check_whole(&mut self, reader: &str, end: Offset, found: &[(Offset, String)]) {
+        found.iter().for_each(|(offset, value)| self.see(reader, *offset, value));
+        let last = self.last_of_each_key(found);
+        let is_lost = |entry: &&Entry| last.get(&entry.key).is_none_or(|last| *last < entry.offset);
+        if let Some(entry) = self.absent(0..end, found).filter(is_lost).last() {
+            self.report_loss(reader, entry);
+        }
+    }
+
+    /// Counts the committed records that a whole log does not have any more.
+    pub(super) fn count_compacted(&self, found: &[(Offset, String)]) {
+        self.diary.count(Event::CompactedRecord, self.absent(0..Offset::MAX, found).count());
+    }
+
+    /// The last offset of each key among `found`. Compaction never removes these records.
+    pub(super) fn last_of_each_key(&self, found: &[(Offset, String)]) -> BTreeMap<u8, Offset> {
+        let entries = found.iter().filter_map(|(offset, _)| self.entries.get(offset));
+        entries.map(|(entry, _)| (entry.key, entry.offset)).collect()
+    }
+
+    /// The offset behind the last record that is known to be committed.
+    pub(super) fn end(&self) -> Offset {
+        let last = self.entries.values().rfind(|(_, number)| self.committed[*number]);
+        last.map_or(0, |(entry, _)| entry.offset + 1)
+    }
+
+    /// The committed records of `range` that are not among `found`.
+    fn absent(
+        &self,
+        range: Range<Offset>,
+        found: &[(Offset, String)],
+    ) -> impl Iterator<Item = &Entry> {
+        let found: BTreeSet<Offset> = found.iter().map(|(offset, _)| *offset).collect();
+        let entries = self.entries.range(range).map(|(_, known)| known);
+        entries
+            .filter(move |(entry, number)| {
+                self.committed[*number] && !found.contains(&entry.offset)
+            })
+            .map(|(entry, _)| entry)
+    }
+
+    fn report_loss(&self, reader: &str, Entry { offset, key, value }: &Entry) {
+        self.diary.find(format!(
+            "{reader} lacks {value:?} at {offset} of the ledger, the last value of key {key}"
+        ));
+    }
+}

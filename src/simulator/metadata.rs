@@ -1,0 +1,169 @@
+//! Invariants of the metadata: each epoch of the quorum has one leader, and no node forgets an epoch; no node's
+//! metadata goes back while it lives, and all nodes have the same metadata at one offset; only brokers at work lead
+//! partitions, or are in sync beside others.
+
+use std::collections::BTreeMap;
+use std::sync::Arc;
+
+use crate::diary::Diary;
+use crate::home::Home;
+use vltava_metadata::Image;
+use vltava_node::embedded::Node;
+use vltava_protocol::types::{LeaderEpoch, NodeId, Offset, TopicIdPartition, TopicPartition, Uuid};
+
+/// See the module.
+pub(super) struct Metadata {
+    diary: Diary,
+    leaders: BTreeMap<LeaderEpoch, NodeId>,
+    /// The newest epoch of the quorum that each node has shown.
+    epochs: BTreeMap<NodeId, LeaderEpoch>,
+    /// The newest image of each life of a node.
+    published: BTreeMap<Uuid, Offset>,
+    /// The first image of each offset that a node has published.
+    images: BTreeMap<Offset, Arc<Image>>,
+    /// The newest image of all, and the state of each partition in it.
+    newest: Offset,
+    partitions: BTreeMap<TopicIdPartition, String>,
+}
+
+impl Metadata {
+    /// Nothing is known yet.
+    pub(super) fn new(diary: Diary) -> Self {
+        Self {
+            diary,
+            leaders: BTreeMap::new(),
+            epochs: BTreeMap::new(),
+            published: BTreeMap::new(),
+            images: BTreeMap::new(),
+            newest: -1,
+            partitions: BTreeMap::new(),
+        }
+    }
+
+    /// A node has a new disk, and may begin anew.
+    pub(super) fn forget(&mut self, node: NodeId) {
+        self.epochs.remove(&node);
+    }
+
+    /// The leader of a partition in the newest metadata that any node has had.
+    pub(super) fn leader(&self, place: &TopicPartition) -> Option<NodeId> {
+        self.newest()?.topics.partition(&place.topic, place.partition)?.leader()
+    }
+
+    /// That metadata.
+    pub(super) fn newest(&self) -> Option<&Image> {
+        self.images.last_key_value().map(|(_, image)| &**image)
+    }
+
+    /// Looks at all nodes.
+    pub(super) fn check(&mut self, homes: &[Home]) {
+        for home in homes {
+            let Some(node) = &home.node else { continue };
+            self.check_epoch(home, node);
+            let leadership = node.quorum().leader_and_epoch();
+            if let Some(leader) = leadership.leader_id {
+                let known = *self.leaders.entry(leadership.epoch).or_insert(leader);
+                if known != leader {
+                    self.diary.find(format!(
+                        "epoch {} of the quorum has leaders {known} and {leader}",
+                        leadership.epoch
+                    ));
+                }
+            }
+            let offset = node.image().provenance.offset;
+            let known = self.published.insert(node.incarnation_id(), offset).unwrap_or(-1);
+            if offset < known {
+                self.diary.find(format!(
+                    "the metadata of node {} went back from {known} to {offset}",
+                    home.id
+                ));
+            }
+            if offset > known {
+                self.check_partitions(home.id, &node.image());
+                self.compare(home.id, node.image());
+            }
+            if offset > self.newest {
+                self.newest = offset;
+                self.note_changes(&node.image());
+            }
+        }
+    }
+
+    /// Compares the metadata of a node with what the first one had at the same offset. One of them may have begun with
+    /// a snapshot, and the other with the log.
+    fn compare(&mut self, node: NodeId, image: Arc<Image>) {
+        let offset = image.provenance.offset;
+        let known = self.images.entry(offset).or_insert_with(|| Arc::clone(&image));
+        if Arc::ptr_eq(known, &image) {
+            return;
+        }
+        let records = |image: &Image| image.to_records(image.features.metadata_version());
+        let (known, found) = (records(known), records(&image));
+        if known != found {
+            let at = known.iter().zip(&found).take_while(|(one, other)| one == other).count();
+            self.diary.find(format!(
+                "the metadata of node {node} at {offset} have {:?}, and were {:?}",
+                found.get(at),
+                known.get(at)
+            ));
+        }
+    }
+
+    /// Notes who leads, and which replicas are in sync.
+    fn note_changes(&mut self, image: &Image) {
+        for topic in image.topics.iter() {
+            for (id, partition) in topic.partitions.iter() {
+                let place = TopicIdPartition { topic_id: topic.id, partition: id };
+                let state = format!(
+                    "{}-{id}: leader {} in epoch {}, in sync {:?}, eligible {:?}, of {:?}",
+                    topic.name,
+                    partition.leader,
+                    partition.leader_epoch,
+                    partition.isr,
+                    partition.elr,
+                    partition.replicas
+                );
+                if self.partitions.get(&place) != Some(&state) {
+                    self.diary.note(format!("  {state}"));
+                    self.partitions.insert(place, state);
+                }
+            }
+        }
+    }
+
+    /// A node that forgets its epoch may vote twice in it. On a disk that fails, it may know more than it has written.
+    fn check_epoch(&mut self, home: &Home, node: &Node) {
+        if node.quorum().view().is_none() || home.has_bad_disk {
+            return;
+        }
+        let epoch = node.quorum().leader_and_epoch().epoch;
+        let known = self.epochs.insert(home.id, epoch).unwrap_or(epoch);
+        if epoch < known {
+            self.diary.find(format!(
+                "node {} is in epoch {epoch} of the quorum, and was in {known}",
+                home.id
+            ));
+        }
+    }
+
+    fn check_partitions(&self, node: NodeId, image: &Image) {
+        for topic in image.topics.iter() {
+            for (id, partition) in topic.partitions.iter() {
+                if partition.leader().is_some_and(|leader| !image.cluster.is_alive(leader)) {
+                    self.diary.find(format!(
+                        "{}-{id} is led by {}, which is fenced, in the metadata of node {node}",
+                        topic.name, partition.leader
+                    ));
+                }
+                // The last one stays in the set: it has the data.
+                let is_idle = |member: &NodeId| !image.cluster.is_alive(*member);
+                if partition.isr.len() > 1 && partition.isr.iter().any(is_idle) {
+                    self.diary.find(format!(
+                        "{}-{id} has {:?} in sync, and one of them is fenced, in the metadata of node {node}",
+                        topic.name, partition.isr
+                    ));
+                }
+            }
+        }
+    }
+}

@@ -1,0 +1,159 @@
+//! Copies of the nodes' disks, and nodes that start from them.
+//!
+//! The whole cluster may run from old copies for a while, without clients and against the same store. It knows nothing
+//! of later objects, and must leave them alone: afterwards the present disks return.
+//!
+//! A single node gets old copies as it gets new disks, when it may lose records. A controller keeps its metadata log,
+//! because it would forget its votes.
+
+use std::collections::BTreeMap;
+use std::io;
+use std::path::Path;
+use std::time::Duration;
+
+use tokio::time::{Instant, sleep};
+
+use crate::counts::Event;
+use crate::home::Home;
+use crate::world::World;
+use vltava_log::files::memory::MemoryFiles;
+use vltava_log::files::{Durability, Files, replace};
+use vltava_network::transport::memory::Network;
+use vltava_protocol::types::NodeId;
+use vltava_runtime::together::together;
+
+/// The least age of copies from which a cluster starts.
+const AGE_MIN: Duration = Duration::from_secs(8);
+/// How long an old cluster may take until its brokers serve.
+const START_MAX: Duration = Duration::from_secs(20);
+/// How long it runs then: time for four sweeps.
+const SWEEPS: Duration = Duration::from_secs(7);
+const LOOK: Duration = Duration::from_millis(500);
+
+/// The disks of all nodes at one moment.
+pub(super) struct Copies {
+    disks: BTreeMap<NodeId, MemoryFiles>,
+    taken: Instant,
+    /// The node whose copy has a damaged segment.
+    rotten: Option<NodeId>,
+}
+
+impl World {
+    /// Takes snapshots of all file systems at once. Now and then the cluster is stopped for that.
+    pub(crate) async fn copy_disks(&mut self) {
+        let is_stopped = self.random.below(4) == 0 && self.stop_all().await;
+        self.diary.note("all disks are copied");
+        self.diary.count(Event::DiskCopy, 1);
+        self.operator.copies = Some(Copies {
+            disks: self.homes.iter().map(|home| (home.id, home.files().after_kill())).collect(),
+            taken: Instant::now(),
+            rotten: self.rotten.map(|node| self.homes[node].id),
+        });
+        if is_stopped {
+            (0..self.homes.len()).for_each(|node| self.start(node));
+        }
+    }
+
+    /// Stops all nodes gracefully, if they are in sync. False if not.
+    async fn stop_all(&mut self) -> bool {
+        if !self.is_whole() {
+            return false;
+        }
+        self.diary.note("all nodes stop");
+        together(self.homes.iter_mut().map(|home| home.stop(&self.network))).await;
+        true
+    }
+
+    /// Stops the cluster, runs the copies of its disks for some sweeps, and goes back.
+    pub(crate) async fn run_old_cluster(&mut self) {
+        if self.operator.copies.is_none() {
+            self.copy_disks().await;
+        }
+        let Some(taken) = self.operator.copies.as_ref().map(|copies| copies.taken) else { return };
+        self.homes.iter().for_each(Home::mend_store);
+        self.pass(AGE_MIN.saturating_sub(taken.elapsed())).await;
+        if !self.gather().await || !self.stop_all().await {
+            return;
+        }
+        let Some(copies) = &self.operator.copies else { return };
+        self.diary.note(format!("the cluster runs from copies of {:?} ago", taken.elapsed()));
+        let (network, mut present) = (Network::new(self.random.next_u64()), Vec::new());
+        for home in &mut self.homes {
+            present.push(home.files().after_kill());
+            let Some(copy) = copies.disks.get(&home.id) else { continue };
+            home.put_back(&network, copy);
+            if let Err(error) = home.start(&network) {
+                self.diary.note(format!("the copy of node {} does not start: {error}", home.id));
+            }
+        }
+        let began = Instant::now();
+        let serves = |home: &Home| home.node.is_none() || home.serves();
+        while began.elapsed() < START_MAX && !self.homes.iter().all(serves) {
+            sleep(LOOK).await;
+        }
+        self.diary.count(Event::OldCluster, usize::from(self.homes.iter().all(serves)));
+        sleep(SWEEPS).await;
+        self.diary.note("the present disks return");
+        for (home, files) in self.homes.iter_mut().zip(&present) {
+            home.put_back(&network, files);
+        }
+        self.bucket.forget();
+        (0..self.homes.len()).for_each(|node| self.start(node));
+    }
+
+    /// One node dies, and starts from the copies of its disks.
+    pub(crate) async fn start_from_old_disks(&mut self) {
+        if self.operator.copies.is_none() {
+            return self.copy_disks().await;
+        }
+        let node = self.rotten.unwrap_or_else(|| self.random.below(self.homes.len()));
+        if !self.gather().await || !self.may_lose(node) || self.homes[node].is_sole_keeper() {
+            return;
+        }
+        let (id, copies) = (self.homes[node].id, self.operator.copies.as_ref());
+        let Some((old, rotten)) = copies.and_then(|all| Some((all.disks.get(&id)?, all.rotten)))
+        else {
+            return;
+        };
+        let rest = if self.homes[node].is_controller() { self.homes[node].files() } else { old };
+        let files = with_directories(rest, old, self.site.disks());
+        self.wound(node);
+        self.rotten = (rotten == Some(id)).then_some(node);
+        self.diary.note(format!("node {id} gets old copies of its disks"));
+        self.diary.count(Event::OldDisk, 1);
+        self.homes[node].put_back(&self.network, &files.expect("memory can be copied"));
+        if !self.homes[node].is_controller() {
+            self.metadata.forget(id);
+        }
+        self.pause(1_000).await;
+        self.start(node);
+    }
+}
+
+/// A copy of `files` in which these directories have the content that they have in `old`.
+fn with_directories(
+    files: &MemoryFiles,
+    old: &MemoryFiles,
+    directories: &[&str],
+) -> io::Result<MemoryFiles> {
+    let (files, root) = (files.after_kill(), Path::new("/"));
+    for directory in directories.iter().map(Path::new) {
+        files.remove_dir(directory)?;
+        files.fsync_dir(root)?;
+        copy_directory(old, &files, directory)?;
+    }
+    files.fsync_dir(root)?;
+    Ok(files)
+}
+
+fn copy_directory(from: &MemoryFiles, to: &MemoryFiles, directory: &Path) -> io::Result<()> {
+    to.create_dir(directory)?;
+    for entry in from.list(directory)? {
+        let path = directory.join(entry.name);
+        match entry.is_dir {
+            true => copy_directory(from, to, &path)?,
+            false => replace(to, &path, &from.read(&path)?, Durability::Content)?,
+        }
+    }
+    to.fsync_dir(directory)
+}

@@ -1,0 +1,38 @@
+//! The operator of a cluster, who does by hand what the manual describes, also while faults happen.
+//!
+//! * `backups` runs the code of `vltava backup` and `vltava restore`.
+//! * `disks` copies the nodes' disks, and starts the cluster or one node from these copies.
+//! * `racks` turns the healer on, adds brokers, and loses one for good.
+//! * `losses` has the store lose an object, and sets a retention that must pass it.
+//!
+//! The changes of settings are the work of a client, `clients::tuner`.
+
+mod backups;
+mod disks;
+mod losses;
+mod racks;
+#[cfg(test)]
+mod tests;
+
+use crate::diary::Diary;
+use backups::Backups;
+use disks::Copies;
+use losses::Loss;
+use racks::Racks;
+
+/// The operator's state.
+pub(super) struct Operator {
+    backups: Backups,
+    /// The latest copies of the disks.
+    copies: Option<Copies>,
+    racks: Racks,
+    /// The object that the store has lost. It loses one at most.
+    loss: Option<Loss>,
+}
+
+impl Operator {
+    /// Nothing is done yet.
+    pub(super) fn new(diary: &Diary) -> Self {
+        Self { backups: Backups::new(), copies: None, racks: Racks::new(diary), loss: None }
+    }
+}

@@ -1,0 +1,167 @@
+//! The healer in a cluster with two racks, and brokers that join or are gone for good.
+//!
+//! No move may raise the largest number of a partition's replicas in one rack. Only the topic that the administrator
+//! moves is exempt. The healer must replace a broker that is gone: until then the cluster does not count as whole.
+
+use std::collections::BTreeMap;
+use std::time::Duration;
+
+use tokio::time::Instant;
+
+use crate::clients::{Client, PEARS, PLUMS, topics};
+use crate::counts::Event;
+use crate::diary::Diary;
+use crate::home::{HEALER_GONE, Home, NODES, RACKS, rack_of};
+use crate::world::World;
+use vltava_metadata::Image;
+use vltava_metadata::configs::ResourceType;
+use vltava_protocol::types::{NodeId, Offset, TopicIdPartition};
+use vltava_protocol::wire::messages::unregister_broker::UnregisterBrokerRequest;
+
+/// The brokers that each rack needs, for the topic with four replicas.
+const PER_RACK: usize = 2;
+/// How long a step waits for the healer's first move.
+const MOVE_MAX: Duration = Duration::from_secs(12);
+/// The time after which the controller has fenced a broker that has died.
+const FENCED: Duration = Duration::from_secs(10);
+const LOOK: Duration = Duration::from_millis(100);
+/// As the node that has lost records: no node that is left may die.
+const GONE: usize = usize::MAX;
+
+/// The healer's moves so far.
+pub(super) struct Racks {
+    diary: Diary,
+    /// The offset of the metadata that was last looked at.
+    seen: Offset,
+    /// The replicas of each partition when it last did not move.
+    settled: BTreeMap<TopicIdPartition, Vec<NodeId>>,
+    /// How often a partition was seen on its way, or in a new place.
+    changes: usize,
+    is_healer_on: bool,
+    /// The highest id that a broker has had.
+    last_id: NodeId,
+}
+
+impl Racks {
+    /// Nothing has moved yet.
+    pub(super) fn new(diary: &Diary) -> Self {
+        let (diary, settled) = (diary.clone(), BTreeMap::new());
+        Self { diary, seen: -1, settled, changes: 0, is_healer_on: false, last_id: NODES + 1 }
+    }
+
+    fn check(&mut self, image: &Image) {
+        if std::mem::replace(&mut self.seen, image.provenance.offset) == self.seen {
+            return;
+        }
+        for topic in image.topics.iter().filter(|topic| &*topic.name != PEARS) {
+            for (number, partition) in topic.partitions.iter() {
+                let mut target = partition.replicas.clone();
+                target.retain(|id| !partition.removing_replicas.contains(id));
+                target.sort_unstable();
+                let id = TopicIdPartition { topic_id: topic.id, partition: number };
+                let before = self.settled.entry(id).or_insert_with(|| target.clone());
+                if *before == target {
+                    continue;
+                }
+                self.changes += 1;
+                let text = format!("{}-{number} moves from {before:?} to {target:?}", topic.name);
+                if most_in_one_rack(&target) > most_in_one_rack(before) {
+                    self.diary.find(format!("{text}, and has more replicas in one rack then"));
+                }
+                if &*topic.name == PLUMS {
+                    self.diary.find(format!("{text}, though the healer is to leave it alone"));
+                }
+                if !partition.is_reassigning() {
+                    self.diary.count(Event::HealerMove, 1);
+                    *before = target;
+                }
+            }
+        }
+    }
+}
+
+fn in_rack(ids: impl Iterator<Item = NodeId>, rack: &str) -> usize {
+    ids.filter(|id| rack_of(*id) == rack).count()
+}
+
+fn most_in_one_rack(replicas: &[NodeId]) -> usize {
+    RACKS.iter().map(|rack| in_rack(replicas.iter().copied(), rack)).max().unwrap_or(0)
+}
+
+impl World {
+    /// Looks at the moves in the newest metadata.
+    pub(crate) fn check_racks(&mut self) {
+        if let Some(image) = self.metadata.newest() {
+            self.operator.racks.check(image);
+        }
+    }
+
+    /// Asks for the healer until the cluster agrees. It stays on.
+    pub(crate) fn turn_healer_on(&mut self) {
+        if std::mem::replace(&mut self.operator.racks.is_healer_on, true) {
+            return;
+        }
+        self.diary.note("the healer is turned on");
+        let mut client = Client::aside("operator", &self.shared);
+        drop(actix_rt::spawn(async move {
+            topics::set(&mut client, ResourceType::BROKER, "", &[("healer.level", "on")]).await;
+        }));
+    }
+
+    /// A new broker joins one of the racks. The next faults meet the moves that give it its share.
+    pub(crate) async fn add_broker(&mut self) {
+        if !self.gather().await {
+            return;
+        }
+        self.turn_healer_on();
+        let rack = *self.random.one(&RACKS);
+        self.join_rack(rack);
+        self.wait_for_move(MOVE_MAX).await;
+    }
+
+    /// A broker that is no controller dies for good. If its rack has no other for its replicas, a new one comes when
+    /// the healer has had the time for a wrong move.
+    pub(crate) async fn lose_broker(&mut self) {
+        let node = NODES as usize + self.random.below(self.homes.len() - NODES as usize);
+        if !self.gather().await || !self.may_lose(node) {
+            return;
+        }
+        self.turn_healer_on();
+        let id = self.homes[node].id;
+        self.diary.note(format!("node {id} is gone for good"));
+        self.diary.count(Event::BrokerLoss, 1);
+        self.wound(GONE);
+        self.rotten = None;
+        self.homes.remove(node).lose_power(&self.network, 0);
+        self.wait_for_move(FENCED + HEALER_GONE + Duration::from_secs(2)).await;
+        if in_rack(self.homes.iter().map(|home| home.id), rack_of(id)) < PER_RACK {
+            self.join_rack(rack_of(id));
+        }
+        if self.gather().await {
+            // Another broker sweeps its shared objects then. Without an answer it stays registered, or not.
+            let request = UnregisterBrokerRequest { broker_id: id, ..Default::default() };
+            let answer = Client::aside("operator", &self.shared).cluster.ask(&request).await;
+            let code = answer.map(|answer| answer.error_code);
+            self.diary.note(format!("node {id} is unregistered: {code:?}"));
+        }
+    }
+
+    fn join_rack(&mut self, rack: &str) {
+        let last = &mut self.operator.racks.last_id;
+        *last += if rack_of(*last + 1) == rack { 1 } else { 2 };
+        self.diary.note(format!("node {last} joins the rack {rack}"));
+        self.diary.count(Event::NewBroker, 1);
+        self.homes.push(Home::new(*last, &self.site, 0, &self.bucket.store));
+        self.start(self.homes.len() - 1);
+    }
+
+    async fn wait_for_move(&mut self, most: Duration) {
+        let (began, before) = (Instant::now(), self.operator.racks.changes);
+        while began.elapsed() < most
+            && self.operator.racks.changes == before
+            && !self.diary.has_findings()
+        {
+            self.pass(LOOK).await;
+        }
+    }
+}

@@ -1,0 +1,333 @@
+//! The acknowledged batches of the mirrored topic, what each stop may do to them, and the records that have
+//! left the topic without anybody's order.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::ops::Range;
+
+use bytes::Bytes;
+use tokio::time::Instant;
+
+use super::TOPIC;
+use crate::counts::Event;
+use crate::diary::Diary;
+use crate::home::BEGINNING;
+use vltava_client::mirrors::state::Stop;
+use vltava_protocol::clock::Clock;
+use vltava_protocol::types::{Millis, Offset, PartitionId};
+use vltava_protocol::wire::records::BatchBuilder;
+
+/// The number of keys that most records share.
+const KEYS: usize = 16;
+
+/// The partition and the first offset of a batch.
+pub(crate) type Place = (PartitionId, Offset);
+
+/// The batches of one history of the topic.
+pub(super) type Entries = BTreeMap<Place, Entry>;
+
+/// Whether a reader of committed records gets a batch.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum Fate {
+    /// It has no transaction, or the commit was acknowledged.
+    Visible,
+    /// Nobody has asked to commit it, or a stop has aborted it.
+    Hidden,
+    /// The commit got no answer.
+    Unknown,
+    /// A tombstone has followed it.
+    Deleted,
+}
+
+/// A batch that a producer is about to send.
+#[derive(Clone)]
+pub(crate) struct Batch {
+    pub(crate) producer_id: i64,
+    pub(crate) values: Vec<String>,
+    /// The key that its last record deletes.
+    tombstone: Option<String>,
+    timestamp: Millis,
+    /// No broker has seen it before this time.
+    made_at: Instant,
+}
+
+impl Batch {
+    pub(super) const fn aged(mut self, by_ms: Millis) -> Self {
+        self.timestamp -= by_ms;
+        self
+    }
+
+    pub(crate) fn bytes(&self, epoch: i16, sequence: i32, is_transactional: bool) -> Bytes {
+        let batch = BatchBuilder::new().producer(self.producer_id, epoch, sequence);
+        let mut batch = batch.transactional(is_transactional);
+        for value in &self.values {
+            batch.append(self.timestamp, Some(key_of(value).as_bytes()), Some(value.as_bytes()));
+        }
+        if let Some(key) = &self.tombstone {
+            batch.append(self.timestamp, Some(key.as_bytes()), None);
+        }
+        batch.build()
+    }
+}
+
+/// The key of the record with this value. A value that does not end with its number has a key of its own.
+fn key_of(value: &str) -> String {
+    let number = value.split_once('/').and_then(|(_, number)| number.parse::<usize>().ok());
+    number.map_or_else(|| value.to_owned(), |number| (number % KEYS).to_string())
+}
+
+#[derive(Clone)]
+pub(super) struct Entry {
+    batch: Batch,
+    fate: Fate,
+    acknowledged_at: Instant,
+}
+
+/// See the module.
+pub(crate) struct Book {
+    diary: Diary,
+    /// The clock of all producers.
+    pub(super) clock: Clock,
+    is_compacted: bool,
+    /// The batches that the cluster of the producers must have.
+    entries: Entries,
+    /// The committed records that it lacks, and that must be readable somewhere else.
+    owed: BTreeMap<String, Place>,
+    /// The number of values so far. Each is sent in one batch only.
+    values: usize,
+}
+
+impl Book {
+    pub(super) fn new(diary: Diary, is_compacted: bool) -> Self {
+        let (clock, entries, owed) =
+            (Clock::simulated(BEGINNING, 0), Entries::new(), BTreeMap::new());
+        Self { diary, clock, is_compacted, entries, owed, values: 0 }
+    }
+
+    /// A batch of `count` new values.
+    pub(crate) fn draft(&mut self, producer_id: i64, count: usize) -> Batch {
+        let numbers = self.values..self.values + count;
+        self.values += count;
+        let values = numbers.map(|number| format!("{producer_id}/{number}")).collect();
+        let (timestamp, made_at) = (self.clock.now(), Instant::now());
+        Batch { producer_id, values, tombstone: None, timestamp, made_at }
+    }
+
+    /// A batch of one new value, which no later one replaces.
+    pub(crate) fn draft_with_own_key(&mut self, producer_id: i64) -> Batch {
+        let mut batch = self.draft(producer_id, 1);
+        batch.values[0].push_str("/single");
+        batch
+    }
+
+    /// A batch that deletes the key of `value`.
+    pub(super) fn draft_tombstone(&mut self, value: &str) -> Batch {
+        Batch { tombstone: Some(key_of(value)), ..self.draft(-1, 0) }
+    }
+
+    /// A batch was acknowledged.
+    pub(crate) fn enter(&mut self, place: Place, batch: Batch, fate: Fate, now: Instant) {
+        self.diary.count(Event::MirroredWrite, batch.values.len());
+        if let Some(old) = self.entries.get(&place) {
+            self.diary.find(format!(
+                "{TOPIC}-{}@{} is acknowledged for {:?}, and has {:?}",
+                place.0, place.1, batch.values, old.batch.values
+            ));
+        }
+        self.entries.insert(place, Entry { batch, fate, acknowledged_at: now });
+    }
+
+    /// The transaction of these batches has come a step further.
+    pub(crate) fn decide(&mut self, places: &[Place], fate: Fate) {
+        for place in places {
+            self.entries.entry(*place).and_modify(|entry| entry.fate = fate);
+        }
+    }
+
+    /// A stop in order was asked for at `asked_at`. The source has confirmed its ends later than that, and later than
+    /// any batch that has arrived was made. All that was acknowledged until then must have arrived too.
+    /// Without `is_in_order` the stop itself has told that producers went on, and only `asked_at` counts.
+    pub(super) fn check_order(&self, stops: &[Stop], asked_at: Instant, is_in_order: bool) {
+        let has_arrived = |place: &Place| place.1 < stops[place.0 as usize].at.offset;
+        let arrived = self.entries.iter().filter(|(place, _)| is_in_order && has_arrived(place));
+        let until = arrived.map(|(_, entry)| entry.batch.made_at).fold(asked_at, Ord::max);
+        let mut lost = self.entries.iter().filter(|(place, _)| !has_arrived(place));
+        if let Some(((partition, offset), _)) = lost.find(|(_, it)| it.acknowledged_at < until) {
+            self.diary.find(format!(
+                "a stop in order loses {TOPIC}-{partition}@{offset}, which was acknowledged in time"
+            ));
+        }
+        if stops.iter().any(|stop| stop.aborted_count > 0) {
+            self.diary.find(format!("a stop in order aborts transactions: {stops:?}"));
+        }
+    }
+
+    /// Takes the losses that the stop of a partition names, and no others.
+    pub(super) fn apply(&mut self, partition: PartitionId, stop: &Stop) {
+        let lost = self.entries.range((partition, stop.at.offset)..(partition + 1, 0));
+        self.diary.count(Event::NamedLoss, lost.map(|(_, it)| it.batch.values.len()).sum());
+        self.diary.count(Event::NamedAbort, stop.aborted_count);
+        self.owe(|place| place.0 == partition && place.1 >= stop.at.offset);
+        self.entries.retain(|place, _| place.0 != partition || place.1 < stop.at.offset);
+        for &(id, first) in &stop.aborted {
+            let later = self.entries.range_mut((partition, first)..(partition + 1, 0));
+            for (_, entry) in later.filter(|(_, entry)| entry.batch.producer_id == id) {
+                entry.fate = Fate::Hidden;
+            }
+        }
+    }
+
+    /// The batches so far.
+    pub(super) fn entries(&self) -> Entries {
+        self.entries.clone()
+    }
+
+    /// Forgets the batches from these offsets on: the operator has destroyed their last copy.
+    pub(super) fn cut(&mut self, ends: &[Offset]) {
+        self.entries.retain(|(partition, offset), _| *offset < ends[*partition as usize]);
+    }
+
+    /// Goes on with another history, and returns the present one.
+    pub(super) const fn swap(&mut self, entries: Entries) -> Entries {
+        std::mem::replace(&mut self.entries, entries)
+    }
+
+    /// The same for good. The records from `starts` on that only the present history has must stay readable.
+    pub(super) fn replace(&mut self, entries: Entries, starts: &[Offset]) -> Entries {
+        self.owe(|(partition, offset)| *offset >= starts[*partition as usize]);
+        for value in entries.values().flat_map(|entry| &entry.batch.values) {
+            self.owed.remove(value);
+        }
+        self.swap(entries)
+    }
+
+    /// The records before these offsets must stay readable, although they may leave the topic.
+    pub(super) fn owe_before(&mut self, ends: &[Offset]) {
+        self.owe(|(partition, offset)| *offset < ends[*partition as usize]);
+    }
+
+    fn owe(&mut self, is_meant: impl Fn(&Place) -> bool) {
+        let meant =
+            self.entries.iter().filter(|(place, it)| it.fate == Fate::Visible && is_meant(place));
+        for ((partition, first), entry) in meant {
+            let places = (*first..).map(|offset| (*partition, offset));
+            self.owed.extend(entry.batch.values.iter().cloned().zip(places));
+        }
+    }
+
+    /// The records of a partition that must stay readable, and are not among `found`.
+    pub(super) fn missing(
+        &self,
+        partition: PartitionId,
+        found: &[(Offset, String)],
+    ) -> Vec<(Offset, String)> {
+        let values: BTreeSet<_> = found.iter().map(|(_, value)| value).collect();
+        let is_missing = |(value, place): &(&String, &Place)| {
+            let later = found.iter().filter(|(offset, _)| *offset > place.1).map(|it| &it.1);
+            place.0 == partition && !values.contains(value) && !self.is_replaced(value, later)
+        };
+        self.owed.iter().filter(is_missing).map(|(value, place)| (place.1, value.clone())).collect()
+    }
+
+    /// Whether compaction may remove a value because of one of these later ones.
+    fn is_replaced<'a>(&self, value: &str, mut later: impl Iterator<Item = &'a String>) -> bool {
+        self.is_compacted && later.any(|other| key_of(other) == key_of(value))
+    }
+
+    /// Compares all that a reader of committed records has found in a partition. It must have found those at the
+    /// offsets `required`. Returns the first difference.
+    pub(super) fn difference(
+        &self,
+        partition: PartitionId,
+        found: &BTreeMap<Offset, String>,
+        required: Range<Offset>,
+    ) -> Option<String> {
+        for ((_, first), entry) in self.entries.range((partition, 0)..(partition + 1, 0)) {
+            for (offset, value) in (*first..).zip(&entry.batch.values) {
+                let later = || found.range(offset..).map(|(_, value)| value);
+                let wrong = match (found.get(&offset), entry.fate) {
+                    (Some(other), _) if other != value => format!("has {other} instead of {value}"),
+                    (Some(_), Fate::Hidden) => format!("shows {value}, which is not committed"),
+                    // A tombstone is read as an empty value.
+                    (Some(_), Fate::Deleted) if !later().any(String::is_empty) => {
+                        format!("shows {value}, which is deleted")
+                    }
+                    (None, Fate::Visible)
+                        if required.contains(&offset) && !self.is_replaced(value, later()) =>
+                    {
+                        format!("lacks {value}, which nobody has ordered away")
+                    }
+                    _ => continue,
+                };
+                return Some(format!("{TOPIC}-{partition}@{offset} {wrong}"));
+            }
+        }
+        let mut seen = BTreeSet::new();
+        let (offset, value) = found.iter().find(|(_, it)| !it.is_empty() && !seen.insert(*it))?;
+        Some(format!("{TOPIC}-{partition}@{offset} has {value} a second time"))
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use std::time::Duration;
+
+    use super::*;
+    use vltava_client::mirrors::state::Point;
+
+    fn stop(offset: Offset, aborted: Vec<(i64, Offset)>) -> Stop {
+        let (at, aborted_count) = (Point { offset, epoch: 0 }, aborted.len());
+        Stop { at, own_epoch: 1, source_end: None, aborted, aborted_count, is_sealed: true }
+    }
+
+    #[test]
+    fn a_stop_at_once_loses_exactly_the_named_records() {
+        let mut book = Book::new(Diary::new(false), false);
+        for (offset, producer_id) in [(0, 7), (1, 8), (2, 7)] {
+            let batch = book.draft(producer_id, 1);
+            book.enter((0, offset), batch, Fate::Visible, Instant::now());
+        }
+        book.apply(0, &stop(2, vec![(8, 1)]));
+        let is_wrong = |found: &[(Offset, &str)]| {
+            let found = found.iter().map(|(offset, value)| (*offset, (*value).to_owned()));
+            book.difference(0, &found.collect(), 0..Offset::MAX).is_some()
+        };
+        assert!(!is_wrong(&[(0, "7/0")]));
+        assert!(is_wrong(&[]), "a record before the stop is lost");
+        assert!(is_wrong(&[(0, "7/0"), (1, "8/1")]), "an aborted record is there");
+        assert!(is_wrong(&[(0, "7/0"), (5, "7/0")]), "a record is there twice");
+        assert_eq!(book.missing(0, &[]), [(2, "7/2".to_owned())]);
+        assert_eq!(book.missing(0, &[(2, "7/2".to_owned())]), []);
+    }
+
+    #[test]
+    fn compaction_may_remove_only_replaced_and_deleted_values() {
+        let mut book = Book::new(Diary::new(false), true);
+        let (first, doomed) = (book.draft(7, 1), book.draft_with_own_key(7));
+        book.enter((0, 0), first, Fate::Visible, Instant::now());
+        book.enter((0, 1), doomed, Fate::Deleted, Instant::now());
+        let is_wrong = |found: &[(Offset, &str)]| {
+            let found = found.iter().map(|(offset, value)| (*offset, (*value).to_owned()));
+            book.difference(0, &found.collect(), 0..Offset::MAX).is_some()
+        };
+        assert!(!is_wrong(&[(5, "7/16")]));
+        assert!(!is_wrong(&[(0, "7/0"), (1, "7/1/single"), (2, "")]));
+        assert!(is_wrong(&[(5, "7/17")]), "a key is gone");
+        assert!(is_wrong(&[(0, "7/0"), (1, "7/1/single")]), "a tombstone was missed");
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn a_stop_in_order_may_only_miss_the_last_writes() {
+        for (ends, is_wrong) in [([1, 1], false), ([1, 0], false), ([0, 0], false), ([0, 1], true)]
+        {
+            let (diary, asked_at) = (Diary::new(false), Instant::now());
+            let mut book = Book::new(diary.clone(), false);
+            for partition in 0..2 {
+                tokio::time::sleep(Duration::from_millis(1)).await;
+                let batch = book.draft(7, 1);
+                book.enter((partition, 0), batch, Fate::Visible, Instant::now());
+            }
+            book.check_order(&ends.map(|end| stop(end, Vec::new())), asked_at, true);
+            assert_eq!(diary.has_findings(), is_wrong, "{ends:?}");
+        }
+    }
+}

@@ -1,0 +1,262 @@
+//! The looks into both clusters: the mirror's state in the metadata, and the logs of all replicas.
+
+use std::collections::BTreeMap;
+use std::ops::Range;
+use std::sync::Arc;
+
+use super::orders::LINK;
+use super::{PARTITIONS, Regions, TOPIC};
+use crate::counts::Event;
+use crate::home::NODES;
+use crate::replicas::Committed;
+use crate::world::World;
+use vltava_client::mirrors::link::FOLLOW_LOSSES;
+use vltava_client::mirrors::state::{Phase, Stop, Stored};
+use vltava_log::view::PartitionView;
+use vltava_metadata::{Image, mirrors};
+use vltava_protocol::types::{
+    NodeId, Offset, PartitionId, TopicId, TopicIdPartition, TopicPartition,
+};
+use vltava_protocol::wire::records::{BatchHeader, split};
+
+/// The most bytes that are read at once.
+const READ_BYTES: usize = 1 << 20;
+
+/// The open logs of a partition, each with its node.
+pub(super) fn views(world: &World, partition: PartitionId) -> Vec<(NodeId, Arc<PartitionView>)> {
+    let (place, mut found) = (TopicPartition::new(TOPIC, partition), Vec::new());
+    for home in &world.homes {
+        let Some(node) = &home.node else { continue };
+        for replica in node.replicas().all().iter().filter(|replica| replica.name == place) {
+            found.extend(replica.open_view().map(|view| (home.id, view)));
+        }
+    }
+    found
+}
+
+/// Whether these clusters are whole, and all their replicas of a partition have the same end, and know it as committed.
+pub(super) fn are_level(worlds: &[&World]) -> bool {
+    let is_level = |partition: PartitionId| {
+        let all: Vec<_> = worlds.iter().flat_map(|world| views(world, partition)).collect();
+        let end = all.iter().map(|(_, view)| view.log_end_offset()).max();
+        all.len() == worlds.len() * NODES as usize
+            && all.iter().all(|(_, view)| Some(view.high_watermark()) == end)
+    };
+    worlds.iter().all(|world| world.is_whole()) && (0..PARTITIONS).all(is_level)
+}
+
+/// The highest offset that a replica knows as committed, by partition.
+pub(super) fn ends(world: &World) -> Vec<Offset> {
+    let end = |at| views(world, at).iter().map(|(_, view)| view.high_watermark()).max();
+    (0..PARTITIONS).map(|partition| end(partition).unwrap_or(0)).collect()
+}
+
+/// Whether a cluster has deleted the first records of a partition.
+pub(super) fn has_deleted(world: &World) -> bool {
+    let mut all = (0..PARTITIONS).flat_map(|partition| views(world, partition));
+    all.any(|(_, view)| view.log_start_offset() > 0)
+}
+
+/// The last committed batch of a partition.
+pub(super) fn last_batch(world: &World, partition: PartitionId) -> Option<BatchHeader> {
+    let (_, view) = views(world, partition).into_iter().max_by_key(|it| it.1.high_watermark())?;
+    let end = view.high_watermark();
+    let bytes = bytes_of(&view, end - 1..end);
+    split(&bytes).map_while(Result::ok).last().map(|batch| *batch.header())
+}
+
+/// The batches of a log that have these offsets, or those before the first that cannot be read.
+pub(super) fn bytes_of(view: &PartitionView, offsets: Range<Offset>) -> Vec<u8> {
+    let (mut from, end) = (offsets.start.max(view.log_start_offset()), offsets.end);
+    let mut all = Vec::new();
+    while from < end {
+        let read = view.read(from, READ_BYTES, true, view.high_watermark());
+        let Some(bytes) = read.ok().and_then(|data| data.to_vec().ok()) else { break };
+        let before = from;
+        for batch in split(&bytes).map_while(Result::ok) {
+            if batch.header().base_offset < end {
+                all.extend_from_slice(batch.bytes());
+            }
+            from = batch.header().next_offset();
+        }
+        if from == before {
+            break;
+        }
+    }
+    all
+}
+
+/// The producer and the first offset of each transaction that has no marker in `batches`, the oldest first.
+fn open_transactions(batches: &[u8]) -> Vec<(i64, Offset)> {
+    let mut open = BTreeMap::new();
+    for batch in split(batches).map_while(Result::ok) {
+        let header = batch.header();
+        if header.is_control() {
+            open.remove(&header.producer_id);
+        } else if header.is_transactional() {
+            open.entry(header.producer_id).or_insert(header.base_offset);
+        }
+    }
+    let mut open: Vec<_> = open.into_iter().collect();
+    open.sort_unstable_by_key(|(_, first)| *first);
+    open
+}
+
+impl Regions {
+    /// Checks the invariants of each cluster, and those between them.
+    pub(super) fn look(&mut self) -> Option<()> {
+        for world in [&mut self.source, &mut self.destination] {
+            world.look();
+            let nodes = world.homes.iter().filter_map(|home| home.node.as_ref());
+            let newest = &mut self.images[usize::from(world.site.subnet)];
+            let images = nodes.map(|node| node.image()).chain(newest.take());
+            *newest = images.max_by_key(|image| image.provenance.offset);
+        }
+        for (partition, stored) in self.stored().into_iter().enumerate() {
+            if let Some(why) = stored.failure.filter(|_| !self.may_fail) {
+                self.destination.diary.find(format!("{TOPIC}-{partition} has failed: {why}"));
+            }
+        }
+        for (partition, end) in (0..).zip(&self.common_ends) {
+            self.check_prefix(partition, *end);
+        }
+        (!self.diary.has_findings()).then_some(())
+    }
+
+    /// Compares the batches below `end` that both clusters were seen to commit.
+    fn check_prefix(&self, partition: PartitionId, end: Offset) {
+        // The old records may be gone before anybody has looked.
+        let start = self.history_ends[partition as usize].min(end);
+        let [theirs, ours] = [&self.source, &self.destination].map(|world| {
+            let id = self.topic_id(world).map(|topic_id| TopicIdPartition { topic_id, partition });
+            id.map(|id| world.replicas.committed(&id, start..end)).unwrap_or_default()
+        });
+        // Each cluster compacts at its own times.
+        let shared = |all: &[(Offset, Committed)], others: &[(Offset, Committed)]| -> Vec<_> {
+            let has = |offset| others.binary_search_by_key(&offset, |other| other.0).is_ok();
+            all.iter().copied().filter(|one| !self.story.is_compacted || has(one.0)).collect()
+        };
+        let mut pairs = shared(&theirs, &ours).into_iter().zip(shared(&ours, &theirs));
+        if let Some((theirs, ours)) = pairs.find(|(one, other)| one != other) {
+            self.destination.diary.find(format!(
+                "{TOPIC}-{partition} has the batch {ours:?}, and the other cluster has {theirs:?}"
+            ));
+        }
+    }
+
+    fn image(&self, world: &World) -> Option<&Image> {
+        self.images[usize::from(world.site.subnet)].as_deref()
+    }
+
+    pub(super) fn topic_id(&self, world: &World) -> Option<TopicId> {
+        self.image(world)?.topics.id(TOPIC)
+    }
+
+    /// The phase of the destination's mirror.
+    pub(super) fn phase(&self) -> Option<Phase> {
+        let (image, id) = (self.image(&self.destination)?, self.topic_id(&self.destination)?);
+        mirrors::mirror_of(image, id).map(|mirror| mirror.phase)
+    }
+
+    /// Whether the destination's mirror says that its stop has lost nothing.
+    pub(super) fn is_in_order(&self) -> bool {
+        let both = self.image(&self.destination).zip(self.topic_id(&self.destination));
+        both.and_then(|(image, id)| mirrors::mirror_of(image, id)).is_some_and(|it| it.is_in_order)
+    }
+
+    /// Whether the destination's link follows the losses of its source.
+    pub(super) fn follows_losses(&self) -> bool {
+        let link = self.image(&self.destination).and_then(|image| mirrors::link(image, LINK));
+        link.is_some_and(|link| link.is_on(FOLLOW_LOSSES))
+    }
+
+    /// The states of its partitions; none without the topic.
+    pub(super) fn stored(&self) -> Vec<Stored> {
+        let both = self.image(&self.destination).zip(self.topic_id(&self.destination));
+        let Some((image, id)) = both else { return Vec::new() };
+        (0..PARTITIONS).map(|partition| mirrors::stored(image, id, partition)).collect()
+    }
+
+    pub(super) fn is_whole(&self) -> bool {
+        self.source.is_whole() && self.destination.is_whole()
+    }
+
+    pub(super) fn is_set_up(&self) -> bool {
+        let has_link =
+            |world: &World| self.image(world).is_some_and(|it| mirrors::link(it, LINK).is_some());
+        has_link(&self.source)
+            && has_link(&self.destination)
+            && self.topic_id(&self.source).is_some()
+            && self.topic_id(&self.destination).is_some() == self.story.standby_settings().is_some()
+    }
+
+    /// Whether the mirror runs, and its replicas have cut all records of their own.
+    pub(super) fn is_aligned(&self) -> bool {
+        self.phase() == Some(Phase::Mirroring) && self.stored().iter().all(|it| it.keep.is_none())
+    }
+
+    /// Whether all replicas of both clusters have the same end, and the source has no open transaction.
+    pub(super) fn is_level(&self) -> bool {
+        let mut all = (0..PARTITIONS).flat_map(|partition| views(&self.source, partition));
+        are_level(&[&self.source, &self.destination])
+            && all.all(|(_, it)| !it.is_leader() || it.last_stable_offset() == it.high_watermark())
+    }
+
+    /// Notes how far each replica has come.
+    pub(super) fn note_ends(&self) {
+        for world in [&self.source, &self.destination] {
+            for (node, view) in (0..PARTITIONS).flat_map(|partition| views(world, partition)) {
+                let ends =
+                    [view.last_stable_offset(), view.high_watermark(), view.log_end_offset()];
+                world.diary.note(format!(
+                    "node {node}, {}: stable, committed and written up to {ends:?}, leadership {:?}",
+                    view.topic_partition(),
+                    view.leadership()
+                ));
+            }
+        }
+    }
+
+    /// A stop must name the transactions that were open at its place, and end them. The destination is level.
+    pub(super) fn check_transactions(&self, partition: PartitionId, stop: &Stop) {
+        let diary = &self.destination.diary;
+        for (node, view) in views(&self.destination, partition) {
+            let (name, end) = (view.topic_partition(), view.high_watermark());
+            if end < stop.at.offset {
+                diary.find(format!("node {node} ends at {end} in {name}, before {stop:?}"));
+            }
+            let open = open_transactions(&bytes_of(&view, 0..stop.at.offset));
+            // Compaction removes the records that the stop has aborted.
+            let is_named = match self.story.is_compacted {
+                true => open.iter().all(|(id, _)| stop.aborted.iter().any(|named| named.0 == *id)),
+                false => open == stop.aborted && open.len() == stop.aborted_count,
+            };
+            if !is_named {
+                diary.find(format!("{name} had the open transactions {open:?} at {stop:?}"));
+            }
+            if let Some((id, first)) = open_transactions(&bytes_of(&view, 0..end)).first() {
+                diary.find(format!("the transaction of producer {id} at {name}@{first} hangs"));
+            }
+        }
+    }
+
+    /// All replicas of both clusters must have the same bytes behind the old records. They are level.
+    pub(super) fn compare_bytes(&self) {
+        for (partition, start) in (0..).zip(&self.history_ends) {
+            let mut first: Option<Vec<u8>> = None;
+            for world in [&self.source, &self.destination] {
+                for (node, view) in views(world, partition) {
+                    let bytes = bytes_of(&view, *start..view.high_watermark());
+                    let known = first.get_or_insert_with(|| bytes.clone());
+                    if *known != bytes {
+                        let at = known.iter().zip(&bytes).take_while(|(a, b)| a == b).count();
+                        world.diary.find(format!(
+                            "node {node} differs from the source in {TOPIC}-{partition}, at byte {at}"
+                        ));
+                    }
+                }
+            }
+            self.diary.count(Event::EqualLogs, usize::from(first.is_some_and(|it| !it.is_empty())));
+        }
+    }
+}

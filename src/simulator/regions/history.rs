@@ -1,0 +1,112 @@
+//! Old records in clusters with different retentions. A cluster keeps them for as long as its operator has said: by its
+//! own setting if its link excludes `retention.*`, and by the source's otherwise.
+
+use std::time::Duration;
+
+use super::checks::{ends, views};
+use super::orders::Order;
+use super::story::{DAY_MS, Expiry, History};
+use super::{PARTITIONS, Regions};
+use crate::counts::Event;
+use crate::world::World;
+use vltava_protocol::types::{Millis, Offset};
+
+const AGE_MS: Millis = 20 * DAY_MS;
+/// Longer than the time between two rounds of retention.
+const RETENTION_ROUND: Duration = Duration::from_secs(3);
+
+impl Regions {
+    /// Writes the old records, and starts the mirror. No producer runs yet, so no segment has newer records too.
+    pub(super) async fn migrate_history(&mut self, history: History) -> Option<()> {
+        self.diary.count(Event::OtherDefaults, 1);
+        self.diary.count(Event::OwnRetention, usize::from(self.story.excludes(1)));
+        self.write_history().await?;
+        self.keeps_history = [true, !self.story.excludes(1) || history.is_archive];
+        self.start_mirror().await?;
+        self.reach("the old records in the mirror", None, 0, Self::is_level).await?;
+        self.await_retention().await?;
+        self.read_back(&self.destination).await?;
+        match history.expiry {
+            Some(expiry) => self.expire_history(expiry, history.is_missed).await,
+            None => Some(()),
+        }
+    }
+
+    async fn write_history(&mut self) -> Option<()> {
+        for partition in (0..PARTITIONS).cycle().take(2 * PARTITIONS as usize) {
+            let count = 1 + self.random.below(3);
+            self.append(partition, |book| book.draft(-1, count).aged(AGE_MS)).await?;
+        }
+        self.history_ends = ends(&self.source);
+        Some(())
+    }
+
+    async fn expire_history(&mut self, expiry: Expiry, is_missed: bool) -> Option<()> {
+        if is_missed {
+            self.diary.count(Event::PauseBeyondRetention, 1);
+            self.hold().await?;
+            let copied = self.history_ends.clone();
+            self.write_history().await?;
+            self.book.borrow_mut().cut(&copied);
+        }
+        self.source.diary.note(format!("the old records expire by {expiry:?}"));
+        self.keeps_history = [false, self.story.excludes(1) && self.keeps_history[1]];
+        let order = match expiry {
+            Expiry::Time => {
+                self.set_clocks(15 * DAY_MS);
+                None
+            }
+            Expiry::Setting => Some(Order::ShortenRetention),
+        };
+        self.diary.count(Event::ChangedSetting, usize::from(order.is_some()));
+        self.reach("retention at the source", order, 0, |it| it.has_dropped_history(&it.source))
+            .await?;
+        self.append_to_all().await?;
+        self.release().await?;
+        self.catch_up().await
+    }
+
+    /// Waits until the mirror has deleted the old records if it is meant to, and gives it the time to do so if not.
+    async fn await_retention(&mut self) -> Option<()> {
+        if self.must_keep_history(&self.destination) {
+            return self.pass(RETENTION_ROUND).await;
+        }
+        self.reach("retention in the mirror", None, 0, |it| it.has_dropped_history(&it.destination))
+            .await
+    }
+
+    fn has_dropped_history(&self, world: &World) -> bool {
+        let has_dropped = |(partition, end): (_, &Offset)| {
+            views(world, partition).iter().all(|(_, view)| view.log_start_offset() >= *end)
+        };
+        world.is_whole() && (0..).zip(&self.history_ends).all(has_dropped)
+    }
+
+    pub(super) fn must_keep_history(&self, world: &World) -> bool {
+        self.keeps_history[usize::from(world.site.subnet)]
+    }
+
+    /// The offset from which on a cluster must have all records, by partition.
+    pub(super) fn required_starts(&self, world: &World) -> Vec<Offset> {
+        let must_keep = self.must_keep_history(world);
+        self.history_ends.iter().map(|end| if must_keep { 0 } else { *end }).collect()
+    }
+
+    /// The way back has started. Unless its link leaves the retention alone, the old source gets that of the new one.
+    /// It may lose what the new source has deleted already only if the operator has allowed it to truncate.
+    pub(super) fn inherit_retention(&mut self, has_more: bool) {
+        let subnet = self.destination.site.subnet;
+        let is_refused = has_more && !self.has_truncated.get();
+        if !self.story.excludes(subnet) && !self.must_keep_history(&self.source) && !is_refused {
+            self.keeps_history[usize::from(subnet)] = false;
+        }
+    }
+
+    /// Sets all clocks ahead: those of both clusters, and the producers'.
+    pub(super) fn set_clocks(&self, by_ms: Millis) {
+        self.diary.note(format!("all clocks are set by {by_ms} ms"));
+        self.book.borrow().clock.set_by(by_ms);
+        let homes = self.source.homes.iter().chain(&self.destination.homes);
+        homes.for_each(|home| home.clock.set_by(by_ms));
+    }
+}

@@ -1,0 +1,345 @@
+//! A run with two clusters, east and west, that mirror one topic. Each is a [`World`], with its faults and invariants.
+//!
+//! Producers write in the east, and the west begins to mirror. The mirror is stopped, in order or at once, the
+//! producers move, and the east takes the way back. Some runs switch a second time. Faults come all along.
+//!
+//! In two thirds of the runs the operator does more, as `story` has drawn it: `history` has clusters with different
+//! retentions, `markers` a compacted topic that stands still, and `losses` a source that loses records.
+//!
+//! # What must stay true
+//!
+//! * The destination's committed log is a prefix of the source's. It takes no write, and no partition fails
+//!   without such a cause. With one it fails rather than differ from its source, or have less than it had.
+//! * Each committed record that nobody has ordered away stays readable: in a cluster, or where a mirror set it aside.
+//! * A stop in order loses nothing that was acknowledged before the source confirmed its ends.
+//! * Any stop loses exactly the records and transactions that it names, and leaves no transaction open.
+//! * No producer of the new primary is taken for one of the old: it is neither fenced nor a duplicate.
+//! * Without faults, each start and stop comes to its end. At last all replicas of both clusters have the same bytes.
+//!
+//! A function that returns none has met a finding, which ends the run.
+
+// The acknowledged batches.
+pub(super) mod book;
+
+// The looks into both clusters.
+mod checks;
+
+// Old records, and different retentions.
+mod history;
+
+// A source that loses records.
+mod losses;
+
+// A mirror that misses markers and tombstones.
+mod markers;
+
+// The operator's requests.
+mod orders;
+
+// Pauses, and recoveries.
+mod recovery;
+
+// Faults, single writes, and waiting.
+mod steps;
+
+// The operator's story in a seed.
+mod story;
+
+// The comparisons of records with the book.
+mod verdict;
+
+#[cfg(test)]
+mod tests;
+
+use std::cell::{Cell, RefCell};
+use std::rc::Rc;
+use std::sync::Arc;
+use std::time::Duration;
+
+use tokio::task::JoinHandle;
+use tokio::time::Instant;
+
+use self::book::Book;
+use self::orders::Order;
+use self::story::Story;
+use crate::clients::writers;
+use crate::counts::Event;
+use crate::course::Features;
+use crate::diary::Diary;
+use crate::home::Site;
+use crate::world::World;
+use vltava_client::mirrors::Action;
+use vltava_client::mirrors::state::{Phase, Stop};
+use vltava_metadata::Image;
+use vltava_network::transport::memory::Network;
+use vltava_protocol::random::Random;
+use vltava_protocol::types::{Offset, PartitionId};
+
+/// The mirrored topic.
+pub(super) const TOPIC: &str = "orders";
+/// The number of its partitions.
+pub(super) const PARTITIONS: PartitionId = 2;
+/// A run has about so many stretches with faults, which share its steps.
+const STRETCHES: usize = 8;
+const STRETCHES_WITH_STORY: usize = 12;
+/// Longer than a request takes on the slowest link.
+const LATE: Duration = Duration::from_secs(2);
+
+/// See the module.
+pub(super) struct Regions {
+    diary: Diary,
+    random: Random,
+    story: Story,
+    /// The cluster in which the producers write.
+    source: World,
+    destination: World,
+    /// The newest metadata that each cluster has shown, by its subnet.
+    images: [Option<Arc<Image>>; 2],
+    /// The steps of one stretch.
+    stretch: usize,
+    book: Rc<RefCell<Book>>,
+    writers: Vec<JoinHandle<()>>,
+    /// How often producers have started in the source since it became the source.
+    writer_starts: i64,
+    /// The offsets below which the clusters must agree, by partition. Empty while a start or a stop moves them.
+    common_ends: Vec<Offset>,
+    /// Whether the source must stay switched off.
+    is_source_dead: bool,
+    /// Whether the link must stay cut.
+    is_link_cut: bool,
+    /// Whether a partition of the mirror has a cause to fail.
+    may_fail: bool,
+    /// Whether the clusters have other records at the same offsets, until the way back.
+    has_diverged: bool,
+    /// Whether the operator has allowed the last start to truncate.
+    has_truncated: Cell<bool>,
+    /// Whether the operator has allowed a recovery to truncate, since the mirror last caught up.
+    has_recovered: Cell<bool>,
+    /// The offsets behind the old records, by partition.
+    history_ends: Vec<Offset>,
+    /// Whether each cluster must have them, by its subnet.
+    keeps_history: [bool; 2],
+}
+
+impl Regions {
+    /// New machines, which are switched off.
+    pub(super) fn new(seed: u64, steps: usize, diary: Diary) -> Self {
+        let mut random = Random::new(seed);
+        let story = Story::draw(&mut random);
+        diary.note(format!("{story:?}"));
+        let network = Network::new(random.next_u64());
+        let [source, destination] = [(0, "east: "), (1, "west: ")].map(|(subnet, prefix)| {
+            let mut site = Site::new(&mut random, Features::default(), subnet);
+            story.adjust(subnet, &mut site.defaults);
+            let own = Random::new(random.next_u64());
+            World::at(site, network.clone(), own, diary.with_prefix(prefix))
+        });
+        Self {
+            book: Rc::new(RefCell::new(Book::new(diary.clone(), story.is_compacted))),
+            diary,
+            random,
+            story,
+            source,
+            destination,
+            images: [None, None],
+            stretch: steps / if story.is_plain() { STRETCHES } else { STRETCHES_WITH_STORY },
+            writers: Vec::new(),
+            writer_starts: 0,
+            common_ends: Vec::new(),
+            is_source_dead: false,
+            is_link_cut: false,
+            may_fail: false,
+            has_diverged: false,
+            has_truncated: Cell::new(false),
+            has_recovered: Cell::new(false),
+            history_ends: vec![0; PARTITIONS as usize],
+            keeps_history: [true; 2],
+        }
+    }
+
+    /// The whole run.
+    pub(super) async fn live(mut self) -> Option<()> {
+        self.reach("whole clusters", None, 0, Self::is_whole).await?;
+        self.reach("a topic and links", Some(Order::SetUp), 0, Self::is_set_up).await?;
+        if let Some(history) = self.story.history {
+            self.migrate_history(history).await?;
+            self.start_writers().await?;
+        } else {
+            self.start_writers().await?;
+            self.start_mirror().await?;
+        }
+        self.run_mirror().await?;
+        if self.story.is_compacted {
+            self.outlast_markers().await?;
+        }
+        if let Some(loss) = self.story.loss {
+            self.lose_records(loss).await?;
+        }
+        // A story costs about as much as a second switch.
+        let switches = if self.story.is_plain() { 1 + self.random.below(2) } else { 1 };
+        for _ in 0..switches {
+            self.switch().await?;
+            self.start_writers().await?;
+            if self.story.history.is_some() || self.story.is_compacted || self.has_diverged {
+                self.return_carefully().await?;
+            } else {
+                self.start_mirror().await?;
+                if self.story.is_plain() {
+                    self.run_mirror().await?;
+                }
+            }
+        }
+        self.end_writers().await?;
+        self.reach("the same ends on all replicas", None, 0, Self::is_level).await?;
+        if !self.story.is_compacted {
+            self.compare_bytes();
+        }
+        self.check_survivors();
+        self.heal();
+        self.read_back(&self.source).await?;
+        self.read_back(&self.destination).await
+    }
+
+    /// Lets producers write to the source, through some faults, until each one has been served.
+    async fn start_writers(&mut self) -> Option<()> {
+        self.source.diary.note("the producers write here");
+        let (shared, earlier) = (&self.source.shared, self.writer_starts);
+        self.writers = writers::start(&mut self.random, shared, &self.book, earlier);
+        self.writer_starts += 1;
+        self.upset(self.stretch / 2).await?;
+        let are_served = |it: &Self| {
+            let progress = it.source.shared.progress.borrow();
+            writers::NAMES.iter().all(|name| progress.get(name).is_some_and(|count| *count >= 2))
+        };
+        self.reach("service for all producers", None, 0, are_served).await
+    }
+
+    async fn end_writers(&mut self) -> Option<()> {
+        self.source.shared.is_over.set(true);
+        let have_ended = |it: &Self| it.writers.iter().all(JoinHandle::is_finished);
+        self.reach("the end of the producers", None, 0, have_ended).await
+    }
+
+    /// Notes that the destination's records may be cut from now on.
+    fn announce_start(&mut self) {
+        self.destination.diary.note("the mirror starts here");
+        let is_way_back = self.diary.counts().of(Event::MirrorStart) > 0;
+        self.diary.count(Event::MirrorStart, 1);
+        self.diary.count(Event::WayBack, usize::from(is_way_back));
+        let existing = self.topic_id(&self.destination);
+        self.destination.replicas.ignore(existing);
+        self.common_ends.clear();
+    }
+
+    async fn start_mirror(&mut self) -> Option<()> {
+        self.reach("whole clusters", None, 0, Self::is_whole).await?;
+        self.announce_start();
+        // A start may find a replica away.
+        self.upset(self.stretch.min(1)).await?;
+        self.reach("the start of the mirror", Some(Order::Start), self.stretch, Self::is_aligned)
+            .await?;
+        self.destination.replicas.ignore(None);
+        self.common_ends = vec![Offset::MAX; PARTITIONS as usize];
+        // A request to start that came after the next stop would start the mirror again.
+        self.settle().await
+    }
+
+    /// Lets the mirror run through a stretch of faults, perhaps with a pause.
+    async fn run_mirror(&mut self) -> Option<()> {
+        self.intrude().await?;
+        self.upset(self.stretch).await?;
+        // A story has pauses of its own.
+        if self.story.is_plain() && self.random.below(3) == 0 {
+            self.diary.count(Event::Pause, 1);
+            self.change(Action::Pause, Phase::Paused, 0).await?;
+            // Nor may a request to pause come after the one to resume.
+            self.pass(LATE).await?;
+            self.intrude().await?;
+            self.upset(self.stretch / 2).await?;
+            self.change(Action::Resume, Phase::Mirroring, 0).await?;
+        }
+        Some(())
+    }
+
+    /// Stops the mirror, checks the losses, and lets the clusters change their roles.
+    async fn switch(&mut self) -> Option<()> {
+        self.common_ends.clear();
+        let asked_at = match self.random.below(2) {
+            0 if !self.has_diverged => Some(self.stop_in_order().await?),
+            _ => {
+                self.stop_at_once().await?;
+                None
+            }
+        };
+        self.writers.drain(..).for_each(|writer| writer.abort());
+        let stops = self.stops()?;
+        self.destination.diary.note(format!("the mirror has stopped: {stops:?}"));
+        if !self.has_diverged {
+            self.common_ends = stops.iter().map(|stop| stop.at.offset).collect();
+        }
+        if let Some(asked_at) = asked_at {
+            self.book.borrow().check_order(&stops, asked_at, self.is_in_order());
+        }
+        // The stop must outlast a failure just after it.
+        self.upset(self.stretch.min(2)).await?;
+        let is_quiet = |it: &Self| checks::are_level(&[&it.destination]);
+        self.reach("the same ends on the new primary's replicas", None, 0, is_quiet).await?;
+        for (partition, stop) in (0..).zip(&stops) {
+            self.check_transactions(partition, stop);
+            self.book.borrow_mut().apply(partition, stop);
+        }
+        self.look()?;
+        self.heal();
+        self.read_back(&self.destination).await?;
+        std::mem::swap(&mut self.source, &mut self.destination);
+        (self.is_source_dead, self.may_fail, self.writer_starts) = (false, false, 0);
+        Some(())
+    }
+
+    /// Returns the time before the first request. In most runs the producers end only after it.
+    async fn stop_in_order(&mut self) -> Option<Instant> {
+        self.diary.count(Event::StopInOrder, 1);
+        let is_over = self.source.shared.is_over.clone();
+        if self.random.below(3) == 0 {
+            is_over.set(true);
+            self.pass(LATE).await?;
+        }
+        let (asked_at, late_ms) = (Instant::now(), self.random.below(8_000) as u64);
+        let ending = actix_rt::spawn(async move {
+            tokio::time::sleep(Duration::from_millis(late_ms)).await;
+            is_over.set(true);
+        });
+        self.change(Action::Stop, Phase::Stopped, self.stretch).await?;
+        ending.abort();
+        Some(asked_at)
+    }
+
+    /// The source is cut off, and in most runs all its nodes die. Otherwise its producers go on.
+    async fn stop_at_once(&mut self) -> Option<()> {
+        self.diary.count(Event::StopAtOnce, 1);
+        // Only then may all nodes die at once.
+        self.reach("a whole source", None, 0, |it| it.source.is_whole()).await?;
+        self.cut_link();
+        self.source.pause(3_000).await;
+        if self.random.below(4) > 0 {
+            self.kill_source();
+        }
+        self.change(Action::StopNow, Phase::Stopped, self.stretch).await
+    }
+
+    /// Asks for `action` until the mirror is in `phase`, with up to so many faults.
+    async fn change(&mut self, action: Action, phase: Phase, faults: usize) -> Option<()> {
+        self.destination.diary.note(format!("the operator asks for {action:?}"));
+        let goal = format!("the phase {} after {action:?}", phase.name());
+        self.reach(&goal, Some(Order::Change(action)), faults, |it| it.phase() == Some(phase)).await
+    }
+
+    /// The stops of all partitions of a stopped mirror.
+    fn stops(&self) -> Option<Vec<Stop>> {
+        let stops: Option<Vec<_>> = self.stored().into_iter().map(|stored| stored.stop).collect();
+        if stops.is_none() {
+            self.diary.find("the mirror is stopped, and a partition does not say where");
+        }
+        stops
+    }
+}

@@ -1,0 +1,115 @@
+//! The operator's requests.
+
+use super::story::DAY_MS;
+use super::{PARTITIONS, Regions, TOPIC};
+use crate::clients::{Client, topics};
+use crate::world::World;
+use vltava_client::ClientError;
+use vltava_client::mirrors::link::{BOOTSTRAP, FOLLOW_LOSSES, Link};
+use vltava_client::mirrors::{self, Action, Start};
+use vltava_client::requests::create;
+use vltava_metadata::configs::ResourceType;
+use vltava_protocol::wire::messages::elect_leaders::{ElectLeadersRequest, TopicPartitions};
+
+/// The name of each cluster's link to the other.
+pub(super) const LINK: &str = "other";
+/// The type of election that may choose a replica that is not in sync.
+const UNCLEAN: i8 = 1;
+
+/// Each may be repeated.
+#[derive(Clone, Copy, Debug)]
+pub(super) enum Order {
+    /// Creates the topic and both links.
+    SetUp,
+    /// Starts the mirror, which may truncate.
+    Start,
+    /// The same, but it may only truncate if the preview counts records.
+    StartAfterPreview,
+    Change(Action),
+    /// Recovers with truncation, if a partition has failed.
+    Recover,
+    /// Lets the destination's link follow the source's losses.
+    FollowLosses,
+    /// Lets the source keep records for two weeks.
+    ShortenRetention,
+    /// Elects any replicas of the source.
+    ElectUncleanly,
+}
+
+/// A new client. With this seed it is not a hasty one.
+pub(super) fn operator(world: &World) -> Client {
+    Client::new("operator", 0, &world.shared)
+}
+
+impl Regions {
+    pub(super) async fn ask(&self, order: Order) -> Result<(), ClientError> {
+        let (mut here, mut there) = (operator(&self.destination), operator(&self.source));
+        let start = |truncate| Start { truncate, replication_factor: Some(3) };
+        match order {
+            Order::SetUp => {
+                create_topic(&mut there, &self.story.topic_settings()).await?;
+                if let Some(settings) = self.story.standby_settings() {
+                    create_topic(&mut here, &settings).await?;
+                }
+                let back = self.link(&self.source, &self.destination);
+                mirrors::create(&mut there.cluster, &back).await?;
+                mirrors::create(&mut here.cluster, &self.link(&self.destination, &self.source))
+                    .await
+            }
+            Order::Start => mirrors::start(&mut here.cluster, LINK, TOPIC, start(true)).await,
+            Order::StartAfterPreview => {
+                let lost = mirrors::preview(&mut here.cluster, LINK, TOPIC).await?;
+                let truncate = lost.into_values().any(|loss| loss.total() > 0);
+                self.has_truncated.set(self.has_truncated.get() || truncate);
+                mirrors::start(&mut here.cluster, LINK, TOPIC, start(truncate)).await
+            }
+            Order::Change(action) => mirrors::change(&mut here.cluster, TOPIC, action).await,
+            Order::Recover if self.stored().iter().all(|it| it.failure.is_none()) => Ok(()),
+            Order::Recover => {
+                self.destination.diary.note("the operator recovers the mirror, with truncation");
+                self.has_recovered.set(true);
+                mirrors::change(&mut here.cluster, TOPIC, Action::RecoverAndTruncate).await
+            }
+            Order::FollowLosses => {
+                let changes = [(FOLLOW_LOSSES.to_owned(), Some("true".to_owned()))];
+                mirrors::alter(&mut here.cluster, LINK, changes.into()).await
+            }
+            Order::ShortenRetention => {
+                let value = (14 * DAY_MS).to_string();
+                topics::set(&mut there, ResourceType::TOPIC, TOPIC, &[("retention.ms", &value)])
+                    .await;
+                Ok(())
+            }
+            Order::ElectUncleanly => {
+                let (topic, partitions) = (TOPIC.to_owned(), (0..PARTITIONS).collect());
+                let all = TopicPartitions { topic, partitions, ..Default::default() };
+                let request = ElectLeadersRequest {
+                    election_type: UNCLEAN,
+                    topic_partitions: Some(vec![all]),
+                    timeout_ms: 5_000,
+                    ..Default::default()
+                };
+                there.cluster.ask(&request).await.map(drop)
+            }
+        }
+    }
+
+    /// The link of the cluster `here`.
+    fn link(&self, here: &World, source: &World) -> Link {
+        let mut settings = vec![(BOOTSTRAP.to_owned(), source.site.bootstrap())];
+        if self.story.excludes(here.site.subnet) {
+            settings.push(("mirror.topic.properties.exclude".into(), r"retention\..*".into()));
+        }
+        if self.story.history.is_some() {
+            // The copier must have its chances to change the retention.
+            settings.push(("mirror.sync.interval.ms".into(), "5000".into()));
+        }
+        Link { name: LINK.to_owned(), settings: settings.into_iter().collect() }
+    }
+}
+
+async fn create_topic(client: &mut Client, settings: &[(&str, &str)]) -> Result<(), ClientError> {
+    let mut request = create(TOPIC, PARTITIONS, settings);
+    request.topics[0].replication_factor = 3;
+    client.cluster.ask(&request).await.map(drop)
+}

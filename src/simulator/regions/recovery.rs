@@ -1,0 +1,104 @@
+//! A mirror that stands still, and the operator's ways to make it a copy of its source again.
+
+use super::checks::{are_level, ends, has_deleted, last_batch, views};
+use super::orders::Order;
+use super::{LATE, PARTITIONS, Regions};
+use crate::counts::Event;
+use vltava_client::mirrors::Action;
+use vltava_client::mirrors::state::Phase;
+use vltava_protocol::types::Offset;
+
+impl Regions {
+    /// Pauses the mirror or cuts its link, until [`Self::release`]. A fault may end the cut earlier.
+    pub(super) async fn hold(&mut self) -> Option<()> {
+        if self.random.below(3) == 0 {
+            self.is_link_cut = true;
+            self.cut_link();
+            return Some(());
+        }
+        self.diary.count(Event::Pause, 1);
+        self.change(Action::Pause, Phase::Paused, 0).await?;
+        self.settle().await
+    }
+
+    /// Lets the mirror go on, if it is held.
+    pub(super) async fn release(&mut self) -> Option<()> {
+        self.is_link_cut = false;
+        self.heal();
+        if self.phase() != Some(Phase::Mirroring) {
+            self.change(Action::Resume, Phase::Mirroring, 0).await?;
+            self.settle().await?;
+        }
+        Some(())
+    }
+
+    /// Waits until no request of the operator is on its way: it could undo the next one.
+    pub(super) async fn settle(&mut self) -> Option<()> {
+        self.heal();
+        self.reach("a whole destination", None, 0, |it| it.destination.is_whole()).await?;
+        self.pass(LATE).await
+    }
+
+    /// Waits until the mirror has committed the records before these offsets.
+    pub(super) async fn await_copy(&mut self, wanted: &[Offset]) -> Option<()> {
+        let has_copied =
+            |it: &Self| ends(&it.destination).iter().zip(wanted).all(|(end, wanted)| end >= wanted);
+        self.reach("the source's last records in the mirror", None, 0, has_copied).await
+    }
+
+    /// Whether the mirror runs, and ends with the same batches as the source. Nobody writes.
+    pub(super) fn has_caught_up(&self) -> bool {
+        let last = |world, partition| {
+            let header = last_batch(world, partition)?;
+            Some((header.base_offset, header.partition_leader_epoch, header.max_timestamp))
+        };
+        self.is_aligned()
+            && self.stored().iter().all(|stored| stored.failure.is_none())
+            && self.is_level()
+            && (0..PARTITIONS).all(|at| last(&self.source, at) == last(&self.destination, at))
+    }
+
+    /// Waits until the mirror has caught up, with `--recover --truncate` for partitions that fail, and reads it back.
+    /// Nobody writes.
+    pub(super) async fn catch_up(&mut self) -> Option<()> {
+        let id = self.topic_id(&self.destination);
+        self.destination.replicas.ignore(id);
+        self.common_ends.clear();
+        let (goal, faults) = ("the source's records in the mirror", self.stretch / 2);
+        self.reach(goal, Some(Order::Recover), faults, Self::has_caught_up).await?;
+        self.may_fail = false;
+        self.destination.replicas.ignore(None);
+        self.common_ends = vec![Offset::MAX; PARTITIONS as usize];
+        let has_recovered = self.has_recovered.take();
+        self.diary.count(Event::Recovery, usize::from(has_recovered));
+        let was_allowed = has_recovered || self.follows_losses();
+        if was_allowed && self.must_keep_history(&self.destination) && has_deleted(&self.source) {
+            // It may have been copied again from the source's start.
+            self.book.borrow_mut().owe_before(&self.history_ends);
+            self.keeps_history[usize::from(self.destination.site.subnet)] = false;
+        }
+        self.read_back(&self.destination).await
+    }
+
+    /// The way back as the manual has it: with `--truncate` only if the preview counts records. It ends the producers.
+    pub(super) async fn return_carefully(&mut self) -> Option<()> {
+        self.end_writers().await?;
+        self.reach("clusters at rest", None, 0, |it| {
+            are_level(&[&it.source]) && are_level(&[&it.destination])
+        })
+        .await?;
+        let start = |world, at| views(world, at).iter().map(|it| it.1.log_start_offset()).max();
+        let has_more =
+            (0..PARTITIONS).any(|at| start(&self.destination, at) < start(&self.source, at));
+        self.diary.count(Event::WayBackWithHistory, usize::from(has_more));
+        self.announce_start();
+        self.may_fail = true;
+        self.has_truncated.set(false);
+        let is_started = |it: &Self| it.phase() == Some(Phase::Mirroring);
+        self.reach("the way back", Some(Order::StartAfterPreview), self.stretch / 2, is_started)
+            .await?;
+        self.inherit_retention(has_more);
+        self.append_to_all().await?;
+        self.catch_up().await
+    }
+}

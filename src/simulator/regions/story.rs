@@ -1,0 +1,132 @@
+//! The operator's work in a seed, besides starting and stopping the mirror. A third of the seeds has none of it.
+
+use vltava_protocol::random::Random;
+use vltava_protocol::types::Millis;
+
+pub(super) const HOUR_MS: Millis = 3_600_000;
+pub(super) const DAY_MS: Millis = 24 * HOUR_MS;
+/// A retention of a month, in each of the units that a broker has for it.
+const MONTHS: [(&str, &str); 5] = [
+    ("log.retention.hours", "720"),
+    ("log.retention.hours", "720"),
+    ("log.retention.minutes", "43200"),
+    ("log.retention.minutes", "43200"),
+    ("log.retention.ms", "2592000000"),
+];
+
+pub(super) type Settings = Vec<(&'static str, &'static str)>;
+
+/// See the module.
+#[derive(Clone, Copy, Debug)]
+pub(super) struct Story {
+    pub(super) history: Option<History>,
+    /// Whether the topic is compacted. The mirror then misses a tombstone and the end of a transaction.
+    pub(super) is_compacted: bool,
+    pub(super) loss: Option<Loss>,
+}
+
+/// The topic begins with records that are 20 days old. By default the east keeps a month, and the west a week.
+#[derive(Clone, Copy, Debug)]
+pub(super) struct History {
+    /// The default of the east.
+    month: (&'static str, &'static str),
+    /// Whether the link of each cluster leaves `retention.*` alone, by its subnet.
+    pub(super) excludes: [bool; 2],
+    /// Whether the west, if it has a retention of its own, keeps 100 days instead of a week.
+    pub(super) is_archive: bool,
+    pub(super) expiry: Option<Expiry>,
+    /// Whether more old records come and expire while the mirror stands still.
+    pub(super) is_missed: bool,
+}
+
+/// The reason why the east deletes its old records.
+#[derive(Clone, Copy, Debug)]
+pub(super) enum Expiry {
+    Time,
+    Setting,
+}
+
+/// The source loses records that the mirror has.
+#[derive(Clone, Copy, Debug)]
+pub(super) struct Loss {
+    pub(super) cause: Cause,
+    /// Whether the link is set to follow such losses.
+    pub(super) is_followed: bool,
+    /// Whether the source grows to the mirror's ends, or past them, before the mirror sees it again.
+    pub(super) is_covered: bool,
+    /// Whether the operator fails over instead of recovering the mirror.
+    pub(super) fails_over: bool,
+}
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) enum Cause {
+    /// All nodes start from a snapshot that was taken while they ran.
+    Snapshot,
+    /// The same with a copy that was made while they were off. The leader epochs that followed it are used again.
+    Copy,
+    UncleanElection,
+}
+
+impl Story {
+    pub(super) fn draw(random: &mut Random) -> Self {
+        let history = History {
+            month: *random.one(&MONTHS),
+            excludes: [random.below(2) == 0, random.below(2) == 0],
+            is_archive: random.below(5) < 2,
+            expiry: *random.one(&[None, None, Some(Expiry::Time), Some(Expiry::Setting)]),
+            is_missed: random.below(3) > 0,
+        };
+        let loss = Loss {
+            cause: *random.one(&[
+                Cause::Snapshot,
+                Cause::Copy,
+                Cause::Copy,
+                Cause::Copy,
+                Cause::UncleanElection,
+            ]),
+            is_followed: random.below(4) == 0,
+            is_covered: random.below(4) > 0,
+            fails_over: random.below(3) == 0,
+        };
+        let kind = random.below(6);
+        Self {
+            history: (kind < 2).then_some(history),
+            is_compacted: kind == 2,
+            loss: (random.below(3) == 0).then_some(loss),
+        }
+    }
+
+    pub(super) const fn is_plain(&self) -> bool {
+        self.history.is_none() && !self.is_compacted && self.loss.is_none()
+    }
+
+    /// Whether the link of this cluster leaves `retention.*` alone.
+    pub(super) fn excludes(&self, subnet: u8) -> bool {
+        self.history.is_some_and(|history| history.excludes[usize::from(subnet)])
+    }
+
+    /// Changes the settings of a cluster's nodes.
+    pub(super) fn adjust(&self, subnet: u8, defaults: &mut Settings) {
+        if let Some(history) = self.history {
+            *defaults = vec![
+                ("log.initial.task.delay.ms", "0"),
+                ("log.retention.check.interval.ms", "2000"),
+            ];
+            defaults.extend((subnet == 0).then_some(history.month));
+        }
+    }
+
+    /// The settings of the topic in the east.
+    pub(super) fn topic_settings(&self) -> Settings {
+        // A replica that is away for longer than `delete.retention.ms` misses markers, as in Kafka. No fault lasts an
+        // hour.
+        let compacted = [("cleanup.policy", "compact"), ("delete.retention.ms", "3600000")];
+        compacted.into_iter().filter(|_| self.is_compacted).collect()
+    }
+
+    /// The settings with which the operator creates the topic in the west; none if the mirror creates it.
+    pub(super) fn standby_settings(&self) -> Option<Settings> {
+        let history = self.history.filter(|_| self.excludes(1))?;
+        Some(vec![("retention.ms", if history.is_archive { "8640000000" } else { "604800000" })])
+    }
+}

@@ -1,0 +1,74 @@
+//! Each kind of story happens and has no finding, and finds the mistake that it is about.
+
+use super::story::{Cause, Story};
+use crate::counts::Event;
+use crate::tests::text;
+use crate::{Plan, run_mirrors};
+use vltava_protocol::random::Random;
+
+/// Short runs of the seeds whose stories fit.
+fn plans(fits: fn(&Story) -> bool, planted: Option<&'static str>) -> impl Iterator<Item = Plan> {
+    let seeds = (0..).filter(move |seed| fits(&Story::draw(&mut Random::new(*seed))));
+    seeds.map(move |seed| Plan { seed, steps: 0, is_loud: false, planted })
+}
+
+fn must_happen(fits: fn(&Story) -> bool, events: &[Event]) {
+    let plan = plans(fits, None).next().unwrap();
+    let counts = run_mirrors(plan).unwrap_or_else(|finding| panic!("{}", text(&finding)));
+    for event in events {
+        assert!(counts.of(*event) > 0, "no {event:?} with seed {}:\n{counts}", plan.seed);
+    }
+}
+
+fn must_find(planted: &'static str, fits: fn(&Story) -> bool, signs: &[&str]) {
+    let found = plans(fits, Some(planted)).take(5).find_map(|plan| run_mirrors(plan).err());
+    let found = found.expect("the mistake is found");
+    assert!(signs.iter().any(|sign| found.findings[0].contains(sign)), "{}", text(&found));
+}
+
+/// The west keeps less than the east, and both links leave that alone.
+fn has_standby(story: &Story) -> bool {
+    let history = story.history.filter(|_| story.loss.is_none());
+    history.is_some_and(|it| it.excludes == [true; 2] && !it.is_archive && it.expiry.is_none())
+}
+
+const fn has_compaction(story: &Story) -> bool {
+    story.is_compacted && story.loss.is_none()
+}
+
+/// The source is restored, and grows to the mirror's ends unseen.
+fn has_covered_loss(story: &Story) -> bool {
+    let loss = story.loss.filter(|_| story.history.is_none() && !story.is_compacted);
+    loss.is_some_and(|it| it.cause == Cause::Copy && it.is_covered && !it.is_followed)
+}
+
+#[test]
+fn the_way_back_keeps_the_longer_history_of_the_old_source() {
+    must_happen(has_standby, &[Event::OwnRetention, Event::WayBackWithHistory, Event::EqualLogs]);
+}
+
+#[test]
+fn a_mirror_that_has_missed_a_marker_shows_no_aborted_record() {
+    must_happen(has_compaction, &[Event::MissedMarker, Event::Recovery]);
+}
+
+#[test]
+fn a_mirror_keeps_the_records_that_its_source_has_lost() {
+    must_happen(has_covered_loss, &[Event::SourceRestore, Event::FailedMirror, Event::SetAside]);
+}
+
+#[test]
+fn planted_week_of_retention_is_found() {
+    let fits = |story: &Story| story.history.is_some() && !story.excludes(1);
+    must_find("mirror-default-is-unset", fits, &["nobody has ordered away"]);
+}
+
+#[test]
+fn planted_adoption_of_a_start_is_found() {
+    must_find("mirror-adopts-start", has_standby, &["nobody has ordered away"]);
+}
+
+#[test]
+fn planted_miss_of_a_marker_is_found() {
+    must_find("mirror-outlasts-tombstones", has_compaction, &["not committed", "is deleted"]);
+}

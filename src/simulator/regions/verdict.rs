@@ -1,0 +1,87 @@
+//! Reads the records of both clusters, and compares them with the book.
+
+use std::path::{Path, PathBuf};
+
+use super::checks::{bytes_of, views};
+use super::orders::operator;
+use super::{PARTITIONS, Regions, TOPIC};
+use crate::clients::records;
+use crate::compaction::committed_records;
+use crate::counts::Event;
+use crate::home::{DISKS, Home};
+use crate::world::World;
+use vltava_log::files::Files;
+use vltava_protocol::types::{Offset, PartitionId, TopicPartition};
+
+impl Regions {
+    /// Reads the committed records of a level cluster as a consumer does.
+    pub(super) async fn read_back(&self, world: &World) -> Option<()> {
+        let mut client = operator(world);
+        for (partition, required) in (0..).zip(self.required_starts(world)) {
+            let starts = views(world, partition).into_iter().map(|it| it.1.log_start_offset());
+            let place = TopicPartition::new(TOPIC, partition);
+            let found = world.read_from(&mut client, &place, starts.max().unwrap_or(0), 0).await?;
+            let book = self.book.borrow();
+            if let Some(difference) = book.difference(partition, &found, required..Offset::MAX) {
+                world.diary.find(difference);
+            }
+        }
+        (!self.diary.has_findings()).then_some(())
+    }
+
+    /// Reads what each replica would show to such a consumer. It may be behind, and within a transaction.
+    pub(super) fn check_replicas(&self, world: &World) -> Option<()> {
+        for (partition, required) in (0..).zip(self.required_starts(world)) {
+            for (node, view) in views(world, partition) {
+                let (end, book) = (view.last_stable_offset(), self.book.borrow());
+                let Some(found) = committed_records(&view, end) else { continue };
+                let found = found.into_iter().collect();
+                if let Some(difference) = book.difference(partition, &found, required..end) {
+                    world.diary.find(format!("on node {node}, {difference}"));
+                }
+            }
+        }
+        (!self.diary.has_findings()).then_some(())
+    }
+
+    /// Each record that has left the topic without anybody's order must still be readable: in a log, or set aside.
+    pub(super) fn check_survivors(&self) {
+        for partition in 0..PARTITIONS {
+            let (mut found, mut aside) = (Vec::new(), Vec::new());
+            for world in [&self.source, &self.destination] {
+                for (_, view) in views(world, partition) {
+                    found.extend(values(&bytes_of(&view, 0..view.high_watermark())));
+                }
+                let files = world.homes.iter().flat_map(|home| set_aside(home, partition));
+                aside.extend(files.flat_map(|bytes| values(&bytes)));
+            }
+            let book = self.book.borrow();
+            let elsewhere = book.missing(partition, &found).len();
+            found.extend(aside);
+            let missing = book.missing(partition, &found);
+            self.diary.count(Event::SetAside, elsewhere - missing.len());
+            if let Some((offset, value)) = missing.first() {
+                self.diary.find(format!(
+                    "{value} of {TOPIC}-{partition}@{offset} is in neither cluster, and not set aside"
+                ));
+            }
+        }
+    }
+}
+
+/// The records of these batches, whatever has become of their transactions; none if they are damaged.
+fn values(batches: &[u8]) -> Vec<(Offset, String)> {
+    records::parse(batches, Vec::new(), 0).map(|(found, _)| found).unwrap_or_default()
+}
+
+/// The content of each file that a mirror has set aside on this machine, for a partition.
+fn set_aside(home: &Home, partition: PartitionId) -> Vec<Vec<u8>> {
+    let (files, log) = (home.files(), Path::new(DISKS[0]).join(format!("{TOPIC}-{partition}")));
+    let paths_in = |dir: &Path| -> Vec<PathBuf> {
+        files.list(dir).unwrap_or_default().into_iter().map(|entry| dir.join(entry.name)).collect()
+    };
+    let is_cut = |dir: &PathBuf| dir.file_stem().is_some_and(|stem| stem == "cut");
+    let paths = paths_in(&log).into_iter().filter(is_cut).flat_map(|dir| paths_in(&dir));
+    let logs = paths.filter(|path| path.extension().is_some_and(|extension| extension == "log"));
+    logs.filter_map(|path| files.read(&path).ok()).collect()
+}

@@ -1,0 +1,208 @@
+//! Invariants of the replicas, seen from inside the nodes: replicas agree below the high watermark, a replica in sync
+//! has everything that any leader has ever committed, and each leader epoch has one leader.
+
+use std::collections::BTreeMap;
+use std::ops::Range;
+
+use crate::counts::Event;
+use crate::diary::Diary;
+use crate::home::Home;
+use vltava_log::reference::Reference;
+use vltava_log::view::PartitionView;
+use vltava_metadata::Image;
+use vltava_protocol::types::{LeaderEpoch, METADATA_TOPIC, NodeId, Offset, TopicIdPartition, Uuid};
+use vltava_protocol::wire::records::split;
+
+/// The most bytes that are compared at once.
+const READ_BYTES: usize = 1 << 20;
+
+/// A committed batch: its last offset, its leader epoch, and the checksum of its content unless that may change.
+pub(super) type Committed = (Offset, LeaderEpoch, u32);
+
+/// See the module.
+pub(super) struct Replicas {
+    diary: Diary,
+    committed: BTreeMap<TopicIdPartition, BTreeMap<Offset, Committed>>,
+    /// How far the log of a node's life was compared.
+    compared: BTreeMap<(Uuid, TopicIdPartition), Offset>,
+    /// The log directory of each replica in a node's life.
+    places: BTreeMap<(Uuid, TopicIdPartition), usize>,
+    leaders: BTreeMap<(TopicIdPartition, LeaderEpoch), NodeId>,
+    /// The newest metadata that any node has published.
+    newest: Offset,
+    /// Whether all faults are over, and all replicas whole.
+    is_over: bool,
+    /// The topic whose committed records may be cut now.
+    ignored: Option<Uuid>,
+}
+
+impl Replicas {
+    /// Nothing is committed yet.
+    pub(super) fn new(diary: Diary) -> Self {
+        Self {
+            diary,
+            committed: BTreeMap::new(),
+            compared: BTreeMap::new(),
+            places: BTreeMap::new(),
+            leaders: BTreeMap::new(),
+            newest: -1,
+            is_over: false,
+            ignored: None,
+        }
+    }
+
+    /// Forgets the records of a topic that a mirror is about to cut, and compares none until the next call.
+    pub(super) fn ignore(&mut self, topic: Option<Uuid>) {
+        self.ignored = topic;
+        self.committed.retain(|id, _| Some(id.topic_id) != topic);
+        self.compared.retain(|(_, id), _| Some(id.topic_id) != topic);
+    }
+
+    /// Compares all logs once more, from their beginnings, after the end of all faults: what was there before may have
+    /// been cut and written anew, and nothing committed may be missing in the middle any more.
+    pub(super) fn check_again(&mut self, homes: &[Home]) {
+        self.is_over = true;
+        self.compared.clear();
+        self.check(homes);
+    }
+
+    /// The committed batches of a partition that begin at these offsets.
+    pub(super) fn committed(
+        &self,
+        id: &TopicIdPartition,
+        offsets: Range<Offset>,
+    ) -> Vec<(Offset, Committed)> {
+        let batches = self.committed.get(id).into_iter().flat_map(|all| all.range(offsets.clone()));
+        batches.map(|(offset, batch)| (*offset, *batch)).collect()
+    }
+
+    /// Looks at all nodes.
+    pub(super) fn check(&mut self, homes: &[Home]) {
+        for home in homes {
+            let Some(node) = &home.node else { continue };
+            let life = (home.id, node.incarnation_id());
+            for replica in node.replicas().all() {
+                let Some(view) = replica.open_view() else { continue };
+                let is_compacted = replica.settings().log.compact;
+                self.compare(life, replica.id, &view, view.high_watermark(), is_compacted);
+                let place = replica.log_dir();
+                if self.places.insert((life.1, replica.id), place).is_some_and(|old| old != place) {
+                    self.diary.count(Event::Move, 1);
+                }
+                if view.leadership().0 {
+                    self.lead(home.id, replica.id, &view);
+                }
+            }
+            if let Some(view) = node.quorum().view() {
+                let id = TopicIdPartition { topic_id: Uuid::ONE, partition: 0 };
+                self.compare(life, id, &view, node.quorum().high_watermark(), false);
+            }
+        }
+        let images = homes.iter().filter_map(|home| home.node.as_ref()).map(|node| node.image());
+        if let Some(image) = images.max_by_key(|image| image.provenance.offset) {
+            self.check_candidates(homes, &image);
+        }
+    }
+
+    /// Compares what is newly committed in one log with the other replicas.
+    fn compare(
+        &mut self,
+        (node, life): (NodeId, Uuid),
+        id: TopicIdPartition,
+        view: &PartitionView,
+        high_watermark: Offset,
+        is_compacted: bool,
+    ) {
+        if self.ignored == Some(id.topic_id) {
+            return;
+        }
+        let name = view.topic_partition();
+        // Compaction writes a batch anew when it removes some of its records.
+        let is_compacted =
+            is_compacted || name.topic.starts_with("__") && name.topic != METADATA_TOPIC;
+        let from = self.compared.entry((life, id)).or_default();
+        *from = view.local_start_offset().max(*from);
+        let committed = self.committed.entry(id).or_default();
+        while *from < high_watermark {
+            let read = view.read(*from, READ_BYTES, true, high_watermark);
+            // A disk that fails is a fault of the simulation.
+            let Some(bytes) = read.ok().and_then(|data| data.to_vec().ok()) else { return };
+            let before = *from;
+            for batch in split(&bytes) {
+                let Ok(batch) = batch else {
+                    self.diary.find(format!("node {node} has damaged batches in {name} at {from}"));
+                    return;
+                };
+                let header = batch.header();
+                let next = header.base_offset.max(*from);
+                if self.is_over
+                    && !is_compacted
+                    && let Some((offset, _)) = committed.range(*from..next).next()
+                {
+                    self.diary.find(format!("node {node} lacks {name}@{offset}"));
+                }
+                let (last, epoch) = (header.last_offset(), header.partition_leader_epoch);
+                // A copy in remote storage has the real batch, and so has a segment that was repaired from it.
+                let crc = Reference::of(&batch).ok().flatten().map_or(header.crc, |real| real.crc);
+                let found = (last, epoch, if is_compacted { 0 } else { crc });
+                let known = committed.entry(header.base_offset).or_insert(found);
+                if *known != found {
+                    self.diary.find(format!(
+                        "node {node} has {found:?} in {name}@{}, and {known:?} was committed",
+                        header.base_offset
+                    ));
+                }
+                *from = last + 1;
+            }
+            if *from == before {
+                return;
+            }
+        }
+    }
+
+    /// A node leads a partition.
+    fn lead(&mut self, node: NodeId, id: TopicIdPartition, view: &PartitionView) {
+        let (name, (_, epoch)) = (view.topic_partition(), view.leadership());
+        let known = *self.leaders.entry((id, epoch)).or_insert(node);
+        if known != node {
+            self.diary.find(format!("{name} has leaders {known} and {node} in epoch {epoch}"));
+        }
+    }
+
+    /// Each replica that is in sync by the newest metadata may be elected, so it must have all committed records.
+    fn check_candidates(&mut self, homes: &[Home], image: &Image) {
+        if image.provenance.offset < self.newest {
+            // Only dead nodes know the present in-sync sets.
+            return;
+        }
+        self.newest = image.provenance.offset;
+        // A disk that fails may take records, and the controller hears of it a little later.
+        for home in homes.iter().filter(|home| !home.has_bad_disk) {
+            let Some(node) = &home.node else { continue };
+            // An earlier life was in sync. The controller has not heard of this one yet.
+            let broker = image.cluster.broker(home.id);
+            if broker.is_none_or(|broker| broker.incarnation_id != node.incarnation_id()) {
+                continue;
+            }
+            for replica in node.replicas().all() {
+                let id = replica.id;
+                let partition = image.topics.partition_by_id(id.topic_id, id.partition);
+                if partition.is_none_or(|partition| !partition.is_in_sync(home.id)) {
+                    continue;
+                }
+                let committed = self.committed.get(&id).and_then(BTreeMap::last_key_value);
+                let (Some((_, (last, ..))), Some(view)) = (committed, replica.open_view()) else {
+                    continue;
+                };
+                let end = view.log_end_offset();
+                if end <= *last {
+                    self.diary.find(format!(
+                        "{}: node {}, in sync, ends at {end}, and offset {last} was committed",
+                        view.topic_partition(),
+                        home.id
+                    ));
+                }
+            }
+        }
+    }
+}

@@ -1,0 +1,124 @@
+//! One run: a thread with a runtime whose time jumps to the next timer as soon as nothing else is left to do.
+
+use std::sync::mpsc::{RecvTimeoutError, channel};
+use std::thread;
+use std::time::Duration;
+
+use crate::counts::Counts;
+use crate::course::Course;
+use crate::diary::Diary;
+use crate::regions::Regions;
+use crate::world::World;
+use vltava_protocol::random;
+use vltava_runtime::faults;
+
+/// How long simulated time may stand still in real time. Only in an endless loop it takes longer.
+const STANDSTILL_MAX: Duration = Duration::from_secs(300);
+
+/// The description of a run.
+#[derive(Clone, Copy, Debug)]
+pub struct Plan {
+    /// Everything that happens follows from it.
+    pub seed: u64,
+    /// How many steps are taken before all faults end.
+    pub steps: usize,
+    /// Whether each step is printed at once.
+    pub is_loud: bool,
+    /// A mistake to plant, one of [`faults::PLANTED`].
+    pub planted: Option<&'static str>,
+}
+
+/// The violated invariants of a run.
+#[derive(Clone, Debug)]
+pub struct Finding {
+    /// The seed that repeats the run.
+    pub seed: u64,
+    /// The violations, the first one first.
+    pub findings: Vec<String>,
+    /// The steps that led to it.
+    pub steps: Vec<String>,
+}
+
+/// Carries out one run, and returns how often things have happened in it.
+///
+/// # Errors
+/// The findings.
+pub fn run(plan: Plan) -> Result<Counts, Finding> {
+    follow(plan, Course::draw(plan.seed, plan.steps))
+}
+
+/// The same for a run with two clusters that mirror a topic.
+///
+/// # Errors
+/// The findings.
+pub fn run_mirrors(plan: Plan) -> Result<Counts, Finding> {
+    watch(plan, async move |diary: Diary| {
+        Regions::new(plan.seed, plan.steps, diary).live().await;
+    })
+}
+
+/// Tries `seeds` one after the other with the mistake of `plan`, in the kind of run that it needs. Returns the first
+/// finding.
+pub fn find_planted(plan: Plan, mut seeds: impl Iterator<Item = u64>) -> Option<Finding> {
+    let needs_mirrors = plan.planted.is_some_and(|name| name.starts_with("mirror-"));
+    let run = if needs_mirrors { run_mirrors } else { run };
+    seeds.find_map(|seed| run(Plan { seed, ..plan }).err())
+}
+
+/// A run of one cluster with a given course.
+pub(super) fn follow(plan: Plan, course: Course) -> Result<Counts, Finding> {
+    let Course { features, steps } = course;
+    watch(plan, async move |diary: Diary| World::new(plan.seed, features, diary).live(steps).await)
+}
+
+/// Runs `life` in a thread of its own, and waits for its end.
+fn watch(plan: Plan, life: impl AsyncFnOnce(Diary) + Send + 'static) -> Result<Counts, Finding> {
+    let diary = Diary::new(plan.is_loud);
+    let (told, end) = channel();
+    let simulated = {
+        let diary = diary.clone();
+        move || {
+            simulate(plan, life, diary);
+            // The receiver is gone after a timeout.
+            let _ = told.send(());
+        }
+    };
+    let thread = thread::Builder::new().name(format!("seed {}", plan.seed)).spawn(simulated);
+    let thread = thread.expect("the system has room for a thread");
+    loop {
+        let looks = diary.looks();
+        match end.recv_timeout(STANDSTILL_MAX) {
+            // The machine is merely slow.
+            Err(RecvTimeoutError::Timeout) if diary.looks() > looks => {}
+            Err(RecvTimeoutError::Timeout) => {
+                diary.find("the cluster does work that has no end");
+                break;
+            }
+            // A panic of the thread is in the diary.
+            Ok(()) | Err(RecvTimeoutError::Disconnected) => {
+                drop(thread.join());
+                break;
+            }
+        }
+    }
+    let (findings, steps) = diary.read();
+    match findings.is_empty() {
+        true => Ok(diary.counts()),
+        false => Err(Finding { seed: plan.seed, findings, steps }),
+    }
+}
+
+fn simulate(plan: Plan, life: impl AsyncFnOnce(Diary), diary: Diary) {
+    random::seed_thread(plan.seed);
+    faults::plant_here(plan.planted);
+    let runtime = || {
+        let mut builder = tokio::runtime::Builder::new_current_thread();
+        // Without sockets there is nothing to ask the system for whenever time jumps.
+        let runtime = builder.enable_time().start_paused(true).max_blocking_threads(1).build();
+        runtime.expect("the system has room for a runtime")
+    };
+    actix_rt::System::with_tokio_rt(runtime).block_on(async move {
+        diary.begin();
+        life(diary).await;
+    });
+}

@@ -1,0 +1,224 @@
+//! A short run of the simulator, and what it must find. `SEED=n` runs that seed, `SEEDS=n` so many.
+
+use std::collections::BTreeMap;
+
+use crate::counts::{Counts, Event};
+use crate::course::{Course, Features, Step};
+use crate::deliveries::{Deliveries, LIMIT};
+use crate::diary::Diary;
+use crate::known::Known;
+use crate::ledger::{Entry, Ledger};
+use crate::run::follow;
+use crate::{Finding, Plan, find_planted, run, run_mirrors};
+use vltava_protocol::types::{Offset, TopicPartition};
+use vltava_runtime::faults::PLANTED;
+
+pub(super) fn number(variable: &str) -> Option<u64> {
+    std::env::var(variable).ok()?.parse().ok()
+}
+
+pub(super) fn text(finding: &Finding) -> String {
+    let last = finding.steps.len().saturating_sub(40);
+    format!(
+        "SEED={}\n{}\n\nthe last steps:\n{}",
+        finding.seed,
+        finding.findings.join("\n"),
+        finding.steps[last..].join("\n")
+    )
+}
+
+#[test]
+fn known_records_must_be_there_in_order() {
+    let place = TopicPartition::new("apples", 0);
+    let is_wrong = |found: &[(Offset, &str)]| {
+        let diary = Diary::new(false);
+        let mut known = Known::new(diary.clone());
+        known.learn(&place, 1, "producer-1/1", "acknowledged");
+        let found = found.iter().map(|(offset, value)| (*offset, (*value).to_owned()));
+        known.compare(&place, &found.collect::<BTreeMap<Offset, String>>());
+        diary.has_findings()
+    };
+    assert!(!is_wrong(&[(0, "producer-1/0"), (1, "producer-1/1"), (2, "producer-2/0")]));
+    assert!(is_wrong(&[(0, "producer-1/0")]), "an acknowledged record is missing");
+    assert!(is_wrong(&[(0, "producer-1/2"), (1, "producer-1/1")]), "a later record comes first");
+    assert!(is_wrong(&[(0, "a stray one"), (1, "producer-1/1")]), "nobody has sent it");
+}
+
+#[test]
+fn only_deleted_records_and_those_of_a_lost_object_may_be_missing() {
+    let place = TopicPartition::new("pears", 0);
+    let is_wrong = |offsets: &[Offset]| {
+        let diary = Diary::new(false);
+        let mut known = Known::new(diary.clone());
+        (0..5).for_each(|at| known.learn(&place, at, &format!("producer-2/{at}"), "acknowledged"));
+        known.delete(&place, 1);
+        known.excuse(&place, 2..4);
+        assert_eq!([0, 1, 2, 3, 4].map(|at| known.next_readable(&place, at)), [1, 1, 4, 4, 4]);
+        let found = offsets.iter().map(|at| (*at, format!("producer-2/{at}")));
+        known.compare(&place, &found.collect());
+        diary.has_findings()
+    };
+    assert!(!is_wrong(&[1, 4]));
+    assert!(is_wrong(&[1]) && is_wrong(&[4]));
+}
+
+#[test]
+fn records_of_an_open_transaction_must_not_be_read() {
+    let (place, diary) = (TopicPartition::new("output", 0), Diary::new(false));
+    let mut known = Known::new(diary.clone());
+    known.decide("feeder/0");
+    known.learn_committed(&place, 0, "feeder/0", "consumed");
+    assert!(!diary.has_findings());
+    known.learn_committed(&place, 1, "feeder/1", "consumed");
+    assert!(diary.has_findings());
+}
+
+#[test]
+fn the_ledger_has_the_last_committed_values_and_no_others() {
+    let is_wrong = |offsets: &[Offset]| {
+        let diary = Diary::new(false);
+        let mut ledger = Ledger::new(diary.clone());
+        let entry = |offset: Offset, key| Entry { offset, key, value: offset.to_string() };
+        for entries in [vec![entry(0, 1), entry(1, 2)], vec![entry(3, 1)]] {
+            let number = ledger.decide(entries);
+            ledger.confirm(number);
+        }
+        // The transaction at 5 is aborted. The answer to the last commit did not arrive.
+        ledger.decide(vec![entry(7, 1), entry(8, 3)]);
+        let found: Vec<_> = offsets.iter().map(|offset| (*offset, offset.to_string())).collect();
+        ledger.check_whole("a reader", 10, &found);
+        diary.has_findings()
+    };
+    for right in [&[0, 1, 3][..], &[1, 3], &[1, 3, 7, 8], &[1, 7, 8]] {
+        assert!(!is_wrong(right), "{right:?}");
+    }
+    assert!(is_wrong(&[0, 1]), "a key has an old value");
+    assert!(is_wrong(&[3]), "a key is gone");
+    assert!(is_wrong(&[1, 3, 5]), "an aborted value is there");
+    assert!(is_wrong(&[1, 7]), "half of a transaction is there");
+}
+
+#[tokio::test(start_paused = true)]
+async fn an_accepted_record_may_only_come_again_from_a_replaced_leader() {
+    for (node, leader, is_wrong) in [(1, 1, true), (1, 2, true), (2, 2, true), (2, 1, false)] {
+        let (place, diary) = (TopicPartition::new("input", 0), Diary::new(false));
+        let mut deliveries = Deliveries::new(diary.clone());
+        let first = deliveries.begin(&place, 1);
+        deliveries.deliver(&first, 0, 1);
+        deliveries.confirm(&first, 0);
+        tokio::time::sleep(std::time::Duration::from_millis(1)).await;
+        let second = deliveries.begin(&place, node);
+        deliveries.deliver(&second, 0, 1);
+        deliveries.check(|_| Some(leader));
+        assert_eq!(diary.has_findings(), is_wrong, "from {node}, while {leader} leads");
+    }
+}
+
+#[test]
+fn only_unanswered_fetches_in_its_time_excuse_a_record_that_nobody_got() {
+    let place = TopicPartition::new("input", 0);
+    let mut deliveries = Deliveries::new(Diary::new(false));
+    let miss_many = |deliveries: &mut Deliveries| {
+        let fetch = deliveries.begin(&place, 1);
+        (0..LIMIT).for_each(|_| deliveries.miss(&fetch));
+    };
+    miss_many(&mut deliveries);
+    let fetch = deliveries.begin(&place, 1);
+    [(1, 1), (2, 1), (3, LIMIT)].iter().for_each(|(at, n)| deliveries.deliver(&fetch, *at, *n));
+    deliveries.finish(&place, 1);
+    deliveries.note_start(&place, 5);
+    miss_many(&mut deliveries);
+    let settled: Vec<_> = (0..6).filter(|offset| deliveries.is_settled(&place, *offset)).collect();
+    assert_eq!(settled, [0, 1, 3, 5]);
+}
+
+#[test]
+fn share_groups_moves_and_compaction_meet_their_faults() {
+    let features =
+        Features { share_group: true, directories: true, compaction: true, ..Features::default() };
+    let aims = [
+        (Step::Wait, Event::Acceptance),
+        (Step::KillDisk, Event::DiskDeath),
+        (Step::StartWithoutDisk, Event::StartWithoutDisk),
+        (Step::MoveWithoutController, Event::MoveWithoutController),
+        (Step::DieInMove, Event::DeathInMove),
+        (Step::FailShareLeader, Event::ShareLeaderFailure),
+        (Step::LosePowerInCompaction, Event::PowerFailureInCompaction),
+        (Step::LosePowerAfterCleanStart, Event::PowerFailureAfterCleanStart),
+    ];
+    // A step may miss its moment, so each is repeated until it has not.
+    let mut turns = 0..60;
+    let steps = Box::new(move |counts: &Counts| {
+        turns.next()?;
+        aims.iter().find(|(_, event)| counts.of(*event) == 0).map(|(step, _)| *step)
+    });
+    let plan = Plan { seed: number("SEED").unwrap_or(0), steps: 0, is_loud: false, planted: None };
+    let counts = follow(plan, Course { features, steps });
+    let counts = counts.unwrap_or_else(|finding| panic!("{}", text(&finding)));
+    let besides =
+        [Event::Redelivery, Event::Move, Event::Abort, Event::CompactedRecord, Event::Audit];
+    for event in aims.map(|(_, event)| event).into_iter().chain(besides) {
+        assert!(counts.of(event) > 0, "no {event:?}:\n{counts}");
+    }
+}
+
+#[test]
+fn tiered_topics_meet_their_faults() {
+    let features = Features { tiering: true, ..Features::default() };
+    let round = [
+        Step::Wait,
+        Step::UpsetStore,
+        Step::Kill,
+        Step::Wait,
+        Step::Revive,
+        Step::Mend,
+        Step::Wait,
+    ];
+    let mut steps = round.into_iter().cycle().take(20 * round.len()).enumerate();
+    let steps = Box::new(move |counts: &Counts| {
+        let (taken, step) = steps.next()?;
+        (taken < 2 * round.len() || counts.of(Event::LocalDeletion) < 10).then_some(step)
+    });
+    let plan = Plan { seed: number("SEED").unwrap_or(0), steps: 0, is_loud: false, planted: None };
+    let counts = follow(plan, Course { features, steps });
+    let counts = counts.unwrap_or_else(|finding| panic!("{}", text(&finding)));
+    assert!(counts.of(Event::Copy) > 0 && counts.of(Event::LocalDeletion) >= 10, "{counts}");
+    assert!(counts.of(Event::Reference) > 0, "{counts}");
+}
+
+#[test]
+fn clusters_survive_their_faults() {
+    let seeds = match number("SEED") {
+        Some(seed) => seed..seed + 1,
+        None => 0..number("SEEDS").unwrap_or(2),
+    };
+    for seed in seeds {
+        let plan = Plan { seed, steps: 40, is_loud: false, planted: None };
+        if let Err(finding) = run(plan) {
+            panic!("{}", text(&finding));
+        }
+    }
+}
+
+#[test]
+fn mirrors_survive_their_faults() {
+    let first = number("SEED").unwrap_or(0);
+    for seed in (first..).take(number("SEEDS").unwrap_or(2) as usize) {
+        let counts = run_mirrors(Plan { seed, steps: 24, is_loud: false, planted: None });
+        let counts = counts.unwrap_or_else(|finding| panic!("{}", text(&finding)));
+        for event in [Event::WayBack, Event::MirroredWrite, Event::RefusedWrite] {
+            assert!(counts.of(event) > 0, "no {event:?} with seed {seed}:\n{counts}");
+        }
+    }
+}
+
+#[test]
+#[ignore = "takes minutes: each mistake needs up to a thousand runs"]
+fn planted_mistakes_are_found() {
+    for planted in PLANTED {
+        let plan = Plan { seed: 0, steps: 60, is_loud: false, planted: Some(planted) };
+        let found = find_planted(plan, 0..1_000);
+        let found = found.unwrap_or_else(|| panic!("{planted} is not found"));
+        println!("{planted}: seed {}: {}", found.seed, found.findings[0]);
+    }
+}

@@ -1,0 +1,244 @@
+//! Tiered storage in a run: the store with its faults, and the invariants that look into its objects.
+//!
+//! The objects are read as they lie there, without the remote log metadata: a node must not be believed about them.
+
+use std::collections::BTreeMap;
+use std::sync::Arc;
+use std::time::Duration;
+
+use crate::clients::topics;
+use crate::counts::Event;
+use crate::diary::Diary;
+use crate::home::{BEGINNING, Home, Site};
+use crate::known::Known;
+use crate::replicas::{Committed, Replicas};
+use crate::world::World;
+use vltava_log::reference::{ObjectId, Reference};
+use vltava_log::view::PartitionView;
+use vltava_objects::object_store::{Faults, Memory};
+use vltava_protocol::clock::Clock;
+use vltava_protocol::types::{Offset, TopicIdPartition, TopicPartition, Uuid};
+use vltava_protocol::wire::records::split;
+
+/// How long the leaders may take to copy their closed segments after all faults.
+const COPYING_MAX: Duration = Duration::from_secs(180);
+/// The most bytes of references that one look follows.
+const READ_BYTES: usize = 16 << 20;
+const LOOK: Duration = Duration::from_millis(500);
+
+/// How long a node repeats a request to the store.
+pub(super) const PATIENCE: Duration = Duration::from_secs(3);
+
+/// The settings of nodes with tiered storage.
+pub(super) const SETTINGS: &[(&str, &str)] = &[
+    ("remote.log.storage.system.enable", "true"),
+    ("remote.log.storage.manager.class.name", "io.aiven.kafka.tieredstorage.RemoteStorageManager"),
+    // The store in memory takes the place of this one.
+    (
+        "rsm.config.storage.backend.class",
+        "io.aiven.kafka.tieredstorage.storage.filesystem.FileSystemStorage",
+    ),
+    ("rsm.config.storage.root", "/bucket"),
+    ("rsm.config.chunk.size", "65536"),
+    ("rlmm.config.remote.log.metadata.topic.num.partitions", "1"),
+    ("rlmm.config.remote.log.metadata.consume.wait.ms", "10000"),
+    ("remote.log.manager.task.interval.ms", "1500"),
+    ("remote.log.manager.task.retry.backoff.max.ms", "3000"),
+    ("diskless.linger.ms", "20"),
+    ("diskless.cache.bytes", "200000"),
+    ("diskless.sweep.interval.ms", "1500"),
+    ("log.initial.task.delay.ms", "2000"),
+    ("log.retention.check.interval.ms", "3000"),
+];
+
+/// The store of a run, and how far the replicas were compared with it.
+pub(super) struct Bucket {
+    diary: Diary,
+    pub(super) store: Memory,
+    cluster_id: String,
+    /// The local start of each replica in a node's life, when it was last looked at.
+    checked: BTreeMap<(Uuid, TopicIdPartition), Offset>,
+    /// How far the references of each replica in a node's life were followed.
+    followed: BTreeMap<(Uuid, TopicIdPartition), Offset>,
+}
+
+impl Bucket {
+    /// An empty store.
+    pub(super) fn new(diary: Diary, site: &Site) -> Self {
+        let store = Memory::new(Clock::simulated(BEGINNING, 0));
+        let cluster_id = site.cluster_id.clone();
+        Self { diary, store, cluster_id, checked: BTreeMap::new(), followed: BTreeMap::new() }
+    }
+
+    /// Has the next look begin with the first records again.
+    pub(super) fn forget(&mut self) {
+        self.checked.clear();
+        self.followed.clear();
+    }
+
+    /// The key of a shared object.
+    pub(super) fn key_of(&self, object: ObjectId) -> String {
+        format!("diskless/{}/{}", self.cluster_id, object.path())
+    }
+
+    /// Whether the store has the batch of a reference.
+    fn has(&self, reference: &Reference) -> bool {
+        self.store.object(&self.key_of(reference.object)).is_some_and(|object| {
+            let bytes = object.get(reference.position as usize..).unwrap_or_default();
+            split(bytes).flatten().next().is_some_and(|batch| batch.header().crc == reference.crc)
+        })
+    }
+
+    /// Looks at the records that have left the disks since the last time; with `all`, at all of them again.
+    pub(super) fn check(&mut self, homes: &[Home], replicas: &Replicas, known: &Known, all: bool) {
+        if all {
+            self.forget();
+        }
+        self.check_references(homes, known, all);
+        for (home, node) in homes.iter().filter_map(|home| Some((home, home.node.as_ref()?))) {
+            for replica in node.replicas().all().iter().filter(|replica| replica.is_tiered()) {
+                let Some(view) = replica.open_view() else { continue };
+                let (name, deleted) = (&replica.name, known.deleted(&replica.name));
+                let (start, local_start) = (view.log_start_offset(), view.local_start_offset());
+                if start > deleted {
+                    let id = home.id;
+                    self.diary.find(format!(
+                        "{name} starts at {start} on node {id}, and {deleted} was asked for"
+                    ));
+                }
+                let before = self.checked.insert((node.incarnation_id(), replica.id), local_start);
+                let from = before.unwrap_or(0).max(deleted);
+                if from >= local_start {
+                    continue;
+                }
+                self.diary.count(Event::LocalDeletion, usize::from(before.is_some()));
+                let copied = self.batches(&view, replica.id, from);
+                let gone = replicas.committed(&replica.id, from..local_start);
+                let mut lost = gone.into_iter().filter(|batch| !copied.contains(batch));
+                if let Some((offset, _)) = lost.find(|(at, _)| !known.is_excused(name, *at)) {
+                    let id = home.id;
+                    self.diary.find(format!(
+                        "{name}@{offset} is neither on node {id} nor in a whole copy"
+                    ));
+                }
+            }
+        }
+    }
+
+    /// Each new committed reference must lead to its batch, unless the records are deleted, excused or in a whole copy.
+    fn check_references(&mut self, homes: &[Home], known: &Known, is_end: bool) {
+        for node in homes.iter().filter_map(|home| home.node.as_ref()) {
+            for replica in node.replicas().all().iter().filter(|replica| replica.is_diskless()) {
+                let Some(view) = replica.open_view() else { continue };
+                let (life, name) = ((node.incarnation_id(), replica.id), &replica.name);
+                let from = self.followed.get(&life).copied().unwrap_or(0);
+                let from = from.max(view.local_start_offset()).max(known.deleted(name));
+                // A disk that fails is a fault of the simulation.
+                let read = view.read(from, READ_BYTES, true, view.high_watermark()).ok();
+                let bytes = read.and_then(|data| data.to_vec().ok()).unwrap_or_default();
+                for batch in split(&bytes).flatten() {
+                    let offset = batch.header().base_offset;
+                    self.followed.insert(life, batch.header().next_offset());
+                    let Ok(Some(reference)) = Reference::of(&batch) else { continue };
+                    self.diary.count(Event::Reference, usize::from(is_end));
+                    let is_copied = || {
+                        self.batches(&view, replica.id, offset).iter().any(|(at, _)| *at == offset)
+                    };
+                    if !self.has(&reference) && !known.is_excused(name, offset) && !is_copied() {
+                        let path = reference.object.path();
+                        self.diary
+                            .find(format!("{name}@{offset} refers to {path}, which is missing"));
+                        return;
+                    }
+                }
+            }
+        }
+    }
+
+    /// The batches from `from` on in the whole copies of a partition.
+    fn batches(
+        &self,
+        view: &PartitionView,
+        id: TopicIdPartition,
+        from: Offset,
+    ) -> Vec<(Offset, Committed)> {
+        let folder = format!("{}-{}/{}/", view.topic_partition().topic, id.topic_id, id.partition);
+        let keys = self.store.keys();
+        let stems = keys.iter().filter(|key| key.starts_with(&folder));
+        let stems = stems.filter_map(|key| key.strip_suffix(".rsm-manifest"));
+        let mut found = Vec::new();
+        for bytes in stems.filter_map(|stem| self.store.object(&format!("{stem}.log"))) {
+            for batch in split(&bytes).filter_map(Result::ok) {
+                let header = batch.header();
+                if header.last_offset() >= from && batch.check_crc().is_ok() {
+                    let content = (header.last_offset(), header.partition_leader_epoch, header.crc);
+                    found.push((header.base_offset, content));
+                }
+            }
+        }
+        found
+    }
+}
+
+impl World {
+    /// The store is slow, busy or away, loses its answers, or answers and keeps nothing: for one node or for all, until
+    /// the next mend.
+    pub(super) fn upset_store(&mut self) {
+        let kinds = [
+            Faults { delay_max: Duration::from_millis(2_500), ..Faults::default() },
+            Faults { busy_percent: 60, ..Faults::default() },
+            Faults { lost_percent: 60, ..Faults::default() },
+            Faults { is_away: true, ..Faults::default() },
+            Faults { forgetful_percent: 30, ..Faults::default() },
+            Faults { forgetful_percent: 100, ..Faults::default() },
+        ];
+        let (faults, only) = (*self.random.one(&kinds), self.random.below(2 * self.homes.len()));
+        let homes =
+            if only < self.homes.len() { &self.homes[only..=only] } else { &self.homes[..] };
+        for home in homes {
+            self.diary.note(format!("the store of node {} has {faults:?}", home.id));
+            home.set_store_faults(faults);
+        }
+        self.diary.count(Event::StoreFault, 1);
+        self.diary.count(Event::ForgetfulStore, usize::from(faults.forgetful_percent > 0));
+    }
+
+    /// The log of the replica that leads a partition.
+    pub(super) fn leader_view(&self, place: &TopicPartition) -> Option<Arc<PartitionView>> {
+        let nodes = self.homes.iter().filter_map(|home| home.node.as_ref());
+        let mut replicas = nodes.filter_map(|node| node.replicas().find(place));
+        replicas.find(|replica| replica.leads())?.open_view()
+    }
+
+    /// Waits until the leaders have copied the segments that are closed now.
+    pub(super) async fn wait_for_copies(&mut self) {
+        for place in topics::partitions(&self.site) {
+            if !topics::is_tiered(&self.site, &place.topic) || self.cannot_copy(&place) {
+                continue;
+            }
+            let view = |world: &Self| world.leader_view(&place);
+            let Some(closed) =
+                view(self).and_then(|view| Some(view.segments().last()?.base_offset()))
+            else {
+                continue;
+            };
+            let copied = |view: &PartitionView| {
+                view.highest_remote_offset().map(|last| view.log_start_offset().max(last + 1))
+            };
+            let mut waited = Duration::ZERO;
+            while view(self).and_then(|view| copied(&view)) < Some(closed)
+                && !self.diary.has_findings()
+            {
+                self.pass(LOOK).await;
+                waited += LOOK;
+                if waited >= COPYING_MAX {
+                    self.diary
+                        .find(format!("{place} is not copied up to {closed} after all faults"));
+                }
+            }
+        }
+        let manifests =
+            self.bucket.store.keys().into_iter().filter(|key| key.ends_with(".rsm-manifest"));
+        self.diary.count(Event::Copy, manifests.count());
+    }
+}

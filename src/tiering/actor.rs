@@ -1,0 +1,384 @@
+//! Gives the tiered replicas their turns, and reports those that do not get on.
+//!
+//! Each replica is compared with its copies every `remote.log.manager.task.interval.ms`, and at once when its role
+//! changes. On a leader that leads to a turn of expiring, and to turns of copying, one for each segment. The three
+//! kinds have their own limits, so a store that hangs keeps no follower from deleting its segments.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Arc;
+use std::sync::atomic::Ordering;
+
+use actix::fut::{ActorFutureExt, wrap_future};
+use actix::{Actor, ActorContext, AsyncContext, Context, Handler};
+
+use crate::board::Failing;
+use crate::copying::Failure;
+use crate::machine::pace::backoff;
+use crate::machine::schedule::Schedule;
+use crate::{Tiering, chance, duration};
+use vltava_protocol::types::{LeaderEpoch, Millis, TopicIdPartition};
+use vltava_replicas::partition::replica::Replica;
+use vltava_runtime::supervision::{DeathWatch, Stop};
+
+/// The shortest and the longest time between two looks at the replicas.
+const TICK_MS: [Millis; 2] = [10, 500];
+/// The comparisons that run at a time.
+const COMPARING_MAX: usize = 16;
+/// How often a warning is repeated.
+pub(super) const WARNING_MS: Millis = 60_000;
+/// Copying lags after ten intervals, but within these bounds.
+const LAG_MS: [Millis; 2] = [10_000, 300_000];
+/// How many times the longest pause a segment waits that cannot be copied. Each attempt reads all of it.
+const LASTING_PAUSES: Millis = 10;
+/// How often the catalogs are searched for deleted topics.
+const MISSING_EVERY_MS: Millis = 5_000;
+
+/// The facts about a replica whose change makes it have a turn at once.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+struct Role {
+    /// The leader epoch, if this node leads.
+    leads: Option<LeaderEpoch>,
+    /// Otherwise its copies are to be deleted.
+    is_tiered: bool,
+    /// A log forgets its last comparison when it is opened again.
+    is_compared: bool,
+}
+
+/// The actor.
+pub struct Copier {
+    tiering: Arc<Tiering>,
+    /// The replicas that have turns. Their topics were in the published metadata.
+    roles: BTreeMap<TopicIdPartition, Role>,
+    comparing: Schedule,
+    copying: Schedule,
+    expiring: Schedule,
+    /// The followers whose comparisons fail.
+    stuck: BTreeMap<TopicIdPartition, Failing>,
+    /// The partitions of deleted topics whose copies this node deletes.
+    deleted: BTreeSet<TopicIdPartition>,
+    /// Since when partitions have had copies and no topic.
+    missing: BTreeMap<TopicIdPartition, Millis>,
+    /// The time of the next search for them.
+    search_at: Millis,
+    watch: DeathWatch,
+}
+
+impl Copier {
+    /// An actor that knows no replica yet.
+    pub fn new(tiering: Arc<Tiering>, watch: DeathWatch) -> Self {
+        Self {
+            tiering,
+            roles: BTreeMap::new(),
+            comparing: Schedule::default(),
+            copying: Schedule::default(),
+            expiring: Schedule::default(),
+            stuck: BTreeMap::new(),
+            deleted: BTreeSet::new(),
+            missing: BTreeMap::new(),
+            search_at: 0,
+            watch,
+        }
+    }
+
+    fn interval_ms(&self) -> Millis {
+        self.tiering.tier().config.load().remote_log_manager_task_interval_ms()
+    }
+
+    fn tick_ms(&self) -> Millis {
+        self.interval_ms().clamp(TICK_MS[0], TICK_MS[1])
+    }
+
+    fn tick(&mut self, ctx: &mut Context<Self>) {
+        let now = self.tiering.passed();
+        self.look_at_replicas(now);
+        self.search_for_deleted(now, ctx);
+        self.begin_turns(ctx);
+        self.report(now);
+    }
+
+    fn look_at_replicas(&mut self, now: Millis) {
+        let (tiering, image) = (self.tiering.clone(), self.tiering.node.image.load_full());
+        let mut before = std::mem::take(&mut self.roles);
+        for replica in tiering.node.table.all() {
+            let id = replica.id;
+            let Some(role) =
+                role_of(&replica).filter(|_| image.topics.by_id(id.topic_id).is_some())
+            else {
+                continue;
+            };
+            self.roles.insert(id, role);
+            let old = before.remove(&id);
+            if old == Some(role) {
+                continue;
+            }
+            if old.is_none_or(|old| {
+                (old.leads.is_some(), old.is_tiered) != (role.leads.is_some(), role.is_tiered)
+            }) {
+                self.forget(&id);
+            }
+            if role.leads.is_some() {
+                tiering.board.add(id, &replica.name);
+            }
+            self.comparing.hurry(id, now);
+        }
+        for (id, role) in before {
+            let partition = image.topics.partition_by_id(id.topic_id, id.partition);
+            // The replica of a deleted topic leaves the table before the image is published.
+            let leads_on =
+                partition.is_some_and(|partition| partition.leader == tiering.node.node_id);
+            if leads_on && tiering.node.table.get(&id).is_none() {
+                self.roles.insert(id, role);
+                continue;
+            }
+            self.forget(&id);
+            if role.leads.is_some() && image.topics.by_id(id.topic_id).is_none() {
+                self.deleted.insert(id);
+                self.expiring.hurry(id, now);
+            }
+        }
+    }
+
+    fn forget(&mut self, id: &TopicIdPartition) {
+        self.tiering.board.remove(id);
+        for schedule in [&mut self.comparing, &mut self.copying, &mut self.expiring] {
+            schedule.forget(id);
+        }
+    }
+
+    fn search_for_deleted(&mut self, now: Millis, ctx: &mut Context<Self>) {
+        if now < self.search_at {
+            return;
+        }
+        self.search_at = now + MISSING_EVERY_MS;
+        let mut missing = self.tiering.long_missing(&mut self.missing);
+        missing.retain(|id| !self.deleted.contains(id));
+        if missing.is_empty() {
+            return;
+        }
+        self.search_at = Millis::MAX;
+        let tiering = self.tiering.clone();
+        let confirming = async move { tiering.confirm_deleted(missing).await };
+        ctx.spawn(wrap_future::<_, Self>(confirming).map(|confirmed, copier, _| {
+            let now = copier.tiering.passed();
+            copier.search_at = now + MISSING_EVERY_MS;
+            match confirmed {
+                Ok(deleted) => {
+                    deleted.iter().for_each(|id| copier.expiring.hurry(*id, now));
+                    copier.deleted.extend(deleted);
+                }
+                Err(why) if copier.may_warn("missing") => {
+                    tracing::warn!(
+                        why,
+                        "copies without a topic stay until it is sure that the topic is deleted"
+                    );
+                }
+                Err(_) => {}
+            }
+        }));
+    }
+
+    fn begin_turns(&mut self, ctx: &mut Context<Self>) {
+        let (config, now) = (self.tiering.tier().config.load_full(), self.tiering.passed());
+        let limit = |threads: i32| usize::try_from(threads).unwrap_or(1);
+        while let Some(id) = self.comparing.begin(COMPARING_MAX, now) {
+            self.compare(id, now, ctx);
+        }
+        while let Some(id) =
+            self.copying.begin(limit(config.remote_log_manager_copier_thread_pool_size()), now)
+        {
+            self.copy(id, now, ctx);
+        }
+        while let Some(id) =
+            self.expiring.begin(limit(config.remote_log_manager_expiration_thread_pool_size()), now)
+        {
+            self.expire(id, ctx);
+        }
+        let busy = self.copying.running() + self.expiring.running();
+        self.tiering.tier().metrics.tiering.tasks_busy.store(busy as u64, Ordering::Relaxed);
+    }
+
+    fn compare(&mut self, id: TopicIdPartition, now: Millis, ctx: &mut Context<Self>) {
+        let Some((role, replica)) =
+            self.roles.get(&id).copied().zip(self.tiering.node.table.get(&id))
+        else {
+            // A replica may be replaced by another in the same role.
+            let pause_ms = self.roles.contains_key(&id).then(|| self.tick_ms());
+            return self.comparing.end(id, pause_ms, now);
+        };
+        if !role.is_tiered {
+            self.expiring.want(id, now);
+            return self.comparing.end(id, Some(self.interval_ms()), now);
+        }
+        let tiering = self.tiering.clone();
+        let comparing = async move { (tiering.compare(&replica).await, replica) };
+        ctx.spawn(wrap_future::<_, Self>(comparing).map(
+            move |(compared, replica), copier, ctx| {
+                let (now, stuck) = (copier.tiering.passed(), copier.stuck.remove(&id));
+                let pause_ms = match compared {
+                    Ok(None) => copier.tick_ms(),
+                    Ok(Some(compared)) => {
+                        if replica.leads() {
+                            copier.expiring.want(id, now);
+                        }
+                        match compared.next {
+                            Some(_) => copier.copying.want(id, now),
+                            None => drop(
+                                copier
+                                    .tiering
+                                    .board
+                                    .change(&id, |progress| progress.copy_failure = None),
+                            ),
+                        }
+                        copier.interval_ms()
+                    }
+                    Err(why) if !replica.leads() => {
+                        let why = format!("{}: {why}", replica.name);
+                        copier.stuck.insert(id, Failing::after(stuck, why, now));
+                        copier.interval_ms()
+                    }
+                    Err(why) => copier.copy_failed(&replica, Failure::Passing(why), now),
+                };
+                copier.comparing.end(id, Some(pause_ms), now);
+                copier.begin_turns(ctx);
+            },
+        ));
+    }
+
+    fn copy(&mut self, id: TopicIdPartition, now: Millis, ctx: &mut Context<Self>) {
+        let Some(replica) = self.tiering.node.table.get(&id) else {
+            return self.copying.end(id, None, now);
+        };
+        let tiering = self.tiering.clone();
+        let copying = async move { (tiering.copy_next(&replica).await, replica) };
+        ctx.spawn(wrap_future::<_, Self>(copying).map(move |(copied, replica), copier, ctx| {
+            let now = copier.tiering.passed();
+            let pause_ms = match copied {
+                Ok(false) => None,
+                Ok(true) => {
+                    copier.tiering.board.change(&id, |progress| progress.copy_failure = None);
+                    Some(0)
+                }
+                Err(failure) => Some(copier.copy_failed(&replica, failure, now)),
+            };
+            copier.copying.end(id, pause_ms, now);
+            copier.begin_turns(ctx);
+        }));
+    }
+
+    /// Takes note of a failure, and gives the pause after it.
+    fn copy_failed(&mut self, replica: &Replica, failure: Failure, now: Millis) -> Millis {
+        let config = self.tiering.tier().config.load_full();
+        let max_ms = config.remote_log_manager_task_retry_backoff_max_ms();
+        let lasting_ms = max_ms.saturating_mul(LASTING_PAUSES);
+        let (why, pauses) = match failure {
+            Failure::Passing(why) | Failure::Refused(why) => {
+                (why, (config.remote_log_manager_task_retry_backoff_ms(), max_ms))
+            }
+            Failure::Lasting(why) => (why, (lasting_ms, lasting_ms)),
+        };
+        if self.may_warn("copy") {
+            tracing::warn!(partition = %replica.name, why, "a segment cannot be copied to remote storage");
+        }
+        let failures = self.tiering.board.change(&replica.id, |progress| {
+            progress.copy_failure = Some(Failing::after(progress.copy_failure.take(), why, now));
+            progress.failures()
+        });
+        backoff(
+            failures.unwrap_or(u32::MAX),
+            pauses,
+            config.remote_log_manager_task_retry_jitter(),
+            chance(),
+        )
+    }
+
+    fn expire(&mut self, id: TopicIdPartition, ctx: &mut Context<Self>) {
+        let (tiering, is_deleted) = (self.tiering.clone(), self.deleted.contains(&id));
+        let expiring = async move {
+            match tiering.node.table.get(&id) {
+                _ if is_deleted => tiering.purge_deleted(id).await,
+                Some(replica) if replica.is_tiered() => tiering.expire(&replica).await,
+                Some(replica) if role_of(&replica).is_some() => tiering.purge(&replica).await,
+                _ => Ok(()),
+            }
+        };
+        ctx.spawn(wrap_future::<_, Self>(expiring).map(move |expired, copier, ctx| {
+            let (now, failure) = (copier.tiering.passed(), expired.err());
+            if let Some(why) = &failure
+                && copier.may_warn("delete")
+            {
+                tracing::warn!(topic_id = %id.topic_id, partition = id.partition, why, "copies cannot be deleted from remote storage");
+            }
+            if is_deleted && failure.is_none() {
+                copier.deleted.remove(&id);
+            }
+            copier.tiering.board.change(&id, |progress| {
+                let before = progress.delete_failure.take();
+                progress.delete_failure = failure.map(|why| Failing::after(before, why, now));
+            });
+            let pause_ms = copier.deleted.contains(&id).then(|| copier.interval_ms());
+            copier.expiring.end(id, pause_ms, now);
+            copier.begin_turns(ctx);
+        }));
+    }
+
+    fn may_warn(&self, kind: &'static str) -> bool {
+        self.tiering.is_time_to_warn(kind, WARNING_MS)
+    }
+
+    fn report(&mut self, now: Millis) {
+        let (copying, expiring) = (self.copying.running(), self.expiring.running());
+        self.watch.detail(format!(
+            "{} replicas, {copying} copying, {expiring} expiring",
+            self.roles.len()
+        ));
+        let limit_ms = self.interval_ms().saturating_mul(10).clamp(LAG_MS[0], LAG_MS[1]);
+        let [lagging, deleting] = self.tiering.board.troubles(limit_ms, now);
+        let roles = &self.roles;
+        self.stuck.retain(|id, _| roles.get(id).is_some_and(|role| role.leads.is_none()));
+        let stuck = self.stuck.values().find(|failing| now - failing.since >= limit_ms);
+        let following = stuck.map(|failing| {
+            format!("a follower keeps its local segments, and the disk fills. {}", failing.why)
+        });
+        for (kind, trouble) in
+            [("copying", lagging), ("deleting", deleting), ("following", following)]
+        {
+            if let Some(text) = &trouble
+                && self.may_warn(kind)
+            {
+                tracing::warn!("{text}");
+            }
+            self.tiering.tier().set_trouble(kind, trouble);
+        }
+    }
+}
+
+/// None for a replica that has nothing to do with copies.
+fn role_of(replica: &Replica) -> Option<Role> {
+    let (is_tiered, leads) = (replica.is_tiered(), replica.leads().then(|| replica.leader_epoch()));
+    let purges = leads.is_some() && replica.settings().config.remote.delete_on_disable;
+    let is_compared =
+        || replica.open_view().is_some_and(|view| view.highest_remote_offset().is_some());
+    (is_tiered || purges).then(|| Role { leads, is_tiered, is_compared: is_compared() })
+}
+
+impl Actor for Copier {
+    type Context = Context<Self>;
+
+    fn started(&mut self, ctx: &mut Self::Context) {
+        self.tiering.board.clear();
+        ctx.run_interval(duration(self.tick_ms()), Self::tick);
+        let [sweeper, place, keys] = [(); 3].map(|()| self.tiering.clone());
+        ctx.spawn(wrap_future::<_, Self>(async move { sweeper.keep_sweeping().await }));
+        ctx.spawn(wrap_future::<_, Self>(async move { place.keep_place_note().await }));
+        ctx.spawn(wrap_future::<_, Self>(async move { keys.keep_keys_note().await }));
+    }
+}
+
+impl Handler<Stop> for Copier {
+    type Result = ();
+
+    fn handle(&mut self, _: Stop, ctx: &mut Self::Context) {
+        self.tiering.finish_notes();
+        ctx.stop();
+    }
+}

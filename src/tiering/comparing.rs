@@ -1,0 +1,160 @@
+//! Compares a replica's log with the copies, on leaders and followers: the log learns how far it is copied, and gets
+//! back what a crash has taken of its start and its older epochs.
+
+use std::sync::Arc;
+
+use crate::Tiering;
+use crate::machine::backlog::{self, Closed, Limits};
+use vltava_log::Log;
+use vltava_log::epochs::{self, EpochEntry};
+use vltava_log::segment::Segment;
+use vltava_log::view::PartitionView;
+use vltava_objects::archive::{Error as StoreError, IndexKind};
+use vltava_protocol::error::Error;
+use vltava_protocol::types::{LeaderEpoch, Offset};
+use vltava_replicas::partition::replica::Replica;
+use vltava_replicas::remote_log::Copies;
+
+/// The result of a comparison.
+pub(super) struct Compared {
+    pub(super) view: Arc<PartitionView>,
+    /// On a leader, the segment that is to be copied next, with the first offset of the one behind it.
+    pub(super) next: Option<(Arc<Segment>, Offset)>,
+}
+
+impl Tiering {
+    /// None while the remote log metadata is not read, or the replica has no tiered log that works.
+    pub(super) async fn compare(&self, replica: &Arc<Replica>) -> Result<Option<Compared>, String> {
+        let is_purging = self.purging.lock().contains(&replica.id);
+        let Some(known) = self.tier().copies(&replica.id).filter(|_| !is_purging) else {
+            return Ok(None);
+        };
+        let Ok(view) = replica.view().await else { return Ok(None) };
+        if view.highest_remote_offset().is_none() {
+            self.restore_epochs(replica, &view, &known).await?;
+        }
+        // Looked up in the partition's actor, so that the copies are not older than the log's last change.
+        let (tier, id) = (self.node.tier.clone(), replica.id);
+        let settled =
+            replica.with_log(move |log| tier.copies(&id).map(|copies| settle(log, &copies)));
+        let Ok(Some(settled)) = settled.await else { return Ok(None) };
+        let Some(copied) = settled.map_err(|error| error.to_string())? else { return Ok(None) };
+        if !replica.leads() && known.skips(copied..view.log_end_offset(), &view.epochs()) {
+            return Err(format!(
+                "no copy has its records from offset {copied} on with the same leader epochs (make it the leader for a \
+                 while)"
+            ));
+        }
+        let next = if replica.leads() { self.backlog(replica, &view, copied) } else { None };
+        Ok(Some(Compared { view, next }))
+    }
+
+    /// Gives a log the epochs of its copied records, if they begin too late: their file was lost, or the checkpoint of
+    /// the log start.
+    async fn restore_epochs(
+        &self,
+        replica: &Replica,
+        view: &PartitionView,
+        copies: &Copies,
+    ) -> Result<(), String> {
+        let (local_start, first) = (view.local_start_offset(), view.epochs().earliest());
+        let known_from = first.map_or(local_start, |first| first.start_offset.min(local_start));
+        let epoch = first.map_or(LeaderEpoch::MAX, |first| first.epoch);
+        let before = copies.before(known_from, epoch);
+        let Some(copy) = before.filter(|_| known_from > view.log_start_offset()) else {
+            return Ok(());
+        };
+        let failed = |why: String| format!("the leader epochs of a copy cannot be read: {why}");
+        let text = self.tier().storage.index(&copies.key(copy), IndexKind::LeaderEpochs).await;
+        let older = match text {
+            // A lost object must not stop all later copies and the retention. The metadata has the epochs too.
+            Err(StoreError::NotFound(_) | StoreError::Damaged(_)) => copies.epochs_before(
+                EpochEntry { epoch, start_offset: known_from },
+                view.log_start_offset(),
+            ),
+            Err(error) => return Err(failed(error.to_string())),
+            Ok(text) => epochs::decode(&text.unwrap_or_default()).map_err(failed)?,
+        };
+        let restored = replica.with_log(move |log| match log.view().epochs().earliest() == first {
+            true => log.restore_epochs(&older).map_err(|error| error.to_string()),
+            false => Err("the log has changed while its leader epochs were restored".to_owned()),
+        });
+        restored.await.map_err(|code| code.to_string())?
+    }
+
+    /// Notes a leader's lag, and gives the next segment that is due.
+    fn backlog(
+        &self,
+        replica: &Replica,
+        view: &PartitionView,
+        copied: Offset,
+    ) -> Option<(Arc<Segment>, Offset)> {
+        let (segments, settings) = (view.segments(), replica.settings().clone());
+        let first = segments.partition_point(|one| one.base_offset() <= copied).saturating_sub(1);
+        let is_copying = settings.log.tier.is_some_and(|tier| tier.is_copying);
+        let pairs = segments[first..].windows(2).filter(|_| is_copying);
+        let closed: Vec<_> = pairs
+            .map(|pair| Closed {
+                end: pair[1].base_offset(),
+                size: settings.log.counted_size(&pair[0]),
+            })
+            .collect();
+        let limits = Limits {
+            last_stable_offset: view.last_stable_offset(),
+            active_bytes: segments.last().map_or(0, |active| settings.log.counted_size(active)),
+            lag: settings.config.copy_lag(),
+        };
+        let now = self.tier().clock.now();
+        // A segment that cannot be read is due, and its copy reports the error.
+        let age_ms = |at: usize| {
+            segments[first + at]
+                .newest_or_modified()
+                .map_or(-1, |newest| now.saturating_sub(newest))
+        };
+        let due = &closed[..backlog::due(&closed, limits, age_ms)];
+        let (stable, committed) = (limits.last_stable_offset, view.high_watermark());
+        let is_held = closed.first().is_some_and(|next| stable < next.end && next.end <= committed);
+        self.board.change(&replica.id, |progress| {
+            let held = progress.held.filter(|(offset, _)| *offset == stable);
+            progress.held = is_held.then(|| held.unwrap_or((stable, self.passed())));
+            progress.copy_lag = (closed.len() as u64, closed.iter().map(|one| one.size).sum());
+            progress.waiting.note(
+                copied,
+                due.last().map_or(copied, |last| last.end),
+                self.passed(),
+            );
+        });
+        due.first().map(|next| (segments[first].clone(), next.end))
+    }
+}
+
+/// Gives the offset up to which the log is copied; none if it is not tiered.
+fn settle(log: &mut Log, copies: &Copies) -> Result<Option<Offset>, Error> {
+    if !log.view().is_tiered() {
+        return Ok(None);
+    }
+    let (log_start, local_start) = (log.log_start_offset(), log.local_start_offset());
+    let leads_copies = log.view().is_leader() && log_start < local_start;
+    // The file in a copy may begin too late as well. Older copies would pass for another history, and be deleted.
+    let earliest = log.view().epochs().earliest();
+    if let Some(first) = earliest.filter(|_| leads_copies) {
+        let older = copies.epochs_before(first, log_start);
+        if older.earliest().is_some() {
+            log.restore_epochs(&older)?;
+        }
+    }
+    let epochs = log.view().epochs();
+    if leads_copies {
+        // A former leader has deleted copies, or a crash has taken the checkpoint. Followers adopt the result.
+        let first =
+            copies.chain(log.log_start_offset(), &epochs).next().map(|(_, offsets)| offsets.start);
+        let start = first.map_or(local_start, |first| first.min(local_start));
+        if start > log.log_start_offset() {
+            tracing::info!(partition = %log.topic_partition(), start, "no copy has the records before this offset");
+            log.delete_records(start)?;
+        }
+    }
+    let copied = copies.copied_until(local_start..log.log_end_offset(), &epochs);
+    log.set_highest_remote_offset(if copied > log.log_start_offset() { copied - 1 } else { -1 });
+    Ok(Some(copied))
+}

@@ -1,0 +1,270 @@
+//! Copies one segment of a leader: waits for the quota, checks the batches, announces the copy, writes the objects, and
+//! marks the copy as finished.
+//!
+//! Each attempt has a new id, so a request that arrives late never changes a later copy.
+
+use std::sync::Arc;
+
+use bytes::Bytes;
+use tokio::time::{sleep, timeout};
+
+use crate::machine::ids;
+use crate::machine::pace::deadline_ms;
+use crate::{Tiering, duration};
+use vltava_log::epochs::{EpochEntry, Epochs};
+use vltava_log::original::Original;
+use vltava_log::reference;
+use vltava_log::segment::Segment;
+use vltava_log::view::PartitionView;
+use vltava_metrics::RemoteEvent;
+use vltava_objects::archive::{Error as StoreError, NewCopy, with_masters};
+use vltava_protocol::error::Error;
+use vltava_protocol::types::{Millis, Offset, Uuid};
+use vltava_replicas::partition::replica::Replica;
+use vltava_replicas::remote_log::{Copies, CopyState, SegmentCopy};
+use vltava_runtime::faults;
+
+const IN_CLEAR: &str = "the topic is encrypted and the bucket is not";
+
+/// The time that a copy may take longer for each reference, which may need a request.
+const REFERENCE_MS: Millis = 20;
+
+/// The reason why a segment was not copied.
+#[derive(Debug)]
+pub(super) enum Failure {
+    /// The next attempt may succeed.
+    Passing(String),
+    /// The store refuses a request until an operator acts.
+    Refused(String),
+    /// The segment, its shared objects or the settings are at fault.
+    Lasting(String),
+}
+
+impl From<StoreError> for Failure {
+    fn from(error: StoreError) -> Self {
+        match error {
+            StoreError::Unavailable(why) => Self::Passing(why),
+            StoreError::Refused(why) | StoreError::Exists(why) => Self::Refused(why),
+            StoreError::NotFound(why) | StoreError::Damaged(why) => Self::Lasting(why),
+        }
+    }
+}
+
+impl Tiering {
+    /// Copies the next segment that is due. False if there is none.
+    pub(super) async fn copy_next(&self, replica: &Arc<Replica>) -> Result<bool, Failure> {
+        let now = self.passed();
+        let waits = self.board.change(&replica.id, |progress| progress.waits_for_store(now));
+        if waits != Some(false) {
+            return Ok(false);
+        }
+        let Some(compared) = self.compare(replica).await.map_err(Failure::Passing)? else {
+            return Ok(false);
+        };
+        let Some((segment, end)) = compared.next else {
+            self.board.change(&replica.id, |progress| progress.copy_failure = None);
+            return Ok(false);
+        };
+        let bytes = replica.settings().log.counted_size(&segment);
+        self.wait_for_quota(bytes).await;
+        let count =
+            |event, times| self.tier().metrics.tiering.count(&replica.name.topic, event, times);
+        count(RemoteEvent::CopyRequest, 1);
+        let copied = self.copy(replica, &compared.view, &segment, end).await;
+        match &copied {
+            Ok(is_finished) => count(RemoteEvent::CopyBytes, if *is_finished { bytes } else { 0 }),
+            Err(_) => count(RemoteEvent::CopyError, 1),
+        }
+        if matches!(copied, Err(Failure::Lasting(_) | Failure::Refused(_))) {
+            self.let_expire(replica, &segment, end).await;
+        }
+        copied
+    }
+
+    async fn wait_for_quota(&self, bytes: u64) {
+        loop {
+            let (config, now) = (self.tier().config.load_full(), self.passed());
+            let windows = Millis::from(config.remote_log_manager_copy_quota_window_num() - 1);
+            let seconds =
+                windows * Millis::from(config.remote_log_manager_copy_quota_window_size_seconds());
+            let quota = (
+                config.remote_log_manager_copy_max_bytes_per_second(),
+                seconds.saturating_mul(1_000),
+            );
+            let Err(pause_ms) = self.pace.lock().take(bytes, quota, now) else { return };
+            self.tier().metrics.tiering.copy_throttled(pause_ms.min(i32::MAX.into()), now);
+            // The quota may be raised meanwhile.
+            sleep(duration(pause_ms.min(1_000))).await;
+        }
+    }
+
+    /// False if this node has lost the right to copy the segment meanwhile.
+    async fn copy(
+        &self,
+        replica: &Replica,
+        view: &PartitionView,
+        segment: &Arc<Segment>,
+        end: Offset,
+    ) -> Result<bool, Failure> {
+        let is_there = view.segments().iter().any(|one| Arc::ptr_eq(one, segment));
+        if !is_there || !replica.leads() {
+            return Ok(false);
+        }
+        let (epochs, start) = (view.epochs(), view.log_start_offset().max(segment.base_offset()));
+        let original = self.check(replica, segment, end, epochs.clone()).await?;
+        let copy = SegmentCopy::new(
+            ids::of_cluster(Uuid::random(), &self.node.cluster_id),
+            segment.base_offset()..end,
+            epochs_in(&epochs, start, end),
+        );
+        let mut copy =
+            copy.ok_or_else(|| Failure::Lasting("the segment has no leader epoch".to_owned()))?;
+        copy.size = u32::try_from(original.size).unwrap_or(u32::MAX);
+        (copy.max_timestamp, copy.changed_at) = (original.max_timestamp, self.tier().clock.now());
+        copy.txn_index_empty =
+            original.transactions.is_empty() || faults::is_planted("copy-without-aborted");
+        let names = Copies::new(&replica.name.topic, replica.id);
+        self.board.change(&replica.id, |progress| progress.attempted_at = self.passed());
+        let master = match original.is_encrypted {
+            true => segment.master_for_copy(&replica.settings().log),
+            false => Ok(None),
+        };
+        let master = master.map_err(|error| Failure::Passing(error.to_string()))?;
+        let uploaded = self.upload(&names, &mut copy, original, master).await;
+        // A former leader's log may have been cut while its file was read.
+        let is_valid = replica.leads()
+            && replica.is_tiered()
+            && copy.agrees_until(start, &view.epochs()) >= end;
+        if (uploaded.is_err() && !faults::is_planted("failed-copy-finished")) || !is_valid {
+            self.board.change(&replica.id, |progress| progress.given_up.insert(copy.id));
+            if uploaded.is_ok() {
+                drop(self.tier().storage.delete(&[names.key(&copy)]).await);
+            }
+            return uploaded.map(|()| false);
+        }
+        self.mark(names.partition(), [&copy], CopyState::Finished)
+            .await
+            .map_err(Failure::Passing)?;
+        let state =
+            self.tier().copies(&replica.id).map(|all| all.get(copy.id).map(|known| known.state));
+        if matches!(state, Some(None | Some(CopyState::Deleting))) {
+            // It was deleted before its objects were all there.
+            drop(self.tier().storage.delete(&[names.key(&copy)]).await);
+            return Ok(false);
+        }
+        tracing::info!(partition = %replica.name, start, end, id = %copy.id, "a segment is copied to remote storage");
+        Ok(true)
+    }
+
+    /// Reads the whole segment, on the blocking pool.
+    async fn check(
+        &self,
+        replica: &Replica,
+        segment: &Arc<Segment>,
+        end: Offset,
+        epochs: Epochs,
+    ) -> Result<Original, Failure> {
+        let (settings, is_bucket_plain) =
+            (replica.settings().log.clone(), !self.tier().storage.is_encrypted());
+        if is_bucket_plain && settings.encryption_key.is_some() {
+            return Err(Failure::Lasting(IN_CLEAR.to_owned()));
+        }
+        let (checked, interval) = (segment.clone(), settings.index_interval_bytes);
+        let checking = vltava_runtime::blocking::spawn_blocking(move || {
+            checked.original(end, epochs, interval)
+        });
+        match checking.await.map_err(|panicked| Failure::Lasting(panicked.to_string()))? {
+            Ok(original) if is_bucket_plain && original.is_encrypted => {
+                Err(Failure::Lasting(IN_CLEAR.to_owned()))
+            }
+            Ok(original) => Ok(original),
+            Err(error @ Error::Corrupt(_)) => {
+                // Another replica leads then, and copies its own segment.
+                replica.report_damage(segment.base_offset(), &error);
+                Err(Failure::Lasting(error.to_string()))
+            }
+            Err(error) => Err(Failure::Passing(error.to_string())),
+        }
+    }
+
+    /// Announces the copy, and writes its objects.
+    async fn upload(
+        &self,
+        names: &Copies,
+        copy: &mut SegmentCopy,
+        original: Original,
+        master: Option<Arc<str>>,
+    ) -> Result<(), Failure> {
+        self.announce(names.partition(), copy).await.map_err(Failure::Passing)?;
+        let failures = self.board.change(&names.partition().1, |progress| progress.failures());
+        let stored = original.references.as_ref().and_then(|_| original.file.len().ok());
+        let resolving_ms = (stored.unwrap_or(0) / reference::SIZE as u64) as Millis * REFERENCE_MS;
+        let deadline = duration(deadline_ms(original.size, failures.unwrap_or(0)) + resolving_ms);
+        let feed = original.references.map(|references| self.tier().diskless.feed(references));
+        let new = NewCopy {
+            key: names.key(copy),
+            end_offset: copy.end_offset,
+            max_timestamp: copy.max_timestamp,
+            broker_id: self.node.node_id,
+            event_timestamp: copy.changed_at,
+            leader_epochs: copy.epochs().map(|entry| (entry.epoch, entry.start_offset)).collect(),
+            log: original.file,
+            size: original.size,
+            offset_index: original.offset_index.into(),
+            time_index: original.time_index.into(),
+            producers: original.producers.into(),
+            leader_epoch_checkpoint: original.epochs.into(),
+            transactions: (!copy.txn_index_empty).then(|| Bytes::from(original.transactions)),
+        };
+        let masters = Vec::from_iter(master.as_deref().map(str::to_owned));
+        let copied = timeout(deadline, self.tier().storage.copy_fed(new, feed, master)).await;
+        let copied = copied
+            .map_err(|_| Failure::Passing(format!("the upload has not ended in {deadline:?}")))?;
+        let note = copied?.custom_metadata;
+        copy.set_custom_metadata(with_masters(note.as_ref(), &masters).as_deref());
+        let (len, max) = (
+            note.map_or(0, |note| note.len()),
+            self.tier().config.load().remote_log_metadata_custom_metadata_max_bytes(),
+        );
+        match len > usize::try_from(max).unwrap_or(0) {
+            true => Err(Failure::Lasting(format!(
+                "its custom metadata has {len} bytes, and remote.log.metadata.custom.metadata.max.bytes is {max}"
+            ))),
+            false => Ok(()),
+        }
+    }
+
+    /// Moves the log start past a segment that cannot be copied, once it is the first and beyond `retention.ms` or
+    /// `retention.bytes`. Otherwise it would keep all later ones on the disk for ever.
+    async fn let_expire(&self, replica: &Replica, segment: &Segment, end: Offset) {
+        let settings = replica.settings().log.clone();
+        let age_ms = segment
+            .newest_or_modified()
+            .map_or(0, |newest| self.tier().clock.now().saturating_sub(newest));
+        let base = segment.base_offset();
+        let segments = replica.open_view().map(|view| view.segments()).unwrap_or_default();
+        let later = segments.iter().filter(|one| one.base_offset() > base);
+        let later_bytes: u64 = later.map(|one| settings.counted_size(one)).sum();
+        let is_due = (0..age_ms).contains(&settings.retention_ms)
+            || u64::try_from(settings.retention_bytes).is_ok_and(|limit| later_bytes >= limit);
+        if !settings.delete || !is_due {
+            return;
+        }
+        let expiring = replica.with_log(move |log| {
+            let is_first = log.view().is_leader() && log.log_start_offset() >= base;
+            is_first.then(|| log.delete_records(end))
+        });
+        // After an error the next attempt comes here again.
+        drop(expiring.await);
+    }
+}
+
+/// The epochs of the records from `start` to `end`. Those before the first known epoch count as its own.
+fn epochs_in(epochs: &Epochs, start: Offset, end: Offset) -> Vec<EpochEntry> {
+    let entries = epochs.entries();
+    let first = entries.partition_point(|entry| entry.start_offset <= start).saturating_sub(1);
+    let later =
+        entries.iter().skip(first + 1).copied().take_while(|entry| entry.start_offset < end);
+    let first = entries.get(first).map(|entry| EpochEntry { start_offset: start, ..*entry });
+    first.into_iter().chain(later).collect()
+}

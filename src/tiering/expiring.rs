@@ -1,0 +1,142 @@
+//! A leader's regular work in the store: deletes the copies that have expired or were never finished, and now and then
+//! sweeps up objects that the remote log metadata does not know.
+
+use std::sync::atomic::Ordering;
+
+use crate::machine::expiry::{self, Leader};
+use crate::{Tiering, chance};
+use vltava_log::view::PartitionView;
+use vltava_objects::archive::Error as StoreError;
+use vltava_protocol::types::{Millis, Offset};
+use vltava_replicas::partition::replica::Replica;
+use vltava_replicas::remote_log::{Copies, CopyState, SegmentCopy};
+
+impl Tiering {
+    /// One round of a leader.
+    pub(super) async fn expire(&self, replica: &Replica) -> Result<(), String> {
+        let Some((view, copies)) = replica.open_view().zip(self.tier().copies(&replica.id)) else {
+            return Ok(());
+        };
+        let Some(leader) = self.leader(replica, &view, &copies) else { return Ok(()) };
+        let begun = self.passed();
+        let mut plan = expiry::plan(&copies, &leader, self.tier().clock.now());
+        let planning_ms = self.passed() - begun;
+        for copy in std::mem::take(&mut plan.doomed) {
+            let is_abandoned = copy.state == CopyState::Started
+                && copy.end_offset >= plan.log_start
+                && !leader.given_up.contains(&copy.id);
+            if !is_abandoned || self.is_incomplete(&copies, &copy).await {
+                plan.doomed.push(copy);
+            }
+        }
+        let config = replica.settings().config.clone();
+        self.board.change(&replica.id, |progress| {
+            let stored = copies.iter().filter(|copy| copy.state != CopyState::Started);
+            progress.stored =
+                (copies.iter().len() as u64, stored.map(|copy| u64::from(copy.size)).sum());
+            progress.delete_lag = crate::board::count(&plan.doomed);
+            progress.planning_ms = planning_ms;
+            progress.percents = [
+                percent(plan.total_bytes, config.retention_bytes),
+                percent(view.size(), config.local_retention().1),
+            ];
+        });
+        // A former leader may have settings that were changed long ago.
+        let has_work = !plan.doomed.is_empty() || plan.log_start > leader.log_start;
+        if has_work && replica.still_leads().await {
+            let (start, epoch) = (plan.log_start, leader.epoch);
+            let moved = replica.with_log(move |log| {
+                (log.view().leadership() == (true, epoch)).then(|| log.delete_records(start))
+            });
+            let Ok(Some(moved)) = moved.await else { return Ok(()) };
+            moved.map_err(|error| error.to_string())?;
+            self.delete(&copies, &plan.doomed).await?;
+        }
+        self.sweep(replica, leader.copied).await;
+        self.rekey(replica).await
+    }
+
+    /// Whether the store lacks the object that makes a copy count. If it has it, these disks may be an old copy, and a
+    /// later state of them may have finished the copy and deleted the segment. It stays until its records expire.
+    async fn is_incomplete(&self, copies: &Copies, copy: &SegmentCopy) -> bool {
+        matches!(self.tier().storage.size(&copies.key(copy)).await, Err(StoreError::NotFound(_)))
+    }
+
+    /// None unless this node leads, and the log was compared with the copies.
+    fn leader(&self, replica: &Replica, view: &PartitionView, copies: &Copies) -> Option<Leader> {
+        let (leads, epoch) = view.leadership();
+        let highest = view.highest_remote_offset().filter(|_| leads)?;
+        let (log_start, settings) = (view.log_start_offset(), replica.settings().log.clone());
+        let copied = (highest + 1).max(log_start);
+        let segments = view.segments();
+        let only_local = segments.iter().filter(|segment| segment.base_offset() > highest);
+        // Segments below the log start only wait for their removal.
+        let first = segments.iter().rfind(|segment| segment.base_offset() <= log_start);
+        let first = first.map_or(0, |first| first.base_offset());
+        let given_up = self.board.change(&replica.id, |progress| {
+            progress.given_up.retain(|id| copies.get(*id).is_some());
+            progress.given_up.clone()
+        });
+        Some(Leader {
+            epoch,
+            epochs: view.epochs(),
+            log_start,
+            copied: copied.min(view.high_watermark()),
+            only_local_bytes: only_local
+                .filter(|one| one.base_offset() >= first)
+                .map(|one| settings.counted_size(one))
+                .sum(),
+            retention: if settings.delete {
+                (settings.retention_ms, settings.retention_bytes)
+            } else {
+                (-1, -1)
+            },
+            given_up: given_up?,
+        })
+    }
+
+    /// Deletes the old remains of copies that no record tells of, if they begin below `copied`. It lists only the
+    /// objects under the id of this topic.
+    async fn sweep(&self, replica: &Replica, copied: Offset) {
+        let (every_ms, now) =
+            (self.tier().config.load().remote_log_orphan_sweep_interval_ms(), self.passed());
+        let is_due = self.board.change(&replica.id, |progress| {
+            // The first time is at random, so that partitions differ, and a node that often restarts sweeps too.
+            let due = progress
+                .sweep_at
+                .get_or_insert_with(|| now.saturating_add((every_ms as f64 * chance()) as Millis));
+            let is_due = every_ms >= 0 && *due <= now;
+            *due = if is_due { now.saturating_add(every_ms) } else { *due };
+            is_due
+        });
+        if is_due != Some(true) {
+            return;
+        }
+        let (storage, id) = (&self.tier().storage, replica.id);
+        let listed = match storage.list(&replica.name.topic, id.topic_id, id.partition).await {
+            Ok(listed) => listed,
+            Err(error) => {
+                return tracing::warn!(partition = %replica.name, %error, "remote storage is not swept");
+            }
+        };
+        let Some(copies) = self.tier().copies(&id) else { return };
+        let before = self.tier().clock.now().saturating_sub(every_ms.saturating_mul(2));
+        let (remains, whole) = expiry::orphans(listed, &copies, before, copied);
+        if let Some(first) = whole.first() {
+            tracing::warn!(partition = %replica.name, copies = whole.len(), first = first.key.start_offset,
+                "remote storage has copies that the remote log metadata does not know: they stay");
+        }
+        if !remains.is_empty() {
+            let keys: Vec<_> = remains.into_iter().map(|one| one.key).collect();
+            let swept =
+                storage.delete(&keys).await.iter().filter(|deleted| deleted.is_ok()).count();
+            self.tier().metrics.tiering.swept.fetch_add(swept as u64, Ordering::Relaxed);
+            tracing::info!(partition = %replica.name, swept, "remains of unfinished copies are deleted");
+        }
+    }
+}
+
+/// 0 without a limit.
+fn percent(bytes: u64, limit: i64) -> u64 {
+    (bytes * 100).checked_div(u64::try_from(limit).unwrap_or(0)).unwrap_or(0)
+}

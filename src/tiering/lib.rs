@@ -1,0 +1,166 @@
+//! Tiered storage (KIP-405): copies closed segments to remote storage, deletes them there, and keeps the remote log
+//! metadata in the topic `__remote_log_metadata`, which brokers of Kafka may share.
+//!
+//! Two actors run on a thread of their own, so that no upload delays a request. They reach the topic as clients do,
+//! through the listener between brokers. Reading copies is the work of `remote_read`.
+//!
+//! # In which order to read
+//!
+//! 1. `machine` has the decisions: which segment is next, which copies expire, when each partition has its turn.
+//! 2. [`reader_actor`] follows the topic (`reading`), and keeps what it has read in files (`snapshot`). `writing` adds
+//!    records, and waits until they are read back.
+//! 3. [`actor`] gives the partitions their turns: `comparing` on every replica, `copying`, `expiring` and `rekeying` on
+//!    leaders, `deleting` for topics that are gone or not tiered any more.
+//!    It also runs `sweeping`, which deletes the shared objects of diskless topics by the reports of `reporting`, with
+//!    the needs of `strays`, and keeps the files of `notes`.
+//! 4. `board` has each leader's progress, for metrics and warnings.
+//!
+//! # The life of a segment
+//!
+//! ```text
+//! the leader copies     closed ─▶ checked ─▶ "started" ─▶ objects written ─▶ "finished"
+//! each replica          local retention deletes the segment
+//! the leader expires    log start moves ─▶ "deleting" ─▶ objects deleted ─▶ "gone"
+//! ```
+//!
+//! # What must stay true
+//!
+//! * A replica deletes a segment only when it has read that finished copies have its records, epoch by epoch.
+//! * A record about a copy is in the topic before any of its objects exists, and after all are gone.
+//! * The log start passes a copy before the copy is deleted.
+//! * A copy is deleted for a missing topic only when this broker has replayed the topic's removal, or another has
+//!   marked the copy. Metadata that merely lacks the topic may be an old copy.
+//! * No object is deleted that this cluster has not recorded as its own: an old copy of the disks knows too little.
+//! * No record is written that a broker of Kafka would stop at.
+//! * Every wait for the store or the topic ends, and a failure is repeated for ever, with pauses.
+
+pub mod actor;
+mod board;
+mod comparing;
+mod copying;
+mod deleting;
+mod expiring;
+mod machine;
+mod notes;
+pub mod reader_actor;
+mod reading;
+mod rekeying;
+mod reporting;
+mod settings;
+mod snapshot;
+mod strays;
+mod sweeping;
+mod writing;
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::path::PathBuf;
+use std::sync::Arc;
+
+use arc_swap::ArcSwap;
+use parking_lot::Mutex;
+
+pub use notes::Notes;
+pub use settings::MetadataSettings;
+
+use vltava_log::files::Files;
+use vltava_metadata::Image;
+use vltava_metrics::Page;
+use vltava_protocol::types::{Millis, NodeId, TopicIdPartition};
+use vltava_replicas::coordinator_runtime::peers::Peers;
+use vltava_replicas::partition::table::PartitionTable;
+use vltava_replicas::remote_log::Tier;
+
+/// The parts of the node that tiered storage uses.
+pub struct Surroundings {
+    /// This node's id.
+    pub node_id: NodeId,
+    /// The cluster's id.
+    pub cluster_id: String,
+    /// The store, and the remote log metadata in memory.
+    pub tier: Arc<Tier>,
+    /// The settings of the topic.
+    pub settings: MetadataSettings,
+    /// The node's replicas.
+    pub table: Arc<PartitionTable>,
+    /// The cluster's metadata.
+    pub image: Arc<ArcSwap<Image>>,
+    /// The file system, and the directory for snapshots of the remote log metadata.
+    pub snapshots: (Arc<dyn Files>, PathBuf),
+    /// The broker's notes about its store.
+    pub notes: Arc<Notes>,
+    /// Connections for reading the topic, where each request waits for records.
+    pub readers: Peers,
+    /// Connections for writing to it.
+    pub writers: Peers,
+    /// Connections for requests that a broker forwards to the controller.
+    pub forwarders: Peers,
+}
+
+/// The state that both actors and their tasks share. It outlives a restart of either.
+pub struct Tiering {
+    node: Surroundings,
+    board: board::Board,
+    /// The quota of all copies.
+    pace: Mutex<machine::pace::Pace>,
+    /// The partitions whose copies are all being deleted. None of them counts meanwhile.
+    purging: Mutex<BTreeSet<TopicIdPartition>>,
+    /// When each kind of warning was last logged.
+    warned_at: Mutex<BTreeMap<&'static str, Millis>>,
+}
+
+impl Tiering {
+    /// Tiered storage that has done nothing yet.
+    pub fn new(node: Surroundings) -> Arc<Self> {
+        Arc::new(Self {
+            node,
+            board: Default::default(),
+            pace: Mutex::default(),
+            purging: Mutex::default(),
+            warned_at: Mutex::default(),
+        })
+    }
+
+    /// All series of tiered storage.
+    pub fn page(&self) -> Page {
+        let (config, now) = (self.tier().config.load(), self.passed());
+        let tasks = config.remote_log_manager_copier_thread_pool_size()
+            + config.remote_log_manager_expiration_thread_pool_size();
+        let metrics = &self.tier().metrics.tiering;
+        let image = self.node.image.load();
+        metrics.keep_topics(|topic| image.topics.by_name(topic).is_some());
+        let mut page = metrics.page(now, config.remote_log_reader_threads(), tasks);
+        page.extend(self.board.page(now));
+        page.families.extend(board::of_node(self.tier()));
+        page.families.extend(self.tier().diskless.families());
+        page
+    }
+
+    fn tier(&self) -> &Tier {
+        &self.node.tier
+    }
+
+    /// Whether a kind of warning is logged now: at most once in `every_ms`.
+    fn is_time_to_warn(&self, kind: &'static str, every_ms: Millis) -> bool {
+        let (mut warned_at, now) = (self.warned_at.lock(), self.passed());
+        let is_time = warned_at.get(kind).is_none_or(|at| now - at >= every_ms);
+        if is_time {
+            warned_at.insert(kind, now);
+        }
+        is_time
+    }
+
+    /// The time for pauses and deadlines.
+    fn passed(&self) -> Millis {
+        self.tier().clock.monotonic()
+    }
+}
+
+fn duration(ms: Millis) -> std::time::Duration {
+    std::time::Duration::from_millis(u64::try_from(ms).unwrap_or(0))
+}
+
+/// A random number from 0 to 1.
+fn chance() -> f64 {
+    let [a, b, ..] = vltava_protocol::random::entropy();
+    f64::from(u16::from_be_bytes([a, b])) / f64::from(u16::MAX)
+}

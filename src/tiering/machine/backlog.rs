@@ -1,0 +1,94 @@
+//! The segments that are due to be copied, and how long they have been due.
+
+use vltava_protocol::types::{Millis, Offset};
+
+/// A closed segment that no copy has yet.
+#[derive(Clone, Copy, Debug)]
+pub(crate) struct Closed {
+    /// The first offset of the next segment.
+    pub(crate) end: Offset,
+    pub(crate) size: u64,
+}
+
+/// The state of a log that decides about its closed segments.
+#[derive(Clone, Copy, Debug)]
+pub(crate) struct Limits {
+    pub(crate) last_stable_offset: Offset,
+    /// The size of the active segment.
+    pub(crate) active_bytes: u64,
+    /// The age in ms, and the newer bytes, at which a segment is due (KIP-1241); −1 for never.
+    pub(crate) lag: (Millis, i64),
+}
+
+/// How many of the first segments are due. `age_ms` gives the age of a segment's newest record by its index, and may
+/// need the disk.
+pub(crate) fn due(closed: &[Closed], limits: Limits, age_ms: impl Fn(usize) -> Millis) -> usize {
+    let (lag_ms, lag_bytes) = limits.lag;
+    let mut newer = limits.active_bytes + closed.iter().map(|segment| segment.size).sum::<u64>();
+    let is_due = |(at, segment): &(usize, &Closed)| {
+        newer -= segment.size;
+        let by_size = u64::try_from(lag_bytes).is_ok_and(|lag| newer >= lag);
+        // A timestamp in the future must not keep a segment here for ever.
+        let by_time = || lag_ms == 0 || lag_ms > 0 && !(0..lag_ms).contains(&age_ms(*at));
+        segment.end <= limits.last_stable_offset && (by_size || by_time())
+    };
+    closed.iter().enumerate().take_while(is_due).count()
+}
+
+/// The oldest wait for a copy. A busy partition always has a segment that is due, so one of them is timed.
+#[derive(Clone, Copy, Debug, Default)]
+pub(crate) struct Waiting(Option<(Offset, Millis)>);
+
+impl Waiting {
+    /// Copies have the records below `copied`, and those below `due` should have one.
+    pub(crate) fn note(&mut self, copied: Offset, due: Offset, now: Millis) {
+        let timed = self.0.filter(|(end, _)| *end > copied);
+        self.0 = (due > copied).then(|| timed.unwrap_or((due, now)));
+    }
+
+    /// How long a segment has waited at least.
+    pub(crate) fn for_ms(self, now: Millis) -> Millis {
+        self.0.map_or(0, |(_, since)| now - since)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    /// Three segments of 100 bytes, whose newest records are 30, 20 and 10 ms old, and 50 active bytes.
+    fn count(last_stable_offset: Offset, lag: (Millis, i64)) -> usize {
+        let closed = [10, 20, 30].map(|end| Closed { end, size: 100 });
+        due(&closed, Limits { last_stable_offset, active_bytes: 50, lag }, |at| [30, 20, 10][at])
+    }
+
+    #[test]
+    fn segments_wait_for_the_last_stable_offset() {
+        assert_eq!([9, 10, 29, 30].map(|stable| count(stable, (0, -1))), [0, 1, 2, 3]);
+    }
+
+    #[test]
+    fn either_lag_makes_a_segment_due() {
+        let lags =
+            [(-1, -1), (-1, 0), (20, -1), (21, -1), (-1, 150), (-1, 151), (31, 251), (31, 50)];
+        assert_eq!(lags.map(|lag| count(99, lag)), [0, 3, 2, 1, 2, 1, 0, 3]);
+    }
+
+    #[test]
+    fn a_timestamp_in_the_future_is_no_reason_to_wait() {
+        let limits = Limits { last_stable_offset: 10, active_bytes: 0, lag: (1_000, -1) };
+        assert_eq!(due(&[Closed { end: 10, size: 1 }], limits, |_| -5), 1);
+    }
+
+    #[test]
+    fn a_busy_partition_waits_only_if_it_falls_behind() {
+        let mut waiting = Waiting::default();
+        waiting.note(0, 10, 0);
+        waiting.note(10, 30, 100);
+        assert_eq!(waiting.for_ms(100), 0);
+        waiting.note(20, 50, 200);
+        assert_eq!(waiting.for_ms(250), 150);
+        waiting.note(50, 50, 300);
+        assert_eq!(waiting.for_ms(900), 0);
+    }
+}

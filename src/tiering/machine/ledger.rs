@@ -1,0 +1,204 @@
+//! A broker's record of the shared objects that belong to its cluster's history, and of its own reports.
+//!
+//! The ledger lies beside the logs, so an old copy of the disks has an old ledger. It covers an object only once the
+//! logs have all references to it that there will ever be. So for a covered object, no reference means no need. Of any
+//! other object the broker knows nothing: a later state of these disks, or another cluster with this id, may need it.
+//!
+//! ```text
+//! 0 HAS-REPORTED
+//! NODE RUN OBJECTS ROUND            for each run
+//! CRC-32C of the lines above
+//! ```
+
+use std::collections::BTreeMap;
+use std::fmt::Write as _;
+
+use super::census::Stamp;
+use vltava_log::reference::ObjectId;
+use vltava_protocol::types::{NodeId, Uuid};
+use vltava_protocol::wire::records::checksum;
+
+const VERSION: &str = "0";
+
+/// The record of one run of a broker.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+struct Run {
+    /// The objects with lower numbers are covered.
+    objects: u64,
+    /// The last report that was begun on these disks.
+    round: u64,
+}
+
+/// See the module.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub(crate) struct Ledger {
+    runs: BTreeMap<(NodeId, Uuid), Run>,
+    /// False on a new disk, and after a release without a ledger, until the broker has looked for its report.
+    has_reported: bool,
+}
+
+impl Ledger {
+    /// Covers the objects of a run before `end`.
+    pub(crate) fn cover_before(&mut self, end: ObjectId) {
+        let run = self.runs.entry((end.node, end.run)).or_default();
+        run.objects = run.objects.max(end.number);
+    }
+
+    /// Covers an object that a log refers to, and the earlier ones of its run: references are appended in their order.
+    pub(crate) fn cover_referred(&mut self, object: ObjectId) {
+        self.cover_before(ObjectId { number: object.number.saturating_add(1), ..object });
+    }
+
+    pub(crate) fn covers(&self, object: ObjectId) -> bool {
+        self.runs.get(&(object.node, object.run)).is_some_and(|run| object.number < run.objects)
+    }
+
+    pub(crate) fn has_run(&self, node: NodeId, run: Uuid) -> bool {
+        self.runs.contains_key(&(node, run))
+    }
+
+    pub(crate) const fn has_begun(&self) -> bool {
+        self.has_reported
+    }
+
+    /// Takes the report that was `found` in the store for the last one from before these disks, unless the ledger has
+    /// begun already.
+    pub(crate) fn begin(&mut self, node: NodeId, found: Option<Stamp>) {
+        if !std::mem::replace(&mut self.has_reported, true)
+            && let Some((writer, round)) = found
+        {
+            self.runs.entry((node, writer)).or_default().round = round;
+        }
+    }
+
+    /// The stamp for the next report of `run`, which will replace the one that was `found` in the store. Error: that
+    /// one was not written from these disks, and is not `adopted`. The ledger is unchanged then.
+    pub(crate) fn next_report(
+        &mut self,
+        (node, run): (NodeId, Uuid),
+        found: Option<Stamp>,
+        adopted: &[Uuid],
+    ) -> Result<Stamp, Uuid> {
+        if let Some((writer, round)) = found {
+            let is_own = self.runs.get(&(node, writer)).is_some_and(|known| round <= known.round);
+            if !is_own && self.has_reported && !adopted.contains(&writer) {
+                return Err(writer);
+            }
+            // It stays in the store if the next write fails.
+            let known = self.runs.entry((node, writer)).or_default();
+            known.round = known.round.max(round);
+        }
+        self.has_reported = true;
+        let own = self.runs.entry((node, run)).or_default();
+        own.round = own.round.saturating_add(1);
+        Ok((run, own.round))
+    }
+
+    /// The broker of each run.
+    pub(crate) fn writers(&self) -> impl ExactSizeIterator<Item = NodeId> {
+        self.runs.keys().map(|(node, _)| *node)
+    }
+
+    /// Forgets the runs of a broker, except those that are `kept`.
+    pub(crate) fn forget_runs(&mut self, of: NodeId, kept: &[Uuid]) {
+        self.runs.retain(|(node, run), _| *node != of || kept.contains(run));
+    }
+
+    /// The part that both ledgers have. One of a broker's disks may be older than the others.
+    pub(crate) fn common(mut self, other: &Self) -> Self {
+        self.runs.retain(|key, run| {
+            let Some(theirs) = other.runs.get(key) else { return false };
+            *run = Run {
+                objects: run.objects.min(theirs.objects),
+                round: run.round.min(theirs.round),
+            };
+            true
+        });
+        self.has_reported &= other.has_reported;
+        self
+    }
+
+    pub(crate) fn encode(&self) -> String {
+        let mut text = format!("{VERSION} {}\n", self.has_reported);
+        for ((node, run), Run { objects, round }) in &self.runs {
+            writeln!(text, "{node} {run} {objects} {round}").expect("a string takes everything");
+        }
+        format!("{text}{:08x}\n", checksum(text.as_bytes()))
+    }
+
+    /// None if the bytes are damaged, or of another version.
+    pub(crate) fn decode(bytes: &[u8]) -> Option<Self> {
+        let text = std::str::from_utf8(bytes).ok()?;
+        let (body, crc) = text.split_at_checked(text.len().checked_sub(9)?)?;
+        if u32::from_str_radix(crc.trim_end(), 16).ok()? != checksum(body.as_bytes()) {
+            return None;
+        }
+        let mut lines = body.lines().map(|line| line.split(' ').collect::<Vec<_>>());
+        let [VERSION, has_reported] = lines.next()?[..] else { return None };
+        let runs = lines.map(|words| {
+            let [node, run, objects, round] = words[..] else { return None };
+            let known = Run { objects: objects.parse().ok()?, round: round.parse().ok()? };
+            Some(((node.parse().ok()?, run.parse().ok()?), known))
+        });
+        Some(Self { runs: runs.collect::<Option<_>>()?, has_reported: has_reported.parse().ok()? })
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    const FIRST: Uuid = Uuid::from_bytes([1; 16]);
+    const SECOND: Uuid = Uuid::from_bytes([2; 16]);
+
+    const fn object(run: Uuid, number: u64) -> ObjectId {
+        ObjectId { node: 1, run, number }
+    }
+
+    #[test]
+    fn an_old_ledger_covers_no_later_object_and_limits_a_newer_one() {
+        let mut old = Ledger::default();
+        old.cover_referred(object(FIRST, 2));
+        let mut new = old.clone();
+        new.cover_before(object(FIRST, 9));
+        new.cover_before(object(SECOND, 9));
+        let objects = [object(FIRST, 0), object(FIRST, 2), object(FIRST, 3), object(SECOND, 0)];
+        assert_eq!(objects.map(|one| old.covers(one)), [true, true, false, false]);
+        assert_eq!(objects.map(|one| new.covers(one)), [true; 4]);
+        assert_eq!(new.common(&old), old);
+    }
+
+    #[test]
+    fn a_report_from_a_later_state_of_the_disks_is_not_replaced() {
+        let mut ledger = Ledger::default();
+        let before_upgrade = Some((Uuid::ONE, 70));
+        assert_eq!(ledger.next_report((1, FIRST), before_upgrade, &[]), Ok((FIRST, 1)));
+        assert_eq!(ledger.next_report((1, FIRST), before_upgrade, &[]), Ok((FIRST, 2)));
+        let mut check = |found, adopted| ledger.next_report((1, SECOND), Some(found), adopted);
+        assert_eq!(check((FIRST, 3), &[]), Err(FIRST));
+        assert_eq!(check((Uuid::ZERO, 1), &[]), Err(Uuid::ZERO));
+        assert_eq!(check((FIRST, 2), &[]), Ok((SECOND, 1)));
+        assert_eq!(check((FIRST, 3), &[FIRST]), Ok((SECOND, 2)));
+    }
+
+    #[test]
+    fn disks_that_were_copied_before_their_first_report_accept_no_later_one() {
+        let mut ledger = Ledger::default();
+        ledger.begin(1, Some((Uuid::ONE, 70)));
+        ledger.begin(1, Some((FIRST, 1)));
+        assert_eq!(ledger.next_report((1, SECOND), Some((FIRST, 1)), &[]), Err(FIRST));
+        assert_eq!(ledger.next_report((1, SECOND), Some((Uuid::ONE, 70)), &[]), Ok((SECOND, 1)));
+    }
+
+    #[test]
+    fn a_ledger_is_read_back_unless_it_is_damaged() {
+        let mut ledger = Ledger::default();
+        ledger.cover_referred(object(FIRST, 2));
+        ledger.next_report((1, SECOND), None, &[]).expect("there is no other");
+        let mut bytes = ledger.encode().into_bytes();
+        assert_eq!(Ledger::decode(&bytes), Some(ledger));
+        assert!((0..bytes.len()).all(|len| Ledger::decode(&bytes[..len]).is_none()));
+        bytes[20] ^= 1;
+        assert_eq!(Ledger::decode(&bytes), None);
+    }
+}

@@ -1,0 +1,73 @@
+//! The quota of a broker's copies, and the pauses after failures.
+
+use vltava_protocol::types::Millis;
+
+/// The bytes that were copied beyond the quota. As in Kafka a segment is never slowed down: the next one waits.
+#[derive(Debug, Default)]
+pub(crate) struct Pace {
+    debt: f64,
+    at: Millis,
+}
+
+impl Pace {
+    /// Counts a copy of `bytes`, or says how long it must wait. The bytes of `window_ms` may go at once.
+    pub(crate) fn take(
+        &mut self,
+        bytes: u64,
+        (per_second, window_ms): (i64, Millis),
+        now: Millis,
+    ) -> Result<(), Millis> {
+        let per_ms = per_second as f64 / 1_000.0;
+        self.debt = (self.debt - (now - self.at).max(0) as f64 * per_ms).max(0.0);
+        self.at = now;
+        let excess = self.debt - window_ms as f64 * per_ms;
+        if excess > 0.0 {
+            return Err((excess / per_ms).ceil() as Millis);
+        }
+        self.debt += bytes as f64;
+        Ok(())
+    }
+}
+
+/// The pause after so many `failures` in a row: it doubles from `first_ms` up to `max_ms`, and varies by the share
+/// `jitter`. `chance` is a number from 0 to 1.
+pub(crate) fn backoff(
+    failures: u32,
+    (first_ms, max_ms): (Millis, Millis),
+    jitter: f64,
+    chance: f64,
+) -> Millis {
+    let pause_ms = first_ms.saturating_mul(1 << failures.saturating_sub(1).min(30)).min(max_ms);
+    (pause_ms as f64 * (1.0 + jitter * (2.0 * chance - 1.0))) as Millis
+}
+
+/// How long the upload of `bytes` may take after so many `failures`: five minutes, and a second for each MiB. It
+/// doubles with the failures, so that a slow line gets there in the end.
+pub(crate) fn deadline_ms(bytes: u64, failures: u32) -> Millis {
+    (300_000 + (bytes >> 20) as Millis * 1_000) << failures.min(4)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn copies_keep_to_the_quota_in_the_long_run() {
+        let (mut pace, quota, mut now, mut copied) = (Pace::default(), (1_000, 10_000), 0, 0);
+        while now < 1_000_000 {
+            match pace.take(3_000, quota, now) {
+                Ok(()) => copied += 3_000,
+                Err(pause_ms) => now += pause_ms,
+            }
+        }
+        assert!((1_000_000..1_020_000).contains(&copied), "{copied}");
+        assert!((0..9).all(|_| pace.take(u64::from(u32::MAX), (i64::MAX, 10_000), now).is_ok()));
+    }
+
+    #[test]
+    fn pauses_double_up_to_their_limit_and_never_end() {
+        let pause = |failures| backoff(failures, (500, 30_000), 0.25, 0.5);
+        assert_eq!([1, 2, 3, 7, u32::MAX].map(pause), [500, 1_000, 2_000, 30_000, 30_000]);
+        assert_eq!([0.0, 1.0].map(|chance| backoff(1, (500, 500), 0.25, chance)), [375, 625]);
+    }
+}

@@ -1,0 +1,203 @@
+//! The small files in which a broker notes facts about its store: the ledger of shared objects (`machine::ledger`),
+//! the place of the objects, which the next start checks, and the master keys that copies need. Each log directory has
+//! all of them, so they outlast a lost disk.
+
+use std::io;
+use std::path::PathBuf;
+use std::sync::Arc;
+use std::time::Duration;
+
+use parking_lot::Mutex;
+
+use crate::machine::ledger::Ledger;
+use crate::strays::Strays;
+use crate::{Tiering, duration};
+use vltava_log::files::{Durability, Files, remove_if_there, replace};
+use vltava_log::reference::Needs;
+use vltava_objects::archive::{Archive, SegmentKey};
+use vltava_protocol::types::{Millis, TopicIdPartition};
+use vltava_replicas::remote_log::{CopyState, SegmentCopy};
+use vltava_runtime::blocking::spawn_blocking;
+
+const LEDGER: &str = "diskless-runs";
+const PLACE: &str = "remote-storage-place";
+/// How often the note of the place is compared with the replicas.
+const PLACE_EVERY: Duration = Duration::from_millis(500);
+/// The name is that of the partitions' files, so that one search finds all that needs a master key.
+const KEYS: &str = "encryption-keys";
+/// The longest time between two looks at the master keys of all copies.
+const KEYS_EVERY_MS: Millis = 5_000;
+
+/// The files. All functions wait for the disks.
+pub struct Notes {
+    files: Arc<dyn Files>,
+    dirs: Vec<PathBuf>,
+    /// None until it is read. The lock is held while it is written.
+    ledger: Mutex<Option<Ledger>>,
+    /// The note of the place, as it was last read or written.
+    place: Mutex<String>,
+    strays: Mutex<Strays>,
+}
+
+impl Notes {
+    /// The notes in these log directories. Error: the settings of `storage` lead to another place than before, and the
+    /// objects are not there.
+    pub fn open(
+        files: Arc<dyn Files>,
+        dirs: Vec<PathBuf>,
+        storage: &Archive,
+    ) -> Result<Self, String> {
+        let (ledger, place, strays) = Default::default();
+        let notes = Self { files, dirs, ledger, place, strays };
+        let found = notes.read(PLACE).next().unwrap_or_default();
+        let found = String::from_utf8_lossy(&found).into_owned();
+        storage.check_place(&found).map_err(|why| {
+            format!(
+                "the key.prefix, bucket, endpoint or directory of remote storage has changed, and {why}. Go back to \
+                 the place that the file {PLACE} in the log directories names, or copy the objects to the new one. To \
+                 give up their records, delete that file in each log directory"
+            )
+        })?;
+        *notes.place.lock() = found;
+        Ok(notes)
+    }
+
+    fn read(&self, name: &str) -> impl Iterator<Item = Vec<u8>> {
+        self.dirs.iter().filter_map(move |dir| self.files.read(&dir.join(name)).ok())
+    }
+
+    /// An empty text removes the file. It fails only if no directory takes it: some may be offline.
+    fn write(&self, name: &str, text: &str) -> Result<(), String> {
+        let write = |dir: &PathBuf| match text {
+            "" => remove_if_there(&*self.files, &dir.join(name)),
+            _ => replace(&*self.files, &dir.join(name), text.as_bytes(), Durability::All),
+        };
+        let outcome = self.dirs.iter().map(write).reduce(io::Result::or).unwrap_or(Ok(()));
+        outcome.map_err(|error| format!("{name} cannot be written: {error}"))
+    }
+
+    /// Changes the ledger. The change counts only once it is durable.
+    fn change_ledger<T>(&self, change: impl FnOnce(&mut Ledger) -> T) -> Result<T, String> {
+        let mut held = self.ledger.lock();
+        let known = held.get_or_insert_with(|| {
+            let all = self.read(LEDGER).filter_map(|bytes| Ledger::decode(&bytes));
+            all.reduce(|one, other| one.common(&other)).unwrap_or_default()
+        });
+        let mut changed = known.clone();
+        let outcome = change(&mut changed);
+        if changed != *known {
+            self.write(LEDGER, &changed.encode())?;
+            *known = changed;
+        }
+        Ok(outcome)
+    }
+
+    fn set_place(&self, text: String) -> Result<(), String> {
+        let mut place = self.place.lock();
+        self.write(PLACE, &text).map(|()| *place = text)
+    }
+}
+
+impl Tiering {
+    /// Changes the ledger, on a thread that may wait.
+    pub(super) async fn change_ledger<T: Send + 'static>(
+        &self,
+        change: impl FnOnce(&mut Ledger) -> T + Send + 'static,
+    ) -> Result<T, String> {
+        let notes = self.node.notes.clone();
+        spawn_blocking(move || notes.change_ledger(change))
+            .await
+            .map_err(|error| error.to_string())?
+    }
+
+    /// The shared objects that the logs need which are set aside.
+    pub(super) async fn needs_of_strays(&self) -> Result<Needs, String> {
+        let (notes, table) = (self.node.notes.clone(), self.node.table.clone());
+        let reading = spawn_blocking(move || {
+            notes.strays.lock().needs((&*notes.files, &notes.dirs), |at| table.find(at).is_some())
+        });
+        reading.await.map_err(|error| error.to_string())?
+    }
+
+    /// Keeps the note of the place up to date. It never ends.
+    pub(super) async fn keep_place_note(&self) {
+        let (mut copy, mut is_caught_up) = (None, false);
+        loop {
+            tokio::time::sleep(PLACE_EVERY).await;
+            let note = self.place_note(&mut copy);
+            let Some(note) = note.filter(|note| *note != *self.node.notes.place.lock()) else {
+                continue;
+            };
+            if !is_caught_up {
+                // A broker that has just started may not know all topics yet.
+                is_caught_up = self.confirm_deleted(Vec::new()).await.is_ok();
+                continue;
+            }
+            let notes = self.node.notes.clone();
+            // After an error the next look tries again.
+            drop(spawn_blocking(move || notes.set_place(note)).await);
+        }
+    }
+
+    /// Keeps the note of the master keys up to date. It ends only if no copy is encrypted.
+    pub(super) async fn keep_keys_note(&self) {
+        let (mut written, mut is_caught_up) = (None, false);
+        while self.tier().storage.is_encrypted() {
+            let interval_ms = self.tier().config.load().remote_log_manager_task_interval_ms();
+            tokio::time::sleep(duration(interval_ms.min(KEYS_EVERY_MS))).await;
+            is_caught_up = is_caught_up || self.confirm_deleted(Vec::new()).await.is_ok();
+            let note =
+                self.keys_note().filter(|note| is_caught_up && Some(note) != written.as_ref());
+            if let Some(note) = note {
+                let notes = self.node.notes.clone();
+                let writing = spawn_blocking(move || notes.write(KEYS, &note).ok().map(|()| note));
+                written = writing.await.ok().flatten();
+            }
+        }
+    }
+
+    /// Notes the facts since the last look, at a graceful stop. The logs are synced right afterwards.
+    pub(super) fn finish_notes(&self) {
+        let (notes, unsettled) = (&self.node.notes, self.tier().diskless.first_unsettled());
+        let mut outcome = Ok(());
+        if unsettled.number > 0 {
+            outcome = notes.change_ledger(|ledger| ledger.cover_before(unsettled));
+        }
+        let has_place = !notes.place.lock().is_empty();
+        if let Some(note) = self.place_note(&mut None).filter(|note| !has_place && !note.is_empty())
+        {
+            outcome = outcome.and(notes.set_place(note));
+        }
+        if let Err(why) = outcome {
+            tracing::warn!("{why}");
+        }
+    }
+
+    /// The note for the present replicas; none while their copies are not known. `copy` is the one that it names, and
+    /// stays as long as it exists.
+    fn place_note(&self, copy: &mut Option<SegmentKey>) -> Option<String> {
+        let is_finished = |copy: &&SegmentCopy| copy.state == CopyState::Finished;
+        copy.take_if(|key| {
+            let id = TopicIdPartition { topic_id: key.topic_id, partition: key.partition };
+            self.tier().copies(&id).is_none_or(|all| all.get(key.id).filter(is_finished).is_none())
+        });
+        let replicas = self.node.table.all();
+        if copy.is_none() {
+            let mut candidates = Vec::new();
+            for replica in replicas.iter().filter(|replica| replica.is_tiered()) {
+                let copies = self.tier().copies(&replica.id)?;
+                let best = copies.iter().filter(is_finished).max_by_key(|copy| rank(copy));
+                candidates.extend(best.map(|best| (rank(best), copies.key(best))));
+            }
+            *copy = candidates.into_iter().max_by_key(|(rank, _)| *rank).map(|(_, key)| key);
+        }
+        let is_diskless = replicas.iter().any(|replica| replica.is_diskless());
+        let cluster_id = is_diskless.then_some(self.node.cluster_id.as_str());
+        Some(self.tier().storage.place_note(cluster_id, copy.as_ref()))
+    }
+}
+
+/// The best copy for the note depends on the prefix of the settings, and expires last.
+fn rank(copy: &SegmentCopy) -> (bool, Millis) {
+    (copy.custom_metadata().is_none(), copy.changed_at)
+}

@@ -1,0 +1,167 @@
+//! Writes a broker's report about the shared objects that its replicas need, and reads those of the others.
+//!
+//! A broker replaces only a report that was written from its own disks. Any other shows that these disks are an old
+//! copy, or that another cluster has this id. The broker writes none then, so no broker of its cluster deletes a shared
+//! object, and the evidence stays in the store.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use crate::Tiering;
+use crate::machine::census::{Assigned, Report};
+use vltava_log::reference::{Needs, ObjectId};
+use vltava_metadata::Image;
+use vltava_objects::archive;
+use vltava_protocol::error::Error;
+use vltava_protocol::types::{LeaderEpoch, NodeId, Offset, Uuid};
+use vltava_replicas::partition::replica::Replica;
+use vltava_runtime::blocking::spawn_blocking;
+use vltava_runtime::faults;
+
+/// The largest report that is read.
+const REPORT_BYTES_MAX: usize = 64 << 20;
+
+impl Tiering {
+    /// Begins the ledger of new disks, long before they have references. Else a copy from before their first report
+    /// would pass for new disks too, and accept the reports of their later state.
+    pub(super) async fn begin_ledger(&self) -> Result<(), String> {
+        if self.change_ledger(|ledger| ledger.has_begun()).await? {
+            return Ok(());
+        }
+        let node = self.node.node_id;
+        let found = self.report_of(node).await.map_err(|error| error.to_string())?;
+        self.change_ledger(move |ledger| ledger.begin(node, found.map(|report| report.stamp))).await
+    }
+
+    /// Records the objects before `unsettled` and those that the logs refer to, and writes the report into the store.
+    pub(super) async fn publish(
+        &self,
+        own: &mut Report,
+        unsettled: ObjectId,
+    ) -> Result<(), String> {
+        let found = self.report_of(unsettled.node).await.map_err(|error| error.to_string())?;
+        let found = found.map(|report| report.stamp).filter(|_| is_guarded());
+        let referred: Vec<_> = own.needs.newest().filter(|one| one.run != unsettled.run).collect();
+        let (is_synced, adopted) = (self.sync_references().await, self.adopted_runs());
+        let stamp = self.change_ledger(move |ledger| {
+            if is_synced {
+                ledger.cover_before(unsettled);
+                referred.into_iter().for_each(|object| ledger.cover_referred(object));
+            }
+            ledger.next_report((unsettled.node, unsettled.run), found, &adopted)
+        });
+        let stamp = stamp.await?.map_err(|run| {
+            format!(
+                "the store has a report of broker {} from the run {run}, which these disks have not \
+                 recorded. They are an old copy, whose objects may be deleted already, or another process with \
+                 this cluster id may share the prefix. If no other state of the cluster is needed any more, add the \
+                 run to diskless.sweep.adopted.runs",
+                unsettled.node
+            )
+        });
+        self.set_problem("foreign report", stamp.as_ref().err().map(|why| not_deleted(why)));
+        own.stamp = stamp?;
+        let path = self.report_path(unsettled.node);
+        let written = self.tier().storage.put_shared(&path, own.encode().into()).await;
+        written.map_err(|error| error.to_string())
+    }
+
+    /// Syncs the diskless logs, so that no snapshot of a disk has a ledger that is ahead of them. False if one fails.
+    async fn sync_references(&self) -> bool {
+        let (mut is_synced, now) = (true, self.tier().clock.now());
+        for replica in self.node.table.all().iter().filter(|replica| replica.is_diskless()) {
+            let view = replica.open_view();
+            if view.is_some_and(|view| view.recovery_point() < view.log_end_offset()) {
+                let synced = replica.with_log_aside(move |log| log.flush(Offset::MAX, now)).await;
+                is_synced &= matches!(synced, Ok(Ok(())));
+            }
+        }
+        is_synced
+    }
+
+    /// The runs whose objects and reports an operator has declared to be this cluster's.
+    pub(super) fn adopted_runs(&self) -> Vec<Uuid> {
+        let config = self.tier().config.load();
+        config.diskless_sweep_adopted_runs().iter().filter_map(|run| run.parse().ok()).collect()
+    }
+
+    fn report_path(&self, node: NodeId) -> String {
+        format!("{}/reports/{node}", self.node.cluster_id)
+    }
+
+    /// The report about all diskless replicas that can be read.
+    pub(super) async fn own_report(&self) -> Report {
+        let incarnation = incarnation(&self.node.image.load(), self.node.node_id);
+        let mut report = Report { incarnation, ..Report::default() };
+        for replica in self.node.table.all().iter().filter(|replica| replica.is_diskless()) {
+            if let Some((state, needs)) = needs_of(replica).await {
+                report.replicas.insert(replica.id, state);
+                report.needs.join(&needs);
+            }
+        }
+        report
+    }
+
+    /// The report of a broker in the store; none if it is missing or damaged.
+    async fn report_of(&self, node: NodeId) -> Result<Option<Report>, archive::Error> {
+        let path = self.report_path(node);
+        match self.tier().storage.get_shared(&path, REPORT_BYTES_MAX).await {
+            Ok(bytes) => Ok(Report::decode(&bytes)),
+            Err(archive::Error::NotFound(_)) => Ok(None),
+            Err(error) => Err(error),
+        }
+    }
+
+    /// The reports of the brokers with `assigned` replicas, as far as they are there and of their present incarnations.
+    pub(super) async fn reports(
+        &self,
+        image: &Image,
+        assigned: &[Assigned],
+    ) -> Result<BTreeMap<NodeId, Report>, archive::Error> {
+        let nodes: BTreeSet<NodeId> = assigned.iter().map(|(node, ..)| *node).collect();
+        let mut reports = BTreeMap::new();
+        for node in nodes.into_iter().filter(|node| *node != self.node.node_id) {
+            let report = self.report_of(node).await?;
+            let report = report.filter(|report| report.incarnation == incarnation(image, node));
+            reports.extend(report.map(|report| (node, report)));
+        }
+        Ok(reports)
+    }
+}
+
+fn incarnation(image: &Image, node: NodeId) -> Uuid {
+    image.cluster.broker(node).map_or(Uuid::ZERO, |broker| broker.incarnation_id)
+}
+
+/// Whether deletions are limited to the objects that the cluster has recorded.
+pub(super) fn is_guarded() -> bool {
+    !faults::is_planted("unknown-run-swept")
+}
+
+pub(super) fn not_deleted(why: &str) -> String {
+    format!("shared objects of diskless topics are not deleted: {why}")
+}
+
+/// The objects that a replica's segments refer to, with the leader epoch and the high watermark. None if the log cannot
+/// be read, or the epoch has changed meanwhile.
+async fn needs_of(replica: &Replica) -> Option<((LeaderEpoch, Offset), Needs)> {
+    // In the partition's actor, so that no append of an earlier epoch is under way.
+    let seen = replica.with_log(|log| {
+        (log.view().leader_epoch(), log.view().high_watermark(), log.view().segments())
+    });
+    let (epoch, committed, segments) = seen.await.ok()?;
+    let spared = usize::from(faults::is_planted("needed-object-swept"));
+    let reading = spawn_blocking(move || -> Result<Needs, Error> {
+        let mut needs = Needs::default();
+        for segment in segments.iter().rev().skip(spared) {
+            segment.add_needs(&mut needs)?;
+        }
+        Ok(needs)
+    });
+    match reading.await.ok()? {
+        Ok(needs) => (replica.leader_epoch() == epoch).then_some(((epoch, committed), needs)),
+        Err(error) => {
+            tracing::warn!(partition = %replica.name, %error, "the references of a log cannot be read");
+            None
+        }
+    }
+}

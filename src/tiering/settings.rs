@@ -1,0 +1,29 @@
+//! The topic `__remote_log_metadata`, as the settings behind `rlmm.config.` describe it. Values only.
+
+pub use vltava_config::MetadataSettings;
+use vltava_protocol::wire::messages::create_topics::{CreatableTopic, CreatableTopicConfig};
+use vltava_replicas::remote_log::REMOTE_LOG_TOPIC;
+
+pub(super) fn topic(settings: &MetadataSettings) -> CreatableTopic {
+    let config = |(name, value): (&str, String)| CreatableTopicConfig {
+        name: name.to_owned(),
+        value: Some(value),
+        ..Default::default()
+    };
+    let configs = [
+        ("cleanup.policy", "delete".to_owned()),
+        ("min.insync.replicas", settings.min_isr.to_string()),
+        ("remote.storage.enable", "false".to_owned()),
+        ("retention.ms", settings.retention_ms.to_string()),
+        // Kafka leaves these to the brokers' defaults. But a lost record here is a lost segment.
+        ("retention.bytes", "-1".to_owned()),
+        ("unclean.leader.election.enable", "false".to_owned()),
+    ];
+    CreatableTopic {
+        name: REMOTE_LOG_TOPIC.to_owned(),
+        num_partitions: settings.partitions as i32,
+        replication_factor: settings.replication_factor,
+        configs: configs.map(config).into(),
+        ..Default::default()
+    }
+}

@@ -1,0 +1,74 @@
+//! The shared objects that logs refer to which were set aside. The metadata does not list such a log, but it may be
+//! older than the log, or of new controllers. So the objects stay for as long as the directory does.
+
+use std::collections::BTreeMap;
+use std::io;
+use std::path::{Path, PathBuf};
+
+use vltava_log::files::Files;
+use vltava_log::names::{self, Directory};
+use vltava_log::reference::{Needs, Reference};
+use vltava_protocol::types::{METADATA_TOPIC, TopicPartition};
+use vltava_protocol::wire::records::split;
+
+/// A larger segment has no references: one with them is closed at half of this.
+const SEGMENT_BYTES_MAX: u64 = 16 << 20;
+
+/// The needs of each directory that was read. Nobody writes to them.
+#[derive(Default)]
+pub(super) struct Strays(BTreeMap<PathBuf, Needs>);
+
+impl Strays {
+    /// The needs of all such logs in the log directories. Waits for the disks. Error: also if a log is neither a
+    /// replica's nor set aside yet.
+    pub(super) fn needs(
+        &mut self,
+        (files, dirs): (&dyn Files, &[PathBuf]),
+        is_replica: impl Fn(&TopicPartition) -> bool,
+    ) -> Result<Needs, String> {
+        let mut present = Vec::new();
+        for dir in dirs {
+            // The replicas of a directory that is offline hold the sweep.
+            for entry in files.list(dir).unwrap_or_default().iter().filter(|entry| entry.is_dir) {
+                match names::directory(&entry.name) {
+                    Directory::Stray(_) => present.push(dir.join(&entry.name)),
+                    Directory::Partition(at) if at.topic != METADATA_TOPIC && !is_replica(&at) => {
+                        return Err(format!("the directory {at} belongs to no replica"));
+                    }
+                    _ => {}
+                }
+            }
+        }
+        self.0.retain(|path, _| present.contains(path));
+        present.sort();
+        for path in present {
+            if self.0.contains_key(&path) {
+                continue;
+            }
+            let needs = needs_in(files, &path)
+                .map_err(|error| format!("{} cannot be read: {error}", path.display()))?;
+            if needs.newest().next().is_some() {
+                tracing::warn!(path = %path.display(),
+                    "a log that is set aside refers to shared objects: they stay until the directory is removed");
+            }
+            self.0.insert(path, needs);
+        }
+        let mut all = Needs::default();
+        self.0.values().for_each(|needs| all.join(needs));
+        Ok(all)
+    }
+}
+
+fn needs_in(files: &dyn Files, dir: &Path) -> io::Result<Needs> {
+    let (mut needs, mut entries) = (Needs::default(), files.list(dir)?);
+    entries.sort();
+    for entry in entries.iter().filter(|entry| entry.name.ends_with(names::LOG)) {
+        let path = dir.join(&entry.name);
+        if files.len(&path)? <= SEGMENT_BYTES_MAX {
+            for batch in split(&files.read(&path)?).map_while(Result::ok) {
+                Reference::of(&batch).into_iter().flatten().for_each(|one| needs.add(one.object));
+            }
+        }
+    }
+    Ok(needs)
+}

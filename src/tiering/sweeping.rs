@@ -1,0 +1,297 @@
+//! Deletes the shared objects of diskless topics that no replica refers to.
+//!
+//! In each round a broker writes its report into the store, reads those of the others (`machine::census`), and lists
+//! its own objects. An object goes if the broker's ledger covers it (`machine::ledger`), and two rounds in a row find
+//! it without a need. Objects of deleted topics, of failed uploads and of earlier runs need no rule of their own. Those
+//! that the ledger does not cover are only reported. The first living broker also sweeps for those that have left the
+//! cluster.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use tokio::time::sleep;
+
+use crate::actor::WARNING_MS;
+use crate::machine::census::{Assigned, Census, Report, Stamp};
+use crate::machine::ledger::Ledger;
+use crate::reporting::{is_guarded, not_deleted};
+use crate::{Tiering, duration};
+use vltava_config::{DISKLESS_ENABLE, is_true};
+use vltava_log::reference::{Needs, ObjectId};
+use vltava_metadata::Image;
+use vltava_metadata::configs::ResourceType;
+use vltava_objects::archive;
+use vltava_protocol::types::{Millis, NodeId, TopicIdPartition, Uuid};
+
+/// One round finds about so many objects to delete at most.
+const UNNEEDED_MAX: usize = 200_000;
+/// After so many intervals without a sweep, the node's status tells of it.
+const FAILURES_MAX: u32 = 6;
+/// The first pause, and the longest between two looks for a first diskless replica.
+const EARLY_MS: [Millis; 2] = [100, 1_000];
+/// A crash leaves at most so many uploads of a run without a reference. More are a problem for the node's status.
+const CRASH_REMAINS_MAX: u64 = 128;
+/// With more runs in the ledger, those without objects are forgotten.
+const RUNS_MAX: usize = 1_000;
+/// The most runs that a message names.
+const NAMED_MAX: usize = 20;
+
+/// A folder in the store, and its first object.
+type Folder = (String, ObjectId);
+
+/// The last report that was read of each broker.
+type Stamps = BTreeMap<NodeId, Stamp>;
+
+/// The result of a round.
+#[derive(Default)]
+struct Round {
+    census: Census,
+    /// The objects that it has found without a need, and not deleted.
+    unneeded: BTreeSet<ObjectId>,
+    /// The number of objects of each run that the ledger does not cover.
+    unknown: BTreeMap<(NodeId, Uuid), u64>,
+}
+
+impl Tiering {
+    /// Sweeps again and again. The first rounds with a diskless replica come soon, so that the ledger learns of the
+    /// references before any is deleted, and the store has a report of each run.
+    pub(super) async fn keep_sweeping(&self) {
+        let (mut last, mut failures) = (Round::default(), 0u32);
+        let interval_ms = self.tier().config.load().diskless_sweep_interval_ms();
+        let (mut pause_ms, mut swept_at) = (EARLY_MS[0], self.passed());
+        let (mut has_begun, mut stamps) = (false, Stamps::new());
+        // After an error the first report begins it.
+        drop(self.begin_ledger().await);
+        loop {
+            sleep(duration(pause_ms.min(interval_ms))).await;
+            let is_due = self.passed() - swept_at >= interval_ms;
+            has_begun = has_begun || self.node.table.all().iter().any(|one| one.is_diskless());
+            pause_ms = pause_ms.saturating_mul(2);
+            if !has_begun {
+                pause_ms = pause_ms.min(EARLY_MS[1]);
+                if !is_due {
+                    continue;
+                }
+            }
+            let why = match self.sweep_shared(&last, &mut stamps).await {
+                Ok(round) => {
+                    (last, failures) = (round, 0);
+                    None
+                }
+                Err(why) => {
+                    failures = failures.saturating_add(is_due.into());
+                    (failures >= FAILURES_MAX).then(|| not_deleted(&why))
+                }
+            };
+            self.set_problem("sweeping", why);
+            swept_at = if is_due { self.passed() } else { swept_at };
+        }
+    }
+
+    /// Sets a sentence for the node's status, and logs it now and then.
+    pub(super) fn set_problem(&self, kind: &'static str, text: Option<String>) {
+        if let Some(text) = text.as_ref().filter(|_| self.is_time_to_warn(kind, WARNING_MS)) {
+            tracing::warn!("{text}");
+        }
+        self.tier().set_trouble(kind, text);
+    }
+
+    /// One round. `before` is the result of the last one. Error: the reason why nothing more can be deleted.
+    async fn sweep_shared(&self, before: &Round, stamps: &mut Stamps) -> Result<Round, String> {
+        let (diskless, storage) = (&self.tier().diskless, &self.tier().storage);
+        // Before the logs are read: they have all references to earlier objects of this run.
+        let unsettled = diskless.first_unsettled();
+        let mut own = self.own_report().await;
+        let folders = match self.shared_folders().await {
+            // Tiered storage alone needs no permission to list objects.
+            Err(_) if assigned(&self.node.image.load()).is_empty() => Ok(Vec::new()),
+            listed => listed.map_err(text),
+        };
+        if own.replicas.is_empty() && folders.as_ref().is_ok_and(Vec::is_empty) {
+            self.report_unknown(&Round::default(), before, &Ledger::default());
+            return Ok(Round::default());
+        }
+        own.needs.join(&self.needs_of_strays().await?);
+        // The others need the report even if the list has failed.
+        self.publish(&mut own, unsettled).await?;
+        let folders = folders?;
+        // A broker that has just started may not know all topics yet.
+        self.confirm_deleted(Vec::new()).await?;
+        let image = self.node.image.load_full();
+        let assigned = assigned(&image);
+        let mut reports = self.reports(&image, &assigned).await.map_err(text)?;
+        let mut needs = needs_of_living(&reports, stamps);
+        needs.join(&own.needs);
+        reports.insert(self.node.node_id, own);
+        let ledger = self.learn(&needs, unsettled.run).await?;
+        let late = |(node, id, _): Assigned| {
+            let topic = image.topics.name(id.topic_id).map_or("", |name| name);
+            format!("broker {node} has no current report on {topic}-{}", id.partition)
+        };
+        let census = Census::of(&assigned, &reports).map_err(late)?;
+        let is_confirmed =
+            !before.unneeded.is_empty() && census.confirms(&before.census).map_err(late)?;
+        let may_sweep = |node: NodeId| {
+            let is_gone = image.cluster.broker(node).is_none()
+                && assigned.iter().all(|(holder, ..)| *holder != node);
+            is_gone || node == self.node.node_id
+        };
+        let mut round = Round { census, ..Round::default() };
+        for folder in folders.iter().filter(|(_, first)| may_sweep(first.node)) {
+            self.look_into(folder, (&ledger, unsettled), &mut round).await.map_err(text)?;
+        }
+        self.report_unknown(&round, before, &ledger);
+        if is_confirmed {
+            let doomed = round.unneeded.intersection(&before.unneeded);
+            let doomed: Vec<_> = doomed.map(|one| diskless.path_of(*one)).collect();
+            diskless.count_deleted(storage.delete_shared(&doomed).await.map_err(text)?);
+            round.unneeded.retain(|one| !before.unneeded.contains(one));
+        }
+        self.shorten(&ledger, unsettled.run).await?;
+        Ok(round)
+    }
+
+    /// Records the objects that any broker's logs refer to, and gives the ledger. So a broker with a new disk learns
+    /// its earlier runs, and all learn those of one that may never come back.
+    async fn learn(&self, needs: &Needs, own_run: Uuid) -> Result<Ledger, String> {
+        let referred: Vec<_> = needs.newest().filter(|one| one.run != own_run).collect();
+        let learning = self.change_ledger(move |ledger| {
+            referred.into_iter().for_each(|object| ledger.cover_referred(object));
+            ledger.clone()
+        });
+        learning.await
+    }
+
+    /// Adds the objects of a folder that have no need to the round.
+    async fn look_into(
+        &self,
+        (folder, first): &Folder,
+        (ledger, unsettled): (&Ledger, ObjectId),
+        round: &mut Round,
+    ) -> Result<(), archive::Error> {
+        let needs = &round.census.needs;
+        if needs.has_folder_of(*first) || round.unneeded.len() >= UNNEEDED_MAX {
+            return Ok(());
+        }
+        let is_adopted = self.adopted_runs().contains(&first.run) || !is_guarded();
+        for name in self.tier().storage.list_shared(folder).await?.objects {
+            let Ok(number) = name.parse() else { continue };
+            let (object, is_running) = (ObjectId { number, ..*first }, first.run == unsettled.run);
+            if needs.has(object) || is_running && number >= unsettled.number {
+                continue;
+            }
+            if ledger.covers(object) || is_adopted {
+                round.unneeded.insert(object);
+            } else if !is_running {
+                *round.unknown.entry((first.node, first.run)).or_default() += 1;
+            }
+        }
+        Ok(())
+    }
+
+    fn report_unknown(&self, round: &Round, before: &Round, ledger: &Ledger) {
+        let count: u64 = round.unknown.values().sum();
+        self.tier().diskless.set_unknown(count);
+        let runs = round.unknown.keys().take(NAMED_MAX).map(|(_, run)| run.to_string());
+        let text = format!(
+            "{count} shared objects stay, because this cluster has not recorded them. A crash leaves a few; a later \
+             state of these disks, or another cluster with this id, may need them. To delete them, add their runs to \
+             diskless.sweep.adopted.runs: {}",
+            runs.collect::<Vec<_>>().join(",")
+        );
+        let is_problem = round.unknown.iter().any(|((node, run), objects)| {
+            *objects > CRASH_REMAINS_MAX || !ledger.has_run(*node, *run)
+        });
+        if !is_problem && count > 0 && round.unknown != before.unknown {
+            tracing::warn!("{text}");
+        }
+        self.set_problem("unknown objects", is_problem.then_some(text));
+    }
+
+    /// Forgets the runs that have no objects any more, if the ledger is long.
+    async fn shorten(&self, ledger: &Ledger, own_run: Uuid) -> Result<(), String> {
+        if ledger.writers().len() <= RUNS_MAX {
+            return Ok(());
+        }
+        for node in ledger.writers().collect::<BTreeSet<_>>() {
+            let folders = self.folders_of(node).await.map_err(text)?;
+            let kept: Vec<_> =
+                folders.iter().map(|(_, first)| first.run).chain([own_run]).collect();
+            self.change_ledger(move |ledger| ledger.forget_runs(node, &kept)).await?;
+        }
+        Ok(())
+    }
+
+    /// The folders that this broker may have to sweep.
+    async fn shared_folders(&self) -> Result<Vec<Folder>, archive::Error> {
+        let (image, mut nodes) = (self.node.image.load_full(), vec![self.node.node_id]);
+        if image.cluster.alive_brokers().map(|broker| broker.id).min() == Some(self.node.node_id) {
+            let names = self.tier().storage.list_shared(&self.node.cluster_id).await?.folders;
+            let writers = names.iter().filter_map(|name| name.parse::<NodeId>().ok());
+            nodes.extend(writers.filter(|node| image.cluster.broker(*node).is_none()));
+        }
+        let mut folders = Vec::new();
+        for node in nodes {
+            folders.extend(self.folders_of(node).await?);
+        }
+        Ok(folders)
+    }
+
+    async fn folders_of(&self, node: NodeId) -> Result<Vec<Folder>, archive::Error> {
+        let above = format!("{}/{node}", self.node.cluster_id);
+        let names = self.tier().storage.list_shared(&above).await?.folders;
+        let folder =
+            |name: &String| Some((format!("{above}/{name}"), ObjectId::of_folder(node, name)?));
+        Ok(names.iter().filter_map(folder).collect())
+    }
+}
+
+/// The needs in those reports that have changed since they were last read. One that stands still may be from a later
+/// state of these disks: after a snapshot of running nodes, the metadata has the incarnation that went on to write it.
+fn needs_of_living(reports: &BTreeMap<NodeId, Report>, stamps: &mut Stamps) -> Needs {
+    let mut needs = Needs::default();
+    for (node, report) in reports {
+        if stamps.insert(*node, report.stamp).is_some_and(|before| before != report.stamp) {
+            needs.join(&report.needs);
+        }
+    }
+    needs
+}
+
+fn text(error: archive::Error) -> String {
+    error.to_string()
+}
+
+/// All replicas of diskless topics.
+fn assigned(image: &Image) -> Vec<Assigned> {
+    let mut all = Vec::new();
+    for topic in image.topics.iter() {
+        if !image
+            .configs
+            .value(ResourceType::TOPIC, &topic.name, DISKLESS_ENABLE)
+            .is_some_and(is_true)
+        {
+            continue;
+        }
+        for (partition, state) in topic.partitions.iter() {
+            let id = TopicIdPartition { topic_id: topic.id, partition };
+            all.extend(state.replicas.iter().map(|node| (*node, id, state.leader_epoch)));
+        }
+    }
+    all
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_report_that_stands_still_adds_nothing_to_the_ledger() {
+        let (object, mut stamps) = (ObjectId { node: 2, run: Uuid::ONE, number: 0 }, Stamps::new());
+        let is_learned = |round| {
+            let mut report = Report { stamp: (Uuid::ONE, round), ..Report::default() };
+            report.needs.add(object);
+            needs_of_living(&[(2, report)].into(), &mut stamps).has(object)
+        };
+        assert_eq!([7, 7, 8].map(is_learned), [false, false, true]);
+    }
+}

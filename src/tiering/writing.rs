@@ -1,0 +1,111 @@
+//! Writes records to `__remote_log_metadata`, and waits until this broker has read them back.
+//!
+//! A request without an answer is repeated, so a record may be there twice, or arrive late. Neither changes a catalog,
+//! Kafka's included, except that a deleted copy may come back as a started one, which is deleted again.
+
+use std::time::Duration;
+
+use bytes::Bytes;
+use tokio::time::{sleep, timeout};
+
+use crate::reading::code;
+use crate::{Tiering, duration};
+use vltava_protocol::error::ErrorCode;
+use vltava_protocol::types::{Offset, PartitionId, TopicIdPartition};
+use vltava_protocol::wire::messages::produce::{
+    PartitionProduceData, ProduceRequest, TopicProduceData,
+};
+use vltava_protocol::wire::records::BatchBuilder;
+use vltava_protocol::wire::stored::remote_log::RemoteLogRecord;
+use vltava_replicas::remote_log::{CopyState, REMOTE_LOG_TOPIC, SegmentCopy};
+
+/// How long the leader waits for its followers, in ms.
+const REPLICATION_MS: i32 = 10_000;
+/// The first pause before a request is repeated, and the longest.
+const PAUSES: [Duration; 2] = [Duration::from_millis(100), Duration::from_secs(5)];
+
+impl Tiering {
+    /// Writes that a copy has started.
+    pub(super) async fn announce(
+        &self,
+        partition: (&str, TopicIdPartition),
+        copy: &SegmentCopy,
+    ) -> Result<(), String> {
+        assert!(copy.state == CopyState::Started, "a broker of Kafka would stop reading the topic");
+        let record =
+            RemoteLogRecord::RemoteLogSegmentMetadata(copy.record(partition, self.node.node_id));
+        self.write(partition.1, &[record]).await
+    }
+
+    /// Writes a later state of copies, all in one batch.
+    pub(super) async fn mark<'a>(
+        &self,
+        partition: (&str, TopicIdPartition),
+        copies: impl IntoIterator<Item = &'a SegmentCopy>,
+        state: CopyState,
+    ) -> Result<(), String> {
+        let (me, now) = (self.node.node_id, self.tier().clock.now());
+        let updates = copies.into_iter().map(|copy| copy.update(partition, state, me, now));
+        let records: Vec<_> =
+            updates.map(RemoteLogRecord::RemoteLogSegmentMetadataUpdate).collect();
+        if records.is_empty() { Ok(()) } else { self.write(partition.1, &records).await }
+    }
+
+    /// After an error the records may or may not be there.
+    async fn write(&self, id: TopicIdPartition, records: &[RemoteLogRecord]) -> Result<(), String> {
+        let (number, mut batch) = (self.tier().catalog_of(&id), BatchBuilder::new());
+        for record in records {
+            let value = record.encode(0).map_err(|error| error.to_string())?;
+            batch.append(self.tier().clock.now(), None, Some(&value));
+        }
+        let (batch, mut last_error) = (batch.build(), ErrorCode::RequestTimedOut);
+        let writing = async {
+            let mut pause = PAUSES[0];
+            let base_offset = loop {
+                match self.produce(number, batch.clone()).await {
+                    Ok(base_offset) => break base_offset,
+                    Err(code) if code.is_retriable() || code == ErrorCode::BrokerNotAvailable => {
+                        last_error = code
+                    }
+                    Err(code) => return Err(code),
+                }
+                sleep(pause).await;
+                pause = PAUSES[1].min(pause * 2);
+            };
+            self.tier().until_read(number, base_offset + records.len() as Offset - 1).await;
+            Ok(())
+        };
+        let written = timeout(duration(self.node.settings.wait_ms), writing).await;
+        let written = written.unwrap_or(Err(last_error));
+        written.map_err(|code| format!("{REMOTE_LOG_TOPIC}-{number} cannot be written: {code}"))
+    }
+
+    async fn produce(&self, number: PartitionId, batch: Bytes) -> Result<Offset, ErrorCode> {
+        let topic = self.node.image.load().topics.by_name(REMOTE_LOG_TOPIC).cloned();
+        let topic = topic.ok_or(ErrorCode::UnknownTopicOrPartition)?;
+        let leader = topic.partition(number).and_then(|partition| partition.leader());
+        let data =
+            PartitionProduceData { index: number, records: Some(batch), ..Default::default() };
+        let data = TopicProduceData {
+            name: REMOTE_LOG_TOPIC.into(),
+            topic_id: topic.id,
+            partition_data: [data].into(),
+            ..Default::default()
+        };
+        let request = ProduceRequest {
+            acks: -1,
+            timeout_ms: REPLICATION_MS,
+            topic_data: [data].into(),
+            ..Default::default()
+        };
+        let response =
+            self.node.writers.ask(leader.ok_or(ErrorCode::LeaderNotAvailable)?, &request).await?;
+        let mut answers =
+            response.responses.into_iter().flat_map(|topic| topic.partition_responses);
+        let answer = answers.next().ok_or(ErrorCode::UnknownServerError)?;
+        match code(answer.error_code) {
+            ErrorCode::None => Ok(answer.base_offset),
+            other => Err(other),
+        }
+    }
+}

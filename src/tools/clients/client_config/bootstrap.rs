@@ -1,0 +1,118 @@
+//! The entries of `bootstrap.servers` as addresses, and the check that their names exist.
+
+use std::net::ToSocketAddrs;
+use std::time::{Duration, Instant};
+
+use super::security::{self, Choice};
+use crate::tool::log_warning;
+use vltava_protocol::types::{Address, BadAddress, host_port, split_authority};
+
+/// The pause before names are looked up again.
+const LOOKUP_PAUSE: Duration = Duration::from_millis(100);
+
+/// `host:port` of each entry, which may begin with a protocol such as `PLAINTEXT://`. The error is what Kafka says.
+///
+/// Kafka passes over that protocol. Here one that needs TLS or SASL is refused, unless the settings choose the
+/// protocol: the user must not take the connection for a secure one.
+pub(super) fn addresses(entries: &[String], protocol: Choice) -> Result<Vec<String>, String> {
+    let parse = |entry: &String| {
+        let Address { protocol: scheme, host, port } =
+            Address::parse(entry).map_err(|why| match why {
+                BadAddress::Form => format!("Invalid url in bootstrap.servers: {entry}"),
+                BadAddress::Port => format!("Invalid port in bootstrap.servers: {entry}"),
+            })?;
+        if protocol == Choice::Default && security::is_secure(scheme) {
+            return Err(format!(
+                "Invalid url in bootstrap.servers: {entry}: set {}, which is PLAINTEXT otherwise",
+                security::PROTOCOL
+            ));
+        }
+        // Java takes a missing host for the local one.
+        let host = if host.is_empty() { "localhost" } else { host };
+        Ok(host_port(host, port))
+    };
+    entries.iter().map(parse).collect()
+}
+
+/// Whether the system knows the host of `host:port`.
+pub(super) fn look_up(address: &str) -> bool {
+    address.to_socket_addrs().is_ok()
+}
+
+/// Fails unless the host of some address is known within `patience`: a mistyped name must not cost a call's whole
+/// time. The error is Kafka's. Connections look the names up again.
+pub(super) fn resolve(
+    addresses: &[String],
+    patience: Duration,
+    mut is_known: impl FnMut(&str) -> bool,
+) -> Result<(), String> {
+    let start = Instant::now();
+    while !addresses.iter().any(|address| is_known(address)) {
+        if start.elapsed() < patience {
+            std::thread::sleep(LOOKUP_PAUSE);
+            continue;
+        }
+        for address in addresses {
+            let (host, _) = split_authority(address);
+            let why = format!(
+                "Couldn't resolve server {address} from bootstrap.servers as DNS resolution failed for {host}"
+            );
+            log_warning(&why, "org.apache.kafka.clients.ClientUtils");
+        }
+        return Err("No resolvable bootstrap urls given in bootstrap.servers".to_owned());
+    }
+    Ok(())
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use vltava_config::SecurityProtocol;
+
+    fn read(entry: &str) -> Result<String, String> {
+        addresses(&[entry.to_owned()], Choice::Default).map(|found| found.concat())
+    }
+
+    #[test]
+    fn forms_of_addresses() {
+        for (entry, address) in [
+            ("h:1", "h:1"),
+            ("PLAINTEXT://h.x-y:9092", "h.x-y:9092"),
+            ("INSIDE://h:1", "h:1"),
+            ("[::1]:1", "[::1]:1"),
+            ("::1:1", "[::1]:1"),
+            ("my_host:0", "my_host:0"),
+            (":9092", "localhost:9092"),
+        ] {
+            assert_eq!(read(entry).as_deref(), Ok(address), "{entry}");
+        }
+    }
+
+    #[test]
+    fn refusals_are_kafkas() {
+        for entry in ["h", "h:", "h:x", "h:+1", "http://h:1/", "h:1 i:2", "h:1;i:2", "größe:1", ""]
+        {
+            let says = format!("Invalid url in bootstrap.servers: {entry}");
+            assert_eq!(read(entry), Err(says), "{entry}");
+        }
+        assert_eq!(read("h:99999"), Err("Invalid port in bootstrap.servers: h:99999".to_owned()));
+    }
+
+    #[test]
+    fn an_address_for_tls_is_no_plain_one() {
+        assert!(read("SSL://h:1").is_err() && read("sasl_plaintext://h:1").is_err());
+        let plain =
+            addresses(&["SSL://h:1".to_owned()], Choice::Given(SecurityProtocol::Plaintext));
+        assert_eq!(plain, Ok(vec!["h:1".to_owned()]));
+    }
+
+    #[test]
+    fn one_known_host_is_needed() {
+        let addresses = ["a:1".to_owned(), "b:1".to_owned()];
+        assert_eq!(resolve(&addresses, Duration::ZERO, |address| address == "b:1"), Ok(()));
+        let says = resolve(&addresses, Duration::ZERO, |_| false).expect_err("none is known");
+        assert!(says.starts_with("No resolvable bootstrap urls"), "{says}");
+        let mut answers = [false, false, true].into_iter();
+        assert_eq!(resolve(&addresses, Duration::MAX, |_| answers.next() == Some(true)), Ok(()));
+    }
+}

@@ -1,0 +1,337 @@
+//! The settings of a producer, a consumer or an admin client, as files and options give them to the tools.
+//!
+//! [`keys`] is the one table of all settings, with type, default, allowed values and effect. [`ClientConfig`] holds the
+//! checked values of one client; `accessors` has a typed method for each setting that a tool reads. `bootstrap` reads
+//! the first addresses, `security` the certificates and the login.
+//!
+//! # What must stay true
+//!
+//! - A setting does what Kafka's documentation says, or the user is told: unknown settings and settings without effect
+//!   are warned of once, values that Kafka refuses are refused in Kafka's words.
+//! - Nothing is sent in clear text for a user who asks for TLS or SASL.
+
+mod accessors;
+mod bootstrap;
+mod keys;
+mod security;
+#[cfg(test)]
+mod tests;
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Arc;
+use std::time::Duration;
+
+use parking_lot::Mutex;
+
+use crate::options::Exception;
+use crate::tool::{Properties, log_warning};
+use keys::KEYS;
+use security::Choice;
+use vltava_client::{ClientError, Cluster, Route, Security};
+use vltava_config::keys::{Fallback, Kind, Validator};
+use vltava_config::{SecurityProtocol, Value, parse_value, resolve_references};
+use vltava_network::transport::Buffers;
+use vltava_protocol::types::NodeId;
+
+const LOGGER: &str = "org.apache.kafka.common.config.AbstractConfig";
+
+/// The kinds of clients. The numbers are bits of [`Key::clients`].
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Client {
+    /// Java's `KafkaProducer`.
+    Producer = 1,
+    /// Java's `KafkaConsumer`.
+    Consumer = 2,
+    /// Java's `Admin`.
+    Admin = 4,
+    /// Java's `KafkaShareConsumer`.
+    ShareConsumer = 8,
+}
+
+impl Client {
+    /// The error of a client that cannot be made of its settings, `thrown` being the reason.
+    fn not_constructed(self, thrown: &Exception) -> Exception {
+        let message = match self {
+            Self::Producer => "Failed to construct kafka producer",
+            Self::Consumer => "Failed to construct kafka consumer",
+            Self::Admin => "Failed to create new KafkaAdminClient",
+            Self::ShareConsumer => "Failed to construct Kafka share consumer",
+        };
+        let mut outer = Exception::new("org.apache.kafka.common.KafkaException", message);
+        outer.causes.push(thrown.line());
+        outer.causes.extend(thrown.causes.iter().cloned());
+        outer
+    }
+}
+
+/// The effect of a setting in the tools.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+enum Effect {
+    /// The one that Kafka's documentation describes.
+    Used,
+    /// None that a user of the tools could see, in Kafka either.
+    SetByTool,
+    /// None. A value other than the default is warned of.
+    Ignored,
+    /// A value other than the default is refused for this reason.
+    Refused(&'static str),
+    /// See [`security`].
+    Security,
+}
+
+/// One setting.
+#[derive(Clone, Copy, Debug)]
+struct Key {
+    name: &'static str,
+    kind: Kind,
+    default: Fallback,
+    validator: Validator,
+    /// The clients that have it, as bits.
+    clients: u8,
+    effect: Effect,
+}
+
+impl Key {
+    fn default_value(&self) -> Option<Value> {
+        match self.default {
+            Fallback::Value(text) => {
+                let value = parse_value(self.name, self.kind, self.validator, text);
+                // A test parses every default.
+                Some(value.expect("a default is a value of its key"))
+            }
+            Fallback::Required | Fallback::Null => None,
+        }
+    }
+
+    /// Whether `value` changes nothing.
+    fn is_default(&self, value: &Value) -> bool {
+        match self.default_value() {
+            Some(default) => *value == default,
+            None => matches!(value, Value::Text(text) if text.is_empty()),
+        }
+    }
+}
+
+/// The settings of one client. See the module.
+#[derive(Clone, Debug)]
+pub struct ClientConfig {
+    client: Client,
+    /// By name, defaults included; without the settings that have neither a value nor a default.
+    values: BTreeMap<&'static str, Value>,
+    /// The names that a file or an option has set.
+    given: BTreeSet<&'static str>,
+    /// The addresses to connect to first, as `host:port`.
+    bootstrap: Vec<String>,
+    /// TLS and the login.
+    security: Security,
+}
+
+impl ClientConfig {
+    /// Parses and checks `properties`, of which the last of each name counts. Prints warnings.
+    pub fn new(client: Client, properties: &Properties) -> Result<Self, Exception> {
+        let given = with_references_resolved(properties)?;
+        let protocol = security::check(&given)?;
+        let mut config = Self {
+            client,
+            values: BTreeMap::new(),
+            given: BTreeSet::new(),
+            bootstrap: Vec::new(),
+            security: Security::default(),
+        };
+        let is_protected =
+            protocol != Choice::Default && protocol != Choice::Given(SecurityProtocol::Plaintext);
+        let mut without_effect = Vec::new();
+        // Settings of other clients come first: where a name is in the table twice, the client's own row counts.
+        let (own, foreign): (Vec<&Key>, Vec<&Key>) =
+            KEYS.iter().partition(|key| key.clients & client as u8 != 0);
+        for key in foreign {
+            config.set(key, key.default_value());
+        }
+        for key in own {
+            // Kafka's tools replace the classes that (de)serialise without a look at them.
+            let is_replaced = key.effect == Effect::SetByTool && key.kind == Kind::Class;
+            let text = given.get(key.name).filter(|_| !is_replaced);
+            let Some(text) = text else {
+                config.set(key, key.default_value());
+                continue;
+            };
+            let value = parse_value(key.name, key.kind, key.validator, text);
+            let value = value.map_err(config_exception)?;
+            if !key.is_default(&value) {
+                match key.effect {
+                    Effect::Used | Effect::SetByTool => {}
+                    Effect::Refused(reason) => {
+                        return Err(invalid(key.name, text.trim(), reason));
+                    }
+                    Effect::Security if key.name == security::PROTOCOL || is_protected => {}
+                    Effect::Security | Effect::Ignored => without_effect.push(key.name),
+                }
+            }
+            config.given.insert(key.name);
+            config.set(key, Some(value));
+        }
+        config.bootstrap = config.read_bootstrap(protocol)?;
+        let own = |name: &str| given.get(name).filter(|_| security::OWN.contains(&name)).cloned();
+        let setting =
+            |name: &str| config.values.get(name).map(Value::to_string).or_else(|| own(name));
+        config.security = security::load(protocol, &setting).map_err(|why| {
+            client.not_constructed(&Exception::new("org.apache.kafka.common.KafkaException", why))
+        })?;
+        bootstrap::resolve(
+            &config.bootstrap,
+            config.bootstrap_resolve_timeout(),
+            bootstrap::look_up,
+        )
+        .map_err(|message| client.not_constructed(&config_exception(message)))?;
+        let is_known = |name: &str| {
+            name.starts_with("config.providers.")
+                || security::OWN.contains(&name)
+                || KEYS.iter().any(|key| key.name == name)
+        };
+        let unknown: Vec<_> =
+            given.keys().map(String::as_str).filter(|name| !is_known(name)).collect();
+        warn_once(&unknown, "were supplied but are not used yet.");
+        warn_once(&without_effect, "were supplied but have no effect in this tool.");
+        Ok(config)
+    }
+
+    fn set(&mut self, key: &Key, value: Option<Value>) {
+        match value {
+            Some(value) => drop(self.values.insert(key.name, value)),
+            None => drop(self.values.remove(key.name)),
+        }
+    }
+
+    fn read_bootstrap(&self, protocol: Choice) -> Result<Vec<String>, Exception> {
+        let thrown = match self.bootstrap_servers() {
+            [] if self.client == Client::Admin => config_exception(
+                "You must set either bootstrap.servers or bootstrap.controllers".to_owned(),
+            ),
+            [] => {
+                return Err(config_exception(
+                    "Missing required configuration \"bootstrap.servers\" which has no default value."
+                        .to_owned(),
+                ));
+            }
+            servers => match bootstrap::addresses(servers, protocol) {
+                Ok(addresses) => return Ok(addresses),
+                Err(message) => config_exception(message),
+            },
+        };
+        Err(self.client.not_constructed(&thrown))
+    }
+
+    /// Whether a file or an option has set `name`.
+    pub(crate) fn is_given(&self, name: &str) -> bool {
+        self.given.contains(name)
+    }
+
+    /// The error of a client that cannot be made of these settings, `thrown` being the reason.
+    pub(crate) fn not_constructed(&self, thrown: &Exception) -> Exception {
+        self.client.not_constructed(thrown)
+    }
+
+    /// How the client connects, under `client_id` unless the settings name another.
+    pub fn connection(&self, client_id: &str) -> vltava_client::Settings {
+        let ms = |time: Duration| u64::try_from(time.as_millis()).unwrap_or(u64::MAX);
+        // Without a wish the system sizes the buffers, which it does well.
+        let wish = |name: &str, bytes: i32| {
+            u32::try_from(bytes).ok().filter(|bytes| *bytes > 0 && self.is_given(name))
+        };
+        vltava_client::Settings {
+            client_id: self.client_id(client_id).to_owned(),
+            request_timeout_ms: ms(self.request_timeout()),
+            connect_timeout_ms: ms(self.socket_connection_setup_timeout()),
+            buffers: Buffers {
+                send: wish("send.buffer.bytes", self.send_buffer_bytes()),
+                receive: wish("receive.buffer.bytes", self.receive_buffer_bytes()),
+            },
+            route: Route { security: self.security.clone(), ..Route::default() },
+            ..vltava_client::Settings::default()
+        }
+    }
+
+    /// `client.id`, or `default` where it is not set.
+    pub(crate) fn client_id<'a>(&'a self, default: &'a str) -> &'a str {
+        self.client_id_text().filter(|id| !id.is_empty()).unwrap_or(default)
+    }
+
+    /// The cluster behind the bootstrap servers. Nothing is connected yet. An address that cannot be reached is warned
+    /// of at once.
+    pub fn cluster(&self, connection: vltava_client::Settings, deadline: Duration) -> Cluster {
+        let id = &connection.client_id;
+        let name = match (self.client, self.group_id()) {
+            (Client::Producer, _) => format!("Producer clientId={id}"),
+            (Client::Consumer, Some(group)) => format!("Consumer clientId={id}, groupId={group}"),
+            (Client::Consumer, None) => format!("Consumer clientId={id}"),
+            (Client::Admin, _) => format!("AdminClient clientId={id}"),
+            (Client::ShareConsumer, group) => {
+                let group = group.unwrap_or_default();
+                format!("ShareConsumer clientId={id}, groupId={group}")
+            }
+        };
+        let report = move |node: NodeId, address: &str, error: &ClientError| {
+            let reason = error.to_string();
+            let reason = reason.strip_prefix(address).unwrap_or(&reason).trim_start_matches(": ");
+            log_warning(
+                &format!(
+                    "[{name}] Connection to node {node} ({address}) could not be established. Node may not be available: \
+                     {reason}"
+                ),
+                "org.apache.kafka.clients.NetworkClient",
+            );
+        };
+        let cluster = Cluster::new(&self.bootstrap.join(","), connection, deadline);
+        cluster.reporting_unreachable(Arc::new(report))
+    }
+
+    /// The cluster of an admin client.
+    pub(crate) fn admin_cluster(&self, client_id: &str) -> Result<Cluster, Exception> {
+        let (call, request) = (self.default_api_timeout(), self.request_timeout());
+        if call < request && self.is_given("default.api.timeout.ms") {
+            let why = "The specified value of default.api.timeout.ms must be no smaller than the value of \
+                       request.timeout.ms.";
+            return Err(self.not_constructed(&config_exception(why.to_owned())));
+        }
+        Ok(self.cluster(self.connection(client_id), call.max(request)))
+    }
+}
+
+/// The last value of each property, with references such as `${file:PATH:KEY}` replaced where `config.providers` is
+/// set.
+fn with_references_resolved(
+    properties: &Properties,
+) -> Result<BTreeMap<String, String>, Exception> {
+    let mut given: BTreeMap<_, _> = properties.iter().cloned().collect();
+    if given.get("config.providers").is_some_and(|names| !names.trim().is_empty()) {
+        let text = |text: std::ffi::OsString| text.to_string_lossy().into_owned();
+        let variables = std::env::vars_os().map(|(name, value)| (text(name), text(value)));
+        for warning in
+            resolve_references(&mut given, &variables.collect()).map_err(config_exception)?
+        {
+            log_warning(&warning, LOGGER);
+        }
+    }
+    Ok(given)
+}
+
+/// Warns of settings, of each once in the life of the process: some tools have several clients.
+fn warn_once(names: &[&str], what: &str) {
+    static TOLD: Mutex<BTreeSet<String>> = Mutex::new(BTreeSet::new());
+    let mut told = TOLD.lock();
+    let new: Vec<_> =
+        names.iter().copied().filter(|name| told.insert((*name).to_owned())).collect();
+    if !new.is_empty() {
+        log_warning(&format!("These configurations '[{}]' {what}", new.join(", ")), LOGGER);
+    }
+}
+
+/// Kafka's `ConfigException`.
+pub(crate) fn config_exception(message: String) -> Exception {
+    Exception::new("org.apache.kafka.common.config.ConfigException", message)
+}
+
+/// The `ConfigException` of a value that is not allowed.
+pub(crate) fn invalid(name: &str, value: &str, why: &str) -> Exception {
+    config_exception(format!("Invalid value {value} for configuration {name}: {why}"))
+}

@@ -1,0 +1,93 @@
+//! The protection of a client's connections: `security.protocol`, and for TLS and logins the settings `ssl.…` and
+//! `sasl.…`.
+//!
+//! Kafka's clients ignore `ssl.…` and `sasl.…` as long as `security.protocol` is `PLAINTEXT`, its default. Here they
+//! are refused unless `PLAINTEXT` was chosen expressly: a user who has forgotten `security.protocol` must not send
+//! secrets in clear text.
+
+use std::collections::BTreeMap;
+use std::sync::Arc;
+
+use super::keys::KEYS;
+use super::{Effect, Key, config_exception, invalid};
+use crate::options::Exception;
+use vltava_client::{Protection, Security};
+use vltava_config::{SecurityProtocol, java_switch, parse_value};
+use vltava_network::sasl::{self, Login, Mechanism};
+use vltava_network::tls;
+use vltava_security::listener::names_of_all;
+
+/// The settings that Kafka's clients do not have.
+pub(super) const OWN: [&str; 2] = [sasl::ALLOWED_URLS, "ssl.crl.location"];
+/// The name of the setting that chooses.
+pub(super) const PROTOCOL: &str = "security.protocol";
+
+/// How the protocol was chosen.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) enum Choice {
+    /// The settings name no protocol, and it is `PLAINTEXT`.
+    Default,
+    /// They name this one.
+    Given(SecurityProtocol),
+}
+
+/// Whether a protocol of this name, in any case, needs TLS or SASL.
+pub(super) fn is_secure(name: &str) -> bool {
+    SecurityProtocol::from_name(name).is_some_and(|found| found != SecurityProtocol::Plaintext)
+}
+
+/// Checks the settings that were given.
+pub(super) fn check(given: &BTreeMap<String, String>) -> Result<Choice, Exception> {
+    let keys = || KEYS.iter().filter(|key| key.effect == Effect::Security);
+    if let Some(protocol) = given.get(PROTOCOL) {
+        for key in keys().filter(|key| key.name == PROTOCOL) {
+            parse_value(key.name, key.kind, key.validator, protocol).map_err(config_exception)?;
+        }
+        let protocol = protocol.trim();
+        let found = SecurityProtocol::from_name(protocol);
+        return found
+            .map(Choice::Given)
+            .ok_or_else(|| invalid(PROTOCOL, protocol, "There is no such protocol."));
+    }
+    // A value that cannot be read asks for something, too.
+    let asks = |key: &&Key| {
+        given.get(key.name).is_some_and(|text| {
+            let value = parse_value(key.name, key.kind, key.validator, text);
+            !text.trim().is_empty() && !value.is_ok_and(|value| key.is_default(&value))
+        })
+    };
+    match keys().find(asks) {
+        Some(key) => Err(config_exception(format!(
+            "{} has no effect without {PROTOCOL}: set {PROTOCOL} to SSL, SASL_SSL or SASL_PLAINTEXT, or to PLAINTEXT \
+             to connect in clear text.",
+            key.name
+        ))),
+        None => Ok(Choice::Default),
+    }
+}
+
+/// Reads the files and secrets that `setting` names. The error says what is wrong with them.
+pub(super) fn load(
+    choice: Choice,
+    setting: &dyn Fn(&str) -> Option<String>,
+) -> Result<Security, String> {
+    let Choice::Given(protocol) = choice else { return Ok(Security::default()) };
+    let mut security = Protection::default();
+    if protocol.has_tls() {
+        security.tls = Some(Arc::new(tls::Client::load(setting)?));
+    }
+    if protocol.has_sasl() {
+        let name = setting("sasl.mechanism").unwrap_or_default();
+        let mechanism = Mechanism::from_name(&name).ok_or_else(|| {
+            format!("sasl.mechanism: there is no {name}; there are {}", names_of_all())
+        })?;
+        let setting = |_: Mechanism, key: &str| match key {
+            sasl::JAAS_FILE | sasl::JAVA_ALLOWED_URLS | sasl::JAVA_ALLOWED_FILES => {
+                java_switch(key)
+            }
+            _ => setting(key),
+        };
+        security.login = Some(Arc::new(Login::load(mechanism, &setting)?));
+    }
+    Ok(Security::new(security))
+}

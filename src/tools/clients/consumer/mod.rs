@@ -1,0 +1,90 @@
+//! The consumer of the tools: that of [`vltava_client::consumer`], with Kafka's properties and Java's exceptions.
+
+pub(crate) mod settings;
+#[cfg(test)]
+mod tests;
+
+use std::ops::{Deref, DerefMut};
+use std::time::{Duration, Instant};
+
+use crate::options::Exception;
+use crate::tool;
+use settings::Settings;
+use vltava_client::consumer::{self, ConsumerError};
+pub(crate) use vltava_client::consumer::{
+    CLOSE_WAIT, Chunk, Event, RETRY, is_fenced, is_transient,
+};
+use vltava_protocol::error::ErrorCode;
+use vltava_protocol::types::TopicPartition;
+
+/// See the module.
+pub(crate) struct Consumer {
+    inner: consumer::Consumer,
+    /// Its name in the log.
+    name: String,
+}
+
+impl Deref for Consumer {
+    type Target = consumer::Consumer;
+
+    fn deref(&self) -> &Self::Target {
+        &self.inner
+    }
+}
+
+impl DerefMut for Consumer {
+    fn deref_mut(&mut self) -> &mut Self::Target {
+        &mut self.inner
+    }
+}
+
+impl Consumer {
+    pub(crate) fn new(settings: Settings) -> Self {
+        let Settings { config, reading } = settings;
+        let connection = config.connection("consumer-1");
+        let group = reading.group.as_deref().unwrap_or("null");
+        let name = format!("Consumer clientId={}, groupId={group}", connection.client_id);
+        let cluster = config.cluster(connection, Duration::ZERO);
+        Self { inner: consumer::Consumer::new(reading, cluster), name }
+    }
+
+    /// The next chunk, waited for until `end`; none when the time is over or the assignment has changed.
+    pub(crate) async fn poll(&mut self, end: Option<Instant>) -> Result<Option<Chunk>, Exception> {
+        self.inner.poll(end.map(Into::into)).await.map_err(|error| self.thrown(error))
+    }
+
+    /// Whether `place` is still assigned, so that the rest of its chunk may be consumed.
+    pub(crate) async fn is_assigned(&mut self, place: &TopicPartition) -> Result<bool, Exception> {
+        self.inner.is_assigned(place).await.map_err(|error| self.thrown(error))
+    }
+
+    /// Commits the consumed offsets, with retries until the deadline.
+    pub(crate) async fn commit(&mut self) -> Result<(), Exception> {
+        self.inner.commit().await.map_err(|error| self.thrown(error))
+    }
+
+    fn thrown(&self, error: ConsumerError) -> Exception {
+        let message = error.to_string();
+        let class = match error {
+            ConsumerError::Client(error) => return error.into(),
+            ConsumerError::InvalidTopic(topic) => return invalid_topic(&self.name, &topic),
+            ConsumerError::Pattern(_) => {
+                return Exception::new("java.lang.RuntimeException", message);
+            }
+            ConsumerError::OutOfRange(_) => "OffsetOutOfRangeException",
+            ConsumerError::Truncated(_) => "LogTruncationException",
+            ConsumerError::NoOffset(_) => "NoOffsetForPartitionException",
+        };
+        Exception::new(&format!("org.apache.kafka.clients.consumer.{class}"), message)
+    }
+}
+
+/// The error of `consumer` for a topic whose name is not allowed. Logs it too.
+pub(crate) fn invalid_topic(consumer: &str, topic: &str) -> Exception {
+    tool::log_error(
+        &format!("[{consumer}] Metadata response reported invalid topics [{topic}]"),
+        "org.apache.kafka.clients.Metadata",
+    );
+    let class = tool::exception_class(ErrorCode::InvalidTopicException);
+    Exception::new(&class, format!("Invalid topics: [{topic}]"))
+}

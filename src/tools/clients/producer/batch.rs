@@ -1,0 +1,393 @@
+//! The batches of each partition, from the first record to the response. Sends nothing itself.
+//!
+//! Records are numbered by partition, and the sequences of an idempotent producer follow these numbers. When a batch
+//! fails for good, the broker refuses the batches behind it as out of order. The first of them begins a new epoch,
+//! whose sequences start at 0.
+
+use std::collections::VecDeque;
+use std::ops::Range;
+use std::time::{Duration, Instant};
+
+use bytes::Bytes;
+
+use super::Record;
+use super::settings::Settings;
+use vltava_protocol::types::PartitionId;
+use vltava_protocol::wire::records::{self, BatchBuilder, RecordHeader};
+
+/// The largest ratio of a batch's unpacked to its packed size.
+const UNPACKED_FACTOR: usize = 32;
+const BUILT_HERE: &str = "the batch was built here";
+
+/// A producer's id and epoch, and the sequence of a batch's first record.
+type Sequence = (i64, i16, i32);
+
+/// Records that are sent together, with the caller's tags.
+pub(super) struct Batch<T> {
+    pub(super) partition: PartitionId,
+    pub(super) tags: Vec<T>,
+    pub(super) opened: Instant,
+    /// Tries so far.
+    pub(super) attempts: u64,
+    /// The share of the buffer, in bytes.
+    pub(super) weight: usize,
+    /// The size of the largest record, in bytes.
+    pub(super) record_bytes_max: usize,
+    /// The ratio of the compressed to the plain size.
+    pub(super) packed: f64,
+    /// Whether the broker has refused it because records before it are missing.
+    pub(super) out_of_order: bool,
+    /// The size that counts against `batch.size`, in bytes.
+    counted: usize,
+    /// The number of the partition's records before it.
+    number: u64,
+    /// The sequence in the sealed bytes.
+    sequence: Option<Sequence>,
+    contents: Contents,
+}
+
+enum Contents {
+    Open(Box<BatchBuilder>),
+    Sealed(Bytes),
+}
+
+impl<T> Batch<T> {
+    fn new(partition: PartitionId, number: u64, settings: &Settings) -> Self {
+        let builder = BatchBuilder::new().compression(settings.compression);
+        Self {
+            partition,
+            tags: Vec::new(),
+            opened: Instant::now(),
+            attempts: 0,
+            weight: 0,
+            record_bytes_max: 0,
+            packed: 1.0,
+            out_of_order: false,
+            counted: 0,
+            number,
+            sequence: None,
+            contents: Contents::Open(Box::new(builder)),
+        }
+    }
+
+    /// Appends a record. The size of the batch, in bytes.
+    fn push(&mut self, record: &Record<'_>, tag: T) -> usize {
+        let Contents::Open(builder) = &mut self.contents else { return usize::MAX };
+        let headers = record.headers.iter().map(|&(key, value)| RecordHeader { key, value });
+        builder.append_with_headers(record.timestamp, record.key, record.value, headers);
+        self.tags.push(tag);
+        // A codec writes late, so the plain size counts, too. Else a batch could unpack to more than a request holds.
+        builder.size_so_far().max(builder.uncompressed_size() / UNPACKED_FACTOR)
+    }
+
+    /// The approximate size, in bytes.
+    pub(super) fn size(&self) -> usize {
+        match &self.contents {
+            Contents::Open(builder) => builder.size_so_far(),
+            Contents::Sealed(bytes) => bytes.len(),
+        }
+    }
+
+    /// The bytes to send. They are built again only for another sequence.
+    fn seal(&mut self, sequence: Option<Sequence>, transactional: bool) -> Bytes {
+        if let Contents::Sealed(bytes) = &self.contents
+            && self.sequence != sequence
+        {
+            self.contents = reopened(bytes, 0..self.tags.len());
+        }
+        self.sequence = sequence;
+        if let Contents::Open(builder) = &mut self.contents {
+            let mut builder = std::mem::take(&mut **builder);
+            if let Some((id, epoch, sequence)) = sequence {
+                builder = builder.producer(id, epoch, sequence).transactional(transactional);
+            }
+            let size = builder.uncompressed_size();
+            let bytes = builder.build();
+            self.packed = (bytes.len() as f64 / size.max(1) as f64).min(1.0);
+            self.contents = Contents::Sealed(bytes);
+        }
+        match &self.contents {
+            Contents::Sealed(bytes) => bytes.clone(),
+            Contents::Open(_) => Bytes::new(),
+        }
+    }
+
+    /// The same records as two batches.
+    pub(super) fn split(mut self) -> [Self; 2] {
+        let bytes = self.seal(self.sequence, false);
+        let half = self.tags.len() / 2;
+        let tags = self.tags.split_off(half);
+        let second = Self {
+            weight: self.weight / 2,
+            number: self.number + half as u64,
+            contents: reopened(&bytes, half..half + tags.len()),
+            tags,
+            attempts: 0,
+            ..self
+        };
+        self.weight -= second.weight;
+        self.contents = reopened(&bytes, 0..half);
+        self.attempts = 0;
+        [self, second]
+    }
+}
+
+/// Some records of a sealed batch, in one that is open.
+fn reopened(bytes: &[u8], range: Range<usize>) -> Contents {
+    let batch = records::Batch::parse(bytes).ok().flatten().expect(BUILT_HERE);
+    let payload = batch.payload(usize::MAX).expect(BUILT_HERE);
+    let mut builder = BatchBuilder::new().compression(batch.header().codec().expect(BUILT_HERE));
+    for record in payload.records().skip(range.start).take(range.len()) {
+        builder.append_renumbered(&record.expect(BUILT_HERE));
+    }
+    Contents::Open(Box::new(builder))
+}
+
+/// The effect of a record on its batch.
+pub(super) struct Pushed {
+    /// The growth of the batch, in bytes.
+    pub(super) bytes: usize,
+    /// Whether the batch is ready to send.
+    pub(super) is_full: bool,
+}
+
+/// The batches of one partition.
+pub(super) struct Queue<T> {
+    partition: PartitionId,
+    open: Option<Batch<T>>,
+    ready: VecDeque<Batch<T>>,
+    /// Batches to send again, once no other is under way.
+    returned: Vec<Batch<T>>,
+    in_flight: usize,
+    next_number: u64,
+    /// The number of the record with sequence 0.
+    epoch_start: u64,
+    /// The number of epochs that began for this partition alone.
+    epochs: i32,
+}
+
+impl<T> Queue<T> {
+    pub(super) fn new(partition: PartitionId) -> Self {
+        Self {
+            partition,
+            open: None,
+            ready: VecDeque::new(),
+            returned: Vec::new(),
+            in_flight: 0,
+            next_number: 0,
+            epoch_start: 0,
+            epochs: 0,
+        }
+    }
+
+    /// Appends a record.
+    pub(super) fn push(
+        &mut self,
+        record: &Record<'_>,
+        weight: usize,
+        tag: T,
+        settings: &Settings,
+    ) -> Pushed {
+        // A record that is too large must not take others with it.
+        if self.open.as_ref().is_some_and(|open| open.size() + weight > settings.request_bytes_max)
+        {
+            self.close();
+        }
+        let number = self.next_number;
+        let batch = self.open.get_or_insert_with(|| Batch::new(self.partition, number, settings));
+        let size = batch.push(record, tag);
+        let bytes = size.saturating_sub(std::mem::replace(&mut batch.counted, size));
+        batch.weight += weight;
+        batch.record_bytes_max = batch.record_bytes_max.max(weight);
+        let is_full = size >= settings.batch_bytes || settings.send_now;
+        if is_full {
+            self.close();
+        }
+        Pushed { bytes, is_full }
+    }
+
+    /// Whether a batch takes more records.
+    pub(super) fn is_open(&self) -> bool {
+        self.open.is_some()
+    }
+
+    /// Makes the open batch ready to send.
+    pub(super) fn close(&mut self) {
+        if let Some(batch) = self.open.take() {
+            self.next_number += batch.tags.len() as u64;
+            self.ready.push_back(batch);
+        }
+    }
+
+    /// Closes the open batch if it is as old as `linger`, or returns the time when it will be.
+    pub(super) fn close_due(&mut self, now: Instant, linger: Duration) -> Option<Instant> {
+        let due = self.open.as_ref()?.opened + linger;
+        if due > now {
+            return Some(due);
+        }
+        self.close();
+        None
+    }
+
+    /// Whether a batch may be sent.
+    pub(super) fn is_ready(&self) -> bool {
+        self.returned.is_empty() && !self.ready.is_empty()
+    }
+
+    /// The size of the next batch, in bytes.
+    pub(super) fn next_size(&self) -> usize {
+        self.ready.front().map_or(0, Batch::size)
+    }
+
+    /// The next batch with its bytes, for `producer` where there is one.
+    pub(super) fn take(
+        &mut self,
+        producer: Option<(i64, i16)>,
+        transactional: bool,
+    ) -> Option<(Batch<T>, Bytes)> {
+        let mut batch = self.ready.pop_front()?;
+        // The missing records will not be sent any more. In a transaction only the coordinator begins epochs.
+        if std::mem::take(&mut batch.out_of_order) && self.in_flight == 0 && !transactional {
+            self.epochs += 1;
+            self.epoch_start = batch.number;
+        }
+        let bytes = batch.seal(self.sequence_of(producer, batch.number), transactional);
+        batch.attempts += 1;
+        self.in_flight += 1;
+        Some((batch, bytes))
+    }
+
+    /// None if the producer is not idempotent or has no epochs left.
+    fn sequence_of(&self, producer: Option<(i64, i16)>, number: u64) -> Option<Sequence> {
+        let (id, epoch) = producer?;
+        let epoch = i16::try_from(i32::from(epoch) + self.epochs).ok()?;
+        // Sequences wrap from 2³¹ − 1 to 0.
+        let sequence = number.saturating_sub(self.epoch_start) & 0x7fff_ffff;
+        Some((id, epoch, i32::try_from(sequence).ok()?))
+    }
+
+    /// Removes a batch that was sent or has failed from those under way.
+    pub(super) fn completed(&mut self) {
+        self.in_flight = self.in_flight.saturating_sub(1);
+        self.requeue();
+    }
+
+    /// Queues a batch again at its old place, perhaps in parts.
+    pub(super) fn return_batch(&mut self, parts: impl IntoIterator<Item = Batch<T>>) {
+        self.returned.extend(parts);
+        self.in_flight = self.in_flight.saturating_sub(1);
+        self.requeue();
+    }
+
+    fn requeue(&mut self) {
+        if self.in_flight > 0 || self.returned.is_empty() {
+            return;
+        }
+        self.returned.sort_by_key(|batch| std::cmp::Reverse(batch.number));
+        for batch in self.returned.drain(..) {
+            self.ready.push_front(batch);
+        }
+    }
+
+    /// Removes the batches that were opened at `time` or earlier.
+    pub(super) fn expire(&mut self, time: Instant) -> impl Iterator<Item = Batch<T>> {
+        std::iter::from_fn(move || {
+            self.ready.front().filter(|batch| batch.opened <= time)?;
+            self.ready.pop_front()
+        })
+    }
+
+    /// The age of the oldest batch that is ready, as the time when it was opened.
+    pub(super) fn waits_since(&self) -> Option<Instant> {
+        self.ready.front().map(|batch| batch.opened)
+    }
+
+    /// Whether there are no batches.
+    pub(super) fn is_idle(&self) -> bool {
+        self.open.is_none()
+            && self.ready.is_empty()
+            && self.returned.is_empty()
+            && self.in_flight == 0
+    }
+
+    /// Starts sequences at 0 again, for a new epoch of the producer. No batch may be under way.
+    pub(super) fn restart(&mut self) {
+        self.epoch_start = self.next_number;
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn settings() -> Settings {
+        let bootstrap = ("bootstrap.servers".to_owned(), "127.0.0.1:1".to_owned());
+        Settings::new(&vec![bootstrap]).expect("the defaults make sense")
+    }
+
+    /// A queue with batches of so many records, whose values are their numbers.
+    fn queue(counts: &[u8]) -> Queue<u8> {
+        let mut queue = Queue::new(0);
+        let mut numbers = 0..;
+        for count in counts {
+            for number in numbers.by_ref().take(usize::from(*count)) {
+                let record = Record { value: Some(&[number]), ..Record::default() };
+                queue.push(&record, record.size(), number, &settings());
+            }
+            queue.close();
+        }
+        queue
+    }
+
+    /// Epoch, sequence and values of a batch, whose tags are its values.
+    fn sent((batch, bytes): &(Batch<u8>, Bytes)) -> (i16, i32, Vec<u8>) {
+        let parsed = records::Batch::parse(bytes).expect("sound").expect("whole");
+        parsed.check_crc().expect("sound");
+        let payload = parsed.payload(usize::MAX).expect("unpacked");
+        let value = |record: records::Record<'_>| record.value.expect("a value")[0];
+        let values: Vec<_> =
+            payload.records().map(|record| value(record.expect("sound"))).collect();
+        assert_eq!(values, batch.tags);
+        (parsed.header().producer_epoch, parsed.header().base_sequence, values)
+    }
+
+    fn take(queue: &mut Queue<u8>) -> (Batch<u8>, Bytes) {
+        assert!(queue.is_ready());
+        queue.take(Some((7, 0)), false).expect("a batch")
+    }
+
+    #[test]
+    fn a_large_record_goes_without_those_before_it() {
+        let mut queue = queue(&[]);
+        let large = vec![0; 1_040_000];
+        for value in [&large[..10_000], &large] {
+            let record = Record { value: Some(value), ..Record::default() };
+            queue.push(&record, record.size(), 0, &settings());
+        }
+        assert_eq!(take(&mut queue).0.tags.len(), 1);
+        assert_eq!(take(&mut queue).0.tags.len(), 1);
+    }
+
+    #[test]
+    fn a_split_batch_stays_before_the_next_one() {
+        let mut queue = queue(&[3, 2]);
+        let [(large, _), (mut next, _)] = [take(&mut queue), take(&mut queue)];
+        next.out_of_order = true;
+        queue.return_batch([next]);
+        assert!(!queue.is_ready());
+        queue.return_batch(large.split());
+        let again = [(); 3].map(|()| sent(&take(&mut queue)));
+        assert_eq!(again, [(0, 0, vec![0]), (0, 1, vec![1, 2]), (0, 3, vec![3, 4])]);
+    }
+
+    #[test]
+    fn sequences_start_again_behind_lost_records() {
+        let mut queue = queue(&[3, 2, 1]);
+        let (_, (mut next, _)) = (take(&mut queue), take(&mut queue));
+        next.out_of_order = true;
+        queue.completed();
+        queue.return_batch([next]);
+        assert_eq!(sent(&take(&mut queue)), (1, 0, vec![3, 4]));
+        assert_eq!(sent(&take(&mut queue)), (1, 2, vec![5]));
+    }
+}

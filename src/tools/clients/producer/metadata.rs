@@ -1,0 +1,160 @@
+//! Finds the topic's partitions, their leaders and a producer id. Retries for as long as `max.block.ms` allows, and
+//! then fails in Kafka's words.
+
+use std::collections::BTreeSet;
+use std::time::{Duration, Instant};
+
+use tokio::time::timeout;
+
+use super::batch::Queue;
+use super::{Producer, RETRY};
+use crate::options::Exception;
+use crate::tool;
+use vltava_client::ClientError;
+use vltava_client::cluster::Pause;
+use vltava_protocol::error::ErrorCode;
+use vltava_protocol::wire::messages::init_producer_id::InitProducerIdRequest;
+
+/// The time limit of a connection to one leader, at first and at most.
+pub(super) const CONNECT_MAX: (Duration, Duration) =
+    (Duration::from_secs(1), Duration::from_secs(10));
+
+impl<T: Send + 'static> Producer<T> {
+    /// Finds the topic, and a producer id if one is needed.
+    pub(super) async fn prepare(&mut self) -> Result<(), Exception> {
+        let start = Instant::now();
+        let count = self.wait_for_topic().await?;
+        self.metrics.waited_for_metadata(start);
+        if self.settings.idempotent && self.settings.transactional_id.is_none() {
+            self.identity = Some(self.new_identity().await?);
+        }
+        self.connect(count).await;
+        self.set_partitions(count);
+        let mut random = [0; 4];
+        let _ = getrandom::fill(&mut random);
+        self.sticky = u32::from_le_bytes(random) as usize % count;
+        self.switch_partition();
+        Ok(())
+    }
+
+    /// Takes in the number of partitions, which is not 0.
+    pub(super) fn set_partitions(&mut self, count: usize) {
+        let known = self.queues.len();
+        self.queues.extend((0..).take(count).skip(known).map(Queue::new));
+        self.partitions = count;
+        self.schedule_refresh();
+    }
+
+    fn schedule_refresh(&mut self) {
+        self.next_refresh = Instant::now() + self.settings.config.metadata_max_age().max(RETRY);
+    }
+
+    /// Asks for new metadata after `metadata.max.age.ms`. Partitions may have been added, and keys must then go to
+    /// the same ones as those of other producers.
+    pub(super) async fn look_for_partitions(&mut self) {
+        // After an error the old metadata serves until the next time, or until a batch fails with it.
+        let _ = timeout(CONNECT_MAX.1.min(self.settings.max_block), self.ask_metadata()).await;
+        self.schedule_refresh();
+    }
+
+    async fn ask_metadata(&mut self) -> Result<(), ClientError> {
+        let answer = self.cluster.metadata(Some(std::slice::from_ref(&self.topic)), false).await?;
+        if let Some(count @ 1..) = answer.topics.first().map(|topic| topic.partitions.len()) {
+            self.set_partitions(count);
+        }
+        self.connect(self.queues.len()).await;
+        self.stale = false;
+        self.leaderless = None;
+        self.metrics.metadata_came();
+        if self.sticky >= self.partitions || self.reachable_leader(self.sticky).is_none() {
+            self.switch_partition();
+        }
+        Ok(())
+    }
+
+    async fn new_identity(&mut self) -> Result<(i64, i16), Exception> {
+        let request = InitProducerIdRequest {
+            transactional_id: None,
+            transaction_timeout_ms: i32::MAX,
+            ..Default::default()
+        };
+        let mut pause = Pause::until(self.cluster.deadline());
+        loop {
+            let answer = self.cluster.ask(&request).await?;
+            match ClientError::check(answer.error_code, None) {
+                Err(error) if error.is_retriable() && pause.again().await => {}
+                Err(error) => return Err(error.into()),
+                Ok(()) => return Ok((answer.producer_id, answer.producer_epoch)),
+            }
+        }
+    }
+
+    /// The number of the topic's partitions, which is not 0.
+    async fn wait_for_topic(&mut self) -> Result<usize, Exception> {
+        let topic = self.topic.clone();
+        let mut pause = Pause::until(self.cluster.deadline());
+        loop {
+            let asked = self.cluster.metadata(Some(std::slice::from_ref(&topic)), true).await;
+            let answer = match asked {
+                Err(ClientError::Timeout(_)) => return Err(self.missing_topic()),
+                other => other?,
+            };
+            let code = answer.topics.first().map_or(0, |topic| topic.error_code);
+            let count = answer.topics.first().map_or(0, |topic| topic.partitions.len());
+            match ErrorCode::from_code(code) {
+                Some(ErrorCode::None) if count > 0 => return Ok(count),
+                Some(ErrorCode::InvalidTopicException) => return Err(self.invalid_topic()),
+                Some(code) if code.is_error() && !code.is_retriable() => {
+                    return Err(ClientError::Api(code.into()).into());
+                }
+                _ => {}
+            }
+            if !pause.again().await {
+                return Err(self.missing_topic());
+            }
+        }
+    }
+
+    fn missing_topic(&self) -> Exception {
+        let (topic, waited) = (&self.topic, self.settings.max_block.as_millis());
+        let why = format!("Topic {topic} not present in metadata after {waited} ms.");
+        Exception::new(&tool::exception_class(ErrorCode::RequestTimedOut), why)
+    }
+
+    fn invalid_topic(&self) -> Exception {
+        let (client, topic) = (&self.settings.client_id, &self.topic);
+        let why = format!(
+            "[Producer clientId={client}] Metadata response reported invalid topics [{topic}]"
+        );
+        tool::log_error(&why, "org.apache.kafka.clients.Metadata");
+        let class = tool::exception_class(ErrorCode::InvalidTopicException);
+        Exception::new(&class, format!("Invalid topics: [{topic}]"))
+    }
+
+    /// Connects to the leaders of all partitions. The partitions of a leader that cannot be reached wait as if they had
+    /// no leader. The others do not wait for them.
+    async fn connect(&mut self, partitions: usize) {
+        self.connections.clear();
+        let leaders: BTreeSet<_> = (0..partitions).filter_map(|index| self.leader(index)).collect();
+        for leader in leaders {
+            match timeout(self.connect_max, self.cluster.node(leader)).await {
+                Ok(Ok(connection)) => drop(self.connections.insert(leader, connection)),
+                Ok(Err(error)) => tracing::warn!(leader, %error, "a leader cannot be reached"),
+                Err(_) => {
+                    tracing::warn!(leader, "a leader does not answer");
+                    self.connect_max = (self.connect_max * 2).min(CONNECT_MAX.1);
+                }
+            }
+        }
+    }
+
+    /// Asks for new metadata, until the oldest batch reaches its delivery timeout.
+    pub(super) async fn refresh(&mut self) {
+        tokio::time::sleep(RETRY).await;
+        let oldest = self.queues.iter().filter_map(Queue::waits_since).min();
+        let waited = oldest.map(|since| since.elapsed()).unwrap_or_default();
+        let time_left = self.settings.delivery_timeout.saturating_sub(waited);
+        // After an error the producer stays stale, and the next poll asks again.
+        let _ = timeout(time_left, self.ask_metadata()).await;
+    }
+}

@@ -1,0 +1,317 @@
+//! A producer to one topic for the tools: batches, several requests under way, retries in order, idempotence.
+//!
+//! One task drives it. [`Producer::send`] buffers a record, and waits only while the buffer is full. [`Producer::done`]
+//! returns the outcome of each batch. `metadata` finds the partitions and their leaders, `partitioning` chooses among
+//! them, and `sender` exchanges requests with the leaders.
+
+mod batch;
+mod metadata;
+pub(crate) mod metrics;
+mod partitioning;
+mod sender;
+pub(crate) mod settings;
+pub(crate) mod transactions;
+
+use std::collections::{HashMap, VecDeque};
+use std::sync::Arc;
+use std::time::{Duration, Instant};
+
+use tokio::task::JoinSet;
+
+use crate::options::Exception;
+use crate::tool;
+use batch::{Pushed, Queue};
+use metadata::CONNECT_MAX;
+use metrics::Metrics;
+use sender::Completed;
+use settings::Settings;
+use vltava_client::{Cluster, Connection};
+use vltava_protocol::error::ErrorCode;
+use vltava_protocol::types::{Millis, NodeId, Offset, PartitionId};
+
+const RETRY: Duration = Duration::from_millis(100);
+/// The time that a partition may have no leader before the others wait for new metadata.
+const LEADERLESS: Duration = Duration::from_secs(1);
+/// The size of records after which `send` looks for responses, in bytes.
+const BYTES_BETWEEN_LOOKS: usize = 64 << 10;
+
+/// A record to send.
+#[derive(Clone, Copy, Debug, Default)]
+pub(crate) struct Record<'a> {
+    pub(crate) timestamp: Millis,
+    pub(crate) key: Option<&'a [u8]>,
+    pub(crate) value: Option<&'a [u8]>,
+    pub(crate) headers: &'a [(&'a [u8], Option<&'a [u8]>)],
+}
+
+impl Record<'_> {
+    /// The approximate size in a batch, in bytes.
+    fn size(&self) -> usize {
+        let length = |bytes: Option<&[u8]>| bytes.map_or(0, <[u8]>::len);
+        let headers = self.headers.iter().map(|(name, value)| name.len() + length(*value) + 4);
+        20 + length(self.key) + length(self.value) + headers.sum::<usize>()
+    }
+}
+
+/// A batch that was sent or has failed.
+pub(crate) struct Done<T> {
+    /// The tags of the records, in order.
+    pub(crate) tags: Vec<T>,
+    pub(crate) partition: PartitionId,
+    /// The offset of the first record; −1 if the broker does not send it.
+    pub(crate) outcome: Result<Offset, Exception>,
+}
+
+/// See the module.
+pub(crate) struct Producer<T> {
+    settings: Settings,
+    topic: String,
+    cluster: Cluster,
+    connections: HashMap<NodeId, Arc<Connection>>,
+    queues: Vec<Queue<T>>,
+    /// The number of partitions in the latest metadata. There are more queues if the topic was made anew with fewer.
+    partitions: usize,
+    /// The partition for records without a key, and the bytes that they have added to its batches.
+    sticky: usize,
+    sticky_bytes: usize,
+    /// The time at which metadata is asked for again although nothing was wrong with it.
+    next_refresh: Instant,
+    identity: Option<(i64, i16)>,
+    requests: JoinSet<Completed<T>>,
+    in_flight: HashMap<NodeId, usize>,
+    buffered_bytes: usize,
+    bytes_since_look: usize,
+    /// Whether nothing may be sent before new metadata has come.
+    stale: bool,
+    /// The time limit of a connection to one leader. It grows each time it is too short.
+    connect_max: Duration,
+    /// The time since which a batch waits because its partition has no leader.
+    leaderless: Option<Instant>,
+    done: VecDeque<Done<T>>,
+    metrics: Metrics,
+    /// Whether a transaction has records and was not ended.
+    in_transaction: bool,
+    /// The error that keeps the transaction from being committed.
+    transaction_error: Option<Exception>,
+}
+
+impl<T: Send + 'static> Producer<T> {
+    /// A producer to `topic`. Nothing is connected yet.
+    pub(crate) fn new(settings: Settings, topic: &str) -> Self {
+        let metrics = Metrics::new();
+        let client = vltava_client::Settings {
+            request_timeout_ms: u64::try_from(settings.timeout_ms).unwrap_or(0).max(1500) + 1000,
+            in_flight_max: settings.in_flight_max,
+            traffic: Some(metrics.traffic()),
+            ..settings.config.connection(&settings.client_id)
+        };
+        let cluster = settings.config.cluster(client, settings.max_block);
+        Self {
+            settings,
+            topic: topic.to_owned(),
+            cluster,
+            connections: HashMap::new(),
+            queues: Vec::new(),
+            partitions: 0,
+            sticky: 0,
+            sticky_bytes: 0,
+            next_refresh: Instant::now(),
+            identity: None,
+            requests: JoinSet::new(),
+            in_flight: HashMap::new(),
+            connect_max: CONNECT_MAX.0,
+            buffered_bytes: 0,
+            bytes_since_look: 0,
+            stale: false,
+            leaderless: None,
+            done: VecDeque::new(),
+            metrics,
+            in_transaction: false,
+            transaction_error: None,
+        }
+    }
+
+    /// Buffers a record. Waits while the buffer is full, for `max.block.ms` at most. The error is for this record.
+    pub(crate) async fn send(&mut self, record: Record<'_>, tag: T) -> Result<(), Exception> {
+        if self.queues.is_empty() {
+            self.prepare().await?;
+        } else if Instant::now() >= self.next_refresh {
+            self.look_for_partitions().await;
+        }
+        let size = record.size();
+        if size > self.settings.request_bytes_max {
+            return Err(self.too_large(size));
+        }
+        let index = self.choose_partition(&record);
+        if self.identity.is_none() && self.settings.transactional_id.is_some() {
+            return Err(self.uninitialised(index));
+        }
+        if self.buffered_bytes > self.settings.buffer_bytes {
+            self.wait_for_room(size).await?;
+        }
+        let Some(queue) = self.queues.get_mut(index) else { return Ok(()) };
+        let Pushed { bytes, is_full } = queue.push(&record, size, tag, &self.settings);
+        self.count_unkeyed(&record, bytes);
+        self.buffered_bytes += size;
+        self.bytes_since_look += size;
+        if is_full {
+            self.start();
+        }
+        // A caller that never waits must take responses, too.
+        if self.bytes_since_look >= BYTES_BETWEEN_LOOKS {
+            self.bytes_since_look = 0;
+            self.take_responses().await;
+        }
+        Ok(())
+    }
+
+    async fn wait_for_room(&mut self, size: usize) -> Result<(), Exception> {
+        let start = Instant::now();
+        let end = start + self.settings.max_block;
+        while self.buffered_bytes > self.settings.buffer_bytes {
+            if Instant::now() >= end {
+                self.metrics.exhausted();
+                let waited = self.settings.max_block.as_millis();
+                return Err(Exception::new(
+                    "org.apache.kafka.clients.producer.BufferExhaustedException",
+                    format!(
+                        "Failed to allocate {size} bytes within the configured max block time {waited} ms."
+                    ),
+                ));
+            }
+            self.poll(Some(end)).await;
+        }
+        self.metrics.waited_for_room(start);
+        Ok(())
+    }
+
+    fn too_large(&self, size: usize) -> Exception {
+        let max = self.settings.request_bytes_max;
+        Exception::new(
+            &tool::exception_class(ErrorCode::MessageTooLarge),
+            format!(
+                "The message is {size} bytes when serialized which is larger than {max}, which is the value of the \
+                 max.request.size configuration."
+            ),
+        )
+    }
+
+    /// The next batch that was sent or has failed, if there is one.
+    pub(crate) fn done(&mut self) -> Option<Done<T>> {
+        self.done.pop_front()
+    }
+
+    /// Sends all buffered records, and returns when each has its outcome: after `delivery.timeout.ms` at the latest.
+    pub(crate) async fn flush(&mut self) {
+        let start = Instant::now();
+        self.queues.iter_mut().for_each(Queue::close);
+        while !self.queues.iter().all(Queue::is_idle) {
+            self.start();
+            self.poll(None).await;
+        }
+        self.metrics.flushed(start);
+    }
+
+    /// Whether the next [`Producer::poll`] asks for metadata. A caller must not drop that future, or it begins again.
+    pub(crate) fn is_stale(&self) -> bool {
+        self.stale || self.leaderless.is_some_and(|since| since.elapsed() >= LEADERLESS)
+    }
+
+    /// Sends batches and takes responses, until a response comes, a batch has lingered long enough, or `until`.
+    pub(crate) async fn poll(&mut self, until: Option<Instant>) {
+        let now = Instant::now();
+        let linger = self.settings.linger;
+        let dues = self.queues.iter_mut().filter_map(|queue| queue.close_due(now, linger));
+        let due = dues.min();
+        if self.expire() {
+            return;
+        }
+        if self.is_stale() {
+            self.refresh().await;
+            self.take_responses().await;
+            return;
+        }
+        self.start();
+        let wake = due.into_iter().chain(until).min();
+        if wake.is_none() && self.requests.is_empty() {
+            // Nothing is under way: the batches that are ready have no leader.
+            self.stale = true;
+            return;
+        }
+        let wake = wake.into_iter().chain(self.leaderless.map(|since| since + LEADERLESS)).min();
+        let sleep = async {
+            match wake {
+                Some(wake) => tokio::time::sleep_until(wake.into()).await,
+                None => std::future::pending().await,
+            }
+        };
+        let landed = tokio::select! {
+            Some(landed) = self.requests.join_next() => landed.ok(),
+            () = sleep => None,
+        };
+        self.metrics.waited(now);
+        self.complete_request(landed);
+        self.take_responses().await;
+    }
+
+    /// Takes the responses that have come, and sends the batches that are ready.
+    async fn take_responses(&mut self) {
+        tokio::task::yield_now().await;
+        let start = Instant::now();
+        while let Some(landed) = self.requests.try_join_next() {
+            self.complete_request(landed.ok());
+        }
+        self.start();
+        self.metrics.looked(start);
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use tokio::net::TcpSocket;
+
+    use super::*;
+    use vltava_client::testing;
+
+    /// A producer to a partition without a known leader, and the socket that refuses its connections.
+    fn lonely(change: impl FnOnce(&mut Settings)) -> (Producer<()>, TcpSocket) {
+        let (socket, address) = testing::refusing();
+        let properties = vec![("bootstrap.servers".to_owned(), address)];
+        let mut settings = Settings::new(&properties).expect("the defaults make sense");
+        settings.idempotent = false;
+        change(&mut settings);
+        let mut producer = Producer::new(settings, "t");
+        producer.set_partitions(1);
+        (producer, socket)
+    }
+
+    const RECORD: Record<'_> =
+        Record { timestamp: 0, key: None, value: Some(b"value"), headers: &[] };
+
+    #[test]
+    fn a_batch_that_cannot_be_sent_expires() {
+        tool::run(async {
+            let timeout = Duration::from_millis(50);
+            let (mut producer, _socket) = lonely(|settings| settings.delivery_timeout = timeout);
+            producer.send(RECORD, ()).await.expect("room");
+            let flushed = tokio::time::timeout(Duration::from_secs(20), producer.flush());
+            flushed.await.expect("an end");
+            let thrown = producer.done().expect("one batch").outcome.expect_err("not sent");
+            assert!(thrown.message.starts_with("Expiring 1 record(s) for t-0:"), "{thrown:?}");
+        });
+    }
+
+    #[test]
+    fn a_buffer_that_stays_full_is_an_error() {
+        tool::run(async {
+            let (mut producer, _socket) = lonely(|settings| {
+                settings.buffer_bytes = 10;
+                settings.max_block = Duration::from_millis(50);
+            });
+            producer.send(RECORD, ()).await.expect("room");
+            let sent = tokio::time::timeout(Duration::from_secs(20), producer.send(RECORD, ()));
+            let thrown = sent.await.expect("an end").expect_err("no room");
+            assert!(thrown.class.ends_with("BufferExhaustedException"), "{thrown:?}");
+        });
+    }
+}

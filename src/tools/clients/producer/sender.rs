@@ -1,0 +1,452 @@
+//! Sends batches, handles the responses, and decides which batches are sent again.
+//!
+//! The batches of a partition are sent in order. An idempotent producer keeps that order: the batches behind a refused
+//! one are refused as out of order, and are sent again behind it or, if it has failed for good, in a new epoch.
+
+use std::collections::BTreeMap;
+use std::time::Instant;
+
+use super::batch::Batch;
+use super::settings::Settings;
+use super::{Done, Producer};
+use crate::options::Exception;
+use crate::tool;
+use vltava_client::ClientError;
+use vltava_protocol::error::ErrorCode;
+use vltava_protocol::types::{NodeId, Offset, PartitionId};
+use vltava_protocol::wire::messages::produce::{
+    PartitionProduceData, ProduceRequest, ProduceResponse, TopicProduceData,
+};
+
+/// The last version of Produce that names topics.
+const NAMED_VERSION_MAX: i16 = 12;
+
+/// A request with its response or error.
+pub(super) struct Completed<T> {
+    node: NodeId,
+    /// The time when it was sent.
+    sent: Instant,
+    batches: Vec<Batch<T>>,
+    outcome: Result<Option<ProduceResponse>, ClientError>,
+}
+
+impl<T: Send + 'static> Producer<T> {
+    /// Sends the batches that are ready: a request holds one batch of each partition.
+    pub(super) fn start(&mut self) {
+        if self.stale {
+            return;
+        }
+        loop {
+            let mut chosen: BTreeMap<NodeId, (Vec<usize>, usize)> = BTreeMap::new();
+            for (index, queue) in self.queues.iter().enumerate() {
+                if !queue.is_ready() {
+                    continue;
+                }
+                let Some(leader) = self.reachable_leader(index) else {
+                    self.leaderless.get_or_insert_with(Instant::now);
+                    continue;
+                };
+                // Sending without a connection would only cost the batch an attempt.
+                if !self.connections.get(&leader).is_some_and(|known| known.is_open()) {
+                    self.stale = true;
+                    return;
+                }
+                let in_flight = self.in_flight.get(&leader).copied().unwrap_or(0);
+                let (indexes, bytes) = chosen.entry(leader).or_default();
+                let fits = *bytes + queue.next_size() <= self.settings.request_bytes_max;
+                if in_flight < self.settings.in_flight_max && (fits || indexes.is_empty()) {
+                    indexes.push(index);
+                    *bytes += queue.next_size();
+                }
+            }
+            chosen.retain(|_, (indexes, _)| !indexes.is_empty());
+            if chosen.is_empty() {
+                return;
+            }
+            for (leader, (indexes, _)) in chosen {
+                self.send_request(leader, &indexes);
+            }
+        }
+    }
+
+    /// The leader of a partition, if it has one.
+    pub(super) fn leader(&self, index: usize) -> Option<NodeId> {
+        self.cluster.leader(&self.topic, PartitionId::try_from(index).unwrap_or(0))
+    }
+
+    /// The leader of a partition, if the last attempt to connect to it succeeded.
+    pub(super) fn reachable_leader(&self, index: usize) -> Option<NodeId> {
+        self.leader(index).filter(|leader| self.connections.contains_key(leader))
+    }
+
+    /// Sends the next batch of each of these partitions in one request.
+    fn send_request(&mut self, leader: NodeId, indexes: &[usize]) {
+        let (mut batches, mut data) = (Vec::new(), Vec::new());
+        let transactional_id = self.settings.transactional_id.clone();
+        self.in_transaction |= transactional_id.is_some();
+        for &index in indexes {
+            let taken = self
+                .queues
+                .get_mut(index)
+                .and_then(|queue| queue.take(self.identity, transactional_id.is_some()));
+            let Some((batch, bytes)) = taken else { continue };
+            self.metrics.sends(&batch, bytes.len());
+            data.push(PartitionProduceData {
+                index: batch.partition,
+                records: Some(bytes),
+                ..Default::default()
+            });
+            batches.push(batch);
+        }
+        let topic_id = self.cluster.topic_id(&self.topic);
+        let request = ProduceRequest {
+            transactional_id,
+            acks: self.settings.acks,
+            timeout_ms: self.settings.timeout_ms,
+            topic_data: [TopicProduceData {
+                name: self.topic.as_str().into(),
+                topic_id: topic_id.unwrap_or_default(),
+                partition_data: data.into(),
+                ..Default::default()
+            }]
+            .into(),
+            ..Default::default()
+        };
+        let limit = if topic_id.is_some() { i16::MAX } else { NAMED_VERSION_MAX };
+        self.metrics.request(batches.iter().map(|batch| batch.tags.len()).sum());
+        *self.in_flight.entry(leader).or_default() += 1;
+        let connection = self.connections.get(&leader).filter(|known| known.is_open()).cloned();
+        let acks = self.settings.acks;
+        // The request is sent here, in order. A task waits for the response.
+        let started = connection.map(|connection| {
+            let version = connection.version_up_to::<ProduceRequest>(limit)?;
+            match acks {
+                0 => Ok((None, Some(connection.start_told(&request, version)?))),
+                _ => Ok((Some(connection.start(&request, version)?), None)),
+            }
+        });
+        let sent = Instant::now();
+        self.requests.spawn(async move {
+            let outcome = match started {
+                None => Err(ClientError::Api(ErrorCode::NetworkException.into())),
+                Some(Err(error)) => Err(error),
+                Some(Ok((Some(answer), _))) => answer.wait().await.map(Some),
+                Some(Ok((None, written))) => match written {
+                    Some(written) => written.await.map(|()| None),
+                    None => Ok(None),
+                },
+            };
+            Completed { node: leader, sent, batches, outcome }
+        });
+    }
+
+    pub(super) fn complete_request(&mut self, landed: Option<Completed<T>>) {
+        let Some(landed) = landed else { return };
+        if let Some(count) = self.in_flight.get_mut(&landed.node) {
+            *count = count.saturating_sub(1);
+        }
+        if let Ok(Some(answer)) = &landed.outcome {
+            self.metrics.answered(landed.node, landed.sent, answer.throttle_time_ms);
+        }
+        for batch in landed.batches {
+            let outcome = match &landed.outcome {
+                Ok(None) => Ok(-1),
+                Ok(Some(response)) => offset_in(response, batch.partition),
+                Err(error) => Err(again(error)),
+            };
+            self.complete_batch(batch, outcome);
+        }
+    }
+
+    fn complete_batch(&mut self, mut batch: Batch<T>, outcome: Result<Offset, ClientError>) {
+        let Some(queue) = self.queues.get_mut(usize::try_from(batch.partition).unwrap_or(0)) else {
+            return;
+        };
+        let code = outcome.as_ref().err().and_then(ClientError::code);
+        let again = self.transaction_error.is_none()
+            && batch.opened.elapsed() <= self.settings.delivery_timeout;
+        let outcome = match outcome {
+            Err(_) if code == Some(ErrorCode::DuplicateSequenceNumber) => Ok(-1),
+            Err(_) if again && code == Some(ErrorCode::MessageTooLarge) && batch.tags.len() > 1 => {
+                self.metrics.split();
+                queue.return_batch(batch.split());
+                return;
+            }
+            Err(error) if again && self.settings.may_retry(&batch, &error) => {
+                // A batch that is out of order has not failed itself: its attempt does not count, and the leader is
+                // right.
+                batch.out_of_order = code == Some(ErrorCode::OutOfOrderSequenceNumber);
+                batch.attempts -= u64::from(batch.out_of_order);
+                self.stale |= !batch.out_of_order || self.settings.transactional_id.is_some();
+                self.metrics.retries(batch.tags.len());
+                queue.return_batch([batch]);
+                return;
+            }
+            other => {
+                // The next batch must not fail with the same error.
+                self.stale |= other.as_ref().is_err_and(|error| error.is_retriable());
+                other.map_err(Exception::from)
+            }
+        };
+        queue.completed();
+        self.finish(batch, outcome);
+    }
+
+    /// Reports the outcome of a batch.
+    fn finish(&mut self, batch: Batch<T>, outcome: Result<Offset, Exception>) {
+        let Batch { partition, tags, weight, .. } = batch;
+        self.buffered_bytes = self.buffered_bytes.saturating_sub(weight);
+        if let Err(thrown) = &outcome {
+            self.metrics.failed(tags.len());
+            if self.settings.transactional_id.is_some() {
+                self.transaction_error.get_or_insert_with(|| thrown.clone());
+            }
+        }
+        self.done.push_back(Done { tags, partition, outcome });
+    }
+
+    /// Fails the batches that are older than `delivery.timeout.ms` and not under way. Whether there were any.
+    pub(super) fn expire(&mut self) -> bool {
+        let Some(time) = Instant::now().checked_sub(self.settings.delivery_timeout) else {
+            return false;
+        };
+        let expired: Vec<_> = self.queues.iter_mut().flat_map(|queue| queue.expire(time)).collect();
+        let some = !expired.is_empty();
+        for batch in expired {
+            let why = format!(
+                "Expiring {} record(s) for {}-{}:{} ms has passed since batch creation. The request has not been sent, \
+                 or no server response has been received yet.",
+                batch.tags.len(),
+                self.topic,
+                batch.partition,
+                batch.opened.elapsed().as_millis()
+            );
+            let class = tool::exception_class(ErrorCode::RequestTimedOut);
+            self.finish(batch, Err(Exception::new(&class, why)));
+        }
+        some
+    }
+}
+
+impl Settings {
+    /// Whether a batch may be sent again after `error`. A batch that is out of order follows another that is sent
+    /// again.
+    fn may_retry<T>(&self, batch: &Batch<T>, error: &ClientError) -> bool {
+        let tries_left = batch.attempts <= self.retries;
+        (error.is_retriable() && tries_left)
+            || (self.idempotent && error.code() == Some(ErrorCode::OutOfOrderSequenceNumber))
+    }
+}
+
+/// A copy of a request's error, for each of its batches.
+fn again(error: &ClientError) -> ClientError {
+    match error {
+        ClientError::Api(error) => ClientError::Api(error.clone()),
+        ClientError::Timeout(_) => ClientError::Api(ErrorCode::RequestTimedOut.into()),
+        ClientError::Disconnected(_) => ClientError::Api(ErrorCode::NetworkException.into()),
+        ClientError::Login(why) => ClientError::Login(why.clone()),
+        ClientError::Tls(why) => ClientError::Tls(why.clone()),
+        ClientError::Unsupported(why) => ClientError::Unsupported(why.clone()),
+        ClientError::Protocol(why) => ClientError::Protocol(why.clone()),
+    }
+}
+
+fn offset_in(response: &ProduceResponse, partition: PartitionId) -> Result<Offset, ClientError> {
+    let all = response.responses.iter().flat_map(|topic| &topic.partition_responses);
+    let mut found = all.filter(|found| found.index == partition);
+    let found = found.next().ok_or(ClientError::Protocol("no answer to the batch".to_owned()))?;
+    // The error of a single record is more precise than that of its batch.
+    let of_record = found.record_errors.first().and_then(|it| it.batch_index_error_message.clone());
+    let why = of_record.or_else(|| found.error_message.clone());
+    ClientError::check(found.error_code, why)?;
+    Ok(found.base_offset)
+}
+
+#[cfg(test)]
+mod tests {
+    use std::collections::VecDeque;
+    use std::sync::Arc;
+    use std::time::Duration;
+
+    use bytes::Bytes;
+    use parking_lot::Mutex;
+    use tokio::net::TcpSocket;
+
+    use super::super::Record;
+    use super::*;
+    use vltava_client::testing::{self, Asked};
+    use vltava_protocol::wire::api_key::ApiKey;
+    use vltava_protocol::wire::messages::metadata::{
+        MetadataRequest, MetadataResponse, MetadataResponseBroker, MetadataResponsePartition,
+        MetadataResponseTopic,
+    };
+    use vltava_protocol::wire::messages::produce::{
+        PartitionProduceResponse, TopicProduceResponse,
+    };
+
+    /// Node 1, and the metadata of the topic `t`.
+    #[derive(Default)]
+    struct Node {
+        port: i32,
+        /// The leader of each partition. Node 2 refuses connections.
+        leaders: Vec<NodeId>,
+        refusing: Option<(TcpSocket, String)>,
+        /// The responses to the next batches. Without one the node closes the connection. Later batches succeed.
+        fates: VecDeque<Option<ErrorCode>>,
+        /// The number of requests for metadata, and of batches.
+        asked: (u32, u32),
+    }
+
+    impl Node {
+        fn answer(&mut self, asked: &Asked) -> Option<Bytes> {
+            if asked.key == ApiKey::Metadata {
+                self.asked.0 += 1;
+                return asked.answer::<MetadataRequest>(&self.metadata());
+            }
+            self.asked.1 += 1;
+            let Some(code) = self.fates.pop_front().unwrap_or(Some(ErrorCode::None)) else {
+                return Some(Bytes::new());
+            };
+            let request: ProduceRequest = asked.read();
+            let responses = request.topic_data.iter().map(|topic| {
+                let taken = topic.partition_data.iter().map(|partition| PartitionProduceResponse {
+                    index: partition.index,
+                    error_code: code.code(),
+                    ..Default::default()
+                });
+                let partition_responses = taken.collect();
+                TopicProduceResponse { partition_responses, ..Default::default() }
+            });
+            let responses = responses.collect();
+            asked.answer::<ProduceRequest>(&ProduceResponse { responses, ..Default::default() })
+        }
+
+        fn metadata(&self) -> MetadataResponse {
+            let refusing = self.refusing.as_ref().map_or(0, |(_, address)| port_of(address));
+            let brokers = [(1, self.port), (2, refusing)].map(|(node_id, port)| {
+                let host = "127.0.0.1".to_owned();
+                MetadataResponseBroker { node_id, host, port, ..Default::default() }
+            });
+            let partitions = self.leaders.iter().zip(0..).map(|(&leader_id, partition_index)| {
+                MetadataResponsePartition { partition_index, leader_id, ..Default::default() }
+            });
+            let topic = MetadataResponseTopic {
+                name: Some("t".to_owned()),
+                partitions: partitions.collect(),
+                ..Default::default()
+            };
+            MetadataResponse {
+                brokers: brokers.to_vec(),
+                topics: vec![topic],
+                ..Default::default()
+            }
+        }
+    }
+
+    fn port_of(address: &str) -> i32 {
+        address.rsplit(':').next().expect("a port").parse().expect("a number")
+    }
+
+    /// A producer to `t` without retries, and its node.
+    async fn start(node: Node, properties: &[(&str, &str)]) -> (Producer<()>, Arc<Mutex<Node>>) {
+        let node = Arc::new(Mutex::new(node));
+        let asked = Arc::clone(&node);
+        let versions = [(ApiKey::Metadata, 9), (ApiKey::Produce, 9)];
+        let address = testing::serve(&versions, move |it| asked.lock().answer(it)).await;
+        node.lock().port = port_of(&address);
+        node.lock().refusing = Some(testing::refusing());
+        let always = [("bootstrap.servers", address.as_str()), ("retries", "0")];
+        let properties = always.iter().chain(properties);
+        let properties = properties.map(|&(name, value)| (name.to_owned(), value.to_owned()));
+        let settings = Settings::new(&properties.collect()).expect("they make sense");
+        (Producer::new(settings, "t"), node)
+    }
+
+    /// Sends a record, and waits for its outcome: the partition, and the text of the error if there is one.
+    async fn send(producer: &mut Producer<()>, key: Option<&[u8]>) -> (PartitionId, String) {
+        producer.send(Record { key, ..Record::default() }, ()).await.expect("it is taken in");
+        producer.flush().await;
+        let done = producer.done().expect("it is known what became of it");
+        (done.partition, done.outcome.err().map(|thrown| thrown.message).unwrap_or_default())
+    }
+
+    fn run(test: impl Future<Output = ()>) {
+        let limited = async { tokio::time::timeout(Duration::from_secs(20), test).await };
+        tool::run(limited).expect("what was waited for came");
+    }
+
+    #[test]
+    fn without_retries_only_records_under_way_are_lost() {
+        run(async {
+            let fates = [None, Some(ErrorCode::NotLeaderOrFollower)].into();
+            let node = Node { leaders: vec![1], fates, ..Node::default() };
+            let (mut producer, node) = start(node, &[]).await;
+            for is_lost in [true, true, false, false] {
+                assert_eq!(!send(&mut producer, None).await.1.is_empty(), is_lost);
+            }
+            assert_eq!(node.lock().asked, (3, 4));
+        });
+    }
+
+    #[test]
+    fn a_connection_that_was_closed_costs_no_record() {
+        run(async {
+            let node = Node { leaders: vec![1], fates: [None].into(), ..Node::default() };
+            let (mut producer, node) = start(node, &[("acks", "0")]).await;
+            assert_eq!(send(&mut producer, None).await, (0, String::new()));
+            while producer.connections.values().any(|known| known.is_open()) {
+                tokio::time::sleep(Duration::from_millis(1)).await;
+            }
+            assert_eq!(send(&mut producer, None).await, (0, String::new()));
+            while node.lock().asked != (2, 2) {
+                tokio::time::sleep(Duration::from_millis(1)).await;
+            }
+        });
+    }
+
+    #[test]
+    fn a_leader_that_cannot_be_reached_keeps_only_its_own_records_waiting() {
+        run(async {
+            let node = Node { leaders: vec![2, 1], ..Node::default() };
+            let (mut producer, _) = start(node, &[]).await;
+            for _ in 0..10 {
+                assert_eq!(send(&mut producer, None).await, (1, String::new()));
+            }
+            producer.settings.delivery_timeout = Duration::from_millis(50);
+            // It belongs to the first partition.
+            let (partition, why) = send(&mut producer, Some(b"21")).await;
+            assert!(partition == 0 && why.starts_with("Expiring 1 record(s) for t-0:"), "{why}");
+        });
+    }
+
+    #[test]
+    fn records_without_keys_change_the_partition_after_the_bytes_of_a_batch() {
+        run(async {
+            for send_now in [false, true] {
+                let node = Node { leaders: vec![1; 3], ..Node::default() };
+                // A batch of one empty record has 68 bytes.
+                let (mut producer, _) = start(node, &[("batch.size", "200")]).await;
+                producer.settings.send_now = send_now;
+                let mut partitions = Vec::new();
+                for _ in 0..9 {
+                    partitions.push(send(&mut producer, None).await.0);
+                }
+                let runs: Vec<_> = partitions.chunk_by(PartialEq::eq).map(<[_]>::len).collect();
+                assert_eq!(runs, [3, 3, 3], "{partitions:?}");
+            }
+        });
+    }
+
+    #[test]
+    fn keys_go_to_partitions_that_were_added() {
+        run(async {
+            let node = Node { leaders: vec![1], ..Node::default() };
+            let (mut producer, node) = start(node, &[("metadata.max.age.ms", "0")]).await;
+            assert_eq!(send(&mut producer, Some(b"abc")).await, (0, String::new()));
+            node.lock().leaders = vec![1; 2];
+            while send(&mut producer, Some(b"abc")).await.0 != 1 {
+                tokio::time::sleep(Duration::from_millis(10)).await;
+            }
+        });
+    }
+}

@@ -1,0 +1,217 @@
+//! The settings of a producer, checked against each other as Kafka's client does.
+
+use std::time::Duration;
+
+use crate::clients::client_config::{Client, ClientConfig, config_exception, invalid};
+use crate::options::Exception;
+use crate::tool::Properties;
+use vltava_protocol::wire::compression::{Codec, Compression};
+
+/// Brokers know a producer's last five batches of a partition again, and no more.
+const IDEMPOTENT_IN_FLIGHT_MAX: usize = 5;
+const ROUND_ROBIN: &str = "org.apache.kafka.clients.producer.RoundRobinPartitioner";
+
+/// How records are spread over the partitions.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) enum Partitioning {
+    /// By the hash of the key; without a key as `Sticky`.
+    ByKey,
+    /// A partition takes all until it has had `batch.size` bytes.
+    Sticky,
+    /// Each record goes to the next partition.
+    RoundRobin,
+}
+
+/// See the module. The names are those of the settings.
+#[derive(Clone, Debug)]
+pub(crate) struct Settings {
+    /// The settings of connections.
+    pub(super) config: ClientConfig,
+    pub(crate) client_id: String,
+    pub(crate) acks: i16,
+    pub(super) idempotent: bool,
+    pub(crate) compression: Compression,
+    pub(crate) retries: u64,
+    pub(crate) linger: Duration,
+    pub(super) batch_bytes: usize,
+    pub(super) buffer_bytes: usize,
+    pub(super) request_bytes_max: usize,
+    pub(super) in_flight_max: usize,
+    pub(super) max_block: Duration,
+    pub(super) delivery_timeout: Duration,
+    pub(super) timeout_ms: i32,
+    pub(super) partitioning: Partitioning,
+    /// Where it is set, all records are part of transactions.
+    pub(crate) transactional_id: Option<String>,
+    pub(super) transaction_timeout_ms: i32,
+    /// Whether a record is sent at once instead of waiting for others.
+    pub(crate) send_now: bool,
+}
+
+impl Settings {
+    /// The settings in `properties`, and the producer's defaults for all others.
+    pub(crate) fn new(properties: &Properties) -> Result<Self, Exception> {
+        let config = ClientConfig::new(Client::Producer, properties)?;
+        let size = |bytes: i32| usize::try_from(bytes).unwrap_or(0);
+        let acks = match config.acks() {
+            Some("0") => 0,
+            Some("1") => 1,
+            _ => -1,
+        };
+        let retries = u64::try_from(config.retries()).unwrap_or(0);
+        let in_flight_max = size(config.max_in_flight_requests_per_connection());
+        let idempotent = is_idempotent(&config, acks, retries, in_flight_max)?;
+        let transactional_id = config.transactional_id().map(str::to_owned);
+        if transactional_id.is_some() && !idempotent {
+            let why = "Cannot set a transactional.id without also enabling idempotence.";
+            return Err(config_exception(why.to_owned()));
+        }
+        Ok(Self {
+            client_id: config.client_id("producer-1").to_owned(),
+            acks,
+            idempotent,
+            compression: compression(&config),
+            retries,
+            linger: config.linger(),
+            batch_bytes: size(config.batch_size()),
+            buffer_bytes: usize::try_from(config.buffer_memory()).unwrap_or(0),
+            request_bytes_max: size(config.max_request_size()),
+            in_flight_max,
+            max_block: config.max_block(),
+            delivery_timeout: delivery_timeout(&config)?,
+            timeout_ms: i32::try_from(config.request_timeout().as_millis()).unwrap_or(i32::MAX),
+            partitioning: partitioning(&config)?,
+            transactional_id,
+            transaction_timeout_ms: config.transaction_timeout_ms(),
+            send_now: false,
+            config,
+        })
+    }
+}
+
+/// Whether the producer is idempotent. That is the default, which other settings switch off; where the user asks for
+/// it, they contradict it.
+fn is_idempotent(
+    config: &ClientConfig,
+    acks: i16,
+    retries: u64,
+    in_flight_max: usize,
+) -> Result<bool, Exception> {
+    if !config.enable_idempotence() {
+        return Ok(false);
+    }
+    if in_flight_max > IDEMPOTENT_IN_FLIGHT_MAX {
+        return Err(config_exception(format!(
+            "To use the idempotent producer, max.in.flight.requests.per.connection must be set to at most \
+             {IDEMPOTENT_IN_FLIGHT_MAX}. Current value is {in_flight_max}."
+        )));
+    }
+    let is_asked_for = config.is_given("enable.idempotence");
+    let contradiction = if retries == 0 {
+        Some("Must set retries to non-zero when using the idempotent producer.")
+    } else if acks != -1 {
+        Some(
+            "Must set acks to all in order to use the idempotent producer. Otherwise we cannot guarantee idempotence.",
+        )
+    } else {
+        None
+    };
+    match contradiction {
+        Some(why) if is_asked_for => Err(config_exception(why.to_owned())),
+        Some(_) => Ok(false),
+        None => Ok(true),
+    }
+}
+
+/// `delivery.timeout.ms`, which must leave time for one attempt.
+fn delivery_timeout(config: &ClientConfig) -> Result<Duration, Exception> {
+    let attempt = config.linger().saturating_add(config.request_timeout());
+    if config.delivery_timeout() < attempt && config.is_given("delivery.timeout.ms") {
+        let why =
+            "delivery.timeout.ms should be equal to or larger than linger.ms + request.timeout.ms";
+        return Err(config.not_constructed(&config_exception(why.to_owned())));
+    }
+    Ok(config.delivery_timeout().max(attempt))
+}
+
+fn compression(config: &ClientConfig) -> Compression {
+    let codec = config.compression_type().and_then(Codec::from_name).unwrap_or_default();
+    let level = match codec {
+        Codec::Gzip => Some(config.compression_gzip_level()).filter(|level| *level != -1),
+        Codec::Zstd => Some(config.compression_zstd_level()),
+        Codec::None | Codec::Snappy | Codec::Lz4 => None,
+    };
+    Compression { codec, level }
+}
+
+fn partitioning(config: &ClientConfig) -> Result<Partitioning, Exception> {
+    match config.partitioner_class().unwrap_or_default() {
+        "" if config.partitioner_ignore_keys() => Ok(Partitioning::Sticky),
+        "" => Ok(Partitioning::ByKey),
+        ROUND_ROBIN => Ok(Partitioning::RoundRobin),
+        class => {
+            let why = format!("Class {class} could not be found.");
+            Err(invalid("partitioner.class", class, &why))
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn settings(text: &str) -> Result<Settings, Exception> {
+        let pairs = text.split_whitespace().chain(["bootstrap.servers=127.0.0.1:1"]);
+        let pairs = pairs.filter_map(|pair| pair.split_once('='));
+        Settings::new(&pairs.map(|(name, value)| (name.to_owned(), value.to_owned())).collect())
+    }
+
+    #[test]
+    fn values_and_defaults() {
+        let settings =
+            settings("acks=1 linger.ms=0 compression.type=zstd compression.zstd.level=7");
+        let settings = settings.expect("it makes sense");
+        assert_eq!((settings.acks, settings.idempotent), (1, false));
+        assert_eq!(settings.compression, Compression { codec: Codec::Zstd, level: Some(7) });
+        assert_eq!((settings.linger, settings.batch_bytes), (Duration::ZERO, 16_384));
+    }
+
+    #[test]
+    fn idempotence_is_the_default_and_conflicting_settings_are_refused() {
+        let is_idempotent = |text| settings(text).map(|settings| settings.idempotent);
+        for text in ["", "enable.idempotence=TRUE", "transactional.id=t"] {
+            assert_eq!(is_idempotent(text), Ok(true), "{text}");
+        }
+        for text in ["enable.idempotence=False", "retries=0", "acks=0"] {
+            assert_eq!(is_idempotent(text), Ok(false), "{text}");
+        }
+        let many = "max.in.flight.requests.per.connection=6";
+        for (text, why) in [
+            ("enable.idempotence=true acks=1", "Must set acks to all in order"),
+            ("enable.idempotence=true retries=0", "Must set retries to non-zero"),
+            ("transactional.id=t retries=0", "Cannot set a transactional.id"),
+            (many, "To use the idempotent producer"),
+        ] {
+            let says = is_idempotent(text).expect_err("it is refused").message;
+            assert!(says.starts_with(why), "{text}: {says}");
+        }
+        assert_eq!(is_idempotent(&format!("{many} enable.idempotence=false")), Ok(false));
+    }
+
+    #[test]
+    fn a_delivery_has_time_for_an_attempt() {
+        let timeout = |text| settings(text).map(|settings| settings.delivery_timeout.as_secs());
+        assert_eq!(timeout("linger.ms=200000"), Ok(230));
+        let thrown = timeout("delivery.timeout.ms=100").expect_err("it is too short");
+        assert_eq!(thrown.message, "Failed to construct kafka producer");
+    }
+
+    #[test]
+    fn partitioners() {
+        let partitioning = |text| settings(text).map(|settings| settings.partitioning);
+        assert_eq!(partitioning("partitioner.ignore.keys=true"), Ok(Partitioning::Sticky));
+        let round_robin = format!("partitioner.class={ROUND_ROBIN}");
+        assert_eq!(partitioning(&round_robin), Ok(Partitioning::RoundRobin));
+        assert!(partitioning("partitioner.class=my.Own").is_err());
+    }
+}

@@ -1,0 +1,211 @@
+//! The client of a schema registry, with the properties of Confluent's client.
+
+use std::collections::BTreeMap;
+use std::time::Duration;
+
+use base64::Engine;
+use base64::engine::general_purpose::STANDARD;
+use serde_json::Value;
+
+use super::client_config::config_exception;
+use crate::options::Exception;
+use crate::tool::{Properties, property};
+use vltava_network::http::{Endpoint, Message, TIMEOUT, Url, unescaped};
+use vltava_protocol::types::list_items;
+use vltava_schemas::Format;
+use vltava_schemas::catalog::{self, Cache, Catalog, Refusal, Source};
+
+/// The property with the addresses of the registry.
+pub(crate) const URL: &str = "schema.registry.url";
+/// The registry of `vltava dev`, and the default of Confluent's tools.
+const DEFAULT_URL: &str = "http://localhost:8081";
+/// The prefix of settings for the registry among those for the cluster.
+const PREFIX: &str = "schema.registry.";
+const MEDIA_TYPE: &str = "application/vnd.schemaregistry.v1+json";
+const ANSWER_BYTES_MAX: usize = 256 << 20;
+const ANSWER_WAIT: Duration = Duration::from_secs(60);
+/// The pauses before further rounds through the addresses, in ms. A registry may be electing its writer.
+const PAUSES_MS: [u64; 3] = [200, 1_000, 3_000];
+
+/// See the module.
+pub(crate) struct Registry {
+    /// The servers in the order in which they are tried, each with its header `Authorization`.
+    servers: Vec<(Endpoint, Option<String>)>,
+}
+
+/// The schemas of the registry that these properties name.
+pub(crate) fn catalog(properties: &Properties) -> Result<Catalog<Registry>, Exception> {
+    let registry = Registry::new(properties).map_err(config_exception)?;
+    Ok(Catalog::new(registry, Cache::default()))
+}
+
+/// The beginning of the names of Confluent's classes for a format.
+pub(crate) const fn class_prefix(format: Format) -> &'static str {
+    match format {
+        Format::Avro => "Avro",
+        Format::Protobuf => "Protobuf",
+        Format::Json => "JsonSchema",
+    }
+}
+
+/// The format of a class of Confluent's whose name has this ending, with or without its package.
+pub(crate) fn format_of(class: &str, ending: &str) -> Option<Format> {
+    let prefix = class.trim().rsplit('.').next()?.strip_suffix(ending)?;
+    [Format::Avro, Format::Protobuf, Format::Json]
+        .into_iter()
+        .find(|one| class_prefix(*one) == prefix)
+}
+
+/// The exception for a record that cannot be written or read with its schema.
+pub(crate) fn serialization(message: String) -> Exception {
+    Exception::new("org.apache.kafka.common.errors.SerializationException", message)
+}
+
+impl Registry {
+    fn new(properties: &Properties) -> Result<Self, String> {
+        let tls: BTreeMap<_, _> = properties
+            .iter()
+            .filter_map(|(name, value)| {
+                Some((name.strip_prefix(PREFIX)?.to_owned(), value.clone()))
+            })
+            .collect();
+        let given = authorization(properties)?;
+        let wrong =
+            || format!("{URL} needs addresses such as {DEFAULT_URL}, with commas in between");
+        let mut servers = Vec::new();
+        for text in list_items(property(properties, URL).unwrap_or(DEFAULT_URL)) {
+            let (text, user) = without_user(text);
+            let endpoint = Endpoint::new(Url::parse(&text).ok_or_else(wrong)?, &tls)?;
+            servers.push((endpoint.for_logins(), given.clone().or(user.as_deref().map(basic))));
+        }
+        if servers.is_empty() { Err(wrong()) } else { Ok(Self { servers }) }
+    }
+
+    /// Asks each server until one answers without an error of its own.
+    async fn round(
+        &self,
+        method: &str,
+        target: &str,
+        body: Option<&Value>,
+    ) -> Result<Value, Refusal> {
+        let mut outcome = Err(Refusal::invalid("the registry has no address"));
+        for (endpoint, authorization) in &self.servers {
+            let mut headers = vec![("Accept", MEDIA_TYPE), ("Content-Type", MEDIA_TYPE)];
+            headers.push(("Confluent-Accept-Unknown-Properties", "true"));
+            headers.extend(authorization.as_deref().map(|value| ("Authorization", value)));
+            let message = Message {
+                method,
+                path: &format!("{}{target}", endpoint.url.path().trim_end_matches('/')),
+                headers: &headers,
+                body: body.map(|body| body.to_string().into()),
+                answer_max: ANSWER_BYTES_MAX,
+            };
+            outcome = match endpoint.call(&message, [TIMEOUT, ANSWER_WAIT]).await {
+                Ok(response) => catalog::answer(response.status, &response.body),
+                Err(why) => {
+                    let message =
+                        format!("the registry at {} does not answer: {why}", endpoint.url.origin());
+                    Err(Refusal { status: 0, message })
+                }
+            };
+            if !matches!(outcome, Err(Refusal { status: 0 | 500.., .. })) {
+                break;
+            }
+        }
+        outcome
+    }
+}
+
+impl Source for Registry {
+    async fn call(
+        &self,
+        method: &str,
+        target: &str,
+        body: Option<&Value>,
+    ) -> Result<Value, Refusal> {
+        // A second deletion of the latest version would take another one.
+        let mut pauses = PAUSES_MS.into_iter().filter(|_| method != "DELETE");
+        loop {
+            let outcome = self.round(method, target, body).await;
+            match (&outcome, pauses.next()) {
+                (Err(Refusal { status: 500 | 503 | 504, .. }), Some(pause)) => {
+                    tokio::time::sleep(Duration::from_millis(pause)).await;
+                }
+                _ => return outcome,
+            }
+        }
+    }
+
+    async fn compute<T: Send + 'static>(
+        &self,
+        work: impl FnOnce() -> T + Send + 'static,
+    ) -> Result<T, Refusal> {
+        Ok(work())
+    }
+}
+
+/// The header `Authorization` for the log-in that the properties name.
+fn authorization(properties: &Properties) -> Result<Option<String>, String> {
+    let get = |name: &str| {
+        let value = property(properties, &format!("{PREFIX}{name}")).or(property(properties, name));
+        value.map(str::trim).filter(|value| !value.is_empty())
+    };
+    for (name, known) in [
+        ("basic.auth.credentials.source", &["USER_INFO", "URL"][..]),
+        ("bearer.auth.credentials.source", &["STATIC_TOKEN"]),
+    ] {
+        if let Some(source) = get(name).filter(|source| !known.contains(&&*source.to_uppercase())) {
+            return Err(format!("{name}={source} is not supported: use {}", known.join(" or ")));
+        }
+    }
+    let bearer = get("bearer.auth.token").map(|token| format!("Bearer {token}"));
+    Ok(bearer.or(get("basic.auth.user.info").map(basic)))
+}
+
+fn basic(user_and_password: &str) -> String {
+    format!("Basic {}", STANDARD.encode(user_and_password))
+}
+
+/// An address without `USER:PASSWORD@`, and that part.
+fn without_user(address: &str) -> (String, Option<String>) {
+    let parts = address
+        .split_once("://")
+        .and_then(|(protocol, rest)| Some((protocol, rest.rsplit_once('@')?)));
+    match parts {
+        Some((protocol, (user, rest))) => (format!("{protocol}://{rest}"), Some(unescaped(user))),
+        None => (address.to_owned(), None),
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn log_ins(pairs: &[(&str, &str)]) -> Result<Vec<Option<String>>, String> {
+        let properties =
+            pairs.iter().map(|(name, value)| ((*name).to_owned(), (*value).to_owned()));
+        let servers = Registry::new(&properties.collect())?.servers;
+        Ok(servers.into_iter().map(|(_, authorization)| authorization).collect())
+    }
+
+    #[test]
+    fn log_ins_come_from_properties_or_from_the_address() {
+        let two = (URL, "http://a:p%40ss@one.test, http://two.test:8081/");
+        assert_eq!(log_ins(&[two]), Ok(vec![Some(basic("a:p@ss")), None]));
+        let user = ("schema.registry.basic.auth.user.info", "b:c");
+        assert_eq!(log_ins(&[two, user]), Ok(vec![Some("Basic Yjpj".to_owned()); 2]));
+        assert_eq!(log_ins(&[("bearer.auth.token", "t ")]), Ok(vec![Some("Bearer t".to_owned())]));
+        let inherited = log_ins(&[("basic.auth.credentials.source", "SASL_INHERIT")]);
+        assert!(inherited.expect_err("it is not supported").contains("USER_INFO"));
+        assert!(
+            !log_ins(&[(URL, "a:secret@one.test")]).expect_err("no protocol").contains("secret")
+        );
+    }
+
+    #[test]
+    fn classes_name_their_format() {
+        let class = "io.confluent.kafka.formatter.json.JsonSchemaMessageReader";
+        assert_eq!(format_of(class, "MessageReader"), Some(Format::Json));
+        assert_eq!(format_of("org.apache.kafka.tools.LineMessageReader", "MessageReader"), None);
+    }
+}

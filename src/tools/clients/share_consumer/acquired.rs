@@ -1,0 +1,126 @@
+//! Records of one partition that were acquired for this member: no other gets them until they are acknowledged, or the
+//! time for that is over.
+
+use std::ops::ControlFlow;
+
+use super::session::{AcknowledgeType, Range};
+use crate::clients::consumer::Chunk;
+use vltava_client::ClientError;
+use vltava_protocol::types::{NodeId, Offset, TopicIdPartition, TopicPartition};
+use vltava_protocol::wire::messages::share_fetch::AcquiredRecords;
+use vltava_protocol::wire::records::{BatchHeader, Record};
+
+/// See the module.
+#[derive(Clone, Debug)]
+pub(crate) struct Acquired {
+    pub(crate) place: TopicPartition,
+    pub(super) id: TopicIdPartition,
+    /// The node whose session has acquired them.
+    pub(super) node: NodeId,
+    /// All records of the batches, acquired or not.
+    pub(super) chunk: Chunk,
+    /// The acquired ranges of offsets, in order.
+    pub(super) ranges: Vec<AcquiredRecords>,
+}
+
+impl Acquired {
+    /// Calls `see` with each record, the header of its batch and the number of its deliveries with this one, until it
+    /// breaks. Returns the offset behind the last record that `see` has taken.
+    pub(crate) fn records(
+        &self,
+        mut see: impl FnMut(&BatchHeader, &Record<'_>, i16) -> ControlFlow<()>,
+    ) -> Result<Offset, ClientError> {
+        self.chunk.records(|header, record| match self.range_of(record.offset) {
+            Some(range) => see(header, record, range.delivery_count),
+            None => ControlFlow::Continue(()),
+        })
+    }
+
+    fn range_of(&self, offset: Offset) -> Option<&AcquiredRecords> {
+        let at = self.ranges.partition_point(|range| range.last_offset < offset);
+        self.ranges.get(at).filter(|range| range.first_offset <= offset)
+    }
+
+    /// The acquired offsets that have no record.
+    pub(super) fn gaps(&self) -> Result<Vec<(Offset, Offset)>, ClientError> {
+        let filled = self.chunk.filled()?;
+        let mut gaps = Vec::new();
+        for range in &self.ranges {
+            let mut next = range.first_offset;
+            let within = filled
+                .iter()
+                .filter(|(first, last)| *last >= range.first_offset && *first <= range.last_offset);
+            for (first, last) in within {
+                if *first > next {
+                    gaps.push((next, first - 1));
+                }
+                next = last.saturating_add(1);
+            }
+            if next <= range.last_offset {
+                gaps.push((next, range.last_offset));
+            }
+        }
+        Ok(gaps)
+    }
+
+    /// Whether `range` asks for more time for the first of these records.
+    pub(super) fn is_renewed_by(&self, range: &Range) -> bool {
+        let first = self.ranges.first().map(|first| first.first_offset);
+        range.kind == AcknowledgeType::Renew
+            && first.is_some_and(|first| (range.first..=range.last).contains(&first))
+    }
+
+    /// The same with this record alone.
+    pub(super) fn only(&self, offset: Offset) -> Option<Self> {
+        let range = self.range_of(offset)?;
+        let range = AcquiredRecords { first_offset: offset, last_offset: offset, ..range.clone() };
+        Some(Self { ranges: vec![range], ..self.clone() })
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use bytes::Bytes;
+
+    use super::*;
+    use vltava_protocol::types::Uuid;
+    use vltava_protocol::wire::records::BatchBuilder;
+
+    #[test]
+    fn acquired_records_and_the_gaps_between_them() {
+        let batch = |offset| {
+            let mut builder = BatchBuilder::new().base_offset(offset);
+            (0..3).for_each(|_| builder.append(1, None, Some(b"v")));
+            builder.build()
+        };
+        // There are no records from 3 to 5.
+        let bytes = Bytes::from([batch(0), batch(6)].concat());
+        let range = |first_offset, last_offset, delivery_count| AcquiredRecords {
+            first_offset,
+            last_offset,
+            delivery_count,
+            ..Default::default()
+        };
+        let place = TopicPartition::new("t", 0);
+        let acquired = Acquired {
+            place: place.clone(),
+            id: TopicIdPartition { topic_id: Uuid::ONE, partition: 0 },
+            node: 1,
+            chunk: Chunk::new(place, 1, bytes),
+            ranges: vec![range(1, 1, 1), range(2, 7, 3), range(9, 9, 1)],
+        };
+        let seen = |acquired: &Acquired| {
+            let mut seen = Vec::new();
+            let outcome = acquired.records(|_, record, deliveries| {
+                seen.push((record.offset, deliveries));
+                ControlFlow::Continue(())
+            });
+            outcome.expect("they are records");
+            seen
+        };
+        assert_eq!(seen(&acquired), [(1, 1), (2, 3), (6, 3), (7, 3)]);
+        assert_eq!(acquired.gaps().ok(), Some(vec![(3, 5), (9, 9)]));
+        assert_eq!(seen(&acquired.only(7).expect("it is acquired")), [(7, 3)]);
+        assert!(acquired.only(8).is_none());
+    }
+}

@@ -1,0 +1,290 @@
+//! A share session with one node: the partitions that the node knows of, and the acknowledgements that it has not got
+//! yet. Pure.
+//!
+//! Each request of a session has the next epoch, so there is one at a time. The first names all partitions, later ones
+//! only what has changed. When the node has dropped the session, its acknowledgements are worthless: the records are
+//! available to others.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use super::settings::Settings;
+use vltava_protocol::error::ErrorCode;
+use vltava_protocol::types::{Offset, TopicIdPartition, Uuid};
+use vltava_protocol::wire::messages::share_acknowledge::{
+    self, AcknowledgePartition, AcknowledgeTopic, ShareAcknowledgeRequest,
+};
+use vltava_protocol::wire::messages::share_fetch::{
+    self, FetchPartition, FetchTopic, ForgottenTopic, ShareFetchRequest,
+};
+
+/// The epoch of the request that ends a session.
+const FINAL: i32 = -1;
+
+/// The answer of a member to a record that it was given.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum AcknowledgeType {
+    /// There is no record at the offset.
+    Gap = 0,
+    /// It was processed.
+    Accept = 1,
+    /// It is available to others.
+    Release = 2,
+    /// Nobody shall get it again.
+    Reject = 3,
+    /// The member needs more time.
+    Renew = 4,
+}
+
+impl AcknowledgeType {
+    /// Its name in Kafka's output.
+    pub(crate) const fn name(self) -> &'static str {
+        match self {
+            Self::Gap => "GAP",
+            Self::Accept => "ACCEPT",
+            Self::Release => "RELEASE",
+            Self::Reject => "REJECT",
+            Self::Renew => "RENEW",
+        }
+    }
+}
+
+/// Offsets with the same acknowledgement.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) struct Range {
+    pub(crate) first: Offset,
+    pub(crate) last: Offset,
+    pub(crate) kind: AcknowledgeType,
+}
+
+/// The acknowledgements that a request carries.
+pub(super) type Sent = BTreeMap<TopicIdPartition, Vec<Range>>;
+
+/// See the module.
+#[derive(Debug, Default)]
+pub(super) struct Session {
+    /// The epoch of the next request; 0 before the session is open.
+    epoch: i32,
+    known: BTreeSet<TopicIdPartition>,
+    waiting: Sent,
+}
+
+impl Session {
+    pub(super) fn is_open(&self) -> bool {
+        self.epoch != 0
+    }
+
+    /// Whether acknowledgements wait.
+    pub(super) fn is_waiting(&self) -> bool {
+        !self.waiting.is_empty()
+    }
+
+    /// Whether a fetch without partitions would tell the node nothing.
+    pub(super) fn is_idle(&self) -> bool {
+        self.known.is_empty() && self.waiting.is_empty()
+    }
+
+    /// Acknowledges offsets with the next request.
+    pub(super) fn acknowledge(&mut self, place: TopicIdPartition, range: Range) {
+        let ranges = self.waiting.entry(place).or_default();
+        match ranges.last_mut() {
+            Some(before)
+                if before.kind == range.kind && before.last.checked_add(1) == Some(range.first) =>
+            {
+                before.last = range.last;
+            }
+            _ => ranges.push(range),
+        }
+    }
+
+    /// A fetch from exactly the partitions `wanted`, and the acknowledgements that it carries.
+    pub(super) fn fetch(
+        &mut self,
+        wanted: &BTreeSet<TopicIdPartition>,
+        member: &str,
+        settings: &Settings,
+    ) -> (ShareFetchRequest, Sent) {
+        let sent = self.take();
+        let carried: BTreeSet<_> = sent.keys().copied().collect();
+        let named = wanted.difference(&self.known).chain(&carried).copied().collect();
+        let forgotten: BTreeSet<_> = self.known.union(&carried).copied().collect();
+        let forgotten = forgotten.difference(wanted).copied().collect();
+        self.known.clone_from(wanted);
+        let partition = |place: &TopicIdPartition| FetchPartition {
+            partition_index: place.partition,
+            acknowledgement_batches: batches(sent.get(place), |first_offset, last_offset, kind| {
+                share_fetch::AcknowledgementBatch {
+                    first_offset,
+                    last_offset,
+                    acknowledge_types: vec![kind],
+                    ..Default::default()
+                }
+            }),
+            ..Default::default()
+        };
+        let topics = by_id(&named, partition).into_iter().map(|(topic_id, partitions)| {
+            FetchTopic { topic_id, partitions, ..Default::default() }
+        });
+        let forgotten = by_id(&forgotten, |place| place.partition).into_iter();
+        let config = &settings.config;
+        let request = ShareFetchRequest {
+            group_id: Some(settings.group.clone()),
+            member_id: Some(member.to_owned()),
+            share_session_epoch: self.epoch,
+            max_wait_ms: config.fetch_max_wait_ms(),
+            min_bytes: config.fetch_min_bytes(),
+            max_bytes: config.fetch_max_bytes(),
+            max_records: config.max_poll_records(),
+            batch_size: config.max_poll_records(),
+            share_acquire_mode: settings.acquire_mode(),
+            topics: topics.collect(),
+            forgotten_topics_data: forgotten
+                .map(|(topic_id, partitions)| ForgottenTopic {
+                    topic_id,
+                    partitions,
+                    ..Default::default()
+                })
+                .collect(),
+            ..Default::default()
+        };
+        (request, sent)
+    }
+
+    /// A request that only acknowledges, and perhaps ends the session; and the acknowledgements that it carries.
+    pub(super) fn acknowledgements(
+        &mut self,
+        member: &str,
+        group: &str,
+        ends: bool,
+    ) -> (ShareAcknowledgeRequest, Sent) {
+        let sent = self.take();
+        let partition = |place: &TopicIdPartition| AcknowledgePartition {
+            partition_index: place.partition,
+            acknowledgement_batches: batches(sent.get(place), |first_offset, last_offset, kind| {
+                share_acknowledge::AcknowledgementBatch {
+                    first_offset,
+                    last_offset,
+                    acknowledge_types: vec![kind],
+                    ..Default::default()
+                }
+            }),
+            ..Default::default()
+        };
+        let places = sent.keys().copied().collect();
+        let topics = by_id(&places, partition).into_iter().map(|(topic_id, partitions)| {
+            AcknowledgeTopic { topic_id, partitions, ..Default::default() }
+        });
+        let renews = |range: &Range| range.kind == AcknowledgeType::Renew;
+        let request = ShareAcknowledgeRequest {
+            group_id: Some(group.to_owned()),
+            member_id: Some(member.to_owned()),
+            share_session_epoch: if ends { FINAL } else { self.epoch },
+            is_renew_ack: sent.values().flatten().any(renews),
+            topics: topics.collect(),
+            ..Default::default()
+        };
+        (request, sent)
+    }
+
+    /// Takes in the error of a response. Whether the node still has the session.
+    pub(super) fn answered(&mut self, code: ErrorCode) -> bool {
+        let is_lost = matches!(
+            code,
+            ErrorCode::ShareSessionNotFound
+                | ErrorCode::InvalidShareSessionEpoch
+                | ErrorCode::ShareSessionLimitReached
+        );
+        if is_lost {
+            *self = Self::default();
+        } else {
+            self.epoch = self.epoch.checked_add(1).unwrap_or(1);
+        }
+        !is_lost
+    }
+
+    /// The waiting acknowledgements, each partition's in the order of its offsets.
+    pub(super) fn take(&mut self) -> Sent {
+        let mut sent = std::mem::take(&mut self.waiting);
+        sent.values_mut().for_each(|ranges| ranges.sort_by_key(|range| range.first));
+        sent
+    }
+}
+
+fn batches<B>(ranges: Option<&Vec<Range>>, batch: impl Fn(Offset, Offset, i8) -> B) -> Vec<B> {
+    let ranges = ranges.into_iter().flatten();
+    ranges.map(|range| batch(range.first, range.last, range.kind as i8)).collect()
+}
+
+/// A value for each partition, by topic.
+fn by_id<P>(
+    places: &BTreeSet<TopicIdPartition>,
+    value: impl Fn(&TopicIdPartition) -> P,
+) -> BTreeMap<Uuid, Vec<P>> {
+    let mut topics: BTreeMap<Uuid, Vec<P>> = BTreeMap::new();
+    for place in places {
+        topics.entry(place.topic_id).or_default().push(value(place));
+    }
+    topics
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use vltava_protocol::types::PartitionId;
+
+    fn place(partition: PartitionId) -> TopicIdPartition {
+        TopicIdPartition { topic_id: Uuid::ONE, partition }
+    }
+
+    fn range(first: Offset, last: Offset, kind: AcknowledgeType) -> Range {
+        Range { first, last, kind }
+    }
+
+    /// The content of the next fetch: its epoch, the partitions with numbers of acknowledgements, and forgotten ones.
+    fn next(
+        session: &mut Session,
+        partitions: &[PartitionId],
+    ) -> (i32, Vec<(i32, usize)>, Vec<i32>) {
+        let pairs = [("bootstrap.servers", "127.0.0.1:1"), ("group.id", "g")];
+        let pairs = pairs.map(|(name, value)| (name.to_owned(), value.to_owned()));
+        let settings = Settings::new("t", &pairs.to_vec()).expect("they make sense");
+        let wanted = partitions.iter().map(|partition| place(*partition)).collect();
+        let (request, _) = session.fetch(&wanted, "m", &settings);
+        session.answered(ErrorCode::None);
+        let named = request.topics.iter().flat_map(|topic| &topic.partitions);
+        let named = named.map(|p| (p.partition_index, p.acknowledgement_batches.len()));
+        let forgotten = request.forgotten_topics_data.iter().flat_map(|topic| &topic.partitions);
+        (request.share_session_epoch, named.collect(), forgotten.copied().collect())
+    }
+
+    #[test]
+    fn later_fetches_name_only_changed_partitions() {
+        let mut session = Session::default();
+        assert_eq!(next(&mut session, &[0, 1]), (0, vec![(0, 0), (1, 0)], vec![]));
+        assert_eq!(next(&mut session, &[0, 1]), (1, vec![], vec![]));
+        session.acknowledge(place(1), range(4, 4, AcknowledgeType::Accept));
+        assert_eq!(next(&mut session, &[0, 2]), (2, vec![(1, 1), (2, 0)], vec![1]));
+        assert!(!session.answered(ErrorCode::ShareSessionNotFound) && !session.is_open());
+        assert_eq!(next(&mut session, &[2]), (0, vec![(2, 0)], vec![]));
+    }
+
+    #[test]
+    fn acknowledgements_are_ranges_in_order() {
+        let mut session = Session::default();
+        session.answered(ErrorCode::None);
+        // Gaps are known first.
+        session.acknowledge(place(0), range(6, 9, AcknowledgeType::Gap));
+        for offset in [3, 4, 5] {
+            session.acknowledge(place(0), range(offset, offset, AcknowledgeType::Accept));
+        }
+        session.acknowledge(place(0), range(10, 10, AcknowledgeType::Renew));
+        let (request, sent) = session.acknowledgements("m", "g", false);
+        assert_eq!((request.share_session_epoch, request.is_renew_ack), (1, true));
+        let batches = &request.topics[0].partitions[0].acknowledgement_batches;
+        let batches =
+            batches.iter().map(|b| (b.first_offset, b.last_offset, b.acknowledge_types[0]));
+        assert_eq!(batches.collect::<Vec<_>>(), [(3, 5, 1), (6, 9, 0), (10, 10, 4)]);
+        assert_eq!(sent.len(), 1);
+        let (request, sent) = session.acknowledgements("m", "g", true);
+        assert_eq!((request.share_session_epoch, request.topics.len(), sent.len()), (-1, 0, 0));
+    }
+}

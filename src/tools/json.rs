@@ -1,0 +1,111 @@
+//! The JSON files of tools, read with the types and the complaints of Kafka's `DecodeJson`.
+
+use serde_json::{Deserializer, Value};
+
+use crate::complain;
+use crate::options::Exception;
+
+const MAPPING: &str = "com.fasterxml.jackson.databind.JsonMappingException";
+
+/// The JSON value that `text` begins with; the error is what is wrong with it, and where.
+///
+/// Kafka's tools ignore whatever follows the value. So does this, but it says so.
+pub(super) fn parse(text: &str) -> Result<Value, String> {
+    let mut values = Deserializer::from_str(text).into_iter::<Value>();
+    let value = match values.next() {
+        Some(value) => value.map_err(|error| error.to_string())?,
+        None => return Err("there is no JSON".to_owned()),
+    };
+    let rest = text.get(values.byte_offset()..).unwrap_or_default().trim();
+    if !rest.is_empty() {
+        let shown: String = rest.chars().take(40).collect();
+        complain(&format!("Warning: ignored the text behind the JSON: {shown}\n"));
+    }
+    Ok(value)
+}
+
+/// A field of an object, where it has that field.
+pub(super) fn optional<'a>(of: &'a Value, name: &str) -> Result<Option<&'a Value>, Exception> {
+    let object = of.as_object();
+    Ok(object.ok_or_else(|| mapping(format!("Expected JSON object, received {of}")))?.get(name))
+}
+
+/// A field that an object must have.
+pub(super) fn field<'a>(of: &'a Value, name: &str) -> Result<&'a Value, Exception> {
+    optional(of, name)?.ok_or_else(|| mapping(format!("No such field exists: `{name}`")))
+}
+
+/// The elements of an array.
+pub(super) fn array(value: &Value) -> Result<&[Value], Exception> {
+    let wrong = || mapping(format!("Expected JSON array, received {value}"));
+    Ok(value.as_array().ok_or_else(wrong)?)
+}
+
+/// Every element of an array, decoded.
+pub(super) fn list<T>(
+    value: &Value,
+    decode: impl Fn(&Value) -> Result<T, Exception>,
+) -> Result<Vec<T>, Exception> {
+    let elements = value.as_array().ok_or_else(|| unexpected_type("JSON array", value))?;
+    elements.iter().map(decode).collect()
+}
+
+/// Text.
+pub(super) fn text(value: &Value) -> Result<String, Exception> {
+    Ok(value.as_str().ok_or_else(|| unexpected_type("String", value))?.to_owned())
+}
+
+/// A whole number of 32 bits: neither `"1"` nor `1.0`.
+pub(super) fn integer(value: &Value) -> Result<i32, Exception> {
+    let number = value.as_i64().and_then(|number| i32::try_from(number).ok());
+    number.ok_or_else(|| unexpected_type("Integer", value))
+}
+
+/// A whole number of 64 bits.
+pub(super) fn long(value: &Value) -> Result<i64, Exception> {
+    value.as_i64().ok_or_else(|| unexpected_type("Long", value))
+}
+
+fn unexpected_type(expected: &str, value: &Value) -> Exception {
+    mapping(format!("Expected `{expected}` value, received {value}"))
+}
+
+fn mapping(message: String) -> Exception {
+    Exception::new(MAPPING, message)
+}
+
+#[cfg(test)]
+mod tests {
+    use serde_json::json;
+
+    use super::*;
+
+    #[test]
+    fn types_are_exact() {
+        assert_eq!(integer(&json!(-7)), Ok(-7));
+        for (value, shown) in [
+            (json!("2"), "\"2\""),
+            (json!(2.0), "2.0"),
+            (json!(null), "null"),
+            (json!(true), "true"),
+            (json!([2]), "[2]"),
+            (json!(3_000_000_000_i64), "3000000000"),
+        ] {
+            let message = integer(&value).expect_err("it is no integer").message;
+            assert_eq!(message, format!("Expected `Integer` value, received {shown}"));
+        }
+        assert_eq!(long(&json!(3_000_000_000_i64)), Ok(3_000_000_000));
+        assert!(long(&json!(1e30)).is_err() && text(&json!(5)).is_err());
+        let entries = list(&json!([1, "2"]), integer).expect_err("one is text").message;
+        assert_eq!(entries, "Expected `Integer` value, received \"2\"");
+        let says = field(&json!([1]), "topic").expect_err("it is no object").message;
+        assert_eq!(says, "Expected JSON object, received [1]");
+    }
+
+    #[test]
+    fn text_behind_the_value_is_ignored() {
+        assert_eq!(parse("{\"a\": 1} ;\n"), Ok(json!({"a": 1})));
+        assert_eq!(parse("{\"a\": 1,}").map_err(|why| why.contains("line 1 column 9")), Err(true));
+        assert!(parse("").is_err() && parse("partitions: []").is_err());
+    }
+}

@@ -1,0 +1,195 @@
+//! `--alter`: sets and deletes single settings (KIP-339).
+
+use std::collections::BTreeMap;
+
+use super::options::{Kind, Options};
+use super::{ask, describe, users};
+use crate::options::Exception;
+use crate::say;
+use crate::tool::{self, Properties};
+use vltava_client::{ClientError, Cluster};
+use vltava_protocol::error::ErrorCode;
+use vltava_protocol::java;
+use vltava_protocol::wire::messages::incremental_alter_configs::{
+    AlterConfigsResource, AlterableConfig, IncrementalAlterConfigsRequest,
+};
+
+const SET: i8 = 0;
+const DELETE: i8 = 1;
+
+/// `--alter`.
+pub(super) async fn alter(cluster: &mut Cluster, options: &Options) -> Result<(), Exception> {
+    let given = &options.given;
+    let kind = options.kind;
+    let entity = options.entity.clone().unwrap_or_default();
+    let mut added = match given.value("add-config-file")? {
+        Some(path) => tool::properties_of(path)?,
+        None => Vec::new(),
+    };
+    if let Some(text) = given.value("add-config")? {
+        added.extend(parse(text)?);
+    }
+    let added = last_of_each(added);
+    check_keys(&added)?;
+    let deleted: Vec<_> = given
+        .values("delete-config")
+        .into_iter()
+        .flat_map(|names| java::tokens(names, ','))
+        .map(|name| name.trim().to_owned())
+        .collect();
+    let Some(resource_type) = kind.resource_type() else {
+        users::alter(cluster, options, &added, &deleted).await?;
+        completed(kind, &entity);
+        return Ok(());
+    };
+    if kind == Kind::BrokerLoggers {
+        let names = added.iter().map(|(name, _)| name).chain(&deleted);
+        check_loggers(cluster, options, &entity, names).await?;
+    }
+    let resource = AlterConfigsResource {
+        resource_type,
+        resource_name: entity.clone(),
+        configs: operations(added, deleted),
+        ..Default::default()
+    };
+    let request =
+        IncrementalAlterConfigsRequest { resources: vec![resource], ..Default::default() };
+    let answer = ask(cluster, options, &entity, &request).await.map_err(without_node)?;
+    for result in answer.responses {
+        let done = ClientError::check(result.error_code, result.error_message);
+        done.map_err(|error| Exception::from(error).in_execution())?;
+    }
+    completed(kind, &entity);
+    Ok(())
+}
+
+fn operations(added: Properties, deleted: Vec<String>) -> Vec<AlterableConfig> {
+    let set = added.into_iter().map(|(name, value)| AlterableConfig {
+        name,
+        config_operation: SET,
+        value: Some(value),
+        ..Default::default()
+    });
+    let delete = deleted.into_iter().map(|name| AlterableConfig {
+        name,
+        config_operation: DELETE,
+        value: Some(String::new()),
+        ..Default::default()
+    });
+    set.chain(delete).collect()
+}
+
+/// The error of Kafka's tool for a broker that does not exist: a time-out.
+fn without_node(thrown: Exception) -> Exception {
+    if !thrown.class.ends_with(".BrokerNotAvailableException") {
+        return thrown;
+    }
+    Exception::new(
+        &tool::exception_class(ErrorCode::RequestTimedOut),
+        "Timed out waiting for a node assignment. Call: incrementalAlterConfigs",
+    )
+    .in_execution()
+}
+
+fn completed(kind: Kind, entity: &str) {
+    say(&match entity.is_empty() {
+        true => format!("Completed updating default config for {} in the cluster.\n", kind.name()),
+        false => format!("Completed updating config for {} {entity}.\n", kind.one()),
+    });
+}
+
+/// Each key once, with its last value. A broker refuses a request that names one twice.
+fn last_of_each(added: Properties) -> Properties {
+    added.into_iter().collect::<BTreeMap<_, _>>().into_iter().collect()
+}
+
+/// Checks the keys before they are sent, because brokers keep settings that they do not know. Loggers of inner classes
+/// have a `$`.
+fn check_keys(added: &Properties) -> Result<(), Exception> {
+    let legal = |letter: char| letter.is_ascii_alphanumeric() || "$._-".contains(letter);
+    match added.iter().find(|(name, _)| !name.chars().all(legal)) {
+        Some((name, _)) => Err(Exception::illegal_argument(format!(
+            "Invalid character found for config key: {name}"
+        ))),
+        None => Ok(()),
+    }
+}
+
+async fn check_loggers<'a>(
+    cluster: &mut Cluster,
+    options: &Options,
+    entity: &str,
+    names: impl Iterator<Item = &'a String>,
+) -> Result<(), Exception> {
+    let known = describe::settings(cluster, options, entity).await?;
+    let unknown: Vec<_> = names
+        .filter(|name| !known.iter().any(|config| config.name == **name))
+        .map(String::as_str)
+        .collect();
+    if unknown.is_empty() {
+        return Ok(());
+    }
+    let names = unknown.join(",");
+    Err(Exception::illegal_argument(format!("Invalid broker logger(s): {names}")))
+}
+
+/// Parses `a=b,c=[d,e]`. Brackets group a value with commas and are not part of it.
+fn parse(text: &str) -> Result<Properties, Exception> {
+    let mut parts = vec![String::new()];
+    let mut depth = 0_i32;
+    for letter in text.chars() {
+        match letter {
+            '[' => depth += 1,
+            ']' => depth -= 1,
+            ',' if depth <= 0 => {
+                parts.push(String::new());
+                continue;
+            }
+            _ => {}
+        }
+        if let Some(part) = parts.last_mut() {
+            part.push(letter);
+        }
+    }
+    // As Java's `String.split`, which Kafka's tool uses.
+    while parts.len() > 1 && parts.last().is_some_and(String::is_empty) {
+        parts.pop();
+    }
+    let mut properties = Properties::new();
+    for part in parts {
+        let Some((name, value)) = part.split_once('=') else {
+            return Err(Exception::illegal_argument(
+                "Invalid entity config: all configs to be added must be in the format \"key=val\" or  \"key=[val1,val2]\" to group values which contain commas.",
+            ));
+        };
+        let value = value.replace(['[', ']'], "");
+        properties.push((name.trim().to_owned(), value.trim().to_owned()));
+    }
+    Ok(properties)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn settings_with_lists() {
+        let pair = |name: &str, value: &str| (name.to_owned(), value.to_owned());
+        assert_eq!(
+            parse("a=1,b=[x,y],c="),
+            Ok(vec![pair("a", "1"), pair("b", "x,y"), pair("c", "")])
+        );
+        assert_eq!(parse("a=1,,"), Ok(vec![pair("a", "1")]));
+        assert!(parse("a").is_err() && parse("").is_err() && parse("a=1,,b=2").is_err());
+        let twice = parse("b=1,a=2,b=3").map(last_of_each);
+        assert_eq!(twice, Ok(vec![pair("a", "2"), pair("b", "3")]));
+    }
+
+    #[test]
+    fn keys_have_plain_letters() {
+        let key = |name: &str| vec![(name.to_owned(), "1".to_owned())];
+        assert!(check_keys(&key("kafka.server.Outer$Inner")).is_ok());
+        let thrown = check_keys(&key("log retention")).expect_err("it has a space");
+        assert_eq!(thrown.message, "Invalid character found for config key: log retention");
+    }
+}

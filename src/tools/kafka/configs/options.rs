@@ -1,0 +1,336 @@
+//! The options of `kafka-configs`, and the combinations that are refused.
+
+use std::collections::BTreeSet;
+use std::net::ToSocketAddrs;
+
+use crate::options::{Exception, Given, Stop, Usage};
+
+/// The type of an entity with settings.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) enum Kind {
+    Topics,
+    Clients,
+    Users,
+    Brokers,
+    Ips,
+    ClientMetrics,
+    Groups,
+    BrokerLoggers,
+}
+
+const KINDS: [(&str, Kind); 8] = [
+    ("topics", Kind::Topics),
+    ("clients", Kind::Clients),
+    ("users", Kind::Users),
+    ("brokers", Kind::Brokers),
+    ("ips", Kind::Ips),
+    ("client-metrics", Kind::ClientMetrics),
+    ("groups", Kind::Groups),
+    ("broker-loggers", Kind::BrokerLoggers),
+];
+
+/// The options that give the type and the name of an entity at once.
+const SHORT: [(&str, Kind); 8] = [
+    ("topic", Kind::Topics),
+    ("client", Kind::Clients),
+    ("user", Kind::Users),
+    ("broker", Kind::Brokers),
+    ("ip", Kind::Ips),
+    ("client-metrics", Kind::ClientMetrics),
+    ("group", Kind::Groups),
+    ("broker-logger", Kind::BrokerLoggers),
+];
+
+/// The options for the default entity of a type.
+const SHORT_DEFAULTS: [(&str, Kind); 4] = [
+    ("broker-defaults", Kind::Brokers),
+    ("client-defaults", Kind::Clients),
+    ("user-defaults", Kind::Users),
+    ("ip-defaults", Kind::Ips),
+];
+
+impl Kind {
+    /// Kafka's name of the type, in the plural.
+    pub(super) fn name(self) -> &'static str {
+        KINDS.iter().find(|(_, kind)| *kind == self).map_or("", |(name, _)| name)
+    }
+
+    /// Kafka's name of the type, in the singular.
+    pub(super) fn one(self) -> &'static str {
+        let name = self.name();
+        name.strip_suffix('s').unwrap_or(name)
+    }
+
+    /// Its resource type in the protocol; none for entities with quotas and credentials instead of settings.
+    pub(super) const fn resource_type(self) -> Option<i8> {
+        match self {
+            Self::Topics => Some(2),
+            Self::Brokers => Some(4),
+            Self::BrokerLoggers => Some(8),
+            Self::ClientMetrics => Some(16),
+            Self::Groups => Some(32),
+            Self::Clients | Self::Users | Self::Ips => None,
+        }
+    }
+
+    /// The source of an entity's own settings, as DescribeConfigs numbers it.
+    pub(super) const fn source(self, is_default: bool) -> Option<i8> {
+        match self {
+            Self::Topics => Some(1),
+            Self::Brokers if is_default => Some(3),
+            Self::Brokers => Some(2),
+            Self::ClientMetrics => Some(7),
+            Self::Groups => Some(8),
+            _ => None,
+        }
+    }
+}
+
+/// A valid command line.
+pub(super) struct Options {
+    pub(super) given: Given,
+    pub(super) kind: Kind,
+    /// The name of the entity; empty for the default entity, none for all.
+    pub(super) entity: Option<String>,
+    /// Every type with its entity: several for the quota of a user with a client.
+    pub(super) entities: Vec<(Kind, Option<String>)>,
+}
+
+impl Options {
+    /// The option that names the nodes to ask.
+    pub(super) fn server(&self) -> &'static str {
+        if self.by_controller() { "bootstrap-controller" } else { "bootstrap-server" }
+    }
+
+    /// Whether the controllers are asked.
+    pub(super) fn by_controller(&self) -> bool {
+        self.given.has("bootstrap-controller")
+    }
+}
+
+/// Parses and checks a command line.
+pub(super) fn parse(usage: &Usage, args: &[String]) -> Result<Options, Stop> {
+    let given = usage.parse(args)?;
+    if given.has("alter") == given.has("describe") {
+        return Err(Stop::Usage(
+            "Command must include exactly one action: --describe, --alter".to_owned(),
+        ));
+    }
+    given.exclude("describe", &["add-config", "delete-config"])?;
+    let wrong = |message: String| Stop::Throw(Exception::illegal_argument(message));
+    let kinds = kinds(&given).map_err(wrong)?;
+    let entities: Vec<_> = kinds.into_iter().zip(names(&given)?).collect();
+    let Some((kind, entity)) = entities.first().cloned() else {
+        return Err(wrong("At least one entity type must be specified".to_owned()));
+    };
+    let options = Options { given, kind, entity, entities };
+    check(&options).map_err(wrong)?;
+    Ok(options)
+}
+
+/// The types of entities on the command line.
+fn kinds(given: &Given) -> Result<Vec<Kind>, String> {
+    let short = SHORT.iter().chain(&SHORT_DEFAULTS).filter(|(option, _)| given.has(option));
+    let short: Vec<&str> = short.map(|(_, kind)| kind.name()).collect();
+    let all = [given.values("entity-type"), short].concat();
+    let mut seen = BTreeSet::new();
+    let twice: BTreeSet<&str> = all.iter().copied().filter(|name| !seen.insert(*name)).collect();
+    if !twice.is_empty() {
+        let twice = twice.into_iter().collect::<Vec<_>>().join(",");
+        return Err(format!("Duplicate entity type(s) specified: {twice}"));
+    }
+    if !given.has("bootstrap-server") && !given.has("bootstrap-controller") {
+        let why = "Either --bootstrap-server or --bootstrap-controller must be specified.";
+        return Err(why.to_owned());
+    }
+    let kinds = all.into_iter().map(kind).collect::<Result<Vec<_>, _>>()?;
+    let has_quotas = |kind: &Kind| matches!(kind, Kind::Users | Kind::Clients);
+    if kinds.len() > 1 && !kinds.iter().all(has_quotas) {
+        return Err("Only 'users' and 'clients' entity types may be specified together".to_owned());
+    }
+    Ok(kinds)
+}
+
+fn kind(name: &str) -> Result<Kind, String> {
+    let known = KINDS.iter().find(|(known, _)| *known == name);
+    known.map(|(_, kind)| *kind).ok_or_else(|| {
+        let names: Vec<_> = KINDS.iter().map(|(name, _)| *name).collect();
+        format!(
+            "Invalid entity type {name}, the entity type must be one of {} with a --bootstrap-server or --bootstrap-controller argument",
+            names.join(", ")
+        )
+    })
+}
+
+/// The name of the entity of each type, in the order of [`kinds`]. That of a default entity is empty.
+fn names(given: &Given) -> Result<Vec<Option<String>>, Exception> {
+    let long = given.in_order(&["entity-name", "entity-default"]);
+    let mut names: Vec<_> =
+        long.map(|(_, name)| Some(name.unwrap_or_default().to_owned())).collect();
+    names.resize(given.values("entity-type").len(), None);
+    for (option, _) in SHORT {
+        names.extend(given.value(option)?.map(|name| Some(name.to_owned())));
+    }
+    let defaults = SHORT_DEFAULTS.iter().filter(|(option, _)| given.has(option));
+    names.extend(defaults.map(|_| Some(String::new())));
+    Ok(names)
+}
+
+fn check(options: &Options) -> Result<(), String> {
+    let (given, kind) = (&options.given, options.kind);
+    let name = options.entity.as_deref();
+    let numbered = matches!(kind, Kind::Brokers | Kind::BrokerLoggers);
+    if let Some(name) = name.filter(|name| numbered && !name.is_empty())
+        && name.parse::<i32>().is_err()
+    {
+        let kinds = kind.name();
+        return Err(format!(
+            "The entity name for {kinds} must be a valid integer broker id, but it is: {name}"
+        ));
+    }
+    if let Some(name) = name.filter(|name| kind == Kind::Ips && !name.is_empty())
+        && (name, 0).to_socket_addrs().is_err()
+    {
+        return Err(format!(
+            "The entity name for ips must be a valid IP or resolvable host, but it is: {name}"
+        ));
+    }
+    if given.has("describe") {
+        let has_default = kind.resource_type().is_none() || kind == Kind::Brokers;
+        if !has_default && given.has("entity-default") {
+            let kinds = kind.name();
+            return Err(format!(
+                "--entity-default must not be specified with --describe of {kinds}"
+            ));
+        }
+        return match (kind, name) {
+            (Kind::BrokerLoggers, None) => {
+                Err("An entity name must be specified with --describe of broker-loggers".to_owned())
+            }
+            _ => Ok(()),
+        };
+    }
+    match (kind, name) {
+        (Kind::Users | Kind::Clients | Kind::Brokers | Kind::Ips, None) => {
+            return Err(
+                "An entity-name or default entity must be specified with --alter of users, clients, brokers or ips"
+                    .to_owned(),
+            );
+        }
+        (kind, None | Some(""))
+            if kind.source(true) != Some(3) && kind.resource_type().is_some() =>
+        {
+            return Err(format!(
+                "An entity name must be specified with --alter of {}",
+                kind.name()
+            ));
+        }
+        _ => {}
+    }
+    let (add, file) = (given.has("add-config"), given.has("add-config-file"));
+    if add && file {
+        return Err("Only one of --add-config or --add-config-file must be specified".to_owned());
+    }
+    if !add && !file && !given.has("delete-config") {
+        return Err(
+            "At least one of --add-config, --add-config-file, or --delete-config must be specified with --alter"
+                .to_owned(),
+        );
+    }
+    // A surplus name would be ignored, and only the first entity be changed.
+    let names = given.in_order(&["entity-name", "entity-default"]).count();
+    match names == given.values("entity-type").len() {
+        true => Ok(()),
+        false => Err("An entity name must be specified for every entity type".to_owned()),
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn parse(line: &str) -> Result<Options, Stop> {
+        let line = format!("--bootstrap-server x {line}");
+        let args: Vec<_> = line.split_whitespace().map(str::to_owned).collect();
+        super::parse(&super::super::USAGE, &args)
+    }
+
+    fn entity(line: &str) -> (Kind, Option<String>) {
+        match parse(line) {
+            Ok(options) => (options.kind, options.entity),
+            Err(stop) => panic!("{stop:?}"),
+        }
+    }
+
+    #[test]
+    fn entities_long_and_short() {
+        let topic = (Kind::Topics, Some("t".to_owned()));
+        assert_eq!(entity("--describe --entity-type topics --entity-name t"), topic);
+        assert_eq!(entity("--describe --topic t"), topic);
+        assert_eq!(entity("--describe --entity-type groups"), (Kind::Groups, None));
+        let default = (Kind::Brokers, Some(String::new()));
+        assert_eq!(entity("--describe --broker-defaults"), default);
+        assert_eq!(entity("--describe --entity-type brokers --entity-default"), default);
+    }
+
+    /// Kafka refuses such lines. Earlier releases took them, and did what they say.
+    #[test]
+    fn options_that_go_together_here() {
+        let line = "--alter --entity-type users --entity-name u --client c --add-config a=b";
+        let Ok(options) = parse(line) else { panic!("it is plain who is meant") };
+        let named = |kind, name: &str| (kind, Some(name.to_owned()));
+        assert_eq!(options.entities, [named(Kind::Users, "u"), named(Kind::Clients, "c")]);
+        let Ok(options) = parse("--describe --topic t --bootstrap-controller y") else {
+            panic!("it is plain whom to ask")
+        };
+        assert!(options.by_controller());
+    }
+
+    #[test]
+    fn complaints() {
+        let says = |line: &str| match parse(line) {
+            Err(Stop::Throw(thrown)) => thrown.message,
+            Err(Stop::Usage(text)) => text,
+            _ => panic!("it makes no sense"),
+        };
+        assert_eq!(says("--describe"), "At least one entity type must be specified");
+        assert!(says("--describe --entity-type tables").starts_with("Invalid entity type tables"));
+        assert_eq!(
+            says("--alter --entity-type topics --add-config a=b"),
+            "An entity name must be specified with --alter of topics"
+        );
+        assert_eq!(
+            says("--describe --entity-type brokers --entity-name abc"),
+            "The entity name for brokers must be a valid integer broker id, but it is: abc"
+        );
+        assert!(says("--alter --topic t").starts_with("At least one of --add-config"));
+        for (line, expected) in [
+            (
+                "--alter --entity-type topics --entity-name t --entity-name u --add-config a=b",
+                "An entity name must be specified for every entity type",
+            ),
+            (
+                "--alter --entity-type brokers --entity-default --entity-name 1 --add-config a=b",
+                "An entity name must be specified for every entity type",
+            ),
+            (
+                "--alter --entity-type users --entity-name u --user-defaults --add-config a=b",
+                "Duplicate entity type(s) specified: users",
+            ),
+            (
+                "--alter --topic t --entity-name u --add-config a=b",
+                "An entity name must be specified for every entity type",
+            ),
+            (
+                "--describe --topic t --add-config a=b",
+                "Option \"[describe]\" can't be used with option \"[add-config]\"",
+            ),
+            (
+                "--describe --entity-type topics --entity-default",
+                "--entity-default must not be specified with --describe of topics",
+            ),
+        ] {
+            assert_eq!(says(line), expected, "{line}");
+        }
+    }
+}

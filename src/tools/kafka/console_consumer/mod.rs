@@ -1,0 +1,217 @@
+//! `kafka-console-consumer`: records of topics on standard output, with Kafka's options and words.
+
+mod coordinator;
+mod deserializer;
+mod formatter;
+mod options;
+mod pieces;
+mod schemas;
+mod share;
+
+use std::io::Write;
+use std::time::{Duration, Instant};
+
+use crate::clients::consumer::{Chunk, Consumer};
+use crate::clients::registry::class_prefix;
+use crate::complain;
+use crate::options::{Exception, Stop, Usage};
+use crate::tool;
+use formatter::Formatter;
+use options::Options;
+use pieces::{Failure, Piece};
+pub(crate) use share::run as run_share;
+use vltava_protocol::error::ErrorCode;
+use vltava_schemas::Format;
+
+const USAGE: Usage = Usage::new(include_str!("../../usage/console-consumer.txt"));
+const LOGGER: &str = "org.apache.kafka.tools.consumer.ConsoleConsumer";
+
+/// The time limit of the last write after the user has interrupted the tool.
+const LAST_WRITE: Duration = Duration::from_secs(1);
+
+/// Runs the tool. The process's exit code.
+pub(crate) fn run(args: &[String]) -> i32 {
+    let options = match options::parse(&USAGE, args) {
+        Ok(options) => options,
+        Err(stop) => return not_started(stop, &USAGE, LOGGER),
+    };
+    let formatter = match Formatter::with_schemas(&options.formatter, &options.formatting) {
+        Ok(formatter) => formatter,
+        Err(thrown) => return not_started(thrown.into(), &USAGE, LOGGER),
+    };
+    let (count, code) = tool::run(consume(options, &formatter));
+    complain(&format!("Processed a total of {count} messages\n"));
+    code
+}
+
+/// Runs the tool for records with a schema. The id in each record decides about its format, whichever is named here.
+pub(crate) fn run_with(format: Format, args: &[String]) -> i32 {
+    let is_named =
+        |arg: &String| arg.trim_start_matches('-').split('=').next() == Some("formatter");
+    if args.iter().any(is_named) {
+        return run(args);
+    }
+    let formatter = format!("--formatter={}MessageFormatter", class_prefix(format));
+    run(&[&[formatter], args].concat())
+}
+
+/// Prints the reason why a consumer did not start. The exit code.
+fn not_started(stop: Stop, usage: &Usage, logger: &str) -> i32 {
+    tool::stopped(stop, usage, |thrown| {
+        if thrown.class.starts_with("joptsimple.") {
+            return tool::thrown_in_main(&thrown);
+        }
+        tool::log_error("Unknown error when running consumer: ", logger);
+        complain(&thrown.trace());
+        1
+    })
+}
+
+/// Prints records until there are enough, none comes in time, or the user interrupts the tool. The number of printed
+/// records, and the exit code.
+async fn consume(options: Options, formatter: &Formatter) -> (u64, i32) {
+    let max = options.max_messages.unwrap_or(u64::MAX);
+    let timeout = options.timeout_ms.map(Duration::from_millis);
+    let mut consumer = Consumer::new(options.consumer);
+    let (mut count, mut code) = (0, 0);
+    let mut interrupt = std::pin::pin!(tool::told_to_end());
+    let mut end = timeout.map(|timeout| Instant::now() + timeout);
+    while count < max {
+        let polled = tokio::select! {
+            polled = consumer.poll(end) => polled,
+            () = over(end) => Ok(None),
+            signal = &mut interrupt => {
+                code = signal;
+                break;
+            }
+        };
+        // This tool does not show rebalances, but their queue must not grow.
+        while consumer.event().is_some() {}
+        let chunk = match polled {
+            Ok(Some(chunk)) => chunk,
+            Ok(None) if end.is_some_and(|end| Instant::now() >= end) => {
+                log_end(&timed_out(), LOGGER);
+                break;
+            }
+            Ok(None) => continue,
+            Err(thrown) => {
+                log_end(&thrown, LOGGER);
+                break;
+            }
+        };
+        let limits = (max - count, options.skips_errors);
+        let mut printing = Box::pin(print(&mut consumer, &chunk, formatter, limits, &mut count));
+        let printed = tokio::select! {
+            printed = &mut printing => printed,
+            signal = &mut interrupt => {
+                code = signal;
+                // A reader that is quick enough gets the chunk now, and not again the next time.
+                let _ = tokio::time::timeout(LAST_WRITE, printing).await;
+                break;
+            }
+        };
+        drop(printing);
+        if let Err(end) = printed {
+            code = end.report(LOGGER);
+            break;
+        }
+        // The time limit holds for each wait.
+        end = timeout.map(|timeout| Instant::now() + timeout);
+    }
+    tool::unless_interrupted(consumer.close(), &mut code).await;
+    (count, code)
+}
+
+/// Why nothing more is printed.
+enum End {
+    /// The consumer has failed.
+    Consumer(Exception),
+    /// A record cannot be deserialised.
+    Record(Exception),
+    /// Nobody reads the output.
+    Output,
+}
+
+impl End {
+    /// Tells the user. The exit code.
+    fn report(&self, logger: &str) -> i32 {
+        match self {
+            Self::Consumer(thrown) => log_end(thrown, logger),
+            Self::Record(thrown) => {
+                tool::log_error("Unknown error when running consumer: ", logger);
+                complain(&thrown.trace());
+                return 1;
+            }
+            Self::Output => complain("Unable to write to standard out, closing consumer.\n"),
+        }
+        0
+    }
+}
+
+impl From<Failure> for End {
+    fn from(failure: Failure) -> Self {
+        match failure {
+            Failure::Chunk(error) => Self::Consumer(error.into()),
+            Failure::Record(thrown) => Self::Record(thrown),
+        }
+    }
+}
+
+fn report_skipped(thrown: &Exception) -> bool {
+    tool::log_error("Error processing message, skipping this message: ", LOGGER);
+    complain(&thrown.trace());
+    true
+}
+
+/// Prints at most `max` records of a chunk as long as the member has its partition, and notes them as used.
+async fn print(
+    consumer: &mut Consumer,
+    chunk: &Chunk,
+    formatter: &Formatter,
+    (max, skips): (u64, bool),
+    count: &mut u64,
+) -> Result<(), End> {
+    let prepared = consumer.run_while_heartbeating(formatter.prepare(chunk, max, skips));
+    prepared.await.map_err(End::Record)?;
+    let skip = |thrown: &Exception| skips && report_skipped(thrown);
+    let (pieces, outcome) = pieces::cut(chunk, formatter, max, skip);
+    for Piece { text, records, next, .. } in pieces {
+        *count += records.len() as u64;
+        if !text.is_empty() {
+            // On another thread, since the reader may be slow.
+            let written = tokio::task::spawn_blocking(move || write(&text));
+            if !consumer.run_while_heartbeating(written).await.unwrap_or(false) {
+                return Err(End::Output);
+            }
+        }
+        consumer.mark_consumed(chunk, next);
+        if !consumer.is_assigned(&chunk.place).await.map_err(End::Consumer)? {
+            break;
+        }
+    }
+    Ok(outcome?)
+}
+
+/// Waits until `end`, or for ever without one.
+async fn over(end: Option<Instant>) {
+    match end {
+        Some(end) => tokio::time::sleep_until(end.into()).await,
+        None => std::future::pending().await,
+    }
+}
+
+/// Writes to standard output. Whether somebody reads it.
+pub(crate) fn write(text: &[u8]) -> bool {
+    let mut stdout = std::io::stdout().lock();
+    stdout.write_all(text).and_then(|()| stdout.flush()).is_ok()
+}
+
+/// The error of a wait for records that was too long.
+fn timed_out() -> Exception {
+    Exception::new(&tool::exception_class(ErrorCode::RequestTimedOut), "")
+}
+
+fn log_end(thrown: &Exception, logger: &str) {
+    tool::log_error("Error processing message, terminating consumer process: ", logger);
+    complain(&thrown.trace());
+}

@@ -1,0 +1,224 @@
+//! `kafka-console-share-consumer`: records that a share group delivers, on standard output, with Kafka's options and
+//! words. A record is acknowledged once it is printed.
+
+use std::time::{Duration, Instant};
+
+use super::formatter::Formatter;
+use super::options::{formatter, formatting, group};
+use super::pieces::{self, Piece};
+use super::{End, LAST_WRITE, log_end, not_started, over, timed_out, write};
+use crate::clients::share_consumer::settings::Settings;
+use crate::clients::share_consumer::{AcknowledgeType, Acquired, ShareConsumer};
+use crate::options::{Exception, Stop, Usage};
+use crate::tool::{self, property};
+use crate::{complain, say};
+
+const USAGE: Usage = Usage::new(include_str!("../../usage/console-share-consumer.txt"));
+const LOGGER: &str = "org.apache.kafka.tools.consumer.ConsoleShareConsumer";
+/// Deprecated options, and their replacements.
+const REPLACED: [(&str, &str); 3] = [
+    ("consumer-property", "command-property"),
+    ("consumer-config", "command-config"),
+    ("property", "formatter-property"),
+];
+
+/// Runs the tool. The process's exit code.
+pub(crate) fn run(args: &[String]) -> i32 {
+    let (consumer, options) = match parse(args) {
+        Ok(parsed) => parsed,
+        // Kafka reads numbers after its consumer has started.
+        Err(Stop::Throw(thrown)) if thrown.class.starts_with("joptsimple.") => {
+            complain("Processed a total of 0 messages\n");
+            return End::Record(thrown).report(LOGGER);
+        }
+        Err(stop) => return not_started(stop, &USAGE, LOGGER),
+    };
+    let (count, code) = tool::run(consume(consumer, &options));
+    complain(&format!("Processed a total of {count} messages\n"));
+    if options.tells_end {
+        say("shutdown_complete\n");
+    }
+    code
+}
+
+struct Options {
+    max_messages: u64,
+    timeout: Option<Duration>,
+    formatter: Formatter,
+    /// The acknowledgement of printed records.
+    kind: AcknowledgeType,
+    /// Whether a record that cannot be deserialised is rejected, instead of ending the tool.
+    rejects_errors: bool,
+    tells_end: bool,
+}
+
+fn parse(args: &[String]) -> Result<(Settings, Options), Stop> {
+    let given = USAGE.parse(args).map_err(Stop::with_table)?;
+    let wrong = |what: &str| Err(Stop::Usage(what.to_owned()));
+    if !given.has("topic") {
+        return wrong("--topic is a required argument");
+    }
+    given.require(&["bootstrap-server"])?;
+    if given.has("reject") && given.has("release") {
+        return wrong("At most one of --reject and --release may be specified.");
+    }
+    for (old, new) in REPLACED {
+        if given.has(old) && given.has(new) {
+            return wrong(&format!("Options --{old} and --{new} cannot be specified together."));
+        }
+    }
+    for (old, new) in REPLACED.into_iter().filter(|(old, _)| given.has(old)) {
+        say(&format!(
+            "Option --{old} is deprecated and will be removed in a future version. Use --{new} instead.\n"
+        ));
+    }
+    let mut properties = tool::properties_given(
+        &given,
+        &["command-config", "consumer-config"],
+        &["command-property", "consumer-property"],
+    )?;
+    let group = group(&given, &properties, "consumer-config")?;
+    let has_no_id = property(&properties, "client.id").is_none();
+    let mut set = |name: &str, value: &str| properties.push((name.to_owned(), value.to_owned()));
+    set("bootstrap.servers", given.value("bootstrap-server")?.unwrap_or_default());
+    set("group.id", group.as_deref().unwrap_or("console-share-consumer"));
+    if has_no_id {
+        set("client.id", "console-share-consumer");
+    }
+    let kind = match (given.has("reject"), given.has("release")) {
+        (true, _) => AcknowledgeType::Reject,
+        (_, true) => AcknowledgeType::Release,
+        _ => AcknowledgeType::Accept,
+    };
+    let formatter = Formatter::with_schemas(&formatter(&given)?, &formatting(&given)?)?;
+    let not_negative = |number: Option<i32>| number.and_then(|number| u64::try_from(number).ok());
+    let options = Options {
+        max_messages: not_negative(given.number("max-messages")?).unwrap_or(u64::MAX),
+        timeout: not_negative(given.number("timeout-ms")?).map(Duration::from_millis),
+        formatter,
+        kind,
+        rejects_errors: given.has("reject-message-on-error"),
+        tells_end: given.has("enable-systest-events"),
+    };
+    let topic = given.value("topic")?.unwrap_or_default();
+    Ok((Settings::new(topic, &properties)?, options))
+}
+
+/// Prints records until there are enough, none comes in time, or the user interrupts the tool. The number of printed
+/// records, and the exit code.
+async fn consume(settings: Settings, options: &Options) -> (u64, i32) {
+    let mut consumer = ShareConsumer::new(settings);
+    let (mut count, mut code) = (0, 0);
+    let mut interrupt = std::pin::pin!(tool::told_to_end());
+    let mut end = options.timeout.map(|timeout| Instant::now() + timeout);
+    while count < options.max_messages {
+        let polled = tokio::select! {
+            polled = consumer.poll(end) => polled,
+            () = over(end) => Ok(Vec::new()),
+            signal = &mut interrupt => {
+                code = signal;
+                break;
+            }
+        };
+        // This tool does not show what becomes of acknowledgements, but their queue must not grow.
+        while consumer.outcome().is_some() {}
+        let all = match polled {
+            Ok(all) if !all.is_empty() => all,
+            Ok(_) if end.is_some_and(|end| Instant::now() >= end) => {
+                log_end(&timed_out(), LOGGER);
+                break;
+            }
+            Ok(_) => continue,
+            Err(thrown) => {
+                log_end(&thrown, LOGGER);
+                break;
+            }
+        };
+        let mut printing = Box::pin(print(&mut consumer, &all, options, &mut count));
+        let printed = tokio::select! {
+            printed = &mut printing => printed,
+            signal = &mut interrupt => {
+                code = signal;
+                // Records that a quick reader still gets are acknowledged, and do not come again.
+                let _ = tokio::time::timeout(LAST_WRITE, printing).await;
+                break;
+            }
+        };
+        drop(printing);
+        if let Err(end) = printed {
+            code = end.report(LOGGER);
+            break;
+        }
+        // The time limit holds for each wait.
+        end = options.timeout.map(|timeout| Instant::now() + timeout);
+    }
+    tool::unless_interrupted(consumer.close(), &mut code).await;
+    (count, code)
+}
+
+/// Prints records and acknowledges them piece by piece, until there are enough.
+async fn print(
+    consumer: &mut ShareConsumer,
+    all: &[Acquired],
+    options: &Options,
+    count: &mut u64,
+) -> Result<(), End> {
+    let skip = |thrown: &Exception| options.rejects_errors && report_rejected(thrown);
+    for acquired in all {
+        if *count >= options.max_messages {
+            break;
+        }
+        let most = options.max_messages - *count;
+        let prepared = options.formatter.prepare(acquired, most, options.rejects_errors);
+        consumer.run_while_heartbeating(prepared).await.map_err(End::Record)?;
+        let (pieces, outcome) = pieces::cut(acquired, &options.formatter, most, skip);
+        for Piece { text, records, skipped, .. } in pieces {
+            *count += records.len() as u64;
+            if !text.is_empty() {
+                // On another thread, since the reader may be slow.
+                let written = tokio::task::spawn_blocking(move || write(&text));
+                if !consumer.run_while_heartbeating(written).await.unwrap_or(false) {
+                    return Err(End::Output);
+                }
+            }
+            for offset in records {
+                let is_wrong = skipped.contains(&offset);
+                let kind = if is_wrong { AcknowledgeType::Reject } else { options.kind };
+                consumer.acknowledge(acquired, offset, kind);
+            }
+        }
+        outcome?;
+    }
+    Ok(())
+}
+
+fn report_rejected(thrown: &Exception) -> bool {
+    tool::log_error("Error processing message, rejecting this message: ", LOGGER);
+    complain(&thrown.trace());
+    true
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn says(line: &str) -> String {
+        let args: Vec<_> = line.split_whitespace().map(str::to_owned).collect();
+        match parse(&args) {
+            Err(Stop::Usage(why)) => why,
+            Err(other) => panic!("{other:?}"),
+            Ok(_) => panic!("it makes no sense"),
+        }
+    }
+
+    #[test]
+    fn complaints() {
+        assert_eq!(says("--bootstrap-server x"), "--topic is a required argument");
+        assert!(says("--topic t").contains("bootstrap-server"));
+        let both = "--bootstrap-server x --topic t --reject --release";
+        assert_eq!(says(both), "At most one of --reject and --release may be specified.");
+        let groups =
+            "--bootstrap-server 127.0.0.1:1 --topic t --group a --command-property group.id=b";
+        assert!(says(groups).contains("via '--consumer-config') do not match"));
+    }
+}

@@ -1,0 +1,195 @@
+//! `kafka-console-producer`: the lines of standard input as records of a topic, with Kafka's options and words.
+
+mod input;
+mod line;
+mod options;
+mod schemas;
+
+use std::io::IsTerminal;
+use std::time::Duration;
+
+use bytes::Bytes;
+use tokio::sync::mpsc;
+use tokio::time::Instant;
+
+use crate::clients::producer::transactions::ILLEGAL_STATE;
+use crate::clients::producer::{Producer, Record};
+use crate::complain;
+use crate::options::{Exception, Usage};
+use crate::tool;
+use line::LineReader;
+use options::Options;
+use schemas::Encoding;
+use vltava_protocol::clock::Clock;
+use vltava_schemas::Format;
+
+const USAGE: Usage = Usage::new(include_str!("../../usage/console-producer.txt"));
+const CALLBACK: &str = "org.apache.kafka.clients.producer.internals.ErrorLoggingCallback";
+/// The number of blocks that are read ahead.
+const BLOCKS_AHEAD: usize = 8;
+/// The longest wait for input between two looks for responses.
+const IDLE: Duration = Duration::from_secs(1);
+
+/// The lengths of a record's key and value, for error messages.
+type Lengths = (Option<usize>, Option<usize>);
+
+/// Runs the tool. The process's exit code.
+pub(crate) fn run(args: &[String]) -> i32 {
+    start(None, args)
+}
+
+/// Runs the tool for records with a schema of this format.
+pub(crate) fn run_with(format: Format, args: &[String]) -> i32 {
+    start(Some(format), args)
+}
+
+fn start(format: Option<Format>, args: &[String]) -> i32 {
+    let options = match options::parse(&USAGE, args) {
+        Ok(options) => Options { format: options.format.or(format), ..options },
+        Err(stop) => return tool::stopped(stop, &USAGE, |thrown| failed(&thrown)),
+    };
+    match tool::run(produce(options)) {
+        Ok(code) => code,
+        Err(thrown) => failed(&thrown),
+    }
+}
+
+fn failed(thrown: &Exception) -> i32 {
+    if thrown.class.starts_with("joptsimple.") {
+        complain(&format!("{}\n", thrown.message));
+    } else {
+        complain(&thrown.trace());
+    }
+    1
+}
+
+/// Sends the input until it ends or the user interrupts the tool. The exit code.
+async fn produce(options: Options) -> Result<i32, Exception> {
+    let reader = LineReader::new(&options.reader)?;
+    let encoding = match options.format {
+        Some(format) => Some(Encoding::new(format, &options.topic, &options.reader).await?),
+        None => None,
+    };
+    let (blocks, read) = mpsc::channel(BLOCKS_AHEAD);
+    std::thread::spawn(move || {
+        let stdin = std::io::stdin();
+        let prompt = stdin.is_terminal();
+        input::read_blocks(stdin.lock(), prompt, |block| blocks.blocking_send(block).is_ok());
+    });
+    let mut sending = Sending {
+        reader,
+        encoding,
+        producer: Producer::new(options.producer, &options.topic),
+        topic: options.topic,
+        sync: options.sync,
+        number: 0,
+    };
+    let mut outcome = tokio::select! {
+        outcome = sending.run(read) => outcome.map(|()| 0),
+        signal = tool::told_to_end() => Ok(signal),
+    };
+    // Buffered records are still sent. A second interrupt ends the wait for them.
+    tokio::select! {
+        () = sending.producer.flush() => {}
+        signal = tool::interrupted() => outcome = Ok(signal),
+    }
+    sending.report();
+    outcome
+}
+
+struct Sending {
+    reader: LineReader,
+    encoding: Option<Encoding>,
+    producer: Producer<Lengths>,
+    topic: String,
+    sync: bool,
+    number: usize,
+}
+
+impl Sending {
+    async fn run(&mut self, mut blocks: mpsc::Receiver<Bytes>) -> Result<(), Exception> {
+        loop {
+            if self.producer.is_stale() {
+                // Not together with the input: each block would drop this future, and it would begin again.
+                self.producer.poll(None).await;
+                self.report();
+            }
+            let idle = (Instant::now() + IDLE).into_std();
+            tokio::select! {
+                block = blocks.recv() => match block {
+                    Some(block) => self.send(&block).await?,
+                    None => return Ok(()),
+                },
+                () = self.producer.poll(Some(idle)) => {}
+            }
+            self.report();
+        }
+    }
+
+    /// Sends the lines of a block. An error ends the tool; the block's rest is not sent.
+    async fn send(&mut self, block: &[u8]) -> Result<(), Exception> {
+        for text in input::lines(block) {
+            self.number += 1;
+            if self.number == 1 && self.encoding.is_some() {
+                schemas::check_start(text)?;
+            }
+            let text = match &self.encoding {
+                Some(_) if text.trim_ascii().is_empty() => continue,
+                Some(_) => text.strip_prefix("\u{feff}".as_bytes()).unwrap_or(text),
+                None => text,
+            };
+            let mut line = self.reader.parse(text, self.number)?;
+            let encoded = self.encoding.as_ref().map(|one| one.encode(&line, self.number));
+            let encoded = encoded.transpose()?;
+            if let Some([key, value]) = &encoded {
+                (line.key, line.value) = (key.as_deref(), value.as_deref());
+            }
+            let lengths = (line.key.map(<[u8]>::len), line.value.map(<[u8]>::len));
+            let record = Record {
+                timestamp: Clock::System.now(),
+                key: line.key,
+                value: line.value,
+                headers: &line.headers,
+            };
+            match self.producer.send(record, lengths).await {
+                Err(thrown) if thrown.class == ILLEGAL_STATE => return Err(thrown),
+                Err(thrown) if self.sync => return Err(thrown.in_execution()),
+                Err(thrown) => self.complain(lengths, &thrown),
+                Ok(()) if self.sync => self.wait().await.map_err(Exception::in_execution)?,
+                Ok(()) => {}
+            }
+        }
+        Ok(())
+    }
+
+    /// Waits for the outcome of the last record.
+    async fn wait(&mut self) -> Result<(), Exception> {
+        self.producer.flush().await;
+        self.producer.done().map_or(Ok(()), |done| done.outcome.map(|_| ()))
+    }
+
+    /// Prints errors of records that could not be sent.
+    fn report(&mut self) {
+        while let Some(done) = self.producer.done() {
+            if let Err(thrown) = done.outcome {
+                done.tags.iter().for_each(|lengths| self.complain(*lengths, &thrown));
+            }
+        }
+    }
+
+    fn complain(&self, (key, value): Lengths, thrown: &Exception) {
+        let length = |length: Option<usize>| {
+            length.map_or("null".to_owned(), |length| format!("{length} bytes"))
+        };
+        tool::log_error(
+            &format!(
+                "Error when sending message to topic {} with key: {}, value: {} with error:",
+                self.topic,
+                length(key),
+                length(value)
+            ),
+            CALLBACK,
+        );
+        complain(&thrown.trace());
+    }
+}

@@ -1,0 +1,130 @@
+//! `--delete` and `--delete-offsets`.
+
+use std::collections::BTreeMap;
+
+use super::groups::selected_groups;
+use super::scope::partitions;
+use super::{Failure, column, print_error};
+use crate::options::{Exception, Given};
+use crate::say;
+use vltava_client::cluster::CoordinatorKind;
+use vltava_client::{ClientError, Cluster};
+use vltava_protocol::error::ErrorCode;
+use vltava_protocol::types::PartitionId;
+use vltava_protocol::wire::messages::delete_groups::{DeleteGroupsRequest, DeleteGroupsResponse};
+use vltava_protocol::wire::messages::offset_delete::{
+    OffsetDeleteRequest, OffsetDeleteRequestPartition, OffsetDeleteRequestTopic,
+    OffsetDeleteResponse,
+};
+
+/// `--delete`.
+pub(super) async fn delete(cluster: &mut Cluster, given: &Given) -> Result<(), Failure> {
+    let (mut deleted, mut failed) = (Vec::new(), String::new());
+    for group in selected_groups(cluster, given).await? {
+        match delete_one(cluster, &group).await {
+            Ok(()) => deleted.push(format!("'{group}'")),
+            Err(error) => {
+                let why = Exception::from(error).line();
+                failed.push_str(&format!("* Group '{group}' could not be deleted due to: {why}\n"));
+            }
+        }
+    }
+    let deleted = deleted.join(", ");
+    if failed.is_empty() {
+        say(&format!("Deletion of requested consumer groups ({deleted}) was successful.\n"));
+        return Ok(());
+    }
+    print_error("Deletion of some consumer groups failed:");
+    say(&failed);
+    if !deleted.is_empty() {
+        say(&format!("\nThese consumer groups were deleted successfully: {deleted}\n"));
+    }
+    Ok(())
+}
+
+/// Deletes a group of any type.
+pub(crate) async fn delete_one(cluster: &mut Cluster, group: &str) -> Result<(), ClientError> {
+    let request =
+        DeleteGroupsRequest { groups_names: vec![group.to_owned()], ..Default::default() };
+    let code = |answer: &DeleteGroupsResponse| {
+        answer.results.first().map_or(0, |result| result.error_code)
+    };
+    cluster.ask_coordinator(CoordinatorKind::Group, group, &request, code).await.map(|_| ())
+}
+
+/// `--delete-offsets`.
+pub(super) async fn delete_offsets(cluster: &mut Cluster, given: &Given) -> Result<(), Failure> {
+    let group = given.value("group")?.unwrap_or_default().to_owned();
+    let named = partitions(cluster, &given.values("topic")).await?;
+    delete_offsets_of(cluster, group, named).await
+}
+
+/// Deletes the offsets of a group in `named`, which has no partitions for a topic that does not exist. Prints what has
+/// become of each partition.
+pub(crate) async fn delete_offsets_of(
+    cluster: &mut Cluster,
+    group: String,
+    named: BTreeMap<String, Option<Vec<PartitionId>>>,
+) -> Result<(), Failure> {
+    let mut rows: Vec<(String, String, i16)> = Vec::new();
+    let mut topics = Vec::new();
+    for (name, partitions) in named {
+        let Some(partitions) = partitions else {
+            let code = ErrorCode::UnknownTopicOrPartition.code();
+            rows.push((name, "-".to_owned(), code));
+            continue;
+        };
+        let partitions = partitions.into_iter().map(|partition_index| {
+            OffsetDeleteRequestPartition { partition_index, ..Default::default() }
+        });
+        let partitions = partitions.collect();
+        topics.push(OffsetDeleteRequestTopic { name, partitions, ..Default::default() });
+    }
+    let request = OffsetDeleteRequest { group_id: group.clone(), topics, ..Default::default() };
+    // Other errors are shown with their partitions.
+    let retriable = |answer: &OffsetDeleteResponse| {
+        let code = ErrorCode::from_code(answer.error_code).filter(|code| code.is_retriable());
+        code.map_or(0, ErrorCode::code)
+    };
+    let answer =
+        cluster.ask_coordinator(CoordinatorKind::Group, &group, &request, retriable).await?;
+    let mut failed = false;
+    if answer.error_code == 0 {
+        for topic in answer.topics {
+            for p in topic.partitions {
+                failed |= p.error_code != 0;
+                rows.push((topic.name.clone(), p.partition_index.to_string(), p.error_code));
+            }
+        }
+    } else {
+        // The request as a whole was refused: show its error for each partition.
+        for topic in request.topics {
+            for p in topic.partitions {
+                let partition = p.partition_index.to_string();
+                rows.push((topic.name.clone(), partition, answer.error_code));
+            }
+        }
+    }
+    match ErrorCode::from_code(answer.error_code) {
+        Some(ErrorCode::None) if failed => {
+            print_error("Encountered some partition-level error, see the follow-up details.");
+        }
+        Some(ErrorCode::None) => {
+            say(&format!("Request succeeded for deleting offsets from group {group}.\n"));
+        }
+        code => print_error(code.unwrap_or(ErrorCode::UnknownServerError).message()),
+    }
+    let line = |topic: &str, partition: &str, status: &str| {
+        column(topic, 15) + &column(partition, 10) + &format!("{status:<15}\n")
+    };
+    let mut table = "\n".to_owned() + &line("TOPIC", "PARTITION", "STATUS");
+    for (topic, partition, code) in rows {
+        let status = match ClientError::check(code, None) {
+            Ok(()) => "Successful".to_owned(),
+            Err(error) => format!("Error: {}", Exception::from(error).line()),
+        };
+        table.push_str(&line(&topic, &partition, &status));
+    }
+    say(&table);
+    Ok(())
+}

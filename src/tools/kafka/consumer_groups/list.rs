@@ -1,0 +1,79 @@
+//! `--list`: prints the groups, with `--type` and `--state` also their types and states.
+
+use super::groups::list_groups;
+use super::{Failure, column, width};
+use crate::options::Given;
+use crate::say;
+use vltava_client::Cluster;
+use vltava_protocol::java;
+
+/// The states of consumer groups.
+const STATES: [&str; 7] = [
+    "Assigning",
+    "CompletingRebalance",
+    "Dead",
+    "Empty",
+    "PreparingRebalance",
+    "Reconciling",
+    "Stable",
+];
+const TYPES: [&str; 2] = ["Classic", "Consumer"];
+
+/// `--list`.
+pub(super) async fn list(cluster: &mut Cluster, given: &Given) -> Result<(), Failure> {
+    let states = filter(given, "state", "state", "states", &STATES)?;
+    let types = filter(given, "type", "types", "types", &TYPES)?;
+    let mut groups = list_groups(cluster).await?;
+    groups.retain(|group| {
+        states.as_ref().is_none_or(|states| states.contains(&group.state))
+            && types.as_ref().is_none_or(|types| types.contains(&group.kind))
+    });
+    let (with_state, with_type) = (given.has("state"), given.has("type"));
+    if !with_state && !with_type {
+        let names: Vec<_> = groups.into_iter().map(|group| group.name + "\n").collect();
+        say(&names.concat());
+        return Ok(());
+    }
+    let names = width(groups.iter().map(|group| group.name.as_str())).max(25);
+    let line = |name: &str, kind: &str, state: &str| {
+        let mut line = column(name, names);
+        if with_type {
+            line.push_str(&column(kind, 20));
+        }
+        if with_state {
+            line.push_str(&column(state, 20));
+        }
+        line.pop();
+        line.push('\n');
+        line
+    };
+    let mut text = line("GROUP", "TYPE", "STATE");
+    for group in &groups {
+        text.push_str(&line(&group.name, &group.kind, &group.state));
+    }
+    say(&text);
+    Ok(())
+}
+
+/// The values of a filter in Kafka's spelling; none if the filter is not given.
+pub(crate) fn filter(
+    given: &Given,
+    option: &str,
+    list: &str,
+    plural: &str,
+    known: &[&str],
+) -> Result<Option<Vec<String>>, Failure> {
+    let Some(text) = given.value(option)?.filter(|text| !text.is_empty()) else { return Ok(None) };
+    let find = |name: &str| known.iter().find(|known| known.eq_ignore_ascii_case(name.trim()));
+    let found: Option<Vec<_>> = java::split(text, ',')
+        .into_iter()
+        .map(|name| find(name).map(|name| (*name).to_owned()))
+        .collect();
+    match found {
+        Some(found) => Ok(Some(found)),
+        None => Err(Failure::Usage(format!(
+            "Invalid {list} list '{text}'. Valid {plural} are: {}",
+            known.join(", ")
+        ))),
+    }
+}

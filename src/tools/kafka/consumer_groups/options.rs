@@ -1,0 +1,238 @@
+//! The actions of `kafka-consumer-groups`, and the options that exclude each other.
+
+use crate::complain;
+use crate::options::{Exception, Given, Stop, Usage};
+
+/// The action that the command line asks for.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) enum Action {
+    List,
+    Describe,
+    Delete,
+    ResetOffsets,
+    DeleteOffsets,
+    ValidateRegex,
+}
+
+const ACTIONS: [(&str, Action); 6] = [
+    ("list", Action::List),
+    ("describe", Action::Describe),
+    ("delete", Action::Delete),
+    ("reset-offsets", Action::ResetOffsets),
+    ("delete-offsets", Action::DeleteOffsets),
+    ("validate-regex", Action::ValidateRegex),
+];
+
+/// The options that choose the new offsets.
+pub(crate) const SCENARIOS: [&str; 8] = [
+    "to-offset",
+    "to-datetime",
+    "by-duration",
+    "to-earliest",
+    "to-latest",
+    "to-current",
+    "shift-by",
+    "from-file",
+];
+
+const NOTHING_DONE: &str = "WARN: No action will be performed as the --execute option is missing. In version 5.0, this command will \
+     require either --dry-run or --execute to be specified. You should add the --dry-run option explicitly if you are \
+     scripting this command and want to keep the current default behavior without prompting.\n";
+
+/// Parses and checks a command line.
+pub(super) fn parse(usage: &Usage, args: &[String]) -> Result<(Action, Given), Stop> {
+    if args.is_empty() {
+        return Err(usage.parse(&["--help".to_owned()]).err().unwrap_or(Stop::Version));
+    }
+    let given = usage.parse(args)?;
+    check_available(&given)?;
+    let has = |action: &str| given.has(action);
+    if has("validate-regex") && ACTIONS.iter().filter(|(name, _)| has(name)).count() == 1 {
+        return Ok((Action::ValidateRegex, given));
+    }
+    given.require(&["bootstrap-server"])?;
+    if has("describe") {
+        check_describe(&given, &["members", "offsets", "state"])?;
+    }
+    if has("delete") {
+        check_delete(&given)?;
+    }
+    if has("delete-offsets") && !(has("group") && has("topic")) {
+        return usage_error(
+            "Option [delete-offsets] takes the following options: [group], [topic]",
+        );
+    }
+    if has("reset-offsets") {
+        check_reset(&given)?;
+    }
+    given.exclude("group", &["all-groups"])?;
+    given.exclude("group", &["list"])?;
+    given.exclude("all-groups", &["delete-offsets", "list"])?;
+    given.exclude("topic", &["describe", "delete", "list"])?;
+    let mut asked = ACTIONS.iter().filter(|(name, _)| given.has(name));
+    let (Some((_, action)), None) = (asked.next(), asked.next()) else {
+        return usage_error(
+            "Command must include exactly one action: --list, --describe, --delete, --reset-offsets, --delete-offsets, --validate-regex",
+        );
+    };
+    Ok((*action, given))
+}
+
+/// The error of a command line that makes no sense.
+pub(crate) fn usage_error<T>(message: &str) -> Result<T, Stop> {
+    Err(Stop::Usage(message.to_owned()))
+}
+
+/// Checks that options which belong to one action are given with that action.
+pub(crate) fn check_available(given: &Given) -> Result<(), Stop> {
+    let describe = given.has("describe");
+    let list = given.has("list");
+    let unavailable: Vec<_> = [
+        ("members", describe),
+        ("offsets", describe),
+        ("state", describe || list),
+        ("topology", describe),
+        ("type", list),
+        ("verbose", describe),
+    ]
+    .into_iter()
+    .filter(|(name, available)| given.has(name) && !available)
+    .map(|(name, _)| name)
+    .collect();
+    if unavailable.is_empty() {
+        return Ok(());
+    }
+    let names = unavailable.join(", ");
+    Err(Exception::new(
+        "joptsimple.UnavailableOptionException",
+        format!("Option(s) [{names}] are unavailable given other options on the command line"),
+    )
+    .into())
+}
+
+/// Checks `--describe`, of which `views` are the variants.
+pub(crate) fn check_describe(given: &Given, views: &[&str]) -> Result<(), Stop> {
+    require_one(given, "describe", &["all-groups", "group"])?;
+    if views.iter().filter(|view| given.has(view)).count() > 1 {
+        let views = listed(views);
+        return usage_error(&format!(
+            "Option [describe] takes at most one of these options: {views}"
+        ));
+    }
+    if !given.values("state").is_empty() {
+        return usage_error("Option [describe] does not take a value for [state]");
+    }
+    Ok(())
+}
+
+/// Checks that `--reset-offsets` is either to plan or to act.
+pub(crate) fn check_execution(given: &Given) -> Result<(), Stop> {
+    match (given.has("dry-run"), given.has("execute")) {
+        (true, true) => {
+            usage_error("Option [reset-offsets] only accepts one of [execute] and [dry-run]")
+        }
+        (false, false) => {
+            usage_error("Option [reset-offsets] takes the option: [execute] or [dry-run]")
+        }
+        _ => Ok(()),
+    }
+}
+
+/// Fails unless one of `names`, which are sorted, is given beside `option`.
+pub(crate) fn require_one(given: &Given, option: &str, names: &[&str]) -> Result<(), Stop> {
+    if names.iter().any(|name| given.has(name)) {
+        return Ok(());
+    }
+    usage_error(&format!("Option [{option}] takes one of these options: {}", listed(names)))
+}
+
+fn listed(names: &[&str]) -> String {
+    let names: Vec<_> = names.iter().map(|name| format!("[{name}]")).collect();
+    names.join(", ")
+}
+
+fn check_delete(given: &Given) -> Result<(), Stop> {
+    if !given.has("group") && !given.has("all-groups") {
+        return usage_error("Option [delete] takes one of these options: [group], [all-groups]");
+    }
+    if given.has("topic") {
+        return usage_error(
+            "The consumer does not support topic-specific offset deletion from a consumer group.",
+        );
+    }
+    Ok(())
+}
+
+fn check_reset(given: &Given) -> Result<(), Stop> {
+    if given.has("dry-run") && given.has("execute") {
+        return usage_error("Option [reset-offsets] only accepts one of [execute] and [dry-run]");
+    }
+    if !given.has("dry-run") && !given.has("execute") {
+        complain(NOTHING_DONE);
+    }
+    if !given.has("group") && !given.has("all-groups") {
+        return usage_error(
+            "Option [reset-offsets] takes one of these options: [group], [all-groups]",
+        );
+    }
+    given.exclude_each_other(&SCENARIOS)?;
+    check_scenario(given)
+}
+
+/// Checks that a reset has new offsets to choose.
+pub(crate) fn check_scenario(given: &Given) -> Result<(), Stop> {
+    if SCENARIOS.iter().any(|scenario| given.has(scenario)) {
+        return Ok(());
+    }
+    let all: Vec<_> = SCENARIOS.iter().map(|scenario| format!("[{scenario}]")).collect();
+    usage_error(&format!(
+        "Option '[reset-offsets]' requires one of the following scenarios: [{}]",
+        all.join(", ")
+    ))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn parse(line: &str) -> Result<Action, Stop> {
+        let line = format!("--bootstrap-server x {line}");
+        let args: Vec<_> = line.split_whitespace().map(str::to_owned).collect();
+        super::parse(&super::super::USAGE, &args).map(|(action, _)| action)
+    }
+
+    #[test]
+    fn valid_options_select_their_action() {
+        assert_eq!(parse("--list --state"), Ok(Action::List));
+        assert_eq!(parse("--describe --all-groups --members"), Ok(Action::Describe));
+        assert_eq!(
+            parse("--reset-offsets --group g --topic t --to-earliest --dry-run"),
+            Ok(Action::ResetOffsets)
+        );
+    }
+
+    #[test]
+    fn conflicting_or_missing_options_are_refused() {
+        let says = |line: &str| match parse(line) {
+            Err(Stop::Usage(text)) => text,
+            Err(Stop::Throw(thrown)) => thrown.line(),
+            other => panic!("{other:?}"),
+        };
+        assert_eq!(
+            says("--describe"),
+            "Option [describe] takes one of these options: [all-groups], [group]"
+        );
+        assert_eq!(
+            says("--list --members"),
+            "joptsimple.UnavailableOptionException: Option(s) [members] are unavailable given other options on the command line"
+        );
+        assert_eq!(
+            says("--reset-offsets --group g --topic t --to-earliest --to-latest --dry-run"),
+            "Option \"[to-earliest]\" can't be used with option \"[to-latest]\""
+        );
+        assert_eq!(
+            says("--list --group g"),
+            "Option \"[group]\" can't be used with option \"[list]\""
+        );
+    }
+}

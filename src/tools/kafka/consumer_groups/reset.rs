@@ -1,0 +1,296 @@
+//! `--reset-offsets`: plans new offsets for groups without members, and prints, exports or commits them.
+
+use std::collections::BTreeMap;
+
+use super::groups::{describe_group, selected_groups};
+use super::scope::{
+    begin_offsets, committed_partitions, end_offsets, existing_partitions, offsets_at,
+};
+use super::{Failure, column, plan_file, print_error, width};
+use crate::hash_order::sort_as_hash_map;
+use crate::options::{Exception, Given};
+use crate::tool::log_warning;
+use crate::{say, time};
+use vltava_client::Cluster;
+use vltava_client::offsets::{Committer, commit, committed};
+use vltava_protocol::clock::Clock;
+use vltava_protocol::error::ErrorCode;
+use vltava_protocol::java;
+use vltava_protocol::types::{Millis, Offset, TopicPartition};
+
+const LOGGER: &str = "org.apache.kafka.tools.GroupOffsetsResetter";
+
+/// An offset for each partition.
+pub(crate) type Offsets = BTreeMap<TopicPartition, Offset>;
+
+/// `--reset-offsets`.
+pub(super) async fn reset(cluster: &mut Cluster, given: &Given) -> Result<(), Failure> {
+    let groups = selected_groups(cluster, given).await?;
+    let file = match given.value("from-file")? {
+        Some(path) => Some(plan_file::read(path, &groups)?),
+        None => None,
+    };
+    let mut planned: BTreeMap<String, Offsets> = BTreeMap::new();
+    for group in &groups {
+        match describe_group(cluster, group).await {
+            Ok(found) if !found.is_inactive() => {
+                print_error(&format!(
+                    "Assignments can only be reset if the group '{group}' is inactive, but the current state is {}.",
+                    found.state
+                ));
+                planned.insert(group.clone(), Offsets::new());
+                continue;
+            }
+            Err(error) if error.code() != Some(ErrorCode::GroupIdNotFound) => {
+                return Err(Exception::from(error).in_execution().in_runtime().into());
+            }
+            _ => {}
+        }
+        let offsets = match &file {
+            Some(file) => match file.get(group) {
+                Some(wanted) => within_range(cluster, wanted.clone()).await?,
+                None => {
+                    print_error(&format!("No reset plan for group {group} found"));
+                    Offsets::new()
+                }
+            },
+            None => {
+                let partitions = partitions(cluster, given, group).await?;
+                let current = match given.has("shift-by") || given.has("to-current") {
+                    true => committed(cluster, group, Some(&partitions)).await?,
+                    false => BTreeMap::new(),
+                };
+                let current = current.into_iter().map(|(place, known)| (place, known.offset));
+                plan(cluster, given, partitions, &current.collect()).await?
+            }
+        };
+        planned.insert(group.clone(), offsets);
+    }
+    if given.has("execute") {
+        for (group, offsets) in planned.iter().filter(|(_, offsets)| !offsets.is_empty()) {
+            commit(cluster, group, &Committer::default(), offsets).await?;
+        }
+    }
+    let text = match given.has("export") {
+        true => exported(&planned, given.values("group").len() != 1),
+        false => table(&planned),
+    };
+    say(&text);
+    Ok(())
+}
+
+/// The offsets that the options choose for `partitions`. `current` has those that the group has.
+pub(crate) async fn plan(
+    cluster: &mut Cluster,
+    given: &Given,
+    partitions: Vec<TopicPartition>,
+    current: &Offsets,
+) -> Result<Offsets, Failure> {
+    if given.has("to-earliest") {
+        return Ok(begin_offsets(cluster, &partitions).await?);
+    }
+    if given.has("to-latest") {
+        return Ok(end_offsets(cluster, &partitions).await?);
+    }
+    if let Some(offset) = given.number::<Offset>("to-offset")? {
+        let wanted = partitions.into_iter().map(|partition| (partition, offset)).collect();
+        return within_range(cluster, wanted).await;
+    }
+    if let Some(text) = given.value("to-datetime")? {
+        let time = datetime(text)?;
+        return at_time(cluster, &partitions, time).await;
+    }
+    if let Some(text) = given.value("by-duration")? {
+        let ago = java::parse_duration(text).ok_or_else(|| {
+            let class = "java.time.format.DateTimeParseException";
+            Exception::new(class, "Text cannot be parsed to a Duration")
+        })?;
+        return at_time(cluster, &partitions, Clock::System.now().saturating_sub(ago)).await;
+    }
+    if let Some(by) = given.number::<i64>("shift-by")? {
+        let mut wanted = Offsets::new();
+        for partition in partitions {
+            let Some(known) = current.get(&partition) else {
+                return Err(Failure::Usage(format!(
+                    "Cannot shift offset for partition {}-{} since there is no current committed offset",
+                    partition.topic, partition.partition
+                )));
+            };
+            wanted.insert(partition, known.saturating_add(by));
+        }
+        return within_range(cluster, wanted).await;
+    }
+    // `--to-current`: partitions without a committed offset start at their end.
+    let (known, new): (Vec<_>, Vec<_>) =
+        partitions.into_iter().partition(|partition| current.contains_key(partition));
+    let mut offsets = end_offsets(cluster, &new).await?;
+    for partition in known {
+        if let Some(offset) = current.get(&partition) {
+            offsets.insert(partition, *offset);
+        }
+    }
+    Ok(offsets)
+}
+
+fn datetime(text: &str) -> Result<Millis, Exception> {
+    time::parse_datetime(text).ok_or_else(|| {
+        let message = if text.split_once('T').is_some_and(|(_, time)| !time.is_empty()) {
+            format!("Unparseable date: \"{text}\"")
+        } else {
+            "Error parsing timestamp. It does not contain a 'T' according to ISO8601 format"
+                .to_owned()
+        };
+        let cause = format!("java.text.ParseException: {message}");
+        Exception {
+            class: "java.lang.RuntimeException".to_owned(),
+            message: cause.clone(),
+            causes: vec![cause],
+            ..Exception::default()
+        }
+    })
+}
+
+/// The partitions given by `--topic` or `--all-topics`.
+async fn partitions(
+    cluster: &mut Cluster,
+    given: &Given,
+    group: &str,
+) -> Result<Vec<TopicPartition>, Failure> {
+    if given.has("all-topics") {
+        return committed_partitions(cluster, group).await;
+    }
+    if !given.has("topic") {
+        return Err(Failure::Usage(
+            "One of the reset scopes should be defined: --all-topics, --topic.".to_owned(),
+        ));
+    }
+    existing_partitions(cluster, &given.values("topic")).await
+}
+
+/// The first offset at or after a time, or the end of the partition if there is none.
+async fn at_time(
+    cluster: &mut Cluster,
+    partitions: &[TopicPartition],
+    time: Millis,
+) -> Result<Offsets, Failure> {
+    let mut offsets = offsets_at(cluster, partitions, time).await?;
+    let ends = end_offsets(cluster, partitions).await?;
+    for (partition, offset) in &mut offsets {
+        if *offset < 0 {
+            say(&format!(
+                "\nWarn: Partition {} from topic {} is empty. Falling back to latest known offset.\n",
+                partition.partition, partition.topic
+            ));
+            *offset = ends.get(partition).copied().unwrap_or(0);
+        }
+    }
+    Ok(offsets)
+}
+
+/// The wanted offsets, clamped to the ranges of their partitions.
+pub(crate) async fn within_range(
+    cluster: &mut Cluster,
+    mut wanted: Offsets,
+) -> Result<Offsets, Failure> {
+    let partitions: Vec<_> = wanted.keys().cloned().collect();
+    let begins = begin_offsets(cluster, &partitions).await?;
+    let ends = end_offsets(cluster, &partitions).await?;
+    for (partition, offset) in &mut wanted {
+        let begin = begins.get(partition).copied().unwrap_or(0);
+        // The start may have passed the end that was read before: retention goes on between the two requests.
+        let end = ends.get(partition).copied().unwrap_or(*offset).max(begin);
+        if let Some((bound, why)) = beyond(partition, *offset, (begin, end)) {
+            log_warning(&why, LOGGER);
+            *offset = bound;
+        }
+    }
+    Ok(wanted)
+}
+
+/// For an offset outside of a range: the nearest one within it, and Kafka's warning. None for an offset within it.
+fn beyond(
+    partition: &TopicPartition,
+    offset: Offset,
+    (begin, end): (Offset, Offset),
+) -> Option<(Offset, String)> {
+    let (is, bound) = match offset {
+        _ if offset > end => ("higher than latest", end),
+        _ if offset < begin => ("lower than earliest", begin),
+        _ => return None,
+    };
+    let why = format!(
+        "New offset ({offset}) is {is} offset for topic partition {partition}. Value will be set to {bound}"
+    );
+    Some((bound, why))
+}
+
+/// The offsets in the order of Java's hash map.
+pub(crate) fn in_order(offsets: &Offsets) -> impl Iterator<Item = (TopicPartition, Offset)> {
+    let mut partitions: Vec<_> = offsets.keys().cloned().collect();
+    sort_as_hash_map(&mut partitions);
+    partitions
+        .into_iter()
+        .filter_map(|partition| offsets.get(&partition).map(|offset| (partition.clone(), *offset)))
+}
+
+/// The plan as a file for `--from-file`.
+pub(crate) fn exported(planned: &BTreeMap<String, Offsets>, with_groups: bool) -> String {
+    let mut text = String::new();
+    for (group, offsets) in planned {
+        let group = with_groups.then_some(group.as_str());
+        for (partition, offset) in in_order(offsets) {
+            text.push_str(&plan_file::line(group, &partition, offset));
+        }
+    }
+    text.push('\n');
+    text
+}
+
+/// The plan as a table.
+pub(crate) fn table(planned: &BTreeMap<String, Offsets>) -> String {
+    let names = width(planned.keys().map(String::as_str));
+    let topics = planned.values().flat_map(|offsets| offsets.keys());
+    let topics = width(topics.map(|topic_partition| topic_partition.topic.as_str()));
+    let line = |group: &str, topic: &str, partition: &str, offset: &str| {
+        column(group, names) + &column(topic, topics) + &column(partition, 10) + offset + "\n"
+    };
+    let mut text = "\n".to_owned() + &line("GROUP", "TOPIC", "PARTITION", "NEW-OFFSET");
+    for (group, offsets) in planned {
+        for (topic_partition, offset) in in_order(offsets) {
+            let partition = topic_partition.partition.to_string();
+            text.push_str(&line(group, &topic_partition.topic, &partition, &offset.to_string()));
+        }
+    }
+    text
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn planned(groups: &[&str]) -> BTreeMap<String, Offsets> {
+        let offsets = Offsets::from([(TopicPartition::new("t", 0), 3)]);
+        groups.iter().map(|group| ((*group).to_owned(), offsets.clone())).collect()
+    }
+
+    #[test]
+    fn offsets_beyond_a_partition_are_clamped_with_a_warning() {
+        let told = |offset| beyond(&TopicPartition::new("t", 0), offset, (5, 9));
+        assert_eq!((told(5), told(9)), (None, None));
+        let (bound, why) = told(4).expect("it was deleted");
+        assert!(bound == 5 && why.starts_with("New offset (4) is lower than earliest"), "{why}");
+        let (bound, why) = told(12).expect("it is not there yet");
+        assert!(bound == 9 && why.ends_with("partition t-0. Value will be set to 9"), "{why}");
+    }
+
+    #[test]
+    fn exports_and_tables() {
+        assert_eq!(exported(&planned(&["g"]), false), "t,0,3\n\n");
+        assert_eq!(exported(&planned(&["g", "h"]), true), "g,t,0,3\nh,t,0,3\n\n");
+        assert_eq!(
+            table(&planned(&["g"])),
+            "\nGROUP           TOPIC           PARTITION  NEW-OFFSET\n\
+             g               t               0          3\n"
+        );
+    }
+}

@@ -1,0 +1,328 @@
+//! The partitions given by the options, and their first and last offsets.
+
+use std::collections::BTreeMap;
+
+use super::Failure;
+use super::reset::Offsets;
+use crate::complain;
+use crate::options::Exception;
+use crate::tool::{call_timed_out, exception_class, log_error};
+use vltava_client::Cluster;
+use vltava_client::cluster::Pause;
+use vltava_client::offsets::{EARLIEST, LATEST, committed, list_offsets};
+use vltava_protocol::error::ErrorCode;
+use vltava_protocol::java;
+use vltava_protocol::types::{Millis, PartitionId, TopicPartition};
+
+/// Parses `topic` or `topic:0,1`.
+fn parse(text: &str) -> Result<(String, Option<Vec<PartitionId>>), Failure> {
+    let Some((topic, partitions)) = text.split_once(':') else {
+        return Ok((text.to_owned(), None));
+    };
+    if topic.is_empty() || partitions.is_empty() {
+        let what = format!("Invalid topic arg '{text}', expected topic name and partitions");
+        return Err(Failure::Usage(what));
+    }
+    let number = |number: &str| {
+        let what = format!("Invalid partition '{number}' specified in topic arg '{text}''");
+        java::parse_integer(number).ok_or(Failure::Usage(what))
+    };
+    let partitions: Result<Vec<_>, _> =
+        java::split(partitions, ',').into_iter().map(number).collect();
+    Ok((topic.to_owned(), Some(partitions?)))
+}
+
+/// The partitions given by `--topic`, by topic; none for a topic that does not exist.
+pub(crate) async fn partitions(
+    cluster: &mut Cluster,
+    topics: &[&str],
+) -> Result<BTreeMap<String, Option<Vec<PartitionId>>>, Failure> {
+    let mut found = BTreeMap::new();
+    for text in topics {
+        let (topic, wanted) = parse(text)?;
+        let answer = cluster.metadata(Some(std::slice::from_ref(&topic)), false).await?;
+        let existing = answer.topics.into_iter().next().filter(|topic| topic.error_code == 0);
+        let partitions = match (existing, wanted) {
+            (_, Some(wanted)) => Some(wanted),
+            (Some(existing), None) => {
+                let mut all: Vec<_> =
+                    existing.partitions.iter().map(|p| p.partition_index).collect();
+                all.sort_unstable();
+                Some(all)
+            }
+            (None, None) => None,
+        };
+        found.insert(topic, partitions);
+    }
+    Ok(found)
+}
+
+/// The partitions given by `--topic`. All of them must exist.
+pub(crate) async fn existing_partitions(
+    cluster: &mut Cluster,
+    topics: &[&str],
+) -> Result<Vec<TopicPartition>, Failure> {
+    let class = exception_class(ErrorCode::UnknownTopicOrPartition);
+    let mut topic_partitions = Vec::new();
+    for (topic, partitions) in partitions(cluster, topics).await? {
+        let missing = || Exception::new(&class, ErrorCode::UnknownTopicOrPartition.message());
+        let partitions = partitions.ok_or_else(missing)?;
+        topic_partitions
+            .extend(partitions.into_iter().map(|p| TopicPartition::new(topic.clone(), p)));
+    }
+    check_known(cluster, &topic_partitions)?;
+    Ok(topic_partitions)
+}
+
+/// Refuses partitions that do not exist or have no leader.
+pub(crate) async fn check_existing(
+    cluster: &mut Cluster,
+    partitions: &[TopicPartition],
+) -> Result<(), Exception> {
+    cluster.metadata(Some(&topics_of(partitions)), false).await?;
+    check_known(cluster, partitions)
+}
+
+fn check_known(cluster: &Cluster, partitions: &[TopicPartition]) -> Result<(), Exception> {
+    let is_missing = |partition: &TopicPartition| !cluster.has(partition);
+    refuse(partitions, is_missing, ErrorCode::UnknownTopicOrPartition, "do not exist")?;
+    check_leaders(cluster, partitions)
+}
+
+/// The partitions for which a group has committed offsets.
+pub(super) async fn committed_partitions(
+    cluster: &mut Cluster,
+    group: &str,
+) -> Result<Vec<TopicPartition>, Failure> {
+    let partitions: Vec<_> = committed(cluster, group, None).await?.into_keys().collect();
+    cluster.metadata(Some(&topics_of(&partitions)), false).await?;
+    check_leaders(cluster, &partitions)?;
+    Ok(partitions)
+}
+
+/// Refuses partitions without a leader: their offsets cannot be listed.
+fn check_leaders(cluster: &Cluster, partitions: &[TopicPartition]) -> Result<(), Exception> {
+    let is_led = |partition: &TopicPartition| {
+        cluster.leader(&partition.topic, partition.partition).is_some()
+    };
+    let lacks = |partition: &TopicPartition| cluster.has(partition) && !is_led(partition);
+    refuse(partitions, lacks, ErrorCode::LeaderNotAvailable, "have no leader")
+}
+
+/// An error that lists the partitions for which `is_wrong` holds, if there are any.
+fn refuse(
+    partitions: &[TopicPartition],
+    is_wrong: impl Fn(&TopicPartition) -> bool,
+    code: ErrorCode,
+    what: &str,
+) -> Result<(), Exception> {
+    let wrong = partitions.iter().filter(|partition| is_wrong(partition));
+    let names: Vec<_> =
+        wrong.map(|partition| format!("{}-{}", partition.topic, partition.partition)).collect();
+    if names.is_empty() {
+        return Ok(());
+    }
+    let what = format!("The partitions \"{}\" {what}", names.join(","));
+    Err(Exception::new(&exception_class(code), what))
+}
+
+/// Fails for the first partition whose topic does not exist, as Kafka's client does when it looks for leaders.
+async fn check_topics(
+    cluster: &mut Cluster,
+    partitions: &[TopicPartition],
+) -> Result<(), Exception> {
+    const LOGGER: &str = "org.apache.kafka.clients.admin.internals.PartitionLeaderStrategy";
+    let topics = topics_of(partitions);
+    for topic in cluster.metadata(Some(&topics), false).await?.topics {
+        let Some(code) = ErrorCode::from_code(topic.error_code) else { continue };
+        let name = topic.name.unwrap_or_default();
+        let Some(partition) = partitions.iter().find(|partition| partition.topic == name) else {
+            continue;
+        };
+        let failed =
+            format!("Failed to fetch metadata for partition {name}-{}", partition.partition);
+        let (seen, failed) = match code {
+            ErrorCode::UnknownTopicOrPartition => (
+                format!("Received unknown topic error for topic {name}"),
+                format!("{failed} because metadata for topic `{name}` could not be found"),
+            ),
+            ErrorCode::InvalidTopicException => (
+                format!("Received invalid topic error for topic {name} in `Metadata` response"),
+                format!("{failed} due to invalid topic `{name}`"),
+            ),
+            _ => continue,
+        };
+        let class = exception_class(code);
+        log_error(&format!("[AdminClient clientId=adminclient-1] {seen}"), LOGGER);
+        complain(&Exception::new(&class, code.message()).trace());
+        return Err(Exception::new(&class, failed).in_execution().in_runtime());
+    }
+    Ok(())
+}
+
+fn topics_of(partitions: &[TopicPartition]) -> Vec<String> {
+    let mut topics: Vec<_> = partitions.iter().map(|partition| partition.topic.clone()).collect();
+    topics.sort_unstable();
+    topics.dedup();
+    topics
+}
+
+/// The offset of each partition at one time. Retries until the deadline.
+pub(super) async fn offsets_at(
+    cluster: &mut Cluster,
+    partitions: &[TopicPartition],
+    time: Millis,
+) -> Result<Offsets, Exception> {
+    let mut times: BTreeMap<_, _> =
+        partitions.iter().map(|partition| (partition.clone(), time)).collect();
+    let mut offsets = Offsets::new();
+    let mut pause = Pause::until(cluster.deadline());
+    for tries in 1.. {
+        if times.is_empty() {
+            break;
+        }
+        check_topics(cluster, partitions).await?;
+        let found = match list_offsets(cluster, &times, 0).await {
+            Err(error) if error.is_retriable() => BTreeMap::new(),
+            found => found?,
+        };
+        for (partition, offset) in found {
+            match offset {
+                Ok(offset) => {
+                    times.remove(&partition);
+                    offsets.insert(partition, offset);
+                }
+                Err(error) if error.is_retriable() => {}
+                Err(error) => return Err(Exception::from(error).in_execution().in_runtime()),
+            }
+        }
+        if !times.is_empty() && !pause.again().await {
+            let late = call_timed_out("metadata", cluster.deadline(), tries);
+            return Err(late.in_execution().in_runtime());
+        }
+    }
+    Ok(offsets)
+}
+
+/// The end offsets of the partitions whose leaders answer the first request.
+pub(super) async fn known_ends(
+    cluster: &mut Cluster,
+    partitions: &[TopicPartition],
+) -> Result<Offsets, Exception> {
+    if partitions.is_empty() {
+        return Ok(Offsets::new());
+    }
+    check_topics(cluster, partitions).await?;
+    let times = partitions.iter().map(|partition| (partition.clone(), LATEST)).collect();
+    let found = list_offsets(cluster, &times, 0).await?;
+    Ok(found
+        .into_iter()
+        .filter_map(|(partition, offset)| Some((partition, offset.ok()?)))
+        .collect())
+}
+
+/// The end offsets of partitions.
+pub(crate) async fn end_offsets(
+    cluster: &mut Cluster,
+    partitions: &[TopicPartition],
+) -> Result<Offsets, Exception> {
+    offsets_at(cluster, partitions, LATEST).await
+}
+
+/// The start offsets of partitions.
+pub(crate) async fn begin_offsets(
+    cluster: &mut Cluster,
+    partitions: &[TopicPartition],
+) -> Result<Offsets, Exception> {
+    offsets_at(cluster, partitions, EARLIEST).await
+}
+
+#[cfg(test)]
+mod tests {
+    use std::time::Duration;
+
+    use super::*;
+    use vltava_client::{Settings, testing};
+    use vltava_protocol::wire::api_key::ApiKey;
+    use vltava_protocol::wire::messages::list_offsets::{
+        ListOffsetsPartitionResponse, ListOffsetsRequest, ListOffsetsResponse,
+        ListOffsetsTopicResponse,
+    };
+    use vltava_protocol::wire::messages::metadata::{
+        MetadataRequest, MetadataResponse, MetadataResponseBroker, MetadataResponsePartition,
+        MetadataResponseTopic,
+    };
+
+    #[test]
+    fn topics_with_partitions() {
+        assert_eq!(parse("t").ok(), Some(("t".to_owned(), None)));
+        assert_eq!(parse("t:0,2").ok(), Some(("t".to_owned(), Some(vec![0, 2]))));
+        assert_eq!(parse("t:0,1,").ok(), Some(("t".to_owned(), Some(vec![0, 1]))));
+        assert!(parse("t:x").is_err() && parse("t:").is_err() && parse("t:0,,1").is_err());
+    }
+
+    fn metadata(address: &str) -> MetadataResponse {
+        let (host, port) = address.split_once(':').expect("a port");
+        let (host, port) = (host.to_owned(), port.parse().expect("a number"));
+        let broker = MetadataResponseBroker { node_id: 1, host, port, ..Default::default() };
+        let partition = |partition_index| MetadataResponsePartition {
+            partition_index,
+            leader_id: 1,
+            ..Default::default()
+        };
+        let partitions = (0..2).map(partition).collect();
+        let name = Some("t".to_owned());
+        let topic = MetadataResponseTopic { name, partitions, ..Default::default() };
+        MetadataResponse { brokers: vec![broker], topics: vec![topic], ..Default::default() }
+    }
+
+    /// The end offsets of two partitions. The second one is refused the first `refusals` times.
+    fn ends(mut refusals: u32, deadline: Duration) -> Result<Offsets, Exception> {
+        let work = async {
+            let address = std::sync::Arc::new(std::sync::OnceLock::new());
+            let told = std::sync::Arc::clone(&address);
+            let versions = [(ApiKey::Metadata, 9), (ApiKey::ListOffsets, 5)];
+            let node = testing::serve(&versions, move |asked| {
+                if asked.key == ApiKey::Metadata {
+                    let address: &String = told.get().expect("it is set");
+                    return asked.answer::<MetadataRequest>(&metadata(address));
+                }
+                let request: ListOffsetsRequest = asked.read();
+                let partitions = request.topics[0].partitions.iter().map(|partition| {
+                    let refuses = partition.partition_index == 1 && refusals > 0;
+                    refusals -= u32::from(refuses);
+                    let code =
+                        if refuses { ErrorCode::LeaderNotAvailable } else { ErrorCode::None };
+                    ListOffsetsPartitionResponse {
+                        partition_index: partition.partition_index,
+                        error_code: code.code(),
+                        offset: 7,
+                        ..Default::default()
+                    }
+                });
+                let (name, partitions) = ("t".to_owned(), partitions.collect());
+                let topics =
+                    vec![ListOffsetsTopicResponse { name, partitions, ..Default::default() }];
+                asked.answer::<ListOffsetsRequest>(&ListOffsetsResponse {
+                    topics,
+                    ..Default::default()
+                })
+            });
+            let node = node.await;
+            address.set(node.clone()).expect("it is set once");
+            let mut cluster = Cluster::new(&node, Settings::default(), deadline);
+            let topic_partitions = [TopicPartition::new("t", 0), TopicPartition::new("t", 1)];
+            end_offsets(&mut cluster, &topic_partitions).await
+        };
+        let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build();
+        runtime.expect("a runtime").block_on(work)
+    }
+
+    #[test]
+    fn no_partition_is_left_out() {
+        let found = ends(1, Duration::from_secs(20)).expect("the second try tells all");
+        assert_eq!(found.into_values().collect::<Vec<_>>(), [7, 7]);
+        let thrown = ends(u32::MAX, Duration::ZERO).expect_err("one does not tell");
+        assert!(thrown.message.contains("TimeoutException"), "{}", thrown.message);
+    }
+}

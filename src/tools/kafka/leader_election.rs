@@ -1,0 +1,240 @@
+//! `kafka-leader-election`: elects preferred or unclean leaders, with Kafka's options, messages and exit codes.
+
+use std::collections::BTreeSet;
+
+use serde_json::Value;
+
+use crate::hash_order::sort_as_hash_map;
+use crate::options::{Exception, Given, Stop, Usage};
+use crate::{json, say, tool, user_file};
+use vltava_client::{ClientError, Cluster};
+use vltava_protocol::error::ErrorCode;
+use vltava_protocol::types::{PartitionId, TopicPartition, by_topic};
+use vltava_protocol::wire::messages::elect_leaders::{ElectLeadersRequest, TopicPartitions};
+
+const USAGE: Usage = Usage::new(include_str!("../usage/leader-election.txt"));
+const TIMEOUT_MS: i32 = 30_000;
+
+/// Runs the tool and returns the exit code.
+pub(crate) fn run(args: &[String]) -> i32 {
+    tool::outcome(execute(args), &USAGE)
+}
+
+fn execute(args: &[String]) -> Result<(), Stop> {
+    let given = USAGE.parse_some(args)?;
+    let kind = election_type(&given)?;
+    check(&given)?;
+    let partitions = partitions(&given)?;
+    let file = if given.has("command-config") { "command-config" } else { "admin.config" };
+    let mut cluster = tool::cluster_with(&given, "bootstrap-server", file)?;
+    Ok(tool::run(elect(&mut cluster, kind, partitions))?)
+}
+
+/// The name of the election type and its number; none if it was not given.
+fn election_type(given: &Given) -> Result<Option<(&'static str, i8)>, Exception> {
+    let Some(text) = given.value("election-type")? else { return Ok(None) };
+    match text.to_ascii_uppercase().as_str() {
+        "PREFERRED" => Ok(Some(("PREFERRED", 0))),
+        "UNCLEAN" => Ok(Some(("UNCLEAN", 1))),
+        _ => Err(Exception {
+            class: "joptsimple.OptionArgumentConversionException".to_owned(),
+            message: format!("Cannot parse argument '{text}' of option election-type"),
+            causes: vec![format!(
+                "joptsimple.ValueConversionException: Value [{text}] is not one of [[PREFERRED,UNCLEAN]]"
+            )],
+            ..Exception::default()
+        }),
+    }
+}
+
+fn failed(message: impl Into<String>) -> Exception {
+    Exception::new("org.apache.kafka.tools.AdminCommandFailedException", message)
+}
+
+fn check(given: &Given) -> Result<(), Exception> {
+    let missing: Vec<_> = ["bootstrap-server", "election-type"]
+        .into_iter()
+        .filter(|option| !given.has(option))
+        .collect();
+    if !missing.is_empty() {
+        return Err(failed(format!("Missing required option(s): {}", missing.join(", "))));
+    }
+    let ways = ["topic", "all-topic-partitions", "path-to-json-file"];
+    if ways.into_iter().filter(|option| given.has(option)).count() != 1 {
+        return Err(failed(format!(
+            "One and only one of the following options is required: {}",
+            ways.join(", ")
+        )));
+    }
+    match (given.has("topic"), given.has("partition")) {
+        (true, false) => Err(failed("Missing required option(s): partition")),
+        (false, true) => Err(failed("Option partition is only allowed if topic is used")),
+        _ => Ok(()),
+    }
+}
+
+/// The partitions given by the options; none for all.
+fn partitions(given: &Given) -> Result<Option<BTreeSet<TopicPartition>>, Exception> {
+    if let Some(path) = given.value("path-to-json-file")? {
+        return parse(&user_file::read_text(path).map_err(Exception::in_runtime)?).map(Some);
+    }
+    let Some(topic) = given.value("topic")? else { return Ok(None) };
+    let partition = given.number("partition")?.unwrap_or_default();
+    Ok(Some(BTreeSet::from([TopicPartition::new(topic, partition)])))
+}
+
+fn parse(text: &str) -> Result<BTreeSet<TopicPartition>, Exception> {
+    let refuse =
+        |why: String| Exception::new("org.apache.kafka.server.common.AdminOperationException", why);
+    let file =
+        json::parse(text).map_err(|_| refuse("Replica election data is empty".to_owned()))?;
+    let partitions = json::optional(&file, "partitions").map_err(Exception::in_runtime)?;
+    let missing = "Replica election data is missing \"partitions\" field";
+    let partitions = partitions.ok_or_else(|| refuse(missing.to_owned()))?;
+    let topic_partition = |entry: &Value| -> Result<_, Exception> {
+        let topic = json::text(json::field(entry, "topic")?)?;
+        Ok(TopicPartition::new(topic, json::integer(json::field(entry, "partition")?)?))
+    };
+    let (mut topic_partitions, mut twice) = (BTreeSet::new(), BTreeSet::new());
+    for entry in json::array(partitions).map_err(Exception::in_runtime)? {
+        let topic_partition = topic_partition(entry).map_err(Exception::in_runtime)?;
+        if !topic_partitions.insert(topic_partition.clone()) {
+            twice.insert(topic_partition.to_string());
+        }
+    }
+    if twice.is_empty() {
+        return Ok(topic_partitions);
+    }
+    let twice = twice.into_iter().collect::<Vec<_>>().join(",");
+    Err(refuse(format!("Replica election data contains duplicate partitions: {twice}")))
+}
+
+/// Asks for elections in these partitions, or in all.
+pub(crate) fn request(
+    election_type: i8,
+    partitions: Option<&BTreeSet<TopicPartition>>,
+) -> ElectLeadersRequest {
+    let topic_partitions = partitions.map(|partitions| {
+        let topics = by_topic(partitions.iter().map(|place| (place, place.partition)));
+        let topic = |(topic, partitions): (&str, Vec<PartitionId>)| TopicPartitions {
+            topic: topic.to_owned(),
+            partitions,
+            ..Default::default()
+        };
+        topics.into_iter().map(topic).collect()
+    });
+    ElectLeadersRequest {
+        election_type,
+        topic_partitions,
+        timeout_ms: TIMEOUT_MS,
+        ..Default::default()
+    }
+}
+
+async fn elect(
+    cluster: &mut Cluster,
+    kind: Option<(&str, i8)>,
+    partitions: Option<BTreeSet<TopicPartition>>,
+) -> Result<(), Exception> {
+    let (name, election_type) = kind.unwrap_or_default();
+    let answer = cluster.ask(&request(election_type, partitions.as_ref())).await?;
+    ClientError::check(answer.error_code, None).map_err(|error| match error.code() {
+        Some(ErrorCode::ClusterAuthorizationFailed) => {
+            failed("Not authorized to perform leader election")
+        }
+        _ => failed(error.to_string()),
+    })?;
+    let (mut elected, mut valid, mut failures) = (Vec::new(), Vec::new(), Vec::new());
+    for topic in answer.replica_election_results {
+        for result in topic.partition_result {
+            let topic_partition = TopicPartition::new(topic.topic.clone(), result.partition_id);
+            match ErrorCode::from_code(result.error_code) {
+                Some(ErrorCode::None) => elected.push(topic_partition),
+                Some(ErrorCode::ElectionNotNeeded) => valid.push(topic_partition),
+                _ => failures.push((
+                    topic_partition,
+                    ClientError::api(result.error_code, result.error_message),
+                )),
+            }
+        }
+    }
+    report(name, elected, valid, failures)
+}
+
+fn report(
+    name: &str,
+    mut elected: Vec<TopicPartition>,
+    mut valid: Vec<TopicPartition>,
+    failures: Vec<(TopicPartition, ClientError)>,
+) -> Result<(), Exception> {
+    let list = |partitions: &mut Vec<TopicPartition>| {
+        sort_as_hash_map(partitions);
+        partitions.iter().map(ToString::to_string).collect::<Vec<_>>().join(", ")
+    };
+    if !elected.is_empty() {
+        say(&format!(
+            "Successfully completed leader election ({name}) for partitions {}\n",
+            list(&mut elected)
+        ));
+    }
+    if !valid.is_empty() {
+        say(&format!("Valid replica already elected for partitions {}\n", list(&mut valid)));
+    }
+    if failures.is_empty() {
+        return Ok(());
+    }
+    let mut thrown = failed(format!("{} replica(s) could not be elected", failures.len()));
+    for (partition, error) in failures {
+        let line = Exception::from(error).line();
+        say(&format!(
+            "Error completing leader election ({name}) for partition: {partition}: {line}\n"
+        ));
+        thrown.suppressed.push(line);
+    }
+    Err(thrown)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn complaint(line: &str) -> String {
+        let args: Vec<_> = line.split_whitespace().map(str::to_owned).collect();
+        match execute(&args) {
+            Err(Stop::Throw(thrown)) => thrown.message,
+            other => panic!("{other:?}"),
+        }
+    }
+
+    #[test]
+    fn complaints() {
+        assert_eq!(
+            complaint("--bootstrap-server x --election-type best"),
+            "Cannot parse argument 'best' of option election-type"
+        );
+        assert_eq!(
+            complaint("--topic t"),
+            "Missing required option(s): bootstrap-server, election-type"
+        );
+        let start = "--bootstrap-server x --election-type preferred ";
+        assert_eq!(
+            complaint(&format!("{start} --topic t --all-topic-partitions")),
+            "One and only one of the following options is required: topic, all-topic-partitions, path-to-json-file"
+        );
+        assert_eq!(
+            complaint(&format!("{start} --topic t")),
+            "Missing required option(s): partition"
+        );
+    }
+
+    #[test]
+    fn files() {
+        let topic_partitions = parse(r#"{"partitions":[{"topic":"t","partition":1}]}"#);
+        assert_eq!(topic_partitions, Ok(BTreeSet::from([TopicPartition::new("t", 1)])));
+        let twice = r#"{"partitions":[{"topic":"t","partition":1},{"topic":"t","partition":1}]}"#;
+        assert!(parse(twice).expect_err("twice").message.ends_with("duplicate partitions: t-1"));
+        let text = r#"{"partitions":[{"topic":"t","partition":"1"}]}"#;
+        let says = parse(text).expect_err("it is text").message;
+        assert!(says.ends_with("Expected `Integer` value, received \"1\""), "{says}");
+    }
+}

@@ -1,0 +1,96 @@
+//! The keys of the records: none, numbers in turn, or numbers at random.
+
+use super::TOOL;
+use super::payload::random;
+use crate::argparse::{Parsed, Stop};
+
+/// See the module.
+pub(super) struct Keys {
+    /// The numbers are below this; none for records without a key.
+    range: Option<u32>,
+    /// The state of the dice, for numbers at random.
+    dice: Option<u64>,
+    text: String,
+}
+
+impl Keys {
+    /// The keys that were asked for.
+    pub(super) fn new(parsed: &Parsed, seed: u64) -> Result<Self, Stop> {
+        let range = TOOL.number::<i32>(parsed, "record-key-range", "Integer")?;
+        let distribution = parsed.value("key-distribution").unwrap_or("none");
+        let wrong = |why: &str| Err(TOOL.wrong(why));
+        if range.is_some_and(|range| range <= 0) {
+            return wrong("--record-key-range should be greater than zero.");
+        }
+        let dice = match (distribution, range) {
+            ("range" | "random", None) => {
+                return wrong(
+                    "--record-key-range is required when --key-distribution is 'range' or 'random'.",
+                );
+            }
+            ("none", Some(_)) => {
+                return wrong(
+                    "--key-distribution must be 'range' or 'random' when --record-key-range is specified.",
+                );
+            }
+            ("random", _) => Some(seed),
+            ("none" | "range", _) => None,
+            (other, _) => {
+                let known = "{none,range,random}";
+                return wrong(&format!(
+                    "argument --key-distribution: invalid choice: '{other}' (choose from {known})"
+                ));
+            }
+        };
+        let range = range.and_then(|range| u32::try_from(range).ok());
+        Ok(Self { range, dice, text: String::new() })
+    }
+
+    /// The key of record `number`.
+    pub(super) fn next(&mut self, number: u64) -> Option<&[u8]> {
+        let range = self.range?;
+        let key = match &mut self.dice {
+            Some(state) => u64::from(random(state) % range),
+            None => number % u64::from(range),
+        };
+        self.text = key.to_string();
+        Some(self.text.as_bytes())
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn keys(line: &str) -> Result<Keys, Stop> {
+        let line = format!(
+            "--topic t --num-records 9 --throughput 1 --record-size 1 --bootstrap-server x {line}"
+        );
+        let args: Vec<_> = line.split_whitespace().map(str::to_owned).collect();
+        TOOL.parse(&args).and_then(|parsed| Keys::new(&parsed, 1))
+    }
+
+    fn made(line: &str) -> Keys {
+        let Ok(keys) = keys(line) else { panic!("{line} is refused") };
+        keys
+    }
+
+    #[test]
+    fn numbers_in_turn_and_at_random() {
+        assert_eq!(made("").next(0), None);
+        let mut turn = made("--record-key-range 3 --key-distribution range");
+        assert_eq!(turn.next(4), Some(&b"1"[..]));
+        let mut dice = made("--record-key-range 3 --key-distribution random");
+        let seen: std::collections::BTreeSet<_> =
+            (0..99).filter_map(|number| dice.next(number).map(<[u8]>::to_vec)).collect();
+        assert_eq!(seen.len(), 3);
+        for bad in [
+            "--record-key-range 0",
+            "--record-key-range 3",
+            "--key-distribution range",
+            "--key-distribution dice",
+        ] {
+            assert!(keys(bad).is_err(), "{bad}");
+        }
+    }
+}

@@ -1,0 +1,257 @@
+//! `--execute` and `--cancel`: starts reassignments, and cancels them.
+
+use std::collections::BTreeSet;
+use std::time::{Duration, Instant};
+
+use super::{Assignment, LogDirs, failed, files, joined, plural, state, throttle};
+use crate::options::{Exception, Given};
+use crate::tool::terse;
+use crate::{say, user_file};
+use vltava_client::{ClientError, Cluster};
+use vltava_protocol::error::ErrorCode;
+use vltava_protocol::types::{NodeId, TopicPartition, by_topic};
+use vltava_protocol::wire::messages::alter_partition_reassignments::{
+    AlterPartitionReassignmentsRequest, ReassignablePartition, ReassignableTopic,
+};
+use vltava_protocol::wire::messages::alter_replica_log_dirs::{
+    AlterReplicaLogDir, AlterReplicaLogDirTopic, AlterReplicaLogDirsRequest,
+};
+
+const EXISTING: &str = "Cannot execute because there is an existing partition assignment.  Use --additional to override this and create a \
+     new partition assignment in addition to the existing one. The --additional flag can also be used to change the \
+     throttle by resubmitting the current reassignment.";
+const VERIFY: &str = "Warning: You must run --verify periodically, until the reassignment completes, to ensure the throttle is removed.\n";
+
+/// The default of `--timeout`.
+const MOVE_PATIENCE_MS: i64 = 10_000;
+/// The pause before brokers are asked again to move replicas that they do not have yet.
+const MOVE_RETRY: Duration = Duration::from_millis(100);
+
+/// The partitions that were refused, and their errors.
+pub(crate) type Refused = Vec<(TopicPartition, ClientError)>;
+
+pub(super) async fn execute(cluster: &mut Cluster, given: &Given) -> Result<(), Exception> {
+    let text = user_file::read_text(given.value("reassignment-json-file")?.unwrap_or_default())?;
+    let (proposed, dirs) = files::parse(&text)?;
+    let ongoing = state::ongoing(cluster).await?;
+    if !given.has("additional") && !ongoing.is_empty() {
+        return Err(terse(EXISTING));
+    }
+    check_brokers(cluster, &proposed).await?;
+    let topics: BTreeSet<_> = proposed.keys().map(|partition| partition.topic.clone()).collect();
+    let mut current =
+        state::assignment_of(cluster, &topics.into_iter().collect::<Vec<_>>()).await?;
+    current.retain(|partition, _| proposed.contains_key(partition));
+    let unknown: Vec<_> = proposed.keys().filter(|one| !current.contains_key(one)).collect();
+    if !unknown.is_empty() {
+        let why = format!("Unable to find partition: {}", joined(unknown));
+        return Err(state::unknown_partition(why));
+    }
+    let now_dirs = state::log_dirs(cluster, &current).await?.current;
+    // Print this before any change: the user needs it for a rollback.
+    say(&format!(
+        "Current partition replica assignment\n\n{}\n\nSave this to use as the --reassignment-json-file option during rollback\n",
+        files::write(&current, &now_dirs)
+    ));
+    // Set the throttles first, or the copies would start at full speed.
+    let moves = throttle::moves(&ongoing, &current, &proposed);
+    set_throttles(cluster, given, &moves, &dirs).await?;
+    let allows = !given.has("disallow-replication-factor-change");
+    let targets = proposed.iter().map(|(partition, nodes)| (partition, Some(nodes.clone())));
+    let refused = reassign(cluster, targets.collect(), allows).await?;
+    if !refused.is_empty() {
+        return Err(terse(format!("Error reassigning partition(s):\n{}", lines(refused))));
+    }
+    let ending = plural(proposed.len());
+    say(&format!(
+        "Successfully started partition reassignment{ending} for {}\n",
+        joined(proposed.keys())
+    ));
+    move_replicas(cluster, given, &dirs).await
+}
+
+async fn check_brokers(cluster: &mut Cluster, proposed: &Assignment) -> Result<(), Exception> {
+    let described = cluster.describe(false, false).await?;
+    let known: BTreeSet<NodeId> = described.brokers.iter().map(|node| node.broker_id).collect();
+    let named: BTreeSet<NodeId> = proposed.values().flatten().copied().collect();
+    match named.difference(&known).next() {
+        Some(unknown) => Err(failed(format!("Unknown broker id {unknown}"))),
+        None => Ok(()),
+    }
+}
+
+async fn set_throttles(
+    cluster: &mut Cluster,
+    given: &Given,
+    moves: &throttle::Moves,
+    dirs: &LogDirs,
+) -> Result<(), Exception> {
+    let rate = |option| -> Result<Option<i64>, Exception> {
+        Ok(given.number::<i64>(option)?.filter(|rate| *rate >= 0))
+    };
+    let (between_brokers, between_dirs) =
+        (rate("throttle")?, rate("replica-alter-log-dirs-throttle")?);
+    if between_brokers.is_some() || between_dirs.is_some() {
+        say(VERIFY);
+    }
+    if let Some(rate) = between_brokers {
+        throttle::between_brokers(cluster, moves, rate).await?;
+        say(&format!("The inter-broker throttle limit was set to {rate} B/s\n"));
+    }
+    if let Some(rate) = between_dirs {
+        let brokers = dirs.keys().map(|(_, node)| *node).collect();
+        throttle::between_log_dirs(cluster, &brokers, rate).await?;
+        say(&format!("The replica-alter-dir throttle limit was set to {rate} B/s\n"));
+    }
+    Ok(())
+}
+
+/// Requests new replicas for partitions. None cancels a reassignment.
+pub(crate) async fn reassign<'a>(
+    cluster: &mut Cluster,
+    targets: Vec<(&'a TopicPartition, Option<Vec<NodeId>>)>,
+    allow_replication_factor_change: bool,
+) -> Result<Refused, Exception> {
+    let partition = |(topic_partition, replicas): (&'a TopicPartition, Option<Vec<NodeId>>)| {
+        let partition_index = topic_partition.partition;
+        (topic_partition, ReassignablePartition { partition_index, replicas, ..Default::default() })
+    };
+    let topics = by_topic(targets.into_iter().map(partition)).into_iter();
+    let topics = topics.map(|(name, partitions)| ReassignableTopic {
+        name: name.to_owned(),
+        partitions,
+        ..Default::default()
+    });
+    let request = AlterPartitionReassignmentsRequest {
+        allow_replication_factor_change,
+        topics: topics.collect(),
+        ..Default::default()
+    };
+    let answer = cluster.ask(&request).await?;
+    ClientError::check(answer.error_code, answer.error_message)
+        .map_err(|error| Exception::from(error).in_execution())?;
+    let mut refused = Refused::new();
+    for topic in answer.responses {
+        for partition in topic.partitions {
+            let topic_partition =
+                TopicPartition::new(topic.name.clone(), partition.partition_index);
+            let outcome = ClientError::check(partition.error_code, partition.error_message);
+            refused.extend(outcome.err().map(|error| (topic_partition, error)));
+        }
+    }
+    Ok(refused)
+}
+
+fn lines(refused: Refused) -> String {
+    let lines = refused.into_iter().map(|(partition, error)| format!("{partition}: {error}"));
+    lines.collect::<Vec<_>>().join("\n")
+}
+
+/// Starts the moves between log directories. A broker gets a new replica a moment after the reassignment has begun, so
+/// it is asked again until it has it.
+async fn move_replicas(
+    cluster: &mut Cluster,
+    given: &Given,
+    dirs: &LogDirs,
+) -> Result<(), Exception> {
+    let patience_ms = given.number::<i64>("timeout")?.unwrap_or(MOVE_PATIENCE_MS);
+    let patience = Duration::from_millis(u64::try_from(patience_ms).unwrap_or(0));
+    let began = Instant::now();
+    let mut pending = dirs.clone();
+    loop {
+        for ((partition, node), path) in std::mem::take(&mut pending) {
+            if begin_move(cluster, &partition, node, &path).await? {
+                say(&format!(
+                    "Successfully started moving log directory to {path} for replica {partition} with broker {node} \n"
+                ));
+            } else {
+                pending.insert((partition, node), path);
+            }
+        }
+        if pending.is_empty() {
+            return Ok(());
+        }
+        if began.elapsed() >= patience {
+            let replicas = pending.keys().map(|(partition, node)| format!("{partition}-{node}"));
+            return Err(terse(format!(
+                "Timed out before log directory move{} could be started for: {}",
+                plural(pending.len()),
+                replicas.collect::<Vec<_>>().join(",")
+            )));
+        }
+        tokio::time::sleep(MOVE_RETRY).await;
+    }
+}
+
+/// False if the broker has no such replica yet.
+async fn begin_move(
+    cluster: &mut Cluster,
+    topic_partition: &TopicPartition,
+    node: NodeId,
+    path: &str,
+) -> Result<bool, Exception> {
+    let topic = AlterReplicaLogDirTopic {
+        name: topic_partition.topic.clone(),
+        partitions: vec![topic_partition.partition],
+        ..Default::default()
+    };
+    let dir =
+        AlterReplicaLogDir { path: path.to_owned(), topics: vec![topic], ..Default::default() };
+    let request = AlterReplicaLogDirsRequest { dirs: vec![dir], ..Default::default() };
+    let answer = cluster.node(node).await?.ask(&request).await?;
+    for partition in answer.results.iter().flat_map(|topic| &topic.partitions) {
+        if partition.error_code == ErrorCode::ReplicaNotAvailable.code() {
+            return Ok(false);
+        }
+        if let Err(error) = ClientError::check(partition.error_code, None) {
+            let cause = Exception::from(error).in_execution();
+            let mut thrown = failed(format!("Failed to alter dir for {topic_partition}-{node}"));
+            thrown.causes = [vec![cause.line()], cause.causes].concat();
+            return Err(thrown);
+        }
+    }
+    Ok(true)
+}
+
+pub(super) async fn cancel(cluster: &mut Cluster, given: &Given) -> Result<(), Exception> {
+    let text = user_file::read_text(given.value("reassignment-json-file")?.unwrap_or_default())?;
+    let (target, dirs) = files::parse(&text)?;
+    let ongoing = state::ongoing(cluster).await?;
+    let active: Vec<_> =
+        target.keys().filter(|partition| ongoing.contains_key(partition)).collect();
+    let targets = active.iter().map(|partition| (*partition, None)).collect();
+    let refused = match active.is_empty() {
+        true => Refused::new(),
+        false => reassign(cluster, targets, true).await?,
+    };
+    if !refused.is_empty() {
+        let lines = lines(refused);
+        return Err(terse(format!("Error cancelling partition reassignment(s) for:\n{lines}")));
+    }
+    if active.is_empty() {
+        say("None of the specified partition reassignments are active.\n");
+    } else {
+        let ending = plural(active.len());
+        let list = joined(active);
+        say(&format!("Successfully cancelled partition reassignment{ending} for: {list}\n"));
+    }
+    let replica_dirs = match dirs.is_empty() {
+        true => state::ReplicaDirs::default(),
+        false => state::log_dirs(cluster, &target).await?,
+    };
+    let moving = |replica: &&(TopicPartition, NodeId)| replica_dirs.future.contains_key(replica);
+    let back = |replica: &(TopicPartition, NodeId)| {
+        Some((replica.clone(), replica_dirs.current.get(replica)?.clone()))
+    };
+    let back: LogDirs = dirs.keys().filter(moving).filter_map(back).collect();
+    if back.is_empty() {
+        // Kafka's tool prints no newline here either.
+        say("None of the specified partition moves are active.");
+    } else {
+        move_replicas(cluster, given, &back).await?;
+    }
+    if !given.has("preserve-throttles") {
+        throttle::clear(cluster, &target).await?;
+    }
+    Ok(())
+}

@@ -1,0 +1,183 @@
+//! The JSON files with the current or the proposed replicas of partitions, and their validation.
+
+use std::collections::BTreeSet;
+
+use serde_json::{Value, json};
+
+use super::{Assignment, LogDirs, failed, joined};
+use crate::json;
+use crate::options::Exception;
+use vltava_protocol::types::{NodeId, TopicPartition};
+
+/// The log directory in the file that lets the broker choose.
+const ANY: &str = "any";
+
+/// Formats an assignment as Kafka does. A replica without a known directory gets `any`.
+pub(super) fn write(assignment: &Assignment, dirs: &LogDirs) -> String {
+    let partitions: Vec<Value> = assignment
+        .iter()
+        .map(|(topic_partition, replicas)| {
+            let dir = |node: &NodeId| {
+                dirs.get(&(topic_partition.clone(), *node)).map_or(ANY, String::as_str)
+            };
+            json!({
+                "topic": topic_partition.topic,
+                "partition": topic_partition.partition,
+                "replicas": replicas,
+                "log_dirs": replicas.iter().map(dir).collect::<Vec<_>>(),
+            })
+        })
+        .collect();
+    json!({"version": 1, "partitions": partitions}).to_string()
+}
+
+/// Parses and checks an assignment: the brokers of each partition, and the log directories that are not `any`.
+pub(super) fn parse(text: &str) -> Result<(Assignment, LogDirs), Exception> {
+    let mut assignment = Assignment::new();
+    let mut dirs = LogDirs::new();
+    let mut twice = BTreeSet::new();
+    for (partition, replicas, dir_names) in entries(text)? {
+        for (&node, dir) in replicas.iter().zip(dir_names).filter(|(_, dir)| dir != ANY) {
+            dirs.insert((partition.clone(), node), dir);
+        }
+        if assignment.insert(partition.clone(), replicas).is_some() {
+            twice.insert(partition);
+        }
+    }
+    if assignment.is_empty() {
+        return Err(failed("Partition reassignment list cannot be empty"));
+    }
+    if assignment.values().any(Vec::is_empty) {
+        return Err(failed("Partition replica list cannot be empty"));
+    }
+    if !twice.is_empty() {
+        let twice = joined(twice);
+        return Err(failed(format!(
+            "Partition reassignment contains duplicate topic partitions: {twice}"
+        )));
+    }
+    let doubled = assignment.iter().filter_map(|(partition, replicas)| {
+        let mut seen = BTreeSet::new();
+        let again: BTreeSet<_> = replicas.iter().filter(|node| !seen.insert(**node)).collect();
+        (!again.is_empty())
+            .then(|| format!("{partition} contains multiple entries for {}", joined(again)))
+    });
+    let doubled: Vec<_> = doubled.collect();
+    if !doubled.is_empty() {
+        let doubled = doubled.join("; ");
+        return Err(failed(format!(
+            "Partition replica lists may not contain duplicate entries: {doubled}"
+        )));
+    }
+    Ok((assignment, dirs))
+}
+
+type Entry = (TopicPartition, Vec<NodeId>, Vec<String>);
+
+fn entries(text: &str) -> Result<Vec<Entry>, Exception> {
+    if text.trim().is_empty() {
+        return Err(not_json("The input string shouldn't be empty"));
+    }
+    let file = json::parse(text).map_err(|why| not_json(&why))?;
+    check_version(&file)?;
+    let Some(partitions) = json::optional(&file, "partitions")? else { return Ok(Vec::new()) };
+    json::array(partitions)?.iter().map(entry).collect()
+}
+
+fn entry(entry: &Value) -> Result<Entry, Exception> {
+    let topic = json::text(json::field(entry, "topic")?)?;
+    let partition = TopicPartition::new(topic, json::integer(json::field(entry, "partition")?)?);
+    let replicas = json::list(json::field(entry, "replicas")?, json::integer)?;
+    let dirs = match json::optional(entry, "log_dirs")? {
+        Some(dirs) => json::list(dirs, json::text)?,
+        None => vec![ANY.to_owned(); replicas.len()],
+    };
+    if dirs.len() != replicas.len() {
+        let listed = |all: Vec<String>| all.join(", ");
+        return Err(failed(format!(
+            "Size of replicas list [{}] is different from size of log dirs list [{}] for partition {partition}",
+            listed(replicas.iter().map(ToString::to_string).collect()),
+            listed(dirs)
+        )));
+    }
+    Ok((partition, replicas, dirs))
+}
+
+fn check_version(file: &Value) -> Result<(), Exception> {
+    match json::optional(file, "version")?.map_or(Ok(1), json::integer)? {
+        1 => Ok(()),
+        version => Err(not_json(&format!("Not supported version field value {version}"))),
+    }
+}
+
+fn not_json(why: &str) -> Exception {
+    Exception::new("org.apache.kafka.tools.AdminOperationException", why)
+}
+
+/// The topics that `--topics-to-move-json-file` names.
+pub(super) fn topics(text: &str) -> Result<Vec<String>, Exception> {
+    let file = json::parse(text).map_err(|_| not_json("The input string is not a valid JSON"))?;
+    check_version(&file)?;
+    let Some(topics) = json::optional(&file, "topics")? else { return Ok(Vec::new()) };
+    let topics = json::array(topics)?.iter();
+    let topics = topics.map(|entry| json::text(json::field(entry, "topic")?));
+    let topics = topics.collect::<Result<Vec<_>, Exception>>()?;
+    match duplicates(&topics) {
+        twice if twice.is_empty() => Ok(topics),
+        twice => {
+            let twice = joined(twice);
+            Err(failed(format!("List of topics to reassign contains duplicate entries: {twice}")))
+        }
+    }
+}
+
+/// The elements that occur more than once.
+pub(super) fn duplicates<T: Ord>(all: &[T]) -> BTreeSet<&T> {
+    let mut seen = BTreeSet::new();
+    all.iter().filter(|one| !seen.insert(*one)).collect()
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn there_and_back() {
+        let text = r#"{"version":1,"partitions":[{"topic":"t","partition":0,"replicas":[1,2],"log_dirs":["/a","any"]}]}"#;
+        let (assignment, dirs) = parse(text).expect("it can be read");
+        assert_eq!(dirs.len(), 1);
+        assert_eq!(write(&assignment, &dirs), text);
+    }
+
+    #[test]
+    fn complaints() {
+        let says = |partitions: &str| {
+            let text = format!("{{\"partitions\":[{partitions}]}}");
+            parse(&text).expect_err("it is wrong").message
+        };
+        assert_eq!(says(""), "Partition reassignment list cannot be empty");
+        assert_eq!(
+            says(r#"{"topic":"t","partition":0,"replicas":[1,1]}"#),
+            "Partition replica lists may not contain duplicate entries: t-0 contains multiple entries for 1"
+        );
+        assert_eq!(
+            says(r#"{"topic":"t","partition":0,"replicas":[]}"#),
+            "Partition replica list cannot be empty"
+        );
+        assert_eq!(
+            says(r#"{"topic":"t","partition":0,"replicas":[1,"2"]}"#),
+            "Expected `Integer` value, received \"2\""
+        );
+        assert_eq!(
+            says(r#"{"topic":"t","partition":0,"replicas":[1],"log_dirs":[null]}"#),
+            "Expected `String` value, received null"
+        );
+        assert_eq!(
+            says(r#"{"topic":"t","partition":0,"replicas":[1,2],"log_dirs":["any"]}"#),
+            "Size of replicas list [1, 2] is different from size of log dirs list [any] for partition t-0"
+        );
+        assert!(parse("").expect_err("empty").message.ends_with("shouldn't be empty"));
+        let topics = topics(r#"{"topics":[{"topic":"a"},{"topic":"a"}]}"#);
+        assert!(topics.expect_err("twice").message.ends_with("duplicate entries: a"));
+    }
+}

@@ -1,0 +1,145 @@
+//! Compares the batches of a partition's replicas by their offsets and checksums.
+
+use std::collections::BTreeMap;
+
+use bytes::Bytes;
+
+use vltava_protocol::types::{NodeId, Offset, TopicPartition};
+use vltava_protocol::wire::records::{BatchHeader, split};
+
+/// The response of one replica.
+#[derive(Clone, Debug)]
+pub(super) struct Copy {
+    /// −1 if it did not answer.
+    pub(super) high_watermark: Offset,
+    pub(super) bytes: Bytes,
+}
+
+impl Default for Copy {
+    fn default() -> Self {
+        Self { high_watermark: -1, bytes: Bytes::new() }
+    }
+}
+
+/// The reason why the comparison ends.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub(super) enum CompareError {
+    /// The replicas have different offsets; the error is already printed.
+    Reported,
+    /// The response is not made of valid batches.
+    Unreadable(String),
+}
+
+/// Compares the replicas from `position` up to the high watermark, and prints the differences. Returns the offset up to
+/// which all replicas were compared.
+pub(super) fn compare(
+    topic_partition: &TopicPartition,
+    position: Offset,
+    copies: &BTreeMap<NodeId, Copy>,
+    mut report: impl FnMut(String),
+) -> Result<Offset, CompareError> {
+    let mut readers: Vec<_> = copies
+        .iter()
+        .map(|(&node, copy)| (node, copy.high_watermark, split(&copy.bytes)))
+        .collect();
+    let mut next = position;
+    loop {
+        // Each round compares one batch of each replica. If one has no more, the next fetch starts at `next`.
+        let mut first: Option<(NodeId, BatchHeader)> = None;
+        let mut is_in_all = true;
+        for (node, high_watermark, batches) in &mut readers {
+            let header = match batches.next() {
+                None => {
+                    is_in_all = false;
+                    continue;
+                }
+                Some(Ok(batch)) => *batch.header(),
+                Some(Err(_)) => {
+                    return Err(CompareError::Unreadable(format!(
+                        "Error in processing replica {node} in partition {topic_partition} at offset {next}"
+                    )));
+                }
+            };
+            // Replicas may differ in records that are not committed.
+            if header.last_offset() >= *high_watermark {
+                is_in_all = false;
+                continue;
+            }
+            match first {
+                None => first = Some((*node, header)),
+                Some((other, expected)) => {
+                    let (one, two) = (expected.last_offset(), header.last_offset());
+                    if one != two {
+                        report(format!(
+                            "partition {topic_partition}: replica {other}'s offset {one} doesn't match replica {node}'s offset {two}"
+                        ));
+                        return Err(CompareError::Reported);
+                    }
+                    let (ours, theirs) = (expected.crc, header.crc);
+                    // The offsets agree, so the following batches can still be compared.
+                    if ours != theirs {
+                        report(format!(
+                            "partition {topic_partition} has unmatched checksum at offset {two}; replica {other}'s checksum {ours}; \
+                             replica {node}'s checksum {theirs}"
+                        ));
+                    }
+                }
+            }
+        }
+        match first {
+            Some((_, header)) if is_in_all => next = header.next_offset(),
+            _ => return Ok(next),
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use vltava_protocol::wire::records::BatchBuilder;
+
+    fn batch(offset: Offset, value: &[u8]) -> Vec<u8> {
+        let mut builder = BatchBuilder::new().base_offset(offset);
+        builder.append(0, None, Some(value));
+        builder.build().to_vec()
+    }
+
+    fn copies(batches: [&[Vec<u8>]; 2], high_watermark: Offset) -> BTreeMap<NodeId, Copy> {
+        let copy = |batches: &[Vec<u8>]| Copy { high_watermark, bytes: batches.concat().into() };
+        let [one, other] = batches;
+        BTreeMap::from([(1, copy(one)), (2, copy(other))])
+    }
+
+    fn outcome(copies: &BTreeMap<NodeId, Copy>) -> (Result<Offset, CompareError>, Vec<String>) {
+        let mut told = Vec::new();
+        let outcome = compare(&TopicPartition::new("t", 3), 0, copies, |line| told.push(line));
+        (outcome, told)
+    }
+
+    #[test]
+    fn replicas_are_compared_up_to_the_shortest_and_the_high_watermark() {
+        let (one, two) = (batch(0, b"a"), batch(1, b"b"));
+        let both = [one.clone(), two.clone()];
+        assert_eq!(outcome(&copies([&both, &both], 2)), (Ok(2), vec![]));
+        assert_eq!(outcome(&copies([&both, &both], 1)), (Ok(1), vec![]));
+        assert_eq!(outcome(&copies([&both, &[one]], 2)), (Ok(1), vec![]));
+        assert_eq!(outcome(&copies([&both, &[]], 2)), (Ok(0), vec![]));
+    }
+
+    #[test]
+    fn differing_checksums_and_offsets_are_reported() {
+        let (told, lines) = outcome(&copies([&[batch(0, b"a")], &[batch(0, b"b")]], 1));
+        assert_eq!(told, Ok(1));
+        assert!(
+            lines
+                .concat()
+                .starts_with("partition t-3 has unmatched checksum at offset 0; replica 1's")
+        );
+        let (told, lines) = outcome(&copies([&[batch(0, b"a")], &[batch(1, b"a")]], 9));
+        assert_eq!(told, Err(CompareError::Reported));
+        assert_eq!(
+            lines.concat(),
+            "partition t-3: replica 1's offset 0 doesn't match replica 2's offset 1"
+        );
+    }
+}

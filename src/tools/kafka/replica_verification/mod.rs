@@ -1,0 +1,265 @@
+//! `kafka-replica-verification`: checks that all replicas of partitions have the same records, until it is stopped,
+//! with Kafka's options, messages and exit codes.
+//!
+//! Like Kafka's tool it fetches with the replica id of a debugging consumer, so that followers answer too.
+
+mod compare;
+
+use std::collections::BTreeMap;
+use std::time::{Duration, Instant};
+
+use crate::options::{Exception, Stop, Usage};
+use crate::tool::{self, IncludeList, terse};
+use crate::{say, time};
+use compare::{CompareError, Copy, compare};
+use vltava_client::offsets::list_offsets;
+use vltava_client::{ClientError, Cluster};
+use vltava_protocol::clock::Clock;
+use vltava_protocol::types::{Millis, NodeId, Offset, TopicPartition};
+use vltava_protocol::wire::messages::fetch::{
+    FetchPartition, FetchRequest, FetchResponse, FetchTopic, ReplicaState,
+};
+
+const USAGE: Usage = Usage::new(include_str!("../../usage/replica-verification.txt"));
+const LOGGER: &str = "org.apache.kafka.tools.ReplicaVerificationTool";
+/// The replica id of a debugging consumer, which may fetch from followers.
+const DEBUGGING_REPLICA: NodeId = -2;
+/// The last version of Fetch with the replica id at its old position.
+const PLAIN_REPLICA_VERSION_MAX: i16 = 14;
+
+/// Runs the tool and returns the exit code.
+pub(crate) fn run(args: &[String]) -> i32 {
+    let options = match options(args) {
+        Ok(options) => options,
+        Err(stop) => return tool::stopped(stop, &USAGE, |thrown| failed(&thrown)),
+    };
+    match tool::run(verify(&options)) {
+        Ok(()) => 0,
+        Err(thrown) if tool::is_terse(&thrown) => 1,
+        Err(thrown) => failed(&thrown),
+    }
+}
+
+/// Prints an error on standard output, as Kafka's tool does.
+fn failed(thrown: &Exception) -> i32 {
+    say(&format!("{}\n{}\n", thrown.message, thrown.trace()));
+    1
+}
+
+struct Options {
+    brokers: String,
+    topics: IncludeList,
+    fetch_bytes: i32,
+    max_wait_ms: i32,
+    time: Millis,
+    report_interval: Duration,
+}
+
+fn options(args: &[String]) -> Result<Options, Stop> {
+    let given = USAGE.parse_some(args)?;
+    given.require(&["broker-list"])?;
+    let interval: i64 = given.number("report-interval-ms")?.unwrap_or(30_000);
+    Ok(Options {
+        brokers: given.value("broker-list")?.unwrap_or_default().to_owned(),
+        topics: IncludeList::new(given.value("topics-include")?.unwrap_or(".*"))?,
+        fetch_bytes: given.number("fetch-size")?.unwrap_or(1_048_576),
+        max_wait_ms: given.number("max-wait-ms")?.unwrap_or(1_000),
+        time: given.number("time")?.unwrap_or(-1),
+        report_interval: Duration::from_millis(u64::try_from(interval).unwrap_or(0)),
+    })
+}
+
+/// The current time, with which the tool's lines begin.
+fn now() -> String {
+    time::iso(Clock::System.now()).replace('T', " ")
+}
+
+/// The partitions to verify, by the brokers with their replicas.
+type Replicas = BTreeMap<NodeId, Vec<TopicPartition>>;
+
+/// Verifies until an error occurs. An error that is already printed is a terse one.
+async fn verify(options: &Options) -> Result<(), Exception> {
+    let mut cluster = tool::cluster(&options.brokers, &Vec::new(), "replica-verification")?;
+    let replicas = replicas(&mut cluster, options).await?;
+    let partitions = replicas.values().flatten();
+    let times = partitions.map(|partition| (partition.clone(), options.time)).collect();
+    let mut positions = BTreeMap::new();
+    for (partition, offset) in list_offsets(&mut cluster, &times, 0).await? {
+        positions.insert(partition, offset?);
+    }
+    say(&format!("{}: verification process is started\n", now()));
+    let mut reported = Instant::now();
+    loop {
+        let mut copies = fetch(&mut cluster, &replicas, &positions, options).await;
+        let mut worst: (Offset, Option<TopicPartition>, Offset) = (-1, None, -1);
+        for (partition, position) in &mut positions {
+            let copies = copies.remove(partition).unwrap_or_default();
+            *position = exception_of(compare(partition, *position, &copies, |line| {
+                say(&format!("{}: {line}\n", now()));
+            }))?;
+            let latest = copies.values().map(|copy| copy.high_watermark).max().unwrap_or(-1);
+            if latest - *position > worst.0 {
+                worst = (latest - *position, Some(partition.clone()), *position);
+            }
+        }
+        if reported.elapsed() > options.report_interval {
+            let (lag, partition, offset) = worst;
+            let partition = partition.map_or("null".to_owned(), |partition| partition.to_string());
+            say(&format!(
+                "{}: max lag is {lag} for partition {partition} at offset {offset} among {} partitions\n",
+                now(),
+                positions.len()
+            ));
+            reported = Instant::now();
+        }
+    }
+}
+
+fn exception_of(outcome: Result<Offset, CompareError>) -> Result<Offset, Exception> {
+    outcome.map_err(|error| match error {
+        CompareError::Reported => terse(""),
+        CompareError::Unreadable(why) => Exception::new("java.lang.RuntimeException", why),
+    })
+}
+
+async fn replicas(cluster: &mut Cluster, options: &Options) -> Result<Replicas, Exception> {
+    let answer = cluster.metadata(None, false).await?;
+    let mut replicas = Replicas::new();
+    for topic in answer.topics {
+        let name = topic.name.unwrap_or_default();
+        if !options.topics.includes(&name)? {
+            continue;
+        }
+        for partition in topic.partitions {
+            for node in partition.replica_nodes {
+                let topic_partition = TopicPartition::new(name.clone(), partition.partition_index);
+                replicas.entry(node).or_default().push(topic_partition);
+            }
+        }
+    }
+    if replicas.is_empty() {
+        let why = "No topics found. [topics-include] if specified, is either filtering out all topics or there is no topic.";
+        tool::log_error(why, LOGGER);
+        return Err(terse(why));
+    }
+    Ok(replicas)
+}
+
+type Copies = BTreeMap<TopicPartition, BTreeMap<NodeId, Copy>>;
+
+/// Fetches the next batches from every broker. A broker that does not answer contributes none.
+async fn fetch(
+    cluster: &mut Cluster,
+    replicas: &Replicas,
+    positions: &BTreeMap<TopicPartition, Offset>,
+    options: &Options,
+) -> Copies {
+    let mut answers = Vec::new();
+    let mut silent = false;
+    for (&node, partitions) in replicas {
+        let started = match cluster.node(node).await {
+            Ok(connection) => {
+                connection.version_of::<FetchRequest>().and_then(|version| {
+                    let request = request(cluster, partitions, positions, version, options);
+                    // The connection stays open while its response is awaited.
+                    Ok((connection.start(&request, version)?, connection))
+                })
+            }
+            Err(error) => Err(error),
+        };
+        answers.push((node, partitions, started));
+    }
+    let mut copies = Copies::new();
+    for (node, partitions, started) in answers {
+        let outcome: Result<FetchResponse, ClientError> = match started {
+            Ok((answer, _connection)) => answer.wait().await,
+            Err(error) => Err(error),
+        };
+        let mut found = match outcome {
+            Ok(answer) => copies_in(cluster, answer, partitions),
+            Err(error) => {
+                tracing::warn!(node, %error, "a broker did not answer");
+                silent = true;
+                BTreeMap::new()
+            }
+        };
+        for partition in partitions {
+            let copy = found.remove(partition).unwrap_or_default();
+            copies.entry(partition.clone()).or_default().insert(node, copy);
+        }
+    }
+    if silent {
+        let wait = u64::try_from(options.max_wait_ms).unwrap_or(0);
+        tokio::time::sleep(Duration::from_millis(wait)).await;
+    }
+    copies
+}
+
+fn request(
+    cluster: &Cluster,
+    topic_partitions: &[TopicPartition],
+    positions: &BTreeMap<TopicPartition, Offset>,
+    version: i16,
+    options: &Options,
+) -> FetchRequest {
+    let mut topics: Vec<FetchTopic> = Vec::new();
+    let mut last = None;
+    for topic_partition in topic_partitions {
+        let partition = FetchPartition {
+            partition: topic_partition.partition,
+            fetch_offset: positions.get(topic_partition).copied().unwrap_or(0),
+            partition_max_bytes: options.fetch_bytes,
+            ..Default::default()
+        };
+        match topics.last_mut().filter(|_| last == Some(&topic_partition.topic)) {
+            Some(topic) => topic.partitions.push(partition),
+            None => topics.push(FetchTopic {
+                topic: topic_partition.topic.clone(),
+                topic_id: cluster.topic_id(&topic_partition.topic).unwrap_or_default(),
+                partitions: vec![partition],
+                ..Default::default()
+            }),
+        }
+        last = Some(&topic_partition.topic);
+    }
+    let mut request = FetchRequest {
+        max_wait_ms: options.max_wait_ms,
+        min_bytes: 1,
+        topics,
+        ..Default::default()
+    };
+    if version <= PLAIN_REPLICA_VERSION_MAX {
+        request.replica_id = DEBUGGING_REPLICA;
+    } else {
+        request.replica_state =
+            ReplicaState { replica_id: DEBUGGING_REPLICA, ..Default::default() };
+    }
+    request
+}
+
+fn copies_in(
+    cluster: &Cluster,
+    answer: FetchResponse,
+    topic_partitions: &[TopicPartition],
+) -> BTreeMap<TopicPartition, Copy> {
+    let mut copies = BTreeMap::new();
+    for topic in answer.responses {
+        let is_it = |topic_partition: &&TopicPartition| {
+            topic_partition.topic == topic.topic
+                || (topic.topic.is_empty()
+                    && cluster.topic_id(&topic_partition.topic) == Some(topic.topic_id))
+        };
+        let Some(name) =
+            topic_partitions.iter().find(is_it).map(|topic_partition| &topic_partition.topic)
+        else {
+            continue;
+        };
+        for partition in topic.partitions {
+            let topic_partition = TopicPartition::new(name.clone(), partition.partition_index);
+            let bytes = partition.records.unwrap_or_default();
+            copies
+                .insert(topic_partition, Copy { high_watermark: partition.high_watermark, bytes });
+        }
+    }
+    copies
+}

@@ -1,0 +1,62 @@
+//! `kafka-share-groups`: lists, describes, resets and deletes share groups, with Kafka's options, messages and exit
+//! codes.
+
+mod describe;
+mod offsets;
+mod options;
+
+use super::consumer_groups::{Failure, cluster, print_error};
+use crate::group_types::GroupType;
+use crate::options::{Exception, Given, Usage};
+use crate::{complain, tool};
+use vltava_client::Cluster;
+use vltava_protocol::error::ErrorCode;
+
+const USAGE: Usage = Usage::new(include_str!("../../usage/share-groups.txt"));
+const SHARE: GroupType =
+    GroupType { name: "share", title: "Share", states: &["Dead", "Empty", "Stable"] };
+
+/// Runs the tool. The exit code, which is 0 for most failures, as in Kafka.
+pub(crate) fn run(args: &[String]) -> i32 {
+    let given = match options::parse(&USAGE, args) {
+        Ok(given) => given,
+        Err(stop) => return tool::stopped(stop, &USAGE, |thrown| tool::thrown_in_main(&thrown)),
+    };
+    let work = async {
+        let mut cluster = cluster(&given)?;
+        act(&mut cluster, &given).await
+    };
+    match tool::run(work) {
+        Ok(()) => 0,
+        Err(Failure::Usage(message)) => {
+            complain(&format!("{message}\n{}", USAGE.table()));
+            1
+        }
+        Err(Failure::Thrown(thrown)) if tool::is_terse(&thrown) => tool::failed(&thrown),
+        Err(Failure::Thrown(thrown)) => {
+            print_error(&format!("Executing share group command failed due to {}", thrown.message));
+            complain(&thrown.trace());
+            0
+        }
+    }
+}
+
+async fn act(cluster: &mut Cluster, given: &Given) -> Result<(), Failure> {
+    if given.has("list") {
+        SHARE.list(cluster, given).await
+    } else if given.has("describe") {
+        describe::describe(cluster, given).await
+    } else if given.has("delete") {
+        let groups = SHARE.selected(cluster, given).await?;
+        let missing = |group: &str| {
+            let class = tool::exception_class(ErrorCode::GroupIdNotFound);
+            Exception::new(&class, format!("Group '{group}' is not a share group."))
+        };
+        SHARE.delete(cluster, groups, missing).await?.print();
+        Ok(())
+    } else if given.has("reset-offsets") {
+        offsets::reset(cluster, given).await
+    } else {
+        offsets::delete(cluster, given).await
+    }
+}

@@ -1,0 +1,206 @@
+//! The offsets at which the partitions of a share group begin: reads, resets and deletes them.
+
+use std::collections::BTreeMap;
+
+use super::describe::describe_group;
+use crate::group_types::ask_group;
+use crate::kafka::consumer_groups::reset::{
+    Offsets, exported, in_order, plan, table, within_range,
+};
+use crate::kafka::consumer_groups::scope::{check_existing, existing_partitions};
+use crate::kafka::consumer_groups::{Failure, column, plan_file, print_error, width};
+use crate::options::{Exception, Given};
+use crate::{say, tool};
+use vltava_client::{ClientError, Cluster};
+use vltava_protocol::error::ErrorCode;
+use vltava_protocol::types::{Offset, TopicPartition, by_topic};
+use vltava_protocol::wire::messages::alter_share_group_offsets::{
+    AlterShareGroupOffsetsRequest, AlterShareGroupOffsetsRequestPartition,
+    AlterShareGroupOffsetsRequestTopic,
+};
+use vltava_protocol::wire::messages::delete_share_group_offsets::{
+    DeleteShareGroupOffsetsRequest, DeleteShareGroupOffsetsRequestTopic,
+};
+use vltava_protocol::wire::messages::describe_share_group_offsets::{
+    DescribeShareGroupOffsetsRequest, DescribeShareGroupOffsetsRequestGroup,
+};
+
+/// Where a share group is in a partition.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) struct Position {
+    /// The first offset that is not done with.
+    pub(super) start: Offset,
+    pub(super) leader_epoch: Option<i32>,
+    /// The number of records that are to be delivered.
+    pub(super) lag: Option<i64>,
+}
+
+/// Every partition of a group; none where nothing was delivered yet.
+pub(super) async fn positions(
+    cluster: &mut Cluster,
+    group: &str,
+) -> Result<BTreeMap<TopicPartition, Option<Position>>, ClientError> {
+    let group_id = group.to_owned();
+    let asked =
+        DescribeShareGroupOffsetsRequestGroup { group_id, topics: None, ..Default::default() };
+    let request = DescribeShareGroupOffsetsRequest { groups: vec![asked], ..Default::default() };
+    let answer = ask_group(cluster, group, &request, |answer| match answer.groups.first() {
+        Some(found) => (found.error_code, found.error_message.clone()),
+        None => (ErrorCode::GroupIdNotFound.code(), None),
+    });
+    let mut positions = BTreeMap::new();
+    for topic in answer.await?.groups.into_iter().flat_map(|found| found.topics) {
+        for partition in topic.partitions.into_iter().filter(|p| p.error_code == 0) {
+            let position = Position {
+                start: partition.start_offset,
+                leader_epoch: Some(partition.leader_epoch).filter(|epoch| *epoch >= 0),
+                lag: Some(partition.lag).filter(|lag| *lag >= 0),
+            };
+            let place = TopicPartition::new(topic.topic_name.clone(), partition.partition_index);
+            positions.insert(place, Some(position).filter(|position| position.start >= 0));
+        }
+    }
+    Ok(positions)
+}
+
+/// `--reset-offsets`.
+pub(super) async fn reset(cluster: &mut Cluster, given: &Given) -> Result<(), Failure> {
+    let group = given.value("group")?.unwrap_or_default().to_owned();
+    // A wrong number is an error of its own, whatever the group is.
+    given.number::<Offset>("to-offset")?;
+    match describe_group(cluster, &group).await {
+        Ok((found, _)) if !["Empty", "Dead"].contains(&found.group_state.as_str()) => {
+            return Err(tool::terse(format!("Share group '{group}' is not empty.")).into());
+        }
+        Err(error) if error.code() != Some(ErrorCode::GroupIdNotFound) => {
+            return Err(tool::terse(error.to_string()).into());
+        }
+        _ => {}
+    }
+    let partitions = match given.has("topic") {
+        true => existing_partitions(cluster, &given.values("topic")).await?,
+        false => {
+            let partitions: Vec<_> = positions(cluster, &group).await?.into_keys().collect();
+            check_existing(cluster, &partitions).await?;
+            partitions
+        }
+    };
+    let planned = match given.value("from-file")? {
+        Some(path) => match plan_file::read(path, std::slice::from_ref(&group))?.remove(&group) {
+            Some(wanted) => within_range(cluster, wanted).await?,
+            None => {
+                print_error(&format!("No reset plan for group {group} found."));
+                Offsets::new()
+            }
+        },
+        None => {
+            let current = match given.has("to-current") {
+                true => positions(cluster, &group).await?,
+                false => BTreeMap::new(),
+            };
+            let current =
+                current.into_iter().filter_map(|(place, position)| Some((place, position?.start)));
+            plan(cluster, given, partitions, &current.collect()).await?
+        }
+    };
+    if given.has("execute") {
+        alter(cluster, &group, &planned).await?;
+    }
+    let planned = match planned.is_empty() {
+        true => BTreeMap::new(),
+        false => BTreeMap::from([(group, planned)]),
+    };
+    say(&match given.has("export") {
+        true => exported(&planned, false),
+        false if planned.is_empty() => "\n".to_owned(),
+        false => table(&planned),
+    });
+    Ok(())
+}
+
+async fn alter(cluster: &mut Cluster, group: &str, offsets: &Offsets) -> Result<(), Exception> {
+    let partition =
+        |(place, offset): (&TopicPartition, &Offset)| AlterShareGroupOffsetsRequestPartition {
+            partition_index: place.partition,
+            start_offset: *offset,
+            ..Default::default()
+        };
+    let topics = by_topic(offsets.iter().map(|each| (each.0, partition(each))));
+    let topic = |(name, partitions): (&str, _)| AlterShareGroupOffsetsRequestTopic {
+        topic_name: name.to_owned(),
+        partitions,
+        ..Default::default()
+    };
+    let request = AlterShareGroupOffsetsRequest {
+        group_id: group.to_owned(),
+        topics: topics.into_iter().map(topic).collect(),
+        ..Default::default()
+    };
+    let answer = ask_group(cluster, group, &request, |answer| {
+        (answer.error_code, answer.error_message.clone())
+    });
+    let mut failed = BTreeMap::new();
+    for topic in answer.await?.responses {
+        for partition in topic.partitions {
+            let place = TopicPartition::new(topic.topic_name.clone(), partition.partition_index);
+            if let Err(error) = ClientError::check(partition.error_code, partition.error_message) {
+                failed.insert(place, error);
+            }
+        }
+    }
+    let places: Offsets = failed.keys().map(|place| (place.clone(), 0)).collect();
+    let Some(error) = failed.into_values().next() else { return Ok(()) };
+    let places: Vec<_> = in_order(&places).map(|(place, _)| place.to_string()).collect();
+    let mut thrown = Exception::from(error);
+    thrown.message = format!(
+        "{} Failed altering group offsets for the following partitions: [{}]",
+        thrown.message,
+        places.join(", ")
+    );
+    Err(thrown)
+}
+
+/// `--delete-offsets`.
+pub(super) async fn delete(cluster: &mut Cluster, given: &Given) -> Result<(), Failure> {
+    let group = given.value("group")?.unwrap_or_default();
+    let mut topics: BTreeMap<&str, Option<ClientError>> =
+        given.values("topic").into_iter().map(|topic| (topic, None)).collect();
+    let topic = |topic: &&str| DeleteShareGroupOffsetsRequestTopic {
+        topic_name: (*topic).to_owned(),
+        ..Default::default()
+    };
+    let request = DeleteShareGroupOffsetsRequest {
+        group_id: group.to_owned(),
+        topics: topics.keys().map(topic).collect(),
+        ..Default::default()
+    };
+    let answer = ask_group(cluster, group, &request, |answer| {
+        (answer.error_code, answer.error_message.clone())
+    });
+    match answer.await {
+        Ok(answer) => {
+            for result in answer.responses {
+                let done = ClientError::check(result.error_code, result.error_message);
+                if let Some(topic) = topics.get_mut(result.topic_name.as_str()) {
+                    *topic = done.err();
+                }
+            }
+        }
+        Err(error) => {
+            // The request as a whole was refused: each topic has its error.
+            print_error(&error.to_string());
+            for topic in topics.values_mut() {
+                let code = error.code().unwrap_or(ErrorCode::UnknownServerError);
+                *topic = Some(ClientError::api(code.code(), Some(error.to_string())));
+            }
+        }
+    }
+    let names = width(topics.keys().copied());
+    let mut text = "\n".to_owned() + &column("TOPIC", names) + "STATUS\n";
+    for (topic, error) in topics {
+        let status = error.map_or("Successful".to_owned(), |error| format!("Error: {error}"));
+        text.push_str(&(column(topic, names) + &status + "\n"));
+    }
+    say(&text);
+    Ok(())
+}

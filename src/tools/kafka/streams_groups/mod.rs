@@ -1,0 +1,118 @@
+//! `kafka-streams-groups`: lists, describes, resets and deletes groups of Kafka Streams, with Kafka's options, messages
+//! and exit codes.
+
+mod describe;
+mod internal_topics;
+mod offsets;
+mod options;
+mod topology;
+
+use std::collections::BTreeMap;
+
+use super::consumer_groups::{Failure, cluster, print_error};
+use super::topics::delete_topics;
+use crate::group_types::GroupType;
+use crate::options::{Exception, Given, Usage};
+use crate::{complain, say, tool};
+use vltava_client::Cluster;
+
+const USAGE: Usage = Usage::new(include_str!("../../usage/streams-groups.txt"));
+const STREAMS: GroupType = GroupType {
+    name: "streams",
+    title: "Streams",
+    states: &["Assigning", "Dead", "Empty", "NotReady", "Reconciling", "Stable"],
+};
+
+/// Runs the tool. The process's exit code.
+pub(crate) fn run(args: &[String]) -> i32 {
+    let given = match options::parse(&USAGE, args) {
+        Ok(given) => given,
+        Err(stop) => {
+            return tool::stopped(stop, &USAGE, |thrown| {
+                complain(&format!("{}\n", thrown.message));
+                1
+            });
+        }
+    };
+    let work = async {
+        let mut cluster = cluster(&given)?;
+        act(&mut cluster, &given).await
+    };
+    match tool::run(work) {
+        Ok(code) => code,
+        Err(Failure::Usage(message)) => {
+            complain(&format!("{message}\n{}", USAGE.table()));
+            1
+        }
+        Err(Failure::Thrown(thrown)) => {
+            print_error(&format!(
+                "Executing streams group command failed due to {}",
+                thrown.message
+            ));
+            complain(&thrown.trace());
+            1
+        }
+    }
+}
+
+/// Does what the command line asks for. The exit code.
+async fn act(cluster: &mut Cluster, given: &Given) -> Result<i32, Failure> {
+    if given.has("list") {
+        STREAMS.list(cluster, given).await?;
+    } else if given.has("describe") {
+        return describe::describe(cluster, given).await;
+    } else if given.has("delete") {
+        delete(cluster, given).await?;
+    } else if given.has("reset-offsets") {
+        offsets::reset(cluster, given).await?;
+    } else {
+        offsets::delete(cluster, given).await?;
+    }
+    Ok(0)
+}
+
+/// `--delete`, with `--delete-all-internal-topics` also of the topics that Kafka Streams has made for the groups.
+async fn delete(cluster: &mut Cluster, given: &Given) -> Result<(), Failure> {
+    let groups = STREAMS.selected(cluster, given).await?;
+    let mut topics = Vec::new();
+    if given.has("delete-all-internal-topics") {
+        for group in &groups {
+            // A group that cannot be described cannot be deleted either.
+            if let Ok((found, _)) = describe::describe_group(cluster, group, false).await {
+                topics.push((group.clone(), internal_topics::of_group(&found)));
+            }
+        }
+    }
+    let missing = |group: &str| {
+        let why = format!("Group '{group}' does not exist or is not a streams group.");
+        Exception::illegal_argument(why)
+    };
+    let deletion = STREAMS.delete(cluster, groups, missing).await?;
+    topics.retain(|(group, topics)| deletion.deleted.contains(group) && !topics.is_empty());
+    let mut failed = BTreeMap::new();
+    for (group, topics) in &topics {
+        if let Err(error) = delete_topics(cluster, topics.clone()).await {
+            topics.iter().for_each(|topic| {
+                say(&format!("Failed to delete internal topic: {topic}\n"));
+            });
+            failed.insert(group, Exception::from(error));
+        }
+    }
+    deletion.print();
+    let groups: Vec<_> = topics.iter().map(|(group, _)| group.as_str()).collect();
+    if !failed.is_empty() {
+        say("Deletion of some associated internal topics failed:\n");
+    } else if !groups.is_empty() {
+        let groups = groups.join("', '");
+        say(&format!(
+            "Deletion of associated internal topics of the streams groups ('{groups}') was successful.\n"
+        ));
+    }
+    for (group, thrown) in failed {
+        let why = thrown.line();
+        say(&format!(
+            "* Internal topics of the streams group '{group}' could not be deleted due to: {why}\n"
+        ));
+    }
+    Ok(())
+}

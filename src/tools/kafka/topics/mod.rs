@@ -1,0 +1,85 @@
+//! `kafka-topics`: creates, lists, describes, alters and deletes topics, with Kafka's options, messages and exit codes.
+
+mod change;
+mod describe;
+mod options;
+
+use crate::options::{Exception, Usage};
+use crate::tool::{self, IncludeList};
+use crate::{complain, say};
+pub(crate) use change::delete_topics;
+use options::{Action, Options};
+use vltava_client::{ClientError, Cluster};
+use vltava_protocol::types::is_internal_topic;
+
+const USAGE: Usage = Usage::new(include_str!("../../usage/topics.txt"));
+const LOGGER: &str = "org.apache.kafka.tools.TopicCommand";
+
+/// Runs the tool and returns the exit code.
+pub(crate) fn run(args: &[String]) -> i32 {
+    let options = match options::parse(&USAGE, args) {
+        Ok(options) => options,
+        Err(stop) => return tool::stopped(stop, &USAGE, |thrown| not_started(&thrown)),
+    };
+    let mut cluster = match tool::admin_cluster(&options.given, "bootstrap-server") {
+        Ok(cluster) => cluster,
+        Err(thrown) => return not_started(&thrown),
+    };
+    match tool::run(act(&mut cluster, &options)) {
+        Ok(()) => 0,
+        Err(thrown) => {
+            say(&format!("Error while executing topic command : {}\n", thrown.message));
+            tool::log_error(&thrown.trace(), LOGGER);
+            1
+        }
+    }
+}
+
+fn not_started(thrown: &Exception) -> i32 {
+    complain(&format!("{}\n{}\n", thrown.message, thrown.trace()));
+    1
+}
+
+async fn act(cluster: &mut Cluster, options: &Options) -> Result<(), Exception> {
+    match options.action {
+        Action::Create => change::create(cluster, options).await,
+        Action::Alter => change::alter(cluster, options).await,
+        Action::Delete => change::delete(cluster, options).await,
+        Action::List => list(cluster, options).await,
+        Action::Describe => describe::describe(cluster, options).await,
+    }
+}
+
+async fn list(cluster: &mut Cluster, options: &Options) -> Result<(), Exception> {
+    let mut names = topics(cluster, options).await?;
+    names.iter_mut().for_each(|name| name.push('\n'));
+    say(&names.concat());
+    Ok(())
+}
+
+/// The names of the topics that match the options, sorted.
+async fn topics(cluster: &mut Cluster, options: &Options) -> Result<Vec<String>, Exception> {
+    let exclude_internal = options.given.has("exclude-internal");
+    let list = options.topic()?.map(IncludeList::new).transpose()?;
+    let answer = cluster.metadata(None, true).await?;
+    ClientError::check(answer.error_code, None)?;
+    let mut names = Vec::new();
+    for name in answer.topics.into_iter().filter_map(|topic| topic.name) {
+        let is_listed = list.as_ref().map_or(Ok(true), |list| list.includes(&name))?;
+        if is_listed && !(exclude_internal && is_internal_topic(&name)) {
+            names.push(name);
+        }
+    }
+    names.sort();
+    Ok(names)
+}
+
+/// Fails if a topic was required and none matches.
+fn ensure_exists(found: &[String], asked: Option<&str>, required: bool) -> Result<(), Exception> {
+    match asked {
+        Some(asked) if required && found.is_empty() => {
+            Err(Exception::illegal_argument(format!("Topic '{asked}' does not exist as expected")))
+        }
+        _ => Ok(()),
+    }
+}

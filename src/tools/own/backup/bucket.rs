@@ -1,0 +1,202 @@
+//! The files of backups in a bucket, for a user who may lack the right to list it. S3 then answers "denied" for a file
+//! that is not there.
+
+use std::cell::{Cell, RefCell};
+use std::collections::BTreeSet;
+
+use bytes::Bytes;
+
+use vltava_objects::object_store::{Error, Found, Store};
+
+/// The largest file: one of records has some 16 MiB, and a description some 100 bytes for each of them.
+pub(super) const FILE_BYTES_MAX: usize = 1 << 30;
+/// A file that is written and read again, to find out whether this user may read.
+const PROBE: &str = "probe";
+
+pub(super) struct Bucket {
+    store: Store,
+    /// Whether the command may write [`PROBE`].
+    is_writer: bool,
+    /// Whether [`PROBE`] could be read. Then a file that is denied is not there.
+    has_probed: Cell<bool>,
+    /// The files that were taken for missing in this way. If one is there after all, it must not be replaced.
+    unseen: RefCell<BTreeSet<String>>,
+}
+
+/// Whether the refusal of a conditional write is that of an old store. After any other, the file may be there.
+fn knows_no_conditions(why: &str) -> bool {
+    let why = why.to_ascii_lowercase();
+    let is_about_it = ["notimplemented", "if-none-match"].iter().any(|word| why.contains(*word));
+    why.contains("the store answers 501") || (why.contains("the store answers 400") && is_about_it)
+}
+
+impl Bucket {
+    pub(super) fn new(store: Store, is_writer: bool) -> Self {
+        Self { store, is_writer, has_probed: Cell::new(false), unseen: RefCell::default() }
+    }
+
+    pub(super) async fn put(&self, name: &str, bytes: Bytes) -> Result<(), Error> {
+        if !self.unseen.borrow().contains(name) {
+            return self.store.put(name, bytes).await;
+        }
+        let outcome = match self.store.put_new(name, bytes.clone()).await {
+            Err(Error::Refused(why)) if knows_no_conditions(&why) => {
+                self.store.put(name, bytes).await
+            }
+            Err(Error::Exists(_)) => {
+                Err(Error::Exists("it is there, and this user may not read it".to_owned()))
+            }
+            outcome => outcome,
+        };
+        if outcome.is_ok() {
+            self.unseen.borrow_mut().remove(name);
+        }
+        outcome
+    }
+
+    pub(super) async fn get(&self, name: &str) -> Result<Option<Vec<u8>>, Error> {
+        match self.store.find(name, None, FILE_BYTES_MAX).await? {
+            Found::Object(bytes) => Ok(Some(bytes.into())),
+            Found::Missing => Ok(None),
+            Found::Archived(why) => Err(Error::Refused(why)),
+            Found::Denied(why) => {
+                self.check_missing(&why).await?;
+                self.unseen.borrow_mut().insert(name.to_owned());
+                Ok(None)
+            }
+        }
+    }
+
+    /// Whether there is such a file. The store may have moved it to where it cannot be read at once.
+    pub(super) async fn has(&self, name: &str) -> Result<bool, Error> {
+        // A store may ignore the range.
+        match self.store.find(name, Some(0..1), FILE_BYTES_MAX).await? {
+            Found::Object(_) | Found::Archived(_) => Ok(true),
+            Found::Missing => Ok(false),
+            Found::Denied(why) => self.check_missing(&why).await.map(|()| false),
+        }
+    }
+
+    /// Fails unless a denial means that there is no such file.
+    async fn check_missing(&self, denial: &str) -> Result<(), Error> {
+        if self.is_writer && !self.has_probed.get() {
+            if let Err(away @ Error::Unavailable(_)) =
+                self.store.put(PROBE, "vltava\n".into()).await
+            {
+                return Err(away);
+            }
+            let found = self.store.find(PROBE, None, FILE_BYTES_MAX).await?;
+            self.has_probed.set(matches!(found, Found::Object(_)));
+        }
+        match self.has_probed.get() {
+            true => Ok(()),
+            false => Err(Error::Refused(format!(
+                "{denial}. Reading needs s3:GetObject and writing s3:PutObject; without s3:ListBucket this is also \
+                 the answer for a file that is not there"
+            ))),
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use std::collections::BTreeMap;
+    use std::sync::Arc;
+    use std::time::Duration;
+
+    use tokio::net::TcpListener;
+    use tokio::time::Instant;
+
+    use super::super::place::PATIENCE;
+    use super::*;
+    use vltava_network::http::{self, Body, Head, Limits, Reply};
+
+    const LONG: Duration = Duration::from_secs(60);
+
+    /// Runs `test` on the bucket of a writer. `denies` gets each GET, and whether the store has the file.
+    async fn with_store(denies: &dyn Fn(&Head, bool) -> bool, test: impl AsyncFnOnce(Bucket)) {
+        let socket = TcpListener::bind("127.0.0.1:0").await.expect("a port");
+        let address = format!("http://{}", socket.local_addr().expect("it is bound"));
+        let files = &RefCell::new(BTreeMap::<String, Vec<u8>>::new());
+        let limits =
+            Limits { head_bytes_max: 8192, idle_max: None, head_max: LONG, piece_max: LONG };
+        let answer = async move |head: Head, upload: http::Upload| {
+            let sent = upload.read(1 << 20, LONG).await.expect("a body");
+            let known = files.borrow().get(&head.path).cloned();
+            let is_conditional = head.header("If-None-Match").is_some();
+            let (status, body) = match (head.method.as_str(), known) {
+                ("GET", known) if denies(&head, known.is_some()) => {
+                    (403, "<Code>AccessDenied</Code>".into())
+                }
+                ("GET", known) => known.map_or((404, Vec::new()), |bytes| (200, bytes)),
+                _ if is_conditional && head.path.ends_with("/old-store") => (501, Vec::new()),
+                _ if is_conditional && head.path.ends_with("/refused") => (403, Vec::new()),
+                (_, Some(_)) if is_conditional => (412, Vec::new()),
+                _ => {
+                    files.borrow_mut().insert(head.path, sent);
+                    (200, Vec::new())
+                }
+            };
+            let (body, deadline) = (Body::whole(body), Instant::now() + LONG);
+            Reply { status, headers: Vec::new(), body, deadline, patience: LONG }
+        };
+        let serving = async {
+            while let Ok((stream, _)) = socket.accept().await {
+                // The client may go as soon as it has its answer.
+                let _ = http::serve(Box::new(stream), limits, &|a, b| Box::pin(answer(a, b))).await;
+            }
+        };
+        let variables = Arc::new(move |name: &str| match name {
+            "AWS_ACCESS_KEY_ID" | "AWS_SECRET_ACCESS_KEY" => Some("me".to_owned()),
+            _ => (name == "AWS_ENDPOINT_URL").then(|| address.clone()),
+        });
+        let store = Store::bucket("bucket/main", variables, PATIENCE).expect("it is valid");
+        tokio::select! {
+            () = serving => panic!("the store has ended"),
+            () = test(Bucket::new(store, true)) => {}
+        }
+    }
+
+    #[tokio::test]
+    async fn a_writer_need_not_list_the_bucket() {
+        with_store(&|_, is_there| !is_there, async |bucket| {
+            assert_eq!(bucket.get("a").await, Ok(None));
+            assert_eq!(bucket.put("a", "abc".into()).await, Ok(()));
+            assert_eq!(bucket.get("a").await, Ok(Some(b"abc".to_vec())));
+            assert_eq!((bucket.has("a").await, bucket.has("b").await), (Ok(true), Ok(false)));
+            let error = Bucket::new(bucket.store, false).get("b").await.expect_err("it is denied");
+            assert!(error.to_string().contains("s3:ListBucket"), "{error}");
+        })
+        .await;
+    }
+
+    #[tokio::test]
+    async fn a_file_that_may_not_be_read_is_never_replaced() {
+        with_store(&|_, _| true, async |bucket| {
+            assert!(bucket.get("a").await.is_err() && bucket.has("a").await.is_err());
+        })
+        .await;
+        let is_denied = Cell::new(false);
+        with_store(&|head, _| is_denied.get() && head.path.ends_with("/a"), async |bucket| {
+            bucket.put("a", "old".into()).await.expect("it is written");
+            is_denied.set(true);
+            assert_eq!(bucket.get("a").await, Ok(None));
+            assert!(bucket.put("a", "new".into()).await.is_err());
+        })
+        .await;
+    }
+
+    #[tokio::test]
+    async fn only_a_store_without_conditions_gets_a_write_without_one() {
+        with_store(&|_, is_there| !is_there, async |bucket| {
+            assert_eq!(bucket.get("old-store").await, Ok(None));
+            assert_eq!(bucket.put("old-store", "a".into()).await, Ok(()));
+            assert_eq!(bucket.get("refused").await, Ok(None));
+            for _ in 0..2 {
+                assert!(bucket.put("refused", "a".into()).await.is_err());
+            }
+            assert_eq!(bucket.has("refused").await, Ok(false));
+        })
+        .await;
+    }
+}

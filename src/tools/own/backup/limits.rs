@@ -1,0 +1,329 @@
+//! The settings by which a restored topic would delete, refuse or change its old records, and how a restore keeps them
+//! from doing so. [`Limits`] decides; the functions behind it read and change settings.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::ops::RangeInclusive;
+
+use super::leaders::{find_leader, lost};
+use super::manifest::Topic;
+use vltava_client::{ClientError, Cluster};
+use vltava_protocol::error::{ApiError, ErrorCode};
+use vltava_protocol::types::{Millis, TopicPartition};
+use vltava_protocol::wire::messages::describe_configs::{
+    DescribeConfigsRequest, DescribeConfigsResource, DescribeConfigsResourceResult,
+    DescribeConfigsResponse,
+};
+use vltava_protocol::wire::messages::incremental_alter_configs::{
+    AlterConfigsResource, AlterableConfig, IncrementalAlterConfigsRequest,
+};
+
+const RETENTION_MS: &str = "retention.ms";
+const RETENTION_BYTES: &str = "retention.bytes";
+const MESSAGE_BYTES: &str = "max.message.bytes";
+const TIMESTAMPS: &str = "message.timestamp.type";
+const BEFORE_MAX: &str = "message.timestamp.before.max.ms";
+const AFTER_MAX: &str = "message.timestamp.after.max.ms";
+
+/// Settings that a backup notes even if they are the brokers' defaults: those of another cluster may keep less.
+pub(super) const INHERITED: [&str; 6] = [
+    "delete.retention.ms",
+    MESSAGE_BYTES,
+    TIMESTAMPS,
+    "min.compaction.lag.ms",
+    RETENTION_BYTES,
+    RETENTION_MS,
+];
+/// Settings by which a topic refuses records that it once took: these may be older than the setting, or their schemas
+/// may not be back yet. A topic gets them after its records.
+pub(super) const GUARDS: [&str; 5] = [
+    "confluent.key.schema.validation",
+    "confluent.value.schema.validation",
+    BEFORE_MAX,
+    "redpanda.key.schema.id.validation",
+    "redpanda.value.schema.id.validation",
+];
+/// The time for which restored records stay that are older than their topic's retention.
+const GRACE_MS: Millis = 24 * 60 * 60 * 1000;
+/// The numbers of topics, and of the operations in IncrementalAlterConfigs.
+const TOPIC: i8 = 2;
+const SET: i8 = 0;
+const DELETE: i8 = 1;
+
+/// New values of settings; none for the cluster's default.
+pub(super) type Changes = BTreeMap<String, Option<String>>;
+
+/// See the module.
+pub(super) struct Limits<'a> {
+    topic: &'a Topic,
+    /// Whether retention stays as it was, even if it deletes restored records at once.
+    keeps_retention: bool,
+    /// The values that the new topic has.
+    present: BTreeMap<String, String>,
+    /// The changes that are due before more records are written.
+    due: Changes,
+    /// The changes that are due after the last record.
+    pub(super) afterwards: Changes,
+    /// The former values of the limits of retention that were raised.
+    raised: BTreeMap<&'static str, String>,
+}
+
+impl<'a> Limits<'a> {
+    /// The limits of `topic`, which was made without its [`GUARDS`], and now has the values `present`.
+    pub(super) fn new(
+        topic: &'a Topic,
+        present: BTreeMap<String, String>,
+        keeps_retention: bool,
+    ) -> Self {
+        let guards = topic.configs.iter().filter(|(name, _)| GUARDS.contains(&name.as_str()));
+        let afterwards = guards.map(|(name, value)| (name.clone(), Some(value.clone()))).collect();
+        let (due, raised) = Default::default();
+        let mut limits = Self { topic, keeps_retention, present, due, afterwards, raised };
+        for (name, value) in &topic.inherited {
+            let Some(here) = limits.present.get(name) else { continue };
+            if name == TIMESTAMPS && here != value || number(here) < number(value) {
+                limits.set(name, value.clone());
+            }
+        }
+        // The leader would give all records the time of the restore.
+        if limits.present.get(TIMESTAMPS).is_some_and(|clock| clock != "CreateTime") {
+            limits.lift(TIMESTAMPS, "CreateTime".to_owned());
+        }
+        let sizes =
+            topic.partitions.iter().map(|one| one.files.iter().map(|file| file.bytes).sum());
+        let largest: u64 = sizes.max().unwrap_or(0);
+        limits.retain(RETENTION_BYTES, i64::try_from(largest).unwrap_or(i64::MAX), 0);
+        limits
+    }
+
+    /// Makes room for records with these timestamps.
+    pub(super) fn admit(&mut self, times: &RangeInclusive<Millis>, now: Millis) {
+        let (age, lead) = (now.saturating_sub(*times.start()), times.end().saturating_sub(now));
+        self.retain(RETENTION_MS, age, GRACE_MS);
+        // The records get older while they are written.
+        for (name, distance) in [(BEFORE_MAX, age.saturating_add(GRACE_MS)), (AFTER_MAX, lead)] {
+            if self.is_below(name, distance) {
+                self.lift(name, i64::MAX.to_string());
+            }
+        }
+    }
+
+    /// The changes that must be made before the next records.
+    pub(super) fn take_due(&mut self) -> Changes {
+        std::mem::take(&mut self.due)
+    }
+
+    /// The value of `max.message.bytes`, if it is known.
+    pub(super) fn message_bytes(&self) -> Option<usize> {
+        self.present.get(MESSAGE_BYTES)?.parse().ok()
+    }
+
+    /// A line for each limit of retention that is higher than it was.
+    pub(super) fn notes(&self) -> impl Iterator<Item = String> {
+        self.raised.iter().map(|(name, former)| {
+            let (topic, value) = (&self.topic.name, self.present.get(*name).map_or("", |it| it));
+            format!(
+                "{topic}: {name} is {value} now, because {former} would delete restored records at once. To set it \
+                 back: vltava configs --alter --topic {topic} --add-config {name}={former}"
+            )
+        })
+    }
+
+    fn is_below(&self, name: &str, needed: i64) -> bool {
+        self.present.get(name).and_then(|value| number(value)).is_some_and(|limit| limit < needed)
+    }
+
+    fn set(&mut self, name: &str, value: String) {
+        self.present.insert(name.to_owned(), value.clone());
+        self.due.insert(name.to_owned(), Some(value));
+    }
+
+    /// Changes a setting until the records are written.
+    fn lift(&mut self, name: &str, value: String) {
+        let own = self.topic.configs.get(name).cloned();
+        let wanted = self.due.get(name).cloned().unwrap_or(own);
+        self.afterwards.entry(name.to_owned()).or_insert(wanted);
+        self.set(name, value);
+    }
+
+    /// Raises a limit of retention that is below `needed`.
+    fn retain(&mut self, name: &'static str, needed: i64, margin: i64) {
+        let deletes = self.present.get("cleanup.policy").is_none_or(|it| it.contains("delete"));
+        if deletes && !self.keeps_retention && self.is_below(name, needed) {
+            let former = self.present.get(name).cloned().unwrap_or_default();
+            self.raised.entry(name).or_insert(former);
+            self.set(name, needed.saturating_add(margin).to_string());
+        }
+    }
+}
+
+/// A limit as a number. A negative one means that there is none.
+fn number(text: &str) -> Option<i64> {
+    text.parse().ok().map(|limit: i64| if limit < 0 { i64::MAX } else { limit })
+}
+
+/// The request for all settings of a topic.
+pub(super) fn describe(topic: &str) -> DescribeConfigsRequest {
+    let resource = DescribeConfigsResource {
+        resource_type: TOPIC,
+        resource_name: topic.to_owned(),
+        configuration_keys: None,
+        ..Default::default()
+    };
+    DescribeConfigsRequest { resources: vec![resource], ..Default::default() }
+}
+
+/// The settings in the response to it.
+pub(super) fn described(
+    answer: DescribeConfigsResponse,
+) -> Result<Vec<DescribeConfigsResourceResult>, ClientError> {
+    let result = answer.results.into_iter().next();
+    let result = result.ok_or_else(|| ClientError::Protocol("no answer for the topic".into()))?;
+    ClientError::check(result.error_code, result.error_message).map(|()| result.configs)
+}
+
+/// The values of a topic's settings on the leader of a partition, as soon as it has those of `awaited`.
+pub(super) async fn present(
+    cluster: &mut Cluster,
+    at: &TopicPartition,
+    awaited: &Changes,
+) -> Result<BTreeMap<String, String>, ClientError> {
+    let read = async |cluster: &mut Cluster| {
+        let leader = find_leader(cluster, at).await?;
+        let answer = cluster.node(leader).await?.ask(&describe(&at.topic)).await?;
+        let values = described(answer)?.into_iter().filter_map(|one| Some((one.name, one.value?)));
+        let values: BTreeMap<_, _> = values.collect();
+        match awaited.iter().find(|(name, value)| values.get(*name) != value.as_ref()) {
+            None => Ok(values),
+            Some((name, _)) => {
+                let why = format!("the leader of {at} does not get the new {name}");
+                Err(ClientError::Api(ApiError::new(ErrorCode::ReplicaNotAvailable, why)))
+            }
+        }
+    };
+    let values = cluster.retry(async |cluster| {
+        read(cluster).await.inspect_err(|_| cluster.forget_leader(at)).map_err(lost)
+    });
+    values.await
+}
+
+/// Sets values, and waits until the leaders of all partitions have them.
+pub(super) async fn apply(
+    cluster: &mut Cluster,
+    topic: &Topic,
+    changes: &Changes,
+) -> Result<(), ClientError> {
+    if changes.is_empty() {
+        return Ok(());
+    }
+    alter(cluster, &topic.name, changes).await?;
+    let mut asked = BTreeSet::new();
+    for partition in (0..).take(topic.partitions.len()) {
+        if cluster.leader(&topic.name, partition).is_none_or(|leader| asked.insert(leader)) {
+            present(cluster, &TopicPartition::new(topic.name.clone(), partition), changes).await?;
+        }
+    }
+    Ok(())
+}
+
+pub(super) async fn alter(
+    cluster: &mut Cluster,
+    topic: &str,
+    changes: &Changes,
+) -> Result<(), ClientError> {
+    if changes.is_empty() {
+        return Ok(());
+    }
+    let config = |(name, value): (&String, &Option<String>)| AlterableConfig {
+        name: name.clone(),
+        config_operation: if value.is_some() { SET } else { DELETE },
+        value: value.clone(),
+        ..Default::default()
+    };
+    let resource = AlterConfigsResource {
+        resource_type: TOPIC,
+        resource_name: topic.to_owned(),
+        configs: changes.iter().map(config).collect(),
+        ..Default::default()
+    };
+    let request =
+        IncrementalAlterConfigsRequest { resources: vec![resource], ..Default::default() };
+    let altered = cluster.retry(async |cluster| {
+        let mut responses = cluster.ask(&request).await?.responses.into_iter();
+        responses.try_for_each(|one| ClientError::check(one.error_code, one.error_message))
+    });
+    altered.await
+}
+
+/// Changes as a person would type them.
+pub(super) fn text(changes: &Changes) -> String {
+    let pair = |(name, value): (&String, &Option<String>)| {
+        format!("{name}={}", value.as_deref().unwrap_or("(default)"))
+    };
+    changes.iter().map(pair).collect::<Vec<_>>().join(",")
+}
+
+#[cfg(test)]
+mod tests {
+    use super::super::manifest::{File, Partition};
+    use super::*;
+
+    fn settings(text: &str) -> BTreeMap<String, String> {
+        let pairs = text.split(' ').filter_map(|pair| pair.split_once('='));
+        pairs.map(|(name, value)| (name.to_owned(), value.to_owned())).collect()
+    }
+
+    /// The changes before and after 500 bytes of records from the times 0 to 2000, at the time 1000.
+    fn changes(own: &str, inherited: &str, defaults: &str, keeps: bool) -> (String, String) {
+        let files = vec![File { bytes: 500, ..File::default() }];
+        let topic = Topic {
+            configs: settings(own),
+            inherited: settings(inherited),
+            partitions: vec![Partition { files, ..Partition::default() }],
+            ..Topic::default()
+        };
+        let mut present = settings(defaults);
+        present.extend(settings(own).into_iter().filter(|(name, _)| !GUARDS.contains(&&**name)));
+        let mut limits = Limits::new(&topic, present, keeps);
+        limits.admit(&(0..=2000), 1000);
+        (text(&limits.take_due()), text(&limits.afterwards))
+    }
+
+    #[test]
+    fn defaults_that_keep_less_do_not_count() {
+        let due = |inherited, defaults| changes("", inherited, defaults, false).0;
+        assert_eq!(due("retention.ms=9000", "retention.ms=5000"), "retention.ms=9000");
+        assert_eq!(due("retention.bytes=-1", "retention.bytes=900"), "retention.bytes=-1");
+        assert_eq!(due("retention.ms=5000", "retention.ms=-1"), "");
+        assert_eq!(due("retention.ms=5000", "retention.ms=5000"), "");
+    }
+
+    #[test]
+    fn retention_is_raised_for_the_restored_records() {
+        let own = "retention.ms=999 retention.bytes=499";
+        assert_eq!(changes(own, "", "", false).0, "retention.bytes=500,retention.ms=86401000");
+        assert_eq!(changes("", "", "retention.ms=999", false).0, "retention.ms=86401000");
+        assert_eq!(changes(own, "", "", true).0, "");
+        assert_eq!(changes(own, "", "cleanup.policy=compact", false).0, "");
+    }
+
+    #[test]
+    fn records_keep_their_timestamps() {
+        let [create, append] =
+            ["CreateTime", "LogAppendTime"].map(|it| format!("{TIMESTAMPS}={it}"));
+        let lifted = |afterwards: &str| (create.clone(), afterwards.to_owned());
+        assert_eq!(changes(&append, "", &create, false), lifted(&append));
+        assert_eq!(changes("", &append, &create, false), lifted(&append));
+        assert_eq!(changes("", &create, &append, false), lifted(""));
+        assert_eq!(changes("", "", &append, false), lifted(&format!("{TIMESTAMPS}=(default)")));
+    }
+
+    #[test]
+    fn settings_that_refuse_old_records_wait_for_them() {
+        let own = format!("confluent.value.schema.validation=true {BEFORE_MAX}=5");
+        assert_eq!(changes(&own, "", "", false), (String::new(), own.replace(' ', ",")));
+        for limit in [BEFORE_MAX, AFTER_MAX] {
+            let expected = (format!("{limit}={}", i64::MAX), format!("{limit}=(default)"));
+            assert_eq!(changes("", "", &format!("{limit}=999"), false), expected);
+        }
+    }
+}

@@ -1,0 +1,164 @@
+//! The description of one backup: what it has, and in which files. It is JSON, for people and other programs too.
+
+use std::collections::BTreeMap;
+
+use serde::{Deserialize, Serialize};
+
+use vltava_config::master_key;
+use vltava_metadata::own_settings::ENCRYPTION_KEY;
+use vltava_protocol::types::{LeaderEpoch, Millis, Offset, PartitionId};
+
+/// The latest version of this form, which has encrypted files. A backup without any has the version 1.
+pub(super) const FORMAT: u32 = 2;
+
+/// One backup.
+#[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
+pub(super) struct Manifest {
+    /// See [`FORMAT`].
+    pub(super) format: u32,
+    /// The time of its beginning.
+    pub(super) taken_at_ms: Millis,
+    pub(super) cluster_id: Option<String>,
+    pub(super) topics: Vec<Topic>,
+    /// The committed offsets of each group.
+    pub(super) groups: BTreeMap<String, Vec<Position>>,
+    pub(super) acls: Vec<Acl>,
+    pub(super) quotas: Vec<Quota>,
+}
+
+#[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
+pub(super) struct Topic {
+    pub(super) name: String,
+    /// Tells it from an earlier topic with its name.
+    pub(super) id: String,
+    pub(super) replication_factor: i16,
+    /// The settings of this topic alone.
+    pub(super) configs: BTreeMap<String, String>,
+    /// The brokers' defaults that have decided which records it keeps.
+    #[serde(default)]
+    pub(super) inherited: BTreeMap<String, String>,
+    /// In order.
+    pub(super) partitions: Vec<Partition>,
+}
+
+#[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
+pub(super) struct Partition {
+    /// Records before it have been deleted.
+    pub(super) start: Offset,
+    /// The end of the committed records.
+    pub(super) end: Offset,
+    /// In order. The first may begin before `start`.
+    pub(super) files: Vec<File>,
+}
+
+/// A file of record batches, in the form of Kafka's log segments.
+#[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
+pub(super) struct File {
+    pub(super) name: String,
+    /// The end of its records, which is where the next file begins.
+    pub(super) until: Offset,
+    /// The offset of its last record, and the epoch of the leader that wrote it.
+    pub(super) last: Offset,
+    pub(super) epoch: LeaderEpoch,
+    /// A checksum of that record. Earlier releases wrote none.
+    pub(super) last_crc: Option<u32>,
+    pub(super) bytes: u64,
+    /// The CRC-32C of all its bytes.
+    pub(super) crc: u32,
+    /// None if it is not encrypted.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub(super) key: Option<FileKey>,
+}
+
+/// The data key of a file.
+#[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
+pub(super) struct FileKey {
+    /// The name of the master key that wraps it.
+    pub(super) master: String,
+    /// In base64.
+    pub(super) wrapped: String,
+}
+
+#[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
+pub(super) struct Position {
+    pub(super) topic: String,
+    pub(super) partition: PartitionId,
+    pub(super) offset: Offset,
+    pub(super) metadata: String,
+}
+
+/// Numbers as in Kafka's protocol.
+#[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
+pub(super) struct Acl {
+    pub(super) resource_type: i8,
+    pub(super) resource_name: String,
+    pub(super) pattern_type: i8,
+    pub(super) principal: String,
+    pub(super) host: String,
+    pub(super) operation: i8,
+    pub(super) permission: i8,
+}
+
+#[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
+pub(super) struct Quota {
+    /// Types with names; no name is the default of the type.
+    pub(super) entity: Vec<(String, Option<String>)>,
+    /// None is an infinite quota, for which JSON has no number. Kafka 4.4 refuses those, earlier releases did not.
+    pub(super) values: BTreeMap<String, Option<f64>>,
+}
+
+impl Manifest {
+    /// The bytes of all its files.
+    pub(super) fn size(&self) -> u64 {
+        self.topics.iter().flat_map(Topic::files).map(|file| file.bytes).sum()
+    }
+
+    /// The topic with this name and id.
+    pub(super) fn topic(&self, name: &str, id: &str) -> Option<&Topic> {
+        self.topics.iter().find(|topic| topic.name == name && topic.id == id)
+    }
+
+    /// The partitions of the topic with this name and id, if a later backup can take up their files. If the topic was
+    /// compacted, they may have records that a compaction has removed since.
+    pub(super) fn partitions(&self, name: &str, id: &str) -> &[Partition] {
+        let topic = self.topic(name, id).filter(|topic| !topic.is_compacted());
+        topic.map_or(&[], |topic| &topic.partitions)
+    }
+}
+
+impl Topic {
+    /// The files of all its partitions.
+    pub(super) fn files(&self) -> impl Iterator<Item = &File> {
+        self.partitions.iter().flat_map(|partition| &partition.files)
+    }
+
+    /// The name of its master key, if it is encrypted.
+    pub(super) fn master_key(&self) -> Option<&str> {
+        self.configs.get(ENCRYPTION_KEY).and_then(|name| master_key(name))
+    }
+
+    /// Whether one of its files may claim records that it lacks: earlier releases skipped those of a diskless topic
+    /// that a slow store held back.
+    pub(super) fn may_have_holes(&self, file: &File) -> bool {
+        let diskless = self.configs.get("diskless.enable");
+        file.last_crc.is_none() && diskless.is_some_and(|it| it.eq_ignore_ascii_case("true"))
+    }
+
+    /// Whether records vanish from the middle of its partitions.
+    pub(super) fn is_compacted(&self) -> bool {
+        self.configs.get("cleanup.policy").is_some_and(|policy| policy.contains("compact"))
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn an_infinite_quota_spoils_no_backup() {
+        let values = [("request_percentage".to_owned(), Some(f64::INFINITY))].into();
+        let saved = serde_json::to_string(&Quota { values, ..Quota::default() }).expect("a text");
+        let read: Quota = serde_json::from_str(&saved).expect("it can be read again");
+        assert_eq!(read.values.get("request_percentage"), Some(&None));
+    }
+}

@@ -1,0 +1,176 @@
+//! Where backups are kept: a directory, or a bucket of a store that speaks S3. Both hold the same files.
+//!
+//! ```text
+//! backups.json                  the names of all backups, the oldest first
+//! backups/NAME.json             one backup: see `manifest`
+//! records/TOPIC_ID/PARTITION/…  its records, which later backups share
+//! unfinished.json               the files of a backup that has failed: see `progress`
+//! ```
+//!
+//! The files of a backup are never changed once they are there. The list of names is written last. Each
+//! file is read back before it counts as written.
+
+use std::path::PathBuf;
+use std::sync::Arc;
+use std::time::Duration;
+
+use bytes::Bytes;
+
+use super::bucket::{Bucket, FILE_BYTES_MAX};
+use super::manifest::{FORMAT, File, Manifest};
+use crate::complain;
+use crate::options::Exception;
+use crate::tool::terse;
+use vltava_objects::object_store::{Found, Patience, Store};
+use vltava_runtime::together::together;
+
+/// The list of names.
+const LIST: &str = "backups.json";
+/// The number of files for which a bucket is asked at the same time.
+const ASKED_AT_ONCE: usize = 16;
+/// A backup may have run for hours, so it waits long. A store that has never answered probably has a wrong address.
+pub(super) const PATIENCE: Patience = Patience {
+    total: Duration::from_secs(10 * 60),
+    attempt: Duration::from_secs(300),
+    grows_with_size: false,
+    pauses: [Duration::from_millis(200), Duration::from_secs(20)],
+    first_tries: 5,
+    tell: Some(|name, why| complain(&format!("{name}: {why}; trying again for some minutes\n"))),
+};
+
+pub(super) enum Place {
+    Directory(PathBuf, Store),
+    Bucket(Bucket),
+}
+
+impl Place {
+    /// The place of `s3://BUCKET/PREFIX`, or of a path. Only a writer changes anything there.
+    pub(super) fn new(text: &str, is_writer: bool) -> Result<Self, Exception> {
+        match text.strip_prefix("s3://") {
+            Some(bucket) => {
+                let store =
+                    Store::bucket(bucket, Arc::new(|name| std::env::var(name).ok()), PATIENCE);
+                Ok(Self::Bucket(Bucket::new(store.map_err(terse)?, is_writer)))
+            }
+            None if text.contains("://") => {
+                Err(terse(format!("{text}: a place is a directory or s3://BUCKET/PREFIX")))
+            }
+            None => Ok(Self::Directory(text.into(), Store::directory(text.into(), PATIENCE))),
+        }
+    }
+
+    /// Writes a file, and reads it back. It is there as a whole, or not at all.
+    pub(super) async fn put(&self, name: &str, bytes: &[u8]) -> Result<(), Exception> {
+        let bytes = Bytes::copy_from_slice(bytes);
+        let written = match self {
+            Self::Directory(_, store) => store.put(name, bytes.clone()).await,
+            Self::Bucket(bucket) => bucket.put(name, bytes.clone()).await,
+        };
+        written.map_err(|why| terse(format!("{name} cannot be written: {why}")))?;
+        match self.get(name).await? {
+            Some(found) if bytes == found => Ok(()),
+            Some(_) => Err(terse(format!("{name} was written, but has other bytes now"))),
+            None => Err(terse(format!("{name} was written, but is not there"))),
+        }
+    }
+
+    /// A file's bytes; none if there is no such file.
+    pub(super) async fn get(&self, name: &str) -> Result<Option<Vec<u8>>, Exception> {
+        let read = match self {
+            Self::Directory(_, store) => {
+                store.find(name, None, FILE_BYTES_MAX).await.map(|found| match found {
+                    Found::Object(bytes) => Some(bytes.into()),
+                    Found::Missing | Found::Denied(_) | Found::Archived(_) => None,
+                })
+            }
+            Self::Bucket(bucket) => bucket.get(name).await,
+        };
+        read.map_err(|why| terse(format!("{name} cannot be read: {why}")))
+    }
+
+    /// The names of all backups, the oldest first.
+    pub(super) async fn backups(&self) -> Result<Vec<String>, Exception> {
+        let Some(bytes) = self.get(LIST).await? else { return Ok(Vec::new()) };
+        serde_json::from_slice(&bytes).map_err(|error| terse(format!("{LIST}: {error}")))
+    }
+
+    /// The description of a backup, or of the latest one.
+    pub(super) async fn manifest(&self, name: Option<&str>) -> Result<Manifest, Exception> {
+        let name = match name {
+            Some(name) => name.to_owned(),
+            None => self.backups().await?.pop().ok_or_else(|| terse("there is no backup"))?,
+        };
+        let found = self.find(&name).await?;
+        found.ok_or_else(|| terse(format!("there is no backup {name}")))
+    }
+
+    /// The same; none if somebody has deleted it.
+    pub(super) async fn find(&self, name: &str) -> Result<Option<Manifest>, Exception> {
+        let file = format!("backups/{name}.json");
+        let Some(bytes) = self.get(&file).await? else { return Ok(None) };
+        let manifest: Manifest =
+            serde_json::from_slice(&bytes).map_err(|error| terse(format!("{file}: {error}")))?;
+        if manifest.format > FORMAT {
+            return Err(terse(format!("{file} was written by a later version of vltava")));
+        }
+        Ok(Some(manifest))
+    }
+
+    /// Whether some of a partition's files were deleted.
+    pub(super) async fn lacks(&self, files: &[File]) -> Result<bool, Exception> {
+        match self {
+            Self::Directory(path, _) => Ok(!files.iter().all(|file| {
+                let found = std::fs::metadata(path.join(&file.name));
+                found.is_ok_and(|found| found.len() == file.bytes)
+            })),
+            Self::Bucket(bucket) => {
+                for some in files.chunks(ASKED_AT_ONCE) {
+                    let answers = together(some.iter().map(|file| bucket.has(&file.name))).await;
+                    for (file, is_there) in some.iter().zip(answers) {
+                        let unread = |why| terse(format!("{} cannot be read: {why}", file.name));
+                        if !is_there.map_err(unread)? {
+                            return Ok(true);
+                        }
+                    }
+                }
+                Ok(false)
+            }
+        }
+    }
+
+    /// Adds a backup whose files are all there.
+    pub(super) async fn add(&self, name: &str, manifest: &Manifest) -> Result<(), Exception> {
+        self.put(&format!("backups/{name}.json"), &json(manifest)).await?;
+        let mut names = self.backups().await?;
+        names.push(name.to_owned());
+        self.put(LIST, &json(&names)).await
+    }
+}
+
+fn json(value: &impl serde::Serialize) -> Vec<u8> {
+    serde_json::to_vec_pretty(value).expect("texts and numbers have a JSON form")
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[tokio::test]
+    async fn deleted_files_are_noticed() {
+        let folder = tempfile::tempdir().expect("a folder");
+        let place = Place::new(&folder.path().display().to_string(), true).expect("a directory");
+        let files = ["records/a.log", "records/b.log"].map(|name| File {
+            name: name.to_owned(),
+            bytes: 3,
+            ..File::default()
+        });
+        for file in &files {
+            place.put(&file.name, b"abc").await.expect("it is written");
+        }
+        assert_eq!(place.lacks(&files).await, Ok(false));
+        std::fs::remove_file(folder.path().join("records/b.log")).expect("it is there");
+        assert_eq!(place.lacks(&files).await, Ok(true));
+        assert_eq!(place.lacks(&[]).await, Ok(false));
+        assert_eq!(place.find("monday").await, Ok(None));
+    }
+}

@@ -1,0 +1,169 @@
+//! Reads the committed records of one partition, for a backup and for the check of a restore.
+//!
+//! It passes no offset without the leader's word that it has no record, and notices when a new leader's log differs
+//! from the records that it has read (KIP-320).
+
+use std::collections::BTreeMap;
+
+use super::leaders::{find_leader, lost, no_leader};
+use vltava_client::consumer::{Chunk, gap};
+use vltava_client::offsets::list_offsets;
+use vltava_client::{ClientError, Cluster};
+use vltava_protocol::error::{ApiError, ErrorCode};
+use vltava_protocol::types::{LeaderEpoch, Millis, NONE, Offset, TopicPartition};
+use vltava_protocol::wire::messages::fetch::{FetchPartition, FetchRequest, FetchTopic};
+use vltava_protocol::wire::records::{BatchHeader, Record, checksum, checksum_of, split};
+use vltava_runtime::faults;
+
+/// The size of a fetch, in bytes.
+pub(super) const FETCH_BYTES: i32 = 8 << 20;
+/// The last version of Fetch that names topics. It is the first with the epoch of the last record.
+const VERSION_MAX: i16 = 12;
+const READ_COMMITTED: i8 = 1;
+
+/// See the module.
+pub(super) struct Reader<'a> {
+    at: &'a TopicPartition,
+    /// The epoch of the leader that has sent the last batch, and that of the batch.
+    last: Option<(LeaderEpoch, LeaderEpoch)>,
+}
+
+/// The result of a fetch. It always leads beyond the fetch offset.
+pub(super) struct Fetched {
+    pub(super) chunk: Chunk,
+    /// The first batch. Without one the chunk's position is the end of a gap.
+    pub(super) first: Option<BatchHeader>,
+    /// Whether offsets are missing in it, as after a compaction.
+    pub(super) has_holes: bool,
+    /// The end of the committed records at that time.
+    pub(super) end: Offset,
+}
+
+impl<'a> Reader<'a> {
+    pub(super) const fn new(at: &'a TopicPartition) -> Self {
+        Self { at, last: None }
+    }
+
+    /// The batches from `from` on, which follows those of the fetch before. A log that no longer has these counts as
+    /// [out of range](is_out_of_range).
+    pub(super) async fn fetch(
+        &mut self,
+        cluster: &mut Cluster,
+        from: Offset,
+        bytes_max: i32,
+    ) -> Result<Fetched, ClientError> {
+        let fetched = cluster.retry(async |cluster| {
+            let fetched = self.fetch_once(cluster, from, bytes_max).await;
+            fetched.inspect_err(|_| cluster.forget_leader(self.at)).map_err(lost)
+        });
+        fetched.await
+    }
+
+    async fn fetch_once(
+        &mut self,
+        cluster: &mut Cluster,
+        from: Offset,
+        bytes_max: i32,
+    ) -> Result<Fetched, ClientError> {
+        let leader = find_leader(cluster, self.at).await?;
+        let connection = cluster.node(leader).await?;
+        let version = connection.version_up_to::<FetchRequest>(VERSION_MAX)?;
+        let epoch = if version == VERSION_MAX { cluster.leader_epoch(self.at) } else { NONE };
+        let mut request = self.request(from, bytes_max, epoch);
+        gap::ask(&mut request, version);
+        let answer = connection.send(&request, version).await?;
+        ClientError::check(answer.error_code, None)?;
+        // A client beyond its quota gets no partition.
+        let found = answer.responses.into_iter().flat_map(|topic| topic.partitions).next();
+        let mut found = found.ok_or_else(|| self.held_back(from))?;
+        ClientError::check(found.error_code, None)?;
+        if found.diverging_epoch.end_offset >= 0 {
+            return Err(ClientError::Api(ErrorCode::OffsetOutOfRange.into()));
+        }
+        let (records, end) = (found.records.take().unwrap_or_default(), found.last_stable_offset);
+        if records.is_empty() {
+            let next = match faults::is_planted("backup-skips-empty-answer") {
+                true => end,
+                false => gap::next_offset(&connection, self.at, from..end, &found).await?,
+            };
+            if next <= from {
+                return Err(self.held_back(from));
+            }
+            self.last = None;
+            let chunk = Chunk::new(self.at.clone(), next, records);
+            return Ok(Fetched { chunk, first: None, has_holes: true, end });
+        }
+        let (mut next, mut has_holes, mut first) = (from, false, None);
+        for batch in split(&records).map_while(Result::ok) {
+            let header = batch.header();
+            first = first.or(Some(*header));
+            has_holes |=
+                header.base_offset > next || header.records_count <= header.last_offset_delta;
+            next = next.max(header.next_offset());
+            self.last = Some((epoch, header.partition_leader_epoch));
+        }
+        let chunk = Chunk::new(self.at.clone(), from, records).without(found.aborted_transactions);
+        match chunk.end()? > from {
+            true => Ok(Fetched { chunk, first, has_holes, end }),
+            false => Err(self.held_back(from)),
+        }
+    }
+
+    fn request(&self, from: Offset, bytes_max: i32, leader_epoch: LeaderEpoch) -> FetchRequest {
+        // Only another leader can have another log.
+        let last = self.last.filter(|(leader, _)| *leader < leader_epoch);
+        let partition = FetchPartition {
+            partition: self.at.partition,
+            current_leader_epoch: leader_epoch,
+            fetch_offset: from,
+            last_fetched_epoch: last.map_or(NONE, |(_, batch)| batch),
+            partition_max_bytes: bytes_max,
+            ..Default::default()
+        };
+        let (topic, partitions) = (self.at.topic.clone(), vec![partition]);
+        FetchRequest {
+            max_wait_ms: 500,
+            min_bytes: 1,
+            max_bytes: bytes_max,
+            isolation_level: READ_COMMITTED,
+            topics: vec![FetchTopic { topic, partitions, ..Default::default() }],
+            ..Default::default()
+        }
+    }
+
+    /// An error that may pass.
+    fn held_back(&self, from: Offset) -> ClientError {
+        let why = format!("the leader of {} sends no records from offset {from} on", self.at);
+        ClientError::Api(ApiError::new(ErrorCode::ReplicaNotAvailable, why))
+    }
+}
+
+pub(super) fn is_out_of_range(error: &ClientError) -> bool {
+    error.code() == Some(ErrorCode::OffsetOutOfRange)
+}
+
+/// The beginning or the committed end of a partition.
+pub(super) async fn offset(
+    cluster: &mut Cluster,
+    at: &TopicPartition,
+    time: Millis,
+) -> Result<Offset, ClientError> {
+    let times = BTreeMap::from([(at.clone(), time)]);
+    let found = cluster.retry(async |cluster| {
+        find_leader(cluster, at).await?;
+        let found = list_offsets(cluster, &times, READ_COMMITTED).await;
+        let offset = found.and_then(|mut found| found.remove(at).ok_or_else(no_leader)?);
+        offset.inspect_err(|_| cluster.forget_leader(at)).map_err(lost)
+    });
+    found.await
+}
+
+/// A checksum of the time, the key, the value and the headers of a record.
+pub(super) fn fingerprint(record: &Record<'_>) -> u32 {
+    let headers = record.headers.flat_map(|header| [Some(header.key), header.value]);
+    let parts = [record.key, record.value].into_iter().chain(headers);
+    parts.fold(checksum(&record.timestamp.to_be_bytes()), |before, part| {
+        let head = (u64::from(before) << 32) | part.map_or(0, |part| part.len() as u64 + 1);
+        checksum_of([&head.to_be_bytes(), part.unwrap_or_default()])
+    })
+}

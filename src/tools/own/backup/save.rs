@@ -1,0 +1,446 @@
+//! Makes a backup: reads committed offsets, then committed records up to where they ended at that time, then settings.
+//!
+//! A backup takes up the files of the one before, and adds what came since. Not so for compacted topics: an old file
+//! may have a value whose deletion was compacted away in the meantime, and would bring it back.
+
+use std::collections::BTreeMap;
+
+use super::copying::Copier;
+use super::leaders::{is_led, no_leader};
+use super::limits;
+use super::manifest::{Acl, FORMAT, File, Manifest, Position, Quota, Topic};
+use super::place::Place;
+use super::progress::Progress;
+use crate::kafka::acls::describe_all;
+use crate::kafka::groups::every_group;
+use crate::options::Exception;
+use crate::own::command::counted;
+use crate::time;
+use crate::tool::{IncludeList, exception_class, terse};
+use vltava_client::offsets::committed;
+use vltava_client::{ClientError, Cluster};
+use vltava_config::master_key;
+use vltava_log::encryption::MasterKeys;
+use vltava_metadata::own_settings::ENCRYPTION_KEY;
+use vltava_protocol::error::ErrorCode;
+use vltava_protocol::types::{Millis, OFFSETS_TOPIC, TopicPartition, is_internal_topic};
+use vltava_protocol::wire::messages::describe_client_quotas::DescribeClientQuotasRequest;
+use vltava_protocol::wire::messages::metadata::MetadataResponseTopic;
+
+/// Its records are about topic ids that no other cluster has.
+const REMOTE_LOG_TOPIC: &str = "__remote_log_metadata";
+/// The source of a value that was set for a topic, in DescribeConfigs.
+const SET_FOR_TOPIC: i8 = 1;
+
+/// The backup to make.
+pub(super) struct Order {
+    pub(super) name: String,
+    now: Millis,
+    topics: IncludeList,
+    /// Whether a person has chosen the topics.
+    is_chosen: bool,
+    /// The master keys for the files of encrypted topics.
+    keys: Option<MasterKeys>,
+}
+
+impl Order {
+    pub(super) fn new(
+        topics: Option<&str>,
+        keys: Option<MasterKeys>,
+        now: Millis,
+    ) -> Result<Self, Exception> {
+        let (name, topics) = (time::iso(now).replace([':', ','], "-"), topics.unwrap_or(".*"));
+        Ok(Self { name, now, topics: IncludeList::new(topics)?, is_chosen: topics != ".*", keys })
+    }
+}
+
+/// A backup that was made.
+pub(super) struct Saved {
+    pub(super) manifest: Manifest,
+    /// The number of topics that cannot be read. The backup has the records that the one before has of them.
+    unread: usize,
+}
+
+impl Saved {
+    /// Fails unless the backup has all topics.
+    pub(super) fn check(&self) -> Result<(), Exception> {
+        match self.unread {
+            0 => Ok(()),
+            n => Err(terse(format!("{} cannot be read; all else is saved", counted(n, "topic")))),
+        }
+    }
+}
+
+/// Makes a backup. `tell` receives a line for each topic, and one for all that is unusual.
+pub(super) async fn save(
+    cluster: &mut Cluster,
+    place: &Place,
+    order: &Order,
+    tell: &mut dyn FnMut(String),
+) -> Result<Saved, Exception> {
+    let mut names = place.backups().await?;
+    if names.contains(&order.name) {
+        return Err(terse(format!(
+            "there is a backup {} already: is the clock right?",
+            order.name
+        )));
+    }
+    let last = names.pop();
+    let previous = match &last {
+        Some(name) => place.find(name).await?.unwrap_or_default(),
+        None => Manifest::default(),
+    };
+    let progress = Progress::read(place, last).await;
+    let mut saver = Saver { cluster, place, order, previous, progress, tell, unread: 0 };
+    let saved = saver.all().await;
+    if saved.is_err() {
+        saver.progress.keep(place).await;
+    }
+    saved
+}
+
+/// Whether an error concerns the records of one topic, such as a lost disk. It may last for weeks, in which the other
+/// topics need backups.
+fn is_unreadable(thrown: &Exception) -> bool {
+    let codes = [
+        ErrorCode::LeaderNotAvailable,
+        ErrorCode::ReplicaNotAvailable,
+        ErrorCode::KafkaStorageError,
+        ErrorCode::CorruptMessage,
+    ];
+    codes.into_iter().any(|code| thrown.class == exception_class(code))
+}
+
+/// The committed offsets of each group.
+type Groups = BTreeMap<String, Vec<Position>>;
+
+/// Waits until each group has a coordinator: a group without one is in no list.
+async fn await_coordinators(cluster: &mut Cluster) -> Result<(), ClientError> {
+    let led = cluster.retry(async |cluster| match is_led(cluster, OFFSETS_TOPIC).await? {
+        true => Ok(()),
+        false => Err(no_leader()),
+    });
+    led.await
+}
+
+/// Fails if groups of the backup before may only seem to be gone: a coordinator that cannot read its partition lists
+/// none, though the partition has a leader.
+async fn look_for_unlisted(
+    cluster: &mut Cluster,
+    groups: &Groups,
+    before: &Groups,
+) -> Result<(), ClientError> {
+    for group in before.keys().filter(|group| !groups.contains_key(*group)) {
+        match committed(cluster, group, None).await {
+            Err(error) if error.is_retriable() => return Err(error),
+            _ => {}
+        }
+    }
+    Ok(())
+}
+
+/// Adds the groups of the backup before that are not listed now.
+fn keep_unlisted(groups: &mut Groups, before: &Groups) {
+    for (group, positions) in before {
+        groups.entry(group.clone()).or_insert_with(|| positions.clone());
+    }
+}
+
+async fn groups(cluster: &mut Cluster, topics: &IncludeList) -> Result<Groups, Exception> {
+    let mut groups = BTreeMap::new();
+    for group in every_group(cluster).await? {
+        // Share groups and streams groups keep more than offsets.
+        if !["", "classic", "consumer"].contains(&&*group.group_type.to_ascii_lowercase()) {
+            continue;
+        }
+        let mut positions = Vec::new();
+        for (place, committed) in committed(cluster, &group.group_id, None).await? {
+            if topics.includes(&place.topic)? {
+                let (offset, metadata) = (committed.offset, committed.metadata);
+                let TopicPartition { topic, partition } = place;
+                positions.push(Position { topic, partition, offset, metadata });
+            }
+        }
+        if !positions.is_empty() {
+            groups.insert(group.group_id, positions);
+        }
+    }
+    Ok(groups)
+}
+
+struct Saver<'a> {
+    cluster: &'a mut Cluster,
+    place: &'a Place,
+    order: &'a Order,
+    previous: Manifest,
+    progress: Progress,
+    tell: &'a mut dyn FnMut(String),
+    /// See [`Saved`].
+    unread: usize,
+}
+
+impl Saver<'_> {
+    async fn all(&mut self) -> Result<Saved, Exception> {
+        let (order, cluster) = (self.order, &mut *self.cluster);
+        // Offsets first: the records before them are there when these are read.
+        let mut without = await_coordinators(cluster).await.err();
+        let mut groups = groups(cluster, &order.topics).await?;
+        if without.is_none() {
+            without = look_for_unlisted(cluster, &groups, &self.previous.groups).await.err();
+        }
+        if let Some(error) = without {
+            self.unread += 1;
+            (self.tell)(format!("{OFFSETS_TOPIC} cannot be read: {error}"));
+            keep_unlisted(&mut groups, &self.previous.groups);
+        }
+        let (answer, mut topics) = (cluster.metadata(None, false).await?, Vec::new());
+        for topic in &answer.topics {
+            let name = topic.name.as_deref().unwrap_or_default();
+            if !is_internal_topic(name)
+                && name != REMOTE_LOG_TOPIC
+                && order.topics.includes(name)?
+            {
+                topics.extend(self.topic_or_previous(name, topic).await?);
+            }
+        }
+        if topics.is_empty() && order.is_chosen && self.unread == 0 {
+            return Err(terse("--topics names no topic that this user may describe"));
+        }
+        let is_encrypted = topics.iter().flat_map(Topic::files).any(|file| file.key.is_some());
+        let manifest = Manifest {
+            format: if is_encrypted { FORMAT } else { 1 },
+            taken_at_ms: order.now,
+            cluster_id: answer.cluster_id,
+            topics,
+            groups,
+            acls: acls(self.cluster).await?,
+            quotas: quotas(self.cluster).await?,
+        };
+        self.place.add(&order.name, &manifest).await?;
+        Ok(Saved { manifest, unread: self.unread })
+    }
+
+    /// Saves a topic. If it cannot be read, it stays as the backup before has it.
+    async fn topic_or_previous(
+        &mut self,
+        name: &str,
+        topic: &MetadataResponseTopic,
+    ) -> Result<Option<Topic>, Exception> {
+        // Each wait for a leader takes a minute, and a lost broker may have led hundreds of topics.
+        let read = match self.unread > 0 && !is_led(self.cluster, name).await? {
+            true => Err(no_leader().into()),
+            false => self.topic(name, topic).await,
+        };
+        let present = self.cluster.metadata(Some(&[name.to_owned()]), false).await?.topics.pop();
+        let present =
+            present.filter(|it| it.error_code != ErrorCode::UnknownTopicOrPartition.code());
+        let saved = match (read, present) {
+            // Requests name the topic, so its files may have records of both.
+            (_, Some(present)) if present.error_code == 0 && present.topic_id != topic.topic_id => {
+                return Err(terse(format!(
+                    "{name} was made again during the backup: run it again"
+                )));
+            }
+            (Ok(saved), _) => saved,
+            (Err(_), None) => {
+                (self.tell)(format!("{name} was deleted during the backup"));
+                return Ok(None);
+            }
+            (Err(thrown), _) if is_unreadable(&thrown) => {
+                self.unread += 1;
+                (self.tell)(format!("{name} cannot be read: {}", thrown.message));
+                let old = self.previous.topic(name, &topic.topic_id.to_string());
+                let Some(old) = old else { return Ok(None) };
+                old.clone()
+            }
+            (Err(thrown), _) => return Err(thrown),
+        };
+        let bytes: u64 = saved.files().map(|file| file.bytes).sum();
+        (self.tell)(format!("{name}: {} partitions, {bytes} bytes", saved.partitions.len()));
+        Ok(Some(saved))
+    }
+
+    async fn topic(
+        &mut self,
+        name: &str,
+        topic: &MetadataResponseTopic,
+    ) -> Result<Topic, Exception> {
+        let mut saved = described(self.cluster, name, topic).await?;
+        let (is_compacted, own_key) = (saved.is_compacted(), saved.master_key().map(str::to_owned));
+        let master = self.order.keys.as_ref().zip(own_key.as_deref());
+        let before = self.previous.topic(name, &saved.id);
+        let was_encrypted = before.is_some_and(|it| it.files().any(|file| file.key.is_some()));
+        if was_encrypted && own_key.is_some() && master.is_none() {
+            return Err(terse(format!(
+                "the backups of {name} are encrypted: give --encryption-keys"
+            )));
+        }
+        if self.previous.topics.iter().any(|old| old.name == name && old.id != saved.id) {
+            (self.tell)(format!(
+                "{name} was made again: only earlier backups have its old records"
+            ));
+        }
+        let is_shared = !is_compacted && !topic.topic_id.is_zero();
+        let known = if is_shared { self.previous.partitions(name, &saved.id) } else { &[] };
+        for (partition, index) in (0..).zip(0..topic.partitions.len()) {
+            let folder = format!("{}/{partition}", saved.id);
+            if !is_shared {
+                self.progress.forget(&folder);
+            }
+            let known = known.get(index);
+            let files = self.progress.files(&folder).or_else(|| Some(known?.files.clone()));
+            let is_usable = |file: &File| {
+                let key = file.key.as_ref().map(|key| key.master.as_str());
+                key == master.map(|(_, name)| name) && !saved.may_have_holes(file)
+            };
+            let files = files.filter(|files| files.iter().all(is_usable)).unwrap_or_default();
+            let copier = Copier {
+                cluster: self.cluster,
+                place: self.place,
+                at: &TopicPartition::new(name, partition),
+                folder: &folder,
+                backup: &self.order.name,
+                progress: is_shared.then_some(&mut self.progress),
+                is_compacted,
+                master,
+                tell: self.tell,
+            };
+            let copied = copier.copy(files, known.map(|known| known.end)).await?;
+            saved.partitions.push(copied);
+        }
+        Ok(saved)
+    }
+}
+
+/// A topic with its settings, and without partitions.
+async fn described(
+    cluster: &mut Cluster,
+    name: &str,
+    topic: &MetadataResponseTopic,
+) -> Result<Topic, ClientError> {
+    ClientError::check(topic.error_code, None)?;
+    // A partition that moves has more.
+    let replicas = topic.partitions.iter().map(|partition| partition.replica_nodes.len()).min();
+    let mut saved = Topic {
+        name: name.to_owned(),
+        id: topic.topic_id.to_string(),
+        replication_factor: i16::try_from(replicas.unwrap_or(1)).unwrap_or(i16::MAX),
+        ..Topic::default()
+    };
+    let mut request = limits::describe(name);
+    let mut configs = limits::described(cluster.ask(&request).await?)?;
+    // A key that is not the topic's own setting is shown only to those who name it.
+    request.resources[0].configuration_keys = Some(vec![ENCRYPTION_KEY.to_owned()]);
+    configs.extend(limits::described(cluster.ask(&request).await?)?);
+    for config in configs {
+        let Some(value) = config.value else { continue };
+        // A topic is compacted or encrypted by the brokers' default, too.
+        let is_key = config.name == ENCRYPTION_KEY && master_key(&value).is_some();
+        if config.config_source == SET_FOR_TOPIC || config.name == "cleanup.policy" || is_key {
+            saved.configs.insert(config.name, value);
+        } else if limits::INHERITED.contains(&config.name.as_str()) {
+            saved.inherited.insert(config.name, value);
+        }
+    }
+    Ok(saved)
+}
+
+async fn acls(cluster: &mut Cluster) -> Result<Vec<Acl>, ClientError> {
+    let answer = cluster.ask(&describe_all()).await?;
+    // A cluster without an authorizer has none.
+    if answer.error_code == ErrorCode::SecurityDisabled.code() {
+        return Ok(Vec::new());
+    }
+    ClientError::check(answer.error_code, answer.error_message)?;
+    let mut acls = Vec::new();
+    for resource in answer.resources {
+        acls.extend(resource.acls.into_iter().map(|acl| Acl {
+            resource_type: resource.resource_type,
+            resource_name: resource.resource_name.clone(),
+            pattern_type: resource.pattern_type,
+            principal: acl.principal,
+            host: acl.host,
+            operation: acl.operation,
+            permission: acl.permission_type,
+        }));
+    }
+    Ok(acls)
+}
+
+async fn quotas(cluster: &mut Cluster) -> Result<Vec<Quota>, ClientError> {
+    let answer = cluster.ask(&DescribeClientQuotasRequest::default()).await?;
+    ClientError::check(answer.error_code, answer.error_message)?;
+    let entries = answer.entries.unwrap_or_default().into_iter();
+    Ok(entries
+        .map(|entry| Quota {
+            entity: entry
+                .entity
+                .into_iter()
+                .map(|one| (one.entity_type, one.entity_name))
+                .collect(),
+            values: entry.values.into_iter().map(|value| (value.key, Some(value.value))).collect(),
+        })
+        .collect())
+}
+
+#[cfg(test)]
+mod tests {
+    use std::time::Duration;
+
+    use super::*;
+    use vltava_client::{Settings, testing};
+    use vltava_protocol::wire::api_key::ApiKey;
+    use vltava_protocol::wire::messages::find_coordinator::{
+        FindCoordinatorRequest, FindCoordinatorResponse,
+    };
+    use vltava_protocol::wire::messages::metadata::{
+        MetadataRequest, MetadataResponse, MetadataResponsePartition,
+    };
+
+    #[tokio::test]
+    async fn groups_without_a_coordinator_stay_in_the_backup() {
+        let mut leaders = vec![1, -1];
+        let versions = [(ApiKey::Metadata, 9)];
+        let address = testing::serve(&versions, move |asked| {
+            let leader_id = leaders.pop().unwrap_or(1);
+            let partition = MetadataResponsePartition { leader_id, ..Default::default() };
+            let topic = MetadataResponseTopic {
+                name: Some(OFFSETS_TOPIC.to_owned()),
+                partitions: vec![partition],
+                ..Default::default()
+            };
+            let answer = MetadataResponse { topics: vec![topic], ..Default::default() };
+            asked.answer::<MetadataRequest>(&answer)
+        });
+        let mut cluster = Cluster::new(&address.await, Settings::default(), Duration::ZERO);
+        assert!(await_coordinators(&mut cluster).await.is_err());
+        assert!(await_coordinators(&mut cluster).await.is_ok());
+
+        let at = |offset| vec![Position { offset, ..Position::default() }];
+        let mut groups = Groups::from([("a".to_owned(), at(2))]);
+        let before = Groups::from([("a".to_owned(), at(1)), ("b".to_owned(), at(1))]);
+        keep_unlisted(&mut groups, &before);
+        assert_eq!(groups, Groups::from([("a".to_owned(), at(2)), ("b".to_owned(), at(1))]));
+    }
+
+    #[tokio::test]
+    async fn a_group_is_gone_only_if_its_coordinator_says_so() {
+        let address = testing::serve(&[(ApiKey::FindCoordinator, 3)], |asked| {
+            let error_code = ErrorCode::CoordinatorNotAvailable.code();
+            let answer = FindCoordinatorResponse { error_code, ..Default::default() };
+            asked.answer::<FindCoordinatorRequest>(&answer)
+        });
+        let mut cluster = Cluster::new(&address.await, Settings::default(), Duration::ZERO);
+        let before = Groups::from([("a".to_owned(), Vec::new())]);
+        assert!(look_for_unlisted(&mut cluster, &before, &before).await.is_ok());
+        assert!(look_for_unlisted(&mut cluster, &Groups::new(), &before).await.is_err());
+    }
+
+    #[test]
+    fn one_topic_does_not_stop_the_others() {
+        let lost = ClientError::Api(ErrorCode::LeaderNotAvailable.into());
+        assert!(is_unreadable(&lost.into()));
+        assert!(!is_unreadable(&terse("the disk of the backups is full")));
+        assert!(!is_unreadable(&ClientError::Timeout("no node answers".to_owned()).into()));
+    }
+}

@@ -1,0 +1,284 @@
+//! Writes the log of one partition from its copies, and puts it in the place of an empty one.
+//!
+//! The batches stay as they are, but for their leader epoch, which becomes 0: the new topic counts its leaders from 0
+//! again, and a client that has seen a higher epoch takes the cluster's metadata for stale.
+
+use std::io;
+use std::ops::{ControlFlow, Range};
+use std::os::unix::fs::MetadataExt as _;
+use std::path::Path;
+use std::sync::Arc;
+
+use super::failed;
+use super::plan::{Part, missing};
+use super::proof::scan;
+use super::survey::{Survey, batches, is_damage, name};
+use crate::own::command::Failure;
+use vltava_log::encryption::MasterKeys;
+use vltava_log::files::disk::Disk;
+use vltava_log::files::{Durability, Files as _, replace};
+use vltava_log::producers::snapshot;
+use vltava_log::settings::LogSettings;
+use vltava_log::{Log, OpenOptions, Owner, names, partition_metadata};
+use vltava_objects::archive::{Archive, Error, SegmentKey};
+use vltava_protocol::clock::Clock;
+use vltava_protocol::types::{Millis, NONE, Offset, TopicId, TopicPartition};
+use vltava_protocol::wire::records::{BatchBuilder, ControlType, EndTxnMarker, NO_SEQUENCE, split};
+
+/// The place of the leader's epoch in a batch. The checksum does not cover it.
+const EPOCH: Range<usize> = 12..16;
+
+type Tell<'a> = &'a dyn Fn(String);
+
+/// An empty partition of a stopped node.
+pub(super) struct Target<'a> {
+    dir: &'a Path,
+    at: &'a TopicPartition,
+    id: TopicId,
+    /// The master key for its records, and the keys that have it.
+    pub(super) master: Option<(Arc<str>, MasterKeys)>,
+}
+
+fn about(path: &Path) -> impl Fn(io::Error) -> Failure {
+    move |error| Failure::new(format!("{}: {error}", path.display()))
+}
+
+impl<'a> Target<'a> {
+    /// The partition in `dir`, or the reason why it must not get the records of the topic `source`.
+    pub(super) fn check(
+        dir: &'a Path,
+        at: &'a TopicPartition,
+        source: TopicId,
+    ) -> Result<Result<Self, &'static str>, Failure> {
+        for entry in Disk.list(dir).map_err(about(dir))? {
+            let Some(base) = names::offset(&entry.name, names::LOG) else { continue };
+            if base > 0 || Disk.len(&dir.join(&entry.name)).map_err(about(dir))? > 0 {
+                return Ok(Err("it is not empty"));
+            }
+        }
+        Ok(match partition_metadata::read(&Disk, dir).map_err(failed)? {
+            None => Err("it has no topic id"),
+            // Other replicas may have the same offsets, with the real epochs and markers.
+            Some(id) if id == source => Err("it belongs to the topic that has made these copies"),
+            Some(id) => Ok(Self { dir, at, id, master: None }),
+        })
+    }
+
+    /// Fills the partition. False if offsets are missing, or may be.
+    pub(super) async fn fill(
+        &self,
+        archive: &Archive,
+        survey: Survey,
+        tell: Tell<'_>,
+    ) -> Result<bool, Failure> {
+        survey.notes.iter().cloned().for_each(tell);
+        let bytes = survey.plan.bytes();
+        if let Some(volume) = Disk.volume(self.dir).filter(|volume| volume.free < bytes) {
+            return Err(Failure::new(format!(
+                "{} needs {bytes} bytes, and its disk has {}. --newest-bytes takes less",
+                self.at, volume.free
+            )));
+        }
+        // After a crash the node removes a directory of such a name.
+        let aside = self.dir.with_file_name(names::deleted(self.at, self.id));
+        let _ = Disk.remove_dir(&aside);
+        Disk.create_dir(&aside).map_err(about(&aside))?;
+        let outcome = self.fill_aside(&aside, archive, survey, tell).await;
+        let _ = Disk.remove_dir(&aside);
+        outcome
+    }
+
+    /// Makes the new log in `dir`.
+    fn open(&self, dir: &Path, log_start_offset: Offset, now: Millis) -> Result<Log, Failure> {
+        let owner = Owner { topic_id: Some(self.id), ..Owner::default() };
+        let (encryption_key, keys) = self.master.clone().unzip();
+        let master_keys = keys.unwrap_or_default();
+        let options =
+            OpenOptions { log_start_offset, owner, master_keys, now, ..OpenOptions::default() };
+        let settings =
+            LogSettings { segment_ms: Millis::MAX, encryption_key, ..LogSettings::default() };
+        Log::open(Arc::new(Disk), dir, self.at.clone(), Arc::new(settings), &options)
+            .map_err(failed)
+    }
+
+    async fn fill_aside(
+        &self,
+        aside: &Path,
+        archive: &Archive,
+        survey: Survey,
+        tell: Tell<'_>,
+    ) -> Result<bool, Failure> {
+        let user = |path: &Path| std::fs::metadata(path).map(|found| found.uid()).ok();
+        if user(aside) != user(self.dir) {
+            return Err(Failure::new(format!(
+                "{} belongs to another user: run this as the node's",
+                self.dir.display()
+            )));
+        }
+        let Survey { keys, mut plan, has_damage, .. } = survey;
+        let (new, now) = (aside.join(names::partition(self.at)), Clock::System.now());
+        let log = self.open(&new, plan.start, now)?;
+        let (mut writer, mut is_whole) =
+            (Writer { log, next: plan.start, batches: 0, now }, !has_damage);
+        let end = plan.ends.iter().copied().max().unwrap_or(0);
+        while let Some(part) = plan.part_at(writer.next) {
+            if part.offsets.start > writer.next {
+                tell(missing(&(writer.next..part.offsets.start)));
+                writer.abort_transactions(part.offsets.start, tell)?;
+                is_whole = false;
+            }
+            let key = &keys[part.copy];
+            if let Some(following) = plan.part_at(part.offsets.end) {
+                archive.prefetch(&keys[following.copy]);
+            }
+            if let Err(damage) =
+                writer.copy(archive, key, &part, plan.copies[part.copy].offsets.end).await?
+            {
+                tell(format!(
+                    "the copy {} is left out from offset {} on: {damage}",
+                    name(key),
+                    writer.next
+                ));
+                // Another copy may have the rest.
+                plan.ends[part.copy] = 0;
+            }
+        }
+        if writer.next < end {
+            tell(missing(&(writer.next..end)));
+            is_whole = false;
+        }
+        if writer.log.size() == 0 {
+            tell("stays empty: it has no sound copy".to_owned());
+            return Ok(is_whole);
+        }
+        let last = writer.log.log_end_offset() - 1;
+        writer.finish(&new, tell)?;
+        let log_dir = aside.parent().unwrap_or(aside);
+        let moved =
+            Disk.rename(self.dir, &aside.join("empty")).and_then(|()| Disk.rename(&new, self.dir));
+        moved.and_then(|()| Disk.fsync_dir(log_dir)).map_err(about(self.dir))?;
+        tell(format!("offsets {} to {last} are back", plan.start));
+        Ok(is_whole)
+    }
+}
+
+struct Writer {
+    log: Log,
+    /// The offset at which the records go on.
+    next: Offset,
+    /// The number of batches in the log.
+    batches: u64,
+    now: Millis,
+}
+
+impl Writer {
+    /// Appends a part as a segment of its own, up to the first damage, which it returns. The copy ends before `end`.
+    async fn copy(
+        &mut self,
+        archive: &Archive,
+        key: &SegmentKey,
+        part: &Part,
+        end: Offset,
+    ) -> Result<Result<(), Error>, Failure> {
+        self.next = part.offsets.start;
+        let (mut position, mut least, mut is_first) = (0, key.start_offset, true);
+        while self.next < part.offsets.end {
+            let bytes = match batches(archive, key, position, least..end).await {
+                Ok(Some(bytes)) => bytes,
+                // A compaction before the topic was tiered may have removed its last records.
+                Ok(None) => {
+                    self.next = part.offsets.end;
+                    break;
+                }
+                Err(error) if is_damage(&error) => return Ok(Err(error)),
+                Err(error) => return Err(error.into()),
+            };
+            position += bytes.len() as u64;
+            let (mut taken, mut is_in_order) = (Vec::new(), true);
+            for batch in split(&bytes).flatten() {
+                let (first, last) = (batch.header().base_offset, batch.header().last_offset());
+                // A batch cannot be taken in part.
+                is_in_order = !(first..last).contains(&(self.next - 1));
+                if !is_in_order {
+                    break;
+                }
+                least = last + 1;
+                if first >= self.next && last < part.offsets.end {
+                    let at = taken.len();
+                    taken.extend_from_slice(batch.bytes());
+                    taken[at..][EPOCH].fill(0);
+                    self.batches += 1;
+                }
+                self.next = self.next.max(least.min(part.offsets.end));
+            }
+            if !taken.is_empty() {
+                // The first segment begins at the log's start in any case.
+                if std::mem::take(&mut is_first) && self.log.size() > 0 {
+                    self.log.roll(Some(part.offsets.start), self.now).map_err(failed)?;
+                }
+                self.log.append_as_follower(&taken.into(), NONE, self.now).map_err(failed)?;
+            }
+            if !is_in_order {
+                return Ok(Err(Error::Damaged(
+                    "the offsets of its batches are out of order".to_owned(),
+                )));
+            }
+        }
+        Ok(Ok(()))
+    }
+
+    /// Aborts the open transactions by markers below `limit`. Their real markers may be among the missing records, and
+    /// without any, readers of committed records would wait for ever or get aborted ones.
+    fn abort_transactions(&mut self, limit: Offset, tell: Tell<'_>) -> Result<(), Failure> {
+        let open = self.log.active_producers().filter_map(|(id, entry)| {
+            Some((entry.txn_first_offset?, id, entry.epoch, entry.last_timestamp))
+        });
+        let mut open: Vec<_> = open.collect();
+        open.sort_unstable();
+        for (first, id, epoch, time) in open {
+            let offset = self.log.log_end_offset();
+            if offset >= limit {
+                let why =
+                    "more transactions are open before the missing offsets than these can end";
+                return Err(Failure::new(format!("{why}. --newest-bytes can begin behind them")));
+            }
+            let builder = BatchBuilder::new().base_offset(offset).partition_leader_epoch(0);
+            let mut builder =
+                builder.producer(id, epoch, NO_SEQUENCE).transactional(true).control(true);
+            let marker = EndTxnMarker { coordinator_epoch: 0 }.encode();
+            builder.append(time, Some(&ControlType::Abort.key()), Some(&marker));
+            self.log.append_as_follower(&builder.build(), NONE, self.now).map_err(failed)?;
+            self.batches += 1;
+            tell(format!(
+                "the transaction from offset {first} on is aborted at {offset}: its end is not known"
+            ));
+        }
+        Ok(())
+    }
+
+    /// Syncs the log, reads it back, and has it forget its producers: another cluster gives their ids to others.
+    fn finish(mut self, dir: &Path, tell: Tell<'_>) -> Result<(), Failure> {
+        self.abort_transactions(Offset::MAX, tell)?;
+        self.log.roll(None, self.now).and_then(|()| self.log.close(self.now)).map_err(failed)?;
+        let last = dir.join(names::file(self.log.log_end_offset(), names::SNAPSHOT));
+        drop(self.log);
+        let mut found = 0;
+        scan(dir, 0, |_| {
+            found += 1;
+            ControlFlow::Continue(())
+        })?;
+        if found != self.batches {
+            let (dir, written) = (dir.display(), self.batches);
+            return Err(Failure::new(format!(
+                "{dir} has {found} of the {written} batches written"
+            )));
+        }
+        for entry in Disk.list(dir).map_err(about(dir))? {
+            if entry.name.ends_with(names::SNAPSHOT) {
+                Disk.remove(&dir.join(entry.name)).map_err(about(dir))?;
+            }
+        }
+        replace(&Disk, &last, &snapshot::encode(std::iter::empty()), Durability::All)
+            .map_err(about(dir))
+    }
+}

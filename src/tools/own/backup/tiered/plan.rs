@@ -1,0 +1,153 @@
+//! Chooses among the copies of a partition. Pure.
+//!
+//! Copies overlap after a change of leader, and after an unclean election some have records that the log has given up.
+//! Each copy has the epochs of its log. Those of the latest leader are the partition's history, and a copy counts as
+//! far as it agrees with them.
+
+use std::cmp::Reverse;
+use std::ops::Range;
+
+use vltava_protocol::types::{LeaderEpoch, Offset};
+
+/// The first offset of each epoch, in order.
+pub(super) type Epochs = Vec<(LeaderEpoch, Offset)>;
+
+/// The facts of a complete copy.
+#[derive(Clone, Debug)]
+pub(super) struct Facts {
+    pub(super) offsets: Range<Offset>,
+    pub(super) epochs: Epochs,
+    pub(super) bytes: u64,
+}
+
+/// The offsets to take from one copy.
+#[derive(Debug, PartialEq, Eq)]
+pub(super) struct Part {
+    /// The copy's index.
+    pub(super) copy: usize,
+    pub(super) offsets: Range<Offset>,
+}
+
+pub(super) struct Plan {
+    pub(super) copies: Vec<Facts>,
+    /// For each copy, the end of the offsets that count.
+    pub(super) ends: Vec<Offset>,
+    /// The least offset that is wanted.
+    pub(super) start: Offset,
+}
+
+/// The line about a range of offsets without records.
+pub(super) fn missing(gap: &Range<Offset>) -> String {
+    format!("offsets {} to {} are missing: no sound copy has them", gap.start, gap.end - 1)
+}
+
+fn epoch_at(epochs: &Epochs, offset: Offset) -> Option<LeaderEpoch> {
+    let after = epochs.partition_point(|(_, start)| *start <= offset);
+    Some(epochs.get(after.checked_sub(1)?)?.0)
+}
+
+/// The epochs of the latest leader. A log forgets those before its start, so older copies add them.
+fn history(copies: &[Facts]) -> Epochs {
+    let mut latest_first: Vec<_> = copies.iter().collect();
+    latest_first.sort_by_key(|copy| {
+        Reverse((epoch_at(&copy.epochs, copy.offsets.end - 1), copy.offsets.end))
+    });
+    let mut history = Epochs::new();
+    for copy in latest_first {
+        let (epoch, start) = history.first().copied().unwrap_or((LeaderEpoch::MAX, Offset::MAX));
+        let earlier =
+            copy.epochs.iter().filter(|one| one.0 <= epoch && one.1 < start.min(copy.offsets.end));
+        history.splice(..0, earlier.copied());
+    }
+    history
+}
+
+/// The first offset at which a copy has another epoch than the history, or else its end.
+fn agreed_end(copy: &Facts, history: &Epochs) -> Offset {
+    let changes = copy.epochs.iter().chain(history).map(|(_, start)| *start);
+    let differs = |offset: &Offset| {
+        let both = epoch_at(&copy.epochs, *offset).zip(epoch_at(history, *offset));
+        copy.offsets.contains(offset) && both.is_some_and(|(own, known)| own != known)
+    };
+    changes.chain([copy.offsets.start]).filter(differs).min().unwrap_or(copy.offsets.end)
+}
+
+impl Plan {
+    /// With `newest_bytes`, the plan begins at the oldest copy from which on all fit into that size.
+    pub(super) fn new(copies: Vec<Facts>, newest_bytes: Option<u64>) -> Self {
+        let history = history(&copies);
+        let ends = copies.iter().map(|copy| agreed_end(copy, &history)).collect();
+        let mut plan = Self { copies, ends, start: 0 };
+        let mut bytes = 0;
+        for (newer, part) in plan.parts().iter().rev().enumerate() {
+            bytes += plan.copies[part.copy].bytes;
+            if newer > 0 && newest_bytes.is_some_and(|most| bytes > most) {
+                break;
+            }
+            plan.start = part.offsets.start;
+        }
+        plan
+    }
+
+    /// The part that goes on at `offset`, or behind a gap there. Of several it is the one that reaches furthest.
+    pub(super) fn part_at(&self, offset: Offset) -> Option<Part> {
+        let parts = self.copies.iter().zip(&self.ends).enumerate();
+        let parts = parts.map(|(copy, (facts, end))| Part {
+            copy,
+            offsets: facts.offsets.start.max(offset)..*end,
+        });
+        parts
+            .filter(|part| !part.offsets.is_empty())
+            .min_by_key(|part| (part.offsets.start, Reverse(part.offsets.end)))
+    }
+
+    /// All parts, if no copy turns out to be damaged.
+    pub(super) fn parts(&self) -> Vec<Part> {
+        std::iter::successors(self.part_at(self.start), |part| self.part_at(part.offsets.end))
+            .collect()
+    }
+
+    /// The size of the copies of these parts.
+    pub(super) fn bytes(&self) -> u64 {
+        self.parts().iter().map(|part| self.copies[part.copy].bytes).sum()
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    type Given<'a> = (Range<Offset>, &'a [(LeaderEpoch, Offset)]);
+
+    fn parts(copies: &[Given<'_>], newest_bytes: Option<u64>) -> Vec<(usize, Range<Offset>)> {
+        let facts = |(offsets, epochs): &Given<'_>| Facts {
+            offsets: offsets.clone(),
+            epochs: epochs.to_vec(),
+            bytes: 10,
+        };
+        let plan = Plan::new(copies.iter().map(facts).collect(), newest_bytes);
+        plan.parts().into_iter().map(|part| (part.copy, part.offsets)).collect()
+    }
+
+    #[test]
+    fn each_offset_comes_from_one_copy() {
+        let (old, new) = (&[(0, 0)][..], &[(0, 0), (1, 250)][..]);
+        let copies = [(100..200, old), (150..180, old), (150..300, new), (400..500, new)];
+        assert_eq!(parts(&copies, None), [(0, 100..200), (2, 200..300), (3, 400..500)]);
+        assert_eq!(parts(&copies, Some(29)), [(2, 200..300), (3, 400..500)]);
+        assert_eq!(parts(&copies, Some(1)), [(3, 400..500)]);
+        assert_eq!(parts(&[], None), []);
+    }
+
+    #[test]
+    fn records_that_an_unclean_election_gave_up_are_left_out() {
+        let (old, new) = (&[(0, 0)][..], &[(0, 0), (2, 150)][..]);
+        let copies = [(0..200, old), (200..900, old), (150..300, new)];
+        assert_eq!(parts(&copies, None), [(0, 0..150), (2, 150..300)]);
+        // Even if the copy that has replaced them is lost.
+        assert_eq!(parts(&[(0..200, old), (300..400, new)], None), [(0, 0..150), (1, 300..400)]);
+        // The latest log has forgotten its older epochs.
+        let copies = [(0..400, old), (150..300, new), (300..400, &[(2, 300)][..])];
+        assert_eq!(parts(&copies, None), [(0, 0..150), (1, 150..300), (2, 300..400)]);
+    }
+}

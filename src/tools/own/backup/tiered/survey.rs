@@ -1,0 +1,156 @@
+//! Reads the facts of a partition's copies from the store, and their batches.
+
+use std::ops::Range;
+
+use bytes::Bytes;
+
+use super::plan::{Epochs, Facts, Plan};
+use vltava_log::checkpoint;
+use vltava_log::copy::check_batches;
+use vltava_objects::archive::{Archive, Error, IndexKind, SegmentKey};
+use vltava_protocol::types::{Millis, Offset, TopicId, TopicPartition};
+use vltava_protocol::wire::records::{BatchHeader, split};
+
+/// The bytes of one read, unless a batch is larger.
+const READ_BYTES: usize = 1 << 20;
+/// The copies whose facts are read at the same time.
+const AT_A_TIME: usize = 16;
+
+/// The copies of a partition.
+pub(super) struct Survey {
+    /// In the order of the plan's copies.
+    pub(super) keys: Vec<SegmentKey>,
+    pub(super) plan: Plan,
+    /// A line for each copy that is left out or cut.
+    pub(super) notes: Vec<String>,
+    /// Whether a complete copy could not be read.
+    pub(super) has_damage: bool,
+    /// The time of the newest object.
+    pub(super) modified: Millis,
+}
+
+/// The name of a copy's objects, without their folder and ending.
+pub(super) fn name(key: &SegmentKey) -> String {
+    format!("{:020}-{}", key.start_offset, key.id)
+}
+
+/// Whether an error concerns only one copy. After any other the command ends, so that a busy store causes no gap.
+pub(super) const fn is_damage(error: &Error) -> bool {
+    matches!(error, Error::Damaged(_) | Error::NotFound(_))
+}
+
+impl Survey {
+    /// The offsets between the copies that none of them has.
+    pub(super) fn gaps(&self) -> Vec<Range<Offset>> {
+        let parts = self.plan.parts();
+        let between = parts.windows(2).map(|two| two[0].offsets.end..two[1].offsets.start);
+        between.filter(|gap| !gap.is_empty()).collect()
+    }
+
+    /// Whether offsets are missing, or may be.
+    pub(super) fn lacks_offsets(&self) -> bool {
+        self.has_damage || !self.gaps().is_empty()
+    }
+
+    pub(super) async fn read(
+        archive: &Archive,
+        at: &TopicPartition,
+        id: TopicId,
+        newest_bytes: Option<u64>,
+    ) -> Result<Self, Error> {
+        let listed = archive.list(&at.topic, id, at.partition).await?;
+        let modified = listed.iter().map(|copy| copy.modified).max().unwrap_or(0);
+        let (complete, unfinished): (Vec<_>, Vec<_>) =
+            listed.into_iter().partition(|copy| copy.is_complete);
+        let note = |key: &SegmentKey, text: &str| format!("the copy {} {text}", name(key));
+        let mut notes: Vec<_> = unfinished
+            .iter()
+            .map(|copy| note(&copy.key, "is left out: it is not complete"))
+            .collect();
+        let (mut keys, mut copies, mut has_damage) = (Vec::new(), Vec::new(), false);
+        for some in complete.chunks(AT_A_TIME) {
+            let tasks: Vec<_> = some
+                .iter()
+                .map(|copy| tokio::spawn(facts(archive.clone(), copy.key.clone())))
+                .collect();
+            for (copy, task) in some.iter().zip(tasks) {
+                match task.await.map_err(|error| Error::Unavailable(error.to_string()))? {
+                    Ok(facts) => {
+                        keys.push(copy.key.clone());
+                        copies.push(facts);
+                    }
+                    Err(error) if is_damage(&error) => {
+                        notes.push(note(&copy.key, &format!("is left out: {error}")));
+                        has_damage = true;
+                    }
+                    Err(error) => return Err(error),
+                }
+            }
+        }
+        let plan = Plan::new(copies, newest_bytes);
+        let mut taken_from = vec![None; keys.len()];
+        plan.parts().iter().for_each(|part| taken_from[part.copy] = Some(part.offsets.start));
+        for (((key, copy), end), from) in
+            keys.iter().zip(&plan.copies).zip(&plan.ends).zip(taken_from)
+        {
+            if *end < copy.offsets.end {
+                notes.push(note(key, &format!("is left out from offset {end} on: a later leader has given these records up")));
+            } else if copy.offsets.start >= plan.start && from != Some(copy.offsets.start) {
+                notes.push(note(key, "overlaps with another: each offset is taken once"));
+            }
+        }
+        Ok(Self { keys, plan, notes, has_damage, modified })
+    }
+}
+
+async fn facts(archive: Archive, key: SegmentKey) -> Result<Facts, Error> {
+    let text = archive.index(&key, IndexKind::LeaderEpochs).await?.unwrap_or_default();
+    let entry = |words: &[&str]| Some((words.first()?.parse().ok()?, words.get(1)?.parse().ok()?));
+    let epochs: Option<Epochs> = checkpoint::decode(&text, entry).ok();
+    let epochs = epochs.filter(|epochs| epochs.is_sorted_by(|a, b| a.0 <= b.0 && a.1 <= b.1));
+    let epochs =
+        epochs.ok_or_else(|| Error::Damaged("its leader epochs cannot be read".to_owned()))?;
+    let last = match archive.stated_end(&key).await? {
+        Some(last) => Some(last),
+        None => last_offset(&archive, &key).await?,
+    };
+    // Markers may follow the last record.
+    let last = last.filter(|last| (key.start_offset..Offset::MAX / 2).contains(last));
+    let last = last.ok_or_else(|| Error::Damaged("it has no valid last offset".to_owned()))?;
+    Ok(Facts { offsets: key.start_offset..last + 1, epochs, bytes: archive.size(&key).await? })
+}
+
+/// The last offset in the batches behind the last entry of the index.
+async fn last_offset(archive: &Archive, key: &SegmentKey) -> Result<Option<Offset>, Error> {
+    let index = archive.index(key, IndexKind::Offset).await?.unwrap_or_default();
+    let mut position = index.last_chunk().map_or(0, |last| u64::from(u32::from_be_bytes(*last)));
+    let mut last = None;
+    while let Some(bytes) = batches(archive, key, position, key.start_offset..Offset::MAX).await? {
+        last = split(&bytes).flatten().last().map(|batch| batch.header().last_offset());
+        position += bytes.len() as u64;
+    }
+    Ok(last)
+}
+
+/// Some sound batches of a copy from `position` on, which must lie within `offsets`. None at its end.
+pub(super) async fn batches(
+    archive: &Archive,
+    key: &SegmentKey,
+    position: u64,
+    offsets: Range<Offset>,
+) -> Result<Option<Bytes>, Error> {
+    let mut bytes = archive.read(key, position, READ_BYTES).await?;
+    if bytes.is_empty() {
+        return Ok(None);
+    }
+    let left = archive.size(key).await? - position;
+    // The next header confirms the offsets of a batch behind a gap.
+    let first = split(&bytes).next_size().filter(|size| *size as u64 <= left);
+    if let Some(size) = first.filter(|size| *size + BatchHeader::SIZE > bytes.len()) {
+        bytes = archive.read(key, position, size + BatchHeader::SIZE).await?;
+    }
+    match check_batches(&bytes, offsets, bytes.len() as u64 == left).len {
+        0 => Err(Error::Damaged(format!("the batch at byte {position} is damaged"))),
+        len => Ok(Some(bytes.slice(..len))),
+    }
+}

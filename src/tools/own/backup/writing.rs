@@ -1,0 +1,306 @@
+//! Writes the records of a backup to their new partitions, file by file, and reads each back.
+
+use std::ops::{ControlFlow, RangeInclusive};
+
+use bytes::Bytes;
+
+use super::encrypted;
+use super::leaders::{find_leader, lost};
+use super::limits::{self, Limits};
+use super::manifest::{Partition, Topic};
+use super::place::Place;
+use super::reading::{FETCH_BYTES, Reader, fingerprint, is_out_of_range, offset};
+use super::restore::Wanted;
+use crate::options::Exception;
+use crate::tool::terse;
+use vltava_client::consumer::Chunk;
+use vltava_client::offsets::{EARLIEST, LATEST};
+use vltava_client::{ClientError, Cluster};
+use vltava_protocol::types::{Millis, Offset, TopicPartition};
+use vltava_protocol::wire::messages::init_producer_id::InitProducerIdRequest;
+use vltava_protocol::wire::messages::produce::{
+    PartitionProduceData, ProduceRequest, TopicProduceData,
+};
+use vltava_protocol::wire::records::{BatchBuilder, checksum};
+
+/// The uncompressed size from which on a batch is finished, in bytes.
+const BATCH_BYTES: usize = 512 << 10;
+/// The last version that names topics.
+const NAMED_PRODUCE_MAX: i16 = 12;
+pub(super) const TIMEOUT_MS: i32 = 30_000;
+
+/// The work on one topic.
+pub(super) struct Writer<'a> {
+    pub(super) cluster: &'a mut Cluster,
+    pub(super) place: &'a Place,
+    pub(super) topic: &'a Topic,
+    pub(super) wanted: &'a Wanted,
+    pub(super) limits: Limits<'a>,
+}
+
+impl Writer<'_> {
+    /// Makes the changes of settings that are due.
+    pub(super) async fn apply_limits(&mut self) -> Result<(), Exception> {
+        let (due, name) = (self.limits.take_due(), &self.topic.name);
+        limits::apply(self.cluster, self.topic, &due).await.map_err(|error| {
+            terse(format!("{name} needs {} for its records: {error}", limits::text(&due)))
+        })
+    }
+
+    pub(super) async fn write(
+        &mut self,
+        at: &TopicPartition,
+        saved: &Partition,
+    ) -> Result<Moved, Exception> {
+        let mut moved = Moved::default();
+        // A batch that is sent twice is written once.
+        let request = InitProducerIdRequest { transactional_id: None, ..Default::default() };
+        let producer = self.cluster.retry(async |cluster| {
+            let answer = cluster.ask(&request).await?;
+            ClientError::check(answer.error_code, None)?;
+            Ok((answer.producer_id, answer.producer_epoch))
+        });
+        let producer = producer.await?;
+        let batch_bytes = self.limits.message_bytes().map_or(BATCH_BYTES, |limit| limit / 2);
+        for file in &saved.files {
+            let bytes = self.place.get(&file.name).await?;
+            let bytes = bytes.ok_or_else(|| terse(format!("{} is missing", file.name)))?;
+            if bytes.len() as u64 != file.bytes || checksum(&bytes) != file.crc {
+                return Err(terse(format!("{} is damaged: its checksum is wrong", file.name)));
+            }
+            let bytes = encrypted::decrypt(file, bytes, self.wanted.keys.as_ref())?;
+            let (chunk, from) = (Chunk::new(at.clone(), saved.start, bytes.into()), moved.next);
+            let prepared = prepare(&chunk, producer, batch_bytes.min(BATCH_BYTES), &mut moved)?;
+            if let Some(times) = &prepared.times {
+                self.limits.admit(times, self.wanted.now);
+                self.apply_limits().await?;
+            }
+            for (first, batch) in &prepared.batches {
+                let written = produce(self.cluster, at, batch).await?;
+                if written != *first {
+                    return Err(terse(format!(
+                        "{at}: a record was written at {written} instead of {first}; does somebody else write to the topic?"
+                    )));
+                }
+            }
+            self.check_records(at, from, &prepared.fingerprints).await?;
+        }
+        Ok(moved)
+    }
+
+    /// Fails unless a consumer gets the records with these fingerprints from `first` on. The cleaner may have removed
+    /// some already.
+    async fn check_records(
+        &mut self,
+        at: &TopicPartition,
+        first: Offset,
+        fingerprints: &[u32],
+    ) -> Result<(), Exception> {
+        let (mut reader, mut next) = (Reader::new(at), first);
+        let (end, mut equal, mut other) = (first + fingerprints.len() as Offset, 0, 0);
+        while next < end {
+            let fetched = match reader.fetch(self.cluster, next, FETCH_BYTES).await {
+                Ok(fetched) => fetched,
+                Err(error) if is_out_of_range(&error) => {
+                    let start = offset(self.cluster, at, EARLIEST).await?;
+                    if start <= next || !self.wanted.keeps_retention {
+                        return Err(has_lost(at));
+                    }
+                    equal += usize::try_from(start.min(end) - next).unwrap_or(0);
+                    (next, reader) = (start, Reader::new(at));
+                    continue;
+                }
+                Err(error) => return Err(terse(format!("{at} cannot be read back: {error}"))),
+            };
+            next = fetched.chunk.records(|_, record| {
+                let index = usize::try_from(record.offset - first).ok();
+                match index.and_then(|index| fingerprints.get(index)) {
+                    Some(expected) if *expected == fingerprint(record) => equal += 1,
+                    Some(_) => other += 1,
+                    None => return ControlFlow::Break(()),
+                }
+                ControlFlow::Continue(())
+            })?;
+        }
+        match other == 0 && (equal == fingerprints.len() || self.topic.is_compacted()) {
+            true => Ok(()),
+            false => Err(terse(format!(
+                "{at} does not have the records that were written at the offsets {first} to {}",
+                end - 1
+            ))),
+        }
+    }
+
+    /// Fails unless a partition still has all offsets below `end`.
+    pub(super) async fn check_offsets(
+        &mut self,
+        at: &TopicPartition,
+        end: Offset,
+    ) -> Result<(), Exception> {
+        let may_begin_later = self.wanted.keeps_retention || self.topic.is_compacted();
+        let is_whole = offset(self.cluster, at, LATEST).await? >= end
+            && (may_begin_later || offset(self.cluster, at, EARLIEST).await? == 0);
+        if is_whole { Ok(()) } else { Err(has_lost(at)) }
+    }
+}
+
+fn has_lost(at: &TopicPartition) -> Exception {
+    terse(format!("{at} has already lost restored records, by retention or an unclean election"))
+}
+
+/// The records of a file in new batches.
+#[derive(Default)]
+struct Prepared {
+    /// Each with the offset that it will get.
+    batches: Vec<(Offset, Bytes)>,
+    fingerprints: Vec<u32>,
+    /// The oldest and the newest timestamp, if any record has one.
+    times: Option<RangeInclusive<Millis>>,
+}
+
+fn prepare(
+    chunk: &Chunk,
+    (producer, epoch): (i64, i16),
+    batch_bytes: usize,
+    moved: &mut Moved,
+) -> Result<Prepared, ClientError> {
+    let mut prepared = Prepared::default();
+    let mut current: Option<(Offset, BatchBuilder)> = None;
+    chunk.records(|header, record| {
+        let is_full = |builder: &BatchBuilder| {
+            builder.uncompressed_size() + record.size_in_bytes > batch_bytes
+        };
+        if current.as_ref().is_none_or(|(_, builder)| is_full(builder)) {
+            // As with a producer that has written all before.
+            let sequence = i32::try_from(moved.next % (1 << 31)).unwrap_or(0);
+            let builder = BatchBuilder::new()
+                .compression(header.codec().unwrap_or_default())
+                .producer(producer, epoch, sequence);
+            let full = current.replace((moved.next, builder));
+            prepared.batches.extend(full.map(|(first, builder)| (first, builder.build())));
+        }
+        if let Some((_, builder)) = &mut current {
+            builder.append_renumbered(record);
+        }
+        moved.add(record.offset);
+        prepared.fingerprints.push(fingerprint(record));
+        if record.timestamp >= 0 {
+            let time = record.timestamp;
+            let times = prepared.times.take().unwrap_or(time..=time);
+            prepared.times = Some(time.min(*times.start())..=time.max(*times.end()));
+        }
+        ControlFlow::Continue(())
+    })?;
+    prepared.batches.extend(current.map(|(first, builder)| (first, builder.build())));
+    Ok(prepared)
+}
+
+/// Writes a batch and returns its offset.
+async fn produce(
+    cluster: &mut Cluster,
+    at: &TopicPartition,
+    batch: &Bytes,
+) -> Result<Offset, ClientError> {
+    let data = PartitionProduceData {
+        index: at.partition,
+        records: Some(batch.clone()),
+        ..Default::default()
+    };
+    let topic = TopicProduceData {
+        name: at.topic.as_str().into(),
+        partition_data: [data].into(),
+        ..Default::default()
+    };
+    let request = ProduceRequest {
+        transactional_id: None,
+        acks: -1,
+        timeout_ms: TIMEOUT_MS,
+        topic_data: [topic].into(),
+        ..Default::default()
+    };
+    cluster
+        .retry(async |cluster| {
+            let written = produce_once(cluster, at, &request).await;
+            if written.is_err() {
+                cluster.forget_leader(at);
+            }
+            written.map_err(lost)
+        })
+        .await
+}
+
+async fn produce_once(
+    cluster: &mut Cluster,
+    at: &TopicPartition,
+    request: &ProduceRequest,
+) -> Result<Offset, ClientError> {
+    let leader = find_leader(cluster, at).await?;
+    let connection = cluster.node(leader).await?;
+    let version = connection.version_up_to::<ProduceRequest>(NAMED_PRODUCE_MAX)?;
+    let answer = connection.send(request, version).await?;
+    let written = answer.responses.into_iter().flat_map(|topic| topic.partition_responses).next();
+    let written =
+        written.ok_or_else(|| ClientError::Protocol("no answer for the partition".to_owned()))?;
+    ClientError::check(written.error_code, written.error_message)?;
+    Ok(written.base_offset)
+}
+
+/// The new offsets of records, in runs: each begins where the distance between old and new offsets changes.
+#[derive(Debug, Default)]
+pub(super) struct Moved {
+    /// The first old and new offset of each run.
+    runs: Vec<(Offset, Offset)>,
+    /// The offset of the next record.
+    pub(super) next: Offset,
+}
+
+impl Moved {
+    /// Notes that the record at `old` becomes the next one.
+    fn add(&mut self, old: Offset) {
+        if self.runs.last().is_none_or(|run| old - run.0 != self.next - run.1) {
+            self.runs.push((old, self.next));
+        }
+        self.next += 1;
+    }
+
+    /// The new offset of the first record at `old` or behind.
+    pub(super) fn find(&self, old: Offset) -> Offset {
+        let after = self.runs.partition_point(|run| run.0 <= old);
+        let end = self.runs.get(after).map_or(self.next, |run| run.1);
+        match after.checked_sub(1).and_then(|at| self.runs.get(at)) {
+            Some(run) => (run.1 + old - run.0).min(end),
+            None => end,
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn offsets_move_with_their_records() {
+        let mut moved = Moved::default();
+        assert_eq!(moved.find(7), 0, "an empty partition");
+        for old in [5, 6, 7, 10, 11, 20] {
+            moved.add(old);
+        }
+        let found: Vec<_> =
+            [0, 5, 7, 8, 9, 10, 11, 12, 20, 21, 99].map(|old| moved.find(old)).into();
+        assert_eq!(found, [0, 0, 2, 3, 3, 3, 4, 5, 5, 6, 6]);
+    }
+
+    #[test]
+    fn batches_are_numbered_from_zero_on() {
+        let mut builder = BatchBuilder::new().base_offset(40);
+        for value in ["a", "b", "c"] {
+            builder.append(1, None, Some(value.as_bytes()));
+        }
+        let chunk = Chunk::new(TopicPartition::new("t", 0), 41, builder.build());
+        let mut moved = Moved::default();
+        let Prepared { batches, .. } =
+            prepare(&chunk, (3, 0), 1, &mut moved).expect("they are records");
+        assert_eq!(batches.iter().map(|(first, _)| *first).collect::<Vec<_>>(), [0, 1]);
+        assert_eq!((moved.next, moved.find(42)), (2, 1));
+    }
+}

@@ -1,0 +1,132 @@
+//! Plans that move leaderships alone: other orders of the same replicas. They cost no data. Pure.
+
+use std::collections::BTreeSet;
+
+use vltava_planner::layout::{Assignment, Layout};
+use vltava_protocol::types::{NodeId, TopicPartition};
+
+/// Another order of replicas, and the partitions whose preferred leader is to be elected then.
+#[derive(Debug, Default, PartialEq, Eq)]
+pub(crate) struct Handover {
+    pub(crate) targets: Assignment,
+    pub(crate) elections: BTreeSet<TopicPartition>,
+}
+
+/// Has other replicas lead what `id` leads or prefers to lead, those with the fewest leaderships first. Partitions
+/// without another replica in sync stay as they are.
+pub(crate) fn take_from(layout: &Layout, id: NodeId) -> Handover {
+    let mut counts = layout.preferred();
+    let mut handover = Handover::default();
+    for (place, partition) in layout.hosted(id) {
+        let is_preferred = partition.replicas.first() == Some(&id);
+        if !is_preferred && partition.leader != Some(id) {
+            continue;
+        }
+        let others = layout.others_in_sync(partition, id);
+        // The preferred leader can take over if it is another one, and in sync.
+        let is_first = |other: &NodeId| partition.replicas.first() == Some(other);
+        let next = others.min_by_key(|other| {
+            let is_cordoned = layout.cordoned.contains(other);
+            (is_cordoned, !is_first(other), counts.get(other).copied().unwrap_or(0), *other)
+        });
+        let Some(next) = next else { continue };
+        handover.elections.insert(place.clone());
+        if is_first(&next) {
+            continue;
+        }
+        *counts.entry(next).or_default() += 1;
+        let rest = partition.replicas.iter().copied().filter(|one| *one != next && *one != id);
+        let order = [next].into_iter().chain(rest).chain([id]).collect();
+        handover.targets.insert(place.clone(), order);
+    }
+    handover
+}
+
+/// Has `id` lead its share of the partitions that it is in sync with, taken from the brokers with the most.
+pub(crate) fn give_to(layout: &Layout, id: NodeId) -> Handover {
+    let mut counts = layout.preferred();
+    let mut handover = Handover::default();
+    let mut open: Vec<_> =
+        layout.hosted(id).filter(|(_, partition)| partition.in_sync.contains(&id)).collect();
+    // Partitions that prefer the broker as leader are its own again.
+    open.retain(|(place, partition)| {
+        let is_own = partition.replicas.first() == Some(&id);
+        if is_own && partition.leader != Some(id) {
+            handover.elections.insert((*place).clone());
+        }
+        !is_own
+    });
+    loop {
+        let count = |id: &NodeId| counts.get(id).copied().unwrap_or(0);
+        let first = |index: usize| open.get(index).and_then(|(_, p)| p.replicas.first().copied());
+        let most = (0..open.len()).rev().max_by_key(|index| first(*index).map(|id| count(&id)));
+        let Some((index, from)) = most.and_then(|index| Some((index, first(index)?))) else {
+            break;
+        };
+        if count(&from) < count(&id) + 2 {
+            break;
+        }
+        let (place, partition) = open.swap_remove(index);
+        let rest = partition.replicas.iter().copied().filter(|one| *one != id);
+        handover.targets.insert(place.clone(), [id].into_iter().chain(rest).collect());
+        handover.elections.insert(place.clone());
+        *counts.entry(from).or_default() -= 1;
+        *counts.entry(id).or_default() += 1;
+    }
+    handover
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn orders(handover: &Handover) -> Vec<String> {
+        handover.targets.iter().map(|(place, order)| format!("{place} {order:?}")).collect()
+    }
+
+    /// The layout after a handover, with its preferred leaders elected.
+    fn after(mut layout: Layout, handover: &Handover) -> Layout {
+        for (place, order) in &handover.targets {
+            layout.partitions.get_mut(place).expect("known").replicas.clone_from(order);
+        }
+        for place in &handover.elections {
+            let partition = layout.partitions.get_mut(place).expect("known");
+            partition.leader = partition.replicas.first().copied();
+        }
+        layout
+    }
+
+    #[test]
+    fn leaderships_go_to_replicas_in_sync_and_come_back() {
+        let replicas: [&[NodeId]; 6] =
+            [&[3, 1, 2], &[3, 2, 1], &[1, 3, 2], &[2, 3, 1], &[3, 1], &[3]];
+        let mut layout = Layout::of(&["", "", ""], &replicas);
+        layout.partitions.get_mut(&TopicPartition::new("t", 4)).expect("known").in_sync = vec![3];
+        let taken = take_from(&layout, 3);
+        assert_eq!(orders(&taken), ["t-0 [1, 2, 3]", "t-1 [2, 1, 3]"]);
+        let drained = after(layout, &taken);
+        // Two partitions have no other replica in sync.
+        assert_eq!([1, 2, 3].map(|id| drained.led(id)), [2, 2, 2]);
+        assert!(take_from(&drained, 3).targets.is_empty());
+
+        let mut well = drained;
+        well.partitions.retain(|place, _| place.partition < 4);
+        let given = give_to(&well, 3);
+        assert_eq!(given.targets.len(), 1, "{given:?}");
+        assert_eq!(
+            [1, 2, 3].map(|id| after(well.clone(), &given).led(id)).iter().sum::<usize>(),
+            4
+        );
+        assert_eq!(after(well, &given).led(3), 1);
+    }
+
+    #[test]
+    fn a_leader_that_is_not_preferred_only_needs_an_election() {
+        let mut layout = Layout::of(&["", ""], &[&[1, 2]]);
+        layout.partitions.values_mut().for_each(|partition| partition.leader = Some(2));
+        let handover = take_from(&layout, 2);
+        assert!(handover.targets.is_empty() && handover.elections.len() == 1);
+        let back = give_to(&layout, 1);
+        assert!(back.targets.is_empty() && back.elections.len() == 1);
+    }
+}

@@ -1,0 +1,124 @@
+//! The costs of a plan, and its effect on each broker. Pure.
+
+use std::collections::BTreeMap;
+
+use serde_json::{Value, json};
+
+use vltava_planner::Plan;
+use vltava_planner::layout::{Assignment, Layout};
+use vltava_protocol::types::{Millis, NodeId};
+
+/// The data that a plan moves.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub(crate) struct Cost {
+    /// The number of new replicas.
+    pub(crate) replicas: usize,
+    pub(crate) bytes: u64,
+    /// The bytes that the busiest broker sends or receives.
+    busiest: u64,
+}
+
+impl Cost {
+    /// The cost of new replicas for partitions.
+    pub(crate) fn of(layout: &Layout, targets: &Assignment) -> Self {
+        let mut cost = Self::default();
+        let (mut sent, mut received): (BTreeMap<_, u64>, BTreeMap<_, u64>) = Default::default();
+        for (place, replicas) in targets {
+            let Some(now) = layout.partitions.get(place) else { continue };
+            for id in replicas.iter().filter(|id| !now.replicas.contains(id)) {
+                cost.replicas += 1;
+                cost.bytes += now.bytes;
+                *sent.entry(now.leader).or_default() += now.bytes;
+                *received.entry(*id).or_default() += now.bytes;
+            }
+        }
+        cost.busiest = sent.into_values().chain(received.into_values()).max().unwrap_or(0);
+        cost
+    }
+
+    /// The time that this takes if each broker sends and receives `rate` bytes a second.
+    pub(crate) fn time_ms(&self, rate: i64) -> Millis {
+        let rate = u64::try_from(rate).unwrap_or(0).max(1);
+        i64::try_from(self.busiest.saturating_mul(1000) / rate).unwrap_or(Millis::MAX)
+    }
+}
+
+/// The load of a broker.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub(crate) struct Load {
+    pub(crate) replicas: usize,
+    /// The partitions that prefer to be led by it.
+    pub(crate) leaders: usize,
+    pub(crate) bytes: u64,
+}
+
+/// The loads of all brokers before a plan and after it.
+pub(crate) fn loads(layout: &Layout, targets: &Assignment) -> BTreeMap<NodeId, (Load, Load)> {
+    let mut loads: BTreeMap<NodeId, (Load, Load)> =
+        layout.brokers.keys().map(|id| (*id, Default::default())).collect();
+    for (place, partition) in &layout.partitions {
+        let after = targets.get(place).unwrap_or(&partition.replicas);
+        let mut add = |replicas: &[NodeId], side: fn(&mut (Load, Load)) -> &mut Load| {
+            for (index, id) in replicas.iter().enumerate() {
+                let load = side(loads.entry(*id).or_default());
+                load.replicas += 1;
+                load.leaders += usize::from(index == 0);
+                load.bytes += partition.bytes;
+            }
+        };
+        add(&partition.replicas, |both| &mut both.0);
+        add(after, |both| &mut both.1);
+    }
+    loads
+}
+
+/// A plan for programs.
+pub(crate) fn json(layout: &Layout, plan: &Plan, rate: Option<i64>) -> Value {
+    let cost = Cost::of(layout, &plan.targets);
+    let partitions = plan.targets.iter().map(|(place, replicas)| {
+        json!({
+            "topic": place.topic,
+            "partition": place.partition,
+            "before": layout.partitions.get(place).map(|partition| &partition.replicas),
+            "after": replicas,
+        })
+    });
+    let load = |load: &Load| json!({"replicas": load.replicas, "leaders": load.leaders, "bytes": load.bytes});
+    let loads = loads(layout, &plan.targets);
+    let brokers = loads.iter().map(
+        |(id, (before, after))| json!({"id": id, "before": load(before), "after": load(after)}),
+    );
+    json!({
+        "replicas": cost.replicas,
+        "bytes": cost.bytes,
+        "seconds": rate.map(|rate| cost.time_ms(rate) / 1000),
+        "brokers": brokers.collect::<Vec<_>>(),
+        "partitions": partitions.collect::<Vec<_>>(),
+        "stuck": plan.stuck.iter().map(ToString::to_string).collect::<Vec<_>>(),
+    })
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use vltava_protocol::types::TopicPartition;
+
+    #[test]
+    fn the_busiest_broker_decides_about_the_time() {
+        let layout = Layout::of(&["", "", ""], &[&[1, 2], &[1, 2], &[2, 1]]);
+        let target =
+            |number, replicas: &[NodeId]| (TopicPartition::new("t", number), replicas.to_vec());
+        let targets = [target(0, &[3, 2]), target(1, &[1, 3]), target(2, &[1, 2])].into();
+        let cost = Cost::of(&layout, &targets);
+        // One partition only changes its order.
+        assert_eq!((cost.replicas, cost.bytes), (2, 2_000_000_000));
+        assert_eq!(cost.time_ms(10_000_000), 200_000);
+        let loads = loads(&layout, &targets);
+        let both = |id| loads.get(&id).map(|(before, after)| (before.replicas, after.replicas));
+        assert_eq!([1, 2, 3].map(both), [Some((3, 2)), Some((3, 2)), Some((0, 2))]);
+        let leaders = loads.values().map(|(before, after)| (before.leaders, after.leaders));
+        assert_eq!(leaders.collect::<Vec<_>>(), [(2, 2), (1, 0), (0, 1)]);
+        let plan = Plan { targets, ..Plan::default() };
+        assert_eq!(json(&layout, &plan, Some(10_000_000))["seconds"], 200);
+    }
+}

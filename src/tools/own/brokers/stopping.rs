@@ -1,0 +1,110 @@
+//! Finds what would not work while a node is stopped. Pure.
+
+use std::fmt;
+
+use vltava_planner::layout::Layout;
+use vltava_protocol::types::{NodeId, TopicPartition};
+
+/// The harm that the stop of a node does.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub(crate) enum Harm {
+    /// No replica of the partition is left that could lead it.
+    Offline(TopicPartition),
+    /// Fewer replicas than `min.insync.replicas` are left.
+    NoWrites { partition: TopicPartition, left: usize, needed: usize },
+    /// The controllers that are left are no majority.
+    NoMajority { left: usize, voters: usize },
+}
+
+impl fmt::Display for Harm {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        match self {
+            Self::Offline(partition) => {
+                write!(f, "{partition} is offline meanwhile: no other replica is in sync")
+            }
+            Self::NoWrites { partition, left, needed } => write!(
+                f,
+                "{partition} refuses writes with acks=all meanwhile: {left} of its replicas stay in sync, \
+                 min.insync.replicas is {needed}"
+            ),
+            Self::NoMajority { left, voters } => write!(
+                f,
+                "metadata cannot change meanwhile: {left} of {voters} controllers are no majority"
+            ),
+        }
+    }
+}
+
+/// The harm that the stop of node `id` would do. Nothing that does not work already is listed.
+pub(crate) fn harm(layout: &Layout, id: NodeId) -> Vec<Harm> {
+    let mut harm = Vec::new();
+    if layout.voters.contains_key(&id) {
+        let followers = layout.voters.iter().filter(|(other, follows)| **other != id && **follows);
+        let (left, voters) = (followers.count(), layout.voters.len());
+        if left * 2 <= voters {
+            harm.push(Harm::NoMajority { left, voters });
+        }
+    }
+    for (place, partition) in layout.hosted(id) {
+        let (needed, now) = (partition.min_in_sync, partition.in_sync.len());
+        if partition.leader.is_none() || !partition.in_sync.contains(&id) {
+            continue;
+        }
+        match layout.others_in_sync(partition, id).count() {
+            0 => harm.push(Harm::Offline(place.clone())),
+            left if left < needed && needed <= now => {
+                harm.push(Harm::NoWrites { partition: place.clone(), left, needed });
+            }
+            _ => {}
+        }
+    }
+    harm
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn found(layout: &Layout, id: NodeId) -> Vec<String> {
+        harm(layout, id).iter().map(ToString::to_string).collect()
+    }
+
+    #[test]
+    fn partitions_that_need_a_broker() {
+        let mut layout = Layout::of(&["", "", ""], &[&[1], &[1, 2], &[1, 2, 3], &[2, 3]]);
+        assert_eq!(found(&layout, 1), ["t-0 is offline meanwhile: no other replica is in sync"]);
+        assert!(found(&layout, 3).is_empty());
+        for partition in layout.partitions.values_mut() {
+            partition.min_in_sync = 2;
+        }
+        let said = found(&layout, 1);
+        assert_eq!(said.len(), 2, "{said:?}");
+        assert!(
+            said[1].starts_with("t-1 refuses writes with acks=all meanwhile: 1 of"),
+            "{said:?}"
+        );
+        // A replica on a fenced broker cannot help, whatever the in-sync set says.
+        layout.brokers.get_mut(&2).expect("there are three").serves = false;
+        assert!(
+            found(&layout, 1)
+                .contains(&"t-1 is offline meanwhile: no other replica is in sync".to_owned())
+        );
+        // Partitions that have no leader anyway need nobody.
+        layout.partitions.values_mut().for_each(|partition| partition.leader = None);
+        assert!(found(&layout, 1).is_empty());
+    }
+
+    #[test]
+    fn controllers_need_a_majority() {
+        let voters = [(1, true), (2, true), (3, true)].into();
+        let mut layout = Layout { voters, ..Default::default() };
+        assert!(found(&layout, 1).is_empty() && found(&layout, 7).is_empty());
+        layout.voters.insert(3, false);
+        assert_eq!(
+            found(&layout, 1),
+            ["metadata cannot change meanwhile: 1 of 3 controllers are no majority"]
+        );
+        // The silent one can be stopped: nothing gets worse.
+        assert!(found(&layout, 3).is_empty());
+    }
+}

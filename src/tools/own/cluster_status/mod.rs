@@ -1,0 +1,198 @@
+//! `vltava cluster status`: whether a cluster is well, for people and for scripts. Asks the brokers; `health` judges.
+
+mod health;
+
+use std::io::IsTerminal as _;
+use std::time::Duration;
+
+use crate::argparse::{Parsed, Program, Stop};
+use crate::kafka::metadata_quorum;
+use crate::{complain, say, tool};
+use health::lacks_replicas;
+pub(crate) use health::{Level, Seen};
+use vltava_client::troubles;
+use vltava_client::{ClientError, Cluster};
+use vltava_protocol::wire::messages::describe_configs::{
+    DescribeConfigsRequest, DescribeConfigsResource,
+};
+use vltava_protocol::wire::messages::describe_quorum::PartitionDataResponse;
+use vltava_protocol::wire::messages::list_partition_reassignments::ListPartitionReassignmentsRequest;
+use vltava_protocol::wire::messages::metadata::MetadataResponseTopic;
+
+const TOOL: Program = Program {
+    name: "vltava cluster status",
+    help: include_str!("../../usage/cluster-status.txt"),
+    commands: &[],
+};
+
+/// The exit codes when nothing is known of the cluster, and for a command line that is not understood.
+const UNKNOWN: i32 = 3;
+/// The pause between two reports with `--watch`.
+const WATCH_PAUSE: Duration = Duration::from_secs(2);
+/// The time that brokers have to answer.
+const BROKER_TIMEOUT: Duration = Duration::from_secs(10);
+/// The time that the active controller has to answer a broker.
+const CONTROLLER_TIMEOUT: Duration = Duration::from_secs(5);
+/// The time that running nodes have to catch up with the active controller. They fetch at least twice a second.
+const CATCH_UP_MAX: Duration = Duration::from_secs(3);
+/// The pause between two looks whether they have.
+const CATCH_UP_PAUSE: Duration = Duration::from_millis(100);
+/// The number of topics in DescribeConfigs.
+const TOPIC: i8 = 2;
+
+/// Prints the state of a cluster. The process's exit code.
+pub(crate) fn run(args: &[String]) -> i32 {
+    match TOOL.parse(args) {
+        Ok(parsed) => tool::run(watch(&parsed)),
+        Err(Stop::Help(text)) => {
+            say(text);
+            0
+        }
+        Err(Stop::Wrong(wrong)) => {
+            complain(&wrong.text());
+            UNKNOWN
+        }
+    }
+}
+
+async fn watch(parsed: &Parsed) -> i32 {
+    let mut cluster = match tool::cluster_of(parsed, parsed.value("command-config")) {
+        Ok(cluster) => cluster.within(BROKER_TIMEOUT),
+        Err(thrown) => {
+            complain(&format!("vltava cluster status: {}\n", thrown.message));
+            return UNKNOWN;
+        }
+    };
+    let clears = parsed.has("watch") && !parsed.has("json") && std::io::stdout().is_terminal();
+    loop {
+        let code = report(&mut cluster, parsed.has("json"), clears).await;
+        if !parsed.has("watch") {
+            return code;
+        }
+        tokio::time::sleep(WATCH_PAUSE).await;
+    }
+}
+
+async fn report(cluster: &mut Cluster, json: bool, clears: bool) -> i32 {
+    let looked = tokio::time::timeout(BROKER_TIMEOUT * 3, examine(cluster)).await;
+    let late = || ClientError::Timeout("the brokers do not answer in time".to_owned());
+    match looked.unwrap_or_else(|_| Err(late())) {
+        Ok(seen) => {
+            // Home, and clear to the end of the screen.
+            let start = if clears { "\x1b[H\x1b[J" } else { "" };
+            let (mut value, mut text) = (seen.json(), seen.text());
+            let mirrors = mirror_troubles(cluster, &seen).await;
+            text.extend(mirrors.iter().map(|line| format!("mirror        {line}\n")));
+            if !mirrors.is_empty() {
+                value["mirrors"] = mirrors.into();
+            }
+            say(&match json {
+                true => format!("{value}\n"),
+                false => format!("{start}{text}"),
+            });
+            seen.level() as i32
+        }
+        Err(error) => {
+            complain(&format!("vltava cluster status: {error}\n"));
+            UNKNOWN
+        }
+    }
+}
+
+/// The mirrored topics that have failed or lag. They leave the exit code alone: the cause is often the other cluster.
+async fn mirror_troubles(cluster: &mut Cluster, seen: &Seen) -> Vec<String> {
+    // The question would wait behind the one that no active controller answers.
+    if seen.quorum.is_none() {
+        return Vec::new();
+    }
+    let asked = tokio::time::timeout(CATCH_UP_MAX, super::mirrors::troubles(cluster));
+    asked.await.unwrap_or_default()
+}
+
+/// Asks for everything that the report needs, and makes sure that each node works now.
+pub(crate) async fn examine(cluster: &mut Cluster) -> Result<Seen, ClientError> {
+    // First: later answers may wait behind one of the active controller.
+    let troubles = troubles::of_brokers(cluster, Vec::new()).await?;
+    let mut seen = Seen { troubles, ..look(cluster).await? };
+    if let Some(quorum) = &seen.quorum {
+        seen.troubles.extend(troubles::reported(quorum.leader_id, &quorum.unknown_tags));
+    }
+    await_catching_up(cluster, &mut seen).await;
+    Ok(seen)
+}
+
+/// Finds the nodes that do not catch up with the metadata from now on. For some seconds after its death a node looks
+/// like any other, and so does one whose disk takes no more metadata.
+async fn await_catching_up(cluster: &mut Cluster, seen: &mut Seen) {
+    let Some(since) = seen.controller_time() else { return };
+    let end = tokio::time::Instant::now() + CATCH_UP_MAX;
+    loop {
+        seen.stale = seen.not_caught_up(since);
+        let are_known = seen.stale.is_subset(&seen.silent_voters());
+        if are_known || tokio::time::Instant::now() >= end {
+            return;
+        }
+        tokio::time::sleep(CATCH_UP_PAUSE).await;
+        seen.quorum = quorum(cluster).await;
+    }
+}
+
+/// Asks for the metadata of the cluster.
+pub(crate) async fn look(cluster: &mut Cluster) -> Result<Seen, ClientError> {
+    let described = match cluster.describe(false, true).await {
+        // Kafka 3.9 does not name fenced brokers.
+        Err(ClientError::Unsupported(_)) => cluster.describe(false, false).await?,
+        described => described?,
+    };
+    let mut seen = Seen {
+        cluster_id: described.cluster_id,
+        brokers: described.brokers,
+        topics: cluster.metadata(None, false).await?.topics,
+        ..Seen::default()
+    };
+    read_min_isr(cluster, &mut seen).await?;
+    // Without an active controller the answer is late, and later ones of the connection wait for it.
+    seen.quorum = quorum(cluster).await;
+    let lacks = |topic: &MetadataResponseTopic| topic.partitions.iter().any(lacks_replicas);
+    if seen.quorum.is_some() && seen.topics.iter().any(lacks) {
+        read_reassignments(cluster, &mut seen).await?;
+    }
+    Ok(seen)
+}
+
+/// The metadata quorum; none if no active controller answers.
+async fn quorum(cluster: &mut Cluster) -> Option<PartitionDataResponse> {
+    let request = metadata_quorum::request();
+    let answer = tokio::time::timeout(CONTROLLER_TIMEOUT, cluster.ask(&request)).await.ok()?;
+    let partition = answer.ok()?.topics.pop()?.partitions.pop()?;
+    (partition.error_code == 0 && partition.leader_id >= 0).then_some(partition)
+}
+
+async fn read_min_isr(cluster: &mut Cluster, seen: &mut Seen) -> Result<(), ClientError> {
+    let resource = |topic: &MetadataResponseTopic| DescribeConfigsResource {
+        resource_type: TOPIC,
+        resource_name: topic.name.clone().unwrap_or_default(),
+        configuration_keys: Some(vec!["min.insync.replicas".to_owned()]),
+        ..Default::default()
+    };
+    let resources = seen.topics.iter().map(resource).collect();
+    let request = DescribeConfigsRequest { resources, ..Default::default() };
+    for result in cluster.ask(&request).await?.results {
+        let value = result.configs.first().and_then(|config| config.value.as_ref());
+        if let Some(min_isr) = value.and_then(|value| value.parse().ok()) {
+            seen.min_isr.insert(result.resource_name, min_isr);
+        }
+    }
+    Ok(())
+}
+
+async fn read_reassignments(cluster: &mut Cluster, seen: &mut Seen) -> Result<(), ClientError> {
+    let request = ListPartitionReassignmentsRequest { topics: None, ..Default::default() };
+    for topic in cluster.ask(&request).await?.topics {
+        for partition in topic.partitions {
+            let place = (topic.name.clone(), partition.partition_index);
+            seen.adding.insert(place, partition.adding_replicas);
+        }
+    }
+    Ok(())
+}

@@ -1,0 +1,143 @@
+//! The frame of this program's own commands for clusters: their options, errors and exit codes. Results go to standard
+//! output, progress and errors to standard error.
+
+use std::collections::BTreeSet;
+use std::time::Duration;
+
+use crate::argparse::{Parsed, Program, Stop};
+use crate::options::Exception;
+use crate::{complain, say, tool};
+use vltava_client::{ClientError, Cluster};
+use vltava_protocol::types::{NodeId, list_entries};
+
+/// The exit code of a command that has not reached its goal.
+pub(crate) const FAILED: i32 = 1;
+/// The exit code for a command line that is not understood.
+const MISREAD: i32 = 2;
+/// The exit code if no broker answers.
+pub(crate) const UNANSWERED: i32 = 3;
+/// The time for which requests are repeated.
+const PATIENCE: Duration = Duration::from_secs(30);
+
+/// The reason why a command ends early, and its exit code.
+#[derive(Debug)]
+pub(crate) struct Failure {
+    pub(crate) code: i32,
+    pub(crate) why: String,
+}
+
+impl Failure {
+    /// The goal is out of reach.
+    pub(crate) fn new(why: impl Into<String>) -> Self {
+        Self { code: FAILED, why: why.into() }
+    }
+
+    /// The command line makes no sense.
+    pub(crate) fn misread(why: impl Into<String>) -> Self {
+        Self { code: MISREAD, why: why.into() }
+    }
+}
+
+impl From<ClientError> for Failure {
+    fn from(error: ClientError) -> Self {
+        let is_answer = matches!(error, ClientError::Api(_) | ClientError::Unsupported(_));
+        Self { code: if is_answer { FAILED } else { UNANSWERED }, why: error.to_string() }
+    }
+}
+
+impl From<Exception> for Failure {
+    /// Leaves out the classes of Java, which belong to the output of Kafka's tools.
+    fn from(thrown: Exception) -> Self {
+        let cause =
+            thrown.message.split_once(": ").filter(|(class, _)| class.ends_with("Exception"));
+        Self::new(cause.map_or(thrown.message.as_str(), |(_, message)| message))
+    }
+}
+
+/// Runs a command: `work` gets its options and the cluster, and returns the exit code.
+pub(crate) fn run(
+    program: &Program,
+    args: &[String],
+    work: impl AsyncFnOnce(&Parsed, &mut Cluster) -> Result<i32, Failure>,
+) -> i32 {
+    execute(program, args, async |parsed| {
+        let cluster = tool::cluster_of(parsed, parsed.value("command-config"));
+        let cluster = cluster.map_err(|thrown| Failure { code: MISREAD, ..thrown.into() })?;
+        work(parsed, &mut cluster.within(PATIENCE)).await
+    })
+}
+
+/// The same for a command that finds its cluster itself, or needs none.
+pub(crate) fn execute(
+    program: &Program,
+    args: &[String],
+    work: impl AsyncFnOnce(&Parsed) -> Result<i32, Failure>,
+) -> i32 {
+    let parsed = match program.parse(args) {
+        Ok(parsed) => parsed,
+        Err(Stop::Help(text)) => {
+            say(text);
+            return 0;
+        }
+        Err(Stop::Wrong(wrong)) => {
+            complain(&wrong.text());
+            return MISREAD;
+        }
+    };
+    tool::run(work(&parsed)).unwrap_or_else(|failure| {
+        complain(&format!("{}: {}\n", program.name, failure.why));
+        failure.code
+    })
+}
+
+/// The ids in an option such as `--nodes 1,2`; none without it.
+pub(crate) fn ids(parsed: &Parsed, option: &str) -> Result<BTreeSet<NodeId>, Failure> {
+    let lists = parsed.values(option).iter().flat_map(|list| list_entries(list));
+    lists.map(id).collect()
+}
+
+/// The id of a node.
+pub(crate) fn id(text: &str) -> Result<NodeId, Failure> {
+    let id = text.parse().ok().filter(|id| *id >= 0);
+    id.ok_or_else(|| Failure::misread(format!("'{text}' is not the id of a node")))
+}
+
+/// A whole number above 0, such as a rate in bytes per second.
+pub(crate) fn number(parsed: &Parsed, option: &str) -> Result<Option<i64>, Failure> {
+    let Some(text) = parsed.value(option) else { return Ok(None) };
+    let number = text.parse().ok().filter(|number| *number > 0);
+    let wrong =
+        || Failure::misread(format!("--{option} needs a whole number above 0, not '{text}'"));
+    number.map(Some).ok_or_else(wrong)
+}
+
+/// The noun behind a number: `partition`, or `partitions`.
+pub(crate) fn counted(count: usize, noun: &str) -> String {
+    format!("{count} {noun}{}", if count == 1 { "" } else { "s" })
+}
+
+/// Elements with commas in between.
+pub(crate) fn list<T: ToString>(parts: impl IntoIterator<Item = T>) -> String {
+    parts.into_iter().map(|part| part.to_string()).collect::<Vec<_>>().join(", ")
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn errors_are_plain() {
+        let thrown = Exception::new("org.apache.kafka.common.errors.TimeoutException", "Too late.");
+        assert_eq!(Failure::from(thrown.clone().in_execution()).why, "Too late.");
+        assert_eq!(Failure::from(thrown).why, "Too late.");
+        assert_eq!(Failure::from(Exception::new("x.Y", "t-0: it is gone")).why, "t-0: it is gone");
+    }
+
+    #[test]
+    fn ids_are_whole_numbers() {
+        assert_eq!(id("7").ok(), Some(7));
+        for wrong in ["", "-1", "one", "1.0", "99999999999"] {
+            assert_eq!(id(wrong).expect_err("no id").code, MISREAD, "{wrong}");
+        }
+    }
+}

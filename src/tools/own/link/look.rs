@@ -1,0 +1,229 @@
+//! Asks one cluster for all that its clients rely on. No request here changes or creates anything.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::time::Duration;
+
+use serde_json::Value;
+
+use crate::kafka::acls::describe_all;
+use crate::kafka::groups::every_group;
+use crate::kafka::metadata_quorum;
+use vltava_client::mirrors::link::REMOTE_SWITCHES;
+use vltava_client::offsets::committed;
+use vltava_client::{ClientError, Cluster};
+use vltava_protocol::clock::Clock;
+use vltava_protocol::error::ErrorCode;
+use vltava_protocol::types::{Millis, Offset, TopicPartition};
+use vltava_protocol::wire::messages::describe_client_quotas::DescribeClientQuotasRequest;
+use vltava_protocol::wire::messages::describe_configs::{
+    DescribeConfigsRequest, DescribeConfigsResource,
+};
+use vltava_protocol::wire::messages::describe_user_scram_credentials::DescribeUserScramCredentialsRequest;
+use vltava_security::scram::Mechanism;
+use vltava_security::vocabulary::{Operation, PatternType, PermissionType, ResourceType};
+
+/// The settings of topics that are compared.
+const SETTINGS: [&str; 12] = [
+    "cleanup.policy",
+    "delete.retention.ms",
+    "encryption.key",
+    "max.decompressed.message.bytes",
+    "max.message.bytes",
+    "message.timestamp.after.max.ms",
+    "message.timestamp.before.max.ms",
+    "message.timestamp.type",
+    "min.compaction.lag.ms",
+    "min.insync.replicas",
+    "retention.bytes",
+    "retention.ms",
+];
+/// The settings with which a topic refuses records without a registered schema.
+pub(super) const VALIDATIONS: [&str; 4] = [
+    "confluent.key.schema.validation",
+    "confluent.value.schema.validation",
+    "redpanda.key.schema.id.validation",
+    "redpanda.value.schema.id.validation",
+];
+/// The number of topics in DescribeConfigs.
+const TOPIC: i8 = 2;
+/// A slower answer says too little about a clock.
+const CLOCK_TIMEOUT: Duration = Duration::from_secs(2);
+
+/// An answer, or the reason why there is none.
+pub(super) type Asked<T> = Result<T, String>;
+/// Things of one kind, each in words.
+pub(super) type Names = BTreeSet<String>;
+/// The committed offsets of each group.
+pub(super) type Groups = BTreeMap<String, BTreeMap<TopicPartition, Offset>>;
+/// The id and the text, without blanks, of each subject's versions.
+pub(super) type Schemas = BTreeMap<(String, i64), (i64, String)>;
+
+/// A topic in one cluster.
+#[derive(Clone, Debug, Default)]
+pub(super) struct Topic {
+    pub(super) partitions: usize,
+    /// The fewest replicas of a partition, and the fewest in sync.
+    pub(super) replicas: usize,
+    pub(super) in_sync: usize,
+    /// Empty if they may not be read.
+    pub(super) settings: BTreeMap<String, String>,
+}
+
+/// An ACL.
+#[derive(Clone, Debug, Default, PartialEq, Eq, PartialOrd, Ord)]
+pub(super) struct Acl {
+    /// All of it, in words.
+    pub(super) text: String,
+    pub(super) principal: String,
+    /// Whether it is of a kind that the copier brings over: of a topic, a group or a transactional id.
+    pub(super) is_portable: bool,
+    /// Whether its operation is ClusterAction, which only the nodes of its cluster need.
+    pub(super) is_of_nodes: bool,
+}
+
+/// One of the two clusters.
+#[derive(Clone, Debug)]
+pub(super) struct Side {
+    pub(super) topics: BTreeMap<String, Topic>,
+    pub(super) groups: Asked<Groups>,
+    /// None without an authorizer.
+    pub(super) acls: Asked<Option<BTreeSet<Acl>>>,
+    pub(super) quotas: Asked<Names>,
+    pub(super) users: Asked<Names>,
+    /// None if no registry was named.
+    pub(super) schemas: Option<Asked<Schemas>>,
+    /// How far the active controller's clock is ahead of this machine's.
+    pub(super) clock_ms: Option<Millis>,
+}
+
+/// All but the schemas. Only the topics must be answered.
+pub(super) async fn side(cluster: &mut Cluster) -> Result<Side, ClientError> {
+    let why = |error: ClientError| error.to_string();
+    Ok(Side {
+        topics: topics(cluster).await?,
+        groups: groups(cluster).await.map_err(why),
+        acls: acls(cluster).await.map_err(why),
+        quotas: quotas(cluster).await.map_err(why),
+        users: users(cluster).await.map_err(why),
+        schemas: None,
+        clock_ms: clock_ms(cluster).await,
+    })
+}
+
+async fn topics(cluster: &mut Cluster) -> Result<BTreeMap<String, Topic>, ClientError> {
+    let mut topics = BTreeMap::new();
+    for topic in cluster.metadata(None, false).await?.topics {
+        let all = &topic.partitions;
+        let seen = Topic {
+            partitions: all.len(),
+            replicas: all.iter().map(|one| one.replica_nodes.len()).min().unwrap_or(0),
+            in_sync: all.iter().map(|one| one.isr_nodes.len()).min().unwrap_or(0),
+            settings: BTreeMap::new(),
+        };
+        topics.insert(topic.name.unwrap_or_default(), seen);
+    }
+    let keys = [&SETTINGS[..], &VALIDATIONS, &REMOTE_SWITCHES.map(|(key, _)| key)].concat();
+    let resources = topics.keys().map(|name| DescribeConfigsResource {
+        resource_type: TOPIC,
+        resource_name: name.clone(),
+        configuration_keys: Some(keys.iter().copied().map(str::to_owned).collect()),
+        ..Default::default()
+    });
+    let request = DescribeConfigsRequest { resources: resources.collect(), ..Default::default() };
+    for result in cluster.ask(&request).await?.results {
+        if let Some(topic) = topics.get_mut(&result.resource_name) {
+            let configs = result.configs.into_iter();
+            topic.settings = configs.filter_map(|one| Some((one.name, one.value?))).collect();
+        }
+    }
+    Ok(topics)
+}
+
+/// Only listed groups are asked: the search for a coordinator would create the topic of the offsets.
+async fn groups(cluster: &mut Cluster) -> Result<Groups, ClientError> {
+    let mut groups = Groups::new();
+    for group in every_group(cluster).await? {
+        if !group.group_type.eq_ignore_ascii_case("share") {
+            let offsets = committed(cluster, &group.group_id, None).await?.into_iter();
+            groups.insert(group.group_id, offsets.map(|(at, it)| (at, it.offset)).collect());
+        }
+    }
+    Ok(groups)
+}
+
+async fn acls(cluster: &mut Cluster) -> Result<Option<BTreeSet<Acl>>, ClientError> {
+    let answer = cluster.ask(&describe_all()).await?;
+    if answer.error_code == ErrorCode::SecurityDisabled.code() {
+        return Ok(None);
+    }
+    ClientError::check(answer.error_code, answer.error_message)?;
+    let mut acls = BTreeSet::new();
+    let portable = [ResourceType::Topic, ResourceType::Group, ResourceType::TransactionalId];
+    for resource in &answer.resources {
+        let is_portable = ResourceType::from_code(resource.resource_type)
+            .is_some_and(|it| portable.contains(&it));
+        let kind = ResourceType::from_code(resource.resource_type).map(ResourceType::spelled);
+        let pattern = PatternType::from_code(resource.pattern_type).map(PatternType::spelled);
+        let (kind, pattern) = (kind.unwrap_or_default(), pattern.unwrap_or_default());
+        for acl in &resource.acls {
+            let allows =
+                PermissionType::from_code(acl.permission_type).map(PermissionType::spelled);
+            let operation = Operation::from_code(acl.operation).map(Operation::spelled);
+            let (allows, operation) = (allows.unwrap_or_default(), operation.unwrap_or_default());
+            let (user, host, name) = (&acl.principal, &acl.host, &resource.resource_name);
+            let text = format!("{allows} {user} at {host} {operation} {kind} {name} ({pattern})");
+            let is_of_nodes = Operation::from_code(acl.operation) == Some(Operation::ClusterAction);
+            acls.insert(Acl { text, principal: user.clone(), is_portable, is_of_nodes });
+        }
+    }
+    Ok(Some(acls))
+}
+
+async fn quotas(cluster: &mut Cluster) -> Result<Names, ClientError> {
+    let answer = cluster.ask(&DescribeClientQuotasRequest::default()).await?;
+    ClientError::check(answer.error_code, answer.error_message)?;
+    let mut names = Names::new();
+    for entry in answer.entries.unwrap_or_default() {
+        let parts = entry.entity.iter().map(|one| {
+            format!("{} {}", one.entity_type, one.entity_name.as_deref().unwrap_or("(default)"))
+        });
+        let mut parts: Vec<_> = parts.collect();
+        parts.sort();
+        let who = parts.join(" ");
+        names.extend(entry.values.iter().map(|one| format!("{who} {}={}", one.key, one.value)));
+    }
+    Ok(names)
+}
+
+async fn users(cluster: &mut Cluster) -> Result<Names, ClientError> {
+    let request = DescribeUserScramCredentialsRequest { users: None, ..Default::default() };
+    let answer = cluster.ask(&request).await?;
+    ClientError::check(answer.error_code, answer.error_message)?;
+    let mut names = Names::new();
+    for user in &answer.results {
+        let known =
+            user.credential_infos.iter().filter_map(|one| Mechanism::from_id(one.mechanism));
+        names.extend(known.map(|mechanism| format!("{} ({})", user.user, mechanism.name())));
+    }
+    Ok(names)
+}
+
+/// The active controller gives its own last fetch the time of its answer.
+async fn clock_ms(cluster: &mut Cluster) -> Option<Millis> {
+    let (request, before) = (metadata_quorum::request(), Clock::System.now());
+    let answer = tokio::time::timeout(CLOCK_TIMEOUT, cluster.ask(&request)).await.ok()?;
+    let now = before + (Clock::System.now() - before) / 2;
+    let quorum = answer.ok()?.topics.pop()?.partitions.pop()?;
+    let leader = quorum.current_voters.iter().find(|one| one.replica_id == quorum.leader_id)?;
+    (leader.last_fetch_timestamp > 0).then(|| leader.last_fetch_timestamp - now)
+}
+
+/// The versions in a registry's list.
+pub(super) fn schemas(versions: &[Value]) -> Schemas {
+    let version = |one: &Value| {
+        let key = (one["subject"].as_str()?.to_owned(), one["version"].as_i64()?);
+        let text: String = one["schema"].as_str()?.split_whitespace().collect();
+        Some((key, (one["id"].as_i64()?, text)))
+    };
+    versions.iter().filter_map(version).collect()
+}

@@ -1,0 +1,335 @@
+//! `vltava cluster-mirrors`: the links to other clusters and their topics, with the actions of KIP-1279.
+//!
+//! `start`, `stop` and `recover` are the actions with several steps. `report` and `loss` make the output, and are pure.
+
+mod loss;
+mod recover;
+pub(super) mod report;
+mod start;
+mod stop;
+#[cfg(test)]
+pub(super) mod tests;
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::time::{Duration, Instant};
+
+use serde_json::{Value, json};
+
+use super::command::{self, FAILED, Failure};
+use crate::argparse::{Parsed, Program};
+use crate::tool::{self, IncludeList, Properties};
+use vltava_client::Cluster;
+use vltava_client::mirrors::link::{BOOTSTRAP, Link};
+use vltava_client::mirrors::state::{Described, Phase};
+use vltava_client::mirrors::{self, Action, many};
+
+const TOOL: Program = Program {
+    name: "vltava cluster-mirrors",
+    help: include_str!("../../usage/cluster-mirrors.txt"),
+    commands: &[],
+};
+const ACTIONS: [&str; 10] = [
+    "create", "alter", "start", "stop", "pause", "resume", "recover", "delete", "list", "describe",
+];
+const OF_TOPICS: &[&str] = &["start", "stop", "pause", "resume", "recover", "describe"];
+/// The options that only some actions have. `--delete --topics t` must not delete the whole link.
+const OWNERS: [(&str, &[&str]); 11] = [
+    ("mirror-config", &["create", "alter"]),
+    ("delete-config", &["alter"]),
+    ("topics", OF_TOPICS),
+    ("exclude", OF_TOPICS),
+    ("replication-factor", &["start"]),
+    ("source-server", &["start"]),
+    ("source-config", &["start"]),
+    ("now", &["stop"]),
+    ("truncate", &["start", "recover"]),
+    ("dry-run", &["recover"]),
+    ("timeout", &["stop"]),
+];
+/// The time until all brokers know a change.
+const SPREAD_MAX: Duration = Duration::from_secs(3);
+/// A little more than a broker tries to reach a source.
+const FIRST_ROUND_MAX: Duration = Duration::from_secs(4);
+const PAUSE: Duration = Duration::from_millis(100);
+/// The time after which `cluster status` goes without the copiers. Its own limit is longer, and drops all lines.
+const TROUBLES_MAX: Duration = Duration::from_secs(2);
+/// The time for which requests to the source are repeated.
+const SOURCE_PATIENCE: Duration = Duration::from_secs(10);
+
+/// Runs the command and returns the exit code.
+pub(crate) fn run(args: &[String]) -> i32 {
+    command::run(&TOOL, args, async |parsed, cluster| act(parsed, cluster).await.map_err(escaped))
+}
+
+/// A failure that may quote the source.
+pub(super) fn escaped(failure: Failure) -> Failure {
+    Failure { why: report::escaped(&failure.why), ..failure }
+}
+
+/// Writes a text that may quote the source to standard output.
+pub(super) fn say(text: &str) {
+    crate::say(&report::escaped(text));
+}
+
+/// The same for standard error.
+fn complain(text: &str) {
+    crate::complain(&report::escaped(text));
+}
+
+/// The action of a command line whose other options fit it.
+fn action_of(parsed: &Parsed) -> Result<&'static str, Failure> {
+    let action = ACTIONS.into_iter().find(|action| parsed.has(action));
+    let action = action.ok_or_else(|| Failure::misread("name an action: see --help"))?;
+    let foreign =
+        OWNERS.iter().find(|(option, owners)| parsed.has(option) && !owners.contains(&action));
+    if let Some((option, owners)) = foreign {
+        let owners = command::list(owners.iter().map(|owner| format!("--{owner}")));
+        return Err(Failure::misread(format!("--{option} is for {owners}")));
+    }
+    let needed: &[&str] = match action {
+        "list" | "describe" => &[],
+        "create" => &["mirror", "mirror-config"],
+        "alter" if !parsed.has("delete-config") => &["mirror", "mirror-config"],
+        "start" => &["mirror", "topics"],
+        _ => &["mirror"],
+    };
+    match needed.iter().find(|option| !parsed.has(option)) {
+        Some(option) => Err(Failure::misread(format!("--{action} needs --{option}"))),
+        None => Ok(action),
+    }
+}
+
+async fn act(parsed: &Parsed, cluster: &mut Cluster) -> Result<i32, Failure> {
+    let (action, name) = (action_of(parsed)?, parsed.value("mirror").unwrap_or_default());
+    let done = match action {
+        "list" | "describe" => return show(parsed, cluster).await,
+        "start" => return start::start(parsed, cluster, name).await,
+        "stop" => return stop::stop(parsed, cluster, name).await,
+        "pause" => return change(parsed, cluster, Action::Pause, "paused").await,
+        "resume" => return change(parsed, cluster, Action::Resume, "resumed").await,
+        "recover" => return recover::recover(parsed, cluster).await,
+        "create" => {
+            let settings = properties(parsed, "mirror-config")?.into_iter().collect();
+            mirrors::create(cluster, &Link { name: name.to_owned(), settings }).await?;
+            warn_of_first_round(cluster, name).await;
+            "created"
+        }
+        "alter" => {
+            mirrors::alter(cluster, name, changes(parsed)?).await?;
+            "altered"
+        }
+        _ => {
+            mirrors::delete(cluster, name).await?;
+            "deleted"
+        }
+    };
+    print(parsed, &json!({done: name}), &format!("{done} cluster mirror {name}\n"));
+    Ok(0)
+}
+
+/// Waits a moment for the first round of a new link's copier, which shows a wrong address or password.
+async fn warn_of_first_round(cluster: &mut Cluster, name: &str) {
+    let began = Instant::now();
+    while began.elapsed() < FIRST_ROUND_MAX {
+        tokio::time::sleep(PAUSE).await;
+        let parts = copier(cluster, name).await.unwrap_or_default().parts;
+        if let Some(outcome) = parts.into_values().next() {
+            if let Some(why) = outcome.problem {
+                complain(&format!("warning: the cluster mirror does not work yet: {why}\n"));
+            }
+            return;
+        }
+    }
+}
+
+fn print(parsed: &Parsed, json: &Value, text: &str) {
+    match parsed.has("json") {
+        true => say(&format!("{json}\n")),
+        false => say(text),
+    }
+}
+
+/// The properties of the file that an option names; none without the option.
+pub(super) fn properties(parsed: &Parsed, option: &str) -> Result<Properties, Failure> {
+    let Some(path) = parsed.value(option) else { return Ok(Properties::new()) };
+    tool::properties_of(path).map_err(|thrown| {
+        Failure::misread(format!("the file of --{option} cannot be read: {}", thrown.message))
+    })
+}
+
+fn changes(parsed: &Parsed) -> Result<BTreeMap<String, Option<String>>, Failure> {
+    let set = properties(parsed, "mirror-config")?.into_iter();
+    let mut changes: BTreeMap<_, _> = set.map(|(key, value)| (key, Some(value))).collect();
+    for key in parsed
+        .values("delete-config")
+        .iter()
+        .flat_map(|keys| vltava_protocol::types::list_items(keys))
+    {
+        if changes.insert(key.trim().to_owned(), None).flatten().is_some() {
+            return Err(Failure::misread(format!("{key} is both set and deleted")));
+        }
+    }
+    Ok(changes)
+}
+
+/// The link of this name. It may have been created a moment ago, through another broker.
+pub(super) async fn link(cluster: &mut Cluster, name: &str) -> Result<Link, Failure> {
+    let began = Instant::now();
+    loop {
+        if let Some(link) = mirrors::list(cluster).await?.into_iter().find(|it| it.name == name) {
+            return Ok(link);
+        }
+        if began.elapsed() >= SPREAD_MAX {
+            return Err(Failure::new(format!("there is no cluster mirror '{name}': see --list")));
+        }
+        tokio::time::sleep(PAUSE).await;
+    }
+}
+
+/// The source of a link. The brokers show none of its secrets, so the user's own are needed.
+pub(super) fn source(parsed: &Parsed, link: &Link) -> Result<Cluster, Failure> {
+    let (server, protocol) = (parsed.value("source-server"), link.protocol());
+    if protocol != "PLAINTEXT" && server.is_none() && !parsed.has("source-config") {
+        return Err(Failure::misread(format!(
+            "this command asks the source itself, which uses {protocol}: give --source-config"
+        )));
+    }
+    let server = server.or(link.get(BOOTSTRAP)).unwrap_or_default();
+    let cluster = tool::cluster(server, &properties(parsed, "source-config")?, "adminclient-2");
+    let cluster = cluster.map_err(|thrown| Failure::misread(Failure::from(thrown).why))?;
+    Ok(cluster.within(SOURCE_PATIENCE))
+}
+
+/// Whether a topic holds a cluster's own state. Patterns leave such topics out.
+pub(super) fn is_private(topic: &str) -> bool {
+    topic.starts_with("__") || topic == "_schemas"
+}
+
+/// The topics that `--topics` and `--exclude` name.
+struct Choice {
+    /// Those of `--topics`, if it has no pattern: a stop of `a.b` must not stop `a-b`.
+    names: Option<BTreeSet<String>>,
+    include: Option<IncludeList>,
+    exclude: Option<IncludeList>,
+}
+
+impl Choice {
+    fn of(parsed: &Parsed) -> Result<Self, Failure> {
+        let list = |option: &str| {
+            let given = parsed.has(option).then(|| parsed.values(option).join(","));
+            let list = given.as_deref().map(IncludeList::new).transpose();
+            list.map_err(|thrown| Failure::misread(format!("--{option}: {}", thrown.message)))
+        };
+        let names = start::plain_names(&parsed.values("topics").join(","));
+        Ok(Self { names, include: list("topics")?, exclude: list("exclude")? })
+    }
+
+    fn has(&self, topic: &str) -> Result<bool, Failure> {
+        if self.names.as_ref().is_some_and(|names| !names.contains(topic)) {
+            return Ok(false);
+        }
+        let included = self.include.as_ref().map_or(Ok(true), |list| list.includes(topic))?;
+        Ok(included && !self.exclude.as_ref().map_or(Ok(false), |list| list.includes(topic))?)
+    }
+}
+
+/// Those of `all` that the command line names.
+fn chosen(parsed: &Parsed, all: Vec<Described>) -> Result<Vec<Described>, Failure> {
+    let (choice, mut chosen) = (Choice::of(parsed)?, Vec::new());
+    for one in all {
+        let is_of_link = parsed.value("mirror").is_none_or(|name| name == one.mirror.link);
+        if is_of_link && choice.has(&one.topic)? {
+            chosen.push(one);
+        }
+    }
+    Ok(chosen)
+}
+
+async fn copier(cluster: &mut Cluster, link: &str) -> report::Copier {
+    mirrors::copier_status(cluster, link).await.map_err(|error| error.to_string())
+}
+
+async fn show(parsed: &Parsed, cluster: &mut Cluster) -> Result<i32, Failure> {
+    let links = match parsed.value("mirror") {
+        Some(name) => vec![link(cluster, name).await?],
+        None => mirrors::list(cluster).await?,
+    };
+    if parsed.has("list") {
+        let topics = mirrors::stored(cluster, None).await?;
+        print(parsed, &report::list_json(&links, &topics), &report::list(&links, &topics));
+        return Ok(0);
+    }
+    let topics = chosen(parsed, mirrors::describe(cluster, None).await?)?;
+    let (mut json, mut texts) = (Vec::new(), Vec::new());
+    for link in &links {
+        let own: Vec<_> = topics.iter().filter(|one| one.mirror.link == link.name).collect();
+        let copier = copier(cluster, &link.name).await;
+        json.push(report::json(link, &copier, &own));
+        texts.push(report::text(link, &copier, &own));
+    }
+    print(parsed, &json!({"mirrors": json}), &texts.join("\n"));
+    Ok(0)
+}
+
+/// Asks for a change of each topic, also behind one that refuses. Returns those that have accepted it.
+async fn change_each(cluster: &mut Cluster, topics: &[Described], action: Action) -> Vec<String> {
+    let names: Vec<_> = topics.iter().map(|one| one.topic.clone()).collect();
+    let results = many::change(cluster, &names, action).await;
+    accepted(names, &results)
+}
+
+/// Those of `topics` whose results are good. It complains of the others.
+fn accepted(mut topics: Vec<String>, results: &many::Results) -> Vec<String> {
+    topics.retain(|topic| match results.get(topic) {
+        Some(Err(error)) => {
+            complain(&format!("{topic}: {error}\n"));
+            false
+        }
+        result => result.is_some(),
+    });
+    topics
+}
+
+/// The topics that the command line names, and that are not stopped. There is at least one.
+async fn live_topics(parsed: &Parsed, cluster: &mut Cluster) -> Result<Vec<Described>, Failure> {
+    let name = link(cluster, parsed.value("mirror").unwrap_or_default()).await?.name;
+    let mut topics = chosen(parsed, mirrors::stored(cluster, None).await?)?;
+    topics.retain(|one| one.mirror.phase != Phase::Stopped);
+    if topics.is_empty() {
+        return Err(Failure::new(format!("cluster mirror '{name}' mirrors no such topic")));
+    }
+    Ok(topics)
+}
+
+async fn change(
+    parsed: &Parsed,
+    cluster: &mut Cluster,
+    action: Action,
+    done: &str,
+) -> Result<i32, Failure> {
+    let topics = live_topics(parsed, cluster).await?;
+    let changed = change_each(cluster, &topics, action).await;
+    let lines: Vec<_> = changed.iter().map(|topic| format!("{done} {topic}\n")).collect();
+    print(parsed, &json!({done: changed}), &lines.concat());
+    Ok(if changed.len() == topics.len() { 0 } else { FAILED })
+}
+
+/// A line for each mirrored topic that has failed or lags, and for each failing copier of a link in use. None if
+/// the cluster has no mirrors, or does not tell.
+pub(super) async fn troubles(cluster: &mut Cluster) -> Vec<String> {
+    let end = tokio::time::Instant::now() + TROUBLES_MAX;
+    let stored = mirrors::stored(cluster, None).await.unwrap_or_default();
+    if stored.iter().all(|one| one.mirror.phase == Phase::Stopped) {
+        return Vec::new();
+    }
+    let topics = mirrors::describe(cluster, None).await.unwrap_or(stored);
+    let mut lines: Vec<_> = topics.iter().filter_map(report::trouble).collect();
+    let live = topics.iter().filter(|one| one.mirror.phase != Phase::Stopped);
+    let links: BTreeSet<_> = live.map(|one| one.mirror.link.as_str()).collect();
+    for link in links {
+        let asking = Box::pin(mirrors::copier_status(cluster, link));
+        let Ok(Ok(status)) = tokio::time::timeout_at(end, asking).await else { break };
+        lines.extend(report::copier_trouble(link, &status));
+    }
+    lines
+}

@@ -1,0 +1,51 @@
+//! `cluster-mirrors --recover`: says which records the topics lose, and tries their failed partitions again.
+
+use serde_json::json;
+
+use super::loss::{self, Cut};
+use super::{change_each, complain, live_topics, print, say};
+use crate::argparse::Parsed;
+use crate::own::command::{FAILED, Failure};
+use vltava_client::Cluster;
+use vltava_client::mirrors::state::Described;
+use vltava_client::mirrors::{self, Action};
+
+pub(super) async fn recover(parsed: &Parsed, cluster: &mut Cluster) -> Result<i32, Failure> {
+    let (may_cut, is_dry) = (parsed.has("truncate"), parsed.has("dry-run"));
+    let topics = live_topics(parsed, cluster).await?;
+    let (cuts, is_whole) = cuts_of(cluster, &topics).await;
+    let is_cut = may_cut && !is_dry;
+    if !parsed.has("json") {
+        say(&loss::of_recovery(&cuts, is_cut));
+    }
+    if is_dry {
+        let json = json!({"retried": [], "truncated": false, "cuts": cuts});
+        print(parsed, &json, "this is a dry run: nothing is retried or cut\n");
+        return Ok(if is_whole { 0 } else { FAILED });
+    }
+    let action = if may_cut { Action::RecoverAndTruncate } else { Action::Recover };
+    let retried = change_each(cluster, &topics, action).await;
+    let truncated = is_cut && cuts.iter().any(|cut| retried.contains(&cut.topic));
+    let lines: Vec<_> = retried.iter().map(|topic| format!("retried {topic}\n")).collect();
+    let json = json!({"retried": retried, "truncated": truncated, "cuts": cuts});
+    print(parsed, &json, &lines.concat());
+    Ok(if retried.len() == topics.len() { 0 } else { FAILED })
+}
+
+/// The cuts that the topics wait for, and whether all are known. An absent leader does not hold up the others.
+async fn cuts_of(cluster: &mut Cluster, topics: &[Described]) -> (Vec<Cut>, bool) {
+    let (mut cuts, mut is_whole) = (Vec::new(), true);
+    for Described { topic, partitions, .. } in topics {
+        if partitions.iter().all(|status| status.stored.keep.or(status.stored.proposed).is_none()) {
+            continue;
+        }
+        match mirrors::preview_recovery(cluster, topic).await {
+            Ok(lost) => cuts.extend(Cut::all(topic, lost)),
+            Err(error) => {
+                complain(&format!("{topic}: the records to cut cannot be counted: {error}\n"));
+                is_whole = false;
+            }
+        }
+    }
+    (cuts, is_whole)
+}

@@ -1,0 +1,222 @@
+//! The output of `--list` and `--describe`, for people and for programs. Pure.
+
+use std::collections::BTreeMap;
+
+use serde_json::{Value, json};
+
+use crate::own::units;
+use crate::tool;
+use vltava_client::mirrors::copier::CopierStatus;
+use vltava_client::mirrors::link::{BOOTSTRAP, Link, is_secret};
+use vltava_client::mirrors::state::{Aside, Described, Phase, State, Status};
+use vltava_protocol::types::Millis;
+
+/// A partition that has not had all records of its source for so long lags.
+pub(in crate::own) const LAGGING_MS: Millis = 60_000;
+
+/// The state of a link's copier, or the reason why it is unknown.
+pub(super) type Copier = Result<CopierStatus, String>;
+
+/// A text whose control characters are written as in JSON, except the ends of lines. Names and errors of the source
+/// must not steer the terminal. JSON keeps its meaning.
+pub(in crate::own) fn escaped(text: &str) -> String {
+    let mut shown = String::with_capacity(text.len());
+    for letter in text.chars() {
+        match letter.is_control() && letter != '\n' {
+            true => shown.push_str(&format!("\\u{:04x}", u32::from(letter))),
+            false => shown.push(letter),
+        }
+    }
+    shown
+}
+
+/// A table without blanks at the ends of its lines.
+pub(super) fn columns(heads: &[&str], rows: &[Vec<String>]) -> String {
+    let table = tool::table(heads, rows);
+    let lines: Vec<_> = table.lines().map(|line| line.trim_end().replace('\t', "  ")).collect();
+    lines.join("\n") + "\n"
+}
+
+/// A number, or a dash if it is unknown.
+pub(super) fn cell(value: Option<i64>) -> String {
+    value.map_or("-".to_owned(), |value| value.to_string())
+}
+
+/// The reason why a partition has failed, or does not get on for now.
+pub(in crate::own) fn problem(status: &Status) -> Option<&str> {
+    status.stored.failure.as_deref().or(status.problem.as_deref())
+}
+
+/// The numbers of a link's topics that are mirrored, and that are stopped.
+fn counts(link: &Link, topics: &[Described]) -> (usize, usize) {
+    let own = || topics.iter().filter(|one| one.mirror.link == link.name);
+    let stopped = own().filter(|one| one.mirror.phase == Phase::Stopped).count();
+    (own().count() - stopped, stopped)
+}
+
+pub(super) fn list(links: &[Link], topics: &[Described]) -> String {
+    let row = |link: &Link| {
+        let (mirrored, stopped) = counts(link, topics);
+        let source = link.get(BOOTSTRAP).unwrap_or_default().to_owned();
+        vec![link.name.clone(), mirrored.to_string(), stopped.to_string(), source]
+    };
+    let rows: Vec<_> = links.iter().map(row).collect();
+    columns(&["MIRROR", "MIRRORED-TOPICS", "STOPPED-TOPICS", "SOURCE"], &rows)
+}
+
+pub(super) fn list_json(links: &[Link], topics: &[Described]) -> Value {
+    let one = |link: &Link| {
+        let (mirrored, stopped) = counts(link, topics);
+        json!({"name": link.name, "source": link.get(BOOTSTRAP), "mirrored": mirrored, "stopped": stopped})
+    };
+    json!({"mirrors": links.iter().map(one).collect::<Vec<_>>()})
+}
+
+/// A link's settings; secrets have no value.
+fn settings(link: &Link) -> BTreeMap<&str, Option<&str>> {
+    let all = link.settings.iter();
+    all.map(|(key, value)| (key.as_str(), (!is_secret(key)).then_some(value.as_str()))).collect()
+}
+
+/// The copier's last rounds, below a heading.
+pub(super) fn copier_text(copier: &Copier) -> String {
+    let lines = match copier {
+        Ok(status) => status.to_string(),
+        Err(why) => format!("unknown: {why}"),
+    };
+    let lines: Vec<_> = lines.lines().map(|line| format!("  {line}\n")).collect();
+    format!("copier\n{}", lines.concat())
+}
+
+fn copier_json(copier: &Copier) -> Value {
+    let status = match copier {
+        Ok(status) => status,
+        Err(why) => return json!({"error": why}),
+    };
+    let mut parts = BTreeMap::new();
+    for (part, it) in &status.parts {
+        let outcome = json!({
+            "at": it.at,
+            "seen": it.seen,
+            "copied": it.copied,
+            "skipped": it.skipped,
+            "problem": it.problem,
+        });
+        parts.insert(part.name(), outcome);
+    }
+    json!({"owner": status.owner, "parts": parts})
+}
+
+/// A link with its topics.
+pub(super) fn text(link: &Link, copier: &Copier, topics: &[&Described]) -> String {
+    let mut text = format!("cluster mirror {}\n", link.name);
+    for (key, value) in settings(link) {
+        text.push_str(&format!("  {key}={}\n", value.unwrap_or("(hidden)")));
+    }
+    text.push_str(&copier_text(copier));
+    let mut rows = Vec::new();
+    for Described { topic, mirror, partitions } in topics.iter().copied() {
+        rows.extend(partitions.iter().map(|status| {
+            let note = match (&status.stored.stop, status.leader) {
+                (Some(stop), _) if mirror.phase == Phase::Stopped => {
+                    let how = if mirror.is_in_order { "stopped in order" } else { "failed over" };
+                    format!("{how} at offset {}", stop.at.offset)
+                }
+                (_, None) => problem(status).unwrap_or("its leader does not answer").to_owned(),
+                _ => problem(status).unwrap_or_default().to_owned(),
+            };
+            vec![
+                topic.clone(),
+                status.partition.to_string(),
+                cell(status.source_end),
+                cell(status.end),
+                cell(status.lag()),
+                status.lag_ms.map_or("-".to_owned(), units::span),
+                status.state(mirror.phase).name().to_owned(),
+                note,
+            ]
+        }));
+    }
+    if rows.is_empty() {
+        return format!("{text}\nno topics\n");
+    }
+    let heads = [
+        "TOPIC",
+        "PARTITION",
+        "SOURCE-OFFSET",
+        "DESTINATION-OFFSET",
+        "LAG",
+        "LAG-TIME",
+        "STATE",
+        "NOTE",
+    ];
+    let aside: String = topics.iter().copied().flat_map(aside_lines).collect();
+    format!("{text}\n{}{aside}", columns(&heads, &rows))
+}
+
+/// The places of the records that a topic's partitions have cut in the last day.
+fn aside_lines(described: &Described) -> impl Iterator<Item = String> {
+    described.partitions.iter().filter_map(|status| {
+        let (topic, Aside { broker, path, .. }) = (&described.topic, status.stored.aside.as_ref()?);
+        Some(format!(
+            "{topic}-{}: the records that were cut are on broker {broker} in {path}\n",
+            status.partition
+        ))
+    })
+}
+
+/// The same for programs.
+pub(super) fn json(link: &Link, copier: &Copier, topics: &[&Described]) -> Value {
+    let topic = |Described { topic, mirror, partitions }: &Described| {
+        let partition = |status: &Status| {
+            json!({
+                "partition": status.partition,
+                "state": status.state(mirror.phase).name(),
+                "leader": status.leader,
+                "source_offset": status.source_end,
+                "destination_offset": status.end,
+                "lag": status.lag(),
+                "lag_ms": status.lag_ms,
+                "contact_at": status.contact_at,
+                "bytes": status.bytes,
+                "problem": problem(status),
+                "stopped_at": status.stored.stop.as_ref().map(|stop| stop.at.offset),
+                "aside": status.stored.aside.as_ref().map(|Aside { broker, path, until }| {
+                    json!({"broker": broker, "path": path, "until": until})
+                }),
+            })
+        };
+        json!({
+            "topic": topic,
+            "phase": mirror.phase.name(),
+            "in_order": mirror.is_in_order,
+            "partitions": partitions.iter().map(partition).collect::<Vec<_>>(),
+        })
+    };
+    let topics: Vec<_> = topics.iter().copied().map(topic).collect();
+    json!({"name": link.name, "settings": settings(link), "copier": copier_json(copier), "topics": topics})
+}
+
+/// A line about the first part of a link's copier that fails. None if all is well.
+pub(super) fn copier_trouble(link: &str, status: &CopierStatus) -> Option<String> {
+    status.parts.iter().find_map(|(part, outcome)| {
+        Some(format!(
+            "the copier of {link} fails for {}: {}",
+            part.name(),
+            outcome.problem.as_ref()?
+        ))
+    })
+}
+
+/// A line about a topic's first failed partition, or else about the one that lags most. None if all is well.
+pub(super) fn trouble(described: &Described) -> Option<String> {
+    let Described { topic, mirror, partitions } = described;
+    let place = |status: &Status| format!("{topic}-{} from {}", status.partition, mirror.link);
+    if let Some(failed) = partitions.iter().find(|it| it.state(mirror.phase) == State::Failed) {
+        return Some(format!("{} has failed: {}", place(failed), problem(failed)?));
+    }
+    let last = partitions.iter().max_by_key(|status| status.lag_ms)?;
+    let ms = last.lag_ms.filter(|ms| *ms >= LAGGING_MS && mirror.phase != Phase::Paused)?;
+    let why = problem(last).map(|why| format!(": {why}")).unwrap_or_default();
+    Some(format!("{} is {} behind{why}", place(last), units::span(ms)))
+}

@@ -1,0 +1,99 @@
+//! `cluster-mirrors --stop`: asks for the stops, waits until the topics accept writes, and names the loss.
+
+use std::collections::BTreeSet;
+use std::time::{Duration, Instant};
+
+use super::{PAUSE, change_each, chosen, complain, loss, print, report};
+use crate::argparse::Parsed;
+use crate::own::command::{self, FAILED, Failure};
+use vltava_client::Cluster;
+use vltava_client::mirrors::state::{Described, Phase, State};
+use vltava_client::mirrors::{self, Action};
+
+const TIMEOUT_SECONDS: u64 = 120;
+/// The time between two reports of what a stop waits for.
+const TELL_EVERY: Duration = Duration::from_secs(5);
+
+pub(super) async fn stop(
+    parsed: &Parsed,
+    cluster: &mut Cluster,
+    name: &str,
+) -> Result<i32, Failure> {
+    let seconds = command::number(parsed, "timeout")?.map_or(TIMEOUT_SECONDS, i64::unsigned_abs);
+    super::link(cluster, name).await?;
+    let topics = chosen(parsed, mirrors::stored(cluster, None).await?)?;
+    if topics.is_empty() {
+        return Err(Failure::new(format!("cluster mirror '{name}' has no such topic")));
+    }
+    let action = if parsed.has("now") { Action::StopNow } else { Action::Stop };
+    let asked = change_each(cluster, &topics, action).await;
+    let seen = follow(cluster, &asked.into_iter().collect(), Duration::from_secs(seconds)).await?;
+    let (stopped, waiting): (Vec<_>, Vec<_>) = seen.into_iter().partition(loss::is_writable);
+    print(parsed, &loss::json(&stopped), &loss::text(&stopped));
+    if !waiting.is_empty() && waiting.iter().all(has_failed) {
+        return Err(Failure::new(format!(
+            "these topics cannot stop in order:\n{}the stop goes on after --recover; --resume calls it off, --stop --now \
+             keeps the records that are here",
+            loss::waits(&waiting)
+        )));
+    }
+    if !waiting.is_empty() {
+        let ways = match action {
+            Action::Stop => "; --resume calls it off, --stop --now gives up the rest",
+            _ => "",
+        };
+        // A stop in order also waits for the copier's last round.
+        let why = loss::waits(&waiting) + &report::copier_text(&super::copier(cluster, name).await);
+        return Err(Failure::new(format!(
+            "not all topics are writable after {seconds} s:\n{why}the stop goes on: this command waits again{ways}"
+        )));
+    }
+    let unconfirmed = loss::unconfirmed(&topics, &stopped);
+    if action == Action::Stop && !unconfirmed.is_empty() {
+        return Err(Failure::new(format!(
+            "not stopped in order: {}. These topics accept writes, but the source may have records that they lack",
+            command::list(unconfirmed)
+        )));
+    }
+    Ok(if stopped.len() == topics.len() { 0 } else { FAILED })
+}
+
+/// Whether a partition holds up the stop until a person acts.
+fn has_failed(topic: &Described) -> bool {
+    topic.mirror.phase == Phase::Draining
+        && topic.partitions.iter().any(|status| status.state(Phase::Draining) == State::Failed)
+}
+
+/// The state of the topics when each is writable or has failed, or when the time is over.
+async fn follow(
+    cluster: &mut Cluster,
+    topics: &BTreeSet<String>,
+    timeout: Duration,
+) -> Result<Vec<Described>, Failure> {
+    let (began, mut told) = (Instant::now(), Instant::now());
+    loop {
+        // One broker tells the phases. All are asked only when there is something to print.
+        let stored = mirrors::stored(cluster, None).await.unwrap_or_default();
+        let mut asked = stored.iter().filter(|one| topics.contains(&one.topic));
+        let may_end = asked.all(|one| one.mirror.phase == Phase::Stopped || has_failed(one));
+        let (is_late, is_due) = (began.elapsed() >= timeout, told.elapsed() >= TELL_EVERY);
+        if may_end || is_late || is_due {
+            match mirrors::describe(cluster, None).await {
+                Ok(mut seen) => {
+                    seen.retain(|one| topics.contains(&one.topic));
+                    if is_late || seen.iter().all(|one| loss::is_writable(one) || has_failed(one)) {
+                        return Ok(seen);
+                    }
+                    if is_due {
+                        told = Instant::now();
+                        complain(&format!("waiting for:\n{}", loss::waits(&seen)));
+                    }
+                }
+                Err(error) if is_late => return Err(error.into()),
+                // A broker may restart meanwhile.
+                Err(_) => {}
+            }
+        }
+        tokio::time::sleep(PAUSE).await;
+    }
+}

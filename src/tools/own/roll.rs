@@ -1,0 +1,89 @@
+//! `vltava roll`: restarts the nodes of a cluster one after the other, and stops at the first surprise.
+
+use std::time::Instant;
+
+use serde_json::json;
+
+use super::cluster_status;
+use super::command::{self, Failure};
+use super::rolling::order::{self, Member};
+use super::rolling::report::{self, Harm, Outcome};
+use super::rolling::waiting::Watcher;
+use super::rolling::{self, shell};
+use crate::argparse::{Parsed, Program};
+use crate::{complain, say};
+use vltava_client::Cluster;
+use vltava_planner::layout::Layout;
+use vltava_protocol::types::NodeId;
+
+const TOOL: Program =
+    Program { name: "vltava roll", help: include_str!("../usage/roll.txt"), commands: &[] };
+
+/// Runs the command and returns the exit code.
+pub(crate) fn run(args: &[String]) -> i32 {
+    command::run(&TOOL, args, roll)
+}
+
+async fn roll(parsed: &Parsed, cluster: &mut Cluster) -> Result<i32, Failure> {
+    let patience = rolling::patience(parsed)?;
+    command::ids(parsed, "nodes")?;
+    let template = parsed.value("restart").unwrap_or_default();
+    if template.is_empty() && !parsed.has("dry-run") {
+        return Err(Failure::misread(
+            "--restart is missing: it names the command that restarts a node",
+        ));
+    }
+    let seen = cluster_status::look(cluster).await?;
+    if seen.active().is_none() {
+        // Only the active controller names the others, so they would be left out.
+        return Err(Failure::new("no controller is active, and nothing was restarted"));
+    }
+    let layout = Layout::from(&seen);
+    let mut left = rolling::members(parsed, cluster, &layout).await?;
+    // Every command is checked before the first restart.
+    for member in &left {
+        order::command(template, member).map_err(Failure::misread)?;
+    }
+    let harm = Harm::of(&layout, &left);
+    if parsed.has("dry-run") {
+        let (text, nodes) = report::plan(left, seen.active(), &harm);
+        say(&if parsed.has("json") { format!("{}\n", json!({"nodes": nodes})) } else { text });
+        return Ok(0);
+    }
+    harm.refuse_unless(parsed.has("accept-harm"))?;
+    let (mut watcher, mut done) = (Watcher { cluster, controllers: None, patience }, Vec::new());
+    let surprise = restart_all(&mut watcher, template, &mut left, &mut done).await.err();
+    Ok(Outcome { verb: "restarted", done: &done, left: &left, surprise }.print(parsed.has("json")))
+}
+
+/// Restarts the nodes that are `left`. The error is the surprise at which it stops.
+async fn restart_all(
+    watcher: &mut Watcher<'_>,
+    template: &str,
+    left: &mut Vec<Member>,
+    done: &mut Vec<NodeId>,
+) -> Result<(), String> {
+    loop {
+        let active = watcher.await_well().await?.active();
+        let Some(index) = order::next(left, active) else { return Ok(()) };
+        let member = &left[index];
+        let Member { id, host, .. } = member;
+        complain(&format!("node {id} ({host}) restarts\n"));
+        let began = Instant::now();
+        restart(watcher, member, &order::command(template, member)?).await?;
+        let took = report::since(began);
+        complain(&format!("node {id} is back after {took}, and everything is in sync\n"));
+        done.push(*id);
+        left.remove(index);
+    }
+}
+
+/// Runs the command, and waits until the node is back and everything is in sync.
+async fn restart(watcher: &mut Watcher<'_>, member: &Member, command: &str) -> Result<(), String> {
+    let witness = watcher.witness(member).await;
+    let end = Instant::now() + watcher.patience;
+    shell::run(command, end).await?;
+    witness.await_gone(end).await?;
+    watcher.await_listening(member, witness.is_connected(), end).await?;
+    watcher.await_back(member.id, end).await
+}

@@ -1,0 +1,109 @@
+//! The plan, the harm and the result, as the operator sees them.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::time::Instant;
+
+use serde_json::{Value, json};
+
+use super::order::{self, Member};
+use crate::own::brokers::stopping;
+use crate::own::command::{FAILED, Failure, list};
+use crate::own::units;
+use crate::say;
+use vltava_planner::layout::Layout;
+use vltava_protocol::types::NodeId;
+
+/// The most lines about harm for each node.
+const LISTED_MAX: usize = 5;
+
+/// The harm that the stop of each node does even if everything is in sync.
+pub(in crate::own) struct Harm(BTreeMap<NodeId, Vec<String>>);
+
+impl Harm {
+    pub(in crate::own) fn of(layout: &Layout, members: &[Member]) -> Self {
+        let of = |member: &Member| {
+            let harm = stopping::harm(layout, member.id);
+            let harm: Vec<_> = harm.iter().map(ToString::to_string).collect();
+            (!harm.is_empty()).then_some((member.id, harm))
+        };
+        Self(members.iter().filter_map(of).collect())
+    }
+
+    /// Refuses to go on if there is any harm, unless it is `accepted`.
+    pub(in crate::own) fn refuse_unless(&self, accepted: bool) -> Result<(), Failure> {
+        if self.0.is_empty() || accepted {
+            return Ok(());
+        }
+        let ids = list(self.0.keys());
+        Err(Failure::new(format!(
+            "something does not work while these nodes are down: {ids}. --dry-run says what, --accept-harm goes on"
+        )))
+    }
+}
+
+/// The nodes in their order, each with its harm: as a text, and as JSON.
+pub(in crate::own) fn plan(
+    mut left: Vec<Member>,
+    active: Option<NodeId>,
+    harm: &Harm,
+) -> (String, Vec<Value>) {
+    let (mut text, mut nodes) = (String::new(), Vec::new());
+    while let Some(index) = order::next(&left, active) {
+        let Member { id, host, votes, .. } = left.remove(index);
+        let found = harm.0.get(&id).map(Vec::as_slice).unwrap_or_default();
+        nodes.push(json!({"id": id, "host": host, "controller": votes, "harm": found}));
+        let role = match (votes, active == Some(id)) {
+            (_, true) => " (active controller)",
+            (true, _) => " (controller)",
+            _ => "",
+        };
+        text += &format!("{id}  {host}{role}\n");
+        for line in found.iter().take(LISTED_MAX) {
+            text += &format!("    {line}\n");
+        }
+        if found.len() > LISTED_MAX {
+            text += &format!("    and {} more: --json has all\n", found.len() - LISTED_MAX);
+        }
+    }
+    (text, nodes)
+}
+
+/// The time since `began`, for people.
+pub(in crate::own) fn since(began: Instant) -> String {
+    units::span(i64::try_from(began.elapsed().as_millis()).unwrap_or(i64::MAX))
+}
+
+/// The end of a run.
+pub(in crate::own) struct Outcome<'a> {
+    /// The word for the nodes that are done, such as `restarted`.
+    pub(in crate::own) verb: &'static str,
+    pub(in crate::own) done: &'a [NodeId],
+    pub(in crate::own) left: &'a [Member],
+    /// The surprise at which the run has stopped.
+    pub(in crate::own) surprise: Option<String>,
+}
+
+impl Outcome<'_> {
+    /// Prints the result. Returns the exit code.
+    pub(in crate::own) fn print(self, as_json: bool) -> i32 {
+        let Self { verb, done, left, surprise } = self;
+        let ids: BTreeSet<_> = left.iter().map(|member| member.id).collect();
+        let code = if surprise.is_none() { 0 } else { FAILED };
+        if as_json {
+            say(&format!("{}\n", json!({verb: done, "left": ids, "surprise": surprise})));
+            return code;
+        }
+        say(&format!("{verb}: {}\n", if done.is_empty() { "none".to_owned() } else { list(done) }));
+        if let Some(why) = surprise {
+            say(&format!("stopped: {}\n", why.trim_end()));
+            let nodes: Vec<_> = ids.iter().map(ToString::to_string).collect();
+            if !nodes.is_empty() {
+                let nodes = nodes.join(",");
+                say(&format!(
+                    "when this is mended, go on with the same command and --nodes {nodes}\n"
+                ));
+            }
+        }
+        code
+    }
+}

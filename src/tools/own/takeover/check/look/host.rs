@@ -1,0 +1,115 @@
+//! The node's machine: free ports, the rights of files, the limit of open files.
+
+use std::collections::BTreeSet;
+use std::io;
+use std::net::TcpListener;
+use std::path::{Path, PathBuf};
+
+use rustix::process::{Resource, getrlimit};
+
+use super::disks::Dir;
+use super::process::Process;
+use super::user::{ENTER, READ, User, WRITE};
+use vltava_config::Config;
+
+/// A port that the node will listen on.
+#[derive(Debug)]
+pub(crate) struct Port {
+    /// The setting that names it.
+    pub(crate) key: String,
+    pub(crate) number: u16,
+    /// Whether Kafka does not open it.
+    pub(crate) is_own: bool,
+    /// Whether the running node has it, and so gives it back when it stops.
+    pub(crate) is_held: bool,
+    pub(crate) refusal: Option<io::Error>,
+}
+
+/// The facts about the machine.
+#[derive(Debug, Default)]
+pub(crate) struct Host {
+    pub(crate) ports: Vec<Port>,
+    /// The lowest port that needs no privilege.
+    pub(crate) first_free_port: u16,
+    /// The hard limit of open files of this process.
+    pub(crate) files_max: u64,
+    /// Directories on the way to the node's files that its user may not enter.
+    pub(crate) barriers: BTreeSet<PathBuf>,
+    /// Files of the configuration that the user may not read.
+    pub(crate) unreadable: Vec<PathBuf>,
+    /// Each log directory with the files in it that the user may not read and write.
+    pub(crate) unwritable: Vec<(PathBuf, Vec<PathBuf>)>,
+}
+
+pub(crate) fn look(
+    config: &Config,
+    files: &BTreeSet<PathBuf>,
+    dirs: &[Dir],
+    process: Option<&Process>,
+    user: &User,
+) -> Host {
+    let first = std::fs::read_to_string("/proc/sys/net/ipv4/ip_unprivileged_port_start");
+    let mut machine = Host {
+        ports: ports(config, process, dirs.iter().any(|dir| dir.is_locked)),
+        first_free_port: first.ok().and_then(|text| text.trim().parse().ok()).unwrap_or(1024),
+        files_max: getrlimit(Resource::Nofile).maximum.unwrap_or(u64::MAX),
+        ..Host::default()
+    };
+    if user.id == 0 {
+        return machine;
+    }
+    let all = files.iter().chain(dirs.iter().map(|dir| &dir.path));
+    machine.barriers = all.filter_map(|path| user.barrier(path)).collect();
+    let is_closed =
+        |path: &&PathBuf| path.metadata().is_ok_and(|file| !user.may(path, &file, READ));
+    machine.unreadable = files.iter().filter(is_closed).cloned().collect();
+    for dir in dirs {
+        let mut denied = Vec::new();
+        walk(&dir.path, 2, user, &mut denied);
+        machine.unwritable.extend((!denied.is_empty()).then(|| (dir.path.clone(), denied)));
+    }
+    machine
+}
+
+/// Adds `path` to `denied` if the user may not change it, and so the files up to `depth` levels below it.
+fn walk(path: &Path, depth: usize, user: &User, denied: &mut Vec<PathBuf>) {
+    let Ok(file) = path.metadata() else { return };
+    if !user.may(path, &file, READ | WRITE | if file.is_dir() { ENTER } else { 0 }) {
+        denied.push(path.to_owned());
+    }
+    if file.is_dir() && depth > 0 {
+        let entries = path.read_dir().into_iter().flatten().flatten();
+        // The file system's own folder is root's, and no node uses it.
+        for entry in entries.filter(|entry| entry.file_name() != "lost+found") {
+            walk(&entry.path(), depth - 1, user, denied);
+        }
+    }
+}
+
+fn ports(config: &Config, process: Option<&Process>, is_running: bool) -> Vec<Port> {
+    let held = process.and_then(|process| process.ports.as_ref());
+    let exporter = process.and_then(|process| process.line.exporter_port());
+    let listeners = config.listeners().iter();
+    let listeners =
+        listeners.map(|one| (format!("listeners ({})", one.name), (&*one.host, one.port), false));
+    let own = [
+        ("metrics.prometheus.listener", config.metrics_listener()),
+        ("console.listener", config.console_listener()),
+        (
+            "schema.registry.listener",
+            config.schema_registry_listener().filter(|_| config.is_broker()),
+        ),
+    ];
+    let own = own.into_iter().filter_map(|(key, address)| Some((key.to_owned(), address?, true)));
+    let is_vltava = process.is_some_and(|process| process.line.is_vltava);
+    let port = |(key, (host, number), is_own): (String, (&str, u16), bool)| {
+        let is_held = match held {
+            Some(held) => held.contains(&number),
+            None => is_running && (!is_own || is_vltava || exporter == Some(number)),
+        };
+        let host = if host.is_empty() { "0.0.0.0" } else { host };
+        let refusal = if is_held { None } else { TcpListener::bind((host, number)).err() };
+        Port { key, number, is_own, is_held, refusal }
+    };
+    listeners.chain(own).filter(|(_, (_, number), _)| *number != 0).map(port).collect()
+}

@@ -1,0 +1,102 @@
+//! Replays the metadata log of a running node as the server does: its latest snapshot, then the records behind it.
+
+use std::io;
+use std::path::Path;
+use std::time::{Duration, Instant};
+
+use super::disks::segments;
+use vltava_log::files::disk::Disk;
+use vltava_log::names;
+use vltava_log::scan::{Bad, Scanner};
+use vltava_metadata::Image;
+use vltava_metadata::image::Provenance;
+use vltava_metadata::loader::Loader;
+use vltava_metadata::records::each_record;
+use vltava_metadata::snapshot;
+use vltava_protocol::error::Error;
+use vltava_protocol::types::{METADATA_TOPIC, Offset};
+use vltava_protocol::wire::stored::metadata::MetadataRecord;
+
+/// The most bytes of one batch when it is unpacked. Kafka's have at most 8 MiB.
+const BATCH_BYTES_MAX: usize = 256 << 20;
+
+/// The contents of a metadata log.
+#[derive(Debug, Default)]
+pub(crate) struct Stored {
+    pub(crate) image: Image,
+    /// The last state of a migration from ZooKeeper, by Kafka's numbers. Images do not have it.
+    pub(crate) migration: i8,
+    pub(crate) took: Duration,
+}
+
+/// Reads the metadata log in the log directory `dir`. Without one the image is empty.
+pub(crate) fn read(dir: &Path) -> Result<Stored, Error> {
+    let dir = dir.join(format!("{METADATA_TOPIC}-0"));
+    // The node may have replaced a snapshot or a segment meanwhile.
+    replay(&dir).or_else(|_| replay(&dir))
+}
+
+fn replay(dir: &Path) -> Result<Stored, Error> {
+    let (began, mut loader, mut migration) = (Instant::now(), Loader::default(), 0);
+    let mut each = |record: MetadataRecord| {
+        if let MetadataRecord::ZkMigrationState(state) = &record {
+            migration = state.zk_migration_state;
+        }
+        loader.replay(&record)
+    };
+    // The snapshot at offset 0 has the first records of a new cluster, which the log repeats.
+    let latest = snapshot::list(&Disk, dir)?.pop().filter(|id| id.offset > 0);
+    if let Some(id) = latest {
+        let bytes = snapshot::read(&Disk, dir, id)?;
+        snapshot::decode(&bytes, &mut each)
+            .map_err(|error| within(&dir.join(id.file_name()), &error))?;
+    }
+    let from = latest.map_or(0, |id| id.offset);
+    let all = match segments(dir) {
+        Err(error) if error.kind() == io::ErrorKind::NotFound => Vec::new(),
+        all => all.map_err(Error::io(dir.display()))?,
+    };
+    let first = all.iter().rposition(|(base, _)| *base <= from).unwrap_or(0);
+    for (at, (base, _)) in all.iter().enumerate().skip(first) {
+        let path = dir.join(names::file(*base, names::LOG));
+        replay_segment(&path, (*base, from), at + 1 == all.len(), &mut each)?;
+    }
+    // A transaction of the log that is still open does not count.
+    let _ = loader.replay(&MetadataRecord::AbortTransaction(Default::default()));
+    let image = loader.take(Provenance::EMPTY).map(|(image, _)| image).unwrap_or_default();
+    Ok(Stored { image, migration, took: began.elapsed() })
+}
+
+/// Passes on the records of a segment that begins at `base`, from the offset `from` on.
+fn replay_segment(
+    path: &Path,
+    (base, from): (Offset, Offset),
+    is_last: bool,
+    each: &mut impl FnMut(MetadataRecord) -> Result<(), Error>,
+) -> Result<(), Error> {
+    let file = Disk::open_to_read(path).map_err(Error::io(path.display()))?;
+    let end = file.len().map_err(Error::io(path.display()))?;
+    let mut scanner = Scanner::batches(&*file, 0, end, base);
+    loop {
+        let found = match scanner.next_header() {
+            Ok(Some(found)) if found.header.next_offset() <= from => continue,
+            Ok(Some(found)) => found,
+            Ok(None) => return Ok(()),
+            // The node is writing this batch.
+            Err(Bad::Short) if is_last => return Ok(()),
+            Err(bad) => return Err(within(path, &bad)),
+        };
+        let batch = scanner.batch(&found).map_err(|bad| within(path, &bad))?;
+        batch.check_crc().map_err(|error| within(path, &error))?;
+        each_record(
+            &batch,
+            BATCH_BYTES_MAX,
+            |offset, record| if offset < from { Ok(()) } else { each(record) },
+        )
+        .map_err(|error| within(path, &error))?;
+    }
+}
+
+fn within(path: &Path, error: &dyn std::fmt::Display) -> Error {
+    Error::Corrupt(format!("{}: {error}", path.display()))
+}

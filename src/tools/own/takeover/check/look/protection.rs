@@ -1,0 +1,76 @@
+//! Loads the certificates, logins and master keys of a node, with the loaders of the server.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::path::Path;
+use std::sync::Arc;
+
+use crate::user_file;
+use vltava_config::Config;
+use vltava_log::encryption::KeyFile;
+use vltava_log::files::disk::Disk;
+use vltava_objects::archive::{self, Archive, Surroundings};
+use vltava_protocol::clock::Clock;
+use vltava_protocol::types::Millis;
+use vltava_security::listener::ListenerSecurity;
+use vltava_security::outbound::Outbound;
+
+/// The outcome of loading.
+#[derive(Debug, Default)]
+pub(crate) struct Protection {
+    /// Each error with the listeners or other places that have it.
+    pub(crate) errors: BTreeMap<String, Vec<String>>,
+    /// The certificate of each listener that ends first: the time that is left, its subject, its end.
+    pub(crate) endings: BTreeSet<(Millis, String, String)>,
+}
+
+pub(crate) fn look(config: &Config) -> Protection {
+    let (mut found, now) = (Protection::default(), Clock::System.now());
+    for listener in config.listeners() {
+        match ListenerSecurity::load(config, &listener.name) {
+            Ok(security) => {
+                let first = security.tls.and_then(|server| server.first_to_end());
+                found
+                    .endings
+                    .extend(first.map(|first| (first.ends_at_ms - now, first.subject, first.end)));
+            }
+            Err(why) => {
+                found.errors.entry(why).or_default().push(format!("listener {}", listener.name))
+            }
+        }
+    }
+    if let Err(why) = Outbound::load(config) {
+        found.errors.entry(why).or_default().push("connections to other nodes".to_owned());
+    }
+    let keys = config.encryption_keys_location();
+    if let Some(Err(why)) = (!keys.is_empty()).then(|| KeyFile::open(Path::new(keys))) {
+        found.errors.entry(why).or_default().push("encryption.keys.location".to_owned());
+    }
+    found
+}
+
+/// The reason why remote storage with valid settings does not open, such as a wrong key. Sends nothing.
+pub(crate) fn closed_store(config: &Config) -> Option<String> {
+    if !config.is_broker() || !config.remote_log_storage_system_enable() {
+        return None;
+    }
+    let class = config.remote_log_storage_manager_class_name().unwrap_or_default();
+    let prefix = config.remote_log_storage_manager_impl_prefix();
+    let settings =
+        archive::Settings::parse(class, prefix, &config.remote_storage_settings()).ok()?;
+    // With a directory for the cache, it would remove the files of a node that runs.
+    let surroundings =
+        Surroundings { files: Arc::new(Disk), cache_dir: None, clock: Clock::System, store: None };
+    Archive::open(&settings, surroundings).err()
+}
+
+/// The settings with a private key in PEM, each with the text that has it.
+pub(crate) fn keys_in_pem(config: &Config) -> Vec<(String, String)> {
+    let text = |(name, value): (&String, &String)| {
+        let text = match name.ends_with("ssl.keystore.location") {
+            true => user_file::read_text(value).ok(),
+            false => name.ends_with("ssl.keystore.key").then(|| value.clone()),
+        };
+        Some((name.clone(), text?))
+    };
+    config.originals().iter().filter_map(text).collect()
+}

@@ -1,0 +1,119 @@
+//! Reads the records of a node with the scanner of the server: the beginning of every segment, and as much more as a
+//! budget allows. Finds old formats and damage, and measures how fast records are checked on this machine.
+
+use std::io;
+use std::path::{Path, PathBuf};
+use std::time::{Duration, Instant};
+
+use super::disks::Dir;
+use vltava_log::files::disk::Disk;
+use vltava_log::scan::{Bad, Scanner};
+use vltava_log::{names, old_format};
+use vltava_protocol::types::{Offset, TopicPartition};
+use vltava_protocol::wire::records::RecordsError;
+
+/// From so many bytes on, a segment is read in large pieces.
+const LARGE_BYTES: u64 = 1 << 20;
+
+/// The outcome of reading.
+#[derive(Debug, Default)]
+pub(crate) struct Records {
+    /// The segments with records of format 0 or 1.
+    pub(crate) old: Vec<(TopicPartition, PathBuf)>,
+    /// A line for each damaged segment.
+    pub(crate) damaged: Vec<String>,
+    /// The segments that the user of the check may not read.
+    pub(crate) closed: Vec<PathBuf>,
+    /// The bytes that were checked, and the time for that.
+    pub(crate) bytes: u64,
+    pub(crate) took: Duration,
+    /// The bytes that the budget has left out.
+    pub(crate) skipped_bytes: u64,
+}
+
+struct Segment<'a> {
+    at: &'a TopicPartition,
+    path: PathBuf,
+    base: Offset,
+    size: u64,
+    /// Whether the node may be writing to it.
+    is_last: bool,
+}
+
+/// Reads at most `budget` bytes, in equal shares of all segments.
+pub(crate) fn read(dirs: &[Dir], mut budget: u64) -> Records {
+    let (mut all, mut records) = (Vec::new(), Records::default());
+    for replica in
+        dirs.iter().flat_map(|dir| &dir.replicas).filter(|replica| !replica.has_data_keys)
+    {
+        let last = replica.segments.last().map(|(base, _)| *base);
+        all.extend(replica.segments.iter().filter(|(_, size)| *size > 0).map(|&(base, size)| {
+            let path = replica.path.join(names::file(base, names::LOG));
+            Segment { at: &replica.at, path, base, size, is_last: last == Some(base) }
+        }));
+    }
+    // The large ones get what the small ones leave.
+    all.sort_by_key(|segment| segment.size);
+    let began = Instant::now();
+    for (done, segment) in all.iter().enumerate() {
+        let share = budget / (all.len() - done) as u64;
+        let before = records.bytes;
+        if let Err(error) = scan(segment, share, &mut records) {
+            records.note(&segment.path, &error);
+        }
+        budget = budget.saturating_sub(records.bytes - before);
+    }
+    Records { took: began.elapsed(), ..records }
+}
+
+impl Records {
+    fn note(&mut self, path: &Path, error: &io::Error) {
+        match error.kind() {
+            // Retention or compaction has removed it, or a follower has cut it.
+            io::ErrorKind::NotFound | io::ErrorKind::UnexpectedEof => {}
+            io::ErrorKind::PermissionDenied => self.closed.push(path.to_owned()),
+            _ => self.damaged.push(format!("{}: {error}", path.display())),
+        }
+    }
+}
+
+fn scan(segment: &Segment<'_>, share: u64, records: &mut Records) -> io::Result<()> {
+    let file = Disk::open_to_read(&segment.path)?;
+    // Compaction may have replaced the file since it was listed.
+    let end = file.len()?;
+    let mut scanner = match share >= LARGE_BYTES {
+        true => Scanner::batches(&*file, 0, end, segment.base),
+        false => Scanner::headers(&*file, 0, end, segment.base),
+    };
+    let (position, bad) = loop {
+        let position = scanner.position();
+        let found = match scanner.next_header() {
+            Ok(Some(found)) if found.end() <= share => found,
+            Ok(_) => {
+                records.skipped_bytes += end - position;
+                return Ok(());
+            }
+            Err(bad) => break (position, bad),
+        };
+        records.bytes += found.end() - position;
+        if let Err(bad) = scanner.batch(&found).and_then(|batch| Ok(batch.check_crc()?)) {
+            // The last batch of all may be half written.
+            if segment.is_last && !matches!(scanner.next_header(), Ok(Some(_))) {
+                return Ok(());
+            }
+            break (position, bad);
+        }
+    };
+    match bad {
+        Bad::Io(error) => return Err(error),
+        _ if old_format::is_record(&*file, position, end)? => {
+            records.old.push((segment.at.clone(), segment.path.clone()))
+        }
+        // Zeros are the room that `preallocate` reserves.
+        Bad::Short | Bad::Records(RecordsError::Length(0)) if segment.is_last => {}
+        bad => {
+            records.damaged.push(format!("{} at byte {position}: {bad}", segment.path.display()))
+        }
+    }
+    Ok(())
+}

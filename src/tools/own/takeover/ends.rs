@@ -1,0 +1,143 @@
+//! The ends of all partitions before a node is replaced, and the check that none is lower afterwards.
+//!
+//! Replicas that are in sync prove nothing about records: a program that starts on the wrong directories leads an empty
+//! log, and its followers are in sync with that.
+
+use std::collections::BTreeMap;
+use std::time::Duration;
+
+use vltava_client::cluster::Pause;
+use vltava_client::offsets::{LATEST, list_offsets};
+use vltava_client::{ClientError, Cluster};
+use vltava_protocol::types::{Offset, TopicId, TopicPartition};
+
+/// The most partitions that an error names.
+const NAMED_MAX: usize = 5;
+
+/// The partitions with their topic ids, and their ends if their leaders have told them.
+#[derive(Debug, Default)]
+pub(super) struct Ends(BTreeMap<TopicPartition, (TopicId, Option<Offset>)>);
+
+impl Ends {
+    /// Asks each leader once.
+    async fn ask(cluster: &mut Cluster) -> Result<Self, ClientError> {
+        let mut all = BTreeMap::new();
+        for topic in cluster.metadata(None, false).await?.topics {
+            let name = topic.name.unwrap_or_default();
+            for partition in topic.partitions {
+                let at = TopicPartition::new(name.clone(), partition.partition_index);
+                all.insert(at, (topic.topic_id, None));
+            }
+        }
+        let mut by_leader = BTreeMap::<_, BTreeMap<_, _>>::new();
+        for at in all.keys() {
+            let times = by_leader.entry(cluster.leader(&at.topic, at.partition)).or_default();
+            times.insert(at.clone(), LATEST);
+        }
+        for times in by_leader.values() {
+            // One leader that is away must not hide the others.
+            for (at, end) in list_offsets(cluster, times, 0).await.unwrap_or_default() {
+                all.entry(at).and_modify(|(_, known)| *known = end.ok());
+            }
+        }
+        Ok(Self(all))
+    }
+
+    /// The ends that are told within `timeout`. The way back must work in a cluster that is not well.
+    pub(super) async fn read(cluster: &mut Cluster, timeout: Duration) -> Self {
+        let mut ends = Self::default();
+        let asking = async {
+            let mut pause = Pause::until(timeout);
+            loop {
+                if let Ok(found) = Self::ask(cluster).await {
+                    ends = found;
+                    if ends.unknown() == 0 {
+                        break;
+                    }
+                }
+                if !pause.again().await {
+                    break;
+                }
+            }
+        };
+        let _ = tokio::time::timeout(timeout, asking).await;
+        ends
+    }
+
+    /// The number of partitions whose ends are not known.
+    pub(super) fn unknown(&self) -> usize {
+        self.0.values().filter(|(_, end)| end.is_none()).count()
+    }
+
+    /// Fails unless the cluster has all these offsets within `timeout`. A new leader may need a moment to know its end.
+    pub(super) async fn check(
+        &self,
+        cluster: &mut Cluster,
+        timeout: Duration,
+    ) -> Result<(), String> {
+        let mut pause = Pause::until(timeout);
+        loop {
+            let problem = match Self::ask(cluster).await {
+                Ok(now) => self.losses(&now),
+                Err(error) => Some(format!("the ends of the partitions cannot be read: {error}")),
+            };
+            let Some(problem) = problem else { return Ok(()) };
+            if !pause.again().await {
+                return Err(problem);
+            }
+        }
+    }
+
+    /// The offsets that are missing `now`. A topic that is gone was deleted, unless all are.
+    fn losses(&self, now: &Self) -> Option<String> {
+        let (mut lines, mut kept) = (Vec::new(), 0);
+        for (at, (id, before)) in &self.0 {
+            let Some((_, end)) = now.0.get(at).filter(|(present, _)| present == id) else {
+                continue;
+            };
+            kept += 1;
+            match (*before, *end) {
+                (Some(before), Some(end)) if end < before => {
+                    lines.push(format!("{at} ended at {before}, and now at {end}"));
+                }
+                (Some(_), None) => lines.push(format!("{at} does not tell its end")),
+                _ => {}
+            }
+        }
+        if kept == 0 && !self.0.is_empty() {
+            return Some("all topics are gone".to_owned());
+        }
+        let (count, named) = (lines.len(), lines[..lines.len().min(NAMED_MAX)].join("; "));
+        (count > 0).then(|| format!("records may be lost in {count} of {kept} partitions: {named}"))
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use vltava_protocol::types::Uuid;
+
+    /// Topics of one partition, by name, id and end.
+    fn ends(topics: &[(&str, u8, Option<Offset>)]) -> Ends {
+        let one =
+            |&(name, id, end)| (TopicPartition::new(name, 0), (Uuid::from_bytes([id; 16]), end));
+        Ends(topics.iter().map(one).collect())
+    }
+
+    #[test]
+    fn a_partition_may_only_grow() {
+        let before = ends(&[("a", 1, Some(5)), ("b", 2, None)]);
+        assert_eq!(before.losses(&ends(&[("a", 1, Some(6)), ("b", 2, Some(0))])), None);
+        let lost = before.losses(&ends(&[("a", 1, Some(4)), ("b", 2, None)]));
+        assert!(lost.is_some_and(|why| why.ends_with("1 of 2 partitions: a-0 ended at 5, and now at 4")));
+        assert!(before.losses(&ends(&[("a", 1, None)])).is_some());
+    }
+
+    #[test]
+    fn some_topics_may_be_deleted_meanwhile_but_not_all() {
+        let before = ends(&[("a", 1, Some(5)), ("b", 2, Some(5))]);
+        assert_eq!(before.losses(&ends(&[("a", 1, Some(5)), ("b", 3, Some(0))])), None);
+        assert_eq!(before.losses(&ends(&[])).as_deref(), Some("all topics are gone"));
+        assert_eq!(ends(&[]).losses(&ends(&[])), None);
+    }
+}

@@ -1,0 +1,267 @@
+//! Why may a principal do something, or not? Decided by the authorizer's own rules. Pure.
+
+use super::answer::{Answer, Cause};
+use vltava_metadata::Image;
+use vltava_metadata::acls::Acl;
+use vltava_protocol::types::Uuid;
+use vltava_security::authorizer::{Action, Authorizer, Rule, Subject};
+use vltava_security::vocabulary::{
+    CLUSTER_NAME, Operation, PatternType, PermissionType, ResourceType, WILDCARD,
+    WILDCARD_PRINCIPAL,
+};
+
+/// A question, and all that decides about it.
+#[derive(Clone, Debug)]
+pub(crate) struct Facts {
+    pub(crate) principal: String,
+    /// The client's address.
+    pub(crate) host: String,
+    pub(crate) operation: Operation,
+    pub(crate) resource_type: ResourceType,
+    pub(crate) name: String,
+    /// The brokers' `authorizer.class.name`; empty without an authorizer.
+    pub(crate) authorizer: String,
+    /// `super.users`.
+    pub(crate) super_users: Vec<String>,
+    /// `allow.everyone.if.no.acl.found`.
+    pub(crate) allows_everyone: bool,
+    /// Those of the two settings that the brokers keep secret.
+    pub(crate) hides: Vec<&'static str>,
+    pub(crate) acls: Vec<Acl>,
+}
+
+/// Reads a resource: `topic:orders`, `group:g`, `transactional-id:x`, `cluster`.
+pub(crate) fn resource(text: &str) -> Option<(ResourceType, String)> {
+    let (kind, name) = text.split_once(':').unwrap_or((text, ""));
+    let kind = ResourceType::from_name(&kind.replace('-', "_"))?;
+    match (kind, name) {
+        (ResourceType::Any, _) => None,
+        (ResourceType::Cluster, _) => Some((kind, CLUSTER_NAME.to_owned())),
+        (_, "") => None,
+        _ => Some((kind, name.to_owned())),
+    }
+}
+
+/// Explains a decision.
+pub(crate) fn explain(facts: &Facts) -> Answer {
+    let (who, operation) = (&facts.principal, facts.operation.spelled());
+    let what = format!("{operation} on {} {}", facts.resource_type.spelled(), facts.name);
+    if facts.authorizer.is_empty() {
+        return Answer::new(format!(
+            "{who} may {what}: the brokers have no authorizer, so everybody may"
+        ));
+    }
+    let mut image = Image::default();
+    image.provenance.offset = 0;
+    for (number, acl) in (1_u128..).zip(&facts.acls) {
+        image.acls.insert(Uuid::from_bytes(number.to_be_bytes()), acl.clone());
+    }
+    let authorizer = Authorizer::new(facts.super_users.iter().cloned(), facts.allows_everyone);
+    let subject = Subject { principal: who, host: &facts.host };
+    let action = Action {
+        operation: facts.operation,
+        resource_type: facts.resource_type,
+        name: &facts.name,
+    };
+    let rule = authorizer.decide(&image, subject, action);
+    let allowed = format!("{who} may {what}");
+    let denied = Answer::new(format!("{who} may not {what}"));
+    match rule {
+        Rule::SuperUser => Answer::new(format!("{allowed}: it is one of super.users")),
+        Rule::DefaultAllow => Answer::new(format!(
+            "{allowed}: the resource has no ACL, and allow.everyone.if.no.acl.found is true"
+        )),
+        Rule::Acl(acl) if rule.is_allowed() => {
+            Answer::new(format!("{allowed}: {} allows it", shown(acl)))
+        }
+        Rule::Acl(acl) => denied.because(
+            Cause::new("an ACL denies it, and a denial wins over all permissions")
+                .seen(shown(acl))
+                .next(format!("if it is wrong: vltava acls --remove {}", options(acl))),
+        ),
+        Rule::DefaultDeny | Rule::NotReady => denied.because(lacking(facts)),
+    }
+}
+
+/// The cause when no ACL allows the action, with the ACLs that almost do.
+fn lacking(facts: &Facts) -> Cause {
+    let cause = Cause::new("no ACL allows it");
+    let near = facts.acls.iter().filter_map(|acl| Some((acl, miss(facts, acl)?)));
+    let cause = near.fold(cause, |cause, (acl, why)| cause.seen(format!("{}: {why}", shown(acl))));
+    let secret = |cause: Cause, key: &&str| {
+        cause.seen(format!("the brokers keep {key} secret: it may allow more than the ACLs"))
+    };
+    let cause = facts.hides.iter().fold(cause, secret);
+    let wanted = Acl {
+        resource_type: facts.resource_type.code(),
+        resource_name: facts.name.clone(),
+        pattern_type: PatternType::Literal.code(),
+        principal: facts.principal.clone(),
+        host: WILDCARD.to_owned(),
+        operation: facts.operation.code(),
+        permission_type: PermissionType::Allow.code(),
+    };
+    cause.next(format!("to allow it: vltava acls --add {}", options(&wanted)))
+}
+
+/// The reason why a permission does not apply, if it is close to the question.
+fn miss(facts: &Facts, acl: &Acl) -> Option<&'static str> {
+    let is_permission = acl.permission_type == PermissionType::Allow.code();
+    if !is_permission || acl.resource_type != facts.resource_type.code() {
+        return None;
+    }
+    let is_literal = acl.pattern_type == PatternType::Literal.code();
+    let covers = match is_literal {
+        true => acl.resource_name == facts.name || acl.resource_name == WILDCARD,
+        false => facts.name.starts_with(&acl.resource_name),
+    };
+    let is_principal = acl.principal == facts.principal || acl.principal == WILDCARD_PRINCIPAL;
+    let prefix = acl.resource_name.strip_suffix('*').filter(|_| is_literal);
+    match (covers, is_principal) {
+        (false, true) if prefix.is_some_and(|prefix| facts.name.starts_with(prefix)) => Some(
+            "its pattern is a literal name; for a prefix it needs --resource-pattern-type prefixed",
+        ),
+        (true, false) if acl.principal.eq_ignore_ascii_case(&facts.principal) => {
+            Some("its principal differs in upper and lower case")
+        }
+        (true, true) if acl.host != WILDCARD && acl.host != facts.host => {
+            Some("it is for another host; --host asks for one")
+        }
+        (true, true) => Some("it is for another operation"),
+        _ => None,
+    }
+}
+
+/// An ACL in words.
+fn shown(acl: &Acl) -> String {
+    let says = PermissionType::from_code(acl.permission_type).map_or("?", PermissionType::name);
+    let operation = Operation::from_code(acl.operation).map_or("?", Operation::spelled);
+    let kind = ResourceType::from_code(acl.resource_type).map_or("?", ResourceType::spelled);
+    let pattern = if acl.pattern_type == PatternType::Prefixed.code() { " prefix" } else { "" };
+    format!(
+        "{says} {} {operation} on {kind}{pattern} {} from {}",
+        acl.principal, acl.resource_name, acl.host
+    )
+}
+
+/// The options of `acls` for an ACL.
+fn options(acl: &Acl) -> String {
+    let side = if acl.permission_type == PermissionType::Deny.code() { "deny" } else { "allow" };
+    let name = quoted(&acl.resource_name);
+    let resource = match ResourceType::from_code(acl.resource_type) {
+        Some(ResourceType::Topic) => format!("--topic {name}"),
+        Some(ResourceType::Group) => format!("--group {name}"),
+        Some(ResourceType::TransactionalId) => format!("--transactional-id {name}"),
+        Some(ResourceType::DelegationToken) => format!("--delegation-token {name}"),
+        Some(ResourceType::User) => format!("--user-principal {name}"),
+        _ => "--cluster".to_owned(),
+    };
+    let prefixed = match acl.pattern_type == PatternType::Prefixed.code() {
+        true => " --resource-pattern-type prefixed",
+        false => "",
+    };
+    let host = match acl.host.as_str() {
+        WILDCARD => String::new(),
+        host => format!(" --{side}-host {}", quoted(host)),
+    };
+    let operation = Operation::from_code(acl.operation).map_or("All", Operation::spelled);
+    let principal = quoted(&acl.principal);
+    format!("--{side}-principal {principal}{host} --operation {operation} {resource}{prefixed}")
+}
+
+/// A word for a shell.
+fn quoted(text: &str) -> String {
+    let is_plain = |c: char| c.is_ascii_alphanumeric() || "._-:/@=,".contains(c);
+    match !text.is_empty() && text.chars().all(is_plain) {
+        true => text.to_owned(),
+        false => format!("'{}'", text.replace('\'', r"'\''")),
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn acl(permission: PermissionType, principal: &str, pattern: PatternType, name: &str) -> Acl {
+        Acl {
+            resource_type: ResourceType::Topic.code(),
+            resource_name: name.to_owned(),
+            pattern_type: pattern.code(),
+            principal: principal.to_owned(),
+            host: WILDCARD.to_owned(),
+            operation: Operation::Read.code(),
+            permission_type: permission.code(),
+        }
+    }
+
+    fn asked(acls: Vec<Acl>) -> Facts {
+        Facts {
+            principal: "User:ann".to_owned(),
+            host: WILDCARD.to_owned(),
+            operation: Operation::Read,
+            resource_type: ResourceType::Topic,
+            name: "orders".to_owned(),
+            authorizer: "org.apache.kafka.metadata.authorizer.StandardAuthorizer".to_owned(),
+            super_users: vec!["User:admin".to_owned()],
+            allows_everyone: false,
+            hides: Vec::new(),
+            acls,
+        }
+    }
+
+    #[test]
+    fn permissions_and_denials() {
+        let allow = acl(PermissionType::Allow, "User:ann", PatternType::Prefixed, "ord");
+        let deny = acl(PermissionType::Deny, "User:*", PatternType::Literal, "orders");
+        let allowed = explain(&asked(vec![allow.clone()]));
+        assert_eq!(
+            allowed.state,
+            "User:ann may Read on Topic orders: ALLOW User:ann Read on Topic prefix ord from * allows it"
+        );
+        let denied = explain(&asked(vec![allow, deny]));
+        assert_eq!(denied.state, "User:ann may not Read on Topic orders");
+        assert_eq!(
+            denied.causes[0].next,
+            [
+                "if it is wrong: vltava acls --remove --deny-principal 'User:*' --operation Read --topic orders"
+            ]
+        );
+        assert!(
+            explain(&Facts { principal: "User:admin".into(), ..asked(vec![]) }).causes.is_empty()
+        );
+        assert!(explain(&Facts { allows_everyone: true, ..asked(vec![]) }).causes.is_empty());
+        assert!(explain(&Facts { authorizer: String::new(), ..asked(vec![]) }).causes.is_empty());
+    }
+
+    #[test]
+    fn permissions_that_almost_apply_are_named() {
+        let near = |acl: Acl| explain(&asked(vec![acl])).causes[0].evidence.join("");
+        let allow = |who, name| acl(PermissionType::Allow, who, PatternType::Literal, name);
+        assert!(near(allow("User:ann", "ord*")).ends_with("--resource-pattern-type prefixed"));
+        assert!(near(allow("User:Ann", "orders")).ends_with("upper and lower case"));
+        let host = Acl { host: "10.0.0.1".to_owned(), ..allow("User:ann", "orders") };
+        assert!(near(host).contains("another host"));
+        let write = Acl { operation: Operation::Write.code(), ..allow("User:ann", "orders") };
+        assert!(near(write).ends_with("another operation"));
+        assert_eq!(near(allow("User:bob", "orders")), "");
+        assert_eq!(
+            explain(&asked(vec![])).causes[0].next,
+            [
+                "to allow it: vltava acls --add --allow-principal User:ann --operation Read --topic orders"
+            ]
+        );
+    }
+
+    #[test]
+    fn resources() {
+        assert_eq!(resource("topic:a:b"), Some((ResourceType::Topic, "a:b".to_owned())));
+        assert_eq!(
+            resource("transactional-id:x").map(|one| one.0),
+            Some(ResourceType::TransactionalId)
+        );
+        assert_eq!(resource("cluster"), Some((ResourceType::Cluster, CLUSTER_NAME.to_owned())));
+        for wrong in ["topic", "topic:", "any:x", "orders"] {
+            assert_eq!(resource(wrong), None, "{wrong}");
+        }
+    }
+}

@@ -1,0 +1,83 @@
+//! The ACLs, and the settings of the authorizer.
+
+use crate::kafka::acls::describe_all;
+use crate::own::command::Failure;
+use crate::own::why::acl::{self, Facts};
+use crate::own::why::answer::Answer;
+use crate::settings;
+use vltava_client::{ClientError, Cluster};
+use vltava_metadata::acls::Acl;
+use vltava_protocol::error::ErrorCode;
+use vltava_security::vocabulary::Operation;
+
+const AUTHORIZER: &str = "authorizer.class.name";
+const SUPER_USERS: &str = "super.users";
+const ALLOW_EVERYONE: &str = "allow.everyone.if.no.acl.found";
+
+/// Answers for a principal, an operation and a resource.
+pub(in crate::own::why) async fn acl(
+    cluster: &mut Cluster,
+    [principal, operation, resource]: [&str; 3],
+    host: &str,
+) -> Result<Answer, Failure> {
+    let kinds = "topic:NAME, group:NAME, transactional-id:NAME or cluster";
+    let (resource_type, name) = acl::resource(resource)
+        .ok_or_else(|| Failure::misread(format!("'{resource}' is no resource: it is {kinds}")))?;
+    let operation = Operation::from_name(operation)
+        .filter(|operation| resource_type.operations().contains(operation))
+        .ok_or_else(|| {
+            let known = resource_type.operations().iter().map(|operation| operation.spelled());
+            let known = known.collect::<Vec<_>>().join(", ");
+            Failure::misread(format!(
+                "'{operation}' is none of the operations of a {}: {known}",
+                resource_type.spelled()
+            ))
+        })?;
+    if !principal.contains(':') {
+        return Err(Failure::misread(format!(
+            "'{principal}' is no principal, such as User:{principal}"
+        )));
+    }
+    let id = cluster.node_ids().await?.first().copied().unwrap_or_default();
+    let found =
+        settings::of_broker(cluster, id, &[AUTHORIZER, SUPER_USERS, ALLOW_EVERYONE]).await?;
+    let value = |key: &str| found.get(key).cloned().flatten().unwrap_or_default();
+    let super_users = value(SUPER_USERS);
+    let super_users = super_users.split(';').map(str::trim).filter(|user| !user.is_empty());
+    Ok(acl::explain(&Facts {
+        principal: principal.to_owned(),
+        host: host.to_owned(),
+        operation,
+        resource_type,
+        name,
+        authorizer: value(AUTHORIZER),
+        super_users: super_users.map(str::to_owned).collect(),
+        allows_everyone: value(ALLOW_EVERYONE) == "true",
+        hides: [SUPER_USERS, ALLOW_EVERYONE]
+            .into_iter()
+            .filter(|key| found.get(*key).is_some_and(Option::is_none))
+            .collect(),
+        acls: acls(cluster).await?,
+    }))
+}
+
+async fn acls(cluster: &mut Cluster) -> Result<Vec<Acl>, ClientError> {
+    let answer = cluster.ask(&describe_all()).await?;
+    match ClientError::check(answer.error_code, answer.error_message) {
+        Err(error) if error.code() == Some(ErrorCode::SecurityDisabled) => return Ok(Vec::new()),
+        checked => checked?,
+    }
+    let acls = answer.resources.into_iter().flat_map(|resource| {
+        let acls = resource.acls.into_iter();
+        acls.map(move |acl| Acl {
+            resource_type: resource.resource_type,
+            resource_name: resource.resource_name.clone(),
+            pattern_type: resource.pattern_type,
+            principal: acl.principal,
+            host: acl.host,
+            operation: acl.operation,
+            permission_type: acl.permission_type,
+        })
+    });
+    Ok(acls.collect())
+}

@@ -1,0 +1,243 @@
+//! The replicas of partitions: who is in sync, who leads, and how far the others are.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::time::{Duration, Instant};
+
+use super::{history, place};
+use crate::own::cluster_status::{self, Seen};
+use crate::own::command::Failure;
+use crate::own::why::answer::{Answer, Cause};
+use crate::own::why::isr::{self, Missing};
+use crate::own::why::leader::{self, Replica};
+use crate::own::why::trouble;
+use crate::settings;
+use vltava_client::offsets::LATEST;
+use vltava_client::{ClientError, Cluster, troubles};
+use vltava_planner::layout::{Layout, Partition};
+use vltava_protocol::clock::Clock;
+use vltava_protocol::types::{Millis, NodeId, Offset, TopicPartition, by_topic, list_items};
+use vltava_protocol::wire::api_key::ApiKey;
+use vltava_protocol::wire::messages::describe_log_dirs::DescribableLogDirTopic;
+use vltava_protocol::wire::messages::describe_topic_partitions::{
+    Cursor, DescribeTopicPartitionsRequest, DescribeTopicPartitionsResponsePartition, TopicRequest,
+};
+use vltava_protocol::wire::messages::list_offsets::{
+    ListOffsetsPartition, ListOffsetsRequest, ListOffsetsTopic,
+};
+use vltava_protocol::wire::records::BatchHeader;
+
+/// The time between two looks at the ends of the replicas.
+const PAUSE: Duration = Duration::from_secs(2);
+/// A debugging tool, to which followers answer too, and tell the end of their log.
+const DEBUGGER: NodeId = -2;
+const RATE: &str = "follower.replication.throttled.rate";
+const THROTTLED: &str = "follower.replication.throttled.replicas";
+
+/// For how many partitions the first missing record is read.
+const DATED_MAX: usize = 20;
+
+/// The ends of the logs of one broker.
+type Ends = BTreeMap<TopicPartition, Offset>;
+
+/// Answers for a topic, or for one partition.
+pub(in crate::own::why) async fn isr(
+    cluster: &mut Cluster,
+    subject: &str,
+) -> Result<Answer, Failure> {
+    let seen = cluster_status::look(cluster).await?;
+    let layout = Layout::from(&seen);
+    let of_topic = |(place, _): &(&TopicPartition, &Partition)| place.topic == subject;
+    let mut partitions: Vec<_> = layout.partitions.iter().filter(of_topic).collect();
+    if partitions.is_empty() {
+        let place = place(subject)?;
+        let found = layout.partitions.get_key_value(&place);
+        partitions.extend([found.ok_or_else(|| missing(subject))?]);
+    }
+    let all = partitions.len();
+    let troubles = troubles_of(cluster, &partitions).await?;
+    partitions.retain(|(_, partition)| partition.in_sync.len() < partition.replicas.len());
+    let places: BTreeSet<_> = partitions.iter().map(|(place, _)| (*place).clone()).collect();
+    let behind = partitions.iter().flat_map(|(_, partition)| absent(partition));
+    let asked: BTreeSet<NodeId> =
+        behind.chain(partitions.iter().filter_map(|(_, partition)| partition.leader)).collect();
+    let before = ends(cluster, &asked, &places).await;
+    let began = Instant::now();
+    if !places.is_empty() {
+        tokio::time::sleep(PAUSE).await;
+    }
+    let now = ends(cluster, &asked, &places).await;
+    let over_ms = i64::try_from(began.elapsed().as_millis()).unwrap_or(i64::MAX);
+    let mut lacking = Vec::new();
+    for (place, partition) in partitions {
+        let behind = |id: NodeId, ends: &BTreeMap<NodeId, Ends>| {
+            let end = |id: &NodeId| ends.get(id)?.get(place).copied();
+            Some((end(&partition.leader?)? - end(&id)?).max(0))
+        };
+        let mut missing = Vec::new();
+        for id in absent(partition) {
+            let end = now.get(&id).and_then(|ends| ends.get(place)).copied();
+            missing.push(Missing {
+                id,
+                serves: layout.serves(id),
+                silence_ms: seen.silence_ms(id),
+                is_offline: partition.offline.contains(&id),
+                is_new: is_new(&seen, place, id),
+                throttle: throttle(cluster, place, id).await,
+                behind: behind(id, &before).zip(behind(id, &now)).map(|(then, now)| [then, now]),
+                over_ms,
+                since_ms: match end.filter(|_| lacking.len() < DATED_MAX) {
+                    Some(end) => age(cluster, place, end).await,
+                    None => None,
+                },
+            });
+        }
+        lacking.push(isr::Facts {
+            place: place.clone(),
+            replicas: partition.replicas.len(),
+            in_sync: partition.in_sync.clone(),
+            min_in_sync: partition.min_in_sync,
+            leader: partition.leader,
+            missing,
+        });
+    }
+    Ok(troubles.into_iter().fold(isr::explain(subject, all, &lacking), Answer::because))
+}
+
+/// The troubles of brokers that concern these partitions, which have one topic.
+async fn troubles_of(
+    cluster: &mut Cluster,
+    partitions: &[(&TopicPartition, &Partition)],
+) -> Result<Vec<Cause>, ClientError> {
+    let Some((first, _)) = partitions.first() else { return Ok(Vec::new()) };
+    let topic = DescribableLogDirTopic {
+        topic: first.topic.clone(),
+        partitions: partitions.iter().map(|(place, _)| place.partition).collect(),
+        ..Default::default()
+    };
+    let has_replica = |id: NodeId| partitions.iter().any(|(_, one)| one.replicas.contains(&id));
+    let found = troubles::of_brokers(cluster, vec![topic]).await?;
+    Ok(found.iter().filter(|one| has_replica(one.node)).filter_map(trouble::cause).collect())
+}
+
+fn missing(subject: &str) -> Failure {
+    Failure::new(format!("there is no topic or partition {subject}"))
+}
+
+/// The replicas of a partition that are not in sync.
+fn absent(partition: &Partition) -> impl Iterator<Item = NodeId> {
+    partition.replicas.iter().copied().filter(|id| !partition.in_sync.contains(id))
+}
+
+fn is_new(seen: &Seen, place: &TopicPartition, id: NodeId) -> bool {
+    let adding = seen.adding.get(&(place.topic.clone(), place.partition));
+    adding.is_some_and(|adding| adding.contains(&id))
+}
+
+/// The limit for a replica, in bytes a second, if it has one.
+async fn throttle(cluster: &mut Cluster, place: &TopicPartition, id: NodeId) -> Option<i64> {
+    let of_topic = settings::of_topic(cluster, &place.topic, &[THROTTLED]).await.ok()?;
+    let listed = of_topic.get(THROTTLED)?.clone()?;
+    let own = format!("{}:{id}", place.partition);
+    list_items(&listed).find(|one| *one == "*" || *one == own)?;
+    let of_broker = settings::of_broker(cluster, id, &[RATE]).await.ok()?;
+    of_broker.get(RATE)?.as_ref()?.parse().ok().filter(|rate| *rate < i64::MAX)
+}
+
+/// The age of a record by its batch; none if there is no such record yet, or it cannot be read.
+async fn age(cluster: &mut Cluster, place: &TopicPartition, offset: Offset) -> Option<Millis> {
+    cluster.metadata(Some(std::slice::from_ref(&place.topic)), false).await.ok()?;
+    let bytes = history::fetch(cluster, place, offset, 1).await.ok()?;
+    let header = BatchHeader::parse(&bytes).ok()??;
+    let written = Some(header.max_timestamp).filter(|written| *written >= 0)?;
+    Some((Clock::System.now() - written).max(0))
+}
+
+/// The ends of the logs on each broker that answers.
+async fn ends(
+    cluster: &mut Cluster,
+    brokers: &BTreeSet<NodeId>,
+    places: &BTreeSet<TopicPartition>,
+) -> BTreeMap<NodeId, Ends> {
+    let partition = |place: &TopicPartition| ListOffsetsPartition {
+        partition_index: place.partition,
+        timestamp: LATEST,
+        ..Default::default()
+    };
+    let topics = by_topic(places.iter().map(|place| (place, partition(place))));
+    let topics = topics.into_iter().map(|(name, partitions)| ListOffsetsTopic {
+        name: name.to_owned(),
+        partitions,
+        ..Default::default()
+    });
+    let request =
+        ListOffsetsRequest { replica_id: DEBUGGER, topics: topics.collect(), ..Default::default() };
+    let mut ends = BTreeMap::new();
+    for id in brokers {
+        let asked = async { cluster.node(*id).await?.ask(&request).await };
+        let Ok::<_, ClientError>(answer) = asked.await else { continue };
+        let found = answer.topics.into_iter().flat_map(|topic| {
+            let known = topic.partitions.into_iter().filter(|partition| partition.error_code == 0);
+            known.map(move |partition| {
+                (
+                    TopicPartition::new(topic.name.clone(), partition.partition_index),
+                    partition.offset,
+                )
+            })
+        });
+        ends.insert(*id, found.collect());
+    }
+    ends
+}
+
+/// Answers for one partition.
+pub(in crate::own::why) async fn leader(
+    cluster: &mut Cluster,
+    subject: &str,
+) -> Result<Answer, Failure> {
+    let place = place(subject)?;
+    let seen = cluster_status::look(cluster).await?;
+    let layout = Layout::from(&seen);
+    let partition = layout.partitions.get(&place).ok_or_else(|| missing(subject))?;
+    let troubles = troubles_of(cluster, &[(&place, partition)]).await?;
+    let described = describe(cluster, &place).await?;
+    let eligible = described.as_ref().and_then(|one| one.eligible_leader_replicas.as_deref());
+    let eligible = eligible.unwrap_or_default();
+    let replica = |id: &NodeId| Replica {
+        id: *id,
+        serves: layout.serves(*id),
+        is_offline: partition.offline.contains(id),
+        is_complete: partition.in_sync.contains(id) || eligible.contains(id),
+    };
+    let answer = leader::explain(&leader::Facts {
+        leader: partition.leader,
+        epoch: partition.epoch,
+        replicas: partition.replicas.iter().map(replica).collect(),
+        has_controller: seen.quorum.is_some(),
+        place,
+    });
+    Ok(troubles.into_iter().fold(answer, Answer::because))
+}
+
+/// The partition with its eligible leaders; none if the brokers are older than that.
+async fn describe(
+    cluster: &mut Cluster,
+    place: &TopicPartition,
+) -> Result<Option<DescribeTopicPartitionsResponsePartition>, ClientError> {
+    let node = cluster.any().await?;
+    if !node.supports(ApiKey::DescribeTopicPartitions) {
+        return Ok(None);
+    }
+    let topic = TopicRequest { name: place.topic.clone(), ..Default::default() };
+    let request = DescribeTopicPartitionsRequest {
+        topics: vec![topic],
+        response_partition_limit: 1,
+        cursor: Some(Cursor {
+            topic_name: place.topic.clone(),
+            partition_index: place.partition,
+            ..Default::default()
+        }),
+        ..Default::default()
+    };
+    let topics = node.ask(&request).await?.topics.into_iter();
+    Ok(topics.flat_map(|topic| topic.partitions).find(|one| one.partition_index == place.partition))
+}

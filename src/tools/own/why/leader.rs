@@ -1,0 +1,185 @@
+//! Why has a partition no leader, or not its preferred one? Pure.
+
+use super::answer::{Answer, Cause};
+use vltava_protocol::types::{NodeId, TopicPartition};
+
+/// A partition and its replicas.
+#[derive(Clone, Debug)]
+pub(crate) struct Facts {
+    pub(crate) place: TopicPartition,
+    pub(crate) leader: Option<NodeId>,
+    pub(crate) epoch: i32,
+    /// The preferred leader first.
+    pub(crate) replicas: Vec<Replica>,
+    /// Whether there is an active controller.
+    pub(crate) has_controller: bool,
+}
+
+/// A replica.
+#[derive(Clone, Copy, Debug)]
+pub(crate) struct Replica {
+    pub(crate) id: NodeId,
+    /// Whether its broker serves.
+    pub(crate) serves: bool,
+    /// Whether its log directory has failed.
+    pub(crate) is_offline: bool,
+    /// Whether it has all committed records: it is in sync, or eligible to lead (KIP-966).
+    pub(crate) is_complete: bool,
+}
+
+/// Explains the leader of a partition.
+pub(crate) fn explain(facts: &Facts) -> Answer {
+    let (place, epoch) = (&facts.place, facts.epoch);
+    let preferred = facts.replicas.first();
+    let Some(leader) = facts.leader else { return without(facts) };
+    let state = Answer::new(format!("broker {leader} leads {place}, in epoch {epoch}"));
+    let Some(preferred) = preferred.filter(|preferred| preferred.id != leader) else {
+        return state;
+    };
+    let id = preferred.id;
+    let cause = match preferred {
+        Replica { serves: false, .. } => {
+            Cause::new(format!("the preferred leader, broker {id}, does not serve"))
+                .next(format!("start broker {id}"))
+        }
+        Replica { is_complete: false, .. } => {
+            Cause::new(format!("the preferred leader, broker {id}, is not in sync"))
+                .next(format!("vltava why isr {place}"))
+        }
+        _ => {
+            Cause::new(format!("broker {id} is preferred, and was not elected yet")).next(format!(
+                "wait for leader.imbalance.check.interval.seconds, or: vltava leader-election \
+             --election-type preferred --topic {} --partition {}",
+                place.topic, place.partition
+            ))
+        }
+    };
+    state.because(cause.seen(format!("replicas: {}", replicas(facts))))
+}
+
+fn without(facts: &Facts) -> Answer {
+    let place = &facts.place;
+    let answer = Answer::new(format!("{place} has no leader since epoch {}", facts.epoch));
+    if !facts.has_controller {
+        return answer.because(
+            Cause::new("there is no active controller, which elects leaders")
+                .next("start controllers until a majority runs: vltava cluster status"),
+        );
+    }
+    let complete: Vec<_> = facts.replicas.iter().filter(|one| one.is_complete).collect();
+    let seen = format!("replicas: {}", replicas(facts));
+    if complete.is_empty() {
+        return answer.because(unclean(
+            Cause::new("no replica is known to have all committed records").seen(seen),
+            facts,
+        ));
+    }
+    let mut answer = answer;
+    for replica in complete {
+        let id = replica.id;
+        let cause = match replica {
+            Replica { serves: false, .. } => {
+                Cause::new(format!("broker {id} has all records, and does not serve"))
+                    .next(format!("start broker {id}"))
+            }
+            Replica { is_offline: true, .. } => Cause::new(format!(
+                "broker {id} has all records, and the log directory with them has failed"
+            ))
+            .next(format!("bring the disk of broker {id} back, and restart it")),
+            _ => Cause::new(format!("broker {id} has all records, and is about to be elected"))
+                .next("ask again in a few seconds"),
+        };
+        answer = answer.because(cause.seen(seen.clone()));
+    }
+    if let Some(last) = answer.causes.pop() {
+        answer.causes.push(unclean(last, facts));
+    }
+    answer
+}
+
+/// The last resort, if another replica could lead.
+fn unclean(cause: Cause, facts: &Facts) -> Cause {
+    let can_lead = |one: &Replica| one.serves && !one.is_offline && !one.is_complete;
+    if !facts.replicas.iter().any(can_lead) {
+        return cause;
+    }
+    cause.next(format!(
+        "only if that data is lost for good, give up the newest records: vltava leader-election \
+         --election-type unclean --topic {} --partition {}",
+        facts.place.topic, facts.place.partition
+    ))
+}
+
+fn replicas(facts: &Facts) -> String {
+    let shown = |one: &Replica| {
+        let state = match one {
+            Replica { serves: false, .. } => "does not serve",
+            Replica { is_offline: true, .. } => "offline",
+            Replica { is_complete: true, .. } => "in sync",
+            _ => "behind",
+        };
+        format!("{} {state}", one.id)
+    };
+    facts.replicas.iter().map(shown).collect::<Vec<_>>().join(", ")
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn facts(leader: Option<NodeId>) -> Facts {
+        let replica = |id| Replica { id, serves: true, is_offline: false, is_complete: true };
+        Facts {
+            place: TopicPartition::new("t", 1),
+            leader,
+            epoch: 7,
+            replicas: vec![replica(1), replica(2)],
+            has_controller: true,
+        }
+    }
+
+    fn told(leader: Option<NodeId>, change: impl FnOnce(&mut Facts)) -> (String, String) {
+        let mut facts = facts(leader);
+        change(&mut facts);
+        let answer = explain(&facts);
+        let cause = answer.causes.first().cloned().unwrap_or_default();
+        (cause.what, cause.next.join("; "))
+    }
+
+    #[test]
+    fn partitions_with_a_leader() {
+        assert_eq!(explain(&facts(Some(1))), Answer::new("broker 1 leads t-1, in epoch 7"));
+        assert!(
+            told(Some(2), |_| ()).1.contains("--election-type preferred --topic t --partition 1")
+        );
+        let down = told(Some(2), |facts| facts.replicas[0].serves = false);
+        assert_eq!(down.0, "the preferred leader, broker 1, does not serve");
+        let behind = told(Some(2), |facts| facts.replicas[0].is_complete = false);
+        assert_eq!(behind.1, "vltava why isr t-1");
+    }
+
+    #[test]
+    fn partitions_without_one() {
+        let down = |facts: &mut Facts| {
+            facts.replicas[0].serves = false;
+            facts.replicas[1].is_complete = false;
+        };
+        let (cause, next) = told(None, down);
+        assert_eq!(cause, "broker 1 has all records, and does not serve");
+        assert!(next.starts_with("start broker 1; only if") && next.contains("unclean"), "{next}");
+        let both_down = told(None, |facts| {
+            down(facts);
+            facts.replicas[1].serves = false;
+        });
+        assert_eq!(both_down.1, "start broker 1");
+        assert!(told(None, |facts| facts.replicas[0].is_offline = true).0.contains("has failed"));
+        assert!(
+            told(None, |facts| facts.has_controller = false).0.contains("no active controller")
+        );
+        let none = told(None, |facts| {
+            facts.replicas.iter_mut().for_each(|replica| replica.is_complete = false);
+        });
+        assert!(none.0.starts_with("no replica is known") && none.1.contains("unclean"));
+        assert!(told(None, |_| ()).0.contains("about to be elected"));
+    }
+}

@@ -1,0 +1,177 @@
+//! Why do readers of committed records not see the newest ones? Pure.
+
+use super::answer::{Answer, Cause};
+use crate::own::units::span;
+use vltava_protocol::types::{Millis, Offset, TRANSACTION_TIMEOUT_MAX_MS, TopicPartition};
+
+/// A partition, and the transaction that holds its last stable offset.
+#[derive(Clone, Debug)]
+pub(crate) struct Facts {
+    pub(crate) place: TopicPartition,
+    pub(crate) stable: Offset,
+    pub(crate) end: Offset,
+    /// The earliest open transaction.
+    pub(crate) open: Option<Open>,
+    pub(crate) now: Millis,
+}
+
+/// A transaction that is open in a partition.
+#[derive(Clone, Debug, Default)]
+pub(crate) struct Open {
+    pub(crate) producer_id: i64,
+    pub(crate) start: Offset,
+    /// The time of its newest record in the partition.
+    pub(crate) last_write: Millis,
+    /// The transaction as its coordinator knows it, if it does.
+    pub(crate) known: Option<Known>,
+}
+
+/// The transaction of a transactional id.
+#[derive(Clone, Debug, Default)]
+pub(crate) struct Known {
+    pub(crate) id: String,
+    pub(crate) coordinator: i32,
+    pub(crate) state: String,
+    /// None if none is under way.
+    pub(crate) since: Option<Millis>,
+    pub(crate) timeout_ms: Millis,
+    /// Whether the coordinator counts the partition among the transaction's.
+    pub(crate) has_partition: bool,
+}
+
+/// Explains the last stable offset of a partition.
+pub(crate) fn explain(facts: &Facts) -> Answer {
+    let Facts { place, stable, end, now, .. } = facts;
+    if stable >= end {
+        return Answer::new(format!("the last stable offset of {place} is its end, {end}"));
+    }
+    let held = end - stable;
+    let answer = Answer::new(format!(
+        "the last stable offset of {place} is {stable}; read_committed hides the {held} records up to {end}"
+    ));
+    let Some(open) = &facts.open else {
+        return answer.because(
+            Cause::new("a transaction has just ended, or its end is not replicated yet")
+                .seen("no transaction is open in the partition")
+                .next(format!("ask again; if it stays so: vltava why isr {place}")),
+        );
+    };
+    let (producer, start) = (open.producer_id, open.start);
+    let quiet = span(now - open.last_write);
+    let seen = format!("producer {producer} began at offset {start}, and last wrote {quiet} ago");
+    answer.because(cause(facts, open).seen(seen))
+}
+
+fn cause(facts: &Facts, open: &Open) -> Cause {
+    let place = &facts.place;
+    let known = open.known.as_ref();
+    let Some(known) =
+        known.filter(|known| known.has_partition || known.state.starts_with("Prepare"))
+    else {
+        let why = match known {
+            Some(known) => format!(
+                "the coordinator's transaction of '{}' ({}) does not include {place}",
+                known.id, known.state
+            ),
+            None => "no coordinator lists a transaction of this producer".to_owned(),
+        };
+        let left_ms = open.last_write.saturating_add(TRANSACTION_TIMEOUT_MAX_MS) - facts.now;
+        if known.is_none() && left_ms > 0 {
+            // If the coordinator still commits the transaction, an abort would lose the records of this partition
+            // alone.
+            return Cause::new("a transaction is open, and its coordinator is not found")
+                .seen(why)
+                .next("ask again: the coordinator may have just moved, or hide the transaction from this user")
+                .next(format!("if it is still so in {}, the transaction hangs", span(left_ms)));
+        }
+        return Cause::new("a transaction hangs: nobody will end it").seen(why).next(format!(
+            "vltava transactions abort --topic {} --partition {} --start-offset {}",
+            place.topic, place.partition, open.start
+        ));
+    };
+    let Known { id, coordinator, state, timeout_ms, .. } = known;
+    let age = known.since.map(|since| facts.now - since);
+    let seen = format!(
+        "'{id}' is in state {state} at coordinator {coordinator}{}",
+        age.map(|age| format!(", for {}", span(age))).unwrap_or_default()
+    );
+    if state.starts_with("Prepare") {
+        return Cause::new(format!(
+            "the transaction of '{id}' ends, and a partition lacks its marker"
+        ))
+        .seen(seen)
+        .next("look for partitions without a leader: vltava cluster status");
+    }
+    let cause = Cause::new(format!("the transaction of '{id}' is open")).seen(seen);
+    let end_it =
+        format!("or end it: vltava transactions forceTerminateTransaction --transactionalId {id}");
+    match age.map(|age| timeout_ms - age) {
+        Some(left) if left > 0 => {
+            cause.next(format!("wait: it is aborted in {} at the latest", span(left))).next(end_it)
+        }
+        _ => cause
+            .seen(format!("its time-out of {} is over", span(*timeout_ms)))
+            .next(format!("look at the log of broker {coordinator}, which should have aborted it"))
+            .next(end_it),
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn told(change: impl FnOnce(&mut Facts, &mut Open, &mut Known)) -> (String, String) {
+        let mut known = Known {
+            id: "pay".to_owned(),
+            coordinator: 2,
+            state: "Ongoing".to_owned(),
+            since: Some(40_000),
+            timeout_ms: 60_000,
+            has_partition: true,
+        };
+        let mut open = Open { producer_id: 5, start: 10, last_write: 45_000, known: None };
+        let place = TopicPartition::new("t", 0);
+        let mut facts = Facts { place, stable: 10, end: 30, open: None, now: 50_000 };
+        change(&mut facts, &mut open, &mut known);
+        open.known = Some(known).filter(|known| !known.id.is_empty());
+        facts.open = Some(open).filter(|open| open.start >= 0);
+        let cause = explain(&facts).causes.pop().unwrap_or_default();
+        (cause.what, cause.next.join("; "))
+    }
+
+    #[test]
+    fn open_transactions() {
+        let (cause, next) = told(|_, _, _| ());
+        assert_eq!(cause, "the transaction of 'pay' is open");
+        assert!(next.starts_with("wait: it is aborted in 50 s"), "{next}");
+        let (_, next) = told(|facts, _, _| facts.now = 200_000);
+        assert!(next.contains("broker 2, which should have aborted it"), "{next}");
+        let (cause, _) = told(|_, _, known| known.state = "PrepareCommit".to_owned());
+        assert!(cause.ends_with("a partition lacks its marker"));
+    }
+
+    #[test]
+    fn hanging_transactions() {
+        let abort = "vltava transactions abort --topic t --partition 0 --start-offset 10";
+        let unknown = told(|facts, _, known| {
+            known.id.clear();
+            facts.now = 45_000 + TRANSACTION_TIMEOUT_MAX_MS;
+        });
+        for found in [unknown, told(|_, _, known| known.has_partition = false)] {
+            assert_eq!(found, ("a transaction hangs: nobody will end it".into(), abort.into()));
+        }
+    }
+
+    #[test]
+    fn a_transaction_whose_coordinator_moves_does_not_hang() {
+        let (cause, next) = told(|_, _, known| known.id.clear());
+        assert_eq!(cause, "a transaction is open, and its coordinator is not found");
+        assert!(!next.contains("abort"), "{next}");
+    }
+
+    #[test]
+    fn no_cause_is_named_without_an_open_transaction() {
+        assert!(told(|facts, _, _| facts.stable = 30).0.is_empty());
+        assert!(told(|_, open, _| open.start = -1).0.contains("has just ended"));
+    }
+}

@@ -1,0 +1,302 @@
+//! One shard of the transaction coordinator: the transactional ids that hash to one partition of `__transaction_state`.
+//!
+//! The records hold the whole state of an id, except for the epoch before the latest rise. That epoch only serves to
+//! recognize repeated requests, and is lost when the shard ends, as in Kafka.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Arc;
+
+use tracing::{debug, error, info};
+
+use crate::records::{self, Entry};
+use crate::request::{TransactionReply, TransactionRequest};
+use crate::settings::Settings;
+use crate::state::{Status, Transaction, may_change_to};
+use vltava_coordinator::{Decision, Machine, SettingsNow, StoredRecord, Ticket};
+use vltava_metadata::{Image, features};
+use vltava_protocol::error::ErrorCode;
+use vltava_protocol::types::{Millis, Offset};
+
+/// The timers of a shard.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub enum Timer {
+    /// The next search for transactions beyond their time limit.
+    TimeOuts,
+    /// The next search for unused ids.
+    Expiry,
+}
+
+/// The transactional ids of one shard.
+pub struct TransactionMachine {
+    pub(super) settings: Settings,
+    settings_now: Option<SettingsNow<Settings>>,
+    /// The cluster's level of `transaction.version`.
+    pub(super) level: i16,
+    pub(super) transactions: BTreeMap<Arc<str>, Transaction>,
+    /// The ids with an open transaction.
+    pub(super) ongoing: BTreeSet<Arc<str>>,
+    /// The ids whose transaction is ending: the decision is written, and markers are missing.
+    pub(super) preparing: BTreeSet<Arc<str>>,
+    /// The ending transactions that the marker sender works on.
+    pub(super) handed: BTreeSet<Arc<str>>,
+    /// The marker sender's request, while there is nothing to send.
+    pub(super) sender: Option<Ticket>,
+    /// The transactions beyond their time limit that need a fresh producer id to be aborted.
+    pub(super) wanting_id: BTreeSet<Arc<str>>,
+}
+
+impl TransactionMachine {
+    /// An empty shard, to be loaded, under the current metadata.
+    pub fn new(settings: Settings, image: &Image) -> Self {
+        Self {
+            settings,
+            settings_now: None,
+            level: image.features.level(features::TRANSACTION_VERSION),
+            transactions: BTreeMap::new(),
+            ongoing: BTreeSet::new(),
+            preparing: BTreeSet::new(),
+            handed: BTreeSet::new(),
+            sender: None,
+            wanting_id: BTreeSet::new(),
+        }
+    }
+
+    /// The same shard, with settings that may change while it runs.
+    pub fn with_live_settings(self, settings: SettingsNow<Settings>) -> Self {
+        Self { settings: settings(), settings_now: Some(settings), ..self }
+    }
+
+    /// Writes the next state of an id. The epoch that is never written is kept in memory.
+    pub(super) fn write(
+        &mut self,
+        transactional_id: &str,
+        state: &Transaction,
+        out: &mut Decision<Self>,
+    ) -> Result<(), ErrorCode> {
+        let record = records::transaction(transactional_id, state, self.level);
+        let record = record.map_err(|cause| {
+            error!(transactional_id, %cause, "a transaction cannot be written down");
+            ErrorCode::UnknownServerError
+        })?;
+        // Half of the limit, because an end may be two records of one batch.
+        if record.bytes() > self.settings.batch_bytes_max / 2 {
+            error!(transactional_id, "a transaction holds too much to be written down");
+            return Err(ErrorCode::UnknownServerError);
+        }
+        if let Some(known) = self.transactions.get(transactional_id) {
+            assert_sound(transactional_id, known, state);
+        }
+        if let Some(known) = self.transactions.get_mut(transactional_id) {
+            known.last_producer_epoch = state.last_producer_epoch;
+        }
+        out.records.push(record);
+        Ok(())
+    }
+
+    /// Replaces the state of an id, and updates the sets of ids to match.
+    fn set_state(&mut self, id: Arc<str>, state: Option<Transaction>) {
+        let status = state.as_ref().map(|state| state.status);
+        if status == Some(Status::Ongoing) {
+            self.ongoing.insert(id.clone());
+        } else {
+            self.ongoing.remove(&id);
+            self.wanting_id.remove(&id);
+        }
+        if status.is_some_and(Status::is_preparing) {
+            self.preparing.insert(id.clone());
+        } else {
+            self.preparing.remove(&id);
+            self.handed.remove(&id);
+        }
+        match state {
+            None => {
+                self.transactions.remove(&id);
+            }
+            Some(mut state) => {
+                if let Some(known) = self.transactions.get(&id) {
+                    state.last_producer_epoch = known.last_producer_epoch;
+                }
+                self.transactions.insert(id, state);
+            }
+        }
+    }
+
+    /// Removes ids that have been unused for long.
+    fn expire(&mut self, now: Millis) -> Decision<Self> {
+        let mut out = Decision::default();
+        let before = now - self.settings.id_expiration_ms;
+        let expired = self
+            .transactions
+            .iter()
+            .filter(|(_, one)| one.status.may_expire() && one.updated_ms <= before)
+            .map(|(id, _)| id);
+        for id in expired {
+            match records::tombstone(id) {
+                Ok(record) => out.records.push(record),
+                Err(cause) => debug!(id = &**id, %cause, "a transactional id cannot be forgotten"),
+            }
+            if self.is_full(&out) {
+                break;
+            }
+        }
+        let is_full = self.is_full(&out);
+        if !out.records.is_empty() {
+            info!(count = out.records.len(), "transactional ids have expired");
+        }
+        let next = if is_full { now } else { now + self.settings.expiration_interval_ms };
+        out.timers.push((Timer::Expiry, Some(next)));
+        out
+    }
+
+    /// Whether a batch is full. The rest of the work then waits for the next batch.
+    pub(super) fn is_full(&self, out: &Decision<Self>) -> bool {
+        out.records.iter().map(StoredRecord::bytes).sum::<usize>()
+            > self.settings.batch_bytes_max / 4
+    }
+
+    fn survey(&self) -> [usize; 6] {
+        let mut counts = [0; 6];
+        for one in self.transactions.values() {
+            if let Some(count) = counts.get_mut(one.status as usize) {
+                *count += 1;
+            }
+        }
+        counts
+    }
+}
+
+/// Checks the invariants of every change: a decided end never changes, and no epoch is used twice.
+fn assert_sound(id: &str, known: &Transaction, next: &Transaction) {
+    assert!(
+        may_change_to(known.status, next.status),
+        "{id}: {} after {}",
+        next.status.name(),
+        known.status.name()
+    );
+    assert!(
+        next.producer_id != known.producer_id || next.producer_epoch >= known.producer_epoch,
+        "{id}: epoch {} after {}",
+        next.producer_epoch,
+        known.producer_epoch
+    );
+}
+
+impl Machine for TransactionMachine {
+    type Request = TransactionRequest;
+    type Reply = TransactionReply;
+    type Timer = Timer;
+
+    fn surveys(request: &TransactionRequest) -> bool {
+        matches!(request, TransactionRequest::Survey)
+    }
+
+    fn writes(request: &TransactionRequest) -> bool {
+        match request {
+            TransactionRequest::Init { .. }
+            | TransactionRequest::End { .. }
+            | TransactionRequest::MarkersWritten(_)
+            | TransactionRequest::ProducerId(_) => true,
+            TransactionRequest::AddPartitions { verify_only, .. } => !verify_only,
+            _ => false,
+        }
+    }
+
+    fn decide(
+        &mut self,
+        ticket: Ticket,
+        request: TransactionRequest,
+        now: Millis,
+    ) -> Decision<Self> {
+        let mut out = Decision::default();
+        let reply = match request {
+            TransactionRequest::Init { transactional_id, timeout_ms, expected, fresh_id } => {
+                self.init(&transactional_id, timeout_ms, expected, fresh_id, now, &mut out)
+            }
+            TransactionRequest::AddPartitions {
+                transactional_id,
+                producer_id,
+                producer_epoch,
+                partitions,
+                verify_only,
+                client_version,
+            } => {
+                let producer = (producer_id, producer_epoch);
+                if verify_only {
+                    self.verify(&transactional_id, producer, partitions)
+                } else {
+                    let client = crate::add::Client { producer, version: client_version };
+                    self.add(&transactional_id, client, partitions, now, &mut out)
+                }
+            }
+            TransactionRequest::End {
+                transactional_id,
+                producer_id,
+                producer_epoch,
+                committed,
+                client_version,
+                fresh_id,
+            } => {
+                let end = crate::end::End {
+                    producer: (producer_id, producer_epoch),
+                    committed,
+                    client_version,
+                    fresh_id,
+                };
+                self.end(&transactional_id, &end, now, &mut out)
+            }
+            TransactionRequest::Describe { transactional_id } => {
+                TransactionReply::Describe(self.describe(transactional_id))
+            }
+            TransactionRequest::List(filters) => {
+                let listed = self.list(&filters, now);
+                listed.map_or_else(TransactionReply::Refused, TransactionReply::List)
+            }
+            TransactionRequest::AwaitMarkers { afresh, max } => {
+                self.await_markers(ticket, afresh, max, &mut out);
+                return out;
+            }
+            TransactionRequest::MarkersWritten(written) => {
+                self.markers_written(&written, now, &mut out)
+            }
+            TransactionRequest::ProducerId(id) => self.abort_with_fresh_id(id, now, &mut out),
+            TransactionRequest::Survey => TransactionReply::Survey(self.survey()),
+        };
+        out.replies.push((ticket, reply));
+        out
+    }
+
+    fn fire(&mut self, timer: Timer, now: Millis) -> Decision<Self> {
+        match timer {
+            Timer::TimeOuts => self.abort_timed_out(now),
+            Timer::Expiry => self.expire(now),
+        }
+    }
+
+    fn apply(&mut self, offset: Offset, _timestamp: Millis, record: &StoredRecord) {
+        match records::parse(record) {
+            Ok(Entry::Transaction { transactional_id, state }) => {
+                self.set_state(transactional_id, state.map(|state| *state));
+            }
+            Ok(Entry::Unknown) => debug!(offset, "a record of an unknown type is passed over"),
+            Err(cause) => error!(offset, %cause, "a record of a transaction cannot be read"),
+        }
+    }
+
+    fn loaded(&mut self, _since: &Image, now: Millis) -> Decision<Self> {
+        let timers = vec![
+            (Timer::TimeOuts, Some(now + self.settings.abort_interval_ms)),
+            (Timer::Expiry, Some(now + self.settings.expiration_interval_ms)),
+        ];
+        Decision { timers, ..Decision::default() }
+    }
+
+    fn image_changed(&mut self, image: &Arc<Image>, _now: Millis) -> Decision<Self> {
+        self.level = image.features.level(features::TRANSACTION_VERSION);
+        self.settings = self.settings_now.as_ref().map_or(self.settings, |now| now());
+        Decision::default()
+    }
+
+    fn refused(_request: &TransactionRequest, code: ErrorCode) -> TransactionReply {
+        TransactionReply::Refused(code)
+    }
+}

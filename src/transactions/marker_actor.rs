@@ -1,0 +1,513 @@
+//! Sends transaction markers. The actor asks each shard of this node for transactions that are ending, sends
+//! WriteTxnMarkers to the leaders of their partitions until all have written their marker, and reports that to the
+//! shard.
+//!
+//! The shards hold this work in their logs. If this actor dies, nothing is lost; a shard that is loaded again hands the
+//! work out again. The first request to a shard also loads it after a start of the node, so that decided ends are
+//! carried out, and transactions beyond their time limit are aborted, without a request of a client.
+//!
+//! The actor decides nothing about transactions.
+//!
+//! ```text
+//! shard ◀── AwaitMarkers ── sender ── WriteTxnMarkers ──▶ leaders, until each partition has its marker
+//!       ── Markers ──▶             ◀── per partition ──
+//!       ◀── MarkersWritten ──
+//! ```
+//!
+//! A repeated marker has no effect, because the partition has no open transaction of that producer any more. So the
+//! actor repeats every request with an unknown result. Before transaction version 2 the first marker could end the
+//! producer's next transaction, if it arrived after the second. So a `Connection` takes
+//! back what is late.
+
+use std::collections::{BTreeMap, BTreeSet, HashMap};
+use std::future::Future;
+use std::panic::resume_unwind;
+use std::pin::{Pin, pin};
+use std::sync::Arc;
+use std::sync::atomic::{AtomicUsize, Ordering};
+use std::time::Duration;
+
+use actix::fut::{ActorFutureExt, wrap_future};
+use actix::{Actor, ActorContext, AsyncContext, Context, Handler};
+use arc_swap::ArcSwap;
+use parking_lot::Mutex;
+use tokio::sync::mpsc;
+use tokio::task::{Id, JoinError, JoinSet};
+
+use crate::addressing::{apply_response, give_back, requests};
+use crate::machine::TransactionMachine;
+use crate::request::{Markers, TransactionReply, TransactionRequest, Written};
+use vltava_metadata::Image;
+use vltava_metrics::{Metrics, Waiting};
+use vltava_protocol::error::ErrorCode;
+use vltava_protocol::types::{LeaderEpoch, NodeId, PartitionId};
+use vltava_protocol::wire::messages::write_txn_markers::{
+    WriteTxnMarkersRequest, WriteTxnMarkersResponse,
+};
+use vltava_replicas::coordinator_runtime::shards::Shards;
+use vltava_runtime::supervision::{DeathWatch, Stop};
+
+/// The most transactions of one shard whose markers are on their way. Others wait in the shard. Those that are held up
+/// do not count: that may last for hours, and the others must end meanwhile.
+pub(super) const UNDER_WAY_MAX: usize = if cfg!(test) { 64 } else { 4_096 };
+/// The most transactions in one request.
+const BATCH_MAX: usize = 256;
+/// The most ends in one report to a shard: ids may be long, and batches are limited.
+const REPORT_MAX: usize = 8;
+/// The first pause before a retry, and the longest.
+const BACKOFF_MS: (u64, u64) = (20, 1_000);
+/// The round of a delivery after which the operator is warned: about half a minute.
+const LASTING_ROUNDS: u64 = 35;
+/// The time limit of a leader's response.
+const RESPONSE_TIMEOUT: Duration = Duration::from_secs(30);
+
+/// The future of a response.
+pub type Answer<T> = Pin<Box<dyn Future<Output = T>>>;
+/// Sends markers to the leader of their partitions. An error applies to all of them.
+pub type MarkerSink = Arc<
+    dyn Fn(NodeId, WriteTxnMarkersRequest) -> Answer<Result<WriteTxnMarkersResponse, ErrorCode>>
+        + Send
+        + Sync,
+>;
+/// Allocates a new producer id.
+pub type ProducerIdSource = Arc<dyn Fn() -> Answer<Result<i64, ErrorCode>> + Send + Sync>;
+
+/// The actor's configuration and its links to other parts.
+#[derive(Clone)]
+pub struct MarkerSpec {
+    /// The shards of this node.
+    pub shards: Shards<TransactionMachine>,
+    /// The current metadata.
+    pub image: Arc<ArcSwap<Image>>,
+    /// The way to the partitions' leaders.
+    pub sink: MarkerSink,
+    /// The source of producer ids.
+    pub producer_ids: ProducerIdSource,
+    /// The metrics.
+    pub metrics: Arc<Metrics>,
+}
+
+/// A shard: its partition, and the leader epoch that it works for. That epoch is also the coordinator's epoch in the
+/// markers, by which partitions refuse those of a former coordinator.
+type ShardKey = (PartitionId, LeaderEpoch);
+
+/// The state of the requests to one shard.
+#[derive(Default)]
+struct ShardLink {
+    /// Whether a request to the shard is under way, or scheduled after a pause.
+    has_request: bool,
+    /// Whether this actor has asked the shard before. The shard remembers the work that it has handed out.
+    has_polled: bool,
+    under_way: UnderWay,
+    /// How many of them are held up: a partition has no leader, or its leader refuses the marker for now, or does not
+    /// answer.
+    held_up: Arc<AtomicUsize>,
+}
+
+/// The transactions in work. A transaction is removed before the shard learns of its end: the producer's next
+/// transaction may have the same identity, and may end before the rest of the request is done.
+type UnderWay = Arc<Mutex<BTreeSet<Written>>>;
+
+/// The actor.
+pub struct MarkerSender {
+    spec: MarkerSpec,
+    links: BTreeMap<ShardKey, ShardLink>,
+    deliveries: mpsc::Sender<Delivery>,
+    /// The other end, until the actor has started.
+    receiver: Option<mpsc::Receiver<Delivery>>,
+    watch: DeathWatch,
+}
+
+impl MarkerSender {
+    /// An actor that has asked no shard yet.
+    pub fn new(spec: MarkerSpec, watch: DeathWatch) -> Self {
+        let (deliveries, receiver) = mpsc::channel(1);
+        Self { spec, links: BTreeMap::new(), deliveries, receiver: Some(receiver), watch }
+    }
+
+    /// Starts to ask the shards that are new on this node.
+    fn link_shards(&mut self, ctx: &mut Context<Self>) {
+        let led = self.spec.shards.led();
+        self.links.retain(|(partition, epoch), link| {
+            let leads = led.get(partition) == Some(epoch);
+            link.has_request &= leads;
+            // A shard that kept failing may come back for the same epoch. Nobody else may write its markers meanwhile:
+            // a late one could end the producer's next transaction.
+            leads || !link.under_way.lock().is_empty()
+        });
+        for shard in led {
+            self.links.entry(shard).or_default();
+            self.poll_shard(shard, ctx);
+        }
+    }
+
+    /// Waits for changes of this node's shards, for as long as the actor lives.
+    fn watch_shards(&mut self, ctx: &mut Context<Self>) {
+        // In this order, or a change in between would be missed.
+        let mut changes = self.spec.shards.changes();
+        self.link_shards(ctx);
+        let change = async move { changes.changed().await.is_ok() };
+        ctx.spawn(wrap_future::<_, Self>(change).map(|changed, sender, ctx| {
+            if changed {
+                sender.watch_shards(ctx);
+            }
+        }));
+    }
+
+    /// Asks a shard for transactions that need markers.
+    fn poll_shard(&mut self, shard: ShardKey, ctx: &mut Context<Self>) {
+        let Some(link) = self.links.get_mut(&shard) else { return };
+        let (partition, leader_epoch) = shard;
+        // A shard that has left may never come back. If it does, `link_shards` has it asked again.
+        if link.has_request || !self.spec.shards.leads_in(partition, leader_epoch) {
+            return;
+        }
+        link.has_request = true;
+        let under_way = link.under_way.lock().len();
+        let max = room(under_way, link.held_up.load(Ordering::Relaxed)).min(BATCH_MAX);
+        if max == 0 {
+            let pause = Duration::from_millis(BACKOFF_MS.0);
+            ctx.run_later(pause, move |sender, ctx| sender.poll_again(shard, ctx));
+            return;
+        }
+        let request = TransactionRequest::AwaitMarkers { afresh: !link.has_polled, max };
+        let shards = self.spec.shards.clone();
+        let asking = async move { shards.ask_in(shard, request).await };
+        ctx.spawn(
+            wrap_future::<_, Self>(asking)
+                .map(move |answer, sender, ctx| sender.deliver_markers(shard, answer, ctx)),
+        );
+    }
+
+    /// Begins the work in a shard's answer.
+    fn deliver_markers(
+        &mut self,
+        shard: ShardKey,
+        answer: Result<TransactionReply, ErrorCode>,
+        ctx: &mut Context<Self>,
+    ) {
+        if matches!(answer, Ok(TransactionReply::Done)) {
+            // A later request waits in the place of this one.
+            return;
+        }
+        let Some(link) = self.links.get_mut(&shard) else { return };
+        let Ok(TransactionReply::Markers { markers, needs_producer_id }) = answer else {
+            // The shard is loading, failing or moving. Its successor does not know this actor.
+            link.has_polled = false;
+            ctx.run_later(Duration::from_millis(100), move |sender, ctx| {
+                sender.poll_again(shard, ctx);
+            });
+            return;
+        };
+        link.has_polled = true;
+        let fresh = |one: &Markers| link.under_way.lock().insert(written(one));
+        let fresh: Vec<Markers> = markers.into_iter().filter(fresh).collect();
+        let (under_way, held_up) = (link.under_way.clone(), link.held_up.clone());
+        let delivery = Delivery::new(self.spec.clone(), shard, fresh, under_way, held_up);
+        let deliveries = self.deliveries.clone();
+        // The receiver lives as long as this actor.
+        let handing = async move { drop(deliveries.send(delivery).await) };
+        ctx.spawn(wrap_future::<_, Self>(handing).map(move |(), sender, ctx| {
+            if needs_producer_id {
+                sender.send_producer_id(shard, ctx);
+            } else {
+                sender.poll_again(shard, ctx);
+            }
+        }));
+    }
+
+    fn send_producer_id(&self, shard: ShardKey, ctx: &mut Context<Self>) {
+        let (shards, id) = (self.spec.shards.clone(), (self.spec.producer_ids)());
+        let bringing = async move {
+            let brought = TransactionRequest::ProducerId(id.await?);
+            shards.ask_in(shard, brought).await
+        };
+        ctx.spawn(wrap_future::<_, Self>(bringing).map(move |answer, _, ctx| {
+            let pause = pause_after(&answer);
+            ctx.run_later(pause, move |sender, ctx| sender.poll_again(shard, ctx));
+        }));
+    }
+
+    /// Allows the next request to the shard.
+    fn poll_again(&mut self, shard: ShardKey, ctx: &mut Context<Self>) {
+        if let Some(link) = self.links.get_mut(&shard) {
+            link.has_request = false;
+        }
+        self.poll_shard(shard, ctx);
+    }
+}
+
+/// How many more transactions of a shard may come, if so many are under way and so many of these are held up.
+const fn room(under_way: usize, held_up: usize) -> usize {
+    UNDER_WAY_MAX.saturating_sub(under_way.saturating_sub(held_up))
+}
+
+/// Runs deliveries as long as the actor lives, each on a task of its own: thousands may wait, and the actor polls all
+/// that it has spawned itself whenever one of them goes on.
+async fn run_deliveries(mut receiver: mpsc::Receiver<Delivery>) {
+    let mut running = JoinSet::new();
+    loop {
+        tokio::select! {
+            // The order is fixed, so that a simulation can repeat a run.
+            biased;
+            Some(ended) = running.join_next() => {
+                // A panic ends the actor. The next one asks the shards for this work again.
+                if let Some(panic) = ended.err().and_then(|error| error.try_into_panic().ok()) {
+                    resume_unwind(panic);
+                }
+            }
+            Some(delivery) = receiver.recv() => drop(running.spawn_local(delivery.run())),
+            else => return,
+        }
+    }
+}
+
+/// The pause after a shard was brought a producer id. While too few replicas are in sync it refuses the id, and wants
+/// another one at once.
+pub(super) fn pause_after(answer: &Result<TransactionReply, ErrorCode>) -> Duration {
+    let has_taken_it = matches!(answer, Ok(TransactionReply::Done));
+    Duration::from_millis(if has_taken_it { 0 } else { BACKOFF_MS.1 })
+}
+
+fn written(one: &Markers) -> Written {
+    Written {
+        transactional_id: one.transactional_id.clone(),
+        producer_id: one.producer_id,
+        producer_epoch: one.producer_epoch,
+    }
+}
+
+/// The shard's answer to a report, and the transactions in it.
+type ReportAnswer = (Result<TransactionReply, ErrorCode>, Vec<Written>);
+
+/// The markers of some transactions of one shard, while they are being written.
+struct Delivery {
+    spec: MarkerSpec,
+    shard: ShardKey,
+    open: Vec<Markers>,
+    /// The answers of leaders, as they come.
+    leader_answers: JoinSet<Result<WriteTxnMarkersResponse, ErrorCode>>,
+    /// The leaders that have not answered yet, by the task that waits for the answer.
+    awaited_leaders: HashMap<Id, NodeId>,
+    /// The complete transactions that the shard does not know of yet.
+    unreported: Vec<Written>,
+    /// The shard's answers to reports of complete transactions, as they come.
+    reports: JoinSet<ReportAnswer>,
+    /// The complete transactions whose report the shard has refused.
+    refused: Vec<Written>,
+    under_way: UnderWay,
+    /// How many transactions of the shard are held up, and how many of these are in this delivery.
+    held_up: (Arc<AtomicUsize>, usize),
+    /// The state that the metrics show.
+    waiting: Waiting,
+}
+
+impl Drop for Delivery {
+    fn drop(&mut self) {
+        self.set_waiting(Waiting::default(), 0);
+        self.end_work_on(&self.unreported);
+    }
+}
+
+impl Delivery {
+    fn new(
+        spec: MarkerSpec,
+        shard: ShardKey,
+        open: Vec<Markers>,
+        under_way: UnderWay,
+        held_up: Arc<AtomicUsize>,
+    ) -> Self {
+        let mut new = Self {
+            unreported: open.iter().map(written).collect(),
+            spec,
+            shard,
+            open,
+            leader_answers: JoinSet::new(),
+            awaited_leaders: HashMap::new(),
+            reports: JoinSet::new(),
+            refused: Vec::new(),
+            under_way,
+            held_up: (held_up, 0),
+            waiting: Waiting::default(),
+        };
+        new.set_waiting(Waiting { under_way: new.open.len(), ..Waiting::default() }, 0);
+        new
+    }
+
+    fn set_waiting(&mut self, now: Waiting, held_up: usize) {
+        let before = std::mem::replace(&mut self.waiting, now);
+        self.spec.metrics.transactions.wait_for(before, now);
+        let before = std::mem::replace(&mut self.held_up.1, held_up);
+        self.held_up.0.fetch_add(held_up, Ordering::Relaxed);
+        self.held_up.0.fetch_sub(before, Ordering::Relaxed);
+    }
+
+    /// Removes transactions from those in work.
+    fn end_work_on(&self, done: &[Written]) {
+        let mut under_way = self.under_way.lock();
+        for one in done {
+            under_way.remove(one);
+        }
+    }
+
+    fn is_done(&self) -> bool {
+        self.open.is_empty() && self.refused.is_empty() && self.reports.is_empty()
+    }
+
+    /// Sends all markers, and repeats them for as long as it takes, or until another shard has the work.
+    async fn run(mut self) {
+        let mut pause_ms = BACKOFF_MS.0;
+        let mut rounds = 0;
+        loop {
+            let (partition, leader_epoch) = self.shard;
+            let leads = self.spec.shards.leads_in(partition, leader_epoch);
+            // As long as a leader may still get a marker, a shard that comes back must not have it written again.
+            if self.is_done() || !leads && self.leader_answers.is_empty() {
+                return;
+            }
+            let without_leader = if leads { self.send_to_leaders() } else { 0 };
+            rounds += 1;
+            if rounds == LASTING_ROUNDS {
+                self.warn_of_delay(without_leader);
+            }
+            // Some transactions have no partition left from the beginning.
+            self.report_to_shard();
+            self.await_answers(Duration::from_millis(pause_ms)).await;
+            self.count_waiting(without_leader, pause_ms == BACKOFF_MS.1);
+            pause_ms = (pause_ms * 2).min(BACKOFF_MS.1);
+        }
+    }
+
+    fn warn_of_delay(&self, without_leader: usize) {
+        let (partition, unreported) = (self.shard.0, self.unreported.len());
+        let id = self.unreported.first().map(|one| &*one.transactional_id);
+        let without_markers = self.open.len();
+        tracing::warn!(
+            partition,
+            id,
+            unreported,
+            without_markers,
+            without_leader,
+            "transactions do not end: their markers or their ends are not written; trying again"
+        );
+    }
+
+    /// Asks all leaders that owe no answer, at the same time. Returns the number of transactions with a partition that
+    /// has no leader.
+    fn send_to_leaders(&mut self) -> usize {
+        let image = self.spec.image.load_full();
+        let (requests, without_leader) = requests(&image, self.shard.1, &mut self.open);
+        for (leader, request) in requests {
+            let sink = self.spec.sink.clone();
+            let asking = self.leader_answers.spawn_local(async move {
+                let answer = tokio::time::timeout(RESPONSE_TIMEOUT, sink(leader, request)).await;
+                answer.unwrap_or(Err(ErrorCode::RequestTimedOut))
+            });
+            self.awaited_leaders.insert(asking.id(), leader);
+        }
+        without_leader
+    }
+
+    /// Takes the answers of leaders and of the shard until the pause is over, so that a silent one delays only its own
+    /// part.
+    async fn await_answers(&mut self, pause: Duration) {
+        let mut pause = pin!(tokio::time::sleep(pause));
+        while !self.is_done() {
+            tokio::select! {
+                // The order is fixed, so that a simulation can repeat a run.
+                biased;
+                Some(answer) = self.leader_answers.join_next_with_id() => self.leader_answered(answer),
+                Some(answer) = self.reports.join_next() => self.shard_answered(answer),
+                () = &mut pause => return,
+            }
+        }
+    }
+
+    fn leader_answered(
+        &mut self,
+        answer: Result<(Id, Result<WriteTxnMarkersResponse, ErrorCode>), JoinError>,
+    ) {
+        let panicked = |error: JoinError| (error.id(), Err(ErrorCode::UnknownServerError));
+        let (asking, answer) = answer.unwrap_or_else(panicked);
+        let Some(leader) = self.awaited_leaders.remove(&asking) else { return };
+        give_back(&mut self.open, leader);
+        match answer {
+            Ok(response) => {
+                let marked = apply_response(&mut self.open, &response);
+                self.spec.metrics.transactions.marked(marked);
+                self.report_to_shard();
+            }
+            Err(code) => tracing::debug!(leader, ?code, "markers will be sent again"),
+        }
+    }
+
+    /// Counts the transactions that wait for the next round. If it `is_late`, the others wait for a silent leader.
+    fn count_waiting(&mut self, without_leader: usize, is_late: bool) {
+        let under_way = self.open.len();
+        let waiting = self.open.iter().filter(|one| !one.partitions.is_empty()).count();
+        let retried = waiting.saturating_sub(without_leader);
+        let held_up = if is_late { under_way } else { waiting };
+        self.set_waiting(Waiting { under_way, retried, without_leader }, held_up);
+    }
+
+    /// Reports the complete transactions to the shard. Its answer may take long, if a replica of its log hangs. A
+    /// transaction that a partition refused stays as it is, as in Kafka.
+    fn report_to_shard(&mut self) {
+        let is_done = |one: &mut Markers| one.partitions.is_empty() && one.asked.is_empty();
+        let mut done = std::mem::take(&mut self.refused);
+        let ended = self.open.extract_if(.., is_done).filter(|one| !one.is_refused);
+        done.extend(ended.map(|one| written(&one)));
+        for done in done.chunks(REPORT_MAX) {
+            self.end_work_on(done);
+            self.unreported.retain(|one| !done.contains(one));
+            let (shards, shard, done) = (self.spec.shards.clone(), self.shard, done.to_vec());
+            self.reports.spawn_local(async move {
+                let report = TransactionRequest::MarkersWritten(done.clone());
+                (shards.ask_in(shard, report).await, done)
+            });
+        }
+    }
+
+    fn shard_answered(&mut self, answer: Result<ReportAnswer, JoinError>) {
+        // As a panic anywhere in a delivery, this ends the actor.
+        let (answer, done) = answer.unwrap_or_else(|error| resume_unwind(error.into_panic()));
+        // The shard hands out no end twice, so this actor must repeat a report that has failed. But only that: before
+        // transaction version 2, a repeated report would complete the producer's next transaction without its markers.
+        let again = match answer {
+            Ok(TransactionReply::NotCompleted(some)) => some,
+            // The shard's mailbox was full, or too few replicas are in sync.
+            Ok(TransactionReply::Refused(_)) | Err(ErrorCode::CoordinatorNotAvailable) => done,
+            Ok(_) => return,
+            // The shard's successor will have all markers written again, which has no effect.
+            Err(code) => {
+                tracing::debug!(?self.shard, ?code, "a shard is gone before its ends");
+                return;
+            }
+        };
+        tracing::debug!(?self.shard, count = again.len(), "a report to a shard will be repeated");
+        // These are in work again: a successor of the shard that hands them out must not have them written in parallel.
+        self.under_way.lock().extend(again.iter().cloned());
+        self.unreported.extend_from_slice(&again);
+        self.refused.extend(again);
+    }
+}
+
+impl Actor for MarkerSender {
+    type Context = Context<Self>;
+
+    fn started(&mut self, ctx: &mut Self::Context) {
+        let _ = &self.watch;
+        if let Some(receiver) = self.receiver.take() {
+            ctx.spawn(wrap_future::<_, Self>(run_deliveries(receiver)));
+        }
+        self.watch_shards(ctx);
+    }
+}
+
+impl Handler<Stop> for MarkerSender {
+    type Result = ();
+
+    fn handle(&mut self, _: Stop, ctx: &mut Self::Context) {
+        ctx.stop();
+    }
+}

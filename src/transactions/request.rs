@@ -1,0 +1,198 @@
+//! The requests and replies of the transaction coordinator.
+
+use std::collections::BTreeMap;
+use std::sync::Arc;
+
+use crate::list::Filters;
+use crate::state::Partitions;
+use vltava_protocol::error::ErrorCode;
+use vltava_protocol::types::{NodeId, TopicPartition};
+use vltava_protocol::wire::messages::describe_transactions;
+use vltava_protocol::wire::messages::list_transactions::TransactionState;
+
+/// A producer id and its epoch.
+pub type Producer = (i64, i16);
+
+/// A request to one shard.
+#[derive(Clone, Debug)]
+pub enum TransactionRequest {
+    /// Give a transactional id to a producer, or let the producer go on after an error. An open transaction is aborted
+    /// first.
+    Init {
+        /// The id.
+        transactional_id: String,
+        /// The time limit of its transactions.
+        timeout_ms: i32,
+        /// The producer's present identity, if it goes on.
+        expected: Option<Producer>,
+        /// A new producer id, after the machine has asked for one.
+        fresh_id: Option<i64>,
+    },
+    /// Add partitions to the transaction, or check whether it contains them.
+    AddPartitions {
+        /// The id.
+        transactional_id: String,
+        /// The producer.
+        producer_id: i64,
+        /// Its epoch.
+        producer_epoch: i16,
+        /// The partitions, without duplicates.
+        partitions: Vec<TopicPartition>,
+        /// Whether to change nothing, and only check.
+        verify_only: bool,
+        /// The client's transaction version: 2 if the leader adds partitions for it, else 0.
+        client_version: i16,
+    },
+    /// End the transaction.
+    End {
+        /// The id.
+        transactional_id: String,
+        /// The producer.
+        producer_id: i64,
+        /// Its epoch.
+        producer_epoch: i16,
+        /// Whether to commit or to abort.
+        committed: bool,
+        /// The client's transaction version: 2 from EndTxn version 5, else 0.
+        client_version: i16,
+        /// A new producer id, after the machine has asked for one.
+        fresh_id: Option<i64>,
+    },
+    /// Describe one id.
+    Describe {
+        /// The id.
+        transactional_id: String,
+    },
+    /// List the ids of this shard that pass the filters.
+    List(Arc<Filters>),
+    /// The marker sender waits for work. The reply leaves when there is some.
+    AwaitMarkers {
+        /// Whether the sender is new, and knows of no earlier work of this shard.
+        afresh: bool,
+        /// The most transactions that it takes at once.
+        max: usize,
+    },
+    /// All markers of these transactions are written.
+    MarkersWritten(Vec<Written>),
+    /// A new producer id, for a producer beyond its time limit whose epochs are exhausted.
+    ProducerId(i64),
+    /// Count the transactions in each state, for the metrics.
+    Survey,
+}
+
+/// A transaction that is ending, with the partitions that need a marker.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct Markers {
+    /// The id.
+    pub transactional_id: Arc<str>,
+    /// The producer.
+    pub producer_id: i64,
+    /// The epoch of the markers.
+    pub producer_epoch: i16,
+    /// Whether it commits or aborts.
+    pub committed: bool,
+    /// The client's transaction version. From 2 on, the markers' epoch is above the transaction's.
+    pub client_version: i16,
+    /// The partitions without a marker whose leader must be asked for it.
+    pub partitions: Partitions,
+    /// The partitions whose leader has not answered yet.
+    pub asked: BTreeMap<NodeId, Partitions>,
+    /// Whether a partition has refused its marker for good. The others still get theirs, but the transaction is never
+    /// complete.
+    pub is_refused: bool,
+}
+
+/// A transaction with all its markers written.
+#[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub struct Written {
+    /// The id.
+    pub transactional_id: Arc<str>,
+    /// The producer.
+    pub producer_id: i64,
+    /// The epoch of the markers.
+    pub producer_epoch: i16,
+}
+
+/// The reply to one [`TransactionRequest`], by the same name.
+#[derive(Clone, Debug, PartialEq)]
+pub enum TransactionReply {
+    /// To [`TransactionRequest::Init`]: the producer's new identity.
+    Init(Result<Producer, ErrorCode>),
+    /// To [`TransactionRequest::AddPartitions`], in the order of the request.
+    AddPartitions(Vec<(TopicPartition, ErrorCode)>),
+    /// To [`TransactionRequest::End`]: the producer's new identity; −1 twice for clients before version 2.
+    End(Result<Producer, ErrorCode>),
+    /// To [`TransactionRequest::Init`] and [`TransactionRequest::End`]: send the request again with a new producer id.
+    NeedsProducerId,
+    /// To [`TransactionRequest::Describe`].
+    Describe(describe_transactions::TransactionState),
+    /// To [`TransactionRequest::List`].
+    List(Vec<TransactionState>),
+    /// To [`TransactionRequest::AwaitMarkers`].
+    Markers {
+        /// The transactions to end.
+        markers: Vec<Markers>,
+        /// Whether the shard needs a new producer id.
+        needs_producer_id: bool,
+    },
+    /// To [`TransactionRequest::MarkersWritten`] and [`TransactionRequest::ProducerId`], and to a
+    /// [`TransactionRequest::AwaitMarkers`] that a later one replaces.
+    Done,
+    /// To [`TransactionRequest::MarkersWritten`]: the end of these cannot be written. The others are complete.
+    NotCompleted(Vec<Written>),
+    /// To [`TransactionRequest::Survey`]: the number of transactions in each state, in the order of the states'
+    /// numbers.
+    Survey([usize; 6]),
+    /// To any request: the shard cannot handle it.
+    Refused(ErrorCode),
+}
+
+impl TransactionReply {
+    /// Whether it ends the producer, or its transaction. A former coordinator would do so from old memory.
+    pub fn turns_away(&self) -> bool {
+        let is_final = |code: ErrorCode| {
+            matches!(
+                code,
+                ErrorCode::ProducerFenced
+                    | ErrorCode::InvalidProducerIdMapping
+                    | ErrorCode::InvalidTxnState
+                    | ErrorCode::TransactionAbortable
+            )
+        };
+        match self {
+            Self::Init(Err(code)) | Self::End(Err(code)) => is_final(*code),
+            Self::AddPartitions(results) => results.iter().any(|(_, code)| is_final(*code)),
+            _ => false,
+        }
+    }
+
+    /// The error of an unexpected reply.
+    pub fn error(&self) -> ErrorCode {
+        match self {
+            Self::Refused(code) => *code,
+            _ => ErrorCode::UnknownServerError,
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn only_errors_that_producers_retry_are_answered_without_a_check() {
+        let answer = |code| {
+            let partition = |partition| TopicPartition::new("t", partition);
+            let partitions = vec![(partition(0), ErrorCode::None), (partition(1), code)];
+            TransactionReply::AddPartitions(partitions)
+        };
+        for code in [ErrorCode::ProducerFenced, ErrorCode::TransactionAbortable] {
+            assert!(TransactionReply::End(Err(code)).turns_away());
+            assert!(answer(code).turns_away());
+        }
+        for code in [ErrorCode::None, ErrorCode::ConcurrentTransactions] {
+            assert!(!answer(code).turns_away());
+        }
+        assert!(!TransactionReply::Init(Ok((7, 0))).turns_away());
+    }
+}
