@@ -58,7 +58,7 @@ fn batch(size: usize) -> Bytes {
     builder.build()
 }
 
-/// Keeps the disk from filling: what is there goes once it is a gigabyte.
+/// Keeps the disk from filling: deletes all records when the log reaches a gigabyte.
 fn make_room(log: &mut Log) {
     if log.size() > 1 << 30 {
         log.truncate_fully_and_start_at(log.log_end_offset(), NOW).expect("an empty log");

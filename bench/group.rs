@@ -33,13 +33,13 @@ use scratch::scratch;
 
 /// How long nothing may change before a group counts as settled; not part of the time.
 const CALM: Duration = Duration::from_millis(1_500);
-const PATIENCE: Duration = Duration::from_secs(120);
+const TIME_LIMIT: Duration = Duration::from_secs(120);
 
 /// The node that is measured, and its process.
 struct Node {
     address: String,
     pid: u32,
-    /// Ours, unless one was given.
+    /// The process that the benchmark has started; none if a running node was given.
     _started: Option<(Process, tempfile::TempDir)>,
 }
 
@@ -57,7 +57,7 @@ impl Node {
         Self { address, pid: process.child.id(), _started: Some((process, dir)) }
     }
 
-    /// The processor time it has taken, in seconds. A tick is a hundredth on every Linux.
+    /// The CPU time that the node has used, in seconds. A tick is 10 ms on every Linux.
     fn cpu_s(&self) -> f64 {
         let stat = std::fs::read_to_string(format!("/proc/{}/stat", self.pid)).expect("a process");
         let (_, fields) = stat.rsplit_once(')').expect("its name");
@@ -65,7 +65,7 @@ impl Node {
         ticks.sum::<f64>() / 100.0
     }
 
-    /// The memory it has, in KiB.
+    /// The node's resident memory, in KiB.
     fn memory_kib(&self) -> f64 {
         let path = format!("/proc/{}/status", self.pid);
         let status = std::fs::read_to_string(path).expect("a process");
@@ -93,7 +93,7 @@ impl Peer {
         exchange::decode::<R>(Bytes::from(answer), version).expect("an answer")
     }
 
-    /// Makes a topic, and waits until groups are coordinated. Gives the topic's id.
+    /// Creates a topic, and waits until groups have a coordinator. Returns the topic's id.
     async fn prepare(&mut self, topic: &str, num_partitions: i32) -> Uuid {
         let topic = CreatableTopic {
             name: topic.into(),
@@ -114,7 +114,7 @@ impl Peer {
     }
 }
 
-/// How the group stands, as its members know it.
+/// The state of the group, as its members know it.
 #[derive(Default)]
 struct Standing {
     /// The epoch of each member, and how many partitions it has.
@@ -153,13 +153,13 @@ impl Member {
                 break;
             }
         }
-        // Here, since an earlier heartbeat may have been under way when the member was told to leave.
+        // Remove it only now: an earlier heartbeat may have been in flight when the member was told to leave.
         self.standing.borrow_mut().members.remove(&self.number);
         self.request.member_epoch = -1;
         self.peer.ask(&self.request, 1).await;
     }
 
-    /// Takes in an answer, and says when to come back.
+    /// Handles a heartbeat response, and returns the time until the next heartbeat.
     fn hear(&mut self, answer: ConsumerGroupHeartbeatResponse) -> Duration {
         assert_eq!(answer.error_code, 0, "{answer:?}");
         self.request.member_epoch = answer.member_epoch;
@@ -177,7 +177,7 @@ impl Member {
         if standing.members.insert(self.number, now) != Some(now) {
             standing.changed = Some(Instant::now());
         }
-        // A client tells at once what it has now.
+        // A client reports a new assignment at once.
         if is_new {
             return Duration::ZERO;
         }
@@ -199,7 +199,7 @@ async fn settle(
         if changed.elapsed() >= CALM && standing.is_settled(members, partitions) {
             return changed.saturating_duration_since(begun).as_secs_f64();
         }
-        assert!(begun.elapsed() < PATIENCE, "the group does not settle");
+        assert!(begun.elapsed() < TIME_LIMIT, "the group does not settle");
     }
 }
 
@@ -207,7 +207,7 @@ async fn measure(node: &Node, count: usize) {
     let topic = format!("t{count}-{}", std::process::id());
     let partitions = 2 * count;
     let mut admin = Peer::connect(&node.address).await;
-    admin.prepare(&topic, i32::try_from(partitions).expect("so many")).await;
+    admin.prepare(&topic, i32::try_from(partitions).expect("the partition count fits")).await;
     let standing = Rc::new(RefCell::new(Standing::default()));
     let mut peers = Vec::new();
     for _ in 0..count {

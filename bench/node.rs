@@ -27,7 +27,7 @@ use scratch::scratch;
 const SETTINGS: [&str; 2] =
     ["log.retention.bytes=1000000000", "log.retention.check.interval.ms=1000"];
 
-/// The node, as those who connect to it see it.
+/// The process of the node that is measured.
 struct Node(Process);
 
 impl Node {
@@ -123,7 +123,7 @@ fn full_pipes(c: &mut Criterion) {
     group.finish();
 }
 
-/// From sending a record to having it, for a reader that waits.
+/// Measures the time from producing a record until a waiting consumer has it.
 fn long_poll(c: &mut Criterion) {
     let dir = scratch();
     let node = Node::start(dir.path());
@@ -143,7 +143,7 @@ fn long_poll(c: &mut Criterion) {
     });
 }
 
-/// The same for a reader whose session has many more partitions, all of them idle. The time should not grow with them.
+/// As `long_poll`, for a fetch session with many more partitions, all idle. The time should not grow with them.
 fn wide_fetch(c: &mut Criterion) {
     let dir = scratch();
     let node = Node::start(dir.path());

@@ -1,4 +1,5 @@
-//! The client of the suites that measure processes: one thread with a plain socket, so that little of the time is its.
+//! The client of the benchmarks that measure processes: one thread with a plain socket, so that it adds little
+//! overhead.
 
 use std::io::{Read, Write};
 use std::net::TcpStream;

@@ -1,4 +1,4 @@
-//! The node or cluster that is measured, as a process of its own with a directory of its own. Ended in the end.
+//! The node or cluster that is measured, as a separate process with its own directory. It is stopped when dropped.
 
 use std::io::{BufRead, BufReader};
 use std::path::Path;
@@ -6,7 +6,7 @@ use std::process::{Child, Command, Stdio};
 
 use rustix::process::{Pid, Signal, kill_process};
 
-/// See the module.
+/// The process of a node or a cluster.
 pub(crate) struct Process {
     pub(crate) child: Child,
     /// The addresses of all brokers, separated by commas.
@@ -39,7 +39,7 @@ impl Process {
 
 impl Drop for Process {
     fn drop(&mut self) {
-        // It may be gone already. A cluster must end its nodes.
+        // The process may have exited already. A cluster gets SIGTERM, so that it stops its nodes.
         let signal = if self.is_cluster { Signal::TERM } else { Signal::KILL };
         let _ = kill_process(Pid::from_child(&self.child), signal);
         let _ = self.child.wait();

@@ -13,7 +13,7 @@ use vltava_protocol::wire::records::{
 
 const NOW: i64 = 1_700_000_000_000;
 
-/// A batch of about `size` bytes unpacked, in records of 100 bytes that compress as text does.
+/// A batch of about `size` uncompressed bytes, in records of 100 bytes that compress as text does.
 fn batch(size: usize, codec: Codec) -> Bytes {
     let mut builder = BatchBuilder::new().compression(codec);
     let mut seed = 1_u64;

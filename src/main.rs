@@ -5,7 +5,7 @@ mod cli;
 use std::process::ExitCode;
 
 fn main() -> ExitCode {
-    // As Java does, what is not UTF-8 is replaced by U+FFFD.
+    // As in Java, bytes that are not UTF-8 are replaced by U+FFFD.
     let text = |argument: std::ffi::OsString| argument.to_string_lossy().into_owned();
     let arguments: Vec<String> = std::env::args_os().map(text).collect();
     let code = cli::run(&arguments);

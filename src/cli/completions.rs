@@ -7,7 +7,7 @@ use std::sync::LazyLock;
 
 use super::{complain, say};
 
-/// The help texts of the commands that are no tools.
+/// The help texts of the commands that are not tools.
 const OWN: &[(&str, &[&str])] = &[
     (
         "config",

@@ -1,4 +1,5 @@
-//! `vltava container`: runs a node from the variables and files of a container. `vltava_config::container` has the rules.
+//! `vltava container`: runs a node from the variables and files of a container. `vltava_config::container` has the
+//! rules.
 
 use std::io::Write;
 use std::net::{TcpListener, ToSocketAddrs};
@@ -21,7 +22,7 @@ use vltava_runtime::logging;
 const CONTAINER: Program =
     Program { name: "vltava container", help: include_str!("usage/container.txt"), commands: &[] };
 
-/// Runs the node until it is told to stop. The process's exit code.
+/// Runs the node until it is told to stop, and returns the exit code.
 pub(super) fn run(arguments: &[String]) -> i32 {
     let parsed = match CONTAINER.parse(arguments).and_then(|parsed| Ok((image(&parsed)?, parsed))) {
         Ok(parsed) => parsed,
@@ -66,13 +67,13 @@ fn prepare(image: Option<Image>, parsed: &Parsed) -> Result<Option<(Config, Logg
     let written = write(Path::new(image.written_file()), &start.settings).and_then(|()| {
         let Some(tools) = &start.tools else { return Ok(()) };
         let paths = ["producer.properties", "consumer.properties"].map(|name| own.join(name));
-        // A file that is there may be the user's own.
+        // An existing file may be the user's own.
         paths.iter().filter(|path| !path.exists()).try_for_each(|path| write(path, tools))
     });
     if parsed.has("configure") {
         return written.map(|()| None);
     }
-    // Only tools in the container read the file. A container may have no place for it.
+    // Only tools in the container read the file, so a failure to write it is only a warning.
     start.warnings.extend(written.err().map(|error| error.to_string()));
     let remarks = resolve_references(&mut start.settings, &variables).map_err(Error::Config)?;
     for warning in start.warnings.iter().chain(&remarks) {
@@ -94,7 +95,7 @@ fn share_with_group() {
     }
 }
 
-/// The way out, if the data in `folder` belongs to another user and cannot be written.
+/// A hint for the user if the data in `folder` belongs to another user and cannot be written.
 fn hint_at_owner(folder: &Path) -> Option<String> {
     let paths = ["", ".lock", "__cluster_metadata-0"].map(|name| folder.join(name));
     let is_refused =
@@ -108,8 +109,8 @@ fn hint_at_owner(folder: &Path) -> Option<String> {
     ))
 }
 
-/// Has the user's files appear in the image's own folder, where settings may name them. The images copy them; links let
-/// renewed certificates count.
+/// Links the user's files into the image's own folder, where settings may name them. The images copy them; links also
+/// pick up renewed certificates.
 fn link(mounted: &Path, own: &Path, warnings: &mut Vec<String>) {
     for entry in std::fs::read_dir(mounted).into_iter().flatten().flatten() {
         let (name, path) = (entry.file_name(), entry.path());
@@ -123,7 +124,7 @@ fn link(mounted: &Path, own: &Path, warnings: &mut Vec<String>) {
             Ok(_) => {}
             Err(_) => {
                 if let Err(error) = std::os::unix::fs::symlink(&path, &place) {
-                    warnings.push(format!("{} cannot be made: {error}", place.display()));
+                    warnings.push(format!("{} cannot be created: {error}", place.display()));
                 }
             }
         }
@@ -182,8 +183,8 @@ fn format(image: Image, config: &Config, start: &Start) -> Result<(), Error> {
     formatted.map_err(|failure| Error::Config(failure.to_string()))
 }
 
-/// Whether the controller is told of no other: the only address to find controllers is its own, by the names that it
-/// has and the addresses of this machine.
+/// Whether this controller is the only one configured: its only bootstrap server is itself, by one of its names or an
+/// address of this machine.
 fn is_alone(config: &Config) -> bool {
     let [(host, port)] = config.controller_quorum_bootstrap_servers() else { return false };
     let own = config.listeners().iter().chain(config.advertised_controller_listeners());
@@ -202,7 +203,7 @@ fn is_alone(config: &Config) -> bool {
     !own.is_empty() && (is_named() || is_here())
 }
 
-/// The filter of the log until the node serves: Kafka's level for all loggers.
+/// The log filter until the node serves: the level of Kafka's root logger.
 fn filter(loggers: &Loggers) -> String {
     let root = loggers.iter().find(|(name, _)| name == "root").map(|(_, level)| &**level);
     let level = match root {

@@ -23,9 +23,9 @@ const DEV: Program =
 const CONSOLE_PORT: u16 = 8080;
 /// The port of the schema registry, unless it is taken.
 const REGISTRY_PORT: u16 = 8081;
-/// The file in the data directory with the console's port of the last start.
+/// The file in the data directory that records the console's port at the last start.
 const CONSOLE_PORT_FILE: &str = "console.port";
-/// The line behind Ctrl-C. With thousands of partitions the end takes seconds.
+/// The line that is printed after Ctrl-C. With thousands of partitions a shutdown takes seconds.
 pub(super) const STOPPING: &str = "stopping: the logs are being closed, which may take a while\n";
 /// The filters of the log with `--log`, and without it.
 const LOG: &str = "info,sled=warn,actix=warn";
@@ -41,7 +41,7 @@ struct Options {
     secure: bool,
 }
 
-/// Runs a development node until it is told to stop. The process's exit code.
+/// Runs a development node until it is told to stop, and returns the exit code.
 pub(super) fn run(arguments: &[String]) -> i32 {
     let options = match DEV.parse(arguments).and_then(options) {
         Ok(options) => options,
@@ -87,12 +87,12 @@ fn options(parsed: Parsed) -> Result<Options, Stop> {
     })
 }
 
-/// The configuration of a single node whose topics need no second one, and the file with a client's settings if the
+/// The configuration of a single node whose topics need no second replica, and the file with a client's settings if the
 /// node is secure.
 fn prepare(options: &Options) -> Result<(Config, Option<PathBuf>), Error> {
     let dir = options.dir.display();
     if dev_cluster::has_nodes(&options.dir) {
-        // The node would take their directories for partitions that nobody knows, and rename them.
+        // A single node would mistake the cluster's directories for stray partitions, and rename them.
         return Err(Error::Config(format!(
             "{dir} has the nodes of a cluster: start them with --nodes, or name another directory with --dir"
         )));
@@ -133,13 +133,14 @@ fn prepare(options: &Options) -> Result<(Config, Option<PathBuf>), Error> {
     let mut sources = Sources { file: None, variables: BTreeMap::new(), overrides };
     let mut config = sources.load()?;
     if config.metadata_log_dir().join("meta.properties").exists() {
-        // A directory that was formatted for `controller.quorum.voters` names no voter itself. Others ignore this.
+        // A directory that was formatted for `controller.quorum.voters` names no voter itself. Other directories ignore
+        // this setting.
         let voter = format!("{}@127.0.0.1:{}", config.node_id(), controller_port.max(1));
         sources.overrides.push(format!("controller.quorum.voters={voter}"));
         config = sources.load()?;
     }
     if gate::listener(&config).is_err() {
-        // No password lets anybody in here, so there can be no console.
+        // With these settings there is no password login, so there can be no console.
         sources.overrides.push("console.listener=".to_owned());
         config = sources.load()?;
     }
@@ -156,7 +157,7 @@ fn prepare(options: &Options) -> Result<(Config, Option<PathBuf>), Error> {
 
 /// The port for `vltava status`, the console or the registry of a node on `port`: `usual` if it is free, else any.
 fn usual_port(port: u16, usual: u16) -> u16 {
-    // Only one node has the usual ports, so that no two can ask for the same ones here.
+    // Only the node on port 9092 gets the usual ports, so that two nodes never race for them.
     if port == 9092 && is_free(usual) { usual } else { 0 }
 }
 
@@ -189,13 +190,13 @@ pub(super) fn remember_console(url: &str, dir: &Path) {
     }
 }
 
-/// The words to add to the error that has ended a node.
+/// The advice to append to the error that has ended a node.
 pub(super) fn advice(error: &str) -> &'static str {
     let is_taken = error.contains("the listener ") && error.contains("Address already in use");
-    if is_taken { "; --port takes another one" } else { "" }
+    if is_taken { "; choose another one with --port" } else { "" }
 }
 
-/// Prints how to go on, after a first round through the node if that is asked for.
+/// Prints the next steps, after the `--hello` round trip if that is asked for.
 fn welcome(running: &vltava_node::Running, options: &Options, client: Option<&Path>) {
     let address = running.broker_address();
     let status = running.metrics_address().map(|address| address.to_string()).unwrap_or_default();
@@ -224,12 +225,12 @@ fn welcome(running: &vltava_node::Running, options: &Options, client: Option<&Pa
     actix_rt::spawn(async move {
         match greet(&address, client.as_deref()).await {
             Ok(()) => say(&next_steps(&program(), &address, &status, client.as_deref(), false)),
-            Err(error) => complain(&format!("vltava dev: the first round failed: {error}\n")),
+            Err(error) => complain(&format!("vltava dev: --hello failed: {error}\n")),
         }
     });
 }
 
-/// The first round of a client with the settings of the file `client`.
+/// Runs the `--hello` round trip with the client settings in the file `client`.
 async fn greet(address: &str, client: Option<&str>) -> Result<(), String> {
     let mut properties = match client {
         Some(file) => tool::properties_of(file).map_err(|thrown| thrown.message)?,
@@ -237,7 +238,7 @@ async fn greet(address: &str, client: Option<&str>) -> Result<(), String> {
     };
     properties.push(("bootstrap.servers".to_owned(), address.to_owned()));
     let config = ClientConfig::new(Client::Admin, &properties).map_err(|thrown| thrown.message)?;
-    hello::greet(config.cluster(config.connection("hello"), hello::PATIENCE))
+    hello::greet(config.cluster(config.connection("hello"), hello::TIME_LIMIT))
         .await
         .map_err(|error| error.to_string())
 }
@@ -294,7 +295,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn command_lines() {
+    fn command_lines_are_parsed() {
         let parse = |line: &str| {
             let words: Vec<_> = line.split_whitespace().map(str::to_owned).collect();
             DEV.parse(&words).and_then(options)

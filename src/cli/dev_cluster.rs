@@ -1,7 +1,7 @@
 //! `vltava dev --nodes N`: a whole cluster for a developer, each node a process of its own. Lines of standard input
 //! stop, kill, freeze and start single nodes.
 //!
-//! The configuration files are written anew at each start; the data stays.
+//! The configuration files are rewritten at each start; the data stays.
 
 use std::collections::BTreeMap;
 use std::fs::{File, OpenOptions};
@@ -41,7 +41,7 @@ const COMMANDS: &str = "\
 commands: stop N, kill N, start N, pause N (it hangs), resume N, nodes; Ctrl-C stops all
 ";
 
-/// The wishes of the command line.
+/// The options of the command line.
 #[derive(Debug)]
 pub(super) struct Plan {
     pub(super) dir: PathBuf,
@@ -58,13 +58,13 @@ struct Member {
     address: String,
     /// The address of its console, if it has one whose port is known.
     console: Option<String>,
-    /// The same for its schema registry.
+    /// The address of its schema registry, if it has one whose port is known.
     registry: Option<String>,
     process: Option<Child>,
     logs_here: bool,
 }
 
-/// Runs the cluster until it is told to stop. The process's exit code.
+/// Runs the cluster until it is told to stop, and returns the exit code.
 pub(super) fn run(plan: &Plan) -> i32 {
     let prepared = prepare(plan);
     let outcome = prepared.and_then(|members| tool::run(serve(members, plan)));
@@ -89,7 +89,7 @@ pub(super) fn end_with_parent() -> bool {
     std::os::unix::process::parent_id() == parent
 }
 
-/// The ports of the brokers and of the controllers: `port` and those behind it, or free ones for 0.
+/// The ports of the brokers and of the controllers: `port` and the following ones, or free ones for 0.
 fn ports(port: u16, nodes: u16) -> Result<(Vec<u16>, Vec<u16>), Error> {
     let count = nodes * 2;
     let mut all: Vec<u16> = match port {
@@ -137,8 +137,8 @@ pub(super) fn has_nodes(dir: &Path) -> bool {
     dir.join("node-1/server.properties").exists()
 }
 
-/// The parent of the nodes' directories. Where a single node keeps its data, `node-1` would be a partition of a topic
-/// that it does not know, so they have a folder of their own.
+/// The parent of the nodes' directories. In a single node's data directory `node-1` would look like a stray partition,
+/// so there they get a subfolder.
 fn home(dir: &Path) -> PathBuf {
     match dir.join("meta.properties").exists() && !has_nodes(dir) {
         true => dir.join("cluster"),
@@ -180,7 +180,7 @@ fn prepare(plan: &Plan) -> Result<Vec<Member>, Error> {
         };
         let mut config = sources.load()?;
         if id == 1 && gate::listener(&config).is_err() {
-            // No password lets anybody in here, so there can be no console.
+            // With these settings there is no password login, so there can be no console.
             text.push_str("console.listener=\n");
         }
         if id == 1 && vltava_node::check_logins(&config).is_err() {
@@ -236,7 +236,8 @@ async fn serve(mut members: Vec<Member>, plan: &Plan) -> Result<(), Error> {
         Ok(()) => {
             tokio::select! {
                 outcome = attend(&mut members, plan) => outcome,
-                // The nodes have process groups of their own: without the terminal they would run on unnoticed.
+                // The nodes have process groups of their own: when the terminal closes they would keep running
+                // unnoticed.
                 _ = tool::told_to_end() => Ok(()),
             }
         }
@@ -245,7 +246,7 @@ async fn serve(mut members: Vec<Member>, plan: &Plan) -> Result<(), Error> {
     if outcome.is_ok() {
         complain(dev::STOPPING);
     }
-    // A second signal does not wait for their end.
+    // A second signal ends the wait for the nodes.
     tokio::select! {
         () = end_all(&mut members) => {}
         _ = tool::interrupted() => {}
@@ -387,11 +388,11 @@ async fn end_all(members: &mut [Member]) {
 impl Member {
     fn start(&mut self) -> Result<(), Error> {
         if self.process.is_some() {
-            return Err(Error::Config(format!("node {} runs", self.id)));
+            return Err(Error::Config(format!("node {} is already running", self.id)));
         }
         let mut command = Command::new(std::env::current_exe()?);
         command.arg("server").arg(self.dir.join("server.properties"));
-        // Settings of the environment are for other nodes.
+        // Settings in environment variables are not meant for these nodes.
         for (name, _) in std::env::vars_os() {
             let text = name.to_string_lossy();
             if text.starts_with("KAFKA_") || text.starts_with("VLTAVA_") {
@@ -399,7 +400,7 @@ impl Member {
             }
         }
         command.env(PARENT, std::process::id().to_string());
-        // Ctrl-C reaches only this process, which stops the nodes in order.
+        // Ctrl-C reaches only this process, which stops the nodes gracefully.
         command.process_group(0).stdin(Stdio::null()).stdout(Stdio::null());
         if !self.logs_here {
             command.stderr(log_file(&self.dir)?);
@@ -417,7 +418,7 @@ impl Member {
 
     fn kill(&mut self) {
         if let Some(mut process) = self.process.take() {
-            // It may have ended.
+            // Ignore the error: the process may have exited.
             let _ = process.kill();
             let _ = process.wait();
         }
@@ -488,7 +489,9 @@ mod tests {
         std::fs::write(members[1].dir.join("log"), format!("starting\nvltava: {why}\n"))
             .expect("written");
         assert!(
-            members[1].last_words().starts_with(&format!(": {why}; --port takes another one\n"))
+            members[1]
+                .last_words()
+                .starts_with(&format!(": {why}; choose another one with --port\n"))
         );
         assert!(ports(u16::MAX, 3).is_err());
     }
@@ -506,7 +509,7 @@ mod tests {
     }
 
     #[test]
-    fn commands_that_make_no_sense_are_answered() {
+    fn invalid_commands_get_an_answer() {
         let folder = tempfile::tempdir().expect("a folder");
         let member = Member {
             id: 1,

@@ -1,6 +1,7 @@
 //! `vltava dev --secure`: a node with TLS and one user, for trying out a client's security settings.
 //!
-//! The authority, the node's certificate and the client's settings are made with the data directory, and kept in it.
+//! The certificate authority, the node's certificate and the client's settings are created with the data directory, and
+//! kept in it.
 
 use std::fs::OpenOptions;
 use std::io::Write;
@@ -20,7 +21,7 @@ use vltava_protocol::types::Uuid;
 
 /// The only user.
 const USER: &str = "developer";
-/// The name in the node's certificate, by which it knows itself.
+/// The name in the node's certificate, by which it recognises its own connections.
 const NODE: &str = "vltava-dev";
 const LOGIN_MODULE: &str = "org.apache.kafka.common.security.scram.ScramLoginModule";
 
@@ -34,9 +35,10 @@ pub(super) struct Secured {
     pub(super) user: String,
 }
 
-/// Reads the files in `dir`, or makes them with a new one.
+/// Reads the files in `dir`, or creates them if the directory is new.
 pub(super) fn prepare(dir: &Path, port: u16, controller_port: u16) -> Result<Secured, Error> {
-    std::fs::create_dir_all(dir).map_err(Error::io(format!("{} cannot be made", dir.display())))?;
+    std::fs::create_dir_all(dir)
+        .map_err(Error::io(format!("{} cannot be created", dir.display())))?;
     let dir = dir.canonicalize().map_err(Error::io(format!("{} cannot be read", dir.display())))?;
     let client = dir.join("client.properties");
     if !client.exists() {
@@ -109,7 +111,8 @@ fn password_in(client: &Path) -> Result<String, Error> {
 
 /// Makes an authority and the node's certificate, valid for 127.0.0.1 and localhost.
 fn make_certificates(dir: &Path) -> Result<(), Error> {
-    let failed = |error: rcgen::Error| Error::Config(format!("no certificate: {error}"));
+    let failed =
+        |error: rcgen::Error| Error::Config(format!("cannot create a certificate: {error}"));
     let mut authority = CertificateParams::default();
     authority.distinguished_name.push(DnType::CommonName, "Vltava development authority");
     authority.is_ca = IsCa::Ca(BasicConstraints::Constrained(0));

@@ -12,8 +12,8 @@ use vltava_protocol::wire::records::{self, BatchBuilder};
 
 const TOPIC: &str = "hello";
 const WORDS: [&str; 3] = ["from", "the", "Vltava"];
-/// How long the round may take.
-pub(super) const PATIENCE: Duration = Duration::from_secs(20);
+/// The timeout for the whole round trip.
+pub(super) const TIME_LIMIT: Duration = Duration::from_secs(20);
 /// The last version of Produce and Fetch with names of topics instead of ids.
 const BY_NAME_MAX: i16 = 12;
 

@@ -24,7 +24,7 @@ pub(super) fn start_logging(log: &str, as_json: bool) {
         .with(filter)
         .with((!as_json).then(text))
         .with(as_json.then(json));
-    // A second start in one process (tests) keeps the first's.
+    // A second call in one process (tests) keeps the first logger.
     if layers.try_init().is_ok() {
         logging::start(&base, move |directives| {
             // Fails only when nothing writes the log any more.

@@ -32,16 +32,16 @@ the server
   dev [--dir DIR] [--port PORT]    run a node for development, and print how to use it; a cluster with --nodes 3
   container                        run a node from a container's variables, as Kafka's images do
   config check FILE                find what will go wrong before a node starts; config docs explains all settings
-  status                           show the actors of a running node, and whether they are well
-  cluster status                   show whether a cluster is well, and which partitions lack what
+  status                           show the actors of a running node, and whether they are healthy
+  cluster status                   show whether a cluster is healthy, and which partitions have problems
   drain NODE                       move leaderships, and perhaps replicas, away from a broker before it is stopped
   rebalance                        plan and carry out moves for brokers added, removed or loaded unevenly
-  roll                             restart the nodes of a cluster one after the other, as long as all goes well
+  roll                             restart the nodes of a cluster one after the other, and stop at the first problem
   takeover                         replace the nodes of a running Kafka cluster one after the other, or give them back
   takeover check FILE              say what keeps this program from taking the place of a Kafka node
   cluster-mirrors …                copy topics of another cluster with the same offsets, switch over, and go back
   link check                       say what would go wrong in a fail-over to this cluster
-  why QUESTION                     say why a group, a partition or a permission is as it is, and what to do
+  why QUESTION                     explain the state of a group, a partition or a permission, and what to do
   schemas …                        list, compare, check, register, export and import the schemas of a registry
   storage …                        format and inspect log directories
   backup, restore                  save topics, offsets and settings to a directory or to S3, and bring them back
@@ -55,7 +55,7 @@ Kafka's tools, with their options and output
   client-compatibility-test
   share-groups  console-share-consumer  share-consumer-perf-test  verifiable-share-consumer  streams-groups
 
-The console's producer and consumer with a schema
+Console producers and consumers with a schema
   avro-console-producer  protobuf-console-producer  json-schema-console-producer
   avro-console-consumer  protobuf-console-consumer  json-schema-console-consumer
 
@@ -86,7 +86,7 @@ fn tool_of_link(program: &str) -> Option<String> {
     Some(name.strip_suffix(".sh").unwrap_or(name).to_owned())
 }
 
-/// The commands that need a node, or know all other commands.
+/// The commands that need the server's code, or know all other commands.
 static OWN: &[Command] = &[
     ("server", server::run),
     ("server-start", server::run),

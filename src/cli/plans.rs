@@ -2,9 +2,9 @@
 
 use std::time::Instant;
 
-use vltava_healer::example::{impatient, large_cluster};
+use vltava_healer::example::{large_cluster, short_timeout};
 use vltava_healer::machine::Healer;
-use vltava_planner::{Wish, plan};
+use vltava_planner::{Goal, plan};
 
 use super::say;
 
@@ -17,15 +17,15 @@ pub(super) fn run() -> i32 {
     let (well, hurt) =
         (large_cluster(BROKERS, PARTITIONS, false), large_cluster(BROKERS, PARTITIONS, true));
     let (off, onto) = (
-        Wish { off: [1].into(), ..Wish::default() },
-        Wish { onto: [BROKERS].into(), ..Wish::default() },
+        Goal { off: [1].into(), ..Goal::default() },
+        Goal { onto: [BROKERS].into(), ..Goal::default() },
     );
-    let settings = impatient();
+    let settings = short_timeout();
     let are_quick = [
         timed("a broker is emptied", || plan(&hurt.layout, &off).targets.len()),
         timed("a new broker gets its share", || plan(&well.layout, &onto).targets.len()),
         timed("the whole cluster is evened out", || {
-            plan(&well.layout, &Wish::default()).targets.len()
+            plan(&well.layout, &Goal::default()).targets.len()
         }),
         timed("a step of the healer for a lost broker", || {
             Healer::default().step(&hurt, &settings, 0).status.lines.len() - 1

@@ -22,7 +22,7 @@ static REPLACEMENTS: &[Replacement] = &[
     ("server-stop", "send SIGTERM to the process, or use scripts/kafka-server-stop.sh or systemd."),
     (
         "streams-application-reset",
-        "run Apache Kafka's against this cluster, which has all that it asks for.",
+        "run Apache Kafka's tool against this cluster, which supports all its requests.",
     ),
     ("trogdor", "Trogdor tests Apache Kafka itself: run Apache Kafka's against this cluster."),
 ];
@@ -30,6 +30,6 @@ static REPLACEMENTS: &[Replacement] = &[
 /// Prints the replacement of a command, and returns the exit code; none if the command is unknown.
 pub(super) fn print(command: &str) -> Option<i32> {
     let (_, replacement) = REPLACEMENTS.iter().find(|(name, _)| *name == command)?;
-    complain(&format!("vltava: '{command}' is not here; {replacement}\n"));
+    complain(&format!("vltava: '{command}' is not part of Vltava; {replacement}\n"));
     Some(1)
 }

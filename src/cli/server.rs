@@ -16,7 +16,7 @@ const SERVER: Program =
 /// The default filter of a server's log.
 const LOG: &str = "info,sled=warn,actix=warn";
 
-/// Runs the node until it is told to stop. The process's exit code.
+/// Runs the node until it is told to stop, and returns the exit code.
 pub(super) fn run(arguments: &[String]) -> i32 {
     if !super::dev_cluster::end_with_parent() {
         complain("vltava server: the vltava dev that has started this node is gone\n");
@@ -39,7 +39,7 @@ pub(super) fn run(arguments: &[String]) -> i32 {
     }
 }
 
-/// Runs a node, and calls `ready` when it serves. Without `RUST_LOG` the log follows `log`. The process's exit code.
+/// Runs a node, calls `ready` when it serves, and returns the exit code. Without `RUST_LOG` the log filter is `log`.
 pub(super) fn serve(
     config: Config,
     log: &str,
@@ -48,7 +48,7 @@ pub(super) fn serve(
     serve_with_advice(config, log, ready, |_| "")
 }
 
-/// As [`serve`]. `advice` returns the words to print behind the error that ends the node.
+/// As [`serve`]. `advice` returns the text to print after the error that ends the node.
 pub(super) fn serve_with_advice(
     config: Config,
     log: &str,
@@ -87,7 +87,7 @@ fn start_traces() -> Result<(), Error> {
     Ok(())
 }
 
-/// Prints why one of the server's own commands does not start. The process's exit code.
+/// Prints why one of the server's own commands does not start, and returns the exit code.
 pub(super) fn unparsed(stop: Stop) -> i32 {
     match stop {
         Stop::Help(text) => {
@@ -156,7 +156,7 @@ mod tests {
     }
 
     #[test]
-    fn command_lines() {
+    fn command_lines_are_parsed() {
         let parsed = parse(&words("--override a=b f --override=c=d")).expect("it is complete");
         assert_eq!(parsed.arguments, ["f"]);
         assert_eq!(parsed.values("override"), ["a=b", "c=d"]);

@@ -50,7 +50,7 @@ impl Options {
     }
 }
 
-/// Runs the simulations. The process's exit code.
+/// Runs the simulations and returns the exit code.
 pub(super) fn run(arguments: &[String]) -> i32 {
     if arguments.iter().any(|one| one == "--help" || one == "-h") {
         say(USAGE);
@@ -86,7 +86,7 @@ pub(super) fn run(arguments: &[String]) -> i32 {
     i32::from(findings > 0)
 }
 
-/// Looks for each mistake that can be planted. The process's exit code.
+/// Checks that each mistake that can be planted is found. Returns the exit code.
 fn plant_all(options: &Options) -> i32 {
     let (next, missed) = (AtomicUsize::new(0), AtomicUsize::new(0));
     let search = || {
@@ -171,7 +171,7 @@ fn parse(arguments: &[String]) -> Result<Options, String> {
                 let found = PLANTED.iter().copied().find(|known| *known == wanted);
                 options.plants_all = wanted == "all" && !PLANTED.is_empty();
                 if found.is_none() && !options.plants_all {
-                    return Err(format!("nobody can plant {wanted} here"));
+                    return Err(format!("{wanted} is not a mistake that this build can plant"));
                 }
                 options.planted = found;
             }

@@ -24,7 +24,7 @@ const KEY: &str = "metrics.prometheus.listener";
 /// The address that the sample configurations and `vltava dev` have.
 pub(super) const DEFAULT_PORT: u16 = 9404;
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(5);
-/// A node with many partitions needs a moment for the answer.
+/// The timeout for the status. A node with many partitions needs a while to answer.
 const ANSWER_TIMEOUT: Duration = Duration::from_secs(30);
 const ANSWER_BYTES_MAX: usize = 1 << 30;
 
@@ -35,7 +35,7 @@ struct Options {
     json: bool,
 }
 
-/// Prints the status. The process's exit code.
+/// Prints the status and returns the exit code.
 pub(super) fn run(arguments: &[String]) -> i32 {
     if arguments.iter().any(|one| one == "--help" || one == "-h") {
         say(USAGE);
@@ -101,12 +101,12 @@ fn address(options: &Options) -> Result<String, String> {
     }
 }
 
-/// An address to connect to for one to listen on: every address of a machine is reached by its own.
+/// Turns a listener's address into one to connect to: a wildcard host becomes the loopback address.
 fn reachable(listener: &str) -> Result<String, String> {
-    let unclear = || format!("{listener} is no address: it must be host:port");
+    let unclear = || format!("{listener} is not an address: it must be host:port");
     let Address { host, port, .. } = Address::of_http(listener).ok_or_else(unclear)?;
     match port {
-        0 => Err("port 0 is another one at each start: the log of the node has it".to_owned()),
+        0 => Err("port 0 means a different port at each start: the node's log names it".to_owned()),
         port => match host {
             "" | "0.0.0.0" => Ok(format!("127.0.0.1:{port}")),
             "::" => Ok(format!("[::1]:{port}")),
@@ -131,8 +131,8 @@ fn fetch(address: &str, json: bool) -> Result<String, String> {
 }
 
 fn exchange(address: &str, json: bool) -> Result<Response, String> {
-    let url = Url::parse(&format!("http://{address}")).ok_or("this is no address")?;
-    // Like the other tools, it goes to a node without a proxy.
+    let url = Url::parse(&format!("http://{address}")).ok_or("this is not an address")?;
+    // Like the other tools, connect to the node without a proxy.
     let endpoint = Endpoint::new(url, &BTreeMap::new())?.direct();
     let message = Message {
         method: "GET",

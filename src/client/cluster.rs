@@ -1,7 +1,7 @@
 //! A cluster as its clients see it: finds the leaders of partitions and the coordinators of groups, beginning with a
 //! list of addresses.
 //!
-//! Serves one caller at a time. Retries errors that may pass, with growing pauses, until a deadline.
+//! Serves one caller at a time. Retries transient errors, with growing backoff, until a deadline.
 
 use std::collections::{BTreeMap, HashMap, HashSet};
 use std::future::poll_fn;
@@ -29,8 +29,8 @@ use vltava_protocol::wire::messages::metadata::{
 
 const BACKOFF_MS: u64 = 100;
 const BACKOFF_MS_MAX: u64 = 1_000;
-/// How long an attempt to connect to any node runs alone. That is enough for most logins, so a wrong password is
-/// seldom tried twice.
+/// How long a connection attempt runs before another node is tried in parallel. Most logins finish sooner, so a wrong
+/// password is rarely sent twice.
 const LEAD: Duration = Duration::from_secs(1);
 
 /// The kinds of coordinators, with their numbers in FindCoordinator.
@@ -66,15 +66,15 @@ impl Node {
 /// known yet, count down from −1.
 pub type ReportUnreachable = Arc<dyn Fn(NodeId, &str, &ClientError) + Send + Sync>;
 
-/// See the module.
+/// A client's view of a cluster: its nodes, leaders and open connections.
 pub struct Cluster {
-    /// The first addresses, also used when no known node answers.
+    /// The bootstrap addresses, also used when no known node answers.
     bootstrap: Vec<String>,
     settings: Settings,
     deadline: Duration,
     /// The nodes of the latest metadata.
     nodes: BTreeMap<NodeId, Node>,
-    /// By address, since a bootstrap server is also a node.
+    /// The open connections, keyed by address because a bootstrap server is also a node.
     connections: HashMap<String, Arc<Connection>>,
     /// The leaders in the latest metadata of each partition; −1 without a leader.
     leaders: HashMap<TopicPartition, NodeId>,
@@ -89,7 +89,7 @@ pub struct Cluster {
     report_unreachable: Option<ReportUnreachable>,
     /// Whether the nodes are controllers instead of brokers.
     is_of_controllers: bool,
-    /// The connection to the controller that was last taken for the active one.
+    /// The connection to the controller that was last believed to be active.
     active_controller: Option<Arc<Connection>>,
 }
 
@@ -117,7 +117,7 @@ impl Cluster {
         }
     }
 
-    /// The same for addresses of controllers. [`Cluster::ask`] then asks the active one.
+    /// Treats the bootstrap addresses as controllers. [`Cluster::ask`] then asks the active one.
     pub fn of_controllers(self) -> Self {
         Self { is_of_controllers: true, ..self }
     }
@@ -127,12 +127,12 @@ impl Cluster {
         self.is_of_controllers
     }
 
-    /// The same, which tells `report` of nodes that cannot be reached.
+    /// Calls `report` for nodes that cannot be reached.
     pub fn reporting_unreachable(self, report: ReportUnreachable) -> Self {
         Self { report_unreachable: Some(report), ..self }
     }
 
-    /// The same with another deadline. Without time nothing is retried.
+    /// Sets the deadline for retries. With zero, nothing is retried.
     pub fn within(self, deadline: Duration) -> Self {
         Self { deadline, ..self }
     }
@@ -142,8 +142,8 @@ impl Cluster {
         self.deadline
     }
 
-    /// The open connection to `address`, if there is one. After a response that did not come in time it is not used
-    /// again, as in Kafka's clients.
+    /// The open connection to `address`, if any. As in Kafka's clients, a connection is not reused after a request has
+    /// timed out on it.
     fn connected(&self, address: &str) -> Option<&Arc<Connection>> {
         self.connections.get(address).filter(|known| known.is_open() && !known.is_late())
     }
@@ -158,7 +158,7 @@ impl Cluster {
         self.note_attempt(address, opened)
     }
 
-    /// Keeps a new connection, or reports that there is none.
+    /// Stores a new connection, or reports that the attempt failed.
     fn note_attempt(
         &mut self,
         address: &str,
@@ -183,7 +183,7 @@ impl Cluster {
         }
     }
 
-    /// The same error, with the reason why no node could be reached: a timeout does not have it.
+    /// Adds the last connection failure to a timeout error, which has no cause of its own.
     pub fn with_cause(&self, error: ClientError) -> ClientError {
         match (error, &self.last_failure) {
             (ClientError::Timeout(text), Some(cause)) => {
@@ -193,7 +193,7 @@ impl Cluster {
         }
     }
 
-    /// The id of the node at `address`; a bootstrap server that no metadata has named yet has one below zero.
+    /// The id of the node at `address`; negative for a bootstrap server that is not in any metadata yet.
     fn id_of(&self, address: &str) -> NodeId {
         let known = self.nodes.values().find(|node| node.address() == address);
         let bootstrap = || (1..).zip(&self.bootstrap).find(|(_, known)| *known == address);
@@ -223,8 +223,8 @@ impl Cluster {
         }
     }
 
-    /// A new connection to the first of the addresses that answers, or the last error. The next attempt begins when one
-    /// fails, or beside it after [`LEAD`].
+    /// Connects to the first address that answers, or returns the last error. The next attempt starts when one fails,
+    /// or in parallel after [`LEAD`].
     async fn connect_first(
         &mut self,
         addresses: Vec<String>,
@@ -272,7 +272,7 @@ impl Cluster {
         self.nodes.values()
     }
 
-    /// The ids of the brokers, or of the controllers, by new metadata.
+    /// The ids of the brokers, or of the controllers, from fresh metadata.
     pub async fn node_ids(&mut self) -> Result<Vec<NodeId>, ClientError> {
         if self.is_of_controllers {
             self.describe(true, false).await?;
@@ -293,7 +293,7 @@ impl Cluster {
             let may_pass = match &outcome {
                 Ok(answer) => {
                     self.is_of_controllers
-                        && controllers::is_from_inactive(&answer.to_json(version))
+                        && controllers::is_not_controller_response(&answer.to_json(version))
                 }
                 Err(error) => matches!(error, ClientError::Disconnected(_)),
             };
@@ -334,7 +334,7 @@ impl Cluster {
         let request = MetadataRequest { topics, allow_auto_topic_creation, ..Default::default() };
         let answer = self.ask(&request).await?;
         if is_whole {
-            // The console asks for years, and topics come and go.
+            // The console runs for years, so entries of deleted topics must not pile up.
             self.leaders.clear();
             self.leader_epochs.clear();
             self.topic_ids.clear();
@@ -382,7 +382,7 @@ impl Cluster {
             let known_id = self.topic_id(name);
             let is_same_topic = known_id == Some(topic.topic_id);
             if topic.error_code == 0 && known_id.is_some() && !is_same_topic {
-                // The epochs of a topic that was made anew begin again.
+                // The leader epochs of a re-created topic start over.
                 self.leader_epochs.retain(|place, _| place.topic != *name);
             }
             if topic.error_code == 0 {
@@ -392,7 +392,8 @@ impl Cluster {
                 let place = TopicPartition::new(name.clone(), partition.partition_index);
                 if is_same_topic && (0..self.leader_epoch(&place)).contains(&partition.leader_epoch)
                 {
-                    // A broker that is behind names a former leader, which may lack records that were read already.
+                    // A broker with stale metadata names a former leader, which may lack records that were already
+                    // read.
                     self.leaders.entry(place).or_insert(-1);
                     continue;
                 }
@@ -418,7 +419,7 @@ impl Cluster {
         self.leader_epochs.get(place).copied().unwrap_or(-1)
     }
 
-    /// Forgets the leader of a partition, which was wrong, until the next metadata.
+    /// Forgets a partition's stale leader until the next metadata.
     pub fn forget_leader(&mut self, place: &TopicPartition) {
         self.leaders.remove(place);
     }
@@ -437,8 +438,8 @@ impl Cluster {
         self.retry(async |cluster| cluster.find_coordinator(kind, key).await).await
     }
 
-    /// Makes `attempt` again, until the deadline, while it fails with an error that may pass. Coordinators and leaders
-    /// move: each attempt must look for them anew.
+    /// Retries `attempt` on transient errors until the deadline. Coordinators and leaders move, so each attempt must
+    /// look them up again.
     pub async fn retry<T>(
         &mut self,
         mut attempt: impl AsyncFnMut(&mut Self) -> Result<T, ClientError>,
@@ -480,8 +481,8 @@ impl Cluster {
         Ok(node)
     }
 
-    /// Sends a request to the coordinator of `key`. Retries until the deadline while `code`, the response's error, may
-    /// pass.
+    /// Sends a request to the coordinator of `key`. Retries until the deadline while `code`, the response's error, is
+    /// transient.
     pub async fn ask_coordinator<R: Request>(
         &mut self,
         kind: CoordinatorKind,
@@ -510,7 +511,7 @@ const fn is_final(error: &ClientError) -> bool {
     matches!(error, ClientError::Login(_) | ClientError::Tls(_))
 }
 
-/// Growing pauses until a deadline.
+/// Exponential backoff with a deadline.
 #[derive(Debug)]
 pub struct Pause {
     end: Instant,
@@ -518,12 +519,12 @@ pub struct Pause {
 }
 
 impl Pause {
-    /// Pauses that end after `deadline`.
+    /// A backoff that ends after `deadline`.
     pub fn until(deadline: Duration) -> Self {
         Self { end: Instant::now() + deadline, next_ms: BACKOFF_MS }
     }
 
-    /// Waits for the next pause. Returns false at once if the deadline would pass.
+    /// Sleeps for the next backoff. Returns false at once if that would exceed the deadline.
     pub async fn again(&mut self) -> bool {
         let pause = Duration::from_millis(self.next_ms);
         if Instant::now() + pause >= self.end {

@@ -32,9 +32,9 @@ use vltava_protocol::wire::messages::envelope::EnvelopeRequest;
 /// The longest response: a gigabyte, far above the size that any setting makes a broker send.
 pub(crate) const FRAME_BYTES_MAX: usize = 1 << 30;
 
-/// The sizes of responses whose memory is used again: the kernel would clear new pages for each.
+/// The response sizes for which the buffer is reused; otherwise the kernel would zero new pages for each response.
 const LARGE_BYTES: Range<usize> = 128 << 10..16 << 20;
-/// How long that memory waits for the next response.
+/// How long a large buffer is kept for the next response.
 const LARGE_KEPT: Duration = Duration::from_secs(1);
 
 /// The settings of a connection.
@@ -56,7 +56,7 @@ pub struct Settings {
     pub route: Route,
     /// The counters of requests and responses, if they are counted.
     pub traffic: Option<Arc<Traffic>>,
-    /// The first request of a broker that connects for one of its own clients. From then on the connection has that
+    /// The envelope that a broker sends first when it connects on behalf of a client. The connection then has that
     /// client's rights.
     pub acts_for: Option<Arc<EnvelopeRequest>>,
 }
@@ -97,11 +97,11 @@ type Waiting = Arc<Mutex<Option<HashMap<i32, oneshot::Sender<Bytes>>>>>;
 
 struct Outgoing {
     frame: Bytes,
-    /// Signalled when the system has taken the frame.
+    /// Signalled when the frame has been written to the socket.
     written: Option<oneshot::Sender<()>>,
 }
 
-/// See the module. Dropping it ends the connection.
+/// A pipelined connection to one node. Dropping it closes the connection.
 pub struct Connection {
     settings: Settings,
     /// The queue of the writing task.
@@ -110,11 +110,11 @@ pub struct Connection {
     waiting: Waiting,
     /// Whether a response did not come in time. Shared with the waiting callers.
     is_late: Arc<AtomicBool>,
-    /// Whether there were requests without a response. Nobody sends those again.
-    has_told: AtomicBool,
-    /// One for each request that may be under way.
+    /// Whether any request that gets no response (`acks=0`) was sent. Those are never retried.
+    has_sent_without_response: AtomicBool,
+    /// One permit for each request that may be in flight.
     permits: Arc<Semaphore>,
-    /// Wraps around: no request waits for 2³² later ones.
+    /// The next correlation id. Wraps around, which is safe: no request stays in flight for 2³² later ones.
     next_correlation_id: Mutex<i32>,
     /// The first and the last version of each API that the node supports.
     versions: HashMap<i16, (i16, i16)>,
@@ -122,14 +122,15 @@ pub struct Connection {
     tasks: [JoinHandle<()>; 2],
     socket: Handle,
     counted: Counted,
-    /// The time from which another connection should be used, because the session ends.
+    /// The time from which another connection should be used, because the SASL session is about to expire.
     used_up_at: Option<Instant>,
 }
 
 impl Drop for Connection {
     fn drop(&mut self) {
-        // The caller sends the request again. The first one must not arrive after that, and end another transaction.
-        if self.is_late() && !self.has_told.load(Ordering::Relaxed) {
+        // The caller will retry the timed-out request. The original must not arrive after the retry, where it could end
+        // a later transaction.
+        if self.is_late() && !self.has_sent_without_response.load(Ordering::Relaxed) {
             self.socket.discard_unsent();
         }
         for task in &self.tasks {
@@ -168,7 +169,7 @@ impl Connection {
             outgoing,
             waiting,
             is_late: Arc::default(),
-            has_told: AtomicBool::new(false),
+            has_sent_without_response: AtomicBool::new(false),
             permits,
             next_correlation_id: Mutex::new(0),
             versions: HashMap::new(),
@@ -201,12 +202,13 @@ impl Connection {
         Ok(versions.map(|api| (api.api_key, (api.min_version, api.max_version))).collect())
     }
 
-    /// Whether further requests may be sent: it was not closed, as far as is known, and its session does not end soon.
+    /// Whether more requests may be sent: the connection is not known to be closed, and its SASL session does not
+    /// expire soon.
     pub fn is_open(&self) -> bool {
         self.waiting.lock().is_some() && self.used_up_at.is_none_or(|at| Instant::now() < at)
     }
 
-    /// Has the end of the connection discard what the node has not received, as after a late response.
+    /// Marks the connection as timed out, so that closing it discards the bytes that the node has not received.
     pub(super) fn give_up(&self) {
         self.is_late.store(true, Ordering::Relaxed);
     }
@@ -276,8 +278,8 @@ impl Connection {
         answer.wait().await
     }
 
-    /// Queues a request at once, so that requests are sent in the order of the calls. The caller keeps to
-    /// [`Settings::in_flight_max`]; far beyond it this fails.
+    /// Queues a request at once, so that requests are sent in call order. The caller must respect
+    /// [`Settings::in_flight_max`]; far beyond that limit this fails.
     pub fn start<R: Request>(&self, request: &R, version: i16) -> Result<Answer<R>, ClientError> {
         self.begin(request, version, Arc::clone(&self.permits).try_acquire_owned().ok())
     }
@@ -312,15 +314,15 @@ impl Connection {
         })
     }
 
-    /// Queues a request without a response: Produce with `acks=0`. The returned future ends when the system has taken
-    /// it.
-    pub fn start_told<R: Request>(
+    /// Queues a request that gets no response: Produce with `acks=0`. The returned future completes when it is written
+    /// to the socket.
+    pub fn start_without_response<R: Request>(
         &self,
         request: &R,
         version: i16,
     ) -> Result<impl Future<Output = Result<(), ClientError>> + Send + 'static + use<R>, ClientError>
     {
-        self.has_told.store(true, Ordering::Relaxed);
+        self.has_sent_without_response.store(true, Ordering::Relaxed);
         let (_, frame) = self.frame(request, version)?;
         let (written, done) = oneshot::channel();
         let outgoing = Outgoing { frame, written: Some(written) };
@@ -339,7 +341,7 @@ impl Connection {
     }
 }
 
-/// A response that has not come yet. Dropping this gives it up.
+/// A pending response. Dropping it abandons the response.
 pub struct Answer<R: Request> {
     bytes: oneshot::Receiver<Bytes>,
     version: i16,
@@ -352,7 +354,7 @@ pub struct Answer<R: Request> {
 }
 
 impl<R: Request> Answer<R> {
-    /// Waits for it within the connection's time limit.
+    /// Waits for the response, up to the connection's request timeout.
     pub async fn wait(self) -> Result<R::Response, ClientError> {
         match timeout(self.wait, self.bytes).await {
             Ok(answer) => decode::<R>(answer.map_err(|_| closed())?, self.version),
@@ -373,7 +375,7 @@ fn closed() -> io::Error {
 
 fn decode<R: Request>(answer: Bytes, version: i16) -> Result<R::Response, ClientError> {
     match exchange::decode::<R>(answer.clone(), version) {
-        // A broker that does not know the version uses the oldest one.
+        // A broker that does not know the request's version responds in version 0.
         Err(_) if R::KEY == ApiKey::ApiVersions && version != 0 => {
             Ok(exchange::decode::<R>(answer, 0)?)
         }
@@ -438,10 +440,12 @@ pub(super) async fn read_frame(
     let size = usize::try_from(read.read_i32().await?)
         .ok()
         .filter(|size| *size <= FRAME_BYTES_MAX)
-        .ok_or_else(|| io::Error::new(io::ErrorKind::InvalidData, "no length of an answer"))?;
+        .ok_or_else(|| {
+            io::Error::new(io::ErrorKind::InvalidData, "the response has an invalid length")
+        })?;
     let mut frame = match spare {
         Some(spare) if LARGE_BYTES.contains(&size) && spare.capacity() >= size => spare,
-        // Pages count only once bytes have arrived in them. Some more let the next response fit too.
+        // Untouched pages cost no memory. The extra capacity lets the next response fit too.
         _ if LARGE_BYTES.contains(&size) => BytesMut::with_capacity(size + size / 2),
         _ => BytesMut::with_capacity(size.min(LARGE_BYTES.end)),
     };

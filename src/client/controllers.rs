@@ -26,14 +26,14 @@ pub(super) async fn find_active(cluster: &mut Cluster) -> Result<Arc<Connection>
 }
 
 /// Whether a response, in Kafka's JSON, says in any of its parts that another controller is the active one.
-pub(super) fn is_from_inactive(response: &Value) -> bool {
+pub(super) fn is_not_controller_response(response: &Value) -> bool {
     let codes = [ErrorCode::NotController, ErrorCode::NotLeaderOrFollower];
     match response {
         Value::Object(fields) => fields.iter().any(|(name, value)| match name.as_str() {
             "errorCode" => codes.iter().any(|code| *value == code.code()),
-            _ => is_from_inactive(value),
+            _ => is_not_controller_response(value),
         }),
-        Value::Array(parts) => parts.iter().any(is_from_inactive),
+        Value::Array(parts) => parts.iter().any(is_not_controller_response),
         _ => false,
     }
 }
@@ -55,7 +55,7 @@ mod tests {
         IncrementalAlterConfigsResponse,
     };
 
-    /// Controllers, whose ids are their places in `ports`.
+    /// Mock controllers, whose ids are their indexes in `ports`.
     #[derive(Default)]
     struct Quorum {
         ports: Vec<i32>,

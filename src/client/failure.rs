@@ -15,7 +15,7 @@ pub enum ClientError {
     Timeout(String),
     /// The node cannot be reached, or went away.
     Disconnected(io::Error),
-    /// The node does not accept this side's login, or its own proof is wrong.
+    /// The node rejects this side's login, or fails to authenticate itself.
     Login(String),
     /// No TLS connection: a certificate or a setting of one side does not suit the other.
     Tls(String),
@@ -82,7 +82,7 @@ impl fmt::Display for ClientError {
 impl std::error::Error for ClientError {}
 
 impl From<ClientError> for ErrorCode {
-    /// The error for a client of this node whose request another node did not answer.
+    /// Converts a failed request to another node into the error for this node's client.
     fn from(error: ClientError) -> Self {
         match error {
             ClientError::Api(error) => error.code,

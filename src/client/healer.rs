@@ -1,6 +1,6 @@
 //! Asks the active controller for the state of its healer.
 //!
-//! Question and answer are a tagged field of DescribeQuorum, which every broker forwards, and which Kafka skips.
+//! The request and the response are a tagged field of DescribeQuorum, which every broker forwards and Kafka ignores.
 
 use crate::{ClientError, Cluster};
 use vltava_protocol::types::METADATA_TOPIC;
@@ -17,13 +17,13 @@ const TAG: u32 = 30_305;
 pub enum Kind {
     /// The state as a whole.
     State,
-    /// A reason to begin no move.
+    /// A reason why the healer starts no move.
     Waits,
-    /// A trouble that needs a person.
+    /// A problem that needs an operator.
     Stuck,
     /// A move that is under way.
     Moves,
-    /// A move that the level `on` would make.
+    /// A move that the healer would make if it were set to `on`.
     Suggests,
     /// A past event.
     Did,

@@ -1,4 +1,4 @@
-//! Tells a node of Vltava from one of Apache Kafka.
+//! Distinguishes a Vltava node from an Apache Kafka node.
 //!
 //! A node of Vltava adds an empty tagged field to its ApiVersions response, and only for a client that names Vltava as
 //! its software. Other clients get the same bytes as from Kafka. A node's registration has the same field, which a
@@ -14,7 +14,7 @@ pub(super) const SOFTWARE: &str = "vltava";
 const TAG: u32 = 30_304;
 /// The number of a second empty field, from a broker that can serve diskless topics.
 const DISKLESS_TAG: u32 = 30_305;
-/// The version to ask in. Every KRaft node knows it, and it has tagged fields.
+/// The ApiVersions version to use. Every KRaft node knows it, and it has tagged fields.
 const VERSION: i16 = 3;
 
 /// Whether a client with this `software` is Vltava.

@@ -5,8 +5,8 @@
 //!
 //! [`Connection`] is one socket: it numbers requests and matches responses to them. [`Pool`] is for nodes: one
 //! connection to each address, opened again when lost, without retries. [`Cluster`] is for tools: it finds nodes,
-//! leaders and coordinators by metadata, and retries errors that may pass. [`offsets`] has the requests that several
-//! tools share. [`consumer`] reads topics, also as a member of a group.
+//! leaders and coordinators by metadata, and retries transient errors. [`offsets`] has the requests that several tools
+//! share. [`consumer`] reads topics, also as a member of a group.
 //!
 //! # What must stay true
 //!
@@ -26,9 +26,9 @@ pub mod mirrors;
 pub mod offsets;
 pub mod partitioner;
 pub mod pool;
+pub mod problems;
 mod security;
-pub mod troubles;
-// Some are for tests alone.
+// Some of these requests are used only by tests.
 #[cfg_attr(not(test), allow(dead_code))]
 pub mod requests;
 pub mod traffic;

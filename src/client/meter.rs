@@ -58,7 +58,7 @@ impl Meter {
             .filter(move |sample| now.duration_since(sample.start) < 2 * WINDOW)
     }
 
-    /// The time that the windows cover, in seconds. A time shorter than a window counts as one window more.
+    /// The time that the windows cover, in seconds. If it is shorter than one window, a full window is added.
     fn seconds(&self, now: Instant) -> f64 {
         let starts = self.fresh(now).map(|sample| sample.start);
         let covered = starts.min().map_or(Duration::ZERO, |start| now.duration_since(start));
@@ -75,23 +75,23 @@ impl Meter {
         self.fresh(now).map(|sample| sample.count).sum()
     }
 
-    /// The recent sum of values for each second.
+    /// The recent sum of values per second.
     pub fn rate(&self, now: Instant) -> f64 {
         self.sum(now) / self.seconds(now)
     }
 
-    /// The recent number of values for each second.
+    /// The recent number of values per second.
     pub fn count_rate(&self, now: Instant) -> f64 {
         self.occurrences(now) as f64 / self.seconds(now)
     }
 
-    /// The recent average; not a number without values.
+    /// The recent average; NaN without values.
     pub fn average(&self, now: Instant) -> f64 {
         let count = self.occurrences(now);
         if count == 0 { f64::NAN } else { self.sum(now) / count as f64 }
     }
 
-    /// The recent maximum; not a number without values.
+    /// The recent maximum; NaN without values.
     pub fn max(&self, now: Instant) -> f64 {
         self.fresh(now).map(|sample| sample.max).fold(f64::NAN, f64::max)
     }

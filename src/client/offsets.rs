@@ -14,7 +14,7 @@ use vltava_protocol::wire::messages::offset_fetch::{
 
 /// The timestamp that means the end of a partition.
 pub const LATEST: Millis = -1;
-/// The timestamp that means its beginning.
+/// The timestamp that means the start of a partition.
 pub const EARLIEST: Millis = -2;
 /// The last version of OffsetFetch that names topics.
 const NAMED_VERSION_MAX: i16 = 9;
@@ -85,8 +85,8 @@ pub async fn committed(
     cluster.retry(async |cluster| fetch_committed(cluster, group, partitions, false).await).await
 }
 
-/// The same for a member that begins to read. Fails with an error that may pass while a transaction is about to change
-/// one of the offsets (KIP-447): the member would read the transaction's records again.
+/// Like [`committed`], for a member that starts to read. Fails with a retriable error while a transaction is about to
+/// change one of the offsets (KIP-447), or the member would read the transaction's records again.
 pub(crate) async fn stable_committed(
     cluster: &mut Cluster,
     group: &str,
@@ -183,7 +183,7 @@ impl Default for Committer {
     }
 }
 
-/// Commits offsets for a group. The first partition that is refused is the error.
+/// Commits offsets for a group. Returns the error of the first rejected partition.
 pub async fn commit(
     cluster: &mut Cluster,
     group: &str,

@@ -50,11 +50,11 @@ impl Pool {
         Ok(connection)
     }
 
-    /// Ends the connection to `host:port` when its last caller has gone. What the node has not received by then never
-    /// arrives.
+    /// Closes the connection to `host:port` once its last caller is done, and discards the bytes that the node has not
+    /// received by then.
     pub fn give_up(&self, address: &str) {
         let slot = self.slots.lock().get(address).cloned();
-        // While another connection is being opened, there is none.
+        // A locked slot is still connecting, so it has no connection to close.
         if let Some(slot) = slot
             && let Ok(mut known) = slot.try_lock()
             && let Some(connection) = known.take()

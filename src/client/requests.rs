@@ -1,5 +1,5 @@
-//! Small requests, mostly of tests and simulations, and what these look for in the responses. Values only. A response
-//! that is no answer to its request panics there: it is a finding.
+//! Builds small requests, mostly for tests and simulations, and extracts results from the responses. Values only. A
+//! response that does not match its request panics, because it reveals a bug.
 
 use bytes::Bytes;
 
@@ -55,7 +55,7 @@ pub fn create(topic: &str, partitions: i32, configs: &[(&str, &str)]) -> CreateT
     CreateTopicsRequest { topics: vec![topic], timeout_ms: 20_000, ..Default::default() }
 }
 
-/// One batch of `values`, by a producer and from a sequence on where there is one.
+/// One batch of `values`, optionally with a producer id, epoch and base sequence.
 pub fn batch(values: &[String], producer: Option<(i64, i16, i32)>) -> Bytes {
     let mut batch = BatchBuilder::new();
     if let Some((id, epoch, sequence)) = producer {
@@ -84,7 +84,7 @@ pub fn produce(topic: &str, partition: i32, records: Bytes) -> ProduceRequest {
     }
 }
 
-/// The error of the only partition of a produce request.
+/// The result for the only partition of a produce request.
 pub fn produced(response: &ProduceResponse) -> &PartitionProduceResponse {
     &response.responses[0].partition_responses[0]
 }
@@ -107,10 +107,10 @@ pub fn fetched(response: &FetchResponse) -> (i16, Vec<(i64, String)>) {
     let partition = &response.responses[0].partitions[0];
     let mut found = Vec::new();
     for batch in split(partition.records.as_deref().unwrap_or_default()) {
-        let batch = batch.expect("what is fetched is batches");
-        batch.check_crc().expect("what is fetched is whole");
-        for record in batch.payload(1 << 20).expect("it unpacks").records() {
-            let record = record.expect("its records are records");
+        let batch = batch.expect("the fetched bytes are record batches");
+        batch.check_crc().expect("the fetched batch has a valid CRC");
+        for record in batch.payload(1 << 20).expect("the batch decompresses").records() {
+            let record = record.expect("the batch has valid records");
             let value = record.value.map(|value| String::from_utf8_lossy(value).into_owned());
             found.push((record.offset, value.unwrap_or_default()));
         }

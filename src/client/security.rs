@@ -20,11 +20,11 @@ use vltava_protocol::wire::message::Request;
 use vltava_protocol::wire::messages::sasl_authenticate::SaslAuthenticateRequest;
 use vltava_protocol::wire::messages::sasl_handshake::SaslHandshakeRequest;
 
-/// The share of a session after which the connection is replaced by another, in percent: Kafka's clients log in again
+/// The percentage of a SASL session's lifetime after which the connection is replaced. Kafka's clients re-authenticate
 /// between 85 and 95.
 const SESSION_USED_PERCENT: u32 = 85;
 
-/// The protection of connections, without either part none. Clones share it, also after it was renewed.
+/// The TLS and SASL settings of connections; both are optional. Clones share them, also after a renewal.
 #[derive(Clone, Default)]
 pub struct Security(Arc<ArcSwap<Protection>>);
 
@@ -33,7 +33,7 @@ pub struct Security(Arc<ArcSwap<Protection>>);
 pub struct Protection {
     /// Trusted authorities, and this side's certificate.
     pub tls: Option<Arc<tls::Client>>,
-    /// The name and the proof of this side.
+    /// The SASL credentials of this side.
     pub login: Option<Arc<Login>>,
 }
 
@@ -54,23 +54,23 @@ impl fmt::Debug for Security {
 }
 
 impl Security {
-    /// Connections are protected in this way.
+    /// Secures connections with `protection`.
     pub fn new(protection: Protection) -> Self {
         Self(Arc::new(ArcSwap::from_pointee(protection)))
     }
 
-    /// Further connections are protected as those of `newer`.
+    /// Makes new connections use the settings of `newer`.
     pub fn renew(&self, newer: &Self) {
         self.0.store(newer.0.load_full());
     }
 
-    /// Reads certificates again whose files have changed. True if there were any. This waits for disks.
+    /// Reloads certificates whose files have changed, and returns whether any had. Does blocking file I/O.
     pub fn reload(&self) -> Result<bool, String> {
         self.0.load().tls.as_ref().map_or(Ok(false), |tls| tls.reload())
     }
 
-    /// Protects a fresh connection to `address`. Returns the time from which another one should be used, if the session
-    /// ends.
+    /// Runs TLS and SASL on a new connection to `address`. If the session expires, returns the time from which another
+    /// connection should be used.
     pub(super) async fn protect(
         &self,
         mut stream: Stream,
@@ -90,8 +90,9 @@ impl Security {
         }
         let mut used_up_at = None;
         if let Some(login) = login {
-            let session_ms =
-                Talk { stream: &mut stream, client_id, next_id: 0 }.log_in(login, host).await?;
+            let session_ms = SaslRequests { stream: &mut stream, client_id, next_id: 0 }
+                .log_in(login, host)
+                .await?;
             let session =
                 u64::try_from(session_ms).ok().filter(|ms| *ms > 0).map(Duration::from_millis);
             used_up_at =
@@ -101,14 +102,14 @@ impl Security {
     }
 }
 
-/// The requests of a login, one after the other.
-struct Talk<'a> {
+/// The request sequence of a SASL login.
+struct SaslRequests<'a> {
     stream: &'a mut Stream,
     client_id: &'a str,
     next_id: i32,
 }
 
-impl Talk<'_> {
+impl SaslRequests<'_> {
     async fn ask<R: Request>(
         &mut self,
         request: &R,

@@ -124,8 +124,8 @@ fn silence_is_a_timeout_and_leaves_the_connection_usable() {
     });
 }
 
-/// Sends many requests by `start`, gives up another one, and ends the connection. Only then the node reads: gives the
-/// number of bytes, or the error that it meets.
+/// Sends many requests with `start`, lets another one time out, and closes the connection. Only then does the node
+/// read. Returns the number of bytes that it reads, or its error.
 async fn read_late(start: impl Fn(&Connection, &HeartbeatRequest)) -> io::Result<usize> {
     let listener = TcpListener::bind("127.0.0.1:0").await.expect("a port");
     let address = listener.local_addr().expect("an address").to_string();
@@ -137,7 +137,7 @@ async fn read_late(start: impl Fn(&Connection, &HeartbeatRequest)) -> io::Result
     });
     let settings = Settings { in_flight_max: 1_000, ..Settings::default() };
     let connection = Connection::open(&address, settings).await.expect("it connects");
-    // More than the system takes while the node reads nothing.
+    // More than the socket buffers hold while the node does not read.
     let large = heartbeat(&"1".repeat(30_000));
     (0..900).for_each(|_| start(&connection, &large));
     let late = connection.send_within(&large, 4, Duration::from_millis(20)).await;
@@ -161,13 +161,15 @@ fn a_late_request_does_not_arrive_after_the_end_of_its_connection() {
 #[test]
 fn requests_without_a_response_arrive_although_another_one_is_late() {
     run(async {
-        let read = read_late(|connection, request| drop(connection.start_told(request, 4))).await;
+        let read =
+            read_late(|connection, request| drop(connection.start_without_response(request, 4)))
+                .await;
         read.expect("the connection ends in order");
     });
 }
 
 #[test]
-fn a_request_that_finds_no_room_leaves_nobody_waiting() {
+fn a_request_rejected_by_a_full_queue_leaves_no_waiter() {
     run(async {
         let connection = connect(usize::MAX, Settings::default()).await;
         // Nothing is written while this task does not yield.
@@ -241,8 +243,8 @@ fn deleted_topics_are_forgotten() {
             let answer = MetadataResponse { topics: vec![topic], ..Default::default() };
             asked.answer::<MetadataRequest>(&answer)
         });
-        let patience = Duration::from_secs(20);
-        let mut cluster = Cluster::new(&address.await, Settings::default(), patience);
+        let time_limit = Duration::from_secs(20);
+        let mut cluster = Cluster::new(&address.await, Settings::default(), time_limit);
         for expected in [[true, false], [false, true]] {
             cluster.metadata(None, false).await.expect("an answer");
             let known = ["old", "new"].map(|name| cluster.has(&TopicPartition::new(name, 0)));
@@ -302,7 +304,8 @@ fn a_silent_bootstrap_server_does_not_hide_the_next_one() {
     });
 }
 
-/// A controller counts this error as a granted pre-vote, or it would never be elected beside those of Kafka 3.9.
+/// A controller counts this error as a granted pre-vote; otherwise it could never be elected in a quorum with Kafka 3.9
+/// controllers.
 #[test]
 fn a_field_that_an_older_node_lacks_is_unsupported() {
     use vltava_protocol::wire::messages::vote::{PartitionData, TopicData, VoteRequest};

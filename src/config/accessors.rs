@@ -455,7 +455,7 @@ impl Config {
         self.maybe_long(at).expect("the table says that it is a long with a default")
     }
 
-    /// Rates are only dynamic settings, and have no place among the parsed values.
+    /// Reads a replication rate. Rates exist only as dynamic settings, so they are not among the parsed values.
     fn rate(&self, at: usize) -> i64 {
         let key = &QUOTA[at];
         let default = || match key.default {

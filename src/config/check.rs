@@ -1,5 +1,5 @@
-//! The rules that join several settings: Kafka's in its own words, refusals of what is not implemented yet, and
-//! warnings.
+//! Validates rules that span several settings: Kafka's rules with Kafka's messages, refusals of unimplemented features,
+//! and warnings.
 //!
 //! Judges one node alone: it does not know whether other nodes or ports are available.
 //!
@@ -276,8 +276,8 @@ fn check_controller_listeners(config: &Config) -> Checked {
 fn check_advertised(config: &Config) -> Checked {
     let written = config.advertised_listeners_list().is_some();
     let meta_address = "advertised.listeners cannot use the nonroutable meta-address 0.0.0.0. Use a routable IP address.";
-    // An explicit setting is refused for every role; one that follows from `listeners` only where clients would be told
-    // it.
+    // An explicit setting is refused for every role; one derived from `listeners` only if it would be advertised to
+    // clients.
     if written {
         require(
             config.advertised_listeners().iter().all(|listener| listener.host != "0.0.0.0"),
@@ -363,7 +363,7 @@ pub(super) fn dubious(config: &Config) -> Vec<String> {
     let mut warnings: Vec<String> = secured::idle(config).chain(idle::idle(config)).collect();
     warnings.extend(refused_by_kafka(config));
     if !config.has_authorizer() && config.super_users().next().is_some() {
-        warnings.push("super.users means nothing without authorizer.class.name".to_string());
+        warnings.push("super.users has no effect without authorizer.class.name".to_string());
     }
     if config.is_controller()
         && config.sasl_mechanism_controller_protocol().starts_with("SCRAM")
@@ -372,8 +372,8 @@ pub(super) fn dubious(config: &Config) -> Vec<String> {
             .is_some_and(|it| it.has_sasl())
     {
         warnings.push(
-            "sasl.mechanism.controller.protocol: after a stop of all controllers none can log in to another by SCRAM, \
-             because its users are in the log that they keep: use PLAIN, or certificates"
+            "sasl.mechanism.controller.protocol: once all controllers have stopped, none can log in to another by \
+             SCRAM, because the SCRAM users are stored in their own metadata log: use PLAIN, or certificates"
                 .to_string(),
         );
     }
@@ -387,7 +387,7 @@ pub(super) fn dubious(config: &Config) -> Vec<String> {
     }
     let selector = config.replica_selector_class().filter(|class| !class.is_empty());
     if let Some(class) = selector.filter(|_| !config.has_rack_aware_selector()) {
-        // Nothing is lost without it, so the node starts.
+        // The class is not essential, so the node starts anyway.
         warnings.push(format!("replica.selector.class has no effect: there is no class {class}"));
     }
     if !config.is_controller() && config.controller_listener_names().len() > 1 {
@@ -406,7 +406,8 @@ pub(super) fn dubious(config: &Config) -> Vec<String> {
     warnings
 }
 
-/// Warnings for settings that Kafka refuses. Nodes may have them, because earlier releases said nothing.
+/// Warnings for settings that Kafka refuses. Existing nodes may have them, because earlier releases accepted them
+/// silently.
 pub fn refused_by_kafka(config: &Config) -> Vec<String> {
     let mut warnings = Vec::new();
     let delay_ms = i64::from(config.connection_failed_authentication_delay_ms());

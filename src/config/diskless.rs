@@ -6,7 +6,7 @@ use crate::log_config::LogConfig;
 use crate::server::Config;
 use crate::tiered::is_true;
 
-/// The setting of a topic whose records are in shared objects.
+/// The topic setting that makes a topic diskless: its records are stored in shared objects.
 pub const DISKLESS_ENABLE: &str = "diskless.enable";
 
 /// The refusal of a topic that is both encrypted and diskless.
@@ -14,7 +14,7 @@ pub const DISKLESS_IN_CLEAR: &str = "A topic with diskless.enable=true can have 
      rsm.config.encryption.enabled=true: shared objects are not encrypted.";
 
 impl LogConfig {
-    /// Checks the rules of a diskless topic. `node` is the one that decides.
+    /// Checks the rules of a diskless topic, against the configuration of the deciding `node`.
     pub(super) fn check_diskless(&self, node: &Config) -> Result<(), String> {
         if !self.diskless {
             return Ok(());
@@ -32,7 +32,8 @@ impl LogConfig {
         }
     }
 
-    /// Checks that a topic stays of its kind. `before` has its own settings before the change.
+    /// Checks that a change does not switch a topic between diskless and classic. `before` has its own settings before
+    /// the change.
     pub(super) fn check_same_kind(&self, before: &BTreeMap<String, String>) -> Result<(), String> {
         if before.get(DISKLESS_ENABLE).is_some_and(|text| is_true(text)) == self.diskless {
             return Ok(());
@@ -52,7 +53,7 @@ mod tests {
     }
 
     #[test]
-    fn a_diskless_topic_needs_a_store_is_plain_and_stays_diskless() {
+    fn a_diskless_topic_needs_a_store_is_unencrypted_and_stays_diskless() {
         let node = Config::combined([
             ("remote.log.storage.system.enable", "true"),
             ("remote.log.storage.manager.class.name", "Any"),

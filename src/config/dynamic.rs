@@ -1,4 +1,5 @@
-//! Validates changes of dynamic settings, in Kafka's words: of brokers, topics, groups, client metrics and loggers.
+//! Validates changes of dynamic settings, with Kafka's messages: of brokers, topics, groups, client metrics and
+//! loggers.
 //!
 //! Checks the settings as they would be after the change; stores and applies nothing.
 //!
@@ -101,7 +102,7 @@ pub fn still_valid(mut stored: Settings, per_broker: bool) -> Settings {
     stored
 }
 
-/// Checks what does not depend on other settings.
+/// Checks the rules that involve only one setting.
 fn check_each(settings: &Settings, per_broker: bool) -> Result<(), ApiError> {
     let names = |wanted: &dyn Fn(&str) -> bool| -> Option<String> {
         let names: Vec<&str> =
@@ -173,7 +174,7 @@ pub fn refused_by_component(why: &str) -> ApiError {
     invalid_request(format!("Invalid value {EXCEPTION}: {why} for configuration {WHAT}"))
 }
 
-/// Kafka's words for a refusal by a component that would have to apply the change.
+/// The exception that Kafka names when a component refuses a change.
 const EXCEPTION: &str = "org.apache.kafka.common.config.ConfigException";
 const WHAT: &str = "Invalid dynamic configuration";
 
@@ -278,7 +279,7 @@ fn check_reconfiguration(before: &Config, after: &Config) -> Result<(), String> 
     for name in THREADS {
         check_threads(name, number(before, name), number(after, name))?;
     }
-    // The same rule of another component of Kafka, with its own words.
+    // Kafka's log cleaner has the same rule, with its own messages.
     let (old, new) = (before.log_cleaner_threads(), after.log_cleaner_threads());
     if new < old / 2 {
         return Err(format!(
@@ -315,7 +316,7 @@ pub fn validate_topic(config: &Config, settings: &Settings) -> Result<(), ApiErr
     LogConfig::new(config, settings).map(|_| ()).map_err(invalid_config)
 }
 
-/// The same for a topic that exists, and has the settings `before`.
+/// Like [`validate_topic`], for an existing topic whose settings were `before`.
 pub fn validate_topic_change(
     config: &Config,
     before: &Settings,
@@ -349,7 +350,7 @@ pub fn validate_group(config: &Config, settings: &Settings) -> Result<(), ApiErr
         if let Some((min, _)) = bound(name, "min").filter(|(_, min)| number < *min) {
             return Err(invalid_config(format!("{name} must be greater than or equal to {min}")));
         }
-        // The rule does not name the upper bounds of two keys.
+        // Two keys have upper bounds whose names do not follow the usual pattern.
         let max = match name {
             "streams.num.standby.replicas" => bound("streams.standby.replicas", "max"),
             "streams.num.warmup.replicas" => bound("streams.warmup.replicas", "max"),
@@ -361,7 +362,7 @@ pub fn validate_group(config: &Config, settings: &Settings) -> Result<(), ApiErr
     }
     check_assignor(config, settings)?;
     check_group_heartbeats(config, settings)?;
-    // Nobody could write to it.
+    // A topic whose name starts with `__` could not be written to.
     match settings.get("errors.deadletterqueue.topic.name") {
         Some(topic) if topic.trim().starts_with("__") => Err(invalid_config(
             "errors.deadletterqueue.topic.name: DLQ topic name must not start with '__'",
@@ -386,7 +387,7 @@ fn check_assignor(config: &Config, settings: &Settings) -> Result<(), ApiError> 
     )))
 }
 
-/// A session that ends before its next heartbeat would never last.
+/// The session timeout must be longer than the heartbeat interval.
 fn check_group_heartbeats(config: &Config, settings: &Settings) -> Result<(), ApiError> {
     for kind in ["consumer", "share", "streams"] {
         let number = |name: &str| {

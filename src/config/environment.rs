@@ -1,15 +1,16 @@
-//! Environment variables to settings, by the conventions of the images people use, and which of them hold beside a
-//! file.
+//! Converts environment variables to settings, by the conventions of the common Kafka images, and decides which of them
+//! apply alongside a file.
 //!
-//! The variables are handed in.
+//! The caller passes in the variables.
 //!
 //! | variable | in a container | elsewhere |
 //! |---|---|---|
 //! | `VLTAVA_…` | overrides the file | overrides the file |
 //! | `KAFKA_…`, `KAFKA_CFG_…` | overrides the file, as in Kafka's images | sets only what the file leaves out |
 //!
-//! Kafka's own program ignores such variables, so a machine may have some that were made for other programs. There the
-//! file wins, because a wrong retention time deletes records. Each variable that counts or is ignored is reported.
+//! Kafka itself ignores such variables, so a host may have some that are meant for other programs. Outside containers
+//! the file therefore wins, because a wrong retention time deletes records. Each variable that is applied or ignored is
+//! reported.
 
 use std::collections::BTreeMap;
 
@@ -21,7 +22,8 @@ const PREFIXES: [&str; 3] = ["KAFKA_", "KAFKA_CFG_", OWN_PREFIX];
 /// The prefix that only this program knows.
 const OWN_PREFIX: &str = "VLTAVA_";
 
-/// The switch with the path of a JAAS file. It is a setting too, for containers that find the file by themselves.
+/// The Java system property with the path of a JAAS file. It is also a setting, for containers that locate the file
+/// themselves.
 pub const JAAS_FILE: &str = "java.security.auth.login.config";
 
 /// The settings that the environment adds to those of the file or replaces there, with remarks on each of them.
@@ -55,8 +57,8 @@ pub(super) fn settings(
     };
     warn("the environment overrides the configuration file", replaced);
     warn(
-        "ignored variables of the environment, because the configuration file has these settings (a variable that \
-         begins with VLTAVA_ instead of KAFKA_ would override it)",
+        "ignoring environment variables for settings that the configuration file already has (a variable that begins \
+         with VLTAVA_ instead of KAFKA_ would override it)",
         ignored,
     );
     if !added.is_empty() {
@@ -107,8 +109,8 @@ fn setting_name(variable: &str) -> String {
     variable.to_lowercase().replace('_', ".").replace("...", "-").replace("..", "_")
 }
 
-/// Whether a variable of that name is meant as a setting. Settings of older Kafka releases are, so that the operator is
-/// told what became of them; but Kubernetes puts `KAFKA_PORT` everywhere.
+/// Whether a variable of that name is meant as a setting. Removed Kafka settings count, so that the operator gets a
+/// warning; `KAFKA_PORT` does not, because Kubernetes sets it everywhere.
 fn is_setting(name: &str) -> bool {
     const PREFIXES: [&str; 4] =
         ["listener.name.", "config.providers.", "rsm.config.", "rlmm.config."];
@@ -124,7 +126,7 @@ fn misspelt(variables: &BTreeMap<String, String>) -> Vec<String> {
     let line = |variable: &String| {
         let prefix = PREFIXES.into_iter().rev().find(|prefix| variable.starts_with(prefix))?;
         let name = setting_name(&variable[prefix.len()..]);
-        // One letter in five: KAFKA_BROKER_URL is no misspelt KAFKA_BROKER_ID.
+        // At most one letter in five may differ: KAFKA_BROKER_URL is not a misspelt KAFKA_BROKER_ID.
         let near = crate::check::nearest(&name, name.len() / 5).filter(|_| !is_setting(&name))?;
         let meant = near.replace('_', "__").replace('-', "___").replace('.', "_").to_uppercase();
         Some(format!("{variable} names no setting: did you mean {prefix}{meant}?"))

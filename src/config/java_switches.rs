@@ -1,5 +1,6 @@
-//! The switches `-DNAME=VALUE` that variables such as `KAFKA_OPTS` give to the Java VM of Kafka. Some have the same
-//! meaning here. Those that would change how Kafka connects or whom it trusts, and do nothing here, are reported.
+//! The Java system properties (`-DNAME=VALUE`, called switches here) that variables such as `KAFKA_OPTS` pass to
+//! Kafka's JVM. Some have the same meaning here. Those that would change how Kafka connects or whom it trusts, but do
+//! nothing here, are reported.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -15,7 +16,7 @@ const VARIABLES: [&str; 8] = [
     "JAVA_TOOL_OPTIONS",
 ];
 
-/// The beginnings of the switches that are reported. Others concern the VM itself, its log, or agents.
+/// The prefixes of the system properties that are reported. Others concern the JVM itself, its log, or agents.
 const FAMILIES: [&str; 15] = [
     "com.sun.net.",
     "com.sun.security.",
@@ -34,7 +35,7 @@ const FAMILIES: [&str; 15] = [
     "sun.security.",
 ];
 
-/// The switches of these families that are read here.
+/// The system properties with those prefixes that are supported.
 const READ: [&str; 14] = [
     "http.nonProxyHosts",
     "http.proxyHost",
@@ -52,7 +53,7 @@ const READ: [&str; 14] = [
     "org.apache.kafka.sasl.oauthbearer.allowed.urls",
 ];
 
-/// The switches of these families whose usual wish is met without them.
+/// The system properties with those prefixes whose usual purpose is met without them.
 const MET: [&str; 4] = [
     // IPv4 comes first anyway.
     "java.net.preferIPv4Stack",
@@ -63,14 +64,14 @@ const MET: [&str; 4] = [
     "sun.net.inetaddr.ttl",
 ];
 
-/// The consequence of a switch.
+/// The effect of a Java system property here.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum SwitchEffect {
     /// It means the same as for Kafka.
     Read,
     /// It would change how Kafka connects or whom it trusts, and does nothing here.
     Ignored,
-    /// Nothing is missing without it.
+    /// The property is not needed here.
     Needless,
 }
 
@@ -85,7 +86,7 @@ pub fn switch_effect(name: &str) -> SwitchEffect {
     }
 }
 
-/// The value of a switch in the environment of this process.
+/// The value of a Java system property in this process's environment variables.
 pub fn java_switch(name: &str) -> Option<String> {
     let mut texts = VARIABLES.into_iter().filter_map(|variable| std::env::var(variable).ok());
     texts.find_map(|text| value_in(&text, name).map(str::to_owned))
@@ -103,14 +104,16 @@ fn switches(text: &str) -> impl DoubleEndedIterator<Item = (&str, &str)> {
     })
 }
 
-/// A warning for each variable with switches that do nothing here. It has no values, which may be passwords.
+/// A warning for each variable with system properties that do nothing here. It omits their values, which may be
+/// passwords.
 pub(super) fn ignored(variables: &BTreeMap<String, String>) -> Vec<String> {
     let is_ignored = |name: &&str| switch_effect(name) == SwitchEffect::Ignored;
     let warning = |variable: &str| {
         let names = switches(variables.get(variable)?).map(|(name, _)| name);
         let names = Vec::from_iter(names.filter(is_ignored).collect::<BTreeSet<_>>()).join(", ");
-        (!names.is_empty())
-            .then(|| format!("these switches for Java in {variable} have no effect here: {names}"))
+        (!names.is_empty()).then(|| {
+            format!("these Java system properties in {variable} have no effect here: {names}")
+        })
     };
     VARIABLES.into_iter().filter_map(warning).collect()
 }
@@ -131,7 +134,7 @@ mod tests {
         let text = "-Dhttps.proxyHost=p -DsocksProxyHost=s -Djavax.net.ssl.keyStorePassword=secret \
                     -Djava.awt.headless=true -Dorg.apache.kafka.disallowed.login.modules=a";
         let variables = BTreeMap::from([("KAFKA_OPTS".to_owned(), text.to_owned())]);
-        let expected = "these switches for Java in KAFKA_OPTS have no effect here: \
+        let expected = "these Java system properties in KAFKA_OPTS have no effect here: \
                         javax.net.ssl.keyStorePassword, org.apache.kafka.disallowed.login.modules, socksProxyHost";
         assert_eq!(ignored(&variables), [expected]);
     }

@@ -12,7 +12,7 @@ use std::net::Ipv6Addr;
 use crate::value;
 use vltava_protocol::types::{Address, NodeId, host_port, list_items};
 
-/// The protocol of a listener below Kafka's own.
+/// The security protocol of a listener.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 pub enum SecurityProtocol {
     /// Plain TCP.

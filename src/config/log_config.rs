@@ -4,7 +4,7 @@
 //!
 //! A value comes from the first of: the topic's own setting; the broker's key of the same meaning, dynamic settings
 //! included, of which there may be several (hours, minutes and milliseconds: the finest that is set); the default. A
-//! partition gets a new one whenever either changes.
+//! partition gets a new `LogConfig` whenever the topic's or the broker's settings change.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -119,11 +119,11 @@ pub struct LogConfig {
     pub takes_dead_letters: bool,
     /// The name of the master key for new segments; none if the setting names none.
     pub encryption_key: Option<Arc<str>>,
-    /// Whether the setting says that they are not encrypted, and is not just missing.
+    /// Whether the setting explicitly turns encryption off, rather than just being absent.
     pub encryption_off: bool,
     /// The rule for the subjects of keys, if their schema ids are validated.
     pub key_schemas: Option<NameStrategy>,
-    /// The same for values.
+    /// The rule for the subjects of values, if their schema ids are validated.
     pub value_schemas: Option<NameStrategy>,
 }
 
@@ -149,8 +149,9 @@ impl LogConfig {
         Ok(config)
     }
 
-    /// Like [`new`](Self::new), but ignores invalid overrides, as a broker must do with stored ones. If one of them
-    /// decides which records stay, all do: the default might delete what the topic was meant to keep.
+    /// Like [`new`](Self::new), but ignores invalid overrides, as a broker must do with stored ones. An invalid
+    /// override that affects retention is replaced by "keep everything": the default might delete records that the
+    /// topic was meant to keep.
     pub fn lenient(broker: &Config, overrides: &BTreeMap<String, String>) -> Self {
         let usable = |(name, text): (&String, &String)| {
             let text = match value::parse(keys::find(TOPIC, name)?, text) {
@@ -242,7 +243,7 @@ impl Default for LogConfig {
     }
 }
 
-/// The value of the setting `name` with which it deletes no record; none if it never does.
+/// The value of the setting `name` that keeps all records; none if the setting never deletes any.
 fn keeping_all(name: &str) -> Option<String> {
     match name {
         "cleanup.policy" => Some(String::new()),
@@ -252,8 +253,8 @@ fn keeping_all(name: &str) -> Option<String> {
     }
 }
 
-/// The master key that a setting names, if it names one. There is a word for none, because Kafka's tools cannot set an
-/// empty value over that of the broker.
+/// The master key that a setting names, if any. `none` means no key, because Kafka's tools cannot override the broker's
+/// value with an empty one.
 pub fn master_key(text: &str) -> Option<&str> {
     Some(text).filter(|name| !matches!(*name, "" | "none"))
 }
@@ -263,17 +264,17 @@ struct Reader<'a>(&'a BTreeMap<&'static str, Value>);
 
 impl Reader<'_> {
     fn long(&self, name: &str) -> Result<i64, String> {
-        self.0.get(name).and_then(Value::as_i64).ok_or_else(|| format!("{name} has no number"))
+        self.0.get(name).and_then(Value::as_i64).ok_or_else(|| format!("{name} is not a number"))
     }
 
     fn int(&self, name: &str) -> Result<i32, String> {
-        i32::try_from(self.long(name)?).map_err(|_| format!("{name} does not fit"))
+        i32::try_from(self.long(name)?).map_err(|_| format!("{name} does not fit in 32 bits"))
     }
 
     fn double(&self, name: &str) -> Result<f64, String> {
         match self.0.get(name) {
             Some(Value::Double(value)) => Ok(*value),
-            _ => Err(format!("{name} has no number")),
+            _ => Err(format!("{name} is not a number")),
         }
     }
 
@@ -295,7 +296,8 @@ impl Reader<'_> {
         }
     }
 
-    /// The validation of keys or of values. Either vendor's name turns it on, and chooses another strategy.
+    /// The subject name strategy for keys or values, if validation is on. Confluent's and Redpanda's setting names both
+    /// work.
     fn schemas(&self, side: &str) -> Option<NameStrategy> {
         let is_on = self.boolean(&format!("confluent.{side}.schema.validation"))
             || self.boolean(&format!("redpanda.{side}.schema.id.validation"));

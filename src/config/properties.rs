@@ -123,7 +123,7 @@ mod tests {
     }
 
     #[test]
-    fn the_ways_to_part_a_name_from_its_value() {
+    fn separators_of_name_and_value() {
         check(
             "a=b\nc: d\ne f\n  g  =  h  \ni\nj=\n",
             &[("a", "b"), ("c", "d"), ("e", "f"), ("g", "h  "), ("i", ""), ("j", "")],

@@ -101,7 +101,7 @@ impl Providers<'_> {
             "EnvVarConfigProvider" => Ok(Some("env")),
             // Otherwise the reference itself would be taken for the value.
             _ => Err(format!(
-                "config.providers.{provider}.class={class} is not there: only FileConfigProvider, \
+                "config.providers.{provider}.class={class} is not supported: only FileConfigProvider, \
                  DirectoryConfigProvider and EnvVarConfigProvider are"
             )),
         }

@@ -4,9 +4,9 @@
 //! region = 'eu' AND (kind IN ('order', 'refund') OR amount >= 100) AND NOT test
 //! ```
 //!
-//! A name alone asks whether the record has the header. A comparison with a header that the record lacks is false.
-//! Numbers are compared as numbers, everything else as text. Words in capitals may have any case. Names with other
-//! characters than letters, digits, `.`, `-` and `_` stand in double quotes.
+//! A name alone tests whether the record has the header. A comparison with a missing header is false. Numbers are
+//! compared as numbers, everything else as text. Keywords are case-insensitive. Names with characters other than
+//! letters, digits, `.`, `-` and `_` need double quotes.
 
 use std::fmt;
 
@@ -58,14 +58,14 @@ pub enum Literal {
     Number(f64),
 }
 
-/// The reason why a text is no filter, and the place, counted in characters from 1.
+/// A syntax error in a filter, with its position, counted in characters from 1.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct NoFilter {
+pub struct FilterSyntaxError {
     place: usize,
     why: &'static str,
 }
 
-impl fmt::Display for NoFilter {
+impl fmt::Display for FilterSyntaxError {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         write!(f, "{} at character {}", self.why, self.place)
     }
@@ -76,9 +76,9 @@ impl RecordFilter {
     ///
     /// # Errors
     /// The first mistake.
-    pub fn parse(text: &str) -> Result<Option<Self>, NoFilter> {
+    pub fn parse(text: &str) -> Result<Option<Self>, FilterSyntaxError> {
         if text.len() > LENGTH_MAX {
-            return Err(NoFilter { place: LENGTH_MAX, why: "the filter is too long" });
+            return Err(FilterSyntaxError { place: LENGTH_MAX, why: "the filter is too long" });
         }
         let tokens = tokens(text)?;
         if tokens.len() == 1 {
@@ -88,7 +88,9 @@ impl RecordFilter {
         let filter = parser.any()?;
         match parser.next() {
             (_, Token::End) => Ok(Some(filter)),
-            (place, _) => Err(NoFilter { place, why: "AND, OR or the end is missing" }),
+            (place, _) => {
+                Err(FilterSyntaxError { place, why: "expected AND, OR or the end of the filter" })
+            }
         }
     }
 
@@ -145,7 +147,7 @@ enum Token {
 }
 
 /// The tokens with their places. The last one is the end.
-fn tokens(text: &str) -> Result<Vec<(usize, Token)>, NoFilter> {
+fn tokens(text: &str) -> Result<Vec<(usize, Token)>, FilterSyntaxError> {
     let characters: Vec<char> = text.chars().collect();
     let (mut tokens, mut at) = (Vec::new(), 0);
     while let Some(first) = characters.get(at).copied() {
@@ -177,7 +179,7 @@ fn tokens(text: &str) -> Result<Vec<(usize, Token)>, NoFilter> {
 }
 
 /// A text in quotes, and the characters that it takes up. A doubled quote stands for itself.
-fn quoted(characters: &[char], begin: usize) -> Result<(Token, usize), NoFilter> {
+fn quoted(characters: &[char], begin: usize) -> Result<(Token, usize), FilterSyntaxError> {
     let (quote, mut text, mut at) = (characters[begin], String::new(), begin + 1);
     while let Some(next) = characters.get(at).copied() {
         if next == quote && characters.get(at + 1) != Some(&quote) {
@@ -188,15 +190,15 @@ fn quoted(characters: &[char], begin: usize) -> Result<(Token, usize), NoFilter>
         text.push(next);
         at += if next == quote { 2 } else { 1 };
     }
-    Err(NoFilter { place: begin + 1, why: "the quote has no end" })
+    Err(FilterSyntaxError { place: begin + 1, why: "the quote is not closed" })
 }
 
-fn word(characters: &[char], begin: usize) -> Result<(Token, usize), NoFilter> {
+fn word(characters: &[char], begin: usize) -> Result<(Token, usize), FilterSyntaxError> {
     let is_part = |next: &&char| next.is_alphanumeric() || matches!(next, '.' | '-' | '_' | '+');
     let text: String = characters[begin..].iter().take_while(is_part).collect();
     let length = text.chars().count();
     if length == 0 {
-        return Err(NoFilter { place: begin + 1, why: "an unexpected character" });
+        return Err(FilterSyntaxError { place: begin + 1, why: "an unexpected character" });
     }
     let number = text.parse::<f64>().ok().filter(|_| text.contains(|c: char| c.is_ascii_digit()));
     let token = number.map_or(Token::Word(text), |number| Token::Value(Literal::Number(number)));
@@ -225,7 +227,7 @@ impl Parser {
         is_next
     }
 
-    fn any(&mut self) -> Result<RecordFilter, NoFilter> {
+    fn any(&mut self) -> Result<RecordFilter, FilterSyntaxError> {
         let mut filter = self.all()?;
         while self.takes("OR") {
             filter = RecordFilter::Or(filter.into(), self.all()?.into());
@@ -233,7 +235,7 @@ impl Parser {
         Ok(filter)
     }
 
-    fn all(&mut self) -> Result<RecordFilter, NoFilter> {
+    fn all(&mut self) -> Result<RecordFilter, FilterSyntaxError> {
         let mut filter = self.one()?;
         while self.takes("AND") {
             filter = RecordFilter::And(filter.into(), self.one()?.into());
@@ -241,9 +243,12 @@ impl Parser {
         Ok(filter)
     }
 
-    fn one(&mut self) -> Result<RecordFilter, NoFilter> {
+    fn one(&mut self) -> Result<RecordFilter, FilterSyntaxError> {
         if self.depth == DEPTH_MAX {
-            return Err(NoFilter { place: self.tokens[self.at].0, why: "nested too deeply" });
+            return Err(FilterSyntaxError {
+                place: self.tokens[self.at].0,
+                why: "nested too deeply",
+            });
         }
         self.depth += 1;
         let filter = if self.takes("NOT") {
@@ -257,7 +262,10 @@ impl Parser {
                 }
                 (_, Token::Word(name) | Token::Name(name)) => self.condition(name)?,
                 (place, _) => {
-                    return Err(NoFilter { place, why: "the name of a header is missing" });
+                    return Err(FilterSyntaxError {
+                        place,
+                        why: "the name of a header is missing",
+                    });
                 }
             }
         };
@@ -265,7 +273,7 @@ impl Parser {
         Ok(filter)
     }
 
-    fn condition(&mut self, name: String) -> Result<RecordFilter, NoFilter> {
+    fn condition(&mut self, name: String) -> Result<RecordFilter, FilterSyntaxError> {
         if self.takes("IN") {
             return self.list(name);
         }
@@ -276,10 +284,10 @@ impl Parser {
         Ok(RecordFilter::Has(name))
     }
 
-    fn list(&mut self, name: String) -> Result<RecordFilter, NoFilter> {
+    fn list(&mut self, name: String) -> Result<RecordFilter, FilterSyntaxError> {
         let (place, token) = self.next();
         if token != Token::Open {
-            return Err(NoFilter { place, why: "( is missing after IN" });
+            return Err(FilterSyntaxError { place, why: "( is missing after IN" });
         }
         let mut values = vec![self.value()?];
         while self.tokens[self.at].1 == Token::Comma {
@@ -290,19 +298,20 @@ impl Parser {
         Ok(RecordFilter::In(name, values))
     }
 
-    fn value(&mut self) -> Result<Literal, NoFilter> {
+    fn value(&mut self) -> Result<Literal, FilterSyntaxError> {
         match self.next() {
             (_, Token::Value(literal)) => Ok(literal),
-            (place, _) => {
-                Err(NoFilter { place, why: "a number or a text in single quotes is missing" })
-            }
+            (place, _) => Err(FilterSyntaxError {
+                place,
+                why: "a number or a text in single quotes is missing",
+            }),
         }
     }
 
-    fn closed(&mut self) -> Result<(), NoFilter> {
+    fn closed(&mut self) -> Result<(), FilterSyntaxError> {
         match self.next() {
             (_, Token::Close) => Ok(()),
-            (place, _) => Err(NoFilter { place, why: ") is missing" }),
+            (place, _) => Err(FilterSyntaxError { place, why: ") is missing" }),
         }
     }
 }
@@ -353,7 +362,7 @@ mod tests {
     }
 
     #[test]
-    fn mistakes_have_their_place() {
+    fn syntax_errors_have_their_position() {
         for (filter, place) in [
             ("region =", 9),
             ("region = eu", 10),

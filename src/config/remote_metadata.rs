@@ -5,7 +5,7 @@ use std::collections::BTreeMap;
 use crate::server::Config;
 use vltava_protocol::types::Millis;
 
-/// The beginnings of the keys that only Kafka needs: the settings of its clients, and how long it tries at a start.
+/// The prefixes of the keys that only Kafka needs: the settings of its clients, and its retries at startup.
 const KAFKAS_OWN: [&str; 5] =
     ["common.client.", "producer.", "consumer.", "admin.", "initialization."];
 const STEM: &str = "remote.log.metadata.";

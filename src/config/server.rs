@@ -59,9 +59,9 @@ impl Overlay {
 /// Lines for the operator about the sources of a configuration.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Remarks {
-    /// Something may be other than the operator believes.
+    /// Things that may differ from the operator's intent.
     pub warnings: Vec<String>,
-    /// Nothing is wrong.
+    /// Informational lines.
     pub notes: Vec<String>,
 }
 
@@ -181,8 +181,8 @@ impl Config {
         self.try_with_overlay(overlay.clone()).unwrap_or_else(|_| self.with_valid_changes(overlay))
     }
 
-    /// This configuration with every change towards `wanted` that is valid. A setting that no longer fits the file does
-    /// not keep the others from taking effect.
+    /// This configuration with every valid change towards `wanted`. A setting that conflicts with the file does not
+    /// keep the others from taking effect.
     fn with_valid_changes(&self, wanted: Overlay) -> Self {
         let (mut config, mut warnings) = (self.clone(), Vec::new());
         for is_default in [true, false] {
@@ -238,7 +238,7 @@ impl Config {
     /// A setting of one listener, and of one mechanism there: `listener.name.LISTENER.MECHANISM.KEY`, or else
     /// `listener.name.LISTENER.KEY`, or else `KEY`.
     ///
-    /// As in Kafka, users are listed for a mechanism of a listener, and nowhere else.
+    /// As in Kafka, `sasl.jaas.config` counts only with the prefix of both a listener and a mechanism.
     pub fn of_listener(
         &self,
         listener: &str,
@@ -257,7 +257,7 @@ impl Config {
         found.map(|text| text.trim().to_owned())
     }
 
-    /// The dynamic settings that may protect listeners and connections, to see whether they have changed.
+    /// The dynamic settings that may affect TLS or SASL, for detecting changes.
     pub fn dynamic_protection(&self) -> BTreeMap<String, String> {
         let protects = |name: &str| {
             name.starts_with("listener.") || name.contains("ssl.") || name.contains("sasl.")
@@ -427,7 +427,8 @@ impl Config {
         Some((if host.is_empty() { "127.0.0.1" } else { host }, port))
     }
 
-    /// `schema.registry.listener`, in the same way.
+    /// `schema.registry.listener`: the host and the port; none where it is not set. Without a host it is this machine
+    /// alone.
     pub fn schema_registry_listener(&self) -> Option<(&str, u16)> {
         let Address { host, port, .. } = Address::of_http(self.schema_registry_listener_text())?;
         Some((if host.is_empty() { "127.0.0.1" } else { host }, port))
@@ -473,12 +474,12 @@ fn usable(
             let problem = match key.mode {
                 UpdateMode::ReadOnly => Some("it may not change while a node runs".to_string()),
                 UpdateMode::PerBroker if !for_one => {
-                    Some("it is a setting of one broker".to_string())
+                    Some("it can only be set for a single broker".to_string())
                 }
                 _ => value::parse(key, text).err(),
             };
             if let Some(problem) = &problem {
-                warnings.push(format!("the dynamic setting {name} is passed over: {problem}"));
+                warnings.push(format!("the dynamic setting {name} is ignored: {problem}"));
             }
             problem.is_none()
         };
@@ -575,7 +576,7 @@ mod tests {
     }
 
     #[test]
-    fn a_setting_that_fits_no_longer_takes_no_others_along() {
+    fn a_conflicting_setting_does_not_block_the_others() {
         let overlay = Overlay {
             default: settings(&[("log.retention.ms", "-1")]),
             broker: settings(&[("cordoned.log.dirs", "/gone"), ("num.io.threads", "3")]),

@@ -112,7 +112,7 @@ fn is_container(variables: &BTreeMap<String, String>) -> bool {
     let marks = ["/.dockerenv", "/run/.containerenv"];
     marks.iter().any(|path| Path::new(path).exists())
         || ["container", "KUBERNETES_SERVICE_HOST"].iter().any(|name| variables.contains_key(*name))
-        // The first process is a machine's own `init`, or else a container's only program.
+        // Process 1 is either a machine's `init` or a container's only program.
         || std::process::id() == 1
 }
 
@@ -203,7 +203,7 @@ mod tests {
     }
 
     #[test]
-    fn the_samples_are_good() {
+    fn the_samples_are_valid() {
         for (name, broker, controller, log_dir) in [
             ("server", true, true, "/var/lib/vltava"),
             // These two may run on one machine.

@@ -15,7 +15,7 @@ impl Config {
         Self::from_map(node.into_iter().chain(settings)).expect("a configuration")
     }
 
-    /// The node that gave Kafka's recorded answers.
+    /// The configuration of the node on which Kafka's answers were recorded.
     pub fn recorded<'a>(settings: impl IntoIterator<Item = (&'a str, &'a str)>) -> Self {
         let node = [
             ("process.roles", "broker,controller"),

@@ -13,9 +13,8 @@ const AS_RETENTION: i64 = -2;
 const UNLIMITED: i64 = -1;
 
 /// The refusal of a topic that is both encrypted and tiered.
-pub const NOT_IN_CLEAR: &str = "A topic with encryption.key cannot have remote.storage.enable=true unless its copies are \
-     encrypted too (rsm.config.encryption.enabled=true, on controllers as well): its records would be in the bucket in \
-     clear.";
+pub const NOT_IN_CLEAR: &str = "A topic with encryption.key cannot have remote.storage.enable=true unless its remote segments are encrypted too \
+     (rsm.config.encryption.enabled=true, on controllers as well): its records would be in the bucket in clear.";
 
 /// A topic's settings for tiered storage, as they are written.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -102,17 +101,17 @@ impl LogConfig {
         Limits { unit: "bytes", total: self.retention_bytes, local, lag }
     }
 
-    /// How long copied records stay on the disk, in ms, and how many bytes stay; −1 for no limit.
+    /// How long uploaded records stay on the local disk, in ms, and how many bytes stay; −1 for no limit.
     pub const fn local_retention(&self) -> (i64, i64) {
         (self.in_ms().local(), self.in_bytes().local())
     }
 
-    /// The age in ms, and the newer bytes, at which a segment is copied (KIP-1241); −1 for never.
+    /// The age in ms, and the bytes of newer data, at which a segment is uploaded (KIP-1241); −1 for never.
     pub const fn copy_lag(&self) -> (i64, i64) {
         (self.in_ms().lag(), self.in_bytes().lag())
     }
 
-    /// Checks the rules of a tiered topic, in Kafka's order. `node` is the one that decides.
+    /// Checks the rules of a tiered topic, in Kafka's order, against the configuration of the deciding `node`.
     pub(super) fn check_tiered(&self, node: &Config) -> Result<(), String> {
         if !self.remote.enable {
             return Ok(());
@@ -141,7 +140,8 @@ impl LogConfig {
         }
     }
 
-    /// Checks that copies are not left behind. `before` has the topic's own settings before the change.
+    /// Checks that disabling tiering leaves no remote segments behind. `before` has the topic's own settings before the
+    /// change.
     pub(super) fn check_switched_off(
         &self,
         before: &BTreeMap<String, String>,
@@ -174,7 +174,7 @@ impl Config {
         self.behind(self.remote_log_metadata_manager_impl_prefix())
     }
 
-    /// Whether the settings of the store say that copies are encrypted.
+    /// Whether the store's settings enable encryption of remote segments.
     pub fn encrypts_copies(&self) -> bool {
         self.remote_storage_settings().get("encryption.enabled").is_some_and(|text| is_true(text))
     }
@@ -186,7 +186,7 @@ impl Config {
         self.originals().iter().filter_map(own).collect()
     }
 
-    /// Checks the defaults of topics at a start, which Kafka does in the words of a topic's keys.
+    /// Checks the brokers' topic defaults at startup. Kafka's messages use the topic keys' names here.
     pub(super) fn check_local_retention(&self) -> Result<(), String> {
         let defaults = LogConfig::lenient(self, &BTreeMap::new());
         [defaults.in_bytes(), defaults.in_ms()].iter().try_for_each(|one| one.check_local(""))

@@ -1,7 +1,7 @@
 //! Creates and deletes ACLs (KIP-140, KIP-290). The API's handler has checked the caller's permission.
 //!
-//! An ACL is identified by its fields. Its id is the controller's own, and only records contain it. Creating an ACL
-//! that exists writes nothing.
+//! An ACL is identified by its fields. Its id is internal to the controller, and appears only in records. Creating an
+//! ACL that exists writes nothing.
 
 use std::collections::{BTreeSet, HashSet};
 
@@ -44,7 +44,8 @@ impl Machine {
             let verdict = validate(creation, version);
             results.push(result(&verdict));
             let Ok(acl) = verdict else { continue };
-            // One ACL beyond the limit refuses them all. The rest is still checked, because the response covers each.
+            // One ACL over the limit fails the whole request. The rest are still validated, because each needs a
+            // result.
             let is_enough = made.len() > RECORDS_MAX;
             if is_enough || self.image().acls.contains(&acl) || made.contains(&acl) {
                 continue;
@@ -111,7 +112,7 @@ impl Machine {
         matched
     }
 
-    /// An unused id.
+    /// A random ACL id that is not in use.
     fn new_acl_id(&mut self) -> Uuid {
         loop {
             let id = Uuid::from_random(self.random.bytes());

@@ -14,7 +14,7 @@ use vltava_protocol::wire::stored::metadata::{
 };
 use vltava_raft::events::VersionedRecord;
 
-/// The reason by which Kafka aborts the transaction of a former controller.
+/// Kafka's reason text for aborting the transaction of a previous controller.
 const FAILOVER: &str = "Controller failover";
 /// The name of the transaction that holds the first records.
 const BOOTSTRAP: &str = "Bootstrap records";
@@ -48,8 +48,8 @@ pub(crate) fn records(
     }
     records.extend_from_slice(bootstrap);
     if level(bootstrap, ELR_VERSION) > 0 {
-        // Eligible leader replicas need one `min.insync.replicas` for the whole cluster. From now on the brokers' files
-        // have no say.
+        // Eligible leader replicas need one `min.insync.replicas` for the whole cluster. From now on the value in the
+        // brokers' files is ignored.
         let config = ConfigRecord {
             resource_type: ResourceType::BROKER.0,
             name: "min.insync.replicas".to_owned(),

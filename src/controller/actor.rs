@@ -6,9 +6,9 @@
 //! leadership ends, the actor stops: callers get NOT_CONTROLLER, and the actor's successor replays the log into a new
 //! machine.
 //!
-//! Before an orderly stop of the node the controller retires: it refuses new requests, and says when everything that it
-//! has written is committed and answered. Only then may the node give up its leadership of the quorum, so that no
-//! request fails or is carried out twice.
+//! Before a graceful stop of the node the controller retires: it refuses new requests, and reports when all its writes
+//! are committed and answered. Only then may the node give up its leadership of the quorum, so that no request fails or
+//! is carried out twice.
 //!
 //! | event of the quorum | standby | active controller |
 //! |---|---|---|
@@ -17,7 +17,7 @@
 //! | `Leading` | becomes active: sessions, timers, first records | stops: it cannot lead twice |
 //! | `Following` | goes on | stops |
 //! | `VotersDue` | | gives the quorum's own record its place in the log, which this actor numbers |
-//! | `Relieved` | | retires, and has another node lead |
+//! | `RemovedFromVoters` | | retires, and has another node lead |
 
 use std::collections::VecDeque;
 use std::fmt;
@@ -64,7 +64,7 @@ pub struct ControllerSpec {
     pub proposer: Arc<dyn Proposer>,
     /// The clock.
     pub clock: Clock,
-    /// The seed of the machine's random numbers. Each life needs another one, or ids of topics would repeat.
+    /// The seed of the machine's random numbers. It must differ after each restart, or topic ids would repeat.
     pub seed: Arc<dyn Fn() -> u64 + Send + Sync>,
 }
 
@@ -80,14 +80,14 @@ struct Pending {
 enum Role {
     Standby,
     Active(LeaderEpoch),
-    /// Was active, and decides nothing more.
+    /// The controller was active, and accepts no more requests.
     Retired,
 }
 
-/// The actor.
+/// The controller's actor.
 pub struct Controller {
     spec: ControllerSpec,
-    /// Becomes active with `Leading` and stays so until the end of this life. Only a new life is a standby again.
+    /// Becomes active with `Leading`, and stays so until the actor stops. Only a restart makes it a standby again.
     role: Role,
     /// None until the quorum has sent a state.
     machine: Option<Machine>,
@@ -95,7 +95,7 @@ pub struct Controller {
     waiting: VecDeque<Ask>,
     /// Responses whose records are not committed yet, in the order of the log.
     pending: VecDeque<Pending>,
-    /// The port for the quorum's events, until this life has subscribed.
+    /// The port for the quorum's events; taken when the actor subscribes.
     follows: Option<Port<QuorumEvent>>,
     /// Answered when a retired controller has sent all of its responses. The stop of the node waits for that, and so
     /// does its removal from the voters.
@@ -118,7 +118,7 @@ impl fmt::Debug for ControllerSpec {
 }
 
 impl Controller {
-    /// The controller as a supervisor's child that is reached through `handle`. Every life starts from a loaded state.
+    /// The controller as a supervised child, reached through `handle`. Every restart begins from a loaded image.
     pub fn child(spec: ControllerSpec, handle: &supervision::Handle<Self>) -> Child {
         let own = handle.clone();
         Child::new("controller", MAILBOX, handle, move |watch| {
@@ -126,11 +126,11 @@ impl Controller {
             controller.follows = Some(own.port());
             controller
         })
-        // It also ends when another node becomes the leader, which is no fault.
+        // The actor also restarts when another node becomes the leader, which is not a failure.
         .intensity(Intensity::per_minute(60))
     }
 
-    /// A standby without a state.
+    /// A standby controller that has loaded no metadata yet.
     pub fn new(spec: ControllerSpec, watch: DeathWatch) -> Self {
         Self {
             spec,
@@ -225,7 +225,7 @@ impl Controller {
         }
     }
 
-    /// Applies and appends records that follow from no request.
+    /// Applies and appends records that do not come from a request.
     fn write(
         &mut self,
         records: Vec<Vec<VersionedRecord>>,
@@ -265,14 +265,14 @@ impl Controller {
         let first = machine.next_offset - Offset::try_from(count).unwrap_or(0);
         debug_assert!(
             self.pending.back().is_none_or(|before| before.last < first),
-            "answers wait in the order of the log"
+            "pending responses must be in log order"
         );
         self.pending.push_back(Pending { last: machine.next_offset - 1, answers });
         let committed = self.spec.proposer.propose(epoch, first, batches);
         self.await_commit(committed, context);
     }
 
-    /// Gives the quorum's own records their place in the log.
+    /// Has the quorum append its voter records at the controller's next offset.
     fn write_voters(&mut self, upgrade: bool, context: &mut Context<Self>) {
         let (Role::Active(epoch), Some(machine)) = (self.role, self.machine.as_mut()) else {
             return;
@@ -303,7 +303,7 @@ impl Controller {
         self.finish_retirement();
     }
 
-    /// Decides nothing more, and tells `retired` when every response has left.
+    /// Stops accepting requests, and notifies `retired` when all responses are sent.
     fn retire(&mut self, retired: oneshot::Sender<()>) {
         if let Role::Active(_) = self.role {
             self.role = Role::Retired;
@@ -328,7 +328,7 @@ impl Controller {
     fn resign(&mut self, code: ErrorCode, context: &mut Context<Self>) {
         tracing::warn!(%code, "the controller resigns, its state may be ahead of the log");
         self.role = Role::Standby;
-        // The callers go on until they return. With the machine they would find the same work due for ever.
+        // Drop the machine: the callers' loops keep running, and would find the same work due forever.
         self.machine = None;
         self.refuse_all();
         self.watch.fail();
@@ -336,7 +336,7 @@ impl Controller {
     }
 
     fn fail(&mut self, error: &Error, context: &mut Context<Self>) {
-        tracing::error!(%error, "a metadata record does not fit what is there");
+        tracing::error!(%error, "cannot apply a metadata record: it contradicts the controller's state");
         self.resign(ErrorCode::UnknownServerError, context);
     }
 
@@ -421,12 +421,12 @@ impl Handler<Ask> for Controller {
         if let (ControllerRequest::BrokerHeartbeat(heartbeat), Some(machine)) =
             (&ask.request, self.machine.as_mut())
         {
-            // The broker is alive, even if its heartbeat waits long in the queue.
+            // Count the heartbeat on arrival: it may wait long in the queue.
             let now = self.spec.clock.monotonic();
-            machine.heard_of(heartbeat.broker_id, heartbeat.broker_epoch, now);
+            machine.count_heartbeat(heartbeat.broker_id, heartbeat.broker_epoch, now);
         }
         if let ControllerRequest::BrokerRegistration(_) = &ask.request {
-            // A broker that was killed may be back before the next look at the links.
+            // A broker that was killed may be back before the next periodic check of the links.
             self.watch_links();
         }
         self.waiting.push_back(ask);
@@ -479,7 +479,7 @@ impl Handler<QuorumEvent> for Controller {
                 self.lead(epoch, context);
             }
             QuorumEvent::VotersDue => self.write_voters(false, context),
-            QuorumEvent::Relieved => {
+            QuorumEvent::RemovedFromVoters => {
                 let (retired, is_retired) = oneshot::channel();
                 self.retire(retired);
                 let proposer = Arc::clone(&self.spec.proposer);
@@ -508,8 +508,8 @@ impl Handler<Stop> for Controller {
 
 #[cfg(test)]
 impl Controller {
-    /// Writes records as a timer does. True if the machine may decide more afterwards.
-    pub(super) fn goes_on_after(
+    /// Writes records as a timer does. Returns whether the machine still exists afterwards.
+    pub(super) fn write_and_survive(
         &mut self,
         records: Vec<VersionedRecord>,
         context: &mut Context<Self>,

@@ -143,7 +143,7 @@ impl Machine {
         }
     }
 
-    /// Whether a broker may be in sync: it is at work, and has not restarted since it caught up.
+    /// Whether a broker may join the in-sync set: it is active, and has not restarted since it caught up.
     fn is_eligible(&self, state: &BrokerState) -> bool {
         let same = |epoch: i64| {
             state.broker_epoch == ANY_EPOCH

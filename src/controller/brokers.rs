@@ -1,5 +1,5 @@
-//! The life of a broker, from the controller's view: heartbeats, fencing, controlled shutdown. This file finds the
-//! partitions that are affected; `elections` changes them, and `registration` begins a broker's life. The controller
+//! A broker's lifecycle, from the controller's view: heartbeats, fencing, controlled shutdown. This file finds the
+//! affected partitions, `elections` changes them, and `registration` begins a broker's incarnation. The controller
 //! never sends requests to a broker.
 //!
 //! Leaving the in-sync sets and being fenced are two steps. Fencing does both, and makes the broker's leaderships move.
@@ -41,21 +41,21 @@ const UNFENCE: i8 = -1;
 /// The value of `in_controlled_shutdown` in a registration change.
 const IN_CONTROLLED_SHUTDOWN: i8 = 1;
 
-/// A change of a broker that affects its partitions.
+/// A change of a broker's state that affects its partitions.
 #[derive(Clone, Copy, Default)]
-pub(crate) struct Happening {
+pub(crate) struct BrokerTransition {
     /// This broker leaves every in-sync set.
     pub(crate) removed: Option<NodeId>,
     /// This broker may lead again, though the image still shows it as fenced.
     pub(crate) added: Option<NodeId>,
-    /// This broker stopped without a sync: it leaves the in-sync and the eligible sets.
+    /// This broker stopped uncleanly: it leaves the in-sync and the eligible sets.
     pub(crate) unclean: Option<NodeId>,
 }
 
 impl Machine {
     /// Counts a heartbeat before it is decided, so that a busy controller does not fence brokers that are alive. Only
     /// the broker's registered epoch has a session.
-    pub(crate) fn heard_of(&mut self, broker: NodeId, epoch: i64, now: Millis) {
+    pub(crate) fn count_heartbeat(&mut self, broker: NodeId, epoch: i64, now: Millis) {
         if self.broker(broker).is_some_and(|known| known.epoch == epoch) {
             self.heartbeats.contact(broker, epoch, now);
         }
@@ -77,7 +77,7 @@ impl Machine {
         self.heartbeats.contact(id, epoch, now);
         let heartbeat = Heartbeat {
             metadata_offset: request.current_metadata_offset,
-            // Otherwise this decision would unfence it, and give it partitions in the failed directory.
+            // Otherwise this decision would unfence the broker, and let it lead partitions in the failed directory.
             wants_fence: request.want_fence || self.has_failed_while_fenced(request),
             wants_shut_down: request.want_shut_down,
             registered_at,
@@ -103,7 +103,7 @@ impl Machine {
             self.heartbeats.begin_shutdown(id, last);
         }
         if next.should_shut_down() {
-            // The broker's next life need not wait for the end of this session.
+            // The broker's next incarnation need not wait for this session to expire.
             self.heartbeats.end_session(id, epoch);
         }
         let response = BrokerHeartbeatResponse {
@@ -131,7 +131,7 @@ impl Machine {
         let (id, broker_epoch) = (request.broker_id, request.broker_epoch);
         let Some(broker) = self.broker(id) else { return };
         let version = self.image().features.metadata_version();
-        // Only directories that it registered: an unknown directory holds no replica.
+        // Only directories that the broker has registered: an unknown directory holds no replica.
         let offline: Vec<Uuid> = request
             .offline_log_dirs
             .iter()
@@ -140,7 +140,8 @@ impl Machine {
             .collect();
         if version.is_directory_assignment_supported() && !offline.is_empty() {
             for directory in &offline {
-                let happening = Happening { removed: Some(id), ..Happening::default() };
+                let happening =
+                    BrokerTransition { removed: Some(id), ..BrokerTransition::default() };
                 self.update_partitions(self.index.in_directory(directory), happening, records);
             }
             let online =
@@ -173,11 +174,11 @@ impl Machine {
                 self.heartbeats.remove(id);
                 continue;
             };
-            // The session belongs to an earlier life of the broker, or the broker is fenced already.
+            // The session belongs to an earlier incarnation of the broker, or the broker is fenced already.
             if broker.epoch != epoch || broker.fenced {
                 continue;
             }
-            tracing::info!(broker = id, epoch, "fencing a broker whose session is over");
+            tracing::info!(broker = id, epoch, "fencing a broker whose session has expired");
             let mut records = Vec::new();
             self.fence(id, &mut records);
             self.heartbeats.register(id, true);
@@ -188,7 +189,7 @@ impl Machine {
     /// Removes the broker from every in-sync set, and so from every leadership; then marks it as fenced.
     fn fence(&self, id: NodeId, records: &mut Vec<VersionedRecord>) {
         let Some(epoch) = self.broker(id).map(|broker| broker.epoch) else { return };
-        let happening = Happening { removed: Some(id), ..Happening::default() };
+        let happening = BrokerTransition { removed: Some(id), ..BrokerTransition::default() };
         self.update_partitions(self.index.in_sync_on(id), happening, records);
         let change = BrokerRegistrationChangeRecord { fenced: FENCE, ..change(id, epoch) };
         records.push((MetadataRecord::BrokerRegistrationChange(change), 0));
@@ -199,7 +200,7 @@ impl Machine {
     fn unfence(&self, id: NodeId, epoch: i64, records: &mut Vec<VersionedRecord>) {
         let change = BrokerRegistrationChangeRecord { fenced: UNFENCE, ..change(id, epoch) };
         records.push((MetadataRecord::BrokerRegistrationChange(change), 0));
-        let happening = Happening { added: Some(id), ..Happening::default() };
+        let happening = BrokerTransition { added: Some(id), ..BrokerTransition::default() };
         self.update_partitions(
             self.index.leaderless().iter().copied().collect(),
             happening,
@@ -215,11 +216,11 @@ impl Machine {
                 BrokerRegistrationChangeRecord { in_controlled_shutdown, ..change(id, epoch) };
             records.push((MetadataRecord::BrokerRegistrationChange(change), 1));
         }
-        let happening = Happening { removed: Some(id), ..Happening::default() };
+        let happening = BrokerTransition { removed: Some(id), ..BrokerTransition::default() };
         self.update_partitions(self.index.in_sync_on(id), happening, records);
     }
 
-    /// Ends the previous life of the broker `id`.
+    /// Writes the partition changes for the end of the previous incarnation of broker `id`.
     pub(super) fn broker_shut_down(
         &self,
         id: NodeId,
@@ -227,11 +228,11 @@ impl Machine {
         records: &mut Vec<VersionedRecord>,
     ) {
         if self.is_elr_enabled() && !clean {
-            let happening = Happening { unclean: Some(id), ..Happening::default() };
+            let happening = BrokerTransition { unclean: Some(id), ..BrokerTransition::default() };
             self.update_partitions(self.index.in_sync_on(id), happening, records);
             self.update_partitions(self.index.eligible_on(id), happening, records);
         } else {
-            let happening = Happening { removed: Some(id), ..Happening::default() };
+            let happening = BrokerTransition { removed: Some(id), ..BrokerTransition::default() };
             self.update_partitions(self.index.in_sync_on(id), happening, records);
         }
     }
@@ -240,7 +241,7 @@ impl Machine {
     pub(crate) fn update_partitions(
         &self,
         partitions: Vec<TopicIdPartition>,
-        happening: Happening,
+        happening: BrokerTransition,
         records: &mut Vec<VersionedRecord>,
     ) {
         // The state after the change: the broker's own record is part of this decision, and not applied yet.

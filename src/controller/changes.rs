@@ -24,7 +24,7 @@ impl Machine {
         Change::new(id, partition, rules, Box::new(serves), Box::new(default_directory))
     }
 
-    /// Whether `node` may lead `partition` now: the broker and the replica's directory are at work.
+    /// Whether `node` may lead `partition` now: the broker is active and the replica's directory is online.
     pub(crate) fn serves(&self, node: NodeId, partition: &PartitionRegistration) -> bool {
         (self.is_active(node) || faults::is_planted("fenced-broker-leads"))
             && self.has_online_directory(node, partition)

@@ -1,6 +1,6 @@
 //! [`ControllerClient`] sends a request to the active controller, in this process or in another.
 //!
-//! The quorum's leader is the active controller. Every attempt looks the leader up anew. While this node leads, the
+//! The quorum's leader is the active controller. Every attempt looks the leader up again. While this node leads, the
 //! controller's actor answers; otherwise the request goes to the leader's controller listener. Requests are Kafka's own
 //! in both cases: a node's requests go as they are, a client's request in an envelope that names the client (KIP-590).
 //!
@@ -39,11 +39,11 @@ use vltava_protocol::wire::stored::principal::DefaultPrincipalData;
 use vltava_raft::Quorum;
 use vltava_raft::machine::LeaderAndEpoch;
 
-/// The pause between two attempts while there is no active controller.
+/// The backoff between two attempts while there is no active controller.
 const RETRY_AFTER: Duration = Duration::from_millis(50);
-/// The pause between two checks that the node which owes an answer still leads.
+/// How often a pending request checks that its target is still the leader.
 const LEADER_CHECK: Duration = Duration::from_millis(25);
-/// The time that a former leader has to answer. One that resigned in good order has answered before.
+/// How long to wait for a response from a replaced leader. A leader that resigned gracefully has already responded.
 const FORMER_LEADER_TIMEOUT: Duration = Duration::from_millis(100);
 
 /// Enough for an envelope around a request and its principal: a header, an address and some lengths.
@@ -93,14 +93,14 @@ node_requests!(
 );
 
 impl NodeRequest for CreateTopicsRequest {
-    /// The response has no code of its own: a standby gives every topic the same one.
+    /// The response has no top-level error code: a standby gives every topic the same code.
     fn error_code(response: &CreateTopicsResponse) -> i16 {
         response.topics.first().map_or(0, |topic| topic.error_code)
     }
 }
 
 impl NodeRequest for IncrementalAlterConfigsRequest {
-    /// For the reports of mirrors. A standby gives every resource the same code.
+    /// Mirrors send their reports with this request. A standby gives every resource the same code.
     fn error_code(response: &IncrementalAlterConfigsResponse) -> i16 {
         response.responses.first().map_or(0, |resource| resource.error_code)
     }
@@ -121,7 +121,7 @@ pub struct Origin<'a> {
     pub version: i16,
 }
 
-/// See the module. Cheap to clone.
+/// Sends requests to the active controller, wherever it runs. Cheap to clone.
 #[derive(Clone)]
 pub struct ControllerClient {
     /// This node.
@@ -158,7 +158,7 @@ impl ControllerClient {
         async move { client.send_with(request, context).await }
     }
 
-    /// The same, where `context` tells the controller of this process the version and the deadline.
+    /// Like [`Self::send`]; `context` gives the local controller the version and the deadline.
     pub async fn send_with<R: NodeRequest>(
         &self,
         request: R,
@@ -193,7 +193,8 @@ impl ControllerClient {
         let parts = [Some(&envelope.request_data), envelope.request_principal.as_ref()];
         let bytes: usize = parts.into_iter().flatten().map(Bytes::len).sum();
         if bytes + ENVELOPE_BYTES > self.request_bytes_max {
-            // The controller would close the connection, which has the requests of all clients, and then get it again.
+            // The controller would close the connection, which all clients' requests share, and the retry would do it
+            // again.
             tracing::info!(api = R::NAME, bytes, "a request is too long to be forwarded");
             return Err(ErrorCode::InvalidRequest);
         }
@@ -209,8 +210,8 @@ impl ControllerClient {
         })
     }
 
-    /// Sends a client's request, and again until `deadline` while no active controller answers: a client of a broker
-    /// knows nothing of controllers. A request that was sent twice may have taken effect the first time.
+    /// Sends a client's request, and retries until `deadline` while no active controller answers: a broker's clients
+    /// know nothing of controllers. A request that was sent twice may have taken effect the first time.
     ///
     /// Errors: `REQUEST_TIMED_OUT` when no controller answered in time, else as [`Self::forward`].
     pub async fn forward_until<R: Request>(
@@ -245,8 +246,8 @@ impl ControllerClient {
         }
     }
 
-    /// Asks the leader. When the quorum elects another one meanwhile, the old one soon stops being waited for: it may
-    /// hang, or be cut off.
+    /// Sends a request to the leader. If another leader is elected meanwhile, the wait ends soon: the old one may hang,
+    /// or be cut off.
     async fn ask<R: Request>(
         &self,
         leader: LeaderAndEpoch,
@@ -265,7 +266,7 @@ impl ControllerClient {
             }
         };
         answer.map_err(|error| {
-            tracing::debug!(api = R::NAME, address, %error, "no response of the controller");
+            tracing::debug!(api = R::NAME, address, %error, "no response from the controller");
             error.into()
         })
     }

@@ -1,4 +1,4 @@
-//! Keeps the copies of this program's own settings up to date, which Kafka's nodes keep for it
+//! Maintains the duplicates of Vltava-only settings, stored in a form that Kafka's nodes preserve
 //! ([`vltava_metadata::own_settings`]). Pure.
 
 use std::collections::{BTreeMap, HashMap};
@@ -13,18 +13,18 @@ use vltava_protocol::types::TopicId;
 use vltava_protocol::wire::stored::metadata::{ConfigRecord, MetadataRecord};
 use vltava_raft::events::VersionedRecord;
 
-/// The name of a copy and its new value; none removes it.
+/// The name of a duplicated setting and its new value; none removes it.
 type Change = (String, Option<String>);
 
-/// The records of those changes that change something.
+/// The records for `changes`, without those that have no effect.
 fn records_of(image: &Image, changes: Vec<Change>) -> impl Iterator<Item = VersionedRecord> {
     let is_new = move |(name, value): &Change| image.configs.copies().get(name) != value.as_ref();
     let changes = changes.into_iter().filter(is_new);
     changes.map(|(name, value)| (MetadataRecord::Config(own_settings::record(name, value)), 0))
 }
 
-/// The records of a decision on `image`, each followed by those for its copies. `deletes_by_name`: the request
-/// names the settings that it deletes. AlterConfigs does not: it drops those that its client does not know.
+/// The records of a decision on `image`, each followed by the records that update its duplicates. `deletes_by_name`:
+/// the request names the settings that it deletes. AlterConfigs does not: it drops those that its client does not know.
 pub(super) fn with_copies(
     image: &Image,
     records: Vec<VersionedRecord>,
@@ -91,9 +91,10 @@ fn changes_by(
     }
 }
 
-/// The records that make the copies agree with the settings, after controllers have led that do not know of them.
+/// The records that bring the duplicates back in line with the settings, after a controller that does not maintain them
+/// was active.
 pub(super) fn catch_up(image: &Image) -> Vec<VersionedRecord> {
-    // The entries of mirrors are no copies of anything.
+    // Mirror entries are stored among the duplicates, but duplicate no setting.
     let present = image.configs.copies().keys().filter(|name| !mirrors::is_in_use(image, name));
     let mut wanted: BTreeMap<_, _> = present.map(|name| (name.clone(), None)).collect();
     for topic in image.topics.iter() {
@@ -156,7 +157,7 @@ mod tests {
         replayed(image, with_copies(image, records, false))
     }
 
-    /// The image from a snapshot that a Kafka node has written of it.
+    /// The image after a round trip through a snapshot written by a Kafka node.
     fn through_kafka(image: &Image) -> Image {
         let is_kept = |record: &MetadataRecord| match record {
             MetadataRecord::Config(config) => config.resource_type == ResourceType::BROKER.0,
@@ -180,7 +181,7 @@ mod tests {
     }
 
     #[test]
-    fn own_settings_outlive_a_snapshot_of_kafka_and_are_no_settings_of_brokers() {
+    fn vltava_settings_survive_a_kafka_snapshot_and_are_not_broker_settings() {
         let image = decided(&Image::default(), settings());
         assert_eq!(through_kafka(&image).configs, image.configs);
         assert_eq!(image.configs.get(ResourceType::BROKER, ""), None);
@@ -198,7 +199,7 @@ mod tests {
     }
 
     #[test]
-    fn a_topic_gets_nothing_from_one_that_kafka_has_deleted() {
+    fn a_new_topic_inherits_no_settings_from_one_that_kafka_deleted() {
         let image = decided(&Image::default(), vec![topic(1), key(Some("k"))]);
         let image = through_kafka(&replayed(&image, vec![removal(1), topic(2)]));
         assert_eq!(image.configs.topic("t"), None);
@@ -206,7 +207,7 @@ mod tests {
     }
 
     #[test]
-    fn a_deletion_by_name_is_remembered_as_the_end_of_the_encryption() {
+    fn deleting_the_key_by_name_is_recorded_as_turning_encryption_off() {
         let image = decided(&Image::default(), vec![topic(1), key(Some("k"))]);
         let image = through_kafka(&replayed(&image, with_copies(&image, vec![key(None)], true)));
         assert_eq!(image.configs.topic("t"), None);

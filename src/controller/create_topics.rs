@@ -2,7 +2,7 @@
 //! is created as a whole or not at all.
 //!
 //! The checks follow Kafka's order, because a request with several errors gets the first one: name, settings, counts
-//! and replication factor, assignment, brokers, quota. Topic ids are random, and unique in the life of this machine.
+//! and replication factor, assignment, brokers, quota. Topic ids are random and unique.
 //!
 //! A topic consists of the records of itself, its settings and its partitions, which are committed as one batch. So no
 //! reader ever sees a topic without partitions, and a controller that dies in between has created nothing.
@@ -60,7 +60,7 @@ impl Machine {
         let mut last = Vec::new();
         // If a name appears twice, neither topic is created: it is unclear which one the client wants.
         let duplicates = duplicates(request);
-        let mut shown = Shown::default();
+        let mut shown = DefaultConfigsCache::default();
         for topic in &request.topics {
             if duplicates.contains(topic.name.as_str()) {
                 continue;
@@ -87,7 +87,7 @@ impl Machine {
         Decision::atomic(records, CreateTopicsResponse { topics, ..Default::default() })
     }
 
-    /// An upper bound: some of the topics may be refused for other reasons.
+    /// An upper bound of the partitions that the request creates: some topics may be refused for other reasons.
     fn partitions_of(&self, request: &CreateTopicsRequest) -> usize {
         let count = |topic: &CreatableTopic| match topic.num_partitions {
             _ if !topic.assignments.is_empty() => topic.assignments.len(),
@@ -101,7 +101,7 @@ impl Machine {
         &mut self,
         topic: &CreatableTopic,
         permits: Permits<'_>,
-        shown: &mut Shown,
+        shown: &mut DefaultConfigsCache,
     ) -> Result<(CreatableTopicResult, Vec<VersionedRecord>), ApiError> {
         // The quota comes last, so that a topic that is refused for another reason costs the client nothing.
         self.check_name(&topic.name)?;
@@ -294,7 +294,7 @@ impl Machine {
     ) -> VersionedRecord {
         debug_assert!(
             new.isr.iter().all(|broker| new.replicas.contains(broker)),
-            "in sync without being a replica: {:?} of {:?}",
+            "the in-sync set {:?} is not a subset of the replicas {:?}",
             new.isr,
             new.replicas
         );
@@ -337,13 +337,13 @@ fn created(
     }
 }
 
-/// The settings in responses, computed once for all topics of a request that have none of their own.
+/// Caches the settings listed in the response, for all topics of a request that have no overrides.
 #[derive(Default)]
-struct Shown {
+struct DefaultConfigsCache {
     plain: Option<Vec<CreatableTopicConfigs>>,
 }
 
-impl Shown {
+impl DefaultConfigsCache {
     fn of(
         &mut self,
         overrides: &BTreeMap<String, String>,

@@ -3,8 +3,8 @@
 //! A token has a public id, and a secret that follows from the id and from `delegation.token.secret.key`, which all
 //! nodes have. So the records contain no secret.
 //!
-//! A token ends at its expiration time unless it is renewed, and at its maximal time in any case. Expired tokens are
-//! removed every `delegation.token.expiry.check.interval.ms`.
+//! A token expires at its expiration time unless it is renewed, and at its maximum lifetime in any case. Expired tokens
+//! are removed every `delegation.token.expiry.check.interval.ms`.
 
 use std::collections::BTreeMap;
 use std::fmt;
@@ -30,7 +30,7 @@ use vltava_protocol::wire::messages::renew_delegation_token::{
 use vltava_protocol::wire::stored::metadata::{MetadataRecord, RemoveDelegationTokenRecord};
 use vltava_raft::events::VersionedRecord;
 
-/// Expired tokens that are removed at once.
+/// The most expired tokens that one pass removes.
 const REMOVED_MAX: usize = 1_000;
 
 /// The settings of tokens. The key is not printed.
@@ -39,7 +39,7 @@ pub struct TokenSettings {
     /// `delegation.token.secret.key`. Without it there are no tokens.
     key: Option<Arc<str>>,
     /// `delegation.token.max.lifetime.ms`.
-    life_max_ms: Millis,
+    lifetime_max_ms: Millis,
     /// `delegation.token.expiry.time.ms`.
     renewal_ms: Millis,
     /// `delegation.token.expiry.check.interval.ms`; none without a key.
@@ -60,7 +60,7 @@ impl TokenSettings {
         Self {
             check_interval_ms: key.is_some().then_some(interval),
             key,
-            life_max_ms: config.delegation_token_max_lifetime_ms(),
+            lifetime_max_ms: config.delegation_token_max_lifetime_ms(),
             renewal_ms: config.delegation_token_expiry_time_ms(),
         }
     }
@@ -70,7 +70,7 @@ impl TokenSettings {
     }
 }
 
-/// The ids of all tokens by their secrets, which is how clients name them. Follows from the image.
+/// Token ids by HMAC, which is how clients name tokens. Derived from the image.
 #[derive(Default)]
 pub(crate) struct TokenIds(BTreeMap<Vec<u8>, String>);
 
@@ -108,13 +108,13 @@ fn removed(token_id: &str) -> VersionedRecord {
     (MetadataRecord::RemoveDelegationToken(record), 0)
 }
 
-/// `wanted`, but not more than `limit`. Kafka takes 0 and negative numbers for no wish.
+/// `wanted`, but at most `limit`. As in Kafka, 0 or less means `limit`.
 fn within(wanted: Millis, limit: Millis) -> Millis {
     if wanted > 0 { wanted.min(limit) } else { limit }
 }
 
 impl Machine {
-    /// The time by the wall clock, which tokens are measured by.
+    /// Converts `now` to wall-clock time, which token expiry uses.
     const fn wall_ms(&self, now: Millis) -> Millis {
         now.saturating_add(self.wall_ahead_ms)
     }
@@ -165,7 +165,7 @@ impl Machine {
         let now_ms = self.wall_ms(now);
         let settings = self.settings.tokens.clone();
         let max_timestamp =
-            now_ms.saturating_add(within(request.max_lifetime_ms, settings.life_max_ms));
+            now_ms.saturating_add(within(request.max_lifetime_ms, settings.lifetime_max_ms));
         let renewers = request.renewers.iter();
         let token = DelegationToken {
             token_id: self.new_token_id(),
@@ -195,7 +195,7 @@ impl Machine {
         }
     }
 
-    /// Moves the end of a token.
+    /// Renews a token: sets a new expiration time.
     pub(crate) fn renew_token(
         &self,
         request: &RenewDelegationTokenRequest,
@@ -219,7 +219,7 @@ impl Machine {
         }
     }
 
-    /// Ends a token after a time, or at once if that is negative.
+    /// Expires a token after the requested period, or at once if the period is negative.
     pub(crate) fn expire_token(
         &self,
         request: &ExpireDelegationTokenRequest,
@@ -289,7 +289,7 @@ fn still_valid(
     if has_ended(&token, now_ms) { Err(ErrorCode::DelegationTokenExpired) } else { Ok(token) }
 }
 
-/// The record of a token that ends at `end_ms`, or at its maximal time if that is earlier; and that time.
+/// The record of a token that expires at `end_ms`, capped by its maximum lifetime; and the resulting time.
 fn ending(token: &DelegationToken, end_ms: Millis) -> (VersionedRecord, Millis) {
     let expiration_timestamp = end_ms.min(token.max_timestamp);
     (written(&DelegationToken { expiration_timestamp, ..token.clone() }), expiration_timestamp)

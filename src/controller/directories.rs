@@ -3,11 +3,12 @@
 //! A broker with one log directory need not report: the controller knows where its replicas are. On a broker with
 //! several, a replica's directory is `UNASSIGNED` until the report.
 //!
-//! A replica that is reported as `LOST` leaves the in-sync set, and may become an eligible leader (KIP-966): one with a
-//! damaged batch is back in a moment. If it is reported so while it is eligible, it leaves that set too. Its broker may
-//! then replace the log by an empty one. Without a leader it stays, because its files may be the last copy.
+//! A replica that is reported as `LOST` leaves the in-sync set, and may become an eligible leader (KIP-966): a replica
+//! with a damaged batch recovers quickly. If it is reported as `LOST` while it is eligible, it leaves that set too, and
+//! its broker may replace the log by an empty one. In a partition without a leader it stays eligible, because its files
+//! may be the last replica of the data.
 
-use crate::brokers::Happening;
+use crate::brokers::BrokerTransition;
 use crate::machine::Machine;
 use crate::requests::Decision;
 use vltava_metadata::topics::DIRECTORY_LOST;
@@ -44,7 +45,8 @@ impl Machine {
             .map(|data| self.assign_directory(request.broker_id, data, &mut records, &mut lost));
         let directories = directories.collect();
         // A replica in a failed directory is out of sync.
-        let happening = Happening { removed: Some(request.broker_id), ..Happening::default() };
+        let happening =
+            BrokerTransition { removed: Some(request.broker_id), ..BrokerTransition::default() };
         self.update_partitions(lost, happening, &mut records);
         Decision::of(records, AssignReplicasToDirsResponse { directories, ..Default::default() })
     }

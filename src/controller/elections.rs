@@ -55,7 +55,7 @@ pub(crate) struct Change<'a> {
     pub(crate) removing: Vec<NodeId>,
     pub(crate) adding: Vec<NodeId>,
     pub(crate) recovery: LeaderRecoveryState,
-    /// A replica that is no longer eligible: it has stopped without a sync, or lost its log.
+    /// A replica that loses its eligibility: it has stopped uncleanly, or lost its log.
     pub(crate) incomplete: Option<NodeId>,
     /// The eligible leader replicas: they left the in-sync set while it was below its minimum (KIP-966).
     elr: Vec<NodeId>,
@@ -121,12 +121,12 @@ impl<'a> Change<'a> {
         if self.recovery != self.partition.leader_recovery_state {
             record.leader_recovery_state = self.recovery.code();
         }
-        self.assert_sound(&record);
+        self.assert_invariants(&record);
         (!is_noop(&record)).then_some(record)
     }
 
-    /// Checks the rules in the head of this file for the partition after `record`.
-    fn assert_sound(&self, record: &PartitionChangeRecord) {
+    /// Asserts the invariants in this file's header, for the partition after `record`.
+    fn assert_invariants(&self, record: &PartitionChangeRecord) {
         let before = self.partition;
         let isr = record.isr.as_ref().unwrap_or(&before.isr);
         let elr = record.eligible_leader_replicas.as_ref().unwrap_or(&before.elr);
@@ -134,12 +134,23 @@ impl<'a> Change<'a> {
         let leader = if record.leader == NO_LEADER_CHANGE { before.leader } else { record.leader };
         debug_assert!(
             leader == NO_LEADER || isr.contains(&leader),
-            "{leader} leads {:?} and is not among {isr:?}",
+            "the leader {leader} of {:?} is not in the in-sync set {isr:?}",
             self.id
         );
-        debug_assert!(contains_all(replicas, isr), "{isr:?} of {replicas:?} in {:?}", self.id);
-        debug_assert!(!elr.iter().any(|node| isr.contains(node)), "{elr:?} beside {isr:?}");
-        debug_assert!(contains_all(replicas, elr), "{elr:?} of {replicas:?} in {:?}", self.id);
+        debug_assert!(
+            contains_all(replicas, isr),
+            "the in-sync set {isr:?} is not a subset of the replicas {replicas:?} of {:?}",
+            self.id
+        );
+        debug_assert!(
+            !elr.iter().any(|node| isr.contains(node)),
+            "the eligible set {elr:?} overlaps the in-sync set {isr:?}"
+        );
+        debug_assert!(
+            contains_all(replicas, elr),
+            "the eligible set {elr:?} is not a subset of the replicas {replicas:?} of {:?}",
+            self.id
+        );
     }
 
     /// Completes a reassignment, if all new replicas are in sync: those that are to go are removed. If the partition
@@ -192,7 +203,8 @@ impl<'a> Change<'a> {
         // The new leader was merely eligible. Now it is the only replica in sync.
         if self.elr.contains(&leader) {
             self.isr = vec![leader];
-            // If `min.insync.replicas` is 1, it commits records alone, and the others lack them.
+            // If `min.insync.replicas` is 1, the new leader commits records alone, so the other eligible replicas will
+            // lack them.
             let is_enough = self.rules.isr_min <= 1;
             self.elr.retain(|&replica| replica != leader && !is_enough);
         }

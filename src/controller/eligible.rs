@@ -1,7 +1,7 @@
-//! The eligible leader replicas of a partition (KIP-966) when an administrator changes what they depend on:
-//! `min.insync.replicas`, or whether the cluster has them at all.
+//! Adjusts a partition's eligible leader replicas (KIP-966) when an administrator changes `min.insync.replicas`, or
+//! turns the feature off.
 //!
-//! Only a partition without a leader needs them then. Without them, nobody could ever lead it again.
+//! Only a partition without a leader needs this: if it lost its eligible replicas, no replica could ever lead it again.
 
 use crate::elections::unchanged;
 use vltava_metadata::topics::PartitionRegistration;
@@ -19,7 +19,7 @@ pub(crate) fn restore(
     if !partition.isr.is_empty() || has_no_eligible(partition) {
         return None;
     }
-    // With a minimum of 1 the first of them that leads commits records without the others.
+    // With a minimum of 1, the first eligible replica to lead commits records without the others.
     let elr = match isr_min {
         0 | 1 => best_eligible(partition).into_iter().collect(),
         _ => partition.elr.clone(),
@@ -31,8 +31,8 @@ pub(crate) fn restore(
     })
 }
 
-/// The record that prepares a partition for a cluster without eligible leader replicas; none where there are none.
-/// Then the last replica in sync stays in the set, because the set is the only record of who has the data.
+/// The record that prepares a partition for turning eligible leader replicas off; none if it has no such replicas. The
+/// last in-sync replica then stays in the in-sync set, which is the only record of which replica has the data.
 pub(crate) fn give_up(
     id: TopicIdPartition,
     partition: &PartitionRegistration,

@@ -28,13 +28,13 @@ const MIN_INSYNC_REPLICAS: &str = "min.insync.replicas";
 
 /// The permitted direction of a change.
 #[derive(Clone, Copy, PartialEq, Eq)]
-enum Way {
+enum UpdateDirection {
     Up,
     DownSafe,
     DownUnsafe,
 }
 
-impl Way {
+impl UpdateDirection {
     /// Before version 1 one flag allowed all downgrades.
     fn of(update: &FeatureUpdateKey, version: i16) -> Option<Self> {
         match (version, update.upgrade_type) {
@@ -74,7 +74,8 @@ impl Machine {
             .iter()
             .any(|update| update.feature == ELR_VERSION && update.max_version_level > 0);
         if turns_elr_on {
-            // These come first, so that no broker has a minimum of its own at any offset where the feature is on.
+            // These come first, so that no broker has its own `min.insync.replicas` at any offset where the feature is
+            // on.
             records.splice(0..0, self.elr_safety_records());
         }
         let turns_elr_off = |update: &FeatureUpdateKey| {
@@ -107,7 +108,7 @@ impl Machine {
             let text = format!("Invalid update version {level} for feature {name}. {why}");
             Err(ApiError::new(ErrorCode::InvalidUpdateVersion, text))
         };
-        let Some(way) = Way::of(update, version) else {
+        let Some(way) = UpdateDirection::of(update, version) else {
             return invalid("The controller does not support the given upgrade type.");
         };
         if level < 0 {
@@ -120,13 +121,13 @@ impl Machine {
             KRAFT_VERSION => self.settings.kraft_version,
             _ => self.image().features.level(name),
         };
-        if level < current && way == Way::Up {
+        if level < current && way == UpdateDirection::Up {
             return invalid(
                 "Can't downgrade the version of this feature without setting the upgrade type to either safe or unsafe \
                  downgrade.",
             );
         }
-        if level > current && way != Way::Up {
+        if level > current && way != UpdateDirection::Up {
             return invalid("Can't downgrade to a newer version.");
         }
         match name {
@@ -176,8 +177,8 @@ impl Machine {
             .or_else(|| self.reason_not_known())
     }
 
-    /// The reason to refuse any level: a controller has never registered. It may not support the level, and could not
-    /// start any more.
+    /// A reason to refuse every level: some controller has never registered. It may not support the level, and would
+    /// then fail to start.
     fn reason_not_known(&self) -> Option<String> {
         let has_registrations =
             self.image().features.metadata_version().is_controller_registration_supported();
@@ -192,7 +193,7 @@ impl Machine {
         Some(format!("controller {id} has not registered, and may not support this feature"))
     }
 
-    fn check_metadata_version(&self, level: i16, way: Way) -> Result<(), ApiError> {
+    fn check_metadata_version(&self, level: i16, way: UpdateDirection) -> Result<(), ApiError> {
         let current = self.image().features.metadata_version();
         let refuse = |text: String| Err(ApiError::new(ErrorCode::InvalidUpdateVersion, text));
         let Some(wanted) = MetadataVersion::from_level(level) else {
@@ -206,7 +207,9 @@ impl Machine {
             return Ok(());
         }
         let why = match way {
-            Way::DownUnsafe => "Unsafe metadata downgrade is not supported in this version.",
+            UpdateDirection::DownUnsafe => {
+                "Unsafe metadata downgrade is not supported in this version."
+            }
             _ => {
                 "Refusing to perform the requested downgrade because it might delete metadata information."
             }

@@ -1,5 +1,5 @@
-//! [`ControllerHandle`] sends requests to the controller's actor in this process. The handle outlives the actor:
-//! between two of its lives, and while this node does not lead the quorum, the response is NOT_CONTROLLER.
+//! [`ControllerHandle`] sends requests to the controller's actor in this process. The handle outlives the actor: during
+//! a restart, and while this node does not lead the quorum, the response is NOT_CONTROLLER.
 
 use std::fmt;
 use std::sync::atomic::Ordering;
@@ -15,7 +15,7 @@ use vltava_protocol::error::ErrorCode;
 use vltava_runtime::supervision;
 
 /// The time limit of a request without a deadline.
-const PATIENCE: Duration = Duration::from_secs(60);
+const TIME_LIMIT: Duration = Duration::from_secs(60);
 
 /// A request, with the channel for its response.
 pub struct Ask {
@@ -42,11 +42,11 @@ impl Message for Retire {
     type Result = ();
 }
 
-/// Has the controller retire, and waits until it owes no more responses.
+/// Tells the controller to retire, and waits until it has sent all pending responses.
 pub async fn retire(actor: &supervision::Handle<Controller>) {
     let (retired, is_retired) = oneshot::channel();
     if actor.try_send(Retire(retired)).is_ok() {
-        // An actor that ends meanwhile owes nothing either.
+        // An actor that stops meanwhile has no pending responses either.
         let _ = is_retired.await;
     }
 }
@@ -73,11 +73,11 @@ impl ControllerHandle {
         request: ControllerRequest,
         context: RequestContext,
     ) -> Result<ControllerReply, ErrorCode> {
-        let patience = match context.deadline {
+        let time_limit = match context.deadline {
             Some(deadline) => {
                 Duration::from_millis(u64::try_from(deadline - self.clock.monotonic()).unwrap_or(0))
             }
-            None => PATIENCE,
+            None => TIME_LIMIT,
         };
         let misdirected = context.misdirected.clone();
         let (answer, answered) = oneshot::channel();
@@ -88,7 +88,7 @@ impl ControllerHandle {
                 .map_err(|_| ErrorCode::NotController)?;
             answered.await.map_err(|_| ErrorCode::NotController)?
         };
-        let answer = tokio::time::timeout(patience, asking).await;
+        let answer = tokio::time::timeout(time_limit, asking).await;
         let answer = answer.unwrap_or(Err(ErrorCode::RequestTimedOut));
         if let (Err(ErrorCode::NotController), Some(noted)) = (&answer, misdirected) {
             noted.store(true, Ordering::Release);
@@ -96,7 +96,7 @@ impl ControllerHandle {
         answer
     }
 
-    /// The same with the types of one kind of request.
+    /// Like [`Self::ask`], typed for one kind of request.
     pub async fn exchange<E: Exchange>(
         &self,
         request: E,

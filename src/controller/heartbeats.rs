@@ -18,7 +18,7 @@ use vltava_raft::presence::Link;
 
 /// The time that a broker has to connect again after it has lost all of its connections. A live one does so at once.
 const RETURN_MAX_MS: Millis = 200;
-/// A timer that is so late means that the controller's process or machine stood still.
+/// A timer that fires this late means that the controller's process or machine was paused.
 const STANDSTILL_MS: Millis = 1_000;
 
 /// The state of a broker for the controller.
@@ -26,7 +26,7 @@ const STANDSTILL_MS: Millis = 1_000;
 pub(crate) enum BrokerState {
     /// May not lead or join an in-sync set.
     Fenced,
-    /// At work.
+    /// Active: may lead and join in-sync sets.
     Unfenced,
     /// Its leaderships are moving to other brokers.
     ControlledShutdown,
@@ -54,34 +54,34 @@ pub(crate) struct Heartbeat {
     pub(crate) registered_at: Offset,
     /// Whether it leads any partition.
     pub(crate) leads: bool,
-    /// Whether it has begun to shut down. That is final for this life of the broker.
+    /// Whether it has begun to shut down. That is final for this incarnation of the broker.
     pub(crate) leaving: bool,
 }
 
 #[derive(Clone, Debug)]
 struct Broker {
-    /// As in the latest record, or in a decision that is not written yet.
+    /// Whether it is fenced, by the latest record or by a decision that is not written yet.
     fenced: bool,
     metadata_offset: Offset,
     /// The offset that all other brokers must have read before this one may stop.
     shutdown_offset: Option<Offset>,
 }
 
-/// The sessions of all brokers. They are lost with the leadership: a new active controller starts every session anew.
+/// The sessions of all brokers. They are lost with the leadership: a new active controller restarts every session.
 #[derive(Clone, Debug, Default)]
 pub(crate) struct Heartbeats {
     session_timeout_ms: Millis,
     brokers: BTreeMap<NodeId, Broker>,
-    /// The time of the last heartbeat for each life of a broker, by node id and epoch.
+    /// The time of the last heartbeat of each broker incarnation, by node id and epoch.
     contacts: BTreeMap<(NodeId, i64), Millis>,
     /// The links to brokers.
     links: BTreeMap<NodeId, Link>,
     /// Since when a broker without any connection is silent.
     lost_since: BTreeMap<NodeId, Millis>,
-    /// The returns of each life of a broker at its last heartbeat: see [`Link::returns`].
+    /// The reconnection count of each broker incarnation at its last heartbeat: see [`Link::returns`].
     returns: BTreeMap<(NodeId, i64), u64>,
-    /// Lives of brokers that this controller has not heard of since it became active. Until the time given here, such a
-    /// life keeps another broker from registering with its id; a live one has sent a heartbeat by then.
+    /// Broker incarnations that have sent no heartbeat since this controller became active. Until the time given here,
+    /// each blocks a new registration with its id; a live broker sends a heartbeat by then.
     assumed: BTreeMap<(NodeId, i64), Millis>,
 }
 
@@ -116,7 +116,7 @@ impl Heartbeats {
         self.returns.insert((id, epoch), self.links.get(&id).map_or(0, |link| link.returns));
     }
 
-    /// Takes in the links to brokers. One that is lost ends the session of its broker soon.
+    /// Updates the state of the links to brokers. A lost link soon ends its broker's session.
     pub(crate) fn see_links(&mut self, links: &BTreeMap<NodeId, Link>, now: Millis) {
         self.links.clone_from(links);
         let lost = |id: &NodeId| links.get(id).is_some_and(|link| link.is_lost);
@@ -126,8 +126,8 @@ impl Heartbeats {
         }
     }
 
-    /// Whether this life of a broker has lost all of its connections since its last heartbeat. If another life follows,
-    /// this one is over.
+    /// Whether this broker incarnation has lost all its connections since its last heartbeat. If so, a new incarnation
+    /// may replace it.
     fn was_lost(&self, (id, epoch): (NodeId, i64)) -> bool {
         let Some(link) = self.links.get(&id) else { return false };
         link.is_lost || self.returns.get(&(id, epoch)).is_some_and(|before| *before < link.returns)
@@ -140,11 +140,14 @@ impl Heartbeats {
         self.assumed.insert((id, epoch), until);
     }
 
-    /// Extends all sessions if the controller's timer is so late that it stood still. It could hear no broker
-    /// meanwhile, and would fence all of them at once.
+    /// Extends all sessions if the timer fired so late that the controller must have been paused. It received no
+    /// heartbeats meanwhile, and would otherwise fence all brokers at once.
     pub(crate) fn extend_sessions(&mut self, late_ms: Millis, now: Millis) {
         if late_ms >= STANDSTILL_MS {
-            tracing::warn!(late_ms, "the controller was held up; brokers get as much more time");
+            tracing::warn!(
+                late_ms,
+                "the controller was paused; broker sessions are extended by the same time"
+            );
             self.contacts.values_mut().for_each(|then| *then = now.min(*then + late_ms));
         }
     }
@@ -265,7 +268,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_controller_that_was_held_up_gives_its_brokers_more_time() {
+    fn a_paused_controller_extends_broker_sessions() {
         let mut heartbeats = Heartbeats::new(9_000);
         heartbeats.register(1, false);
         heartbeats.contact(1, 5, 1_000);

@@ -9,7 +9,7 @@ use vltava_protocol::types::{NodeId, TopicIdPartition, Uuid};
 
 type Partitions = BTreeSet<TopicIdPartition>;
 
-/// The index.
+/// Partitions by broker, directory and leader state.
 #[derive(Clone, Debug, Default, PartialEq)]
 pub(crate) struct Index {
     /// Partitions by each in-sync replica.

@@ -1,5 +1,4 @@
-//! The definition of topics that no client describes: those that are created automatically, and those of the
-//! coordinators.
+//! Definitions of the topics that the broker creates itself: auto-created topics, and those of the coordinators.
 //!
 //! The settings of the coordinators' topics are Kafka's, value by value. Offsets and transactions are compacted,
 //! because the last record of a key is the state. An unclean leader of transactions could lose a decision, so unclean
@@ -53,7 +52,7 @@ pub fn new_topic(config: &Config, name: &str) -> CreatableTopic {
     topic(name, (num_partitions, replication_factor), settings)
 }
 
-/// The topic of the schema registry. Each record is synced: a power failure must not free an id that records have.
+/// The topic of the schema registry. Each record is synced: a power failure must not free a schema id that is in use.
 pub fn schemas_topic(config: &Config) -> CreatableTopic {
     let settings = [
         ("cleanup.policy", "compact"),

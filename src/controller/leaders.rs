@@ -144,7 +144,7 @@ impl Machine {
         self.elect_some(allowed, Election::Unclean)
     }
 
-    /// Elections beyond the limit wait for the next pass, which the flag asks for.
+    /// Runs a limited number of elections. The flag tells whether more are left for the next pass.
     fn elect_some<'a>(
         &self,
         partitions: impl Iterator<Item = &'a TopicIdPartition>,

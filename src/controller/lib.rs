@@ -12,7 +12,7 @@
 //! 3. `elections`: builds every change of a partition, so that its rules hold everywhere. `leaders`, `alter_partition`,
 //!    `reassign` and `directories` request such changes. `eligible` keeps a partition without a leader electable when
 //!    settings change.
-//! 4. `registration`, `brokers` and `heartbeats`: the life of a broker.
+//! 4. `registration`, `brokers` and `heartbeats`: a broker's lifecycle.
 //! 5. `create_topics` (with `placement`, `names`, `topic_configs`, `internal_topics`), `topics`, `configs`, `features`,
 //!    `acls`, `quotas`, `scram`, `delegation_tokens`, `producer_ids`: one kind of request each.
 //! 6. `actor`, with `activation`, `timers` and `batches`: runs the machine over a `proposer`, the quorum.
@@ -48,7 +48,7 @@
 //!   another controller.
 //! * A partition's leader is in sync, or there is none. In-sync replicas are replicas. No replica is both in sync and
 //!   merely eligible.
-//! * A broker's epoch is the offset of its registration: unique, and rising from life to life.
+//! * A broker's epoch is the offset of its registration: unique, and higher for each incarnation.
 //! * A producer id belongs to one block, and a block to one broker.
 //! * The same requests, times and seed give the same records.
 //!

@@ -39,7 +39,7 @@ impl Machine {
         self.unified.get(&names::unified(name)?)?.first().map(|existing| &**existing)
     }
 
-    /// An unused id.
+    /// A random topic id that is not in use.
     pub(crate) fn new_topic_id(&mut self) -> TopicId {
         loop {
             let id = Uuid::from_random(self.random.bytes());

@@ -47,7 +47,7 @@ pub struct Settings {
     pub num_partitions: i32,
     /// `broker.session.timeout.ms`.
     pub session_timeout_ms: Millis,
-    /// When a live broker has sent its first heartbeat to a new controller at the latest.
+    /// The longest time that a live broker takes to send its first heartbeat to a new controller.
     pub first_heartbeat_max_ms: Millis,
     /// `metadata.max.idle.interval.ms`; none when it is 0.
     pub idle_interval_ms: Option<Millis>,
@@ -61,7 +61,7 @@ pub struct Settings {
     pub tokens: TokenSettings,
     /// The level of `kraft.version`, which has no record in the metadata. The quorum tells it to the active controller.
     pub kraft_version: i16,
-    /// The reason why that level cannot rise, as the quorum says.
+    /// The quorum's reason why `kraft.version` cannot be raised, if there is one.
     pub kraft_refusal: Option<ApiError>,
     /// Static values that topics inherit unless a dynamic one is set.
     pub config: Arc<Config>,
@@ -332,7 +332,7 @@ impl Machine {
         self.heartbeats.next_expiry().into_iter().chain(self.timers.next()).min()
     }
 
-    /// Applies the record at `offset`, new or replayed. After an error the record contradicts the state, and the
+    /// Applies the record at `offset`, new or replayed. An error means that the record contradicts the state, and the
     /// machine must be dropped.
     pub fn apply(
         &mut self,
@@ -340,7 +340,11 @@ impl Machine {
         record: &MetadataRecord,
         now: Millis,
     ) -> Result<(), Error> {
-        assert!(offset >= self.next_offset, "{offset} comes after {}", self.next_offset - 1);
+        assert!(
+            offset >= self.next_offset,
+            "record offset {offset} is below the next expected offset {}",
+            self.next_offset - 1
+        );
         self.next_offset = offset + 1;
         self.timers.wrote(&self.settings, now);
         // The partitions before the change, so that the index can drop their old entries.
@@ -402,7 +406,7 @@ impl Machine {
                 }
             }
             MetadataRecord::RegisterBroker(broker) => {
-                // A new life of the broker. Heartbeats of the previous one do not count for it.
+                // A new incarnation of the broker. Heartbeats of the previous one do not count for it.
                 self.registrations.insert(broker.broker_id, offset);
                 self.heartbeats.remove(broker.broker_id);
                 self.heartbeats.register(broker.broker_id, broker.fenced);

@@ -6,8 +6,8 @@
 //!                ╰──────────── resume ────────────────╯           ╰── stop at once
 //! ```
 //!
-//! The report of a partition counts only in the leader epoch that it names, and raises that epoch. So a leader's work
-//! from before the report can never reach the log after it. A repeated request changes nothing more.
+//! A partition's report counts only in the leader epoch that it names, and raises that epoch. So a write that the
+//! leader began before the report cannot reach the log after it. A repeated request has no further effect.
 
 use std::collections::BTreeSet;
 use std::str::FromStr;
@@ -43,14 +43,14 @@ type Decided = Result<Vec<VersionedRecord>, ApiError>;
 
 /// The most reports in one request.
 const REPORTS_MAX: usize = 1_000;
-/// A request that has made so many records changes no further topic.
+/// Once a request has produced this many records, it changes no further topic.
 const RECORDS_MAX: usize = 10_000;
 const LINKS_MAX: usize = 100;
-/// Keeps the state of a topic within the size of a setting.
+/// The longest source cluster id, so that a topic's mirror state fits into one setting.
 const CLUSTER_ID_BYTES_MAX: usize = 1_000;
-/// Leaves room for the elections of a long life.
+/// The highest leader epoch that a mirror may set. Leaves room for later elections.
 const EPOCH_MAX: LeaderEpoch = LeaderEpoch::MAX / 2;
-/// The settings that no mirrored topic may switch on: the log of such a topic is not only on its replicas.
+/// The settings that no mirrored topic may switch on: they keep part of the log outside its replicas.
 const EXCLUDED: [&str; 2] = ["remote.storage.enable", "diskless.enable"];
 
 fn invalid(text: impl Into<String>) -> ApiError {
@@ -87,7 +87,7 @@ fn set_stored(id: TopicId, partition: PartitionId, stored: &Stored) -> Versioned
     set(mirrors::partition_key(id, partition), text)
 }
 
-/// The records of the partitions of `topic` that `change` changes.
+/// Applies `change` to each partition of `topic`, and returns the records of those that changed.
 fn change_all(
     image: &Image,
     topic: &TopicImage,
@@ -104,7 +104,7 @@ fn is_on(value: Option<&str>) -> bool {
     value.is_some_and(|value| value.trim().eq_ignore_ascii_case("true"))
 }
 
-/// The topic's settings in the plan of a start.
+/// The topic settings in the plan of a request that starts mirroring.
 fn settings_in(resource: &AlterConfigsResource) -> impl Iterator<Item = AlterableConfig> {
     resource.configs.iter().filter_map(|config| {
         let name = config.name.strip_prefix("config.").filter(|name| !EXCLUDED.contains(name))?;
@@ -120,9 +120,9 @@ fn excluded(topic: &str, key: &str) -> ApiError {
 /// Passes the records of changed settings on, unless they contradict a mirror.
 pub(super) fn check_settings(image: &Image, records: Vec<VersionedRecord>) -> Decided {
     for (record, _) in &records {
-        // Such a setting of all brokers would name another owner of a link, whose rights the copier has.
+        // As a cluster-wide setting, such a key could change a link's owner, whose permissions the mirror's sync uses.
         if matches!(record, MetadataRecord::Config(it) if it.name.starts_with(mirrors::MIRROR)) {
-            return Err(invalid("The state of cluster mirrors is no setting."));
+            return Err(invalid("The state of cluster mirrors cannot be changed as a setting."));
         }
         if let MetadataRecord::Config(config) = record
             && config.resource_type == ResourceType::TOPIC.0
@@ -136,7 +136,7 @@ pub(super) fn check_settings(image: &Image, records: Vec<VersionedRecord>) -> De
     Ok(records)
 }
 
-/// Refuses more partitions than the source has.
+/// Refuses to add partitions to a mirrored topic: its source determines the count.
 pub(super) fn check_growth(image: &Image, topic: &str) -> Result<(), ApiError> {
     match mirrors::is_mirrored(image, topic) {
         true => Err(refused(format!("Topic '{topic}' is mirrored: add partitions at its source."))),
@@ -146,12 +146,17 @@ pub(super) fn check_growth(image: &Image, topic: &str) -> Result<(), ApiError> {
 
 fn decide_link(image: &Image, resource: &AlterConfigsResource, action: &str) -> Decided {
     let name = resource.resource_name.as_str();
-    names::validate(name).map_err(|_| invalid("The name must be one that a topic could have."))?;
+    names::validate(name)
+        .map_err(|_| invalid("The name must follow the rules for topic names."))?;
     let before = mirrors::link(image, name);
     let mut after = match action {
         "create" => Link { name: name.to_owned(), ..Link::default() },
         "alter" | "delete" => before.clone().ok_or_else(|| no_link(name))?,
-        _ => return Err(invalid("A cluster mirror is created, altered or deleted.")),
+        _ => {
+            return Err(invalid(
+                "Unknown action: a cluster mirror can only be created, altered or deleted.",
+            ));
+        }
     };
     for config in resource.configs.iter().filter(|config| config.name != ACTION) {
         match &config.value {
@@ -213,7 +218,7 @@ fn decide_phase(image: &Image, resource: &AlterConfigsResource, action: &str) ->
             let phase = phase.name();
             return Err(invalid(format!("Cannot {action} topic '{name}': it is {phase}.")));
         }
-        _ => return Err(invalid("A mirrored topic has no such action.")),
+        _ => return Err(invalid("Unknown action for a mirrored topic.")),
     }
     records.extend((after != before).then(|| set_mirror(topic.id, &after)));
     Ok(records)
@@ -239,9 +244,9 @@ fn decide_partition(
     };
     let epoch_min: LeaderEpoch = number(resource, "epoch.min")?;
     if !fits || epoch_min > EPOCH_MAX {
-        return Err(invalid("The report does not fit the topic's state."));
+        return Err(invalid("The mirror report does not match the topic's current state."));
     }
-    // A record of a change can only add one to the epoch. That of a whole partition replaces it.
+    // A PartitionChangeRecord can raise the epoch only by one. A PartitionRecord can set any epoch.
     let mut raised = known.clone();
     raised.leader_epoch = known.leader_epoch.saturating_add(1).max(epoch_min);
     raised.partition_epoch = known.partition_epoch.wrapping_add(1);
@@ -252,8 +257,8 @@ fn decide_partition(
         set_stored(id, partition, &stored),
         (MetadataRecord::Partition(record), version.partition_record_version()),
     ];
-    // After an unclean election or a power failure, the leader may lack records that the source has confirmed. If it
-    // has more, a producer is still at work there.
+    // If the end offset has changed, the stop is not graceful. After an unclean election or a power failure, the leader
+    // may lack records that the source has confirmed. If it has more, a producer is still writing to the source.
     let end = |stored: &Stored| stored.stop.as_ref().map(|stop| stop.at.offset);
     if mirror.is_in_order && end(&stored) != end(&mirrors::stored(image, id, partition)) {
         records.push(set_mirror(id, &Mirror { is_in_order: false, ..mirror }));
@@ -280,7 +285,7 @@ impl Machine {
         request: &IncrementalAlterConfigsRequest,
         permits: Permits<'_>,
     ) -> Decision<IncrementalAlterConfigsResponse> {
-        // All are decided on the same state, so none may depend on another.
+        // All resources are decided on the same state, so none may depend on another.
         let all = &request.resources;
         let are = |kind: i8, max: usize| {
             all.len() <= max && all.iter().all(|one| one.resource_type == kind)
@@ -289,7 +294,7 @@ impl Machine {
         let (mut records, mut responses, mut seen) = (Vec::new(), Vec::new(), BTreeSet::new());
         for resource in all {
             let fits = all.len() == 1 || are_reports || are_topics && records.len() < RECORDS_MAX;
-            // Two new topics whose names differ only in this would collide.
+            // Two new topics whose names differ only in `.` and `_` would collide.
             let decided = match fits && seen.insert(resource.resource_name.replace('.', "_")) {
                 true => self.decide_mirror(resource, permits),
                 false => Err(invalid(SEND_ALONE)),
@@ -322,7 +327,7 @@ impl Machine {
         }
     }
 
-    /// The broker has asked the source, and has added the plan.
+    /// Starts mirroring a topic. The broker has queried the source, and added the plan to the request.
     fn start_mirror(&mut self, resource: &AlterConfigsResource, permits: Permits<'_>) -> Decided {
         let name = resource.resource_name.as_str();
         let plan = entry_of(resource, "plan").and_then(Mirror::decode);
@@ -331,9 +336,9 @@ impl Machine {
         let mirror = Mirror { phase: Phase::Mirroring, may_cut, is_in_order: false, ..plan };
         mirrors::link(self.image(), &mirror.link).ok_or_else(|| no_link(&mirror.link))?;
         if mirror.source_cluster.len() > CLUSTER_ID_BYTES_MAX {
-            return Err(invalid("The id of the source's cluster is too long."));
+            return Err(invalid("The source's cluster id is too long."));
         }
-        // The remote log metadata too, which brokers write as clients do.
+        // This includes the remote log metadata topic, which brokers write as ordinary clients.
         if name.starts_with("__") {
             return Err(invalid(format!("The internal topic '{name}' cannot be mirrored.")));
         }
@@ -351,7 +356,8 @@ impl Machine {
             Some(known) if known.phase == Phase::Mirroring && known.link == mirror.link => {
                 let is_same = known.source_cluster == mirror.source_cluster
                     && (known.source_topic.is_zero() || known.source_topic == mirror.source_topic);
-                let text = "is mirrored from another topic of that name: stop it at once first";
+                let text =
+                    "is mirrored from another topic of that name: first stop it with --stop --now";
                 return match is_same {
                     true => Ok(Vec::new()),
                     false => Err(refused(format!("Topic '{name}' {text}."))),
@@ -359,7 +365,9 @@ impl Machine {
             }
             Some(known) if known.phase != Phase::Stopped => {
                 let (link, phase) = (&known.link, known.phase.name());
-                return Err(refused(format!("Topic '{name}' is {phase}, from '{link}'.")));
+                return Err(refused(format!(
+                    "Topic '{name}' already belongs to the cluster mirror '{link}': it is {phase}."
+                )));
             }
             _ => {}
         }
@@ -451,7 +459,7 @@ impl Machine {
             return decide_partition(image, (topic.id, partition), mirror, resource);
         }
         if action == "confirm" {
-            // A copier asks before it writes: its broker's metadata may be old.
+            // The mirror's sync confirms the state before it writes, because its broker's metadata may be stale.
             let known = entry_of(resource, "state").and_then(Mirror::decode);
             return match known == Some(mirror) {
                 true => Ok(Vec::new()),
@@ -479,10 +487,12 @@ impl Machine {
                 Ok(change_all(image, &topic, |stored| Stored { stop: None, ..stored }))
             }
             ("seal", Phase::Draining, Some(stops)) => {
-                // The source has confirmed these ends, and not those of a stop that was asked for since.
+                // The source has confirmed these end offsets, not those of a stop that was requested later.
                 let sum = stops.iter().fold(0, |sum: i64, stop| sum.wrapping_add(stop.at.offset));
                 if sum != number::<i64>(resource, "ends")? {
-                    return Err(invalid("The ends have moved."));
+                    return Err(invalid(
+                        "The partitions' end offsets have changed since the source confirmed them.",
+                    ));
                 }
                 let sealing = Mirror { phase: Phase::Sealing, is_in_order: true, ..mirror };
                 Ok(vec![set_mirror(topic.id, &sealing)])
@@ -490,7 +500,7 @@ impl Machine {
             ("finish", Phase::Sealing, Some(stops)) if stops.iter().all(|stop| stop.is_sealed) => {
                 Ok(vec![set_mirror(topic.id, &Mirror { phase: Phase::Stopped, ..mirror })])
             }
-            _ => Err(invalid("The report does not fit the topic's state.")),
+            _ => Err(invalid("The mirror report does not match the topic's current state.")),
         }
     }
 }

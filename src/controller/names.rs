@@ -50,7 +50,7 @@ mod tests {
     }
 
     #[test]
-    fn names_are_judged_as_kafka_judges_them() {
+    fn names_are_validated_as_in_kafka() {
         assert_eq!(validate("tour-a"), Ok(()));
         assert_eq!(validate(&"x".repeat(249)), Ok(()));
         assert_eq!(reason(""), "Topic name is invalid: the empty string is not allowed");

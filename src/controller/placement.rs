@@ -64,7 +64,7 @@ fn checked_factor(brokers: &[UsableBroker], replication_factor: i16) -> Result<u
     Ok(factor)
 }
 
-/// Brokers of one kind in one rack, used in turn. Each round starts one broker later.
+/// The fenced or the unfenced brokers of one rack, used round-robin. Each round starts one broker later.
 #[derive(Default)]
 struct Ring {
     /// In the order of their ids, until they are shuffled.

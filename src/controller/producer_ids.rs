@@ -33,7 +33,7 @@ impl Machine {
         // If the response is lost or the broker dies, the block is not allocated again.
         let start = self.image().next_producer_id;
         let Some(next_producer_id) = start.checked_add(i64::from(BLOCK_SIZE)) else {
-            tracing::error!(start, "all producer ids are given away");
+            tracing::error!(start, "no producer ids are left to allocate");
             return refuse(ErrorCode::UnknownServerError);
         };
         let record =

@@ -21,8 +21,8 @@ pub trait Proposer: Send + Sync {
         BTreeMap::new()
     }
 
-    /// Sends the log to `port`, beginning with a loaded state. The subscription has a fixed name, so that a new life of
-    /// the controller replaces the old one's.
+    /// Sends the log to `port`, beginning with a loaded state. The subscription has a fixed name, so that a restarted
+    /// controller replaces its old subscription.
     fn subscribe(&self, port: Port<QuorumEvent>);
 
     /// The level of `kraft.version`.
@@ -35,7 +35,7 @@ pub trait Proposer: Send + Sync {
     /// They take up [`voters_len`](vltava_raft::control::voters_len) offsets.
     fn write_voters(&self, epoch: LeaderEpoch, first: Offset, upgrade: bool) -> Committed;
 
-    /// Has another node lead.
+    /// Gives up the leadership of the quorum.
     fn resign(&self);
 
     /// Appends `batches`, each atomic, if this node leads in `epoch` and the next offset of the log is `first`. Returns

@@ -69,7 +69,7 @@ fn changes<'a>(
     let mut keys = HashSet::new();
     for op in &entry.ops {
         if !keys.insert(op.key.as_str()) {
-            // Kafka checks the entity again after it has noted it, and so reports it as a duplicate.
+            // Kafka validates the entity again after recording it, and so reports it as a duplicate.
             return Err(invalid(format!("Ignoring duplicate entity {}", shown(entity))));
         }
         changes.push((&op.key, (!op.remove).then_some(op.value)));

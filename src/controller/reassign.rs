@@ -105,7 +105,7 @@ impl Machine {
             if !serves || !self.is_unclean_election_enabled(topic) {
                 return Err(ApiError::new(
                     ErrorCode::InvalidReplicaAssignment,
-                    "The reassignment cannot be cancelled: no replica of before is in sync.",
+                    "The reassignment cannot be cancelled: none of the original replicas is in sync.",
                 ));
             }
             change.election = Election::Unclean;
@@ -116,7 +116,7 @@ impl Machine {
     }
 }
 
-/// Starts towards `target`. Until it is reached, the removed replicas stay in the list, after the new ones.
+/// Starts a reassignment to `target`. Until it completes, the replicas to remove stay in the list, after the new ones.
 fn begin(change: &mut Change<'_>, partition: &PartitionRegistration, target: &[NodeId]) {
     let mut removing = without(&partition.replicas, target);
     removing.sort_unstable();
@@ -125,7 +125,7 @@ fn begin(change: &mut Change<'_>, partition: &PartitionRegistration, target: &[N
     change.replicas = [target, &removing].concat();
     debug_assert!(
         without(&partition.replicas, &change.replicas).is_empty(),
-        "a replica goes before those that come have its data: {:?} of {:?}",
+        "a replica is removed before the new ones have its data: {:?} from {:?}",
         change.replicas,
         partition.replicas
     );

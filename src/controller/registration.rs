@@ -1,11 +1,11 @@
 //! Registers and unregisters brokers and controllers (KIP-631, KIP-919, KIP-1312).
 //!
-//! A registration begins a life of the broker. It gets an epoch that no other life of any broker has, and cleans up
-//! after the previous life. `brokers` handles the rest of the life.
+//! A registration begins an incarnation of the broker. It assigns a unique epoch, and cleans up after the previous
+//! incarnation. `brokers` handles the rest of the lifecycle.
 
 use std::collections::BTreeSet;
 
-use crate::brokers::Happening;
+use crate::brokers::BrokerTransition;
 use crate::machine::Machine;
 use crate::requests::Decision;
 use vltava_client::identity;
@@ -91,13 +91,13 @@ impl Machine {
                 // A broker that stopped cleanly stored its epoch on its disk, and registers with it (KIP-966). Then
                 // everything that it had acknowledged was synced. No request can contain the epoch −2.
                 let known_epoch = existing.map_or(-2, |(_, epoch)| epoch);
-                // A directory that is gone has taken its records along.
+                // If a log directory is missing, its records are lost, so the shutdown does not count as clean.
                 let has_all = self.broker(id).is_none_or(|broker| {
                     broker.log_dirs.iter().all(|dir| request.log_dirs.contains(dir))
                 });
                 let clean = version >= 3 && known_epoch == request.previous_broker_epoch && has_all;
                 self.broker_shut_down(id, clean, &mut records);
-                // The offset of the first of these records, which no other registration has.
+                // The epoch is the offset of the first of these records, which is unique to this registration.
                 record.broker_epoch = self.next_offset;
                 self.heartbeats.remove(id);
             }
@@ -128,8 +128,8 @@ impl Machine {
             );
             return Err(ApiError::new(ErrorCode::InconsistentClusterId, text));
         }
-        // The previous life ends with its session. Until then, a second process with the same id is a mistake of the
-        // operator.
+        // The previous incarnation ends with its session. Until then, a second process with the same id is an
+        // operator's mistake.
         if let Some(existing) = self.broker(request.broker_id) {
             let alive = self.heartbeats.has_valid_session(request.broker_id, existing.epoch, now);
             if alive && existing.incarnation_id != request.incarnation_id {
@@ -244,7 +244,7 @@ impl Machine {
         };
         let mut records = Vec::new();
         // The broker's data is lost to the cluster, so its replicas are neither in sync nor eligible.
-        let happening = Happening { unclean: Some(id), ..Happening::default() };
+        let happening = BrokerTransition { unclean: Some(id), ..BrokerTransition::default() };
         self.update_partitions(self.index.in_sync_on(id), happening, &mut records);
         self.update_partitions(self.index.eligible_on(id), happening, &mut records);
         let record = UnregisterBrokerRecord { broker_id: id, broker_epoch, ..Default::default() };
@@ -266,7 +266,7 @@ impl Machine {
                 ..Default::default()
             });
         }
-        // This tells the operator. It cannot keep a voter out of the quorum.
+        // The refusal only informs the operator: it cannot keep a voter out of the quorum.
         if let Err(error) = self.check_software(&request.unknown_tags) {
             tracing::info!(controller = request.controller_id, %error, "controller registration refused");
             return Decision::reply(ControllerRegistrationResponse {
@@ -299,7 +299,7 @@ impl Machine {
         Decision::atomic(records, ControllerRegistrationResponse::default())
     }
 
-    /// Removes a controller that will not come back. One that runs registers again.
+    /// Removes a controller that will not come back. A controller that is still running registers again.
     pub(crate) fn unregister_controller(
         &self,
         request: &UnregisterControllerRequest,

@@ -82,7 +82,7 @@ pub struct RequestContext {
     pub mutations: Option<Arc<Mutations>>,
     /// Set when the active controller is not in this process, if the caller wants to know.
     pub misdirected: Option<Arc<AtomicBool>>,
-    /// Whether the client has asked a controller itself, so that no broker has checked the settings of brokers.
+    /// Whether the client sent the request directly to a controller, so that no broker has validated broker settings.
     pub is_direct: bool,
 }
 

@@ -1,4 +1,4 @@
-//! A quorum whose leader a test elects, and a client that asks it.
+//! Test doubles: a quorum whose leader the test chooses, and a controller client that uses it.
 
 use std::sync::Arc;
 
@@ -36,7 +36,7 @@ impl LeaderView for TestQuorum {
     }
 }
 
-/// The client of node 1, which has no controller at work.
+/// The client of node 1, which runs no controller.
 pub fn client(quorum: &Arc<TestQuorum>, clock: &Clock) -> ControllerClient {
     ControllerClient {
         node_id: 1,

@@ -30,7 +30,7 @@ impl Machine {
         if !overrides.is_empty() {
             dynamic::validate_topic(&self.config, overrides)?;
         }
-        // Brokers read these logs themselves, and must do so without the store.
+        // Brokers read internal topics themselves, and must not depend on the object store for that.
         let is_internal = topic.starts_with("__") || topic == self.config.schema_registry_topic();
         if is_internal && overrides.get(DISKLESS_ENABLE).is_some_and(|text| is_true(text)) {
             let why = "An internal topic cannot have diskless.enable=true.";

@@ -121,7 +121,7 @@ impl Machine {
         Decision::atomic(records, CreatePartitionsResponse { results, ..Default::default() })
     }
 
-    /// An upper bound: some of the topics may be refused for other reasons.
+    /// An upper bound of the partitions that the request adds: some topics may be refused for other reasons.
     fn additional_of(&self, request: &CreatePartitionsRequest) -> usize {
         let count = |topic: &CreatePartitionsTopic| {
             let wanted = usize::try_from(topic.count).unwrap_or(0);
@@ -142,7 +142,11 @@ impl Machine {
         let factor = existing.partition(0).map_or(1, |partition| partition.replicas.len());
         // The numbers have no gaps, so the count is the next number.
         let first = i32::try_from(existing.partitions.len()).unwrap_or(i32::MAX);
-        debug_assert!(existing.partition(first).is_none(), "{} has a gap", topic.name);
+        debug_assert!(
+            existing.partition(first).is_none(),
+            "the partition numbers of {} have a gap",
+            topic.name
+        );
         let additional = additional(topic, first)?;
         let partitions = match &topic.assignments {
             Some(assignments) => {

@@ -18,7 +18,7 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 
-use vltava_log::producers::Voucher;
+use vltava_log::producers::VerificationGuard;
 use vltava_metadata::Image;
 use vltava_protocol::error::ErrorCode;
 use vltava_protocol::types::{Millis, Offset};
@@ -69,8 +69,8 @@ pub struct Transaction {
     pub producer_id: i64,
     /// The producer's epoch.
     pub producer_epoch: i16,
-    /// The permission to begin the transaction with these records.
-    pub voucher: Voucher,
+    /// The verification guard that allows these records to begin the transaction.
+    pub verification_guard: VerificationGuard,
 }
 
 impl<M: Machine> Default for Decision<M> {
@@ -114,7 +114,8 @@ pub trait Machine: Sized + Unpin + 'static {
         false
     }
 
-    /// Whether the request only counts. Its reply waits for no record: monitoring goes on while nothing is committed.
+    /// Whether the request only reads statistics. Its reply waits for no record, so monitoring works while nothing is
+    /// committed.
     fn surveys(request: &Self::Request) -> bool {
         let _ = request;
         false

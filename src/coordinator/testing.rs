@@ -23,7 +23,7 @@ pub trait Ground {
 
 /// A machine, its log and its clock.
 pub struct Shard<G: Ground> {
-    /// The maker of machines, for a replay.
+    /// The factory of machines, for a replay.
     pub ground: G,
     /// The running machine.
     pub machine: G::Machine,
@@ -96,7 +96,7 @@ impl<G: Ground> Shard<G> {
         self.reload_since(&Image::default());
     }
 
-    /// The same for a shard that was idle since `since` was the metadata.
+    /// Like `reload`, for a shard that has been idle since the metadata was `since`.
     pub fn reload_since(&mut self, since: &Image) {
         self.machine = self.successor();
         self.open.clear();

@@ -99,7 +99,7 @@ pub(crate) struct ClassicGroup {
     pub(super) initial: Option<InitialDelay>,
 }
 
-/// Whether this transition exists: see the head of this file.
+/// Whether this transition exists: see the header of this file.
 const fn may_follow(from: State, to: State) -> bool {
     match to {
         State::PreparingRebalance => {
@@ -146,7 +146,12 @@ impl ClassicGroup {
     }
 
     pub(super) fn transition(&mut self, to: State, now: Millis) {
-        debug_assert!(may_follow(self.state, to), "{:?} after {:?}", to, self.state);
+        debug_assert!(
+            may_follow(self.state, to),
+            "invalid group state transition to {:?} from {:?}",
+            to,
+            self.state
+        );
         debug_assert!(
             self.is_consistent(),
             "{}: the counters do not agree with the members",
@@ -266,7 +271,7 @@ impl ClassicGroup {
                 }
             }
         }
-        // Names come from clients, so unused ones are removed.
+        // Protocol names come from clients, so unused ones are removed.
         self.votes.retain(|_, count| *count > 0);
     }
 

@@ -64,7 +64,7 @@ impl GroupMachine {
                 self.check_modern_commit(group, by, request)
             }
             None if generation < 0 => Ok(()),
-            // Clients since KIP-848 know this error. Earlier ones rejoin after the other.
+            // Clients since KIP-848 know GROUP_ID_NOT_FOUND. Earlier ones rejoin after ILLEGAL_GENERATION.
             None if version >= 9 => Err(ErrorCode::GroupIdNotFound),
             None => Err(ErrorCode::IllegalGeneration),
         }
@@ -103,7 +103,7 @@ impl GroupMachine {
         write_offsets(&request.group_id, request, expire_timestamp, step)
     }
 
-    /// Whether the group can have offsets, or the reason why this member may not fetch them.
+    /// Checks a fetch. Returns whether the group can have offsets, or why this member may not fetch them.
     fn check_fetch(&self, request: &OffsetFetchRequestGroup) -> Result<bool, ErrorCode> {
         let member_id = request.member_id.as_deref();
         match self.groups.get(request.group_id.as_str()) {
@@ -281,7 +281,7 @@ fn is_within(text: &str, max: usize) -> bool {
     text.len() <= max || text.encode_utf16().count() <= max
 }
 
-/// An unknown id matches any.
+/// Whether two topic ids match. An unknown (zero) id matches any.
 fn is_same_topic(known: TopicId, asked: TopicId) -> bool {
     known.is_zero() || asked.is_zero() || known == asked
 }

@@ -24,7 +24,7 @@ use crate::step::Step;
 /// The filters of ListGroups by state and type. An empty filter matches all.
 #[derive(Debug, Default)]
 pub struct Filters {
-    /// In lower case, like the types.
+    /// The states, in lower case like the types.
     states: HashSet<String>,
     types: HashSet<String>,
 }

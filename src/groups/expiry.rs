@@ -10,9 +10,9 @@
 //! | any other classic group | never |
 //! | consumer group (KIP-848) or streams group with members, without a subscription to the topic | with the commit |
 //!
-//! Better than Kafka on purpose: in its consumer groups the time always begins with the commit, and in its empty
-//! classic groups a later commit does not count. A group that had nothing to commit for long would lose its place in a
-//! restart.
+//! This differs from Kafka on purpose. There the time always begins with the commit in consumer groups, and a later
+//! commit does not count in empty classic groups. So a group that had nothing to commit for long would lose its offsets
+//! in a restart.
 //!
 //! Partitions with pending offsets are kept whatever their age. One batch holds some thousands of tombstones. If there
 //! are more, the next check follows after a short pause.
@@ -36,7 +36,7 @@ use vltava_protocol::types::{Millis, OFFSETS_TOPIC, TopicId};
 /// too.
 pub(super) const PAUSE_MS: Millis = 5;
 
-/// The begin of an offset's retention time.
+/// The start of an offset's retention time.
 enum Since {
     /// The given time, or that of a later commit.
     Moment(Millis),
@@ -129,7 +129,7 @@ impl GroupMachine {
     /// Finds deleted topics with offsets after loading: they were deleted while the shard did not run.
     pub(super) fn find_topics_deleted_before(&mut self) {
         let topics = &self.image.topics;
-        // Metadata without the offsets topic is older than the offsets.
+        // An image without the offsets topic is older than the offsets, so it proves no deletion.
         if topics.id(OFFSETS_TOPIC).is_none() {
             return;
         }
@@ -183,7 +183,7 @@ impl GroupMachine {
     }
 }
 
-/// The begin of the retention time for offsets of a classic group (KIP-211).
+/// The start of the retention time for offsets of a classic group (KIP-211).
 fn retention(group: &ClassicGroup) -> Since {
     if group.protocol_type.is_none() {
         return Since::Commit;

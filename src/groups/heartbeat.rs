@@ -39,7 +39,7 @@ impl ClassicGroup {
         }
     }
 
-    /// Begins a member's session anew.
+    /// Restarts a member's session timer.
     pub(super) fn extend_session(&self, member_id: &str, step: &mut Step) {
         if let Some(member) = self.members.get(member_id) {
             step.watch(&self.id, &member.id, member.session_ms());

@@ -78,7 +78,7 @@ impl GroupMachine {
             return step.refuse_join(ticket, &request.member_id, ErrorCode::InvalidSessionTimeout);
         }
         if !self.has_room_for(&request) {
-            warn!(group = request.group_id, "a member is refused: its metadata are too large");
+            warn!(group = request.group_id, "a member cannot join: its metadata is too large");
             return step.refuse_join(ticket, &request.member_id, ErrorCode::GroupMaxSizeReached);
         }
         let is_new = match self.groups.get(request.group_id.as_str()) {
@@ -258,7 +258,7 @@ impl ClassicGroup {
         }
     }
 
-    /// A member rejoins, possibly changed, so all members must.
+    /// A member rejoins, possibly with new metadata, so all members must rejoin.
     fn rejoin(&mut self, joiner: Joiner, step: &mut Step) {
         let request = &joiner.request;
         let timeouts_ms = joiner.timeouts_ms();
@@ -324,7 +324,8 @@ impl ClassicGroup {
         }
     }
 
-    /// The others are not affected: the new id is written, and the member keeps its assignment (KIP-814).
+    /// Resumes a static member without a rebalance: the new id is written, and the member keeps its assignment
+    /// (KIP-814).
     fn resume_static(
         &self,
         name: &str,

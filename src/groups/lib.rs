@@ -14,7 +14,7 @@
 //! 3. Classic groups: [`classic`] (members and states) and `member`, then the transitions in `join`, `rebalance`,
 //!    `sync` and `heartbeat`.
 //! 4. [`offsets`]; `commit` and `transactional` write them, and `expiry` removes them.
-//! 5. [`modern`]: the skeleton of all protocols in which the coordinator assigns. [`consumer`]: groups of KIP-848.
+//! 5. [`modern`]: the common base of all protocols in which the coordinator assigns. [`consumer`]: groups of KIP-848.
 //!    [`share`]: share groups. [`streams`]: groups of KIP-1071.
 //! 6. `records`: the format of all of them in `__consumer_offsets`.
 //!
@@ -71,7 +71,7 @@ mod join;
 pub mod machine;
 // One member of a classic group.
 mod member;
-// The skeleton of all protocols in which the coordinator assigns.
+// The common base of all protocols in which the coordinator assigns.
 pub(crate) mod modern;
 // Committed offsets, and those of open transactions.
 pub(crate) mod offsets;

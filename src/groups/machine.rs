@@ -192,7 +192,7 @@ impl GroupMachine {
         Self { member_count, ..self }
     }
 
-    /// The number of members on the node whose coordinator assigns, up to a second old.
+    /// The number of members of coordinator-assigned groups on this node, up to a second old.
     pub(super) fn members_on_node(&mut self, now: Millis) -> usize {
         let members = |group: &Group| group.modern().map_or(0, ModernGroup::member_count);
         self.member_count.total(now, || self.groups.values().map(members).sum())
@@ -280,8 +280,13 @@ impl Machine for GroupMachine {
                 self.commit_offsets(ticket, &request, version, &mut step);
                 return step.out;
             }
-            GroupRequest::CommitInTransaction { request, version, voucher } => {
-                self.commit_in_transaction(ticket, (&request, version), voucher, &mut step);
+            GroupRequest::CommitInTransaction { request, version, verification_guard } => {
+                self.commit_in_transaction(
+                    ticket,
+                    (&request, version),
+                    verification_guard,
+                    &mut step,
+                );
                 return step.out;
             }
             GroupRequest::Heartbeat(request) => {
@@ -321,14 +326,14 @@ impl Machine for GroupMachine {
                 if let Some(group) = self.classic(group) {
                     group.session_ended(member, &mut step);
                 } else {
-                    self.member_timed_out(group, member, "the session timeout", &mut step);
+                    self.member_timed_out(group, member, "its session has timed out", &mut step);
                 }
             }
             Timer::Revocation { group, member } => {
                 self.revocation_timed_out(group, member, &mut step);
             }
             Timer::ClassicJoin { group, member } => {
-                self.member_timed_out(group, member, "it has not joined again in time", &mut step);
+                self.member_timed_out(group, member, "it has not rejoined in time", &mut step);
             }
             Timer::ClassicSync { group, member } => {
                 self.member_timed_out(group, member, "it has not synced in time", &mut step);
@@ -391,7 +396,7 @@ impl Machine for GroupMachine {
                 step.watch(&group_id, &member.id, member.session_ms());
             }
             if group.members.len() > size_max {
-                info!(group = %group_id, members = group.members.len(), "a group is larger than is allowed now");
+                info!(group = %group_id, members = group.members.len(), "a group has more members than group.max.size allows; rebalancing it");
                 group.prepare_rebalance("the group is over capacity", &mut step);
             }
         }

@@ -63,7 +63,7 @@ impl Member {
     }
 
     /// Whether it needs no heartbeats: a member that waits for the others cannot send any.
-    pub(crate) fn is_excused(&self) -> bool {
+    pub(crate) fn is_exempt_from_heartbeats(&self) -> bool {
         !self.is_new && (self.joining.is_some() || self.syncing.is_some())
     }
 
@@ -96,7 +96,7 @@ impl Member {
     }
 }
 
-/// Copies the protocols of a request. They are kept for long, and the request's buffer holds more than them.
+/// Copies the protocols out of a request, so that they do not keep its whole buffer alive.
 pub(super) fn keep(protocols: &[JoinGroupRequestProtocol]) -> Vec<JoinGroupRequestProtocol> {
     let keep = |protocol: &JoinGroupRequestProtocol| JoinGroupRequestProtocol {
         name: protocol.name.clone(),

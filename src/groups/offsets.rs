@@ -138,7 +138,7 @@ impl Offsets {
         if !self.committed.contains_key(group) {
             self.committed.insert(group.into(), Topics::new());
         }
-        let topics = self.committed.get_mut(group).expect("it was put there if it was not there");
+        let topics = self.committed.get_mut(group).expect("the group's entry was just inserted");
         if let Some(partitions) = topics.get_mut(topic) {
             partitions.insert(partition, committed);
             return;
@@ -199,7 +199,7 @@ impl Offsets {
             self.committed.remove(group);
         }
         if let Some(count) = self.names.get_mut(topic) {
-            debug_assert!(*count > 0, "{topic} is named by nobody");
+            debug_assert!(*count > 0, "the reference count of topic {topic} is already zero");
             *count -= 1;
             if *count == 0 {
                 self.names.remove(topic);

@@ -160,7 +160,7 @@ impl ClassicGroup {
     fn answer_joins(&mut self, step: &mut Step) {
         info!(
             group = %self.id, generation = self.generation, members = self.members.len(),
-            protocol = self.protocol.as_deref().unwrap_or_default(), "a generation begins"
+            protocol = self.protocol.as_deref().unwrap_or_default(), "a new generation of the group begins"
         );
         let ids: Vec<Arc<str>> = self.members.keys().cloned().collect();
         for id in ids {
@@ -175,13 +175,13 @@ impl ClassicGroup {
         }
         debug_assert_eq!(
             self.joining, 0,
-            "{}: a generation begins and somebody still waits for it",
+            "{}: a generation begins while a JoinGroup is still unanswered",
             self.id
         );
         debug_assert_eq!(
             self.pending_syncs.len(),
             self.members.len(),
-            "{}: all have to sync",
+            "{}: a SyncGroup must be expected from every member",
             self.id
         );
         step.wake(Timer::Sync(self.id.clone()), self.rebalance_ms());

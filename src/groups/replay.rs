@@ -33,9 +33,9 @@ impl GroupMachine {
                 self.apply_modern(kind, &group, (key, value), timestamp);
             }
             Ok(Entry::Unknown(record_type)) => {
-                warn!(offset, record_type, "a record of an unknown type is left alone")
+                warn!(offset, record_type, "skipping a group record of an unknown type")
             }
-            Err(error) => warn!(offset, %error, "a record that cannot be read is left alone"),
+            Err(error) => warn!(offset, %error, "skipping a group record that cannot be decoded"),
         }
     }
 
@@ -82,7 +82,8 @@ impl GroupMachine {
         }
     }
 
-    /// Applies a record of a group whose coordinator assigns, while loading. Later ones are known already.
+    /// Applies a record of a coordinator-assigned group while loading. After loading, records are applied when they are
+    /// written.
     fn apply_modern(
         &mut self,
         kind: GroupKind,

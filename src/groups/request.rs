@@ -11,7 +11,7 @@ use crate::consumer::regex::TopicFilter;
 use crate::describe::Filters;
 use crate::share::request::{ShareReply, ShareRequest};
 use crate::streams::heartbeat::{StreamsAnswer, StreamsHeartbeat};
-use vltava_log::producers::Voucher;
+use vltava_log::producers::VerificationGuard;
 use vltava_protocol::error::ErrorCode;
 use vltava_protocol::types::{Offset, PartitionId};
 use vltava_protocol::wire::messages::consumer_group_describe::DescribedGroup as DescribedConsumerGroup;
@@ -109,8 +109,8 @@ pub enum GroupRequest {
         request: TxnOffsetCommitRequest,
         /// The version of the request.
         version: i16,
-        /// Proof that the transaction may begin with this write.
-        voucher: Voucher,
+        /// The verification guard: proof that the transaction may begin with this write.
+        verification_guard: VerificationGuard,
     },
     /// Fetch the offsets of one group. The topics have names, whatever the version; none means all topics.
     FetchOffsets {

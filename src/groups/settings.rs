@@ -114,7 +114,7 @@ pub struct GroupSettings {
     pub max_size: usize,
     /// `group.initial.rebalance.delay.ms`: how long a group that was empty waits for more members.
     pub initial_rebalance_delay_ms: Millis,
-    /// The longest wait of a new member in JoinGroup: five minutes, for which Kafka has no key.
+    /// The longest wait of a new member in JoinGroup: five minutes. Kafka has no setting for it.
     pub new_member_join_timeout_ms: Millis,
     /// `group.min.session.timeout.ms`.
     pub session_timeout_ms_min: i32,
@@ -182,7 +182,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn the_defaults_are_those_of_the_table_of_keys() {
+    fn the_defaults_match_the_table_of_settings() {
         assert_eq!(GroupSettings::of(&Config::combined([])), GroupSettings::default());
     }
 }

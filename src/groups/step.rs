@@ -24,7 +24,7 @@ const BATCH_HEADER_BYTES: usize = 61;
 pub(crate) struct Step {
     /// The broker's settings.
     pub(super) settings: GroupSettings,
-    /// Now.
+    /// The current time.
     pub(super) now: Millis,
     /// Metrics.
     pub(super) metrics: Arc<GroupMetrics>,

@@ -87,7 +87,7 @@ impl ClassicGroup {
             }
             State::Stable if self.is_reassigned(&request) => {
                 step.refuse_sync(ticket, ErrorCode::RebalanceInProgress);
-                self.prepare_rebalance("the leader has other assignments", step);
+                self.prepare_rebalance("the leader's assignments have changed", step);
             }
             State::Stable => {
                 self.has_synced(&request.member_id, step);
@@ -177,7 +177,7 @@ impl ClassicGroup {
         step.metrics.completed_rebalances.add(1);
         debug_assert!(
             self.members.values().all(|member| member.syncing.is_none()),
-            "{}: somebody still waits",
+            "{}: a SyncGroup is still unanswered",
             self.id
         );
         for (ticket, member, session_ms, assignment) in waiting {
@@ -190,7 +190,7 @@ impl ClassicGroup {
 
     /// The assignments do not fit into a batch: no member gets any, as in Kafka, and all must rejoin.
     fn unassign(&mut self, waiting: Vec<Waiting>, step: &mut Step) {
-        warn!(group = %self.id, generation = self.generation, "the assignments are too large to be written down");
+        warn!(group = %self.id, generation = self.generation, "the group's assignments do not fit into a record batch; all members must rejoin");
         for member in self.members.values_mut() {
             member.assignment.clear();
         }
@@ -230,13 +230,13 @@ impl ClassicGroup {
             self.remove(member_id);
         } else {
             match self.members.get(member_id) {
-                Some(member) if !member.is_excused() => {}
+                Some(member) if !member.is_exempt_from_heartbeats() => {}
                 _ => return,
             }
-            info!(group = %self.id, member = member_id, "a member's session has ended");
+            info!(group = %self.id, member = member_id, "a member's session has timed out");
             self.dismiss(member_id, step);
             if self.state != State::PreparingRebalance {
-                return self.rebalance_or_complete("a member's session has ended", step);
+                return self.rebalance_or_complete("a member's session has timed out", step);
             }
         }
         // The others may have been waiting only for this member.
@@ -284,7 +284,7 @@ impl ClassicGroup {
             identity.member_id.as_str().into()
         };
         let reason = identity.reason.as_deref().unwrap_or("not provided");
-        info!(group = %self.id, member = %member_id, reason, "a member leaves");
+        info!(group = %self.id, member = %member_id, reason, "a member leaves the group");
         self.dismiss(&member_id, step);
         Ok(())
     }

@@ -12,7 +12,7 @@ use crate::records;
 use crate::request::{GroupReply, coordinator_code};
 use crate::step::Step;
 use vltava_coordinator::{Ticket, Transaction};
-use vltava_log::producers::Voucher;
+use vltava_log::producers::VerificationGuard;
 use vltava_protocol::error::ErrorCode;
 use vltava_protocol::wire::messages::txn_offset_commit::TxnOffsetCommitRequest;
 
@@ -23,7 +23,7 @@ impl GroupMachine {
         &mut self,
         ticket: Ticket,
         (request, version): (&TxnOffsetCommitRequest, i16),
-        voucher: Voucher,
+        verification_guard: VerificationGuard,
         step: &mut Step,
     ) {
         let response = match self.check_commit_in_transaction(request, version) {
@@ -31,7 +31,8 @@ impl GroupMachine {
             Err(code) => request.refused(code),
         };
         let (producer_id, producer_epoch) = (request.producer_id, request.producer_epoch);
-        step.out.transaction = Some(Transaction { producer_id, producer_epoch, voucher });
+        step.out.transaction =
+            Some(Transaction { producer_id, producer_epoch, verification_guard });
         step.reply(ticket, GroupReply::CommitInTransaction(response));
     }
 
@@ -40,7 +41,7 @@ impl GroupMachine {
         request: &TxnOffsetCommitRequest,
         version: i16,
     ) -> Result<(), ErrorCode> {
-        // Older clients know neither a group that is gone nor the epochs of members.
+        // Older clients know neither GROUP_ID_NOT_FOUND nor STALE_MEMBER_EPOCH.
         let for_version = |code| if version < 6 { ErrorCode::IllegalGeneration } else { code };
         let stale = |code| match code {
             ErrorCode::StaleMemberEpoch => for_version(code),

@@ -35,7 +35,7 @@ pub fn large_cluster(brokers: NodeId, partitions: i32, is_first_down: bool) -> V
     view
 }
 
-/// The default settings, with which a broker is gone at once.
-pub fn impatient() -> Settings {
+/// The default settings, except that a broker counts as gone at once.
+pub fn short_timeout() -> Settings {
     Settings { gone_ms: 0, ..Settings::of(&Config::combined([("log.dirs", "/data")])) }
 }

@@ -6,7 +6,7 @@
 //! disk:orders:7:2:5       because of a disk, the replica of orders-7 moves from broker 2 to broker 5
 //! ```
 //!
-//! The next active controller goes on from it. A broker limits the rate of the replicas that it names.
+//! The next active controller continues from it. Brokers throttle the replicas that it names.
 
 use std::collections::BTreeSet;
 
@@ -60,24 +60,24 @@ impl Move {
         })
     }
 
-    /// The reason, for people.
+    /// The reason, as text for operators.
     pub(super) fn reason(&self) -> String {
         match self.cause {
             Cause::Gone => format!("broker {} is gone", self.from),
             Cause::Failed => format!("a log directory of broker {} has failed", self.from),
             Cause::Disk => format!("a disk of broker {} is too full", self.from),
-            Cause::Empty => format!("broker {} lacks its share", self.to),
+            Cause::Empty => format!("broker {} has far fewer replicas than its share", self.to),
             Cause::Load => format!("broker {} has much more traffic than the average", self.from),
         }
     }
 
-    /// The move, for people.
+    /// The move, as text for operators.
     pub(super) fn text(&self) -> String {
         format!("{} from broker {} to broker {}", self.place, self.from, self.to)
     }
 }
 
-/// See the module.
+/// The moves that are in progress.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub(super) struct Journal {
     pub(super) moves: Vec<Move>,
@@ -134,7 +134,7 @@ mod tests {
     use vltava_config::Overlay;
 
     #[test]
-    fn a_change_of_the_journal_alone_is_told_from_others() {
+    fn a_change_of_only_the_journal_is_recognized() {
         let with = |journal: &str, bytes: &str| {
             let settings = [(KEY, journal), ("log.retention.bytes", bytes)];
             let settings =
@@ -149,7 +149,7 @@ mod tests {
     }
 
     #[test]
-    fn a_journal_survives_its_text_and_names_the_throttled_replicas() {
+    fn a_journal_round_trips_and_names_the_throttled_replicas() {
         let text = "gone:3,empty:5,disk:orders:7:2:5";
         assert_eq!(Journal::parse(&format!("{text},disk:a:b:c:d,,x")).text(), text);
         let entries: Vec<String> = text.split(',').map(str::to_owned).collect();

@@ -1,5 +1,5 @@
-//! The healer: moves replicas when a broker is gone, a disk is too full or has failed, a broker lacks its share, or
-//! the load is uneven. These are its decisions; `node::healer_actor` carries them out beside the active controller.
+//! The healer: moves replicas when a broker is gone, a disk is too full or has failed, a broker has too few replicas,
+//! or the load is uneven. These are its decisions; `node::healer_actor` carries them out beside the active controller.
 //!
 //! ```text
 //! broker: load ── heartbeat ──▶ shared ──▶ view ──▶ machine ──▶ journal, reassignments ──▶ controller
@@ -15,7 +15,8 @@
 //! # What must stay true
 //!
 //! * Below the level `on` no move begins, and nothing is written but the end of earlier moves.
-//! * A move is in the journal before it begins. The journal is also its throttle, so none can stay behind.
+//! * A move is in the journal before it begins. The journal also defines its throttle, so no throttle outlives its
+//!   move.
 //! * A move replaces one replica, which stays until the new one is in sync: the in-sync set never shrinks by it.
 //! * No move raises the number of a partition's replicas in its fullest rack (`planner::racks`).
 //! * Moves that are not in the journal are never touched.

@@ -24,12 +24,12 @@ pub struct ReplicaLoad {
     pub is_on_fullest: bool,
 }
 
-/// See the module.
+/// One broker's report of its fullest disk and its replicas.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Load {
     /// The size of the fullest disk; 0 if it is not known.
     pub total: u64,
-    /// The part of it that is not free.
+    /// The used bytes of that disk.
     pub used: u64,
     /// The replicas that have bytes or traffic.
     pub replicas: BTreeMap<TopicPartition, ReplicaLoad>,
@@ -53,7 +53,7 @@ impl Load {
         lines.join("\n")
     }
 
-    /// None for a text of another form. Later fields of a line are for later releases.
+    /// Parses a report; none for a text of another form. Extra fields of a line are reserved for later releases.
     pub(super) fn decode(text: &str) -> Option<Self> {
         let mut lines = text.lines();
         let mut disk = lines.next()?.split(' ');
@@ -80,7 +80,7 @@ fn replica(line: &str) -> Option<(TopicPartition, ReplicaLoad)> {
     Some((place, load))
 }
 
-/// The rate of a counter of bytes, smoothed so that a change has almost arrived after one window.
+/// The rate of a byte counter, smoothed so that it reflects most of a change after one window.
 #[derive(Clone, Copy, Debug, Default)]
 pub struct Smoothed {
     /// The time and the value of the last reading.
@@ -106,7 +106,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_report_survives_its_text_and_other_texts_are_refused() {
+    fn a_report_round_trips_and_other_texts_are_refused() {
         let one = ReplicaLoad { bytes: 5, rate_in: 6, rate_out: 7, is_on_fullest: true };
         let load =
             Load { total: 9, used: 8, replicas: [(TopicPartition::new("t", 1), one)].into() };
@@ -117,7 +117,7 @@ mod tests {
     }
 
     #[test]
-    fn a_rate_arrives_within_its_window() {
+    fn a_smoothed_rate_converges_within_its_window() {
         let mut smoothed = Smoothed::default();
         let read =
             |second: u32| smoothed.read(u64::from(second) * 1000, i64::from(second) * 1000, 60_000);

@@ -1,4 +1,4 @@
-//! The healer's settings, read anew for each step.
+//! The healer's settings, read again for each step.
 
 use vltava_config::Config;
 use vltava_protocol::types::Millis;
@@ -6,15 +6,15 @@ use vltava_protocol::types::Millis;
 /// How far the healer goes.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Level {
-    /// It does not look.
+    /// The healer is disabled.
     Off,
-    /// It says which moves it would make.
+    /// The healer only reports the moves that it would make.
     Suggest,
-    /// It makes them.
+    /// The healer makes the moves.
     On,
 }
 
-/// See the module.
+/// The `healer.*` settings.
 #[derive(Clone, Debug)]
 pub struct Settings {
     /// `healer.level`.

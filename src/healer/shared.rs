@@ -23,7 +23,7 @@ struct Report {
     text: Arc<str>,
 }
 
-/// See the module.
+/// The brokers' reports and the healer's status, shared within a node.
 #[derive(Debug, Default)]
 pub struct Shared {
     /// This broker's report, until a heartbeat takes it.
@@ -60,8 +60,8 @@ impl Shared {
         }
     }
 
-    /// The reports that have arrived since `oldest`, from the present life of each broker: the next life may have
-    /// another disk, or be Kafka's. Forgets the others.
+    /// The reports that have arrived since `oldest`, from the current incarnation of each broker: the next one may have
+    /// another disk, or run Apache Kafka. Forgets the others.
     pub fn reports_since(
         &self,
         oldest: Millis,
@@ -80,7 +80,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_report_ends_with_the_life_of_its_broker() {
+    fn a_report_is_dropped_when_its_broker_restarts() {
         let (broker, controller) = (Shared::default(), Shared::default());
         let mut tags = UnknownTags::default();
         broker.offer_report(3, "9 8", 0);

@@ -2,7 +2,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use crate::example::{impatient, large_cluster};
+use crate::example::{large_cluster, short_timeout};
 use crate::journal::Journal;
 use crate::load::{Load, ReplicaLoad};
 use crate::machine::{Healer, Step};
@@ -10,7 +10,7 @@ use crate::settings::{Level, Settings};
 use crate::view::{Moving, View};
 use vltava_client::healer::Kind;
 use vltava_planner::layout::Layout;
-use vltava_planner::{Wish, plan};
+use vltava_planner::{Goal, plan};
 use vltava_protocol::random::Random;
 use vltava_protocol::types::{Millis, NodeId, TopicPartition};
 
@@ -51,7 +51,7 @@ impl Model {
                 level: Level::On,
                 gone_ms: 5 * MINUTE,
                 moves_max: 3,
-                ..impatient()
+                ..short_timeout()
             },
             now: 0,
             foreign: BTreeMap::new(),
@@ -94,7 +94,7 @@ impl Model {
         }
     }
 
-    /// Ends the moves whose targets serve.
+    /// Completes the moves whose target brokers are up.
     fn copy(&mut self) {
         for (place, moving) in self.view.moving.clone() {
             if !self.is_slow && self.view.layout.serves(moving.adding[0]) {
@@ -224,7 +224,7 @@ fn a_lost_broker_a_full_disk_and_a_new_broker_are_healed() {
 }
 
 #[test]
-fn suggestions_change_nothing_and_off_does_not_look() {
+fn suggestions_change_nothing_and_off_decides_nothing() {
     let mut model = Model::new(&[""; 4], 3);
     model.settings.level = Level::Suggest;
     model.set_serving(4, false);
@@ -285,7 +285,7 @@ fn a_move_whose_target_dies_or_fills_up_goes_elsewhere() {
 }
 
 #[test]
-fn it_waits_for_people_and_for_reports_and_refuses_after_a_large_loss() {
+fn it_waits_for_other_reassignments_and_for_reports_and_refuses_after_a_large_loss() {
     let mut model = Model::new(&[""; 4], 3);
     model.is_slow = true;
     model.set_serving(5, true);
@@ -294,11 +294,11 @@ fn it_waits_for_people_and_for_reports_and_refuses_after_a_large_loss() {
         .moving
         .insert(TopicPartition::new("t", 0), Moving { adding: vec![3], removing: vec![4] });
     model.run(10);
-    assert!(model.says(Kind::Waits, "somebody else") && model.view.moving.len() == 1);
+    assert!(model.says(Kind::Waits, "another reassignment") && model.view.moving.len() == 1);
     model.view.moving.clear();
     model.view.loads.remove(&2);
     let step = model.healer.step(&model.view, &model.settings, model.now);
-    assert!(step.reassign.is_empty() && step.status.lines[1].reason.contains("Kafka's"));
+    assert!(step.reassign.is_empty() && step.status.lines[1].reason.contains("Apache Kafka"));
     for id in 1..=3 {
         model.set_serving(id, false);
     }
@@ -312,7 +312,7 @@ fn racks_cordons_and_excluded_topics_hold() {
     model.view.layout.cordoned.insert(4);
     model.set_serving(1, false);
     model.run(10);
-    assert!(model.begun.is_empty() && model.says(Kind::Stuck, "fitting rack"));
+    assert!(model.begun.is_empty() && model.says(Kind::Stuck, "suitable rack"));
     model.view.layout.cordoned.clear();
     model.settings.excluded = vec!["t*".to_owned()];
     model.run(10);
@@ -362,7 +362,7 @@ fn only_the_replicas_of_a_failed_log_directory_are_replaced() {
 }
 
 #[test]
-fn no_move_begins_that_its_rate_cannot_end() {
+fn no_move_begins_that_cannot_complete_under_its_throttle() {
     let mut model = Model::new(&[""; 4], 3);
     (model.is_slow, model.settings.imbalance_percent) = (true, 0);
     // The rate is 20 MiB/s: a broker takes one partition at a time, and nobody takes partition 1.
@@ -407,12 +407,12 @@ fn a_broker_that_is_not_registered_is_replaced_before_one_that_is() {
 #[test]
 fn plans_for_a_cluster_of_forty_brokers_are_complete() {
     let (well, hurt) = (large_cluster(40, 2_000, false), large_cluster(40, 2_000, true));
-    let emptied = plan(&hurt.layout, &Wish { off: [1].into(), ..Wish::default() });
+    let emptied = plan(&hurt.layout, &Goal { off: [1].into(), ..Goal::default() });
     assert_eq!(emptied.targets.len(), hurt.layout.hosted(1).count());
-    let filled = plan(&well.layout, &Wish { onto: [40].into(), ..Wish::default() });
+    let filled = plan(&well.layout, &Goal { onto: [40].into(), ..Goal::default() });
     assert!(filled.targets.len() > 120, "{}", filled.targets.len());
     for view in [&well, &hurt] {
-        let lines = Healer::default().step(view, &impatient(), 0).status.lines;
+        let lines = Healer::default().step(view, &short_timeout(), 0).status.lines;
         assert_eq!(lines.iter().filter(|line| line.kind == Kind::Suggests).count(), 100);
     }
 }
@@ -458,7 +458,7 @@ fn a_lost_replica_is_not_replaced_in_the_other_site() {
         model.set_serving(1, false);
         model.view.layout.brokers.retain(|id, _| is_registered || *id != 1);
         model.run(30);
-        assert!(model.begun.is_empty() && model.says(Kind::Stuck, "fitting rack"));
+        assert!(model.begun.is_empty() && model.says(Kind::Stuck, "suitable rack"));
     }
 }
 
@@ -481,8 +481,8 @@ fn a_broker_with_a_few_replicas_is_filled_unless_somebody_has_emptied_it() {
     model.run(10);
     assert_eq!(model.held(4), 18);
 
-    let wish = Wish { off: [4].into(), ..Wish::default() };
-    for (place, replicas) in plan(&model.view.layout, &wish).targets.into_iter().skip(1) {
+    let goal = Goal { off: [4].into(), ..Goal::default() };
+    for (place, replicas) in plan(&model.view.layout, &goal).targets.into_iter().skip(1) {
         let partition = model.view.layout.partitions.get_mut(&place).expect("it exists");
         (partition.in_sync, partition.replicas) = (replicas.clone(), replicas);
     }

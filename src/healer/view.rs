@@ -19,7 +19,7 @@ pub(super) struct Moving {
     pub(super) removing: Vec<NodeId>,
 }
 
-/// See the module.
+/// A snapshot of the cluster for one step of the healer.
 #[derive(Clone, Debug, Default)]
 pub struct View {
     /// A partition that moves has the replicas of its target here.
@@ -96,7 +96,7 @@ impl View {
         self.layout.partitions.get(place).map_or(0, |partition| partition.bytes)
     }
 
-    /// The bytes a second that a new replica of a partition must copy merely to keep its distance.
+    /// The bytes a second that a new replica of a partition must copy merely not to fall further behind.
     pub(super) fn rate_in(&self, place: &TopicPartition) -> u64 {
         let staying = self.layout.partitions.get(place).into_iter().flat_map(|one| &one.replicas);
         let leaving = self.moving.get(place).into_iter().flat_map(|one| &one.removing);

@@ -6,13 +6,14 @@
 //!
 //! There are three steps for each write: *measure* (do the records end with a whole batch, do they fit), *place*
 //! (offsets, epoch, timestamp; the producers' state, staged only), *commit* (`commit`). Nothing is visible before the
-//! write, so a refusal in the second step leaves no trace.
+//! write, so a rejection in the second step leaves no trace.
 
 use bytes::Bytes;
 
 use crate::Log;
 use crate::producers::{
-    AppendedBatch, Beginning, Candidate, Guard, Origin, Staged, Verifications, Voucher, marker,
+    AppendedBatch, Beginning, Candidate, Guard, Origin, Staged, VerificationGuard, Verifications,
+    marker,
 };
 use crate::reference::bytes_elsewhere;
 use vltava_protocol::error::{ApiError, Error, ErrorCode};
@@ -26,8 +27,8 @@ pub struct PendingAppend {
     pub records: Bytes,
     /// The source of the records.
     pub origin: Origin,
-    /// The permission to begin a transaction.
-    pub voucher: Voucher,
+    /// The verification guard that allows the append to begin a transaction.
+    pub verification_guard: VerificationGuard,
     /// The transaction version of a request with markers; otherwise 0.
     pub transaction_version: i16,
     /// The result; none before the append was tried.
@@ -37,11 +38,17 @@ pub struct PendingAppend {
 impl PendingAppend {
     /// An append of `records` by `origin`.
     pub const fn new(records: Bytes, origin: Origin) -> Self {
-        Self { records, origin, voucher: Voucher::Waived, transaction_version: 0, result: None }
+        Self {
+            records,
+            origin,
+            verification_guard: VerificationGuard::Waived,
+            transaction_version: 0,
+            result: None,
+        }
     }
 }
 
-/// The place of an append in the log.
+/// The offsets and time that an append got in the log.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Appended {
     /// The offset of the first record.
@@ -57,14 +64,14 @@ pub struct Appended {
     pub duplicate: bool,
 }
 
-/// The effect of a call on the log.
+/// The effect of one call of `append_as_leader` on the log.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct AppendSummary {
     /// Bytes written.
     pub bytes: u64,
     /// Whether a segment was closed, which should be synced.
     pub rolled: bool,
-    /// The offset behind the last record.
+    /// The offset after the last record.
     pub log_end_offset: Offset,
 }
 
@@ -89,7 +96,7 @@ impl Log {
         now: Millis,
     ) -> Result<AppendSummary, Error> {
         let mut summary = AppendSummary::default();
-        // Nobody has what a leader may lack.
+        // No other replica can supply records that the leader lacks, so the gap is accepted.
         self.accept_gap();
         self.buffer = self.place.cache.take_buffer();
         let done = self.append_all(appends, leader_epoch, now, &mut summary);
@@ -104,7 +111,7 @@ impl Log {
             }
         }
         summary.log_end_offset = self.log_end_offset();
-        self.assert_sound();
+        self.assert_invariants();
         done.map(|()| summary)
     }
 
@@ -121,9 +128,9 @@ impl Log {
                 return done;
             }
         };
-        // Producers repeat their appends, perhaps for hours.
+        // Logged only once: producers retry their appends, perhaps for hours.
         if !std::mem::replace(&mut self.is_locked, true) {
-            tracing::error!(why = refusal.text(), "appends are refused");
+            tracing::error!(why = refusal.text(), "rejecting appends to an encrypted log");
         }
         let untried = appends.iter_mut().filter(|append| append.result.is_none());
         untried.for_each(|append| append.result = Some(Err(refusal.clone())));
@@ -139,12 +146,12 @@ impl Log {
         self.producers.verify(beginning, now)
     }
 
-    /// The pending questions to transaction coordinators, for the log that replaces this one.
+    /// Takes the pending transaction verifications, to hand them to the log that replaces this one.
     pub fn take_verifications(&mut self) -> Verifications {
         self.producers.take_verifications()
     }
 
-    /// Takes over the pending questions of the log before.
+    /// Takes over the pending transaction verifications of the log that this one replaces.
     pub fn resume_verifications(&mut self, verifications: Verifications) {
         self.producers.resume_verifications(verifications);
     }
@@ -157,8 +164,8 @@ impl Log {
         summary: &mut AppendSummary,
     ) -> Result<(), Error> {
         self.check_usable()?;
-        // Before the first batch of the epoch. If the process dies in between, the next start removes the epoch, which
-        // has no records. In the other order there could be batches of an epoch that the file does not have.
+        // The epoch is stored before its first batch. If the process dies in between, the next start removes the epoch,
+        // which has no records. In the other order there could be batches of an epoch that the file does not have.
         self.assign_epoch(leader_epoch, self.log_end_offset())?;
         self.begin_buffer()?;
         for index in 0..appends.len() {
@@ -183,7 +190,7 @@ impl Log {
         self.write_buffer(appends, now, summary)
     }
 
-    /// Prepares the buffer for batches behind the log's end. The first write after opening reads the details of the
+    /// Prepares the buffer for batches after the log's end. The first write after opening reads the details of the
     /// active segment here, so that opening a log need not.
     pub(super) fn begin_buffer(&mut self) -> Result<(), Error> {
         self.buffer.clear();
@@ -337,7 +344,7 @@ impl Log {
             header,
             marker: if header.is_control() { marker() } else { None },
             transaction_version: append.transaction_version,
-            voucher: append.voucher,
+            verification_guard: append.verification_guard,
             origin: append.origin,
         })
     }

@@ -1,4 +1,4 @@
-//! Keeps the records that a mirror cuts from a log for a day, as segments that `dump-log` reads.
+//! Keeps the records that a mirror truncates from a log for one day, as segments that `dump-log` can read.
 //!
 //! ```text
 //! orders-0/
@@ -7,9 +7,9 @@
 //!     encryption-keys
 //! ```
 //!
-//! Neither Kafka nor a start of this program looks into folders of a partition's directory, and they are deleted with
-//! it. A folder gets its name when all in it is durable. Segments that leave the log as a whole get a second name
-//! there, which takes neither time nor room.
+//! Neither Kafka nor Vltava looks into subfolders of a partition's directory at startup, and they are deleted with it.
+//! A folder gets its final name when its content is durable. Segments that are removed whole are hard-linked into it,
+//! which takes neither time nor space.
 
 use std::io;
 use std::ops::Range;
@@ -23,13 +23,13 @@ use crate::{Log, names};
 use vltava_protocol::error::Error;
 use vltava_protocol::types::{Millis, Offset, TopicPartition};
 
-/// How long the records stay.
+/// How long truncated records are kept.
 pub const KEPT_MS: Millis = 24 * 60 * 60 * 1_000;
 const PREFIX: &str = "cut.";
 const UNFINISHED: &str = "cut.tmp";
 const CHUNK: u64 = 1 << 20;
 
-/// The time of the cut, if `name` is that of such a folder.
+/// The time of the truncation, if `name` is that of a folder of truncated records.
 pub(super) fn time_of(name: &str) -> Option<Millis> {
     name.strip_prefix(PREFIX)?.parse().ok()
 }
@@ -68,7 +68,7 @@ impl Piece {
             return self.segment.file()?.fdatasync();
         }
         let size = self.bytes.end - self.bytes.start;
-        // An attempt would fill the disk for all other partitions.
+        // Checked first: a failed attempt would fill the disk for all other partitions.
         if files.volume(folder).is_some_and(|volume| volume.free < size + size / 4) {
             let text = format!("the disk has no room for {size} bytes");
             return Err(io::Error::new(io::ErrorKind::StorageFull, text));
@@ -113,7 +113,7 @@ impl Log {
             dir.parent().map_or(Ok(()), |parent| files.fsync_dir(parent))
         };
         store().map_err(|error| {
-            // If this fails too, the next attempt removes it, or its age does.
+            // If this fails too, the folder is removed by the next attempt or when it expires.
             let _ = remove_folder(files, &unfinished);
             Error::io(folder.display())(error)
         })?;

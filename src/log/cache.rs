@@ -2,9 +2,9 @@
 //!
 //! A segment opens its file and loads its indexes again when they are needed, so no other code knows about this.
 //!
-//! The algorithm is a clock, one for files and one for indexes: segments stand in a ring, and one that was used since
-//! the hand last passed it gets another round. Use is one relaxed flag in the segment, so appends and reads take no
-//! lock here.
+//! Eviction uses the clock algorithm, with one ring for files and one for indexes: segments form a ring, and one that
+//! was used since the hand last passed it gets a second chance. Use is one relaxed flag in the segment, so appends and
+//! reads take no lock here.
 //!
 //! A file with unsynced records stays open if another can be closed instead: Linux reports a write error of the page
 //! cache to the descriptors that were open at that time, and to a later one only while it remembers the error.
@@ -23,7 +23,7 @@ use crate::write_buffer::WriteBuffer;
 /// How many unused write buffers are kept. Each thread that writes needs one at a time.
 const BUFFERS_MAX: usize = 16;
 
-/// How much may be open and loaded.
+/// The limits on open files and loaded indexes.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Limits {
     /// Open segment files.
@@ -49,8 +49,8 @@ struct Ring {
     segments: VecDeque<(Weak<Segment>, usize)>,
     /// The sum of the costs. A file that was closed otherwise is counted until the hand reaches it.
     total: usize,
-    /// The length at which the segments that are gone are taken out. A weak reference keeps their memory, and the hand
-    /// does not move while the ring is within its limit.
+    /// The ring length at which entries of dropped segments are purged. A weak reference keeps their memory, and the
+    /// clock hand does not move while the ring is within its limit.
     purge_at: usize,
 }
 
@@ -72,7 +72,7 @@ impl Ring {
         }
         self.segments.push_back((Arc::downgrade(segment), cost));
         self.total += cost;
-        // Each is passed over once at most: otherwise a ring in which all are used would turn for ever.
+        // Each segment is skipped at most once: otherwise the loop would never end if all are in use.
         let mut chances = self.segments.len();
         let mut precious_chances = chances.min(UNSYNCED_PASSES_MAX);
         while self.total > limit
@@ -124,14 +124,14 @@ impl Cache {
         Arc::new(Self { limits, ..Self::default() })
     }
 
-    /// A segment has opened its file.
+    /// Registers that a segment has opened its file.
     pub(super) fn opened(&self, segment: &Arc<Segment>) {
         let limit = self.limits.files_max;
         let has_unsynced = Segment::has_unsynced_records;
         self.files.lock().admit(segment, 1, limit, has_unsynced, Segment::close_file);
     }
 
-    /// A segment has loaded `bytes` of index.
+    /// Registers that a segment has loaded `bytes` of index.
     pub(super) fn loaded(&self, segment: &Arc<Segment>, bytes: usize) {
         if bytes > 0 {
             let limit = self.limits.index_bytes_max;
@@ -148,7 +148,7 @@ impl Cache {
     pub(super) fn put_buffer(&self, mut buffer: WriteBuffer) {
         buffer.clear();
         let mut buffers = self.buffers.lock();
-        if buffers.len() < BUFFERS_MAX && buffer.is_modest() {
+        if buffers.len() < BUFFERS_MAX && buffer.is_reusable() {
             buffers.push(buffer);
         }
     }

@@ -38,7 +38,7 @@ pub type Offsets = BTreeMap<TopicPartition, Offset>;
 pub fn encode<T: Display>(lines: impl ExactSizeIterator<Item = T>) -> String {
     let mut text = format!("0\n{}\n", lines.len());
     for line in lines {
-        writeln!(text, "{line}").expect("a string takes everything");
+        writeln!(text, "{line}").expect("writing to a String cannot fail");
     }
     text
 }
@@ -105,7 +105,7 @@ mod tests {
     use crate::files::memory::MemoryFiles;
 
     #[test]
-    fn offsets_survive() {
+    fn offsets_survive_a_round_trip() {
         let files = MemoryFiles::new();
         files.create_dir(Path::new("/d")).unwrap();
         let path = Path::new("/d/recovery");
@@ -123,7 +123,7 @@ mod tests {
     }
 
     #[test]
-    fn nonsense_is_refused() {
+    fn malformed_checkpoints_are_rejected() {
         for text in ["1\n0\n", "0\n", "0\n1\n", "0\n0\na 0 1\n", "0\n1\na b 1\n", "0\n1\na 1\n"] {
             let files = MemoryFiles::new();
             files.create_dir(Path::new("/d")).unwrap();

@@ -1,8 +1,8 @@
 //! The offsets of all logs of one log directory, as the checkpoint files have them or will have them. This module reads
 //! the four files at the start; `manager` writes them.
 //!
-//! There is one entry for each log, and not one for each file that has it: a node has many partitions, and this is all
-//! that it keeps in memory of an idle one.
+//! There is one entry per log, not one per log and file: a node has many partitions, and this is all that it keeps in
+//! memory for an idle one.
 //!
 //! The files identify logs by name. They keep the offsets of a deleted log until they are written again, and a start
 //! would use these for a new log of the same name. So the new log is not created before that
@@ -24,7 +24,7 @@ use vltava_protocol::types::{Offset, TopicPartition};
 pub(super) const FILES: [&str; 4] =
     [CLEANER_OFFSETS, RECOVERY_POINTS, LOG_START_OFFSETS, HIGH_WATERMARKS];
 
-/// The value for a log that a file does not have.
+/// The offset of a log that has no entry in a checkpoint file.
 const NONE_OFFSET: Offset = -1;
 
 /// Indexes into [`FILES`].
@@ -47,7 +47,7 @@ enum Use {
 
 #[derive(Clone, Copy, Debug)]
 struct Entry {
-    /// In the order of [`FILES`].
+    /// The log's offset in each checkpoint file, in the order of [`FILES`].
     offsets: [Offset; FILES.len()],
     used: Use,
 }
@@ -76,13 +76,13 @@ pub(super) struct CheckpointedOffsets {
     same: [bool; FILES.len()],
     /// For each file, the logs that were deleted since it was written.
     gone: [BTreeSet<TopicPartition>; FILES.len()],
-    /// The deleted logs that the file lacks which is being written now.
+    /// The deleted logs that are left out of the file that is being written now.
     leaving: BTreeSet<TopicPartition>,
     /// For each file, the logs whose offset may be higher in the file than in the log.
     lowered: [BTreeSet<TopicPartition>; FILES.len()],
-    /// Those of them whose offset is being written now.
+    /// The entries of `lowered` for the file that is being written now.
     lowering: BTreeSet<TopicPartition>,
-    /// The logs that had committed records by the files, and whose directory was not there at the start.
+    /// The logs that had committed records according to the checkpoints, but whose directory was missing at startup.
     pub(super) vanished: BTreeSet<TopicPartition>,
     /// Whether the node is stopping, and opens no more logs.
     pub(super) over: bool,
@@ -96,7 +96,7 @@ impl CheckpointedOffsets {
         for (file, name) in FILES.into_iter().enumerate() {
             let offsets = match checkpoint::read(files, &dir.join(name)) {
                 Err(Error::Corrupt(what)) => {
-                    tracing::warn!(%what, "doing without a damaged checkpoint");
+                    tracing::warn!(%what, "ignoring a damaged checkpoint file");
                     Offsets::new()
                 }
                 other => other?,
@@ -178,9 +178,13 @@ impl CheckpointedOffsets {
         self.logs.get(at).map(|entry| entry.offsets[HIGH_WATERMARK]).filter(|offset| *offset >= 0)
     }
 
-    /// The end of a log that is not open, if it was closed in order and all its records were committed then.
-    /// `was_clean`: the last process has closed all logs in order.
-    pub(super) fn end_at_rest(&self, at: &TopicPartition, was_clean: bool) -> Option<Offset> {
+    /// The end offset of a log that is not open, if it was closed cleanly and all its records were committed then.
+    /// `was_clean`: the previous process closed all logs cleanly.
+    pub(super) fn end_without_opening(
+        &self,
+        at: &TopicPartition,
+        was_clean: bool,
+    ) -> Option<Offset> {
         let entry = self.logs.get(at)?;
         let is_closed = entry.used == Use::Closed || entry.used == Use::None && was_clean;
         let synced = entry.offsets[RECOVERY_POINT];
@@ -198,12 +202,12 @@ impl CheckpointedOffsets {
         self.logs.get(at).map(|entry| entry.offsets[CLEANED]).filter(|offset| *offset >= 0)
     }
 
-    /// Sets that all records of a log below `offset` are compacted.
+    /// Records that the log is compacted below `offset`.
     pub(super) fn note_cleaned(&mut self, at: &TopicPartition, offset: Offset) {
         self.set(at, CLEANED, offset);
     }
 
-    /// Sets that no records from `offset` on are compacted.
+    /// Records that the log is not compacted from `offset` on.
     pub(super) fn limit_cleaned(&mut self, at: &TopicPartition, offset: Offset) {
         if self.cleaned(at).is_some_and(|cleaned| cleaned > offset) {
             self.set(at, CLEANED, offset);
@@ -280,7 +284,7 @@ mod tests {
     }
 
     #[test]
-    fn a_file_is_written_when_it_would_say_something_else() {
+    fn a_file_is_written_only_when_its_content_would_change() {
         let mut checkpointed = CheckpointedOffsets::default();
         assert_eq!(
             checkpointed.take_text(RECOVERY_POINTS).as_deref(),
@@ -331,7 +335,7 @@ mod tests {
     }
 
     #[test]
-    fn a_log_that_has_gone_leaves_a_trace_until_all_files_are_written() {
+    fn a_deleted_log_leaves_a_trace_until_all_files_are_written() {
         let mut checkpointed = CheckpointedOffsets::default();
         checkpointed.note(&at(0), offsets(5, Some(2)));
         checkpointed.forget(&at(0));

@@ -1,8 +1,8 @@
 //! The end of an append, a leader's or a follower's: one `pwritev`; then indexes and producers; then the end that
 //! readers see. The batches were checked before, and their leader epochs are known.
 //!
-//! A full disk leaves no trace. If the process dies within the write, a torn batch is left behind the published end.
-//! The next start cuts it off; no client has an answer for it.
+//! A full disk leaves the log unchanged. If the process dies during the write, a torn batch is left after the published
+//! end. The next start truncates it; it was never acknowledged to a client.
 
 use std::io;
 
@@ -23,11 +23,11 @@ impl Log {
         debug_assert_eq!(
             self.buffer.slices().iter().map(|slice| slice.len() as u64).sum::<u64>(),
             self.buffer.bytes,
-            "the slices are the batches"
+            "the slices must add up to the size of the buffered batches"
         );
         debug_assert!(
             self.buffer.next_offset > self.log_end_offset(),
-            "a buffer that is written moves the end"
+            "a written buffer must advance the log end offset"
         );
         let position = match self.write_records(now) {
             Ok(position) => position,
@@ -53,9 +53,9 @@ impl Log {
         Ok(())
     }
 
-    /// Writes the buffer behind the records of the active segment, and gives its position there. Two errors have a
-    /// remedy, which is tried once each: a full disk gets the reserved room of all logs back, and a file that has
-    /// reached a limit on file sizes is followed by another segment.
+    /// Writes the buffer at the end of the active segment, and returns its position there. Two errors are retried once
+    /// each: on a full disk all logs release their preallocated space, and at a file size limit a new segment is
+    /// rolled.
     fn write_records(&mut self, now: Millis) -> Result<u64, Error> {
         let (mut may_release, mut may_roll) = (true, true);
         loop {
@@ -67,7 +67,7 @@ impl Log {
                 }
             } else if is_too_large(&error) && position > 0 && std::mem::take(&mut may_roll) {
                 self.begin_next_segment(self.log_end_offset(), now)?;
-                // The next segment gets a data key of its own, and the producers repeat the batches.
+                // The next segment gets a data key of its own, and the producers retry the batches.
                 if !self.buffer.is_encrypted() {
                     continue;
                 }
@@ -92,7 +92,7 @@ impl Log {
         };
         self.reserve(&*file);
         let written = {
-            // Another log may give the reserved room back, but not during a write.
+            // Another log may release this segment's preallocated space, but not during a write.
             let _writing = self.active.reserve.as_ref().map(Reserve::lock);
             file.pwritev(&mut self.buffer.slices(), position)
         };
@@ -149,15 +149,15 @@ impl Log {
         }
         self.buffer.batches = batches;
         segment.set_newest(self.active.newest);
-        // The producers come behind the indexes: `keep` gives the last stable offset after each end, which goes into
-        // the entry.
+        // The producers are updated after the indexes: `keep` returns the last stable offset after each completed
+        // transaction, which goes into its `.txnindex` entry.
         let completed = self.producers.keep();
         for aborted in completed.iter().filter_map(|(txn, stable)| AbortedTxn::of(txn, *stable)) {
             segment.append_aborted(aborted)?;
-            // The file may be a new one.
+            // The transaction index file may have just been created.
             self.unsynced.names_changed();
         }
-        // Behind the entries: a reader that compares them with the batches must find one for each marker.
+        // After the index entries: a reader that compares them with the batches must find one for each marker.
         segment.set_size(position);
         self.publish_unstable();
         Ok(())

@@ -1,6 +1,6 @@
-//! Reads the bytes of a segment's copy in remote storage: its indexes and its batches. No input or output.
+//! Parses and checks the bytes of a remote segment (tiered storage): its indexes and its batches. No I/O.
 //!
-//! The bytes come from a store that others can write to, so nothing in them is trusted. A batch is sound if its crc
+//! The bytes come from a store that others can write to, so nothing in them is trusted. A batch is valid if its crc
 //! matches and its offsets, which the crc does not cover, fit between those of its neighbours.
 
 use std::ops::Range;
@@ -34,7 +34,7 @@ pub fn offset_before_time(index: &[u8], timestamp: Millis) -> u32 {
     let mut last: Option<TimeEntry> = None;
     for entry in index.chunks_exact(TimeEntry::SIZE).map_while(TimeEntry::decode) {
         if last.is_some_and(|last| !entry.follows(last)) {
-            // Either of the two may be the damaged one.
+            // The entries are out of order and either may be damaged, so search from the start.
             return 0;
         }
         if entry.timestamp >= timestamp {
@@ -60,12 +60,12 @@ pub fn aborted_in_index(index: &[u8], offsets: Range<Offset>) -> Result<Vec<Abor
     }
 }
 
-/// The sound batches at the beginning of some bytes.
+/// The valid batches at the beginning of some bytes.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Checked {
     /// Their length in bytes.
     pub len: usize,
-    /// The damage behind them, if that has ended the check.
+    /// A description of the damage after them, if that ended the check.
     pub damage: Option<String>,
 }
 
@@ -96,7 +96,7 @@ pub fn check_batches(bytes: &[u8], offsets: Range<Offset>, is_end: bool) -> Chec
         }
         len = position;
         if delta < 0 || base.saturating_add(delta) >= offsets.end {
-            break Some(format!("the batch at offset {base} ends behind the segment"));
+            break Some(format!("the batch at offset {base} ends beyond the end of the segment"));
         }
         let Ok(Some(batch)) = Batch::parse(rest) else {
             break is_end.then(|| format!("the batch at offset {base} is cut short"));
@@ -119,7 +119,7 @@ pub fn check_batches(bytes: &[u8], offsets: Range<Offset>, is_end: bool) -> Chec
     Checked { len, damage }
 }
 
-/// The first record from `from` on that is not older than `timestamp`, in sound batches.
+/// The first record from `from` on that is not older than `timestamp`, in valid batches.
 pub fn first_since_in(
     batches: &[u8],
     timestamp: Millis,
@@ -153,7 +153,7 @@ mod tests {
     }
 
     #[test]
-    fn no_flipped_bit_but_that_of_an_epoch_passes_the_check() {
+    fn any_flipped_bit_outside_the_leader_epoch_fails_the_check() {
         let (bytes, size) = pairs(&[10, 12, 14]);
         assert_eq!(check_batches(&bytes, 10..16, true), Checked { len: 3 * size, damage: None });
         for bit in 0..bytes.len() * 8 {
@@ -168,7 +168,7 @@ mod tests {
     }
 
     #[test]
-    fn a_batch_behind_a_gap_waits_for_the_next_header() {
+    fn a_batch_after_a_gap_waits_for_the_next_header() {
         let (bytes, size) = pairs(&[10, 20, 22]);
         let sound = |len| check_batches(&bytes[..len], 10..30, false);
         assert_eq!(sound(2 * size), Checked { len: size, damage: None });
@@ -177,7 +177,7 @@ mod tests {
     }
 
     #[test]
-    fn indexes_lead_to_a_place_before_the_wanted_one() {
+    fn index_lookups_return_a_position_before_the_target() {
         let mut offsets = Vec::new();
         (1..4).for_each(|n| OffsetEntry { offset: n * 10, position: n * 100 }.encode(&mut offsets));
         // Padding, and a torn entry.

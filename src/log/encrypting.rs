@@ -1,4 +1,4 @@
-//! The data key that a log writes with, and the regular work on its keys.
+//! The data key that a log writes with, and the periodic maintenance of its keys.
 //!
 //! All batches of a segment have the same key, or none. If the topic's setting or the master key has changed, the next
 //! append begins a new segment.
@@ -42,7 +42,7 @@ impl Encryption {
 }
 
 impl Place {
-    /// The master key for segments that are written from others.
+    /// The master key for segments that are built from existing ones.
     pub(super) fn master_for_copies(
         &self,
         settings: &LogSettings,
@@ -60,8 +60,8 @@ impl Log {
         self.settings.encryption_key.as_ref().or(self.kept_master.as_ref())
     }
 
-    /// The master key that the log goes on with for lack of a setting. Error: `KAFKA_STORAGE_ERROR` if the log is
-    /// encrypted, and nothing says with which.
+    /// The master key that the log keeps using while the topic's setting is missing. Error: `KAFKA_STORAGE_ERROR` if
+    /// the log is encrypted and its master key is unknown.
     fn find_kept_master(&self) -> Result<Option<Arc<str>>, Error> {
         if self.settings.encryption_key.is_some() || self.settings.encryption_off {
             return Ok(None);
@@ -86,7 +86,7 @@ impl Log {
         Ok(keys.master)
     }
 
-    /// Has a copy of `source` encrypted if that is, even if the topic's setting is missing.
+    /// Makes this log, a copy of `source`, encrypted if `source` is, even if the topic's setting is missing.
     pub fn encrypt_like(&mut self, source: &PartitionView) -> Result<(), Error> {
         let segments = source.segments();
         if self.settings.encryption_key.is_none()
@@ -101,7 +101,7 @@ impl Log {
         Ok(())
     }
 
-    /// Whether the active segment is encrypted otherwise than the topic asks for.
+    /// Whether the active segment's encryption differs from the topic's setting.
     pub(super) fn is_encrypted_otherwise(&self) -> bool {
         match (self.master(), &self.active.encryption) {
             (None, Encryption::Plain) => false,
@@ -114,7 +114,7 @@ impl Log {
     pub(super) fn load_encryption(&mut self) -> Result<(), Error> {
         let (segment, keys) = (&self.active.segment, &self.place.data_keys);
         let id = segment.data_key_id()?;
-        if id.is_some() && !keys.in_use() && segment.begins_sound()? {
+        if id.is_some() && !keys.in_use() && segment.has_valid_first_batch()? {
             // The file of data keys is lost.
             keys.found();
         }
@@ -160,7 +160,7 @@ impl Log {
         Ok(())
     }
 
-    /// The regular work on the data keys: see [`KeysTask`]. None if there is nothing to do.
+    /// The periodic maintenance of the data keys: see [`KeysTask`]. None if there is nothing to do.
     pub fn prepare_keys(&self) -> Result<Option<KeysTask>, Error> {
         let paths = self.deletions.iter().flat_map(|deletion| &deletion.paths);
         let names = paths.filter_map(|path| path.file_name()?.to_str());

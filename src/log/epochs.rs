@@ -23,7 +23,7 @@ use crate::names::LEADER_EPOCHS;
 use vltava_protocol::error::Error;
 use vltava_protocol::types::{LeaderEpoch, Offset};
 
-/// The begin of a leader epoch.
+/// The start of a leader epoch.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct EpochEntry {
     /// The epoch.
@@ -79,7 +79,7 @@ impl Epochs {
             self.entries.pop();
         }
         self.entries.push(EpochEntry { epoch, start_offset });
-        self.assert_sound();
+        self.assert_invariants();
         true
     }
 
@@ -100,7 +100,7 @@ impl Epochs {
         changed
     }
 
-    /// Lets the log begin at `start_offset`: older epochs are removed, and the epoch of that offset begins there. Says
+    /// Moves the start to `start_offset`: older epochs are removed, and the epoch of that offset begins there. Says
     /// whether anything changed.
     pub(crate) fn truncate_from_start(&mut self, start_offset: Offset) -> bool {
         let behind = self.entries.partition_point(|entry| entry.start_offset <= start_offset);
@@ -108,17 +108,17 @@ impl Epochs {
         let changed = reigning > 0 || self.entries[reigning].start_offset != start_offset;
         self.entries.drain(..reigning);
         self.entries[0].start_offset = start_offset;
-        self.assert_sound();
+        self.assert_invariants();
         changed
     }
 
     /// Checks that epochs and offsets both grow, which every binary search here relies on.
-    fn assert_sound(&self) {
+    fn assert_invariants(&self) {
         debug_assert!(
             self.entries.windows(2).all(|pair| {
                 pair[0].epoch < pair[1].epoch && pair[0].start_offset < pair[1].start_offset
             }),
-            "epochs in disorder: {:?}",
+            "leader epochs are out of order: {:?}",
             self.entries
         );
     }
@@ -127,8 +127,8 @@ impl Epochs {
         self.entries.clear();
     }
 
-    /// The largest epoch that is not above `epoch`, and the offset behind its last record. None if `epoch` is not
-    /// known. An epoch before all known ones ends where the first known one begins.
+    /// The largest epoch that is not above `epoch`, and the offset after its last record. None if `epoch` is not known.
+    /// An epoch before all known ones ends where the first known one begins.
     pub fn end_offset_for(
         &self,
         epoch: LeaderEpoch,
@@ -172,7 +172,8 @@ pub fn decode(bytes: &[u8]) -> Result<Epochs, String> {
         }
         _ => None,
     });
-    // The file is not synced. Of a number that a power loss has cut, the first digits are one too.
+    // The file is not synced, and a number that a power loss has cut short still parses. So the final newline is
+    // required.
     let entries = match bytes.ends_with(b"\n") {
         true => entries,
         false => Err("it is cut short".to_owned()),
@@ -184,15 +185,15 @@ pub fn decode(bytes: &[u8]) -> Result<Epochs, String> {
     Ok(epochs)
 }
 
-/// Writes the epochs into the directory `dir`, without a sync: a damaged file is rebuilt from the batches, and
-/// from a copy if the log has any.
+/// Writes the epochs into the directory `dir`, without a sync: a damaged file is rebuilt from the batches, and from a
+/// remote segment if the log has any.
 pub fn write(files: &dyn Files, dir: &Path, epochs: &Epochs) -> Result<(), Error> {
     let path = dir.join(LEADER_EPOCHS);
     replace(files, &path, encode(epochs).as_bytes(), Durability::None)
         .map_err(Error::io(path.display()))
 }
 
-/// The same for a new directory that has no readers yet.
+/// Writes the epochs into a new directory that has no readers yet.
 pub(crate) fn write_new(files: &dyn Files, dir: &Path, epochs: &Epochs) -> Result<(), Error> {
     let path = dir.join(LEADER_EPOCHS);
     files::write_new(files, &path, encode(epochs).as_bytes(), Durability::None)
@@ -230,7 +231,7 @@ mod tests {
     }
 
     #[test]
-    fn ends_and_owners_are_found() {
+    fn epoch_end_offsets_and_epochs_of_offsets_are_found() {
         let list = epochs(&[(1, 5), (3, 10), (5, 20)]);
         assert_eq!(list.end_offset_for(5, 42), Some((5, 42)));
         assert_eq!(list.end_offset_for(4, 42), Some((3, 20)));
@@ -271,7 +272,7 @@ mod tests {
     }
 
     #[test]
-    fn the_file_is_kafkas() {
+    fn the_file_has_kafkas_format() {
         let files = MemoryFiles::new();
         let dir = Path::new("/d");
         files.create_dir(dir).unwrap();

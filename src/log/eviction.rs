@@ -13,9 +13,9 @@ use rustix::fs::{Advice, fadvise};
 use crate::Log;
 use crate::segment::Segment;
 
-/// The least growth of a log between two of its evictions, and the least that it keeps.
+/// The minimum growth of a log between two evictions, and the minimum that it keeps in the page cache.
 const STEP_BYTES_MIN: u64 = 1 << 20;
-/// The most that all followers must have grown in between.
+/// The upper limit for the growth of all follower logs together that is required between two evictions.
 const STEP_BYTES_MAX: u64 = 16 << 20;
 
 /// The front of a segment, whose pages are not needed any more.
@@ -26,8 +26,8 @@ pub struct Eviction {
 }
 
 impl Eviction {
-    /// Drops the pages that are on the disk, and starts writing the others: the next eviction drops those. May wait
-    /// for the disk. An error costs only memory; one of the disk comes again with the next sync.
+    /// Drops the pages that are on the disk, and starts writing the others: the next eviction drops those. May wait for
+    /// the disk. Errors are ignored: they cost only memory, and the next sync reports a disk error again.
     pub fn run(self) {
         let Ok(file) = self.segment.file() else { return };
         if let Some(file) = file.as_std() {
@@ -40,7 +40,7 @@ impl Eviction {
 #[derive(Debug, Default)]
 pub(super) struct Growth {
     bytes: u64,
-    /// The bytes that all followers of the node had appended when it began.
+    /// The bytes that all followers of the node had appended when this count began.
     since: u64,
 }
 

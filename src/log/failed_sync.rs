@@ -10,11 +10,11 @@ use crate::files::{Files, remove_if_there};
 
 const FILE: &str = ".sync-failed";
 
-/// Notes a failed sync in the log directory `dir`. A file system that refuses even this is mounted again before it is
-/// used, which empties its page cache.
+/// Records a failed sync in the log directory `dir`. If even this write fails, the file system must be remounted before
+/// it is used again, which empties its page cache.
 pub(super) fn note(files: &dyn Files, dir: &Path) {
     if let Err(error) = files.create(&dir.join(FILE)) {
-        tracing::debug!(path = %dir.display(), %error, "the failed sync is not noted");
+        tracing::debug!(path = %dir.display(), %error, "cannot write the marker file for a failed sync");
     }
 }
 
@@ -23,7 +23,7 @@ pub(super) fn is_noted(files: &dyn Files, dir: &Path) -> bool {
     files.len(&dir.join(FILE)).is_ok()
 }
 
-/// Removes the note after a clean stop, which has synced every log.
+/// Removes the marker file after a clean stop, which has synced every log.
 pub(super) fn clear(files: &dyn Files, dir: &Path) -> std::io::Result<()> {
     remove_if_there(files, &dir.join(FILE))
 }

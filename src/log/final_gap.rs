@@ -13,14 +13,14 @@ impl Log {
     pub(super) fn find_final_gap(&self) {
         let (segments, end) = (self.view.segments(), self.log_end_offset());
         let first = match segments.iter().rfind(|segment| segment.size() > 0) {
-            // Records that cannot be read may reach the end.
+            // If the records cannot be read, assume that they reach the end.
             Some(last) => last.read_next_offset().inspect(|_| last.close_file()).unwrap_or(end),
             None => self.local_start_offset(),
         };
         self.view.set_final_gap(if first < end { first..end } else { 0..0 });
     }
 
-    /// Moves the end of the log to `offset` without records, as it is in the log that this one copies.
+    /// Moves the end of the log to `offset` without records, to match the log that this one replicates.
     pub fn skip_to(&mut self, offset: Offset, now: Millis) -> Result<(), Error> {
         self.check_usable()?;
         if offset > self.log_end_offset() {

@@ -1,4 +1,4 @@
-//! Makes a log durable: which files to sync, when, and the orderly close.
+//! Makes a log durable: which files to sync, when, and the clean close.
 //!
 //! A flush has three steps, so that nobody waits for the disk: the log prepares a [`FlushTask`] (the files, and the
 //! offset up to which they are synced), any thread runs it, and the log is told ([`Log::flushed`]). Meanwhile the log
@@ -13,7 +13,7 @@
 //! The kernel may drop the data that it could not write, and it reports that to one sync only. So after any failed sync
 //! no other one counts until the unsynced files were written again. There are two cases:
 //!
-//! * No room ([`Error::is_shortage`]): the log stays open, [`Log::rewrite_unsynced`] writes the files again, and the
+//! * Disk full ([`Error::is_shortage`]): the log stays open, [`Log::rewrite_unsynced`] writes the files again, and the
 //!   caller repeats both until there is room.
 //! * Any other error: the log is unusable until it is opened again, which checks and rewrites its tail.
 
@@ -31,7 +31,8 @@ use crate::{Log, names};
 use vltava_protocol::error::Error;
 use vltava_protocol::types::{Millis, Offset};
 
-/// Files beside the records that may not be synced, each with the value of the counter at its last change.
+/// The files other than `.log` files that may be unsynced, each with the value of the change counter at its last
+/// change.
 #[derive(Debug, Default)]
 pub(super) struct Unsynced {
     changes: u64,
@@ -129,7 +130,7 @@ impl SyncFailures {
 
 /// The error of a sync that cannot count, because an earlier one has failed.
 fn not_rewritten() -> Error {
-    let text = "the files of a sync that failed are not written again yet";
+    let text = "a sync has failed, and its files have not been rewritten yet";
     Error::Io(io::Error::new(io::ErrorKind::StorageFull, text))
 }
 
@@ -137,12 +138,12 @@ fn not_rewritten() -> Error {
 #[derive(Debug)]
 pub struct FlushTask {
     place: Arc<Place>,
-    /// The files of records with unsynced ones.
+    /// The `.log` files with unsynced records.
     data: Vec<(Arc<Segment>, Arc<dyn File>)>,
     /// Segments that were closed since the last sync. Their indexes are complete now, and are synced with the next
     /// records, even if their own records were synced before.
     sealed: Vec<Arc<Segment>>,
-    /// Its other index files are rebuilt if they are missing.
+    /// The active segment. Its offset and time indexes are not synced: they are rebuilt if they are missing.
     active: Arc<Segment>,
     snapshots: Vec<PathBuf>,
     /// The names of other small files that were written since the last sync.
@@ -172,8 +173,8 @@ impl FlushTask {
             return Err(not_rewritten());
         }
         let synced = self.sync();
-        // A missing descriptor means that the sync was not tried.
-        if synced.as_ref().is_err_and(|error| !error.is_want_of_files()) {
+        // Running out of file descriptors means that the sync was not attempted.
+        if synced.as_ref().is_err_and(|error| !error.is_out_of_file_descriptors()) {
             failures.add();
         }
         synced
@@ -261,8 +262,8 @@ impl Log {
     pub fn prepare_flush_sealed(&self) -> Result<Option<FlushTask>, Error> {
         let base = self.active.segment.base_offset();
         let task = self.prepare_flush(base)?;
-        // With `flush.messages` the records may have been synced before their segment was closed. It cannot leave the
-        // disk until the snapshot behind it is synced too.
+        // With `flush.messages` the records may have been synced before their segment was closed. A tiered segment
+        // cannot be deleted locally until the producer snapshot at its end is synced too.
         let lacks_snapshot = self.view.is_tiered() && self.unsynced.snapshots.contains_key(&base);
         match task {
             None if lacks_snapshot && self.needs_rewriting() => Err(not_rewritten()),
@@ -271,7 +272,7 @@ impl Log {
         }
     }
 
-    /// Takes note of a task that has run. `now` is the time.
+    /// Records that a flush task has completed at the time `now`.
     pub fn flushed(&mut self, task: &FlushTask, now: Millis) {
         // After a truncation, the log may have new records that are not synced. The same holds if another sync has
         // failed. And the task may belong to a log that this one has replaced.
@@ -281,13 +282,13 @@ impl Log {
         }
         assert!(
             task.up_to() <= self.log_end_offset(),
-            "{}: synced up to {}, behind the end",
+            "{}: synced up to {}, beyond the log end offset",
             self.topic_partition,
             task.up_to()
         );
         self.unflushed = self.unflushed.min(self.log_end_offset() - task.up_to());
         self.unsynced.synced(task.changes);
-        // The next start must find the gap again.
+        // The recovery point stays at a gap, so that the next start finds the gap again.
         let synced = self.gap.map_or(task.up_to(), |gap| gap.min(task.up_to()));
         self.view.set_recovery_point(self.recovery_point().max(synced));
         self.last_flush = now;
@@ -352,8 +353,8 @@ impl Log {
             return sealed;
         }
         self.seal()?;
-        // At the end and not at the beginning of a segment, so that the next start reads no batches to know the
-        // producers.
+        // A snapshot at the log end, not only at a segment's start, so that the next start need not read batches to
+        // restore the producers.
         self.take_snapshot(self.log_end_offset())?;
         if !self.epochs_stored {
             self.store_epochs()?;

@@ -26,7 +26,7 @@ impl Log {
         self.check_usable()?;
         self.buffer = self.place.cache.take_buffer();
         // If a batch is refused, the collected ones are dropped, except for those that a roll has written already.
-        // These are in the log, in order, and the leader continues behind them.
+        // These are in the log, in order, and the leader continues after them.
         let first = self.collect(records, leader_epoch_max, now).and_then(|first| {
             self.commit_buffer(now)?;
             Ok(first)
@@ -52,8 +52,9 @@ impl Log {
         }))
     }
 
-    /// Takes the leader epochs of the log that this one is a whole copy of. The batches of a compacted log do not show
-    /// where an epoch began, and a leader that places it too late lets a follower keep records of the one before.
+    /// Adopts the leader epochs of the log that this one is a complete copy of. The batches of a compacted log do not
+    /// show where an epoch began, and a leader that assumes too late a start lets a follower keep records of the
+    /// previous epoch.
     ///
     /// # Errors
     /// The file of the epochs cannot be written.
@@ -82,8 +83,8 @@ impl Log {
             batch.check_crc().map_err(refuse)?;
             let header = *batch.header();
             if is_encrypted(&header) {
-                // By the leader's own key, which this node does not have.
-                let text = "the leader has sent a batch as it has stored it, encrypted";
+                // It is encrypted with the leader's own data key, which this node does not have.
+                let text = "the leader sent a batch in its encrypted on-disk form";
                 return Err(ApiError::new(ErrorCode::CorruptMessage, text).into());
             }
             if epoch_max != NONE && header.partition_leader_epoch > epoch_max {
@@ -91,13 +92,14 @@ impl Log {
             }
             if header.base_offset < self.buffer.next_offset || header.last_offset_delta < 0 {
                 let text = format!(
-                    "offset {} does not continue {}",
+                    "a batch at offset {} does not continue the log at offset {}",
                     header.base_offset, self.buffer.next_offset
                 );
                 return Err(ApiError::new(ErrorCode::OffsetOutOfRange, text).into());
             }
             if first.is_none() && (0..self.latest_epoch).contains(&header.partition_leader_epoch) {
-                // The leader of a mirror has a higher epoch than its batches. It may have noted it without records.
+                // A mirror's leader has a higher epoch than its batches, and may have recorded that epoch without any
+                // records.
                 let (before, end) = (self.view.epochs(), self.log_end_offset());
                 if self.change_epochs(|epochs| epochs.truncate_from_end(end)) {
                     self.store_epochs().inspect_err(|_| self.change_epochs(|it| *it = before))?;

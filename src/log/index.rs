@@ -113,7 +113,7 @@ struct State<E> {
     loaded: bool,
     entries: Vec<E>,
     last: Option<E>,
-    /// The file has more bytes than its valid entries take.
+    /// Whether the file has invalid bytes after its entries, which must be cut off.
     cut: bool,
     /// The file was changed since the index was opened.
     written: bool,
@@ -148,8 +148,8 @@ impl<E: IndexEntry> Index<E> {
         }))
     }
 
-    /// Calls `question` with all entries, after reading the file at `path` if they are not in memory. The second result
-    /// is the number of bytes that were loaded.
+    /// Calls the closure `question` with all entries, after reading the file at `path` if they are not in memory. The
+    /// second result is the number of bytes that were loaded.
     pub fn ask<R>(
         &self,
         files: &dyn Files,
@@ -182,7 +182,8 @@ impl<E: IndexEntry> Index<E> {
         self.last(files, path)
     }
 
-    /// The newest entry. The others do not stay in memory for it, because no cache would know of them.
+    /// The newest entry. The other entries are not kept in memory afterwards, because the cache would not account for
+    /// them.
     pub fn last(&self, files: &dyn Files, path: &Path) -> io::Result<Option<E>> {
         let state = self.0.read();
         if state.stored.is_some() {
@@ -309,7 +310,7 @@ impl<E: IndexEntry> State<E> {
             Err(error) if error.kind() == io::ErrorKind::NotFound => Vec::new(),
             Err(error) => return Err(error),
         };
-        // Entries behind a known count are left over from a longer file.
+        // Entries after a known count are left over from a longer file.
         let limit = self.stored.unwrap_or(usize::MAX);
         let mut entries: Vec<E> = Vec::with_capacity(bytes.len() / E::SIZE);
         for chunk in bytes.chunks_exact(E::SIZE).take(limit) {
@@ -417,7 +418,7 @@ mod tests {
     }
 
     #[test]
-    fn a_resting_index_grows_without_being_read() {
+    fn an_unloaded_index_grows_without_being_read() {
         let (files, path) = setup();
         let index = Index::empty();
         (1..=600).for_each(|n| index.push(&files, || path.into(), entry(n)).unwrap());

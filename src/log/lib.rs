@@ -21,12 +21,12 @@
 //! ```
 //!
 //! The log directory above has four checkpoint files for all partitions ([`checkpoint`]), the lock, `meta.properties`,
-//! `.reserve` ([`room`]), `.probe` for asking whether the disk answers, `.directory-ids` on a node with several,
-//! `.sync-failed` after a failed sync, and after an orderly stop `.kafka_cleanshutdown` ([`manager`]).
+//! `.reserve` ([`room`]), `.probe` for testing whether the disk responds, `.directory-ids` on a node with several,
+//! `.sync-failed` after a failed sync, and after a clean stop `.kafka_cleanshutdown` ([`manager`]).
 //!
 //! # In which order to read
 //!
-//! 1. [`files`]: the promises of a disk, and the memory that breaks them.
+//! 1. [`files`]: the guarantees of a disk, and an in-memory file system that injects faults.
 //! 2. [`segment`] with [`index`], [`txn_index`] and [`scan`]: one segment, and how a batch is found in it.
 //! 3. [`view`], [`waiters`] and [`news`]: the part that readers share.
 //! 4. `writer` ([`Log`]), then its methods: [`append`], `commit`, `roll`, [`flush`], [`retention`], `truncate`,
@@ -36,7 +36,7 @@
 //! 7. [`cleaner`]: compaction, which runs beside the writer.
 //! 8. [`manager`]: the log directories of a node.
 //!
-//! # The life of a batch
+//! # The lifecycle of a batch
 //!
 //! [`Log::append_as_leader`] gives the batch an offset and the leader's epoch, which its crc does not cover, and writes
 //! it together with others (`write_buffer`). It is added to the indexes and the producers' state; then the log's end is
@@ -53,8 +53,8 @@
 //! ```
 //!
 //! * *Log start* only moves forwards. It may be inside of a segment (DeleteRecords), or above the recovery point.
-//! * *Local start*: the first offset on the disk. It is above the log start only if copies in remote storage have the
-//!   records in between (`tiered`).
+//! * *Local start*: the first offset on the disk. It is above the log start only if remote segments have the records in
+//!   between (`tiered`).
 //! * *High watermark*: decided by the owner. Only a truncation moves it back.
 //! * *Last stable offset*: the first offset of the oldest transaction without a committed marker.
 //! * *Recovery point*: all records below it are synced. A check after a crash begins there; it has no other meaning.
@@ -113,10 +113,10 @@ pub mod txn_index;
 // Walks over the batches of a file.
 pub mod scan;
 
-// Keeps the records behind a damaged batch of the only replica.
+// Keeps the records after a damaged batch, if there is no other replica.
 mod rescue;
 
-// Finds the sound batches of a damaged file.
+// Finds the valid batches of a damaged file.
 pub mod salvage;
 
 // One segment: its file of records and its indexes.
@@ -164,10 +164,10 @@ mod write_buffer;
 // Writes the buffer and publishes the new end.
 mod commit;
 
-// Room that is reserved for growing segments.
+// Preallocated space for growing segments.
 mod reserve;
 
-// Full disks.
+// Detects a full disk, and reserves space to recover from it.
 pub mod room;
 
 // Closes the active segment and begins the next one.
@@ -200,13 +200,13 @@ pub mod flush;
 // Writes files again after a failed sync.
 mod rewrite;
 
-// Cuts a log at its end.
+// Truncates a log at its end.
 mod truncate;
 
-// Keeps the records that a mirror cuts for a day.
+// Keeps the records that a mirror truncates, for one day.
 pub mod aside;
 
-// Checks the batches and the indexes of a copy in remote storage.
+// Checks the batches and the indexes of a remote segment.
 pub mod copy;
 
 // Offsets without records at the end of a log.
@@ -215,10 +215,10 @@ mod final_gap;
 // Deletes from the front: by time, by size, by request.
 pub mod retention;
 
-// The two starts of a log with copies in remote storage.
+// The log start and local start offsets of a tiered log.
 mod tiered;
 
-// A closed segment, checked and ready to be copied.
+// A closed segment, checked and ready for upload to remote storage.
 pub mod original;
 
 // The stored form of a batch whose records are in a shared object.
@@ -230,7 +230,7 @@ pub mod cleaner;
 // Puts compacted segments in the place of the old ones.
 mod replace;
 
-// Writes damaged segments anew, with the help of a leader or of their copies.
+// Rewrites damaged segments with batches from the leader or from remote segments.
 pub mod repair;
 
 // All log directories of a node.

@@ -25,7 +25,7 @@ pub const CLEAN_SHUTDOWN: &str = ".kafka_cleanshutdown";
 /// The file that is locked, so that no other process uses the directory.
 pub const LOCK: &str = ".lock";
 
-/// The file that is written to find out whether the disk answers. Its content means nothing.
+/// The file that is written to find out whether the disk responds. Its content means nothing.
 const PROBE: &str = ".probe";
 
 /// One log directory.
@@ -33,7 +33,7 @@ const PROBE: &str = ".probe";
 pub struct LogDir {
     pub(super) path: PathBuf,
     pub(super) properties: Option<MetaProperties>,
-    /// The ids of the node's directories when all of them last worked.
+    /// The ids of the node's directories, from the last time that all of them worked.
     pub(super) earlier_ids: BTreeSet<Uuid>,
     pub(super) clean_shutdown: bool,
     /// Whether a sync has failed in an earlier process, since the last clean stop.
@@ -78,7 +78,7 @@ impl LogDir {
         self.failures.has_failed(self.at)
     }
 
-    /// The room on its disk.
+    /// The state of its disk's free space.
     pub fn room(&self) -> &Room {
         self.failures.room(self.at)
     }
@@ -91,8 +91,7 @@ impl LogDir {
     /// Writes one byte through to the disk. After the first time that needs no new block, and so does not wait for the
     /// file system's journal, behind all other files' data.
     ///
-    /// # Errors
-    /// Those of the disk.
+    /// # Errors I/O errors of the disk.
     pub fn probe(&self, files: &dyn Files) -> io::Result<()> {
         let path = self.path.join(PROBE);
         let file = match files.open(&path) {

@@ -28,7 +28,7 @@ pub(super) fn make(
     options: &OpenOptions,
 ) -> Result<Loaded, Error> {
     let dir = place.dir();
-    let aside = dir.with_file_name(names::deleted(at, options.life));
+    let aside = dir.with_file_name(names::deleted(at, options.incarnation));
     // It may exist already, if an earlier attempt has failed.
     place.files.create_dir(&aside).map_err(Error::io(aside.display()))?;
     place.set_dir(aside.clone());

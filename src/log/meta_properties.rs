@@ -29,7 +29,7 @@ pub struct MetaProperties {
     pub version: i32,
     /// `cluster.id`.
     pub cluster_id: Option<String>,
-    /// `node.id`, once `broker.id`.
+    /// `node.id`; `broker.id` in version 0.
     pub node_id: Option<NodeId>,
     /// `directory.id`.
     pub directory_id: Option<Uuid>,
@@ -126,7 +126,7 @@ mod tests {
     }
 
     #[test]
-    fn kafkas_are_read() {
+    fn kafkas_properties_files_are_read() {
         let text = "#\n#Sat Nov 21 08:24:06 UTC 2026\nnode.id=1\ndirectory.id=bFBKiaZSgY54zcaQ2tS5Aw\nversion=1\n\
                     cluster.id=C6sIt0qJS0Gj12MM8NLcZw\n";
         let read = MetaProperties::decode(text).unwrap();

@@ -36,7 +36,7 @@ pub const SEGMENT_SUFFIXES: [&str; 4] = [LOG, INDEX, TIME_INDEX, TXN_INDEX];
 /// The name for `offset`, with twenty digits, and `suffix`.
 pub fn file(offset: Offset, suffix: &str) -> String {
     let mut name = String::with_capacity(20 + suffix.len());
-    write!(name, "{offset:020}{suffix}").expect("a string takes everything");
+    write!(name, "{offset:020}{suffix}").expect("writing to a String cannot fail");
     name
 }
 
@@ -127,7 +127,7 @@ pub fn future(at: &TopicPartition, unique: Uuid) -> String {
 fn with_suffix(at: &TopicPartition, unique: Uuid, suffix: &str, shorten: bool) -> String {
     let mut hex = String::with_capacity(32);
     for byte in unique.as_bytes() {
-        write!(hex, "{byte:02x}").expect("a string takes everything");
+        write!(hex, "{byte:02x}").expect("writing to a String cannot fail");
     }
     let end = format!("-{}.{hex}{suffix}", at.partition);
     // The topic's name is shortened if necessary: nobody needs the whole name of a deleted directory. Topic names are

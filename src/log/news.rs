@@ -1,8 +1,8 @@
 //! Tells a reader of many partitions which of them have changed, so that it need not look at the others.
 //!
 //! The reader has one [`News`], and a [`Subscription`] for each partition. A change puts the partition's number on a
-//! list, once until the reader has looked at it again. New records also wake the reader; other changes wait for its
-//! next look.
+//! list, once until the reader has read it again. New records also wake the reader; other changes wait for its next
+//! read.
 //!
 //! ```text
 //! reader                          writer
@@ -36,7 +36,7 @@ struct Listed {
 }
 
 impl News {
-    /// Gives the partitions to `each` that were listed with news of this level or a higher one, and forgets them.
+    /// Calls `each` with the partitions that have changes of level `least` or higher, and removes them from the list.
     pub fn take(&self, least: Level, mut each: impl FnMut(Slot)) {
         let mut listed = self.0.lock();
         listed.waker = None;
@@ -46,7 +46,7 @@ impl News {
         }
     }
 
-    /// Ready when a partition has urgent news that was not taken yet.
+    /// Ready when a partition has an urgent change that was not taken yet.
     pub fn poll_urgent(&self, cx: &Context<'_>) -> Poll<()> {
         let mut listed = self.0.lock();
         if !listed.urgent.is_empty() {
@@ -73,16 +73,16 @@ impl News {
     }
 }
 
-/// The weight of a change.
+/// The urgency of a change.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Level {
-    /// It can wait for a response that leaves anyway.
+    /// The change can wait for the next response that is sent anyway.
     Routine = 1,
-    /// It may end the reader's wait.
+    /// The change may end the reader's wait.
     Urgent = 2,
 }
 
-/// The part of a subscription that the partition has.
+/// The partition's side of a subscription.
 #[derive(Debug)]
 pub(super) struct Signal {
     news: Arc<News>,
@@ -90,7 +90,7 @@ pub(super) struct Signal {
     pub(super) watch: Watch,
     /// The watched offset as the reader has last seen it.
     seen: AtomicI64,
-    /// The highest [`Level`] since the reader's last look; 0 for none.
+    /// The highest [`Level`] since the reader's last read; 0 for none.
     level: AtomicU8,
 }
 
@@ -105,7 +105,7 @@ impl Signal {
         }
     }
 
-    /// One of the partition's offsets is `offset` now.
+    /// Signals that the partition's offset `watch` has moved to `offset`.
     pub(super) fn moved(&self, watch: Watch, offset: Offset) {
         if watch == self.watch {
             if offset != self.seen.load(Ordering::SeqCst) {
@@ -117,7 +117,7 @@ impl Signal {
     }
 }
 
-/// Has the changes of one partition listed, until it is dropped. It keeps no file open.
+/// Reports the changes of one partition to a reader, until it is dropped. It keeps no file open.
 #[derive(Debug)]
 pub struct Subscription {
     waiters: Arc<Waiters>,
@@ -138,7 +138,7 @@ impl Subscription {
         Arc::ptr_eq(&self.waiters, waiters) && self.signal.watch == watch
     }
 
-    /// Whether the partition has had news of this level or a higher one since [`Subscription::begin_read`].
+    /// Whether the partition has had changes of this level or a higher one since [`Subscription::begin_read`].
     pub fn has_changed(&self, least: Level) -> bool {
         self.signal.level.load(Ordering::SeqCst) >= least as u8
     }

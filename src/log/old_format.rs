@@ -11,8 +11,8 @@ use vltava_protocol::error::{ApiError, Error, ErrorCode};
 /// The error for a log with such records.
 pub(super) fn refusal(segment: &Segment) -> Error {
     let text = format!(
-        "{}: records of format 0 or 1 are not read here, and are left alone: let Kafka before 4.0 or a mirror write \
-         them anew",
+        "{}: records of format 0 or 1 are not supported, and are left untouched: rewrite them with Kafka before 4.0 \
+         or with a mirror",
         segment.path(names::LOG).display()
     );
     ApiError::new(ErrorCode::UnsupportedForMessageFormat, text).into()

@@ -20,36 +20,37 @@ use vltava_protocol::types::{LeaderEpoch, Millis, Offset, TopicId, TopicPartitio
 /// Knowledge about a log before it is opened.
 #[derive(Clone, Debug, Default)]
 pub struct OpenOptions {
-    /// Whether the log was closed in order. Then nothing is checked.
+    /// Whether the log was closed cleanly. Then nothing is checked.
     pub clean_shutdown: bool,
-    /// Whether a sync may have failed: this process had the log open before, or an earlier one has left a note.
+    /// Whether a sync may have failed: this process had the log open before, or an earlier one left a `.sync-failed`
+    /// marker.
     pub reopened: bool,
     /// All records below this are synced.
     pub recovery_point: Offset,
-    /// The log start offset. That of a log without copies is raised to the first segment's first offset.
+    /// The log start offset. Unless the log is tiered, it is raised to the first segment's base offset.
     pub log_start_offset: Offset,
     /// The high watermark in the checkpoint file.
     pub high_watermark: Offset,
-    /// The owner in the metadata.
+    /// The log's topic id, leader epoch and replication according to the metadata.
     pub owner: Owner,
     /// An id of this process, for the names of unfinished directories.
-    pub life: Uuid,
+    pub incarnation: Uuid,
     /// The limits for open files and loaded indexes.
     pub cache: Arc<Cache>,
     /// The master keys for encrypted records.
     pub master_keys: MasterKeys,
-    /// The time.
+    /// The current time.
     pub now: Millis,
 }
 
-/// The owner of a log according to the metadata.
+/// A log's topic id, leader epoch and replication according to the metadata.
 #[derive(Clone, Copy, Debug, Default)]
 pub struct Owner {
     /// The topic's id. It must match that of the directory, or is written if the directory has none.
     pub topic_id: Option<TopicId>,
     /// The epoch of the leader that opens the log. It begins at the log's end, even if the leader never writes.
     pub leader_epoch: Option<LeaderEpoch>,
-    /// Whether the partition has no other replica, which could bring back what recovery cuts.
+    /// Whether the partition has no other replica that could restore the records that recovery truncates.
     pub is_alone: bool,
 }
 
@@ -88,20 +89,21 @@ impl Log {
             or_later(log.assign_epoch(epoch, log.log_end_offset()))?;
         }
         if !log.epochs_stored {
-            // A flush would vouch for the old file, and the next start would believe it.
+            // Otherwise a flush would sync the outdated epoch file, and the next start would trust it.
             or_later(log.store_epochs())?;
         }
         if log.active.segment.size() == 0 {
             log.find_final_gap();
         }
         log.publish_all(log.first_high_watermark(options));
-        log.assert_sound();
+        log.assert_invariants();
         Ok(log)
     }
 
-    /// The high watermark of the checkpoint, unless a power failure has taken committed records. Records that a
-    /// truncation has removed may be back in their place then, so a follower serves only synced ones until its leader
-    /// has answered. A leader's records count in any case, and it may have to wait long for followers.
+    /// The initial high watermark: that of the checkpoint, unless a power failure has lost committed records. Truncated
+    /// records may then have reappeared in their place, so a follower serves only synced records until its leader has
+    /// responded. A leader keeps the checkpoint's value: its records are authoritative, and it may wait long for
+    /// followers.
     fn first_high_watermark(&self, options: &OpenOptions) -> Offset {
         let has_lost = options.high_watermark > self.log_end_offset() || self.gap.is_some();
         match has_lost && options.owner.leader_epoch.is_none() {
@@ -122,7 +124,11 @@ impl Log {
 
     /// Drops a blank log, and removes its files from the view.
     pub fn let_go(self) {
-        debug_assert!(self.is_blank(), "{}: let go with records", self.topic_partition);
+        debug_assert!(
+            self.is_blank(),
+            "{}: dropped as blank although it has records",
+            self.topic_partition
+        );
         self.view.begin(Vec::new(), End { offset: 0, segment: 0, position: 0 });
     }
 }
@@ -132,7 +138,7 @@ impl Log {
 pub(super) fn or_later(written: Result<(), Error>) -> Result<(), Error> {
     match written {
         Err(error) if error.is_shortage() => {
-            tracing::warn!(%error, "opening a log without what there is no room for");
+            tracing::warn!(%error, "deferring a write while opening a log: out of disk space or another resource");
             Ok(())
         }
         written => written,

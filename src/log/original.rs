@@ -1,8 +1,8 @@
-//! A closed segment, made ready to be copied to remote storage. Any thread may do this; it reads the whole segment.
+//! A closed segment, prepared for upload to remote storage. Any thread may do this; it reads the whole segment.
 //!
-//! The copy may soon be the only one, so every batch is checked, and the indexes are made anew from the batches.
-//! Encrypted batches are handed out plain: a copy is encrypted as a whole, and Kafka must be able to read it. For the
-//! same reason a copy has the real batches in the place of references.
+//! The remote segment may soon be the only copy, so every batch is checked, and the indexes are rebuilt from the
+//! batches. Encrypted batches are handed out decrypted: a remote segment is encrypted as a whole, and Kafka must be
+//! able to read it. For the same reason references are replaced with the real batches.
 
 use std::io::{self, IoSlice};
 use std::ops::Range;
@@ -25,7 +25,7 @@ use vltava_protocol::wire::records::NO_TIMESTAMP;
 /// Encrypted batches are decrypted in runs of about this many bytes.
 const RUN_BYTES: u64 = 256 << 10;
 
-/// The content of a copy.
+/// The content of a remote segment to be uploaded.
 #[derive(Debug)]
 pub struct Original {
     /// The plain batches, unless there are `references`.
@@ -118,7 +118,7 @@ impl Segment {
         indexing.add_newest();
         indexing.runs.push((indexing.size, size));
         if indexing.has_transactions {
-            // The file may be lost, and no reader of a copy can search its batches for markers.
+            // The transaction index may be lost, and readers of a remote segment cannot scan its batches for markers.
             self.suspect_no_file();
         }
         epochs.truncate_from_end(end);
@@ -150,7 +150,7 @@ impl Segment {
         })
     }
 
-    /// The master key for the copy of an encrypted segment; none if the topic's encryption is switched off.
+    /// The master key for the upload of an encrypted segment; none if the topic's encryption is switched off.
     pub fn master_for_copy(&self, settings: &LogSettings) -> Result<Option<Arc<str>>, Error> {
         self.place().master_for_copies(settings)
     }
@@ -193,7 +193,7 @@ impl Segment {
 pub struct References {
     file: Arc<dyn File>,
     place: Arc<Place>,
-    /// As in [`Indexing`], and at last the ends.
+    /// As in [`Indexing`], followed by the end positions.
     runs: Vec<(u64, u64)>,
 }
 
@@ -218,7 +218,7 @@ impl References {
 struct Decrypting {
     file: Arc<dyn File>,
     place: Arc<Place>,
-    /// As in [`Indexing`], and at last the ends.
+    /// As in [`Indexing`], followed by the end positions.
     runs: Vec<(u64, u64)>,
 }
 

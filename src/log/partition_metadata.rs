@@ -45,7 +45,7 @@ pub fn write(files: &dyn Files, dir: &Path, id: TopicId) -> Result<(), Error> {
         .map_err(Error::io(path.display()))
 }
 
-/// The same for a new directory that has no readers yet.
+/// Writes the topic id into a new directory that has no readers yet.
 pub(crate) fn write_new(files: &dyn Files, dir: &Path, id: TopicId) -> Result<(), Error> {
     let path = dir.join(PARTITION_METADATA);
     files::write_new(files, &path, encode(id).as_bytes(), Durability::Content)
@@ -63,7 +63,7 @@ mod tests {
     use vltava_protocol::types::Uuid;
 
     #[test]
-    fn id_survives() {
+    fn topic_id_survives_a_round_trip() {
         let files = MemoryFiles::new();
         let dir = Path::new("/d");
         files.create_dir(dir).unwrap();

@@ -13,7 +13,7 @@ use crate::segment::{Place, Segment};
 use vltava_protocol::error::Error;
 use vltava_protocol::types::{Millis, Offset};
 
-/// The producers at the end of `range`: from the newest snapshot in it, and the batches behind that. Removes damaged
+/// The producers at the end of `range`: from the newest snapshot in it, and the batches after that. Removes damaged
 /// snapshots.
 pub(super) fn rebuild_producers(
     place: &Place,
@@ -25,14 +25,16 @@ pub(super) fn rebuild_producers(
 ) -> Result<Producers, Error> {
     let mut producers = Producers::default();
     let mut from = range.start;
-    // Records may be old already when they are written. So whoever has written to the last segments is not forgotten.
+    // Records may already be old when they are written, so producers that wrote to the last segments do not expire.
     let recent =
         segments.get(segments.len().saturating_sub(2)).map(|segment| segment.base_offset());
     while let Some(offset) = snapshots.range(..=range.end).next_back().copied() {
         let path = place.dir().join(names::file(offset, names::SNAPSHOT));
         let decoded = match place.files.read(&path) {
             Ok(bytes) => snapshot::decode(&bytes),
-            Err(error) if error.kind() == io::ErrorKind::NotFound => Err("not there".into()),
+            Err(error) if error.kind() == io::ErrorKind::NotFound => {
+                Err("the file is missing".into())
+            }
             Err(error) => return Err(Error::io(path.display())(error)),
         };
         match decoded {

@@ -1,9 +1,9 @@
 //! Reads a log's directory after a stop, clean or not.
 //!
 //! After a clean stop nothing is checked: the end of the log is read, and the last producers' snapshot. After any other
-//! stop the records above the recovery point are checked: the log ends at the first damaged batch, and everything
-//! behind it is removed, or kept beside the only replica's log (`rescue`). Indexes, leader epochs and producers are
-//! rebuilt for that part only.
+//! stop the records above the recovery point are checked: the log ends at the first damaged batch, and everything after
+//! it is removed, or kept beside the only replica's log (`rescue`). Indexes, leader epochs and producers are rebuilt
+//! for that part only.
 //!
 //! ```text
 //! ├── trusted: synced before ──┤├── checked: crc, order, epochs ──┤✂ removed: torn, or behind a torn batch
@@ -12,11 +12,11 @@
 //!
 //! No record is lost that was acknowledged as durable: all of these are below the recovery point. Kafka does the same
 //! (`LogLoader`, `LogSegment.recover`), but checks the first segment from its beginning, where this code starts at the
-//! last sound index entry below the recovery point.
+//! last valid index entry below the recovery point.
 //!
-//! After a failed sync the page cache may have records that the disk does not have. So the checked part is written
-//! again, and the next sync covers it, if this process had the log open before, or an earlier one has noted a failure
-//! (`failed_sync`). A process may die before its note, so a log that promises syncs is always written again.
+//! After a failed sync the page cache may have records that the disk does not have. So the checked part is rewritten,
+//! and the next sync covers it, if this process had the log open before, or an earlier one has recorded a failure
+//! (`failed_sync`). A process may die before it records that, so a log that promises syncs is always rewritten.
 //!
 //! Read in the order of [`load`]: directory (`tidy`), epochs, missing indexes, the part above the recovery point,
 //! producers.
@@ -47,13 +47,13 @@ use vltava_protocol::types::{Millis, NONE, Offset, TopicId, TopicPartition};
 
 /// The content of a directory.
 pub(super) struct Loaded {
-    /// At least one.
+    /// The segments; at least one.
     pub(super) segments: Vec<Arc<Segment>>,
     pub(super) log_start_offset: Offset,
     pub(super) log_end_offset: Offset,
     pub(super) recovery_point: Offset,
     pub(super) epochs: Epochs,
-    /// Whether the file of epochs has the same ones.
+    /// Whether the leader epoch file is up to date.
     pub(super) epochs_stored: bool,
     pub(super) producers: Producers,
     pub(super) snapshots: BTreeSet<Offset>,
@@ -90,7 +90,7 @@ pub(super) fn load(
     // The checkpointed start of the log may be above its end after a power loss.
     let (log_end_offset, producers) = loading.settle_start(recovered)?;
     let Loading { segments, mut snapshots, mut epochs, gap, .. } = loading;
-    let first = segments.first().expect("settling leaves a segment").base_offset();
+    let first = segments.first().expect("`settle_start` leaves at least one segment").base_offset();
     let has_copies =
         settings.tier.is_some() && !vltava_runtime::faults::is_planted("start-raised-to-local");
     let log_start_offset = options.log_start_offset.max(if has_copies { 0 } else { first });
@@ -103,7 +103,7 @@ pub(super) fn load(
     remove_snapshots(place, &snapshots.split_off(&(log_end_offset + 1)))?;
     let producers = match producers {
         Some(producers) => producers,
-        // An orderly stop writes a snapshot if there are producers.
+        // A clean stop writes a snapshot if there are producers.
         None if options.clean_shutdown && snapshots.is_empty() => Producers::default(),
         None => {
             let range = log_start_offset..log_end_offset;
@@ -111,14 +111,15 @@ pub(super) fn load(
             rebuild_producers(place, &segments, &mut snapshots, range, expiration_ms, options.now)?
         }
     };
-    // The check does not raise it, because the records may only be in the page cache. The next flush syncs them.
+    // Recovery does not raise the recovery point, because the records may only be in the page cache. The next flush
+    // syncs them.
     let recovery_point = if options.clean_shutdown {
         log_end_offset
     } else {
         options.recovery_point.min(log_end_offset)
     };
     let epochs_stored = epochs_sound && before == epochs;
-    // A node may have ten thousand partitions.
+    // Close the files: a node may have ten thousand partitions.
     segments.iter().for_each(|segment| segment.close_file());
     Ok(Loaded {
         segments,
@@ -135,7 +136,7 @@ pub(super) fn load(
     })
 }
 
-/// Removes the snapshots of lost records, durably: later they would pass for those of other records.
+/// Durably removes the snapshots of lost records: later they would be mistaken for snapshots of other records.
 fn remove_snapshots(place: &Place, offsets: &BTreeSet<Offset>) -> Result<(), Error> {
     if offsets.is_empty() {
         return Ok(());
@@ -158,7 +159,7 @@ fn existing_segments(
         segments.push(Segment::existing(place, *base_offset, size));
     }
     if let Some(active) = segments.last() {
-        // A killed process may have left reserved room.
+        // A killed process may have left preallocated space.
         let path = active.path(names::LOG);
         place.files.release_reserve(&path).map_err(Error::io(path.display()))?;
     }
@@ -173,13 +174,13 @@ fn read_epochs(
 ) -> Result<(Epochs, bool), Error> {
     let why = match epochs::read(&*place.files, &place.dir()) {
         Err(Error::Corrupt(what)) => what,
-        Ok(_) if !has_file => format!("{} has no file of them", place.dir().display()),
+        Ok(_) if !has_file => format!("{} has no leader epoch file", place.dir().display()),
         other => return Ok((other?, true)),
     };
     let epochs = epochs_of_batches(segments, Offset::MAX)?;
     // Kafka leaves the file empty as long as a log has no records.
     if epochs.latest().is_some() {
-        tracing::warn!(%why, "the leader epochs are rebuilt from the batches");
+        tracing::warn!(%why, "rebuilding the leader epochs from the batches");
     }
     Ok((epochs, false))
 }
@@ -210,8 +211,9 @@ fn epochs_of_batches(segments: &[Arc<Segment>], end: Offset) -> Result<Epochs, E
     Ok(epochs)
 }
 
-/// Adds the epochs of deleted records that are back, because the start was not checkpointed before a crash. Without
-/// them, a leader would tell a follower that the epoch before the first known one includes these offsets.
+/// Adds the epochs of deleted records that have reappeared because the log start offset was not checkpointed before a
+/// crash. Without them, a leader would tell a follower that the epoch before the first known one includes these
+/// offsets.
 fn with_earlier_epochs(
     known: Epochs,
     segments: &[Arc<Segment>],
@@ -243,11 +245,11 @@ struct Loading<'a> {
     segments: Vec<Arc<Segment>>,
     snapshots: BTreeSet<Offset>,
     epochs: Epochs,
-    /// The first end of checked records that the next ones do not continue.
+    /// The offset of the first gap in the checked records.
     gap: Option<Offset>,
 }
 
-/// The offset behind the last sound batch; and the producers, if all batches since their snapshot were read.
+/// The offset after the last valid batch; and the producers, if all batches since their snapshot were read.
 type Recovered = (Offset, Option<Producers>);
 
 /// The result of checking a segment.
@@ -255,16 +257,16 @@ struct Checked {
     next_offset: Offset,
     /// Where records may be missing between two batches.
     gap: Option<Offset>,
-    /// The transactions that the sound batches abort.
+    /// The transactions that the valid batches abort.
     aborted: Vec<AbortedTxn>,
-    /// The reason why the sound batches end before the file does.
+    /// The reason why the valid batches end before the file does.
     bad: Option<String>,
 }
 
 impl Loading<'_> {
     /// Rebuilds the indexes of the segments at `bases`, which have no index files.
     fn rebuild_missing(&mut self, bases: &BTreeSet<Offset>) -> Result<(), Error> {
-        // Those above the recovery point are rebuilt by the check.
+        // The indexes above the recovery point are rebuilt when those segments are checked.
         let tail = if self.options.clean_shutdown {
             usize::MAX
         } else {
@@ -275,7 +277,7 @@ impl Loading<'_> {
         let lacking: Vec<_> = self.segments.iter().take(tail).filter(lacking).cloned().collect();
         for segment in &lacking {
             tracing::warn!(path = %segment.path(names::LOG).display(), "rebuilding a missing index");
-            // First: once the other indexes are back, nothing says that this one may be lost.
+            // The transaction index comes first: once the other indexes exist again, nothing shows that it may be lost.
             if self.place.files.len(&segment.path(names::TXN_INDEX)).is_err() {
                 self.restore_snapshot(segment.base_offset())?;
                 segment.suspect_aborted()?;
@@ -283,13 +285,14 @@ impl Loading<'_> {
             }
             segment.clear_indexes();
             self.index_closed(segment, 0, segment.base_offset())?;
-            // The next start believes files that exist, and a flush may be days away.
+            // The next start trusts index files that exist, and the next flush may be days away.
             or_later(segment.sync_indexes())?;
         }
         Ok(())
     }
 
-    /// Writes the producers' snapshot at the beginning of a segment, if it is missing and earlier segments tell it.
+    /// Writes the producers' snapshot at the beginning of a segment, if it is missing and can be derived from earlier
+    /// segments.
     fn restore_snapshot(&mut self, offset: Offset) -> Result<(), Error> {
         let first = self.segments.first().map_or(offset, |first| first.base_offset());
         if first == offset || self.snapshots.contains(&offset) {
@@ -398,8 +401,9 @@ impl Loading<'_> {
         while let Some(segment) = self.segments.get(at).cloned() {
             if at > first {
                 if segment.base_offset() < offset {
-                    // Removed by a truncation, and back since a power loss. The records in its place are elsewhere.
-                    tracing::warn!(path = %segment.path(names::LOG).display(), offset, "removing a segment again");
+                    // A truncation removed this segment, and a power loss brought it back. The records that replaced it
+                    // are in another segment.
+                    tracing::warn!(path = %segment.path(names::LOG).display(), offset, "removing a truncated segment that reappeared after a power loss");
                     self.segments.remove(at);
                     self.remove(&[segment])?;
                     continue;
@@ -419,7 +423,7 @@ impl Loading<'_> {
                 if !error.is_shortage() {
                     return Err(error);
                 }
-                // The log can be read; the next flush repeats this.
+                // The log is readable; the next flush repeats the rewrite.
                 self.place.sync_failures.add();
             }
             // It is a closed segment, so its indexes are never written again.
@@ -432,7 +436,7 @@ impl Loading<'_> {
                 at += 1;
                 continue;
             };
-            tracing::warn!(path = %segment.path(names::LOG).display(), offset, %why, "the log ends here");
+            tracing::warn!(path = %segment.path(names::LOG).display(), offset, %why, "recovery found a damaged batch: truncating the log there");
             self.rescue_behind(at, offset)?;
             let kept = segment.size();
             // Durably, like any truncation.
@@ -441,7 +445,7 @@ impl Loading<'_> {
                 or_later(segment.sync_aborted().map_err(Error::from))?;
             }
             segment.verified().cut(kept);
-            tracing::info!(bytes = size - kept, "cut off what is not sound");
+            tracing::info!(bytes = size - kept, "truncated the damaged end of the log");
             let gone = self.segments.split_off(at + 1);
             self.remove(&gone)?;
             if !gone.is_empty() {
@@ -452,7 +456,7 @@ impl Loading<'_> {
         Ok(offset)
     }
 
-    /// Keeps the sound records behind the damage at `offset` in the segment `at`, if no other replica has them.
+    /// Keeps the intact records after the damage at `offset` in the segment `at`, if no other replica has them.
     fn rescue_behind(&self, at: usize, offset: Offset) -> Result<(), Error> {
         if !self.options.owner.is_alone {
             return Ok(());
@@ -461,7 +465,8 @@ impl Loading<'_> {
         let rescued = rescue(self.place, damaged, offset, later, self.options.now);
         if let Some(folder) = rescued.map_err(Error::io(damaged.path(names::LOG).display()))? {
             tracing::error!(folder = %folder.display(), offset,
-                "records behind a damaged batch have left the log: read them with `vltava dump-log`, and remove the folder");
+                "records after a damaged batch were moved out of the log: read them with `vltava dump-log`, then \
+                 remove the folder");
         }
         Ok(())
     }
@@ -473,8 +478,8 @@ impl Loading<'_> {
     }
 
     /// Reads the batches of `segment` from `position` on, with offsets of at least `offset`. Adds them to the indexes,
-    /// producers and epochs. With `may_cut`, the caller cuts off what is not sound. The segment's size becomes that of
-    /// its sound batches.
+    /// producers and epochs. With `may_cut`, the caller truncates the damaged rest. The segment's size becomes that of
+    /// its valid batches.
     fn check(
         &self,
         segment: &Arc<Segment>,
@@ -492,7 +497,7 @@ impl Loading<'_> {
         let mut end = position;
         let (mut last_epoch, mut gap, mut aborted) = (NONE, None, Vec::new());
         let bad = loop {
-            let (found, marker) = match self.next_sound(&mut scanner, segment.base_offset()) {
+            let (found, marker) = match self.next_valid_batch(&mut scanner, segment.base_offset()) {
                 Ok(Some(found)) => found,
                 Ok(None) => break None,
                 Err(Bad::Io(error)) => {
@@ -509,11 +514,14 @@ impl Loading<'_> {
             let header = &found.header;
             // The batch is left over from before a truncation: a power loss has undone a part of it.
             if header.partition_leader_epoch < last_epoch {
-                break Some(format!("epoch {} behind {last_epoch}", header.partition_leader_epoch));
+                break Some(format!(
+                    "leader epoch {} follows the higher epoch {last_epoch}",
+                    header.partition_leader_epoch
+                ));
             }
             last_epoch = header.partition_leader_epoch;
-            // A truncation that was half undone, or writes of which only the later ones have arrived. Compaction leaves
-            // gaps as well.
+            // A gap means a half-undone truncation, or that only later writes reached the disk. Compaction leaves gaps
+            // as well.
             if !self.settings.compact {
                 gap = gap.or_else(|| self.missing(next_offset, header.base_offset));
             }
@@ -541,7 +549,7 @@ impl Loading<'_> {
     }
 
     /// The next batch with a correct crc, and its marker if it is one.
-    fn next_sound(
+    fn next_valid_batch(
         &self,
         scanner: &mut Scanner<'_>,
         base_offset: Offset,
@@ -565,8 +573,8 @@ impl Loading<'_> {
         Ok(Some((found, marker)))
     }
 
-    /// Lets the log begin at its start offset. If all records are below it, the log becomes empty, without producers.
-    /// Takes and returns the result of [`Loading::recover`].
+    /// Applies the log start offset. If all records are below it, the log becomes empty, without producers. Takes and
+    /// returns the result of [`Loading::recover`].
     fn settle_start(&mut self, mut found: Recovered) -> Result<Recovered, Error> {
         let (log_end_offset, start) = (found.0, self.options.log_start_offset);
         if log_end_offset < start {
@@ -575,7 +583,7 @@ impl Loading<'_> {
                 start,
                 "the log ends before its start offset: it becomes empty"
             );
-            // Before the records: a later start would trust snapshots without records.
+            // Snapshots are removed before the records: a later start would trust snapshots without records.
             for offset in std::mem::take(&mut self.snapshots) {
                 let path = self.place.dir().join(names::file(offset, names::SNAPSHOT));
                 remove_if_there(&*self.place.files, &path)?;
@@ -603,7 +611,7 @@ impl Loading<'_> {
     }
 }
 
-/// The first batch to check in a segment whose records below `recovery_point` are synced: the one that the last sound
+/// The first batch to check in a segment whose records below `recovery_point` are synced: the one that the last valid
 /// index entry leads to. Gives its position and first offset. The later entries are removed.
 fn trusted_start(segment: &Arc<Segment>, recovery_point: Offset) -> Result<(u64, Offset), Error> {
     if segment.base_offset() < recovery_point

@@ -24,9 +24,9 @@ const VERSION: u8 = 0;
 const BODY_BYTES: usize = 45;
 /// The size of a reference with its header.
 pub const SIZE: usize = BatchHeader::SIZE + BODY_BYTES;
-/// So many objects share a folder.
+/// The number of objects in one folder.
 const FOLDER_OBJECTS: u64 = 1_024;
-/// So many objects share a bit of [`Needs`].
+/// The number of objects that share a bit of [`Needs`].
 const BIT_OBJECTS: u64 = FOLDER_OBJECTS / 128;
 
 /// The name of a shared object.
@@ -34,9 +34,9 @@ const BIT_OBJECTS: u64 = FOLDER_OBJECTS / 128;
 pub struct ObjectId {
     /// The broker that has written it.
     pub node: NodeId,
-    /// Drawn at each start of the broker.
+    /// A random id, generated at each start of the broker.
     pub run: Uuid,
-    /// Counts the objects of a run.
+    /// The object's sequence number within that run.
     pub number: u64,
 }
 
@@ -66,14 +66,14 @@ impl ObjectId {
         out.put_u64(self.number);
     }
 
-    /// The caller has made sure of 28 bytes.
+    /// Reads an id from `bytes`, which the caller has checked to have 28 bytes.
     fn take(bytes: &mut &[u8]) -> Self {
         let (node, run) = (bytes.get_i32(), Uuid::from_bytes(bytes.get_u128().to_be_bytes()));
         Self { node, run, number: bytes.get_u64() }
     }
 }
 
-/// The place of a batch.
+/// The location of a batch in a shared object.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Reference {
     /// The object.
@@ -172,8 +172,8 @@ impl Reference {
     }
 }
 
-/// The bytes that the real batch has more than the one with this header, with which `bytes` begin; 0 unless that is a
-/// reference.
+/// The number of bytes by which the real batch is larger than the stored one, which has `header` and begins `bytes`; 0
+/// unless that is a reference.
 pub(super) fn bytes_elsewhere(header: &BatchHeader, bytes: &[u8]) -> i64 {
     if !is_reference(header) {
         return 0;
@@ -182,7 +182,7 @@ pub(super) fn bytes_elsewhere(header: &BatchHeader, bytes: &[u8]) -> i64 {
     found.map_or(0, |found| i64::from(found.size) - SIZE as i64)
 }
 
-/// A set of shared objects. It is small because it keeps eight neighbours together.
+/// A set of shared objects. It is compact because eight neighbouring objects share one bit.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Needs {
     /// The bits of each folder, by its first object.
@@ -221,7 +221,7 @@ impl Needs {
         self.folders.get(&object.first_in_folder()) == Some(&u128::MAX)
     }
 
-    /// The last object that was added of each run: itself, and no neighbour.
+    /// The exact last object that was added for each run, without its neighbours.
     pub fn newest(&self) -> impl Iterator<Item = ObjectId> {
         self.newest.iter().map(|(&(node, run), &number)| ObjectId { node, run, number })
     }

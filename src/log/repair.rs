@@ -1,8 +1,8 @@
-//! Writes damaged segments anew, without giving up a sound batch.
+//! Rewrites damaged segments without losing any intact batch.
 //!
-//! The new file gets the records of the segment in their order: the log's own ones as far as they are sound, and the
+//! The new file gets the records of the segment in their order: the log's own ones where they are intact, and the
 //! leader's in place of the damaged ones. Then it replaces the segment as a compacted one does (`replace`). So a crash
-//! leaves the old segment or the new one, and the records behind the segment stay as they are.
+//! leaves the old segment or the new one, and the records after the segment stay as they are.
 //!
 //! ```text
 //! own batches   ▓▓▓▓▓▓▓▓▓▓▓▓ damaged ▓▓▓▓▓▓▓▓▓▓▓▓▓▓│ next segment
@@ -10,9 +10,9 @@
 //!                            ▲ Log::repair_offset, until the leader has answered
 //! ```
 //!
-//! A follower does so step by step in its log ([`Log::repair`]). Any replica can take the batches from copies in remote
-//! storage instead, beside its log, which goes on meanwhile ([`Mending`]). Only one of the two runs at a time, because
-//! their files have the same names.
+//! A follower does so step by step in its log ([`Log::repair`]). Any replica can take the batches from remote segments
+//! instead, in the background while its log stays in use ([`SegmentRepair`]). Only one of the two runs at a time,
+//! because their files have the same names.
 //!
 //! Compacted logs are not repaired: the leader may have fewer records, and the cleaner's files have the same names.
 
@@ -34,25 +34,26 @@ use vltava_protocol::wire::records::{BatchHeader, split};
 /// Bytes of own records that are copied in one step, so that other work on the log need not wait long.
 const STEP: u64 = 64 << 20;
 
-/// After so many errors without a new record from the leader a repair ends: the leader's log may be damaged too.
+/// A repair is abandoned after this many errors without a new record from the leader: the leader's log may be damaged
+/// too.
 const ERRORS_MAX: u32 = 10;
 
-/// The damaged segments of a log, while they are written anew.
+/// The damaged segments of a log that are being repaired.
 #[derive(Debug, Default)]
 pub(super) struct Repairs {
-    /// The first offsets of those that are not begun.
+    /// The base offsets of the segments whose repair has not begun.
     damaged: BTreeSet<Offset>,
     copying: Option<Box<Copying>>,
     /// The offset that the leader was asked for last, and the count of errors before that.
     asked: (Option<Offset>, u32),
-    /// Alive while there is a [`Mending`].
-    mending: Weak<()>,
+    /// Alive while there is a [`SegmentRepair`].
+    repairing: Weak<()>,
 }
 
-/// A segment that is written anew with the batches of its copies. Its methods wait for the disk. If it is dropped, its
-/// files are removed.
+/// A segment that is being repaired with batches from remote segments. Its methods wait for the disk. If it is dropped,
+/// its files are removed.
 #[derive(Debug)]
-pub struct Mending {
+pub struct SegmentRepair {
     /// None once it is finished.
     copying: Option<Copying>,
     start: Offset,
@@ -61,13 +62,15 @@ pub struct Mending {
     _running: Arc<()>,
 }
 
-impl Mending {
-    /// Takes `records`, which begin at the offset that the last call gave, and then the segment's own sound ones. Gives
-    /// the next offset that is needed; none when the segment is whole.
+impl SegmentRepair {
+    /// Takes `records`, which begin at the offset that the last call gave, and then the segment's own intact ones.
+    /// Gives the next offset that is needed; none when the segment is whole.
     pub fn advance(&mut self, records: &Bytes) -> Result<Option<Offset>, Error> {
         let Some(copying) = &mut self.copying else { return Ok(None) };
         if let Some(why) = copying.copy_theirs(records, self.start, &self.epochs)? {
-            return Err(Error::Corrupt(format!("the copy does not repair the segment: {why}")));
+            return Err(Error::Corrupt(format!(
+                "the remote segment cannot repair the local one: {why}"
+            )));
         }
         // Damage ends a step early, and so does the limit of a step.
         let mut before = None;
@@ -82,7 +85,7 @@ impl Mending {
     }
 }
 
-impl Drop for Mending {
+impl Drop for SegmentRepair {
     fn drop(&mut self) {
         if let Some(copying) = self.copying.take() {
             copying.output.discard();
@@ -90,7 +93,7 @@ impl Drop for Mending {
     }
 }
 
-/// A segment that is written anew.
+/// A segment that is being rewritten.
 #[derive(Debug)]
 struct Copying {
     old: Arc<Segment>,
@@ -101,9 +104,9 @@ struct Copying {
 /// The records that are still to be copied.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 struct Wanted {
-    /// The offset behind the last copied record, or the first offset of the segment.
+    /// The offset after the last copied record, or the first offset of the segment.
     copied: Offset,
-    /// The offset behind the segment.
+    /// The offset after the segment.
     end: Offset,
 }
 
@@ -117,7 +120,7 @@ impl Wanted {
         self.next(start) >= self.end
     }
 
-    /// Whether a sound batch is the next one, which then counts as copied. Its epoch and its first offset are not
+    /// Whether a valid batch is the next one, which then counts as copied. Its epoch and its first offset are not
     /// covered by the crc. The log knows the epochs of all records but deleted ones.
     fn take(&mut self, header: &BatchHeader, start: Offset, epochs: &Epochs) -> bool {
         let next = self.next(start);
@@ -150,13 +153,15 @@ impl Copying {
             if self.wanted.is_done(start) {
                 break;
             }
-            // Its records were deleted while it was on its way.
+            // The batch's records were deleted here while it was in transit.
             if header.last_offset() < self.wanted.next(start) {
                 continue;
             }
             if is_encrypted(header) || !self.wanted.take(header, start, epochs) {
                 let (offset, epoch) = (header.base_offset, header.partition_leader_epoch);
-                return Ok(Some(format!("its batch at {offset}, of epoch {epoch}, does not fit")));
+                return Ok(Some(format!(
+                    "its batch at offset {offset}, of epoch {epoch}, does not match the local log"
+                )));
             }
             self.output.push(header, batch.bytes())?;
         }
@@ -194,7 +199,7 @@ impl Copying {
 }
 
 impl Log {
-    /// Begins to write the segments anew that begin at the offsets `damaged`, or goes on after a pause or an error.
+    /// Starts to repair the segments that begin at the offsets `damaged`, or resumes after a backoff or an error.
     /// `errors` counts the errors since the follower's last success. False if a repair is impossible. Waits for the
     /// disk.
     pub fn repair(
@@ -207,7 +212,7 @@ impl Log {
         if self.settings.compact || self.was_compacted || self.gap.is_some() {
             return Ok(false);
         }
-        if self.repairs.mending.strong_count() > 0 {
+        if self.repairs.repairing.strong_count() > 0 {
             return Ok(false);
         }
         if self.repairs.copying.is_none() {
@@ -220,11 +225,11 @@ impl Log {
         Ok(next.is_none() || errors - before < ERRORS_MAX)
     }
 
-    /// Begins to write the closed segment with `offset` anew. None if there is no such segment, or if other work is in
-    /// the way. Waits for the disk.
-    pub fn begin_mending(&mut self, offset: Offset) -> Result<Option<Mending>, Error> {
+    /// Starts to repair the closed segment with `offset` from remote segments. None if there is no such segment, or if
+    /// other work is in the way. Waits for the disk.
+    pub fn begin_repair(&mut self, offset: Offset) -> Result<Option<SegmentRepair>, Error> {
         self.check_usable()?;
-        let is_busy = self.repairs.copying.is_some() || self.repairs.mending.strong_count() > 0;
+        let is_busy = self.repairs.copying.is_some() || self.repairs.repairing.strong_count() > 0;
         if is_busy || self.settings.compact || self.was_compacted || self.gap.is_some() {
             return Ok(None);
         }
@@ -233,8 +238,8 @@ impl Log {
         let Some(base_offset) = old.map(|old| old.base_offset()) else { return Ok(None) };
         let Some(copying) = self.copying_of(base_offset)? else { return Ok(None) };
         let running = Arc::new(());
-        self.repairs.mending = Arc::downgrade(&running);
-        Ok(Some(Mending {
+        self.repairs.repairing = Arc::downgrade(&running);
+        Ok(Some(SegmentRepair {
             copying: Some(copying),
             start: self.local_start_offset(),
             epochs: self.view.epochs(),
@@ -245,9 +250,16 @@ impl Log {
 
     /// Puts a whole segment in the place of the damaged one. False if the log has changed too much in the meantime.
     /// Waits for the disk.
-    pub fn finish_mending(&mut self, mut mending: Mending, now: Millis) -> Result<bool, Error> {
-        let is_valid = mending.truncations == self.truncations && !self.was_compacted;
-        match mending.copying.take_if(|copying| is_valid && copying.wanted.is_done(mending.start)) {
+    pub fn finish_repair(
+        &mut self,
+        mut repairing: SegmentRepair,
+        now: Millis,
+    ) -> Result<bool, Error> {
+        let is_valid = repairing.truncations == self.truncations && !self.was_compacted;
+        match repairing
+            .copying
+            .take_if(|copying| is_valid && copying.wanted.is_done(repairing.start))
+        {
             Some(copying) => self.swap_in(copying, now),
             None => Ok(false),
         }
@@ -271,22 +283,24 @@ impl Log {
         let before = self.repair_offset();
         let (start, epochs) = (self.local_start_offset(), self.view.epochs());
         let Some(copying) = &mut self.repairs.copying else { return Ok(()) };
-        let misfit = copying.copy_theirs(records, start, &epochs)?;
+        let mismatch = copying.copy_theirs(records, start, &epochs)?;
         self.copy_own_records(now)?;
-        let why = match misfit {
+        let why = match mismatch {
             _ if self.repair_offset() != before => return Ok(()),
             Some(why) => why,
-            None if before.is_some_and(|next| next >= committed) => "it has no more".to_owned(),
+            None if before.is_some_and(|next| next >= committed) => {
+                "the leader has no more records".to_owned()
+            }
             // The response was full, or a quota holds the records back.
             None => return Ok(()),
         };
-        let text = format!("the leader's records do not repair a damaged segment: {why}");
+        let text = format!("cannot repair a damaged segment with the leader's records: {why}");
         Err(ApiError::new(ErrorCode::UnknownServerError, text).into())
     }
 
     /// Gives up the repair, if there is one. The segments stay as they are.
     pub fn stop_repair(&mut self) {
-        let rest = Repairs { mending: self.repairs.mending.clone(), ..Repairs::default() };
+        let rest = Repairs { repairing: self.repairs.repairing.clone(), ..Repairs::default() };
         if let Some(copying) = std::mem::replace(&mut self.repairs, rest).copying {
             let Copying { output, .. } = *copying;
             output.discard();
@@ -334,7 +348,7 @@ impl Log {
         Ok(Some(Copying { old: old.clone(), wanted, output }))
     }
 
-    /// Completes the copy, and puts it in the place of the damaged segment.
+    /// Completes the rewritten segment, and puts it in the place of the damaged one.
     fn finish_copying(&mut self, now: Millis) -> Result<(), Error> {
         let Some(mut copying) = self.repairs.copying.take() else { return Ok(()) };
         let is_deleted = copying.wanted.end <= self.local_start_offset();
@@ -362,7 +376,7 @@ impl Log {
         }
         let is_replaced = self.finish_replacing(&replacement, now)?;
         if is_replaced {
-            tracing::info!(path = %path.display(), "a damaged segment is repaired");
+            tracing::info!(path = %path.display(), "repaired a damaged segment");
         }
         Ok(is_replaced)
     }

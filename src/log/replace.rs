@@ -29,7 +29,7 @@ impl Log {
     /// The details of the log that the cleaner needs. Only one compaction may run for a log.
     pub fn prepare_cleaning(&mut self) -> Result<Basis, Error> {
         self.check_usable()?;
-        // Its files would have the same names.
+        // A repair's files would have the same names as the cleaner's.
         self.stop_repair();
         (self.was_compacted, self.replacing) = (true, false);
         self.truncations_before_cleaning = self.truncations;
@@ -124,7 +124,7 @@ impl Log {
             paths.extend(segment.mark_deleted()?);
         }
         replacement.to_segment()?;
-        debug_assert!(self.replacing, "exchanging what was not begun");
+        debug_assert!(self.replacing, "segments were swapped without `begin_replacing`");
         let mut segments = self.view.segments().to_vec();
         segments.splice(at..at + old.len(), [replacement.segment()]);
         self.view.replace_segments(segments);

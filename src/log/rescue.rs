@@ -1,7 +1,7 @@
-//! Keeps the sound records behind a damaged batch, when recovery cuts a log that has no other replica.
+//! Keeps the intact records after a damaged batch, when recovery truncates a log that has no other replica.
 //!
-//! A torn end has nothing behind it. A flipped bit may have days of records behind it, and this log is their only copy.
-//! They go into the folder `damaged.<time>` of the partition's directory, which only a person removes.
+//! A torn end has no records after it. A flipped bit may have days of records after it, and this log is their only
+//! copy. They go into the folder `damaged.<time>` of the partition's directory, which only an operator removes.
 
 use std::io;
 use std::path::PathBuf;
@@ -9,14 +9,14 @@ use std::sync::Arc;
 
 use crate::files::{Durability, File, write_new};
 use crate::names;
-use crate::salvage::sound_batches;
+use crate::salvage::intact_batches;
 use crate::segment::{Place, Segment};
 use vltava_protocol::types::{Millis, Offset};
 
-/// A larger size in a header is taken for damage.
+/// A batch size above this in a header is treated as damage.
 const BATCH_BYTES_MAX: usize = 256 << 20;
 
-/// Copies the sound batches of `damaged` from `offset` on, and moves the `later` segments' records. Returns their
+/// Copies the valid batches of `damaged` from `offset` on, and moves the `later` segments' records. Returns their
 /// folder when it is durable; none if there are no such records.
 pub(super) fn rescue(
     place: &Place,
@@ -42,13 +42,13 @@ pub(super) fn rescue(
         Ok(())
     };
     let mut added = Ok(());
-    sound_batches(&*files.open(&damaged.path(names::LOG))?, BATCH_BYTES_MAX, |batch| {
+    intact_batches(&*files.open(&damaged.path(names::LOG))?, BATCH_BYTES_MAX, |batch| {
         if added.is_ok() && batch.header().base_offset >= offset {
             added = add(batch.header().base_offset, batch.bytes());
         }
     })?;
     if let Err(error) = added.and_then(|()| copy.as_ref().map_or(Ok(()), |it| it.0.fdatasync())) {
-        // The log still has all of it, and half copies would fill the disk.
+        // The log still has all the records, and partial copies would fill the disk.
         let _ = files.remove_dir(&folder);
         return Err(error);
     }

@@ -1,8 +1,9 @@
-//! Room that is reserved for growing segments (`preallocate`). When the disk is full, any log gets it back for all.
+//! Space that is preallocated for growing segments (`preallocate`). When the disk is full, any log may release that of
+//! all logs.
 //!
-//! Room behind the end of a file is given back by truncating the file to its length. If a write came in between, that
-//! would cut off its records. So the writer of a segment holds a lock during each write, and drops its [`Reserve`]
-//! before another life of the log may write to the file.
+//! Space beyond the end of a file is released by truncating the file to its length. A concurrent write would lose its
+//! records. So the writer of a segment holds a lock during each write, and drops its [`Reserve`] before another
+//! incarnation of the log may write to the file.
 
 use std::io;
 use std::path::{Path, PathBuf};
@@ -16,7 +17,7 @@ use crate::segment::Segment;
 /// segments than descriptors.
 type Reserved = Option<Arc<Segment>>;
 
-/// The reserved room of one segment, in the hands of its writer.
+/// The preallocated space of one segment, held by its writer.
 #[derive(Debug)]
 pub(super) struct Reserve(Arc<Mutex<Reserved>>);
 
@@ -61,7 +62,7 @@ impl Reserves {
             if let Some(segment) = reserved.take() {
                 match cut_at_end(&segment) {
                     Ok(()) => is_released = true,
-                    Err(error) => tracing::warn!(%error, "reserved room cannot be given back"),
+                    Err(error) => tracing::warn!(%error, "cannot release preallocated disk space"),
                 }
             }
         }

@@ -8,8 +8,9 @@
 //! at the first segment that stays, so that the log has no holes. If the active segment is due as well, it is rolled
 //! first.
 //!
-//! While a log is copied to remote storage, the limits are `local.retention.…`, and they move the local start alone. A
-//! segment stays until a copy has it, however old it is. So the active one is only rolled, and deleted later.
+//! While a log is uploaded to remote storage, the limits are `local.retention.…`, and they move only the local start
+//! offset. A segment stays until it is uploaded, however old it is. So the active one is only rolled, and deleted
+//! later.
 //!
 //! Kafka keeps uncommitted segments too (`deletionUpperBoundOffset`). The producers' snapshot at the beginning of a
 //! segment is deleted with it.
@@ -62,7 +63,7 @@ impl Log {
         }
         assert!(
             offset <= self.log_end_offset(),
-            "{}: would start at {offset}, behind its end",
+            "{}: the log start offset {offset} would be beyond the log end offset",
             self.topic_partition
         );
         self.view.set_log_start_offset(offset);
@@ -115,7 +116,7 @@ impl Log {
         Ok(done)
     }
 
-    /// The settings of a log whose segments are being copied.
+    /// The tiering settings, if the log's segments are being uploaded.
     fn copying(&self) -> Option<TierSettings> {
         self.settings.tier.filter(|tier| tier.is_copying)
     }
@@ -149,7 +150,8 @@ impl Log {
         }
         let is_copying = self.copying().is_some();
         self.delete_front(now, done, |segment, _| {
-            // One record from the future must not keep a log on the disk. Its copy keeps it for its whole time.
+            // One record with a future timestamp must not keep a tiered log on the disk. The remote segment retains it
+            // for its full time.
             let newest = match is_copying {
                 true => segment.past_or_modified(now)?,
                 false => segment.newest_or_modified()?,
@@ -184,7 +186,7 @@ impl Log {
             let ends = segments.iter().skip(1).take(count).map(|next| next.base_offset());
             count = ends.take_while(|end| *end <= start || self.is_copied_up_to(*end)).count();
         }
-        // While older segments wait for their copies, more closed ones would only be more small objects.
+        // While older segments wait for their upload, rolling more would only make more small objects.
         if is_active_due && count + 1 >= segments.len() {
             match self.roll(None, now) {
                 Ok(()) => segments = self.view.segments().to_vec(),
@@ -203,7 +205,7 @@ impl Log {
         let start = kept.first().map_or(self.log_end_offset(), |first| first.base_offset());
         assert!(
             start <= committed,
-            "{}: would delete up to {start}, committed is {committed}",
+            "{}: would delete up to offset {start}, beyond the high watermark {committed}",
             self.topic_partition
         );
         // Before the segments are removed: a reader at an old offset gets an error instead of a missing file.
@@ -214,7 +216,7 @@ impl Log {
         done.segments += segments.len();
         done.bytes += segments.iter().map(|segment| segment.size()).sum::<u64>();
         tracing::info!(partition = %self.topic_partition, segments = segments.len(), start, "deleted segments");
-        self.assert_sound();
+        self.assert_invariants();
         self.give_up(&segments, now)
     }
 

@@ -10,7 +10,7 @@ use crate::{Log, names};
 use vltava_protocol::error::Error;
 use vltava_protocol::types::{Millis, Offset};
 
-/// The most bytes of references in a segment: each may cost a request when the segment is copied, and all are read
+/// The most bytes of references in a segment: each may cost a request when the segment is uploaded, and all are read
 /// when its real size is first wanted.
 const REFERENCES_BYTES_MAX: u64 = 8 << 20;
 
@@ -55,7 +55,7 @@ impl Log {
     pub fn roll(&mut self, base_offset: Option<Offset>, now: Millis) -> Result<(), Error> {
         let base = base_offset.unwrap_or(0).max(self.log_end_offset());
         self.begin_next_segment(base, now)?;
-        self.assert_sound();
+        self.assert_invariants();
         Ok(())
     }
 
@@ -73,10 +73,10 @@ impl Log {
             created => created?,
         };
         let mut segments = self.view.segments().to_vec();
-        // The first segment of a tiered log stays: the offsets before it count as copied.
+        // The first segment of a tiered log stays: the offsets before it count as uploaded.
         if old.size() == 0 && (segments.len() > 1 || !self.view.is_tiered()) {
             segments.pop();
-            // Only now, because appends need a segment at any time.
+            // The old segment is removed only after the new one exists, because appends need a segment at all times.
             if let Err(error) = self.give_up(std::slice::from_ref(&old), now) {
                 self.fail();
                 return Err(error);

@@ -1,8 +1,10 @@
-//! The room in one log directory: whether its disk is full, and a reserve that lets an operator get out of that.
+//! The free space of one log directory: whether its disk is full, and a reserve that lets an operator recover from
+//! that.
 //!
-//! To delete a topic or records, the node must write: metadata, checkpoints, a new segment. So it holds some room in
-//! the file `.reserve`, and gives it up when a write finds none. From then on the directory is full: files with records
-//! of partitions do not grow, or they would use that room up at once. It stops being full when the reserve fits again.
+//! To delete a topic or records, the node must write: metadata, checkpoints, a new segment. So it reserves some space
+//! in the file `.reserve`, and releases it when a write finds the disk full. From then on the directory counts as full:
+//! partitions' record files may not grow, or they would use that space up at once. It stops being full when the reserve
+//! fits again.
 //!
 //! The file has no content. Kafka ignores it, and it may be deleted.
 
@@ -24,10 +26,11 @@ const RESERVE: &str = ".reserve";
 pub const RESERVE_MAX: u64 = 16 << 20;
 /// The reserve is at most the disk's size divided by this.
 const DISK_SHARE: u64 = 32;
-/// How many looks pass without an attempt after the disk has refused room that it shows as free, as under a quota.
+/// The number of checks that skip taking the reserve after the disk has refused space that it shows as free, as under a
+/// quota.
 const SKIPS: u32 = 15;
 
-/// See the module. Without [`Room::keep_reserve`] the directory never counts as full.
+/// The free-space state of a log directory. Without [`Room::keep_reserve`] the directory never counts as full.
 #[derive(Debug)]
 pub struct Room {
     dir: PathBuf,
@@ -38,26 +41,27 @@ pub struct Room {
 
 #[derive(Debug, Default)]
 struct Reserve {
-    /// Its size; 0 if there is none.
+    /// The size of the reserve; 0 if there is none.
     bytes: u64,
-    /// It stays open, so that the room can be given up while descriptors are short too.
+    /// The reserve file. It stays open, so that its space can be released even if file descriptors are short too.
     file: Option<Arc<dyn File>>,
     /// The size of the largest write that has failed since the directory last had room.
     refused: u64,
-    /// The looks that are left before the next attempt to take it.
+    /// The checks that are left before the next attempt to take the reserve.
     skips: u32,
 }
 
 impl Reserve {
     /// The room that must be free before the reserve is taken. The rest is for partitions: with too little, the
-    /// directory would be full and not full in turns.
+    /// directory would flap between full and not full.
     fn needed(&self) -> u64 {
         self.bytes + self.refused.min(RESERVE_MAX).max(self.bytes / 4)
     }
 }
 
 /// Whether a file has records of a partition: a segment, or one that is being made. The cluster's metadata does not
-/// count, and neither does the remote log metadata: a tiered log frees no room until its copies are written there.
+/// count, and neither does the remote log metadata: a tiered log frees no room until its remote segments are recorded
+/// there.
 pub(super) fn holds_records(path: &Path) -> bool {
     let name_of = |path| Path::file_name(path).and_then(|name| name.to_str());
     let is_metadata = |dir: &str| {
@@ -82,13 +86,13 @@ impl Room {
             Ok(()) => {}
             Err(error) if is_disk_full(&error) => self.give_up(&reserve),
             Err(error) => {
-                tracing::warn!(path = %self.dir.display(), %error, "no room is reserved for a full disk");
+                tracing::warn!(path = %self.dir.display(), %error, "cannot reserve emergency space for recovering from a full disk");
                 reserve.bytes = 0;
             }
         }
     }
 
-    /// A write of so many bytes has found no room; 0 if their number is unknown.
+    /// Records that a write of `bytes` bytes found the disk full; 0 if the size is unknown.
     pub(super) fn ran_out(&self, bytes: u64) {
         let mut reserve = self.reserve.lock();
         reserve.refused = reserve.refused.max(bytes);
@@ -146,7 +150,7 @@ impl Room {
         tracing::error!(path = %self.dir.display(),
             "log directory is full: it takes no records until topics or records are deleted, or the disk has room");
         if let Some(Err(error)) = reserve.file.as_ref().map(|file| file.truncate(0)) {
-            tracing::warn!(path = %self.dir.display(), %error, "the reserved room cannot be given up");
+            tracing::warn!(path = %self.dir.display(), %error, "cannot release the reserved disk space");
         }
     }
 
@@ -188,7 +192,7 @@ mod tests {
     }
 
     #[test]
-    fn the_reserve_of_a_full_disk_is_for_all_but_records() {
+    fn a_full_disks_reserve_is_for_everything_but_records() {
         let memory = MemoryFiles::new();
         memory.set_capacity(Some(CAPACITY));
         let logs = start(&memory);
@@ -204,7 +208,7 @@ mod tests {
             assert!(room.is_full());
         }
         metadata.write_at(&[0; 500], 0).unwrap();
-        // As after a sync that has failed.
+        // Overwriting is still allowed, as needed after a failed sync.
         records.write_at(&[0; 10], 0).unwrap();
         assert!(start(&memory).dirs()[0].room().is_full(), "also after a restart");
         records.truncate(30_000).unwrap();
@@ -213,7 +217,7 @@ mod tests {
     }
 
     #[test]
-    fn the_remote_log_metadata_may_use_the_reserve_unless_it_moves() {
+    fn the_remote_log_metadata_may_use_the_reserve_but_its_future_replica_may_not() {
         let holds = |dir: &str| holds_records(&Path::new("/data").join(dir).join("0.log"));
         assert!(!holds("__remote_log_metadata-17"));
         assert!(holds("__remote_log_metadata-17.0123-future"));

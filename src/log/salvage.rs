@@ -1,4 +1,4 @@
-//! Finds the sound batches of a damaged file, wherever they begin. Only a part of the file is in memory at a time.
+//! Finds the valid batches of a damaged file, wherever they begin. Only a part of the file is in memory at a time.
 
 use std::io;
 
@@ -9,7 +9,7 @@ use vltava_protocol::wire::records::{Batch, BatchHeader};
 const WINDOW: usize = 1 << 20;
 
 /// Calls `see` with each batch of `file` that has a right checksum and at most `batch_max` bytes.
-pub fn sound_batches(
+pub fn intact_batches(
     file: &dyn File,
     batch_max: usize,
     mut see: impl FnMut(&Batch<'_>),
@@ -50,7 +50,7 @@ mod tests {
     use vltava_protocol::wire::records::BatchBuilder;
 
     #[test]
-    fn batches_are_found_behind_damage_and_across_windows() {
+    fn batches_are_found_after_damage_and_across_windows() {
         let mut bytes = Vec::new();
         for (offset, size) in (0..).zip([WINDOW - 100, 100, 100, WINDOW + 1, 100, 100]) {
             let mut batch = BatchBuilder::new().base_offset(offset);
@@ -63,7 +63,7 @@ mod tests {
         let file = files.create(Path::new("/d/0.log")).unwrap();
         file.write_at(&bytes, 0).unwrap();
         let mut found = Vec::new();
-        sound_batches(&*file, usize::MAX, |batch| found.push(batch.header().base_offset)).unwrap();
+        intact_batches(&*file, usize::MAX, |batch| found.push(batch.header().base_offset)).unwrap();
         assert_eq!(found, [0, 1, 3, 4]);
     }
 }

@@ -28,7 +28,7 @@ pub struct Found {
 }
 
 impl Found {
-    /// The position behind its last byte.
+    /// The position after its last byte.
     pub const fn end(&self) -> u64 {
         self.position + self.header.size_in_bytes() as u64
     }
@@ -58,7 +58,7 @@ impl fmt::Display for Bad {
             Self::Records(error) => error.fmt(f),
             Self::Short => f.write_str("the batch is cut short"),
             Self::Order(offset) => write!(f, "offset {offset} is out of order"),
-            Self::Backwards => f.write_str("the batch ends before it begins"),
+            Self::Backwards => f.write_str("the batch's last offset is below its first"),
             Self::Key(id) => write!(f, "the data key {id:08x} of the batch is lost"),
         }
     }
@@ -102,7 +102,7 @@ impl<'a> Scanner<'a> {
         Self { window: BATCH_WINDOW, ..Self::headers(file, position, end, first_offset) }
     }
 
-    /// The position behind the last sound batch.
+    /// The position after the last valid batch.
     pub const fn position(&self) -> u64 {
         self.position
     }

@@ -50,7 +50,7 @@ pub struct LogSettings {
     pub preallocate: bool,
     /// `message.timestamp.type` is `LogAppendTime`.
     pub log_append_time: bool,
-    /// `producer.id.expiration.ms`: when a silent producer is forgotten.
+    /// `producer.id.expiration.ms`: when an idle producer expires.
     pub producer_id_expiration_ms: Millis,
     /// `encryption.key`: the name of the master key; none if the setting names none.
     pub encryption_key: Option<Arc<str>>,
@@ -63,14 +63,15 @@ pub struct LogSettings {
     pub diskless: bool,
 }
 
-/// The settings of a log with copies in remote storage.
+/// The settings of a tiered log.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct TierSettings {
-    /// Whether new segments are copied. Otherwise `retention.…` deletes them, and all copies before them (KIP-950).
+    /// Whether new segments are uploaded. Otherwise `retention.…` deletes them, and all remote segments before them
+    /// (KIP-950).
     pub is_copying: bool,
-    /// `local.retention.ms`, resolved: copied records that are older leave the disk.
+    /// `local.retention.ms`, resolved: uploaded records older than this are deleted locally.
     pub local_retention_ms: Millis,
-    /// `local.retention.bytes`, resolved: copied segments beyond that many bytes leave the disk.
+    /// `local.retention.bytes`, resolved: uploaded segments beyond this many bytes are deleted locally.
     pub local_retention_bytes: i64,
 }
 

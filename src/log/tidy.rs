@@ -6,8 +6,8 @@
 //!
 //! If this work is interrupted too, the next run finds fewer files of the same kinds, and has the same result.
 //!
-//! The reason for removing `.swap` files behind a `.cleaned` one: the cleaner writes one group of segments at a time,
-//! so both kinds at once mean that the files of one replacement were being renamed. Its old segments still exist.
+//! The reason for removing `.swap` files after a `.cleaned` one: the cleaner writes one group of segments at a time, so
+//! both kinds at once mean that the files of one replacement were being renamed. Its old segments still exist.
 
 use std::collections::BTreeSet;
 use std::io;
@@ -46,7 +46,8 @@ pub(super) fn tidy(place: &Place) -> Result<Option<Found>, Error> {
         finish(place, &names)?;
         names = list(place)?;
     }
-    // A file of a segment was being replaced. Nothing else would remove the new one with its segment.
+    // A temporary file from an interrupted replacement of a segment's file. Nothing else would remove it with its
+    // segment.
     let is_half =
         |name: &&String| [".txnindex.tmp", ".snapshot.tmp"].iter().any(|end| name.ends_with(end));
     names.iter().filter(is_half).try_for_each(|name| remove(place, name))?;
@@ -121,7 +122,7 @@ fn finish(place: &Place, names: &BTreeSet<String>) -> Result<(), Error> {
         }
     }
     let dir = place.dir();
-    // Last, when the old files are gone: after another crash all of this is repeated.
+    // Renamed last, when the old files are gone: after another crash all of this is repeated.
     for name in finished {
         if let Some(target) = name.strip_suffix(SWAP) {
             place
@@ -133,7 +134,7 @@ fn finish(place: &Place, names: &BTreeSet<String>) -> Result<(), Error> {
     Ok(())
 }
 
-/// The offset behind the last batch of a file of records.
+/// The offset after the last batch of a file of records.
 fn end_of(place: &Place, name: &str, base: Offset) -> Result<Offset, Error> {
     let path = place.dir().join(name);
     let file = place.files.open(&path).map_err(Error::io(path.display()))?;

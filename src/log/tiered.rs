@@ -1,13 +1,13 @@
-//! A log whose older records are in copies (KIP-405): its second start, and how far it is copied.
+//! A log whose older records are in remote segments (KIP-405): its local start offset, and how far it is uploaded.
 //!
 //! ```text
-//! log start              local start         copied up to                       log end
-//!     ├── in copies alone ───┼── here and in copies ──┼────── here alone ──────────┤
+//! log start              local start         uploaded up to                     log end
+//!     ├──── remote only ─────┼─── local and remote ───┼────── local only ──────────┤
 //! ```
 //!
-//! The log knows no copy. Its owner compares the remote log metadata with the leader epochs, and says how far copies
-//! have the log's records. The epochs reach back to the log start, and the producers' snapshot at the local start
-//! stands for all earlier records.
+//! The log does not know the remote segments. Its owner compares the remote log metadata with the leader epochs, and
+//! tells it up to which offset they cover the log. The epochs reach back to the log start, and the producers' snapshot
+//! at the local start stands for all earlier records.
 
 use crate::epochs::Epochs;
 use crate::producers::snapshot;
@@ -24,7 +24,7 @@ impl Log {
         self.view.local_start_offset()
     }
 
-    /// Takes note that finished copies have the records up to `offset`; −1 if they have none.
+    /// Records that finished remote segments cover the log up to `offset`; −1 if they cover nothing.
     pub fn set_highest_remote_offset(&mut self, offset: Offset) {
         self.view.set_highest_remote_offset(Some(offset));
     }
@@ -33,11 +33,11 @@ impl Log {
     pub(super) fn is_copied_up_to(&self, end: Offset) -> bool {
         let is_copied = self.view.highest_remote_offset().is_some_and(|last| end <= last + 1)
             || faults::is_planted("deleted-before-copied");
-        // After a power failure, the next segment and its snapshot are all that tells of the earlier records.
+        // After a power failure, the next segment and its snapshot are the only local trace of the earlier records.
         is_copied && end <= self.recovery_point() && !self.unsynced.snapshots.contains_key(&end)
     }
 
-    /// Follows a change of `remote.storage.enable`. Without copies the log starts with its first segment.
+    /// Applies a change of `remote.storage.enable`. Without tiering the log starts with its first segment.
     pub(super) fn apply_tier(&mut self) {
         let is_tiered = self.settings.tier.is_some();
         if is_tiered == self.view.is_tiered() {
@@ -52,8 +52,8 @@ impl Log {
         self.publish_all(self.view.high_watermark());
     }
 
-    /// Puts the epochs of a copy before the known ones. Those that are rebuilt from the batches, after their file was
-    /// lost, begin at the local start.
+    /// Puts the epochs of a remote segment before the known ones. Epochs that were rebuilt from the batches, after
+    /// their file was lost, only begin at the local start.
     pub fn restore_epochs(&mut self, older: &Epochs) -> Result<(), Error> {
         let (known, mut all) = (self.view.epochs(), older.clone());
         let local = self.local_start_offset();
@@ -67,8 +67,8 @@ impl Log {
         self.adopt_epochs(all)
     }
 
-    /// Removes all records, and continues at `offset`, behind a copy with these epochs and this snapshot of the
-    /// producers. Waits for the disk. Error: `Corrupt` for a damaged snapshot, and nothing has changed.
+    /// Removes all records, and continues at `offset`, after a remote segment with these epochs and this producer
+    /// snapshot. Waits for the disk. Error: `Corrupt` for a damaged snapshot, and nothing has changed.
     pub fn begin_from_copy(
         &mut self,
         log_start: Offset,
@@ -78,12 +78,15 @@ impl Log {
         now: Millis,
     ) -> Result<(), Error> {
         let producers = snapshot::decode(snapshot).map_err(|why| {
-            Error::Corrupt(format!("the producers of {} at {offset}: {why}", self.topic_partition))
+            Error::Corrupt(format!(
+                "invalid producer snapshot of {} at offset {offset}: {why}",
+                self.topic_partition
+            ))
         })?;
         let log_start = if self.view.is_tiered() { log_start.min(offset) } else { offset };
         epochs.truncate_from_end(offset);
         epochs.truncate_from_start(log_start);
-        self.begin_anew(Beginning { log_start, offset, epochs, producers: Some(producers) }, now)?;
+        self.begin_again(Beginning { log_start, offset, epochs, producers: Some(producers) }, now)?;
         self.set_highest_remote_offset(offset - 1);
         Ok(())
     }

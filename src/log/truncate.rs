@@ -1,4 +1,4 @@
-//! Cuts a log at its end: records that a new leader does not have, or all.
+//! Truncates a log at its end: removes the records that a new leader does not have, or all records.
 //!
 //! The new segments and the new end are published before a file is cut, so that no reader is sent to removed bytes. The
 //! records go from the last segment on, and their snapshots too. Then the rest is adapted: recovery point, epochs,
@@ -6,8 +6,8 @@
 //! the same truncation again. The owner then has the lower recovery point and log start checkpointed
 //! ([`crate::manager::LogManager::truncated`]).
 //!
-//! A truncation is synced before other records take the offsets. Otherwise a power failure could bring the removed
-//! ones back, below a high watermark that has passed the others.
+//! A truncation is synced before other records take the offsets. Otherwise a power failure could bring the removed ones
+//! back, below a high watermark that has passed the new ones.
 
 use std::sync::Arc;
 
@@ -20,25 +20,25 @@ use crate::{Log, names};
 use vltava_protocol::error::Error;
 use vltava_protocol::types::{Millis, Offset};
 
-/// The state of a log that begins anew.
+/// The initial state of a log after a full truncation.
 pub(super) struct Beginning {
-    /// The log start offset; below `offset` if copies have the records in between.
+    /// The log start offset; below `offset` if remote segments have the records in between.
     pub(super) log_start: Offset,
     /// The offset of the next record.
     pub(super) offset: Offset,
     pub(super) epochs: Epochs,
-    /// The producers of the records in copies.
+    /// The producers of the records in remote segments.
     pub(super) producers: Option<Vec<(i64, ProducerEntry)>>,
 }
 
 impl Log {
-    /// Cuts the log so that it ends at `offset`. The batch with that offset is removed, and all behind it. False if
-    /// there was nothing to cut. A tiered log that is cut below its first segment begins anew at its log start, because
-    /// it cannot know the producers at `offset`.
+    /// Truncates the log so that it ends at `offset`. The batch with that offset is removed, and all after it. False if
+    /// there was nothing to remove. A tiered log that is truncated below its first segment restarts at its log start,
+    /// because it cannot know the producers at `offset`.
     pub fn truncate_to(&mut self, offset: Offset, now: Millis) -> Result<bool, Error> {
         self.check_usable()?;
         if offset >= self.log_end_offset() {
-            // The epoch of a leader that has written nothing hides where two logs part.
+            // The epoch of a leader that has written nothing would hide where two logs diverge.
             let end = self.log_end_offset();
             let has_changed = self.change_epochs(|epochs| epochs.truncate_from_end(end));
             if has_changed {
@@ -61,7 +61,7 @@ impl Log {
         // Batches are never split. If `offset` is inside of one, the log ends at `offset` all the same, with a gap
         // before it, as in Kafka.
         let (size, end) = match last.base_offset() == offset {
-            // Nothing of it stays. It is not read, because it may be cut for its damage.
+            // The whole segment goes. It is not read, because damage may be the reason for the truncation.
             true => (0, offset),
             false => match last.locate(offset, last.size())? {
                 Some(found) => (found.position, offset.min(found.header.base_offset)),
@@ -95,12 +95,12 @@ impl Log {
         if cut.is_err() {
             self.fail();
         }
-        self.assert_sound();
+        self.assert_invariants();
         cut.map(|()| true)
     }
 
-    /// Removes the snapshots behind `offset`, and syncs the directory. Otherwise a power loss could bring them back,
-    /// or later segments, beside other records. A process that was killed in a truncation may have removed some.
+    /// Removes the snapshots after `offset`, and syncs the directory. Otherwise a power loss could bring them back, or
+    /// later segments, beside other records. A process that was killed in a truncation may have removed some.
     fn settle_names(&mut self, offset: Offset) -> Result<(), Error> {
         let dir = self.dir();
         for behind in self.snapshots.split_off(&(offset + 1)) {
@@ -147,18 +147,18 @@ impl Log {
         now: Millis,
     ) -> Result<(), Error> {
         let epochs = Epochs::default();
-        self.begin_anew(Beginning { log_start: offset, offset, epochs, producers: None }, now)
+        self.begin_again(Beginning { log_start: offset, offset, epochs, producers: None }, now)
     }
 
-    pub(super) fn begin_anew(&mut self, beginning: Beginning, now: Millis) -> Result<(), Error> {
+    pub(super) fn begin_again(&mut self, beginning: Beginning, now: Millis) -> Result<(), Error> {
         self.check_usable()?;
         self.forbid_replacing()?;
         let begun = self.begin_at(beginning, now);
         if begun.is_err() {
-            // The old segments may be removed without there being a new one.
+            // The old segments may be gone without a new one having been created.
             self.fail();
         }
-        self.assert_sound();
+        self.assert_invariants();
         begun
     }
 
@@ -167,7 +167,7 @@ impl Log {
         let mut gone = self.view.segments().to_vec();
         self.view.set_highest_remote_offset(None);
         // The first segment goes last. If a crash left only later ones, the offsets before them would count as deleted,
-        // or as copied: the replica would be in sync without them, and as a leader make the others delete them.
+        // or as uploaded: the replica would be in sync without them, and as a leader make the others delete them.
         gone.reverse();
         let (later, first) = gone.split_at(gone.len().saturating_sub(1));
         if !later.is_empty() {
@@ -183,13 +183,14 @@ impl Log {
         }
         self.producers.clear();
         if let Some(producers) = producers {
-            // Before the segment, which must not exist without it. Without the segment, the next start removes it.
+            // The snapshot is written before the segment, which must not exist without it. The next start removes a
+            // snapshot without a segment.
             producers.into_iter().for_each(|(id, entry)| self.producers.load(id, entry));
             let path = self.dir().join(names::file(offset, names::SNAPSHOT));
             let bytes = snapshot::encode(self.producers.active());
             replace(&*self.place.files, &path, &bytes, Durability::Content)?;
             self.snapshots.insert(offset);
-            // The old epochs must not pass for those of the copies.
+            // The old epochs must not be mistaken for those of the remote segments.
             crate::epochs::write(&*self.place.files, &self.dir(), &epochs)?;
         }
         let segment = Segment::create(&self.place, offset)?;

@@ -82,11 +82,11 @@ impl AbortedTxn {
 #[derive(Debug, Default)]
 pub(super) struct Evidence {
     pub(super) entries: Vec<AbortedTxn>,
-    /// The offset behind these batches.
+    /// The offset after these batches.
     pub(super) until: Offset,
-    /// Whether they are all that the segment had. Otherwise a damaged one follows.
+    /// Whether these are all batches of the segment. Otherwise a damaged batch follows.
     pub(super) is_complete: bool,
-    /// Whether the transactions are known that were open when the segment began.
+    /// Whether the transactions that were open at the segment's start are known.
     pub(super) knows_beginning: bool,
 }
 
@@ -94,15 +94,15 @@ pub(super) struct Evidence {
 struct State {
     /// Whether the file was read.
     is_loaded: bool,
-    /// Whether there was no file, and nobody has looked whether one is missing.
+    /// Whether there was no file, and the batches were not checked to confirm that none is needed.
     is_assumed: bool,
-    /// By their last offsets.
+    /// The entries, sorted by their last offsets.
     entries: Arc<Vec<AbortedTxn>>,
     /// How many of the first entries are from the file, as long as it was not compared with the batches.
     unchecked: Option<usize>,
     /// How many of the first entries are in the file. Fewer than all only if the disk was full.
     stored: usize,
-    /// Whether the file may have other bytes behind them.
+    /// Whether the file may have leftover bytes after the stored entries.
     has_rest: bool,
     /// Counts truncations. Batches that were read before one are no evidence after it.
     truncations: u64,
@@ -135,7 +135,7 @@ impl State {
             file.truncate(position)?;
         }
         if self.stored < self.entries.len() {
-            // A write that fails may leave a part of itself.
+            // A failed write may leave partial data.
             self.has_rest = true;
             file.write_at(&encode(&self.entries[self.stored..]), position)?;
         }
@@ -143,7 +143,7 @@ impl State {
         Ok(())
     }
 
-    /// The entries, corrected by the batches. Where the batches say nothing, the file is believed.
+    /// The entries, corrected by the batches. Where the batches give no evidence, the file is trusted.
     fn corrected(&self, evidence: &Evidence) -> Vec<AbortedTxn> {
         let unchecked = self.unchecked.unwrap_or(0);
         let stays = |(at, entry): &(usize, &AbortedTxn)| match entry.last_offset < evidence.until {
@@ -190,7 +190,7 @@ pub(super) struct TxnIndex {
     state: RwLock<State>,
     /// Whether the file was changed since the last sync, or is to be changed.
     dirty: AtomicBool,
-    /// Whether the absence of a file is not believed.
+    /// Whether a missing file must be confirmed by checking the batches.
     is_suspected: AtomicBool,
 }
 
@@ -226,12 +226,12 @@ impl TxnIndex {
         }
     }
 
-    /// Has the next reader look at the batches if there was no file. Never waits.
+    /// Makes the next reader check the batches if there was no file. Never waits.
     pub(super) fn suspect(&self) {
         self.is_suspected.store(true, Ordering::Release);
     }
 
-    /// Has the next reader compare the entries with the batches, as if they were from a file.
+    /// Makes the next reader compare the entries with the batches, as if they were from a file.
     pub(super) fn uncheck(&self) {
         let mut state = self.state.write();
         state.unchecked = Some(state.entries.len());
@@ -282,7 +282,7 @@ impl TxnIndex {
             Ok(()) => (state.stored, state.has_rest) = (entries.len(), false),
             // Readers get the right entries all the same, and the next process compares again.
             Err(error) => {
-                tracing::warn!(path = %path.display(), %error, "a wrong index of aborted transactions stays");
+                tracing::warn!(path = %path.display(), %error, "cannot replace a wrong index of aborted transactions");
                 state.has_rest = true;
                 self.doubt();
             }
@@ -324,13 +324,13 @@ impl TxnIndex {
             self.doubt();
         }
         match state.store(files, path) {
-            // The next sync writes it, or fails.
+            // The next sync writes the entries, or fails.
             Err(error) if is_shortage(&error) => Ok(()),
             stored => stored,
         }
     }
 
-    /// Has the next sync include the file.
+    /// Makes the next sync include the file.
     pub(super) fn doubt(&self) {
         self.dirty.store(true, Ordering::Release);
     }

@@ -1,13 +1,13 @@
-//! Checks records before they are served for the first time, and remembers the sound parts of each segment. Records
+//! Checks records before they are served for the first time, and remembers the valid parts of each segment. Records
 //! that the disk has damaged are never served.
 //!
 //! Records that were appended by this process, or checked by recovery, need no check. A segment that was found on the
 //! disk is cold up to its end at that time: each part is checked when it is first read. For everything else the check
 //! costs one atomic load.
 //!
-//! Kafka sends what `sendfile` finds and leaves the crc to the consumer, which then stops at the damage for good. Here
-//! a reader gets the records before the damage, then `CORRUPT_MESSAGE`, and the node's log names the file and the byte
-//! for the operator.
+//! Kafka sends the file unchecked with `sendfile` and leaves the crc to the consumer, which then stops at the damage
+//! for good. Here a reader gets the records before the damage, then `CORRUPT_MESSAGE`, and the node's log names the
+//! file and the byte for the operator.
 //!
 //! The first reader of a part waits for its check, on the blocking pool.
 
@@ -24,7 +24,7 @@ use crate::segment::Segment;
 use vltava_protocol::error::Error;
 use vltava_protocol::types::Offset;
 
-/// The sound parts of a segment.
+/// The valid parts of a segment.
 #[derive(Debug)]
 pub(super) struct Verified {
     /// The end of the bytes that were found on the disk; 0 once all of them are checked.
@@ -55,7 +55,7 @@ impl Verified {
         self.cold_end.load(Ordering::Acquire) > 0
     }
 
-    /// Marks the bytes from `from` to `to`, which are whole batches, as sound.
+    /// Marks the bytes from `from` to `to`, which are whole batches, as valid.
     pub(super) fn note(&self, from: u64, to: u64) {
         let cold_end = self.cold_end.load(Ordering::Acquire);
         if from >= to || from >= cold_end {
@@ -75,7 +75,7 @@ impl Verified {
             checked.insert(first, (from, to));
             debug_assert!(
                 checked.windows(2).all(|pair| pair[0].1 < pair[1].0),
-                "checked parts that touch"
+                "adjacent checked ranges must be merged"
             );
         }
     }
@@ -113,19 +113,19 @@ impl Verified {
     }
 }
 
-/// The end of the sound batches of a run.
+/// The end of the valid batches of a run.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) struct Sound {
-    /// The position behind them.
+pub(super) struct ValidEnd {
+    /// The position after them.
     pub(super) end: u64,
-    /// The offset behind them.
+    /// The offset after them.
     pub(super) next_offset: Offset,
 }
 
 impl Segment {
-    /// Checks the unchecked batches from byte `from` to `to`. None if all are sound; otherwise the end of the batches
+    /// Checks the unchecked batches from byte `from` to `to`. None if all are valid; otherwise the end of the batches
     /// before the damage. Errors: `Io`; `Corrupt` if the first batch is damaged.
-    pub(super) fn verify(self: &Arc<Self>, from: u64, to: u64) -> Result<Option<Sound>, Error> {
+    pub(super) fn verify(self: &Arc<Self>, from: u64, to: u64) -> Result<Option<ValidEnd>, Error> {
         let verified = self.verified();
         if !verified.is_cold() {
             return Ok(None);
@@ -144,25 +144,25 @@ impl Segment {
                 Some(sound) if sound.end == up_to => sound.next_offset,
                 _ => self.offset_behind(up_to)?,
             };
-            return Ok(Some(Sound { end: up_to, next_offset }));
+            return Ok(Some(ValidEnd { end: up_to, next_offset }));
         }
         Ok(None)
     }
 
-    /// Checks the crc of each batch. Gives the end of the sound ones and the error behind them. `sound` becomes the
-    /// last sound batch.
+    /// Checks the crc of each batch. Returns the end of the valid ones and the error after them. `sound` becomes the
+    /// last valid batch.
     ///
-    /// A batch's offset is not covered by its crc. It is sound if the next batch continues it; otherwise neither of the
+    /// A batch's offset is not covered by its crc. It is valid if the next batch continues it; otherwise neither of the
     /// two is.
     fn check_crcs(
         self: &Arc<Self>,
         from: u64,
         to: u64,
-        sound: &mut Option<Sound>,
+        sound: &mut Option<ValidEnd>,
     ) -> Result<(u64, Option<Bad>), Error> {
         let file = self.file()?;
         let mut scanner = Scanner::batches(&*file, from, self.size(), self.base_offset());
-        let (mut end, mut candidate) = (from, None::<Sound>);
+        let (mut end, mut candidate) = (from, None::<ValidEnd>);
         loop {
             let next = scanner.next_header();
             if let (Some(believed), false) = (candidate.take(), matches!(next, Err(Bad::Order(_))))
@@ -189,7 +189,7 @@ impl Segment {
         }
     }
 
-    fn check_crc(&self, scanner: &mut Scanner<'_>, found: &Found) -> Result<Sound, Bad> {
+    fn check_crc(&self, scanner: &mut Scanner<'_>, found: &Found) -> Result<ValidEnd, Bad> {
         if found.header.last_offset().saturating_sub(self.base_offset()) > Offset::from(i32::MAX) {
             return Err(Bad::Order(found.header.last_offset()));
         }
@@ -201,10 +201,10 @@ impl Segment {
             // Otherwise a log that has lost its file of data keys would serve the encrypted bytes.
             self.place().data_keys.found();
         }
-        Ok(Sound { end: found.end(), next_offset: found.header.next_offset() })
+        Ok(ValidEnd { end: found.end(), next_offset: found.header.next_offset() })
     }
 
-    /// The offset behind the batches that end at byte `end`.
+    /// The offset after the batches that end at byte `end`.
     fn offset_behind(self: &Arc<Self>, end: u64) -> Result<Offset, Error> {
         let last = self.last_before(0, end)?;
         Ok(last.map_or(self.base_offset(), |last| last.header.next_offset()))

@@ -151,7 +151,8 @@ impl Waiters {
         }
     }
 
-    /// Has the subscribers look at the partition again, because something else than its ends has changed. Wakes nobody.
+    /// Makes the subscribers read the partition again, because something other than its end offsets has changed. Wakes
+    /// nobody.
     pub fn changed(&self) {
         if !self.is_empty() {
             self.slots.lock().signals.iter().for_each(|(_, signal)| signal.raise(Level::Routine));
@@ -270,7 +271,7 @@ mod tests {
     }
 
     #[test]
-    fn a_dropped_guard_waits_no_more() {
+    fn dropping_the_guard_removes_the_waiter() {
         let waiters = Arc::new(Waiters::default());
         let guards: Vec<_> = (0..10)
             .map(|_| waiters.park(Watch::LogEnd, 0, Wake::Task(Waker::noop().clone())))

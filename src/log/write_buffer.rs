@@ -48,7 +48,7 @@ pub(super) struct WriteBuffer {
     pub(super) results: Vec<(usize, Appended)>,
     /// The length of all batches.
     pub(super) bytes: u64,
-    /// The bytes that the real batches have more than the references among them.
+    /// The number of bytes by which the real batches are larger than the references in the buffer.
     pub(super) elsewhere: i64,
     /// The offset of the next batch.
     pub(super) next_offset: Offset,
@@ -131,7 +131,7 @@ impl WriteBuffer {
     }
 
     /// Whether the buffer is small enough to be reused.
-    pub(super) const fn is_modest(&self) -> bool {
+    pub(super) const fn is_reusable(&self) -> bool {
         self.copied.capacity() <= KEPT_MAX
     }
 

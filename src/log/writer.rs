@@ -5,7 +5,7 @@
 //!
 //! Other methods of [`Log`]: opening is in `open` and `recovery`; appending in [`crate::append`], `follow`, `commit`
 //! and `roll`; syncing and closing in [`crate::flush`]; removing records in [`crate::retention`], `truncate` and
-//! `replace`, repairing them in `repair`. All changes end with `assert_sound`.
+//! `replace`, repairing them in `repair`. All changes end with `assert_invariants`.
 
 use std::collections::BTreeSet;
 use std::path::PathBuf;
@@ -40,7 +40,7 @@ pub(super) struct Active {
     pub(super) created: Millis,
     /// Bytes since the last index entry.
     pub(super) since_index: u64,
-    /// The room that is reserved for it; none before that was tried.
+    /// The space that is preallocated for it; none before that was tried.
     pub(super) reserve: Option<Reserve>,
     /// How much earlier than `segment.ms` it is closed.
     pub(super) jitter_ms: Millis,
@@ -77,7 +77,7 @@ pub struct Log {
     pub(super) buffer: WriteBuffer,
     /// Records since the last sync. The time for [`Log::is_flush_due`] counts from the first of them.
     pub(super) unflushed: i64,
-    /// For the page cache of a follower.
+    /// The log's growth since its last page cache eviction, on a follower.
     pub(super) growth: Growth,
     pub(super) last_flush: Millis,
     /// The offsets with a producers' snapshot.
@@ -92,15 +92,16 @@ pub struct Log {
     pub(super) replacing: bool,
     /// Whether a compaction has begun since the log was opened. It may still be writing.
     pub(super) was_compacted: bool,
-    /// The damaged segments that are written anew.
+    /// The damaged segments that are being repaired.
     pub(super) repairs: Repairs,
-    /// The truncations before the present compaction began. After another one, its segments have records that are gone.
+    /// The truncation count when the current compaction began. After another truncation, its segments have records that
+    /// are gone.
     pub(super) truncations_before_cleaning: u64,
     /// The count of failed syncs when the unsynced files were last written again.
     pub(super) rewritten_failures: u64,
     /// Whether appends are refused because the topic's master key is missing.
     pub(super) is_locked: bool,
-    /// The master key that the log goes on with, while the topic's setting is missing.
+    /// The master key that the log keeps using while the topic's setting is missing.
     pub(super) kept_master: Option<Arc<str>>,
     /// After an error with an unknown effect on the disk: nothing is written any more, but the log can be read.
     failed: bool,
@@ -190,7 +191,7 @@ impl Log {
         self.place.dir()
     }
 
-    /// The offset behind the last record.
+    /// The offset after the last record.
     pub fn log_end_offset(&self) -> Offset {
         self.view.log_end_offset()
     }
@@ -220,26 +221,26 @@ impl Log {
         self.truncations
     }
 
-    /// The offset from which on records may be missing since a crash, although later ones are there. After a power loss
-    /// a file may have its name and none of its bytes, or a later write and not the one before. Compacted logs have
-    /// such gaps, too, so the log keeps the later records. A follower copies everything from there again; a leader has
-    /// nobody to ask.
+    /// The offset from which records may be missing since a crash, although later ones exist. After a power loss a file
+    /// may have its name and none of its bytes, or a later write and not an earlier one. Compacted logs have such gaps
+    /// too, so the log keeps the later records. A follower fetches everything from there again; a leader has no source
+    /// for them.
     pub const fn gap(&self) -> Option<Offset> {
         self.gap
     }
 
-    /// Takes the log as it is: there is nobody to copy from, or the records behind the gap are gone.
+    /// Accepts the log with its gap: there is no replica to fetch from, or the records after the gap are gone.
     pub const fn accept_gap(&mut self) {
         self.gap = None;
     }
 
-    /// Has a follower copy everything from `offset` on again, as if records were missing there.
+    /// Makes a follower fetch everything from `offset` on again, as if records were missing there.
     pub fn recopy_from(&mut self, offset: Offset) {
         let offset = self.gap.map_or(offset, |gap| gap.min(offset)).max(self.local_start_offset());
         self.gap = (offset < self.log_end_offset()).then_some(offset);
     }
 
-    /// Goes on counting where the log before has ended.
+    /// Continues the truncation count of the log that this one replaces.
     pub const fn resume_truncations(&mut self, truncations: u64) {
         self.truncations = truncations;
     }
@@ -287,7 +288,7 @@ impl Log {
         self.producers.active()
     }
 
-    /// Has the leader of `leader_epoch` forget the producers of the mirrored records before `offset`.
+    /// Makes the leader of `leader_epoch` forget the producers of the mirrored records before `offset`.
     pub fn forget_producers_before(&mut self, offset: Offset, leader_epoch: LeaderEpoch) {
         self.producers.forget_before(offset, leader_epoch);
     }
@@ -302,7 +303,7 @@ impl Log {
         // The offset of a checkpoint may be below the local start, or above the log's end after a crash.
         let offset = offset.clamp(self.local_start_offset(), self.log_end_offset());
         self.producers.high_watermark_moved(offset);
-        // With this order the last stable offset changes once.
+        // In this order, the last stable offset changes only once.
         self.view.set_high_watermark(offset);
         self.publish_unstable();
     }
@@ -406,26 +407,40 @@ impl Log {
     }
 
     /// Checks the invariants of a log between two calls; all of them in debug builds.
-    pub(super) fn assert_sound(&self) {
+    pub(super) fn assert_invariants(&self) {
         let (start, end) = (self.local_start_offset(), self.log_end_offset());
-        assert!(start <= end, "{}: begins at {start} and ends at {end}", self.topic_partition);
+        assert!(
+            start <= end,
+            "{}: the local start offset {start} is beyond the end offset {end}",
+            self.topic_partition
+        );
         if cfg!(debug_assertions) && !self.failed {
             let view = &self.view;
             let (committed, stable) = (view.high_watermark(), view.last_stable_offset());
             assert!(stable <= committed && committed <= end, "{stable} <= {committed} <= {end}");
             assert!(self.log_start_offset() <= start, "the local start is before the log start");
-            assert!(!view.is_tiered() || start <= committed, "uncommitted records are gone");
-            assert!(self.recovery_point() <= end, "on the disk is more than there is");
+            assert!(
+                !view.is_tiered() || start <= committed,
+                "uncommitted records were deleted locally"
+            );
+            assert!(
+                self.recovery_point() <= end,
+                "the recovery point is beyond the log end offset"
+            );
             let segments = view.segments();
             let in_order =
                 segments.windows(2).all(|pair| pair[0].base_offset() < pair[1].base_offset());
-            assert!(in_order, "{}: segments in disorder", self.topic_partition);
+            assert!(in_order, "{}: segments are out of order", self.topic_partition);
             let last = segments.last().map(|segment| segment.base_offset());
-            assert_eq!(last, Some(self.active.segment.base_offset()), "another is written to");
+            assert_eq!(
+                last,
+                Some(self.active.segment.base_offset()),
+                "the active segment is not the last one"
+            );
             let latest = view.epochs().latest();
             assert!(
                 latest.is_none_or(|entry| entry.start_offset <= end),
-                "an epoch begins behind the end"
+                "a leader epoch begins beyond the log end offset"
             );
         }
     }
@@ -498,7 +513,7 @@ impl Log {
         let dir = self.dir();
         for segment in segments {
             paths.extend(segment.mark_deleted()?);
-            // Its open file would keep its room until the next sync.
+            // The segment's open file would hold its disk space until the next sync.
             self.unsynced.indexes.retain(|_, (_, unsynced)| !Arc::ptr_eq(unsynced, segment));
             if self.snapshots.remove(&segment.base_offset()) {
                 let name = names::file(segment.base_offset(), names::SNAPSHOT);

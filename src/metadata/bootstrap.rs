@@ -62,7 +62,7 @@ pub fn read(files: &dyn Files, dir: &Path) -> Result<Vec<MetadataRecord>, Error>
         });
         match decoded {
             Err(error) if has_begun(files, &log_dir) => {
-                tracing::warn!(path = %path.display(), %error, "the first records of the cluster are damaged, and not needed");
+                tracing::warn!(path = %path.display(), %error, "the bootstrap metadata file is damaged; ignoring it, because the metadata log has already begun");
                 continue;
             }
             decoded => drop(decoded?),

@@ -65,9 +65,9 @@ impl FromIterator<(String, VersionRange)> for SupportedFeatures {
 pub struct BrokerRegistration {
     /// Its node id.
     pub id: NodeId,
-    /// The offset of its registration record, which differs in each life of the broker.
+    /// The offset of its registration record, which differs for each incarnation of the broker.
     pub epoch: i64,
-    /// A random id of this life of the process.
+    /// A random id of this run of the process.
     pub incarnation_id: Uuid,
     /// Its listeners.
     pub listeners: Vec<Endpoint>,
@@ -114,7 +114,7 @@ impl BrokerRegistration {
 pub struct ControllerRegistration {
     /// Its node id.
     pub id: NodeId,
-    /// A random id of this life of the process.
+    /// A random id of this run of the process.
     pub incarnation_id: Uuid,
     /// A field from Kafka's migration off ZooKeeper, kept so that a snapshot repeats the record.
     pub zk_migration_ready: bool,

@@ -99,7 +99,7 @@ impl ConfigsImage {
             .flat_map(|(&kind, names)| names.iter().map(move |(name, map)| (kind, name, map)))
     }
 
-    /// The copies of settings that Kafka would drop, by name: see [`crate::own_settings`].
+    /// The duplicates of settings that Kafka would drop, by name: see [`crate::own_settings`].
     pub const fn copies(&self) -> &OrdMap<String, String> {
         &self.copies
     }

@@ -156,11 +156,11 @@ impl Delta {
     ) -> Result<&mut BrokerRegistration, Error> {
         self.changes.brokers.insert(id);
         let Some(broker) = self.image.cluster.brokers.get_mut(&id) else {
-            return Err(misfit(format_args!("{what} for broker {id}, which is not registered")));
+            return Err(mismatch(format_args!("{what} for broker {id}, which is not registered")));
         };
         if broker.epoch != epoch {
             let now = broker.epoch;
-            return Err(misfit(format_args!(
+            return Err(mismatch(format_args!(
                 "{what} for broker {id} of epoch {epoch}, but it is in epoch {now}"
             )));
         }
@@ -177,12 +177,18 @@ impl Delta {
             1 => broker.fenced = true,
             0 => {}
             -1 => broker.fenced = false,
-            other => return Err(misfit(format_args!("{what} with the fencing {other}"))),
+            other => {
+                return Err(mismatch(format_args!("{what} has the invalid fencing value {other}")));
+            }
         }
         match record.in_controlled_shutdown {
             1 => broker.in_controlled_shutdown = true,
             0 => {}
-            other => return Err(misfit(format_args!("{what} with the shutdown state {other}"))),
+            other => {
+                return Err(mismatch(format_args!(
+                    "{what} has the invalid shutdown state {other}"
+                )));
+            }
         }
         // An empty list means no change, so a broker never loses all its directories.
         if !record.log_dirs.is_empty() {
@@ -212,7 +218,7 @@ impl Delta {
         self.image.cluster.controllers.insert(controller.id, Arc::new(controller));
     }
 
-    /// Adds a topic. If there is one of the same name and another id, the record that deleted it is lost in a snapshot.
+    /// Adds a topic. It replaces a topic of the same name and another id, whose deletion record was lost in a snapshot.
     fn topic(&mut self, record: &TopicRecord) {
         if let Some(old) = self.image.topics.id(&record.name).filter(|&old| old != record.topic_id)
         {
@@ -225,7 +231,7 @@ impl Delta {
 
     fn remove_topic(&mut self, id: TopicId) -> Result<(), Error> {
         let Some(topic) = self.forget_topic(id) else {
-            return Err(misfit(format_args!("RemoveTopicRecord for {id}, which is no topic")));
+            return Err(mismatch(format_args!("RemoveTopicRecord for the unknown topic {id}")));
         };
         self.image.removals.add(id);
         if self.image.configs.remove(ResourceType::TOPIC, &topic.name) {
@@ -247,7 +253,7 @@ impl Delta {
     fn topic_to_change(&mut self, id: TopicId, what: &str) -> Result<&mut TopicImage, Error> {
         match self.image.topics.get_mut(id) {
             Some(topic) => Ok(topic),
-            None => Err(misfit(format_args!("{what} for {id}, which is no topic"))),
+            None => Err(mismatch(format_args!("{what} for the unknown topic {id}"))),
         }
     }
 
@@ -258,8 +264,8 @@ impl Delta {
     fn partition(&mut self, record: &PartitionRecord) -> Result<(), Error> {
         let topic = self.topic_to_change(record.topic_id, "PartitionRecord")?;
         if record.partition_id < 0 {
-            return Err(misfit(format_args!(
-                "PartitionRecord for {}-{}",
+            return Err(mismatch(format_args!(
+                "PartitionRecord with a negative partition number: {}-{}",
                 topic.name, record.partition_id
             )));
         }
@@ -287,8 +293,8 @@ impl Delta {
         let topic = self.topic_to_change(record.topic_id, "PartitionChangeRecord")?;
         let Some(partition) = topic.partitions.get_mut(record.partition_id) else {
             let (name, id) = (&topic.name, record.partition_id);
-            return Err(misfit(format_args!(
-                "PartitionChangeRecord for {name}-{id}, which is no partition"
+            return Err(mismatch(format_args!(
+                "PartitionChangeRecord for the unknown partition {name}-{id}"
             )));
         };
         merge(partition, record)?;
@@ -301,8 +307,8 @@ impl Delta {
             self.image.topics.iter().map(|topic| topic.id).collect()
         } else {
             let Some(id) = self.image.topics.id(&record.topic_name) else {
-                return Err(misfit(format_args!(
-                    "ClearElrRecord for {}, which is no topic",
+                return Err(mismatch(format_args!(
+                    "ClearElrRecord for the unknown topic {}",
                     record.topic_name
                 )));
             };
@@ -350,13 +356,14 @@ impl Delta {
         let (name, level) = (&record.name, record.feature_level);
         if name == METADATA_VERSION {
             let Some(version) = MetadataVersion::from_level(level) else {
-                return Err(misfit(format_args!(
+                return Err(mismatch(format_args!(
                     "metadata.version {level}, which this release does not know"
                 )));
             };
             self.image.features.metadata_version = Some(version);
         } else if name == KRAFT_VERSION {
-            // Earlier releases of Kafka could write such a record. The level is in the quorum's own ones (KAFKA-18979).
+            // Earlier releases of Kafka could write such a record. The level belongs in the quorum's control records
+            // (KAFKA-18979).
             return Ok(());
         } else if level == 0 {
             self.image.features.finalized.remove(name);
@@ -386,8 +393,8 @@ impl Delta {
 
     fn remove_access_control_entry(&mut self, id: Uuid) -> Result<(), Error> {
         if !self.image.acls.remove(&id) {
-            return Err(misfit(format_args!(
-                "RemoveAccessControlEntryRecord for {id}, which is no entry"
+            return Err(mismatch(format_args!(
+                "RemoveAccessControlEntryRecord for the unknown ACL {id}"
             )));
         }
         self.changes.acls.insert(id);
@@ -475,17 +482,18 @@ fn directories(named: &[Uuid], replicas: usize) -> Result<Vec<Uuid>, Error> {
     match named.len() {
         0 => Ok(vec![DIRECTORY_MIGRATING; replicas]),
         dirs if dirs == replicas => Ok(named.to_vec()),
-        dirs => {
-            Err(misfit(format_args!("a partition with {replicas} replicas in {dirs} directories")))
-        }
+        dirs => Err(mismatch(format_args!(
+            "a partition with {replicas} replicas in {dirs} directories"
+        ))),
     }
 }
 
 fn recovery_state(code: i8) -> Result<LeaderRecoveryState, Error> {
-    LeaderRecoveryState::from_code(code)
-        .ok_or_else(|| misfit(format_args!("a partition in the recovery state {code}")))
+    LeaderRecoveryState::from_code(code).ok_or_else(|| {
+        mismatch(format_args!("a partition has the unknown leader recovery state {code}"))
+    })
 }
 
-fn misfit(what: std::fmt::Arguments<'_>) -> Error {
+fn mismatch(what: std::fmt::Arguments<'_>) -> Error {
     Error::Corrupt(format!("metadata log: {what}"))
 }

@@ -103,8 +103,9 @@ pub struct Image {
     pub removals: Removals,
 }
 
-/// The topics that the replayed records have removed, oldest first. A snapshot has none: that it lacks a topic proves
-/// nothing, since it may be older than the topic. They are history and not state, so they make no images differ.
+/// The topics that the replayed records have removed, oldest first. A snapshot has none: a topic's absence from it
+/// proves nothing, since it may be older than the topic. They are history and not state, so image comparisons ignore
+/// them.
 #[derive(Clone, Debug, Default)]
 pub struct Removals(imbl::Vector<TopicId>);
 

@@ -9,7 +9,7 @@
 //! 1. [`image`], and its parts: [`topics`], [`cluster`], [`configs`], [`features`], [`acls`], [`quotas`], [`access`].
 //! 2. [`delta`]: the effect of each record. [`changes`]: the parts of an image that differ from the one before.
 //! 3. [`loader`]: the same with transactions. [`records`]: turns an image into records.
-//! 4. [`snapshot`] and [`bootstrap`]: files. [`store`]: a copy in sled.
+//! 4. [`snapshot`] and [`bootstrap`]: files. [`store`]: a backup in sled.
 //!
 //! # The life of a record
 //!
@@ -49,7 +49,7 @@ pub mod image;
 pub mod loader;
 // Cluster mirrors: their links, and the states of their topics.
 pub mod mirrors;
-// Copies of the settings that Kafka would drop.
+// Duplicates of the settings that Kafka would drop.
 pub mod own_settings;
 // Client quotas, as data.
 pub mod quotas;
@@ -57,7 +57,7 @@ pub mod quotas;
 pub mod records;
 // Snapshots in Kafka's format.
 pub mod snapshot;
-// A copy of the latest image in sled.
+// A backup of the latest snapshot in sled.
 pub mod store;
 // Topics and their partitions.
 pub mod topics;

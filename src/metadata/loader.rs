@@ -41,21 +41,21 @@ impl Loader {
         let delta = self.delta.get_or_insert_with(|| Box::new(Delta::new(&self.image)));
         match record {
             MetadataRecord::BeginTransaction(_) if self.before.is_some() => {
-                Err(misfit("begins within another"))
+                Err(mismatch("begins inside another transaction"))
             }
             MetadataRecord::BeginTransaction(_) => {
                 self.before = Some(delta.clone());
                 Ok(())
             }
             MetadataRecord::EndTransaction(_) => {
-                self.before.take().map(drop).ok_or_else(|| misfit("ends that never began"))
+                self.before.take().map(drop).ok_or_else(|| mismatch("ends without having begun"))
             }
             MetadataRecord::AbortTransaction(_) => match self.before.take() {
                 Some(before) => {
                     *delta = before;
                     Ok(())
                 }
-                None => Err(misfit("is aborted that never began")),
+                None => Err(mismatch("is aborted without having begun")),
             },
             other => delta.replay(other),
         }
@@ -89,6 +89,6 @@ impl Loader {
     }
 }
 
-fn misfit(what: &str) -> Error {
+fn mismatch(what: &str) -> Error {
     Error::Corrupt(format!("metadata log: a transaction {what}"))
 }

@@ -1,5 +1,5 @@
-//! Cluster mirrors in the metadata. They are settings of all brokers, which Kafka's nodes can read and keep, and an
-//! image has them among the copies of [`crate::own_settings`]:
+//! Cluster mirrors in the metadata. They are stored as settings of all brokers, which Kafka's nodes can read and keep,
+//! and an image has them among the duplicates of [`crate::own_settings`]:
 //!
 //! ```text
 //! vltava.mirror:link:<name>:<setting>
@@ -17,7 +17,7 @@ use vltava_client::mirrors::link::Link;
 use vltava_client::mirrors::state::{Mirror, Phase, Stored};
 use vltava_protocol::types::{Offset, PartitionId, TopicId};
 
-/// The start of all names.
+/// The prefix of all mirror entries.
 pub const MIRROR: &str = "vltava.mirror:";
 
 /// The name of a link's setting.
@@ -40,7 +40,8 @@ pub fn cut_key(id: TopicId, partition: PartitionId) -> String {
     format!("{}:cut", partition_key(id, partition))
 }
 
-/// The offset at which a start cuts an existing partition, until the offsets of groups are moved back to it.
+/// The offset at which starting a mirror truncates an existing partition. Kept until the groups' offsets are moved back
+/// to it.
 pub fn cut(image: &Image, id: TopicId, partition: PartitionId) -> Option<Offset> {
     image.configs.copies().get(&cut_key(id, partition))?.parse().ok()
 }
@@ -99,7 +100,7 @@ pub fn is_mirrored(image: &Image, topic: &str) -> bool {
     mirror.is_some_and(|mirror| mirror.phase != Phase::Stopped)
 }
 
-/// The offsets behind the mirrored records of a topic's partitions; none unless its mirror is stopped.
+/// The end offsets of the mirrored records in a topic's partitions; none unless its mirror is stopped.
 pub fn mirrored_ends(image: &Image, topic: &str) -> Option<BTreeMap<PartitionId, Offset>> {
     let topic = image.topics.by_name(topic)?;
     let is_stopped = mirror_of(image, topic.id)?.phase == Phase::Stopped;
@@ -114,13 +115,13 @@ pub fn mirrors(image: &Image) -> impl Iterator<Item = (&Arc<TopicImage>, Mirror)
     })
 }
 
-/// The state of a partition of such a topic.
+/// The mirror state of one partition.
 pub fn stored(image: &Image, id: TopicId, partition: PartitionId) -> Stored {
     let text = image.configs.copies().get(&partition_key(id, partition));
     text.map(|text| Stored::decode(text)).unwrap_or_default()
 }
 
-/// The states of all its partitions.
+/// The mirror states of all partitions of a topic.
 pub fn all_stored(image: &Image, topic: &TopicImage) -> Vec<(PartitionId, Stored)> {
     let state = |(partition, _)| (partition, stored(image, topic.id, partition));
     topic.partitions.iter().map(state).collect()

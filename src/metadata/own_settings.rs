@@ -1,15 +1,15 @@
-//! Copies of the settings of topics and groups that only this program has, in a form that Kafka's nodes keep.
+//! Duplicates of the Vltava-only settings of topics and groups, in a form that Kafka's nodes keep.
 //!
-//! Kafka drops the settings of topics and groups that it does not know, from its images and its snapshots. It keeps
-//! all settings of brokers. So the controller writes each own setting a second time, as a setting of all brokers:
+//! Kafka drops the settings of topics and groups that it does not know, from its images and its snapshots. It keeps all
+//! settings of brokers. So the controller writes each Vltava-only setting a second time, as a setting of all brokers:
 //!
 //! ```text
 //! vltava.topic:encryption.key:<topic id>
 //! vltava.group:share.filter:<group>
 //! ```
 //!
-//! An image keeps the copies apart, and takes a missing setting from its copy. A topic is named by its id, because a
-//! Kafka controller deletes a topic without the copies, and another topic may get the name.
+//! An image keeps the duplicates apart, and restores a missing setting from its duplicate. A topic is named by its id,
+//! because a Kafka controller deletes a topic without the duplicates, and another topic may get the name.
 
 use crate::configs::{ConfigResource, ResourceType};
 use crate::image::Image;
@@ -19,14 +19,14 @@ use vltava_protocol::wire::stored::metadata::ConfigRecord;
 /// The setting of topics that names a master key.
 pub const ENCRYPTION_KEY: &str = "encryption.key";
 
-/// The master key of a topic whose setting was removed. It exists only as a copy, so that new replicas are encrypted as
-/// the old ones are. [`NO_MASTER_KEY`] if the setting was deleted by name, which ends the encryption.
+/// The master key of a topic whose setting was removed. It exists only as a duplicate, so that new replicas are
+/// encrypted as the old ones are. [`NO_MASTER_KEY`] if the setting was deleted by name, which ends the encryption.
 pub const FORMER_ENCRYPTION_KEY: &str = "former.encryption.key";
 
-/// The value that stands for plain records.
+/// The value that stands for unencrypted records.
 pub const NO_MASTER_KEY: &str = "none";
 
-/// The other own settings of topics.
+/// The other Vltava-only settings of topics.
 pub const TOPIC_KEYS: [&str; 9] = [
     "confluent.key.schema.validation",
     "confluent.key.subject.name.strategy",
@@ -39,7 +39,7 @@ pub const TOPIC_KEYS: [&str; 9] = [
     "redpanda.value.subject.name.strategy",
 ];
 
-/// The own settings of groups.
+/// The Vltava-only settings of groups.
 pub const GROUP_KEYS: [&str; 6] = [
     "share.delivery.delay.ms",
     "share.filter",
@@ -52,17 +52,17 @@ pub const GROUP_KEYS: [&str; 6] = [
 const TOPIC: &str = "vltava.topic:";
 const GROUP: &str = "vltava.group:";
 
-/// The name of the copy of a topic's setting.
+/// The name of the duplicate of a topic's setting.
 pub fn of_topic(key: &str, id: TopicId) -> String {
     format!("{TOPIC}{key}:{id}")
 }
 
-/// The name of the copy of a group's setting; none if no record can have so long a name.
+/// The name of the duplicate of a group's setting; none if it is too long for a record.
 pub fn of_group(key: &str, group: &str) -> Option<String> {
     Some(format!("{GROUP}{key}:{group}")).filter(|name| i16::try_from(name.len()).is_ok())
 }
 
-/// The record that sets a copy, or removes it.
+/// The record that sets a duplicate, or removes it.
 pub fn record(name: String, value: Option<String>) -> ConfigRecord {
     ConfigRecord { resource_type: ResourceType::BROKER.0, name, value, ..Default::default() }
 }
@@ -78,7 +78,7 @@ pub(super) fn is_copy(record: &ConfigRecord) -> bool {
         && is_reserved(&record.name)
 }
 
-/// The setting that the copy `name` stands for, if the image lacks it.
+/// The setting that the duplicate `name` stands for, if the image lacks it.
 pub(super) fn missing<'a>(image: &Image, name: &'a str) -> Option<(ConfigResource, &'a str)> {
     let (resource, key) = match name.strip_prefix(TOPIC) {
         Some(rest) => {

@@ -207,14 +207,14 @@ pub fn decode(
         let batch = batch.map_err(corrupt)?;
         batch.check_crc().map_err(corrupt)?;
         if ended {
-            return Err(corrupt("there is more behind the footer"));
+            return Err(corrupt("there is data after the footer"));
         }
         let found = (batch.header().base_offset, batch.header().partition_leader_epoch);
         // All batches must have the same epoch, and no offset may be missing. This detects pieces of two snapshots in
         // one file.
         let (offset, epoch) = *place.get_or_insert(found);
         if found != (offset, epoch) {
-            return Err(corrupt("its batches do not follow one another"));
+            return Err(corrupt("its batches have a gap or differing epochs"));
         }
         place = Some((batch.header().next_offset(), epoch));
         if batch.header().is_control() {
@@ -228,7 +228,7 @@ pub fn decode(
     }
     match (ended, batches.position() == bytes.len()) {
         (true, true) => Ok(contents),
-        (true, false) => Err(corrupt("there is more behind the footer")),
+        (true, false) => Err(corrupt("there is data after the footer")),
         (false, _) => Err(corrupt("it ends without a footer")),
     }
 }
@@ -257,7 +257,10 @@ fn decode_control(
                 *ended = true;
             }
             other => {
-                return Err(corrupt(format_args!("a control record of the type {}", other.name())));
+                return Err(corrupt(format_args!(
+                    "unexpected control record of type {}",
+                    other.name()
+                )));
             }
         }
     }

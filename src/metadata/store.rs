@@ -1,6 +1,7 @@
-//! Keeps a copy of the latest snapshot in sled, beside the segment files: its ACLs one by one, and the rest in pieces.
+//! Keeps a backup of the latest snapshot in sled, beside the segment files: its ACLs one by one, and the rest in
+//! pieces.
 //!
-//! The metadata log and its `.checkpoint` files are the truth. A copy that is missing, old or damaged is replaced. No
+//! The metadata log and its `.checkpoint` files are the truth. A backup that is missing, old or damaged is replaced. No
 //! other module uses sled.
 //!
 //! ```text
@@ -10,8 +11,8 @@
 //! ```
 //!
 //! In format 1 the pieces are the whole snapshot. In format 2 they lack the ACLs, which are written only when they
-//! change; the crc covers both. A copy that the process has not finished has a wrong crc. That costs nothing: only the
-//! copy of the latest snapshot is of use, and its file is durable before.
+//! change; the crc covers both. An unfinished backup has a wrong crc. That is harmless: only the backup of the latest
+//! snapshot is of use, and that snapshot's file is durable first.
 //!
 //! sled keeps large nodes in files of their own (`blobs`), and forgets to remove them when it is closed. Nor does it
 //! give its memory back then. So the database stays open, and the pieces are small.
@@ -40,13 +41,13 @@ const WHOLE: u8 = 1;
 const WITHOUT_ACLS: u8 = 2;
 /// A node of sled has about 16 values, and becomes a blob at 128 KiB.
 const PIECE_BYTES: usize = 4 << 10;
-/// The database is made anew if it is larger than so many snapshots and so many bytes.
+/// The database is rebuilt if it exceeds this many times the snapshot's size, plus this many bytes.
 const SIZE_MAX: (u64, u64) = (6, 8 << 20);
 const CACHE_BYTES: u64 = 1 << 20;
 const LOCK_TRIES_MAX: usize = 200;
 const LOCK_RETRY_AFTER: Duration = Duration::from_millis(5);
 
-/// The copy in one directory. Its calls wait for the disk, so they belong on a thread for blocking work.
+/// The backup in one directory. Its calls wait for the disk, so they belong on a thread for blocking work.
 #[derive(Clone, Debug)]
 pub struct SnapshotBackup {
     path: PathBuf,
@@ -55,13 +56,13 @@ pub struct SnapshotBackup {
 }
 
 impl SnapshotBackup {
-    /// The copy in `dir`, the directory of the metadata log. Opens nothing yet.
+    /// The backup in `dir`, the directory of the metadata log. Opens nothing yet.
     pub fn new(dir: &Path) -> Self {
         Self { path: dir.join(STORE_DIR), db: Arc::default() }
     }
 
-    /// Replaces the copy by `snapshot`, which is the snapshot of `image`. A database that cannot be used, or that has
-    /// grown too much, is created anew.
+    /// Replaces the backup by `snapshot`, which is the snapshot of `image`. A database that cannot be used, or that has
+    /// grown too much, is rebuilt.
     pub fn save(&self, image: &Image, snapshot: &[u8]) -> Result<(), Error> {
         let copy = Parts::of(image, snapshot)?;
         let mut db = self.db.lock();
@@ -70,8 +71,13 @@ impl SnapshotBackup {
                 Ok(size) if size <= SIZE_MAX.0 * snapshot.len() as u64 + SIZE_MAX.1 => {
                     return Ok(());
                 }
-                Ok(size) => tracing::debug!(size, "the copy of the metadata is made anew"),
-                Err(error) => tracing::warn!(%error, "rebuilding the copy of the metadata"),
+                Ok(size) => tracing::debug!(
+                    size,
+                    "the backup of the metadata snapshot has grown too large; rebuilding it"
+                ),
+                Err(error) => {
+                    tracing::warn!(%error, "cannot update the backup of the metadata snapshot; rebuilding it")
+                }
             }
         }
         *db = None;
@@ -87,13 +93,13 @@ impl SnapshotBackup {
         }
         let copy = self.guarded(&mut db, Parts::load).ok().flatten();
         if copy.is_none() || self.has_blobs() {
-            // The next copy is written into files that are read anew, or into new ones.
+            // Close the database, so that the next save reopens or rebuilds it.
             *db = None;
         }
         copy?.into_snapshot()
     }
 
-    /// Whether the copy is that of the snapshot `id`, and wastes no room.
+    /// Whether the backup is that of the snapshot `id`, and has no leftover blobs.
     pub fn has(&self, id: SnapshotId) -> bool {
         !self.has_blobs() && self.load().is_some_and(|(copied, _)| copied == id)
     }

@@ -331,7 +331,7 @@ impl TopicsImage {
         debug_assert_eq!(
             self.by_id.len(),
             self.by_name.len(),
-            "a topic without a name, or a name without a topic"
+            "the topic indexes by id and by name differ in size"
         );
         Some(topic)
     }

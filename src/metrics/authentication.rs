@@ -5,7 +5,7 @@ use std::sync::Arc;
 use crate::Family;
 use crate::counters::Counters;
 
-/// Kafka counts by network thread too. Here all count as the first.
+/// Kafka also counts by network thread. Here everything is reported under the first.
 const SOCKET_LABELS: [&str; 2] = ["listener", "networkProcessor"];
 
 /// The counts of every listener.
@@ -23,7 +23,7 @@ impl Default for AuthenticationMetrics {
             succeeded: Counters::new(
                 "kafka_server_socket_server_metrics_successful_authentication_total",
                 SOCKET_LABELS,
-                "Peers that have proved who they are.",
+                "Successful authentications.",
             ),
             failed: Counters::new(
                 "kafka_server_socket_server_metrics_failed_authentication_total",
@@ -45,7 +45,7 @@ impl Default for AuthenticationMetrics {
 }
 
 impl AuthenticationMetrics {
-    /// A peer has proved who it is, by a login or by its certificate.
+    /// A peer has authenticated, by a login or by its certificate.
     pub fn succeeded(&self, listener: &Arc<str>) {
         self.succeeded.add([listener, "0"], 1);
     }

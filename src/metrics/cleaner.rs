@@ -114,7 +114,7 @@ impl State {
             ),
             (
                 "deadthreadcount",
-                "Threads of the cleaner that have died. There are none: they start again.",
+                "Cleaner threads that have died. Always 0, because they are restarted.",
                 0.0,
             ),
             ("max_dirty_percent", "The dirty share of the dirtiest log, in percent.", dirty),

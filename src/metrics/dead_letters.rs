@@ -3,7 +3,7 @@
 use crate::Family;
 use crate::counters::Counters;
 
-/// The counts by group. Only groups for which somebody has named a queue are here.
+/// The counts by group, only for groups that have a dead-letter queue.
 #[derive(Debug)]
 pub struct DeadLetterMetrics {
     letters: Counters<1>,
@@ -34,7 +34,7 @@ impl Default for DeadLetterMetrics {
 }
 
 impl DeadLetterMetrics {
-    /// The leader of a queue was asked to write so many letters of `group`, and has written them if `is_written`.
+    /// Counts a request to write `letters` dead letters of `group`, which succeeded if `is_written`.
     pub fn sent(&self, group: &str, letters: u64, is_written: bool) {
         self.letters.add([group], if is_written { letters } else { 0 });
         self.requests.add([group], 1);

@@ -105,7 +105,7 @@ impl Family {
 pub struct Page {
     /// Series with a few values each.
     pub families: Vec<Family>,
-    /// Series of many things.
+    /// Series with many rows, such as topics or partitions.
     pub tables: Vec<Table>,
 }
 
@@ -153,7 +153,7 @@ pub struct Metrics {
     pub groups: Arc<GroupMetrics>,
     /// Writes of the state of share partitions.
     pub share_state: Arc<ShareStateMetrics>,
-    /// Records that share groups have given up.
+    /// The dead letters of share groups.
     pub dead_letters: DeadLetterMetrics,
     /// The fetchers of followed partitions.
     pub replication: ReplicationMetrics,
@@ -165,7 +165,7 @@ pub struct Metrics {
     pub unclean_elections: AtomicU64,
     /// Leaders that were elected as eligible leader replicas (KIP-966), since the start of this node.
     pub eligible_elections: AtomicU64,
-    /// How often fetches have looked at a partition.
+    /// How often fetches have read a partition.
     pub fetched_partitions: AtomicU64,
     /// How often the metadata log could not be applied.
     pub metadata_errors: AtomicU64,
@@ -201,7 +201,7 @@ impl Metrics {
         tables.push(self.replication.lags());
         families.push(Family::counter(
             "vltava_fetch_partition_reads_total",
-            "How often fetches have looked at a partition. Idle partitions of a session count once in five seconds.",
+            "Partition reads by fetches. An idle partition of a fetch session counts once every five seconds.",
             self.fetched_partitions.load(Ordering::Relaxed) as f64,
         ));
         families.extend(self.requests.families(now));

@@ -15,7 +15,7 @@ pub struct LogMetrics {
 }
 
 impl LogMetrics {
-    /// A log was synced, which took `took_us`.
+    /// A log was synced, which took `took_ms`.
     pub fn flushed(&self, took_ms: Millis) {
         self.flushes.fetch_add(1, Ordering::Relaxed);
         self.flush_ms.fetch_add(u64::try_from(took_ms).unwrap_or(0), Ordering::Relaxed);

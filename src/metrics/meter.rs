@@ -10,12 +10,12 @@ use vltava_protocol::types::Millis;
 /// The shortest period of a rate, if there was a scrape that long ago, in ms.
 const WINDOW_MS: Millis = 30_000;
 
-/// The growth of a number a second, from its values at two earlier scrapes.
+/// The growth of a number per second, from its values at two earlier scrapes.
 #[derive(Debug, Default)]
 pub struct Rate(Mutex<Option<[(Millis, u64); 2]>>);
 
 impl Rate {
-    /// How much the number has grown a second since the older of two scrapes; 0 at the first. It is `value` at present.
+    /// The growth per second since the older of two scrapes, given the current `value`; 0 at the first scrape.
     pub fn of(&self, value: u64, now: Millis) -> f64 {
         let mut moments = self.0.lock();
         let moments = moments.get_or_insert([(now, value); 2]);
@@ -70,7 +70,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_rate_is_of_the_last_while_and_a_count_of_all_time() {
+    fn a_rate_is_recent_and_a_count_is_cumulative() {
         let meter = Meter::default();
         meter.add(1_000);
         assert_eq!(meter.rate(0), 0.0);

@@ -25,7 +25,7 @@ pub struct QuorumMetrics {
     /// When the proposals were made that are not committed yet, by their numbers.
     proposed: Mutex<BTreeMap<u64, Millis>>,
     commits: Mutex<Recent>,
-    /// When the latest election began that this node stands for; none once there is a leader.
+    /// The start of the election in which this node is a candidate; none once there is a leader.
     election_since: Mutex<Option<Millis>>,
     elections: Mutex<Recent>,
     /// How many leaders this node has known.
@@ -73,7 +73,7 @@ impl QuorumMetrics {
         self.proposed.lock().insert(number, now);
     }
 
-    /// A proposal waits no longer; `is_committed` if it was not refused.
+    /// A proposal is no longer pending; `is_committed` if it was not refused.
     pub fn settled(&self, number: u64, is_committed: bool, now: Millis) {
         let since = self.proposed.lock().remove(&number);
         if let Some(since) = since.filter(|_| is_committed) {
@@ -86,7 +86,7 @@ impl QuorumMetrics {
         self.commits.lock().average_and_max(now)
     }
 
-    /// This node stands for election.
+    /// This node has become a candidate.
     pub fn stands(&self, now: Millis) {
         *self.election_since.lock() = Some(now);
     }
@@ -135,8 +135,8 @@ impl QuorumMetrics {
         (*bytes, now - *written.get_or_insert(now))
     }
 
-    /// Records a second that this node has appended as the leader, and those that it has fetched from the leader. The
-    /// log ends at `end` at present.
+    /// The records per second that this node has appended as the leader, and fetched as a follower. `end` is the
+    /// current log end offset.
     pub fn record_rates(&self, end: Offset, is_leader: bool, now: Millis) -> (f64, f64) {
         let before = self.end.lock().replace(end).unwrap_or(end);
         let grown = u64::try_from(end - before).unwrap_or(0);
@@ -166,7 +166,7 @@ mod tests {
     }
 
     #[test]
-    fn a_snapshot_that_does_not_come_ages_too() {
+    fn the_snapshot_age_grows_without_a_snapshot() {
         let metrics = QuorumMetrics::default();
         assert_eq!((metrics.snapshot(100), metrics.snapshot(150)), ((0, 0), (0, 50)));
         metrics.snapshot_written(7, 160);

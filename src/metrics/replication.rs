@@ -91,13 +91,13 @@ impl ReplicationMetrics {
         self.bytes_out.fetch_add(bytes as u64, Ordering::Relaxed);
     }
 
-    /// So many in-sync sets of partitions led here have lost a replica, and so many have gained one.
+    /// Counts ISR shrinks and expansions of partitions led by this broker.
     pub fn in_sync_changed(&self, shrinks: u64, expansions: u64) {
         self.shrinks.fetch_add(shrinks, Ordering::Relaxed);
         self.expansions.fetch_add(expansions, Ordering::Relaxed);
     }
 
-    /// The controller has refused so many in-sync sets.
+    /// Counts ISR changes that the controller has refused.
     pub fn in_sync_refused(&self, refusals: u64) {
         self.refusals.fetch_add(refusals, Ordering::Relaxed);
     }
@@ -120,17 +120,17 @@ impl ReplicationMetrics {
             ),
             counter(
                 "replicamanager_isrshrinks",
-                "Times that a partition led here has lost a replica in sync.",
+                "ISR shrinks of partitions that this broker leads.",
                 read(&self.shrinks),
             ),
             counter(
                 "replicamanager_isrexpands",
-                "Times that a partition led here has gained a replica in sync.",
+                "ISR expansions of partitions that this broker leads.",
                 read(&self.expansions),
             ),
             counter(
                 "replicamanager_failedisrupdates",
-                "In-sync sets of partitions led here that the controller has refused.",
+                "ISR changes by this broker that the controller has refused.",
                 read(&self.refusals),
             ),
         ]
@@ -166,7 +166,7 @@ impl ReplicationMetrics {
         let mut families = vec![
             manager(
                 "maxlag",
-                "Committed records that the slowest partition followed here lacks.",
+                "Largest lag of a follower replica on this broker, in committed records.",
                 lag_max.unwrap_or(0) as f64,
             ),
             manager(
@@ -177,7 +177,7 @@ impl ReplicationMetrics {
             manager("deadthreadcount", "Fetchers whose actor is down.", dead as f64),
             manager(
                 "failedpartitionscount",
-                "Partitions followed here that get no records because of errors.",
+                "Follower replicas on this broker that get no records because of errors.",
                 failed as f64,
             ),
             by_fetcher("requests", "Fetches that a leader has answered.", |one| {
@@ -193,7 +193,7 @@ impl ReplicationMetrics {
     pub(super) fn lags(&self) -> Table {
         const COLUMNS: &[Column] = &[(
             "kafka_server_fetcherlagmetrics_consumerlag",
-            "Committed records that a partition followed here lacks.",
+            "Lag of a follower replica on this broker, in committed records.",
         )];
         let mut table = Table::new(COLUMNS);
         for (&id, counts) in self.fetchers.read().iter() {

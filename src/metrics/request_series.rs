@@ -90,7 +90,7 @@ impl RequestMetrics {
             ),
             family(
                 "errors_total",
-                "Errors in responses. A response without any counts as one of NONE.",
+                "Errors in responses. A response without errors counts once as NONE.",
                 true,
                 shown.iter().flat_map(Shown::errors).collect(),
             ),
@@ -119,7 +119,7 @@ impl RequestMetrics {
         families
     }
 
-    /// Quantiles since the older of two earlier scrapes, which are moved on here.
+    /// The quantiles since the older of two earlier scrapes. Also advances the stored scrapes.
     fn quantiles(&self, counts: Lately, now: Millis) -> BTreeMap<&'static str, Vec<Sample>> {
         let mut moments = self.moments.lock();
         let nothing = [0; histogram::BUCKETS];

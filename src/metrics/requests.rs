@@ -13,11 +13,11 @@ use parking_lot::Mutex;
 use crate::histogram::{self, Counts, Histogram};
 use crate::request_series::Moments;
 
-/// More than the highest API key; the last slot counts the fetches of followers.
+/// The number of API slots: more than the highest API key. The last slot counts the fetches of followers.
 const SLOTS: usize = 128;
-/// More than any API has versions.
+/// The number of version slots: more than any API has.
 const VERSIONS: usize = 32;
-/// More than there are error codes. The first stands for −1, the second for 0.
+/// The number of error slots: more than there are codes. The first stands for −1, the second for 0.
 const CODES: usize = 160;
 
 /// The counters that a request belongs to.
@@ -43,11 +43,11 @@ impl ApiSlot {
 /// How long a request took until its response was ready, in µs.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct Took {
-    /// From when it could be started until it was.
+    /// The time in the queue before handling started.
     pub queued_us: u64,
     /// From its start to its response.
     pub handled_us: u64,
-    /// The part of that before it first had to wait; none if it did not wait.
+    /// The part of the handling before its first wait; none if it did not wait.
     pub waited_from_us: Option<u64>,
 }
 
@@ -64,11 +64,11 @@ pub(super) struct ApiCounts {
     local_time: Histogram,
     /// Waits for partitions, coordinators or time.
     remote_time: Histogram,
-    /// Waits for the start.
+    /// The time in the queue before handling starts.
     queue_time: Histogram,
     /// Waits of responses for earlier ones that the client had not read.
     response_queue_time: Histogram,
-    /// How long the system took to accept responses that it did not accept at once.
+    /// The time to write responses that the socket did not accept at once.
     response_send_time: Histogram,
     /// Responses with an error.
     failed: AtomicU64,
@@ -109,7 +109,7 @@ pub(super) const STAGES: [(&str, Stage, &str); 6] = [
     (
         "responsesendtimems",
         |api| api.with_zeros(&api.response_send_time),
-        "How long the system took to accept responses, in ms.",
+        "How long it took to write responses to the socket, in ms.",
     ),
 ];
 
@@ -216,7 +216,7 @@ impl RequestMetrics {
         }
     }
 
-    /// A response has errors: their codes, each with its number.
+    /// Counts the errors of a response: each code with its count.
     pub fn failed(&self, slot: ApiSlot, errors: &[(i16, u32)]) {
         let api = self.of(slot);
         api.failed.fetch_add(1, Ordering::Relaxed);
@@ -227,20 +227,20 @@ impl RequestMetrics {
         }
     }
 
-    /// A response was sent that the system had not accepted at once: how long it waited for earlier ones, and how long
-    /// it took then.
+    /// Records a response that the socket did not accept at once: how long it waited behind earlier ones, and how long
+    /// writing took.
     pub fn sent_late(&self, slot: ApiSlot, queued_us: u64, took_us: u64) {
         let api = self.of(slot);
         api.response_queue_time.record(queued_us);
         api.response_send_time.record(took_us);
     }
 
-    /// So many more responses wait for clients to read.
+    /// Adds to the number of responses that wait for clients to read.
     pub fn add_unsent(&self, more: usize) {
         self.unsent.fetch_add(more as u64, Ordering::Relaxed);
     }
 
-    /// So many fewer responses wait for clients to read.
+    /// Subtracts from the number of responses that wait for clients to read.
     pub fn remove_unsent(&self, fewer: usize) {
         self.unsent.fetch_sub(fewer as u64, Ordering::Relaxed);
     }

@@ -9,7 +9,7 @@ use parking_lot::Mutex;
 use crate::{Family, Sample};
 use vltava_protocol::types::{Millis, Offset, TopicPartition};
 
-/// How long a load counts, in ms: the window of Kafka's sensors.
+/// How long a load counts towards the metrics, in ms: the window of Kafka's sensors.
 const WINDOW_MS: Millis = 30_000;
 /// The most loads that are remembered.
 const LOADS_MAX: usize = 1_024;
@@ -41,11 +41,11 @@ pub struct ShardMetrics {
     by_state: [AtomicUsize; 3],
     queued: AtomicUsize,
     loads: Mutex<VecDeque<Load>>,
-    /// Where partitions begin whose redundant records were deleted.
+    /// The start offsets of partitions whose redundant records were pruned.
     pruned: Mutex<BTreeMap<TopicPartition, Offset>>,
 }
 
-/// Counts as one until it is dropped.
+/// A guard that counts as one in a gauge until it is dropped.
 #[derive(Debug)]
 pub struct Counted {
     metrics: Arc<ShardMetrics>,

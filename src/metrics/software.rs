@@ -7,7 +7,7 @@ use parking_lot::Mutex;
 
 use crate::{Family, Sample};
 
-/// The most kinds that are told apart. Clients choose their names.
+/// The most distinct kinds of software that are tracked, since clients choose their own names.
 const KINDS_MAX: usize = 1_000;
 
 /// Listener, name and version.
@@ -21,7 +21,7 @@ impl SoftwareMetrics {
     /// Counts a connection until the mark is dropped; none if there are too many kinds.
     pub fn count(&self, listener: &Arc<str>, name: &str, version: &str) -> Option<Arc<()>> {
         let mut kinds = self.0.lock();
-        // Old clients do not name theirs.
+        // Old clients do not report their software.
         let told = |text: &str| if text.is_empty() { "unknown" } else { text }.to_owned();
         let kind = (listener.clone(), told(name), told(version));
         if !kinds.contains_key(&kind) && kinds.len() >= KINDS_MAX {

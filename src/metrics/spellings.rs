@@ -35,7 +35,7 @@ const METERS: [&str; 8] = [
 
 const SOCKETS: &str = "kafka_server_socket_server_metrics_";
 
-/// Whether a counter is there as `…_count` and as `…_count_total`.
+/// Whether a counter is exposed both as `…_count` and as `…_count_total`.
 pub(super) fn has_total_twin(name: &str) -> bool {
     name.starts_with("kafka_") && !name.contains("_metrics_") && name.ends_with("_count")
 }

@@ -18,7 +18,7 @@ pub struct Table {
     labels: String,
     /// Where the labels of each row end.
     ends: Vec<usize>,
-    /// Row by row. Not a number where a row has no value.
+    /// The values, row by row. NaN where a row has no value.
     values: Vec<f64>,
 }
 
@@ -54,7 +54,7 @@ impl Table {
         self.values.extend(values.map(|value| value.unwrap_or(f64::NAN)));
     }
 
-    /// The same, with the labels as text: of [`labels`], with commas in between.
+    /// Adds a row whose labels are already text: results of [`labels`], which are joined with commas.
     ///
     /// # Panics
     /// In tests, if there is not a value for each column.
@@ -85,7 +85,7 @@ impl Table {
     }
 }
 
-/// Labels as they are exposed. Things that are in several tables have them made once.
+/// Formats labels as they are exposed, so that a row in several tables formats them only once.
 pub fn labels(labels: &[(&str, &dyn Display)]) -> String {
     let mut text = String::with_capacity(64);
     write_labels(&mut text, labels);

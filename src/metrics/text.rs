@@ -155,7 +155,7 @@ fn write_value(text: &mut String, value: f64) {
     let _ = writeln!(text, "{value}");
 }
 
-/// The same for a whole number, in a third of the time that `write!` takes.
+/// Ends a line with a whole number, in a third of the time that `write!` takes.
 fn write_whole(text: &mut String, value: i64) {
     // The digits of the largest number, and the end of the line.
     let (mut line, mut at) = ([b'\n'; 21], 20);

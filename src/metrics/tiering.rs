@@ -1,5 +1,5 @@
-//! Tiered storage: copies, reads and deletions by topic, and the work of the readers. Only a node that has it on
-//! exposes these series.
+//! Tiered storage: uploads, reads and deletions by topic, and the work of the readers. Only a node with tiered storage
+//! enabled exposes these series.
 
 use std::collections::BTreeMap;
 use std::sync::atomic::{AtomicU64, Ordering};
@@ -13,41 +13,41 @@ use vltava_protocol::types::Millis;
 /// Something that is counted by topic.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum RemoteEvent {
-    /// The copy of a segment begins.
+    /// The upload of a segment starts.
     CopyRequest,
-    /// It has failed.
+    /// An upload has failed.
     CopyError,
-    /// A byte was copied.
+    /// A byte was uploaded.
     CopyBytes,
-    /// A copy is read.
+    /// A remote segment is read.
     FetchRequest,
-    /// That has failed.
+    /// A remote read has failed.
     FetchError,
     /// A byte was read.
     FetchBytes,
-    /// A copy is deleted.
+    /// A remote segment is deleted.
     DeleteRequest,
-    /// That has failed.
+    /// A remote deletion has failed.
     DeleteError,
-    /// A follower begins from a copy.
+    /// A follower builds its log's auxiliary state from a remote segment.
     BuildRequest,
-    /// That has failed.
+    /// Building the auxiliary state has failed.
     BuildError,
 }
 
 /// Kafka's series, in the order of [`RemoteEvent`].
 #[rustfmt::skip]
 const COLUMNS: &[Column] = &[
-    ("kafka_server_brokertopicmetrics_remotecopyrequests_total", "Attempts to copy a segment."),
-    ("kafka_server_brokertopicmetrics_remotecopyerrors_total", "Attempts to copy a segment that failed."),
-    ("kafka_server_brokertopicmetrics_remotecopybytes_total", "Bytes of segments that were copied."),
-    ("kafka_server_brokertopicmetrics_remotefetchrequests_total", "Reads of copies."),
-    ("kafka_server_brokertopicmetrics_remotefetcherrors_total", "Reads of copies that failed."),
-    ("kafka_server_brokertopicmetrics_remotefetchbytes_total", "Bytes of records read from copies."),
-    ("kafka_server_brokertopicmetrics_remotedeleterequests_total", "Attempts to delete a copy."),
-    ("kafka_server_brokertopicmetrics_remotedeleteerrors_total", "Attempts to delete a copy that failed."),
-    ("kafka_server_brokertopicmetrics_buildremotelogauxstaterequests_total", "Attempts of followers to begin from a copy."),
-    ("kafka_server_brokertopicmetrics_buildremotelogauxstateerrors_total", "Attempts to begin from a copy that failed."),
+    ("kafka_server_brokertopicmetrics_remotecopyrequests_total", "Attempts to upload a segment."),
+    ("kafka_server_brokertopicmetrics_remotecopyerrors_total", "Failed attempts to upload a segment."),
+    ("kafka_server_brokertopicmetrics_remotecopybytes_total", "Bytes of uploaded segments."),
+    ("kafka_server_brokertopicmetrics_remotefetchrequests_total", "Reads of remote segments."),
+    ("kafka_server_brokertopicmetrics_remotefetcherrors_total", "Failed reads of remote segments."),
+    ("kafka_server_brokertopicmetrics_remotefetchbytes_total", "Bytes of records read from remote segments."),
+    ("kafka_server_brokertopicmetrics_remotedeleterequests_total", "Attempts to delete a remote segment."),
+    ("kafka_server_brokertopicmetrics_remotedeleteerrors_total", "Failed attempts to delete a remote segment."),
+    ("kafka_server_brokertopicmetrics_buildremotelogauxstaterequests_total", "Attempts by followers to build their log's auxiliary state from a remote segment."),
+    ("kafka_server_brokertopicmetrics_buildremotelogauxstateerrors_total", "Failed attempts by followers to build their log's auxiliary state from a remote segment."),
 ];
 
 type Counts = [u64; COLUMNS.len()];
@@ -55,19 +55,19 @@ type Counts = [u64; COLUMNS.len()];
 /// The counts of tiered storage.
 #[derive(Debug, Default)]
 pub struct TieringMetrics {
-    /// The reads that wait for their turn.
+    /// The queued remote reads.
     pub reader_queue: AtomicU64,
     /// The reads that are running.
     pub readers_busy: AtomicU64,
-    /// The rounds of copying and expiring that are running.
+    /// The running upload and expiration tasks.
     pub tasks_busy: AtomicU64,
-    /// Fetches that were answered before a copy was read.
+    /// Fetches that expired before their remote read finished.
     pub expired_fetches: AtomicU64,
-    /// Searches in copies that took too long.
+    /// Offset look-ups in remote segments that timed out.
     pub expired_list_offsets: AtomicU64,
-    /// Damaged segments that were written anew from copies.
+    /// Damaged local segments that were restored from remote segments.
     pub repaired_segments: AtomicU64,
-    /// Unfinished copies that the sweep has deleted.
+    /// Unfinished uploads that the sweep has deleted.
     pub swept: AtomicU64,
     /// The sums, which never shrink, and the counts by topic.
     counts: Mutex<(Counts, BTreeMap<String, Counts>)>,
@@ -93,18 +93,18 @@ impl TieringMetrics {
         self.counts.lock().1.retain(|topic, _| exists(topic));
     }
 
-    /// A read of a copy has ended.
+    /// A remote read has ended.
     pub fn read_took(&self, took_ms: Millis, _now: Millis) {
         self.reads.fetch_add(1, Ordering::Relaxed);
         self.read_ms.fetch_add(u64::try_from(took_ms).unwrap_or(0), Ordering::Relaxed);
     }
 
-    /// The quota has held a read back.
+    /// The quota has throttled a remote read.
     pub fn fetch_throttled(&self, pause_ms: Millis, now: Millis) {
         self.fetch_throttle.lock().add(now, pause_ms);
     }
 
-    /// The quota has held a copy back.
+    /// The quota has throttled an upload.
     pub fn copy_throttled(&self, pause_ms: Millis, now: Millis) {
         self.copy_throttle.lock().add(now, pause_ms);
     }
@@ -126,12 +126,12 @@ impl TieringMetrics {
     #[rustfmt::skip]
     fn counters(&self) -> Vec<Family> {
         let rows = [
-            ("kafka_log_remote_remotelogmanager_remotelogreaderfetchrateandtimems_count", "Reads of copies that have ended.", &self.reads),
-            ("kafka_log_remote_remotelogmanager_remotelogreaderfetchrateandtimems_sum", "How long they took, in ms.", &self.read_ms),
-            ("kafka_server_delayedremotefetchmetrics_expires_total", "Fetches that were answered before a copy was read.", &self.expired_fetches),
-            ("kafka_server_delayedremotelistoffsetsmetrics_expires_total", "Searches by time in copies that took too long.", &self.expired_list_offsets),
-            ("vltava_remote_repaired_segments_total", "Damaged segments that were written anew from copies.", &self.repaired_segments),
-            ("vltava_remote_swept_copies_total", "Remains of unfinished copies that the sweep has deleted.", &self.swept),
+            ("kafka_log_remote_remotelogmanager_remotelogreaderfetchrateandtimems_count", "Completed reads of remote segments.", &self.reads),
+            ("kafka_log_remote_remotelogmanager_remotelogreaderfetchrateandtimems_sum", "Total time of reads of remote segments, in ms.", &self.read_ms),
+            ("kafka_server_delayedremotefetchmetrics_expires_total", "Fetches that expired before their remote read finished.", &self.expired_fetches),
+            ("kafka_server_delayedremotelistoffsetsmetrics_expires_total", "Offset look-ups by time in remote segments that timed out.", &self.expired_list_offsets),
+            ("vltava_remote_repaired_segments_total", "Damaged local segments that were restored from remote segments.", &self.repaired_segments),
+            ("vltava_remote_swept_copies_total", "Leftovers of unfinished uploads that the sweep has deleted.", &self.swept),
         ];
         rows.map(|(name, help, counter)| Family::counter(name, help, read(counter))).into()
     }
@@ -142,13 +142,13 @@ impl TieringMetrics {
         let recent = |times: &Mutex<Recent>| times.lock().average_and_max(now).unwrap_or_default();
         let (fetch, copy) = (recent(&self.fetch_throttle), recent(&self.copy_throttle));
         let rows = [
-            ("kafka_log_remote_remotelogmanager_remotelogmanagertasksavgidlepercent", "The share of the places for copying and expiring that is free.", idle(&self.tasks_busy, tasks)),
+            ("kafka_log_remote_remotelogmanager_remotelogmanagertasksavgidlepercent", "The idle share of the slots for upload and expiration tasks.", idle(&self.tasks_busy, tasks)),
             ("kafka_log_remote_remotestoragethreadpool_remotelogreaderavgidlepercent", "The share of `remote.log.reader.threads` that is free.", idle(&self.readers_busy, readers)),
-            ("kafka_log_remote_remotestoragethreadpool_remotelogreadertaskqueuesize", "Reads of copies that wait for their turn.", read(&self.reader_queue)),
-            ("kafka_server_remotelogmanager_remote_fetch_throttle_time_avg", "How long the quota has held reads back lately, in ms: the average.", fetch.0),
-            ("kafka_server_remotelogmanager_remote_fetch_throttle_time_max", "How long the quota has held reads back lately, in ms: the longest.", fetch.1),
-            ("kafka_server_remotelogmanager_remote_copy_throttle_time_avg", "How long the quota has held copies back lately, in ms: the average.", copy.0),
-            ("kafka_server_remotelogmanager_remote_copy_throttle_time_max", "How long the quota has held copies back lately, in ms: the longest.", copy.1),
+            ("kafka_log_remote_remotestoragethreadpool_remotelogreadertaskqueuesize", "Queued reads of remote segments.", read(&self.reader_queue)),
+            ("kafka_server_remotelogmanager_remote_fetch_throttle_time_avg", "Recent average time for which the quota throttled remote reads, in ms.", fetch.0),
+            ("kafka_server_remotelogmanager_remote_fetch_throttle_time_max", "Recent longest time for which the quota throttled remote reads, in ms.", fetch.1),
+            ("kafka_server_remotelogmanager_remote_copy_throttle_time_avg", "Recent average time for which the quota throttled uploads, in ms.", copy.0),
+            ("kafka_server_remotelogmanager_remote_copy_throttle_time_max", "Recent longest time for which the quota throttled uploads, in ms.", copy.1),
         ];
         rows.map(|(name, help, value)| Family::gauge(name, help, value)).into()
     }

@@ -36,7 +36,7 @@ impl TopicCounts {
         add(&self.messages_in, usize::try_from(records).unwrap_or(0));
     }
 
-    /// So many records were compressed anew, since the topic has another `compression.type` than their producer.
+    /// Counts records that were recompressed because the topic's `compression.type` differs from the producer's.
     pub fn converted(&self, records: i32) {
         add(&self.converted, usize::try_from(records).unwrap_or(0));
     }
@@ -88,13 +88,13 @@ impl TopicCounts {
 
 /// Kafka's series of `BrokerTopicMetrics`, in the order of [`TopicCounts::all`].
 const COLUMNS: &[Column] = &[
-    ("kafka_server_brokertopicmetrics_bytesin_total", "Bytes of records taken in."),
-    ("kafka_server_brokertopicmetrics_bytesout_total", "Bytes of records handed out."),
+    ("kafka_server_brokertopicmetrics_bytesin_total", "Bytes of records received from producers."),
+    ("kafka_server_brokertopicmetrics_bytesout_total", "Bytes of records sent to consumers."),
     ("kafka_server_brokertopicmetrics_bytesrejected_total", "Bytes of records refused."),
-    ("kafka_server_brokertopicmetrics_messagesin_total", "Records taken in."),
+    ("kafka_server_brokertopicmetrics_messagesin_total", "Records received from producers."),
     (
         "kafka_server_brokertopicmetrics_producemessageconversions_total",
-        "Records taken in that were compressed anew for their topic.",
+        "Produced records that were recompressed for their topic.",
     ),
     (
         "kafka_server_brokertopicmetrics_totalproducerequests_total",
@@ -222,7 +222,7 @@ mod tests {
     }
 
     #[test]
-    fn faults_count_in_all_alone() {
+    fn faults_count_only_in_the_total() {
         let metrics = TopicMetrics::default();
         metrics.of("a");
         for fault in [Fault::NoKey(3), Fault::Crc, Fault::OffsetOrSequence, Fault::Crc] {

@@ -1,4 +1,4 @@
-//! Waiting transactions: for the answers of their coordinators, and for the markers at their end.
+//! Transactions that wait for their coordinator's verification, or for their end markers.
 
 use std::sync::atomic::{AtomicU64, AtomicUsize, Ordering};
 
@@ -79,7 +79,7 @@ impl TransactionMetrics {
         change(&self.without_leader, before.without_leader, now.without_leader);
     }
 
-    /// Quantiles since the older of two earlier scrapes, which are moved on here.
+    /// The quantiles since the older of two earlier scrapes. Also advances the stored scrapes.
     fn quantiles(&self, counts: &Counts, now: Millis) -> Vec<Sample> {
         let mut moments = self.moments.lock();
         let lately = histogram::since(&moments[0].1, counts);
@@ -106,12 +106,12 @@ impl TransactionMetrics {
         vec![
             Family::counter(
                 &verification("verificationfailurerate_count"),
-                "Times that a coordinator did not agree to a transaction's partition.",
+                "Verifications of a transaction's partition that the coordinator rejected.",
                 self.failures.load(Ordering::Relaxed) as f64,
             ),
             Family::counter(
                 &verification("verificationtimems_count"),
-                "Times that a coordinator was asked about a transaction's partition.",
+                "Verifications of a transaction's partition with its coordinator.",
                 histogram::count(&counts) as f64,
             ),
             Family::counter(
@@ -127,7 +127,7 @@ impl TransactionMetrics {
             },
             waits(
                 channel("unknowndestinationqueuesize"),
-                "Ended transactions with a partition that nobody leads.",
+                "Ended transactions with a partition that has no leader.",
                 &self.without_leader,
             ),
             waits(
@@ -142,7 +142,7 @@ impl TransactionMetrics {
             ),
             Family::counter(
                 "vltava_transaction_markers_written_total",
-                "Markers that transactions of this coordinator have in their partitions.",
+                "Transaction markers that this coordinator has written to partitions.",
                 self.markers.load(Ordering::Relaxed) as f64,
             ),
         ]

@@ -1,8 +1,8 @@
 //! Reaches a host that has several addresses, of which some may be dead.
 //!
-//! The addresses are tried with IPv4 first, as in Java. An attempt gets a short lead, and then the next one begins
-//! beside it (RFC 8305). An address that was silent is tried last for some minutes. So is one that accepted a
-//! connection and then gave no answer, such as that of a frozen process: see [`Attempt`].
+//! The addresses are tried with IPv4 first, as in Java. Each attempt gets a short head start, then the next one runs in
+//! parallel (RFC 8305). An address that did not respond is tried last for some minutes. So is one that accepted a
+//! connection and then did not respond, such as that of a frozen process: see [`Attempt`].
 
 use std::collections::VecDeque;
 use std::fmt::Display;
@@ -17,14 +17,14 @@ use parking_lot::Mutex;
 use tokio::net::{TcpSocket, TcpStream, ToSocketAddrs, lookup_host};
 use tokio::time::{Instant, sleep};
 
-/// How long an attempt to connect runs alone.
+/// How long a connection attempt runs before the next one starts in parallel.
 const LEAD: Duration = Duration::from_millis(250);
 /// How long a silent address is tried last.
 const SILENCE_COUNTS: Duration = Duration::from_secs(5 * 60);
 /// How many silent addresses are remembered.
 const SILENT_MAX: usize = 256;
 
-/// The addresses that were silent, with the time of that. The latest is the last.
+/// The addresses that did not respond, each with the time, oldest first.
 static SILENT: Mutex<VecDeque<(String, Instant)>> = Mutex::new(VecDeque::new());
 
 /// The sizes of a socket's buffers, in bytes; none leaves them to the system.
@@ -64,7 +64,7 @@ impl Drop for Attempt {
 /// An exchange with one address.
 pub type Exchange<'a, T> = Pin<Box<dyn Future<Output = io::Result<T>> + Send + 'a>>;
 
-/// The addresses of a host. IPv4 and IPv6 take turns, because a network often drops one of them as a whole.
+/// The addresses of a host. IPv4 and IPv6 alternate, because a network often blocks one of them entirely.
 pub async fn addresses(host: impl ToSocketAddrs) -> io::Result<Vec<SocketAddr>> {
     let found = in_turns(lookup_host(host).await?.collect());
     match found.is_empty() {
@@ -89,7 +89,7 @@ pub async fn connect(
 
 async fn connect_one(address: SocketAddr, buffers: Buffers) -> io::Result<TcpStream> {
     let socket = if address.is_ipv4() { TcpSocket::new_v4() } else { TcpSocket::new_v6() }?;
-    // Before the connection stands: its windows are agreed on with it.
+    // Set before connecting: the TCP handshake negotiates the window sizes.
     if let Some(bytes) = buffers.send {
         socket.set_send_buffer_size(bytes)?;
     }
@@ -157,7 +157,7 @@ pub async fn first<'a, A: Display + Copy, T>(
     }
 }
 
-/// None for an address that was not silent. The others follow in the order of their silence.
+/// The sort key of an address: none if it was not silent, else its position in the list of silent addresses.
 fn rank(address: &str) -> Option<usize> {
     let is_it =
         |(known, since): &(String, Instant)| known == address && since.elapsed() < SILENCE_COUNTS;
@@ -186,7 +186,7 @@ mod tests {
         })
     }
 
-    /// The host that was reached, and the number of leads that this took.
+    /// The host that was reached, and the elapsed time in multiples of `LEAD`.
     async fn reach(names: &[&'static str]) -> (&'static str, u128) {
         let began = Instant::now();
         let (name, attempt) = first(names.to_vec(), LEAD, &host).await.expect("one answers");
@@ -209,7 +209,7 @@ mod tests {
     }
 
     #[tokio::test(start_paused = true)]
-    async fn a_caller_with_little_time_goes_on_where_it_gave_up() {
+    async fn a_retry_after_a_short_timeout_starts_at_the_next_address() {
         let names = ["dead 4", "dead 5", "live 2"];
         assert!(timeout(LEAD * 3 / 2, reach(&names)).await.is_err());
         assert_eq!(reach(&names).await, ("live 2", 0));

@@ -6,7 +6,7 @@ pub mod tls;
 // Connections to hosts with several addresses.
 pub mod dial;
 
-// HTTP: requests to other servers, and the connections of our own.
+// HTTP: the client, and the connections of our own servers.
 pub mod http;
 
 // Kerberos 5, for the mechanism GSSAPI: both sides, without a library of the system.

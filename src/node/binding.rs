@@ -1,8 +1,8 @@
 //! The sockets that a node listens on. Nothing is accepted here.
 //!
-//! A port is taken at the start, but refuses connections until the listener opens it: whoever connects to see whether a
-//! broker is ready gets the right answer, and clients turn to another broker at once. A port that the system chooses
-//! listens from the start, as in Kafka.
+//! A port is bound at startup, but refuses connections until the listener opens it: a readiness probe by connecting
+//! gets the right answer, and clients turn to another broker at once. A port that the system chooses listens from the
+//! start, as in Kafka.
 //!
 //! A listener without a host, or on `0.0.0.0`, listens on every address of both families, as Java's sockets do.
 
@@ -40,7 +40,7 @@ pub(super) fn bound_port(bound: &Mutex<Vec<Bound>>, listener: &str) -> Option<u1
     found.map(|bound| bound.address.port())
 }
 
-/// Binds every listener here, so that a port that is taken ends the start and not a child.
+/// Binds all listeners up front, so that a port in use fails the node's startup instead of a child actor.
 pub(super) fn bind(config: &Config, transport: &Transport) -> Result<Vec<Bound>, Error> {
     config.listeners().iter().map(|listener| bind_one(listener, config, transport)).collect()
 }
@@ -92,7 +92,7 @@ pub(super) fn bind_http(
     Ok(Some(Arc::new(socket.into())))
 }
 
-/// On the address of `host`, or where that is empty or `0.0.0.0`, on every address.
+/// Binds the address of `host`, or every address if `host` is empty or `0.0.0.0`.
 fn bind_host(host: &str, port: u16, config: &Config) -> std::io::Result<Socket> {
     if host.is_empty() {
         return bind_anywhere(port, config);
@@ -104,7 +104,7 @@ fn bind_host(host: &str, port: u16, config: &Config) -> std::io::Result<Socket> 
     }
 }
 
-/// On all addresses of both families, or where there is no IPv6, of IPv4.
+/// Binds all IPv6 and IPv4 addresses, or only those of IPv4 where there is no IPv6.
 fn bind_anywhere(port: u16, config: &Config) -> std::io::Result<Socket> {
     match bind_address((Ipv6Addr::UNSPECIFIED, port).into(), config) {
         Err(error) if error.kind() != std::io::ErrorKind::AddrInUse => {
@@ -176,7 +176,7 @@ mod tests {
 
     /// Without a certificate or users, a listener that needs them is not opened.
     #[test]
-    fn no_listener_stands_open_that_should_be_closed() {
+    fn a_secured_listener_is_not_opened_without_its_certificate_or_users() {
         for protocol in ["SSL", "SASL_PLAINTEXT", "SASL_SSL"] {
             for map in [
                 format!("PLAINTEXT:{protocol},CONTROLLER:PLAINTEXT"),
@@ -209,7 +209,7 @@ mod tests {
     }
 
     #[test]
-    fn of_several_addresses_the_first_of_ipv4_is_taken() {
+    fn the_first_ipv4_address_of_a_host_is_preferred() {
         let addresses = |all: &[&str]| -> Vec<IpAddr> {
             all.iter().map(|address| address.parse().expect("an address")).collect()
         };

@@ -1,4 +1,4 @@
-//! The limits on connections, from the configuration of the start and then from each changed one.
+//! Derives the connection limits from the configuration, at startup and after each change.
 
 use std::collections::HashMap;
 use std::net::{IpAddr, ToSocketAddrs};
@@ -79,7 +79,7 @@ fn addresses(host: &str) -> Vec<IpAddr> {
             .to_socket_addrs()
             .map(|found| found.map(|address| address.ip()).collect())
             .unwrap_or_else(|error| {
-                tracing::warn!(host, %error, "max.connections.per.ip.overrides: nobody knows this host");
+                tracing::warn!(host, %error, "max.connections.per.ip.overrides: cannot resolve this host");
                 Vec::new()
             }),
     }
@@ -121,7 +121,7 @@ mod tests {
     }
 
     #[test]
-    fn nodes_have_places_of_their_own_where_clients_connect_elsewhere() {
+    fn nodes_have_their_own_connection_limit_if_clients_use_another_listener() {
         let for_nodes = |listeners: &'static str| {
             let config = Config::combined([
                 ("listener.security.protocol.map", "IN:PLAINTEXT,OUT:PLAINTEXT,C:PLAINTEXT"),
@@ -140,7 +140,7 @@ mod tests {
     }
 
     #[test]
-    fn hosts_have_names_and_listeners_limits_of_their_own_which_change() {
+    fn host_overrides_and_listener_limits_apply_and_can_change() {
         let config = Config::combined([
             ("max.connections.per.ip.overrides", "localhost:7,[::1]:8,10.0.0.1:9"),
             ("listener.name.plaintext.max.connections", "3"),

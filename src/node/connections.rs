@@ -30,7 +30,7 @@ pub(super) struct Routes {
 }
 
 impl Routes {
-    /// Protects further connections as the current settings say.
+    /// Applies the current security settings to future connections.
     pub(super) fn renew(&self, config: &Config) -> Result<(), String> {
         let newer = Outbound::load(config)?;
         self.brokers.security.renew(&newer.brokers);
@@ -38,7 +38,7 @@ impl Routes {
         Ok(())
     }
 
-    /// Over `transport`, protected as the settings say.
+    /// Routes over `transport`, secured as the settings say.
     pub(super) fn new(config: &Config, transport: &Transport) -> Result<Self, Error> {
         let Outbound { brokers, controllers } = Outbound::load(config).map_err(Error::Config)?;
         let route = |security| Route { transport: transport.clone(), security };
@@ -73,12 +73,12 @@ pub(super) fn controller_client(parts: &NodeParts) -> ControllerClient {
     ControllerClient { connections, ..parts.context.controller.clone() }
 }
 
-/// Connections to other nodes' controller listeners, for one of this node's own affairs.
+/// Connections to other nodes' controller listeners, for one of this node's internal tasks.
 pub(super) fn pool(config: &Config, route: &Route) -> Arc<Pool> {
     counted_pool(config, route, None)
 }
 
-/// The same, with `traffic` to count what goes over them.
+/// Like `pool`, and counts the connections' traffic in `traffic`.
 pub(super) fn counted_pool(
     config: &Config,
     route: &Route,
@@ -106,7 +106,7 @@ pub(super) fn to_brokers(
     Peers { config: config.clone(), image: image.clone(), connections }
 }
 
-/// Connections for what clients wait for: to other brokers' listeners, or to the controllers'.
+/// Connections for requests that a client is waiting for: to other brokers' listeners, or to the controllers'.
 fn peers(config: &Config, route: &Route) -> Arc<Pool> {
     let timeout_ms = u64::try_from(config.request_timeout_ms()).unwrap_or(30_000);
     Arc::new(Pool::new(vltava_client::Settings {

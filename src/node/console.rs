@@ -1,4 +1,4 @@
-//! The console of this node: its socket, its certificate, and the listener whose users it has.
+//! The web console of this node: its socket, its certificate, and the broker listener whose users may log in.
 
 use std::net::SocketAddr;
 use std::sync::Arc;
@@ -10,9 +10,9 @@ use vltava_network::tls;
 use vltava_protocol::error::Error;
 use vltava_protocol::types::host_port;
 use vltava_runtime::supervision::{Child, Handle};
+use vltava_web::access::actor::HttpListenerActor;
 use vltava_web::console::gate::{self, Gate};
 use vltava_web::console::serve_console;
-use vltava_web::door::actor::DoorActor;
 
 /// The parts of the console that live as long as the node.
 pub(super) struct Console {
@@ -31,21 +31,22 @@ impl Console {
         Ok(Some(Self { socket, tls: tls.map(Arc::new), gate }))
     }
 
-    /// The gate and the certificate of a console at `address`.
+    /// The login check and the certificate of a console at `address`.
     pub(super) fn protect(
         config: &Config,
         address: SocketAddr,
     ) -> Result<(Gate, Option<tls::Server>), Error> {
         let gate = Gate::new(config, gate::listener(config).map_err(Error::Config)?);
         let setting = |key: &str| match key {
-            // Browsers show a certificate only where this is asked for the console itself.
+            // Browsers are asked for a client certificate only if this is set for the console itself.
             "ssl.client.auth" => config.only_of_listener("console", key),
             _ => config.of_listener("console", None, key),
         };
         let has_tls = config.console_security_protocol() == "SSL";
         let tls = has_tls.then(|| tls::Server::load(&setting)).transpose();
-        let tls =
-            tls.map_err(|why| Error::Config(format!("the console cannot be protected: {why}")))?;
+        let tls = tls.map_err(|why| {
+            Error::Config(format!("cannot set up TLS or logins for the console: {why}"))
+        })?;
         check(config, address, gate.needs_login())?;
         Ok((gate, tls))
     }
@@ -67,11 +68,11 @@ impl Console {
         let own_host = parts.config.console_listener().map(|(host, _)| host.to_owned());
         let named = parts.config.console_host_names().iter().cloned();
         let users_of = self.gate.needs_login().then_some(&*self.gate.listener);
-        let spec = parts.door(&self.socket, &self.tls, users_of, named.chain(own_host).collect());
+        let spec = parts.access(&self.socket, &self.tls, users_of, named.chain(own_host).collect());
         let (gate, status) = (self.gate.clone(), parts.status.clone());
         Child::new(name, 16, &Handle::default(), move |watch| {
             let (gate, status) = (gate.clone(), status.clone());
-            DoorActor::new(spec.clone(), |spec| serve_console(spec, gate, status), watch)
+            HttpListenerActor::new(spec.clone(), |spec| serve_console(spec, gate, status), watch)
         })
     }
 }
@@ -87,7 +88,7 @@ fn check(config: &Config, address: SocketAddr, needs_login: bool) -> Result<(), 
         )));
     }
     if is_open && !needs_login {
-        tracing::warn!(%address, "the console lets everybody in who reaches it: the broker has no users");
+        tracing::warn!(%address, "the console is open to anyone who can reach it: the broker has no users");
     }
     Ok(())
 }
@@ -118,7 +119,7 @@ mod tests {
         assert!(why.contains("console.plaintext.passwords=true"), "{why}");
         assert!(with(&[open, ("console.plaintext.passwords", "true")]).is_ok());
         let why = with(&[open, ("console.security.protocol", "SSL")]).expect_err("no certificate");
-        assert!(why.contains("the console cannot be protected"), "{why}");
+        assert!(why.contains("cannot set up TLS or logins for the console"), "{why}");
         assert!(prepare(&[open]).is_ok(), "there are no passwords");
     }
 }

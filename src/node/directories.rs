@@ -30,7 +30,7 @@ pub(super) fn cordoned(logs: &LogManager, config: &Config, image: &Image) -> Opt
     image.features.metadata_version().is_cordoned_log_dirs_supported().then_some(ids)
 }
 
-/// Handles the failures so far and those to come, and reserves room for the time when a disk is full.
+/// Handles past and future failures of log directories, and reserves space for the case that a disk gets full.
 pub(super) fn watch(parts: &Arc<NodeParts>) {
     let working = parts.logs.dirs().iter().filter(|dir| !dir.is_offline());
     working.for_each(|dir| dir.room().keep_reserve());
@@ -38,20 +38,20 @@ pub(super) fn watch(parts: &Arc<NodeParts>) {
     let weak = Arc::downgrade(parts);
     parts.logs.on_failure(move || {
         if let Some(parts) = weak.upgrade() {
-            heed(&parts);
+            handle_failures(&parts);
         }
     });
-    heed(parts);
+    handle_failures(parts);
 }
 
 /// Handles the failures so far. Runs on any thread.
-fn heed(parts: &NodeParts) {
+fn handle_failures(parts: &NodeParts) {
     let logs = &parts.logs;
     if !logs.dirs().iter().any(LogDir::is_offline) {
         return;
     }
     parts.table.take_offline(|log_dir| logs.dirs().get(log_dir).is_none_or(LogDir::is_offline));
-    // A lifecycle that is down reads the failures when it starts.
+    // If the lifecycle actor is down, it reads the failures when it starts.
     let _ = parts.lifecycle.try_send(DirsFailed);
     let metadata_dir = parts.config.metadata_log_dir();
     let is_metadata = |dir: &LogDir| dir.path() == metadata_dir && dir.is_offline();

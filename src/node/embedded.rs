@@ -1,4 +1,4 @@
-//! A node as a part of another program: a test or a simulation starts it in surroundings of its own, and looks inside.
+//! A node embedded in another program: a test or a simulation starts it in its own environment, and inspects it.
 
 use std::path::Path;
 use std::sync::Arc;
@@ -26,7 +26,7 @@ pub struct Node {
     pub(super) parts: Arc<NodeParts>,
     root: Addr<Supervisor>,
     pub(super) status: StatusTree,
-    /// None once it has told.
+    /// Receives the reason why the node has ended; none once that has been read.
     end: Option<oneshot::Receiver<End>>,
 }
 
@@ -48,7 +48,7 @@ impl Node {
         self.parts.serving().await;
     }
 
-    /// Why it cannot go on, if that is so: its process would end.
+    /// The reason why the node cannot go on, if any. A real process would exit.
     pub fn has_ended(&mut self) -> Option<String> {
         if let Some(why) = self.parts.lost.borrow().clone() {
             return Some(why);
@@ -58,10 +58,9 @@ impl Node {
         Some(format!("{end:?}"))
     }
 
-    /// Stops it in good order.
+    /// Stops the node gracefully.
     ///
-    /// # Errors
-    /// A part of it has failed.
+    /// # Errors A part of the node has failed.
     pub async fn shut_down(self) -> Result<(), Error> {
         match self.end {
             Some(end) => shut_down(&self.parts, &self.root, end).await,
@@ -69,11 +68,11 @@ impl Node {
         }
     }
 
-    /// Takes it down without order, for a node whose files are gone already.
+    /// Takes the node down abruptly, for a node whose files are gone already.
     pub async fn abandon(self) {
         self.end_disk_faults();
         self.root.do_send(Stop);
-        // A node without files need not find an end.
+        // A node without files may never finish stopping.
         if let Some(end) = self.end {
             let _ = tokio::time::timeout(ABANDON_MAX, end).await;
         }
@@ -94,18 +93,18 @@ impl Node {
         self.parts.logs.dirs().iter().any(|dir| dir.is_offline())
     }
 
-    /// Gives the disk of a directory a fault.
+    /// Injects a fault into the disk of a directory.
     pub fn set_disk_fault(&self, dir: &Path, fault: Fault) {
         let logs = &self.parts.logs;
         logs.find_dir(dir).into_iter().for_each(|at| logs.devices()[at].set_fault(Some(fault)));
     }
 
-    /// Ends those faults.
+    /// Ends all injected disk faults.
     pub fn end_disk_faults(&self) {
         self.parts.logs.devices().iter().for_each(|device| device.set_fault(None));
     }
 
-    /// Whether it has found that one of its disks hangs, and does not trust it yet.
+    /// Whether the node has found that one of its disks hangs, and does not trust that disk again yet.
     pub fn has_hung_disk(&self) -> bool {
         self.parts.logs.devices().iter().any(|device| device.health() != Health::Healthy)
     }
@@ -125,7 +124,7 @@ impl Node {
         &self.parts.quorum
     }
 
-    /// The id of this life.
+    /// The id of this incarnation of the node.
     pub fn incarnation_id(&self) -> Uuid {
         self.parts.incarnation_id
     }

@@ -12,9 +12,9 @@ use vltava_protocol::types::host_port;
 use vltava_requests::api::schemas::Registry;
 use vltava_requests::api::schemas::actor::SchemasActor;
 use vltava_runtime::supervision::{Child, Handle};
-use vltava_web::door::DoorSpec;
-use vltava_web::door::actor::DoorActor;
-use vltava_web::door::logins::{Users, is_secured, users_listener};
+use vltava_web::access::HttpListenerSpec;
+use vltava_web::access::actor::HttpListenerActor;
+use vltava_web::access::logins::{Users, is_secured, users_listener};
 use vltava_web::gateway::serve_gateway;
 
 /// The name of the listener in the keys of its `ssl` settings.
@@ -24,7 +24,7 @@ const NAME: &str = "registry";
 pub(super) struct Gateway {
     socket: Arc<std::net::TcpListener>,
     tls: Option<Arc<tls::Server>>,
-    /// The name of the broker's listener whose users it has.
+    /// The name of the broker listener whose users may log in.
     users_of: Option<String>,
 }
 
@@ -48,8 +48,9 @@ impl Gateway {
         let users_of = users_listener(config).map_err(Error::Config)?.map(|one| one.name.clone());
         check_exposure(config, address, users_of.is_some())?;
         let tls = has_tls(config).then(|| tls::Server::load(&|key: &str| ssl_setting(config, key)));
-        let unprotected =
-            |why| Error::Config(format!("the schema registry cannot be protected: {why}"));
+        let unprotected = |why| {
+            Error::Config(format!("cannot set up TLS or logins for the schema registry: {why}"))
+        };
         Ok((users_of, tls.transpose().map_err(unprotected)?))
     }
 
@@ -81,8 +82,7 @@ fn ssl_setting(config: &Config, key: &str) -> Option<String> {
 
 /// Refuses a schema registry that nobody could log in to.
 ///
-/// # Errors
-/// They say what to set.
+/// # Errors The error says which settings to change.
 pub fn check_logins(config: &Config) -> Result<(), String> {
     let asks = |mode: String| !mode.eq_ignore_ascii_case("none");
     let takes_certificates =
@@ -91,8 +91,8 @@ pub fn check_logins(config: &Config) -> Result<(), String> {
     if users_listener(config)?.is_some() || takes_certificates || is_open {
         return Ok(());
     }
-    Err("schema.registry.listener: the broker asks who its clients are, and the registry could not. Add a listener \
-         with passwords or tokens, or take certificates with schema.registry.security.protocol=SSL and \
+    Err("schema.registry.listener: the broker authenticates its clients, but the registry has no way to. Add a \
+         listener with passwords or tokens, or take certificates with schema.registry.security.protocol=SSL and \
          listener.name.registry.ssl.client.auth=required, or set schema.registry.allow.anonymous=true"
         .to_owned())
 }
@@ -126,22 +126,23 @@ impl NodeParts {
 
     /// The listener of `schema.registry.listener`.
     pub(super) fn gateway_child(self: &Arc<Self>, name: &str) -> Child {
-        let gateway = self.gateway.as_ref().expect("the tree has this child where it is bound");
+        let gateway =
+            self.gateway.as_ref().expect("the tree has this child only if the listener is bound");
         let names = self.config.schema_registry_host_names().to_vec();
-        let spec = self.door(&gateway.socket, &gateway.tls, gateway.users_of.as_deref(), names);
+        let spec = self.access(&gateway.socket, &gateway.tls, gateway.users_of.as_deref(), names);
         Child::new(name, 16, &Handle::default(), move |watch| {
-            DoorActor::new(spec.clone(), serve_gateway, watch)
+            HttpListenerActor::new(spec.clone(), serve_gateway, watch)
         })
     }
 
-    /// The parts of a listener of HTTP that has the users of the broker's listener `users_of`.
-    pub(super) fn door(
+    /// The parts of an HTTP listener that accepts the users of the broker listener `users_of`.
+    pub(super) fn access(
         &self,
         socket: &Arc<std::net::TcpListener>,
         tls: &Option<Arc<tls::Server>>,
         users_of: Option<&str>,
         host_names: Vec<String>,
-    ) -> DoorSpec {
+    ) -> HttpListenerSpec {
         let users = users_of.map(|name| -> Users {
             let (bound, name) = (self.bound.clone(), name.to_owned());
             Arc::new(move || {
@@ -149,7 +150,7 @@ impl NodeParts {
                 Some(bound.iter().find(|one| one.listener.name == name)?.security.load_full())
             })
         });
-        DoorSpec {
+        HttpListenerSpec {
             socket: socket.clone(),
             tls: tls.clone(),
             users,
@@ -192,7 +193,7 @@ mod tests {
         assert!(
             prepare(&[&scram, &local, &named])
                 .unwrap_err()
-                .contains("is no listener of this broker")
+                .contains("is not a listener of this broker")
         );
     }
 }

@@ -29,9 +29,9 @@ use vltava_protocol::wire::messages::incremental_alter_configs::{
 use vltava_runtime::blocking::spawn_blocking;
 use vltava_runtime::supervision::{Child, DeathWatch, Handle, Stop};
 
-/// The longest pause between two steps while moves are under way.
+/// The longest interval between two steps while moves are under way.
 const BUSY_MS: Millis = 2_000;
-/// A report counts for three intervals, and for this time on top: it waits for a heartbeat.
+/// A report is valid for three intervals plus this time, because it has to wait for a heartbeat.
 const REPORT_SLACK_MS: Millis = 10_000;
 /// The longest wait until the image shows the changes of a step, and the pause between two looks.
 const SHOWN_MAX: Duration = Duration::from_secs(60);
@@ -56,7 +56,7 @@ impl Actor for HealerActor {
     type Context = Context<Self>;
 
     fn started(&mut self, ctx: &mut Self::Context) {
-        // It ends only after a panic of the machine.
+        // The task ends only if the healer's state machine panics.
         let running = run(self.parts.clone()).into_actor(self);
         ctx.spawn(running.map(|(), _, ctx: &mut Context<Self>| ctx.stop()));
     }
@@ -121,11 +121,16 @@ async fn run(parts: Arc<NodeParts>) {
             step
         };
         if let Err(code) = carry_out(&parts, &image, &step, &mut healer).await {
-            tracing::debug!(?code, "the controller has not taken the healer's changes");
+            tracing::debug!(?code, "the controller has not accepted the healer's changes");
             healer.interrupted(&step);
             if code == ErrorCode::InvalidConfig {
-                let reason = "the controller refuses the journal, so no move begins";
-                step.status.lines.push(Line::new(Kind::Stuck, reason, "its log has the reason"));
+                let reason =
+                    "the controller refuses to store the healer's journal, so no move begins";
+                step.status.lines.push(Line::new(
+                    Kind::Stuck,
+                    reason,
+                    "see the controller's log for the reason",
+                ));
                 step.is_busy = false;
             }
         }
@@ -144,7 +149,7 @@ async fn carry_out(
     step: &Step,
     healer: &mut Healer,
 ) -> Result<(), ErrorCode> {
-    // The image of a new controller may have lacked the latest moves, which a new journal would then disown.
+    // A new controller's image may have lacked the latest moves. A journal based on it would lose track of them.
     if journal_of(&parts.image.load()) != journal_of(before) {
         return Err(ErrorCode::InvalidUpdateVersion);
     }

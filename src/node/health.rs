@@ -1,9 +1,9 @@
 //! The answers to `GET /healthz` and `GET /readyz`: whether the process works, and whether the node serves as it
 //! should.
 //!
-//! Each is a list of causes, and all is well if it is empty. The first question is for those that restart a node which
-//! hangs, the second for those that send clients to it, or restart one node after the other. So a disk that is
-//! full or hangs is a cause for the second alone: a restart would not help.
+//! Each answer is a list of problems, and an empty list means healthy. `/healthz` is for supervisors that restart a
+//! hung node; `/readyz` is for load balancers and rolling restarts. So a disk that is full or hangs affects only
+//! `/readyz`: a restart would not help.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -15,16 +15,16 @@ use tokio::time::{Instant, timeout_at};
 use crate::parts::NodeParts;
 use vltava_metadata::Image;
 use vltava_protocol::types::NodeId;
-use vltava_requests::api::troubles;
+use vltava_requests::api::problems;
 use vltava_requests::broker::lifecycle::State;
 use vltava_requests::net::metrics_actor::Checks;
 
-/// How long a thread may take to answer. None is ever busy for so long with one thing.
+/// How long a thread may take to answer. No healthy thread is busy with one task for that long.
 const ANSWER_MAX: Duration = Duration::from_secs(5);
-/// How many partitions a cause names.
+/// The most partitions that one problem lists by name.
 const NAMED_MAX: usize = 3;
 
-/// The checks of a node of these parts.
+/// The health and readiness checks of this node.
 pub(super) fn checks(parts: &Arc<NodeParts>) -> Checks {
     let (threads, parts) = (parts.threads.clone(), parts.clone());
     Checks {
@@ -32,7 +32,7 @@ pub(super) fn checks(parts: &Arc<NodeParts>) -> Checks {
         is_ready: Arc::new(move || {
             let parts = parts.clone();
             Box::pin(async move {
-                troubles::look_for_room(&parts.context).await;
+                problems::check_free_space(&parts.context).await;
                 unready(&parts)
             })
         }),
@@ -59,8 +59,8 @@ pub(super) async fn stuck(threads: Arc<[ArbiterHandle]>) -> Vec<String> {
 
 /// The reasons why the node should not get clients, or why no other node should be stopped.
 ///
-/// Replicas that are missing on other nodes are no reason: those nodes say so. If this one got no connections, they
-/// could not catch up.
+/// Replicas that lag on other nodes are no reason: those nodes report it. If this node got no connections, they could
+/// not catch up.
 pub(super) fn unready(parts: &NodeParts) -> Vec<String> {
     let mut causes = Vec::new();
     if parts.config.is_broker() {
@@ -68,10 +68,10 @@ pub(super) fn unready(parts: &NodeParts) -> Vec<String> {
         let state = parts.standing.borrow().0;
         causes.extend(match state {
             State::PendingControlledShutdown | State::ShuttingDown => {
-                return vec!["the broker stops".to_owned()];
+                return vec!["the broker is stopping".to_owned()];
             }
             State::NotRunning | State::Starting => {
-                Some("the broker registers, or reads the metadata".to_owned())
+                Some("the broker is registering, or reading the metadata".to_owned())
             }
             State::Running if image.cluster.is_alive(node_id) => lagging(&image, node_id),
             State::Running | State::Recovery => Some("the broker is fenced".to_owned()),
@@ -80,7 +80,7 @@ pub(super) fn unready(parts: &NodeParts) -> Vec<String> {
     if !parts.quorum.hears_leader() {
         causes.push("no active controller is known".to_owned());
     }
-    causes.extend(troubles::all(&parts.context));
+    causes.extend(problems::all(&parts.context));
     causes
 }
 

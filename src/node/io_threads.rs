@@ -19,7 +19,7 @@ const WRITERS_MAX: usize = 4;
 
 /// Starts the threads of a node, unless it was given some.
 pub(super) struct Threads {
-    /// Then the first of them does the work of all others.
+    /// Threads supplied by the caller. If set, the first of them also does the work of all other kinds of threads.
     given: Option<Arc<[ArbiterHandle]>>,
     pub(super) own: Vec<Arbiter>,
 }
@@ -56,7 +56,7 @@ impl Threads {
         Writers::new((0..dirs.count()).map(&mut start).collect())
     }
 
-    /// The place of the actor that writes the metadata log.
+    /// The thread for the actor that writes the metadata log.
     pub(super) fn quorum(&mut self, config: &Config, logs: &LogManager) -> Host {
         let device = logs.find_dir(&config.metadata_log_dir()).map(|at| logs.devices()[at].clone());
         Host { thread: self.given.is_none().then(|| self.start("quorum")), device }

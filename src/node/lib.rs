@@ -1,4 +1,4 @@
-//! The node: it turns a configuration into a running supervision tree, and stops that in good order.
+//! The node: it turns a configuration into a running supervision tree, and stops that gracefully.
 //!
 //! Only the command line and the simulator import this folder. All children with their order are in [`tree`].
 //!
@@ -13,8 +13,8 @@
 //!    `ready` is called, and [`notify`] tells the service manager.
 //! 4. At a signal the broker hands its leaderships over, for at most `CONTROLLED_SHUTDOWN_MAX`. Then it sends clients
 //!    to other brokers for a moment ([`redirection`]), while an active controller hands over its work, for at most
-//!    `SUCCESSION_MAX`. Then the tree stops, last started first: listeners answer the requests under way, shards and
-//!    partitions flush, the quorum resigns.
+//!    `SUCCESSION_MAX`. Then the tree stops in the reverse order of its start: listeners answer the requests under way,
+//!    shards and partitions flush, the quorum resigns.
 //! 5. A log directory whose logs were all closed is marked as clean, and the next start trusts its logs. Otherwise the
 //!    next start recovers them; nothing else depends on the mark.
 //!
@@ -74,10 +74,10 @@ use vltava_runtime::supervision::{End, Stop, Supervisor};
 const CONTROLLED_SHUTDOWN_MAX: Duration = Duration::from_secs(30);
 /// How long the other controllers may take to elect a new leader.
 const SUCCESSION_MAX: Duration = Duration::from_secs(1);
-/// The pause between two checks whether they have.
+/// The interval between checks whether a new leader is elected.
 const SUCCESSION_CHECK: Duration = Duration::from_millis(5);
 /// How long the tree may take to stop when a disk is broken.
-const LAST_PATIENCE: Duration = Duration::from_secs(5);
+const LAST_TIMEOUT: Duration = Duration::from_secs(5);
 
 /// A node that serves.
 #[derive(Debug)]
@@ -128,7 +128,7 @@ pub fn run(config: Config, ready: impl FnOnce(&Running) + 'static) -> Result<(),
     outcome
 }
 
-/// The life of a node, from its parts to its end.
+/// Runs a node from its prepared parts until it ends.
 async fn live(
     config: Config,
     ready: impl FnOnce(&Running),
@@ -165,7 +165,8 @@ async fn live(
             tracing::info!(addresses = ?running.addresses, "serving");
             notifier.serving(&running.addresses);
             ready(&running);
-            // The listeners accept on this thread. Its work on the directories at the start is done.
+            // The listeners accept on this thread, so it must not block any more. Its startup work on the directories
+            // is done.
             vltava_runtime::blocking::set_serving(true);
         }
         end = &mut end => return finish(&parts, end.ok()),
@@ -188,7 +189,7 @@ fn warn_of_factors(config: &Config) {
         config.coordinator_factors().into_iter().filter(|(_, factor)| is_alone && *factor > 1)
     {
         tracing::warn!(
-            "{key} is {factor}: until there are as many brokers, clients find no coordinator"
+            "{key} is {factor}: clients find no coordinator until the cluster has that many brokers"
         );
     }
 }
@@ -247,10 +248,10 @@ async fn give_up(
     end: oneshot::Receiver<End>,
     why: String,
 ) -> Result<(), Error> {
-    tracing::error!(why, "the node ends");
+    tracing::error!(why, "the node cannot continue, and exits");
     root.do_send(Stop);
     // An actor may hang on the broken disk.
-    let _ = tokio::time::timeout(LAST_PATIENCE, end).await;
+    let _ = tokio::time::timeout(LAST_TIMEOUT, end).await;
     Err(Error::Config(why))
 }
 
@@ -265,6 +266,6 @@ fn finish(parts: &NodeParts, end: Option<End>) -> Result<(), Error> {
         Some(End::GaveUp(child)) => {
             Err(Error::Config(format!("{child} keeps failing; the node gives up")))
         }
-        None => Err(Error::Config("the supervision tree has gone".to_owned())),
+        None => Err(Error::Config("the supervision tree has ended unexpectedly".to_owned())),
     }
 }

@@ -1,5 +1,5 @@
-//! Opens and closes listeners while the node runs, as the dynamic setting `listeners` changes (KIP-226), and renews
-//! their protection: when its settings change, and when a file of certificates does.
+//! Opens and closes listeners while the node runs, as the dynamic setting `listeners` changes (KIP-226), and reloads
+//! their TLS and SASL configuration when its settings or a certificate file change.
 //!
 //! A listener is identified by its name and keeps its port while it stays. The controllers' listeners never change.
 //! Accepts no connections.
@@ -22,10 +22,10 @@ use vltava_runtime::supervision::{AddChild, DeathWatch, RemoveChild, Stop, Super
 use vltava_security::listener::ListenerSecurity;
 use vltava_security::outbound::Rehearsal;
 
-/// How often files of certificates are looked at.
+/// How often certificate files are checked for changes.
 const RELOAD_EVERY: Duration = Duration::from_secs(10);
 
-/// How long new settings wait for the keys that other servers have.
+/// How long new security settings wait for the token issuers' keys to be fetched.
 const KEYS_MAX: Duration = Duration::from_secs(5);
 
 /// The brokers' listeners may have changed.
@@ -38,7 +38,7 @@ impl Message for Rebind {
 /// The actor.
 pub(super) struct Listeners {
     parts: Arc<NodeParts>,
-    /// The dynamic settings of the protection in force.
+    /// The dynamic security settings that are in force.
     protection: BTreeMap<String, String>,
     rehearsal: Arc<Rehearsal>,
     watch: DeathWatch,
@@ -58,12 +58,12 @@ impl Listeners {
         let config = self.parts.current.load_full();
         let protection = config.dynamic_protection();
         // Most changes concern other settings, and reading key stores is expensive.
-        let is_protected_anew = protection != self.protection;
+        let has_reloaded_security = protection != self.protection;
         self.protection = protection;
         let (parts, rehearsal) = (self.parts.clone(), self.rehearsal.clone());
         ctx.wait(wrap_future(async move {
-            if is_protected_anew {
-                protect_anew(&parts, &config, rehearsal).await;
+            if has_reloaded_security {
+                reload_security(&parts, &config, rehearsal).await;
             }
             apply_listeners(parts, config, supervisor).await;
         }));
@@ -102,11 +102,11 @@ async fn apply_listeners(parts: Arc<NodeParts>, config: Arc<Config>, supervisor:
     }
 }
 
-/// Reads the settings and files of each listener's protection again. What cannot be read leaves the old one in force.
+/// Reloads the security settings and files of each listener. If that fails, the old ones stay in force.
 ///
-/// The connections to other nodes follow the listeners for nodes: else this node would show others a certificate, or a
-/// password, that it refuses itself.
-async fn protect_anew(parts: &Arc<NodeParts>, config: &Arc<Config>, rehearsal: Arc<Rehearsal>) {
+/// The connections to other nodes are updated together with the listeners for nodes: otherwise this node would present
+/// a certificate or a password that it refuses itself.
+async fn reload_security(parts: &Arc<NodeParts>, config: &Arc<Config>, rehearsal: Arc<Rehearsal>) {
     let mut is_refused = false;
     let bound: Vec<_> = {
         let bound = parts.bound.lock();
@@ -133,7 +133,7 @@ async fn protect_anew(parts: &Arc<NodeParts>, config: &Arc<Config>, rehearsal: A
                 tracing::error!(
                     listener = name,
                     why,
-                    "the old certificate and users stay in force"
+                    "cannot reload a listener's security settings; the old certificate and users stay in force"
                 );
             }
             Err(_) => {}
@@ -145,7 +145,11 @@ async fn protect_anew(parts: &Arc<NodeParts>, config: &Arc<Config>, rehearsal: A
     let (routes, current) = (parts.routes.clone(), config.clone());
     let renew = move || rehearsal.renew(&current).and_then(|()| routes.renew(&current));
     if let Ok(Err(why)) = spawn_blocking(renew).await {
-        tracing::error!(why, "the old certificate and login for other nodes stay in force");
+        tracing::error!(
+            why,
+            "cannot reload the security settings for connections to other nodes; the old certificate and login stay \
+             in force"
+        );
     }
 }
 
@@ -173,7 +177,7 @@ async fn reload_certificates(parts: Arc<NodeParts>, rehearsal: Arc<Rehearsal>) {
                 report(&name, reloaded);
             }
         }
-        // As in `protect_anew`.
+        // As in `reload_security`.
         if !is_refused {
             report("brokers", parts.routes.brokers.security.reload());
             let controllers = || parts.routes.controllers.security.reload();

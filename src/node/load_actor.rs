@@ -17,13 +17,13 @@ use vltava_protocol::types::{Millis, TopicIdPartition};
 use vltava_runtime::blocking::spawn_blocking;
 use vltava_runtime::supervision::{Child, DeathWatch, Handle, Stop};
 
-/// A log at rest changes only if it is opened between two reports. Its files are measured again after so long.
+/// A closed log changes only if it is opened between two reports. Its files are measured again after this long.
 const AT_REST_MS: Millis = 900_000;
 
 /// The latest readings of a replica.
 #[derive(Clone, Copy, Default)]
 struct Readings {
-    /// Its size, and the time of that.
+    /// The replica's size, and when it was measured.
     size: Option<(u64, Millis)>,
     rate_in: Smoothed,
     rate_out: Smoothed,
@@ -73,7 +73,7 @@ async fn run(parts: Arc<NodeParts>) {
             known.clear();
             continue;
         }
-        // The blocking pool must not keep a node that has stopped, with the locks of its directories.
+        // A weak reference: the blocking pool must not keep a stopped node alive, with the locks of its directories.
         let weak = Arc::downgrade(&parts);
         let measuring = spawn_blocking(move || {
             weak.upgrade().map(|parts| report(&parts, &known, settings.window_ms))
@@ -82,7 +82,7 @@ async fn run(parts: Arc<NodeParts>) {
     }
 }
 
-/// Offers a report, and returns its readings.
+/// Leaves a report for the next heartbeat, and returns its readings.
 fn report(parts: &NodeParts, before: &Known, window_ms: Millis) -> Known {
     let (now, fullest) = (parts.clock.monotonic(), fullest(parts));
     let (_, total, used) = fullest.unwrap_or_default();
@@ -100,7 +100,8 @@ fn report(parts: &NodeParts, before: &Known, window_ms: Millis) -> Known {
             Some((parts.logs.size_at_rest(replica.log_dir(), &replica.name).ok()?, now))
         });
         let (bytes_in, bytes_out) = match replica.traffic().bytes_in_and_out() {
-            // Followers copy only references: all the traffic is the leader's, as that of consumers is.
+            // Followers replicate only references, so all traffic is counted as outgoing: like that of consumers, it
+            // loads only the leader.
             (bytes_in, bytes_out) if replica.is_diskless() => (0, bytes_in + bytes_out),
             both => both,
         };

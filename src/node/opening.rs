@@ -42,7 +42,7 @@ pub(super) fn directories(
     files: Arc<dyn Files>,
 ) -> Result<(Arc<LogManager>, String, Vec<Uuid>), Error> {
     let log_dirs = log_dirs(config);
-    // Before the directories are made: an empty one would stand in the way of the advice.
+    // Checked before the directories are created: an empty one would block the rename that the advice recommends.
     if let Some(advice) = log_dirs.iter().find_map(|dir| misread::advice(&*files, dir)) {
         return Err(Error::Config(advice));
     }
@@ -64,7 +64,7 @@ pub(super) fn master_keys(config: &Config) -> Result<MasterKeys, Error> {
         };
     }
     if log_dirs(config).iter().any(|dir| path.starts_with(dir)) {
-        tracing::warn!(path = %path.display(), "a copy of the log directory has the master keys: move them elsewhere");
+        tracing::warn!(path = %path.display(), "the master keys are inside a log directory, so any copy of it contains them: move them elsewhere");
     }
     let keys = KeyFile::open(path);
     let keys = keys.map_err(|why| Error::Config(format!("encryption.keys.location: {why}")))?;
@@ -112,8 +112,8 @@ fn identity(config: &Config, logs: &LogManager) -> Result<(String, Vec<Uuid>), E
         let directory_id = properties.directory_id.unwrap_or(Uuid::ZERO);
         if directory_id != Uuid::ZERO && directory_ids.contains(&directory_id) {
             return Err(Error::Config(format!(
-                "{path} has the directory id {directory_id}, as has another of the log directories: is it a copy of it, \
-                 or a second way to it?"
+                "{path} has the same directory id {directory_id} as another log directory: is it a copy of that one, \
+                 or a second path to it?"
             )));
         }
         directory_ids.push(directory_id);

@@ -1,7 +1,7 @@
 //! The parts of a node, before any of it runs: directories, sockets, and the values that its actors share.
 //!
 //! A part is made once and lives as long as the node. Actors may be restarted, but handles and shared values stay. The
-//! factory of an actor takes clones of them, so that each of its lives begins with the same parts.
+//! factory of an actor takes clones of them, so that each of its incarnations begins with the same parts.
 
 use std::net::SocketAddr;
 use std::sync::Arc;
@@ -68,10 +68,10 @@ use vltava_share::coordinator::machine::ShareMachine;
 use vltava_transactions::machine::TransactionMachine;
 use vltava_transactions::marker_actor::MarkerSender;
 
-/// The mailbox of an actor that receives every image.
+/// The mailbox capacity of an actor that receives every image.
 const MAILBOX: usize = 4096;
 
-/// The surroundings of a node besides its configuration: the real ones for a server; a test chooses others.
+/// The environment of a node besides its configuration: the real one for a server, substitutes in tests.
 pub struct Environment {
     /// The file system.
     pub files: Arc<dyn Files>,
@@ -224,7 +224,10 @@ impl NodeParts {
     /// The endpoint of `metrics.prometheus.listener`.
     pub(super) fn metrics_child(self: &Arc<Self>, name: &str) -> Child {
         let spec = MetricsSpec {
-            socket: self.metrics_socket.clone().expect("the tree has this child where it is bound"),
+            socket: self
+                .metrics_socket
+                .clone()
+                .expect("the tree has this child only if the listener is bound"),
             metrics: self.context.metrics.clone(),
             status: self.status.clone(),
             checks: crate::health::checks(self),
@@ -244,7 +247,10 @@ impl NodeParts {
 
     /// The console of `console.listener`.
     pub(super) fn console_child(self: &Arc<Self>, name: &str) -> Child {
-        self.console.as_ref().expect("the tree has this child where it is bound").child(self, name)
+        self.console
+            .as_ref()
+            .expect("the tree has this child only if the listener is bound")
+            .child(self, name)
     }
 
     /// The address of the console for a browser, if there is one.
@@ -269,7 +275,7 @@ impl NodeParts {
     }
 
     /// Marks the log directories as closed cleanly. If this process has not registered, the controller knows the broker
-    /// by an earlier one, and must learn that its replicas are still complete.
+    /// by an earlier epoch, and must learn that its replicas are still complete.
     pub(super) fn mark_clean(&self) {
         let (_, epoch) = *self.standing.borrow();
         let earlier = (epoch < 0).then(|| wiring::previous_epoch(self)).flatten();
@@ -362,7 +368,7 @@ impl NodeParts {
             clock: self.clock.clone(),
             placed: self.assignments.port(),
         };
-        // After a start all interrupted moves come at once.
+        // A large mailbox, because after a start all interrupted moves arrive at once.
         Child::new(name, 65_536, &self.mover, move |watch| Mover::new(spec.clone(), watch))
     }
 
@@ -416,7 +422,11 @@ impl NodeParts {
     /// The writer of the audit log, on a node that has one.
     pub(super) fn audit_child(self: &Arc<Self>, name: &str) -> Child {
         let spec = AuditSpec {
-            audit: self.context.audit.clone().expect("the tree has this child where it is on"),
+            audit: self
+                .context
+                .audit
+                .clone()
+                .expect("the tree has this child only if the audit log is enabled"),
             config: self.current.clone(),
             image: self.image.clone(),
             route: self.routes.brokers.clone(),

@@ -1,9 +1,10 @@
-//! The last moments of a broker that stops in order. Others lead its partitions and groups by then, and it only says
-//! so: NOT_LEADER_OR_FOLLOWER and NOT_COORDINATOR send a client to them at once. A refused connection tells it less,
-//! and some clients try the broker that they know several times before they look for another.
+//! The last moments of a broker that stops gracefully. Other brokers lead its partitions and groups by then, and it
+//! only redirects clients: NOT_LEADER_OR_FOLLOWER and NOT_COORDINATOR send a client to them at once. A refused
+//! connection tells a client less, and some clients retry the broker that they know several times before they look for
+//! another.
 //!
 //! If a partition has no leader without the broker, or if no other broker serves, it stops at once: clients can only
-//! wait for its return, which this would delay.
+//! wait for its restart, which redirecting would delay.
 
 use std::time::Duration;
 
@@ -84,7 +85,7 @@ mod tests {
     }
 
     #[test]
-    fn nobody_waits_longer_for_a_broker_because_it_sends_others_away() {
+    fn a_broker_redirects_clients_only_if_others_have_replaced_it() {
         assert!(is_replaced(&image(false, 2), 1));
         assert!(!is_replaced(&image(false, NONE), 1), "the partition has no leader");
         assert!(!is_replaced(&image(true, 2), 1), "the other one does not serve");

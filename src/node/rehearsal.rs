@@ -1,5 +1,5 @@
-//! The steps of a start that concern the console, the schema registry, master keys and remote storage, for
-//! `vltava config check`. Opens no port, sends nothing, and changes no file.
+//! A dry run of the startup steps for the console, the schema registry, master keys and remote storage, for `vltava
+//! config check`. Opens no port, sends nothing, and changes no file.
 
 use std::net::{IpAddr, SocketAddr};
 use std::sync::Arc;
@@ -13,12 +13,12 @@ use vltava_objects::archive::{self, Archive};
 use vltava_protocol::clock::Clock;
 use vltava_tiering::MetadataSettings;
 
-/// The messages that a start would have.
+/// The errors and warnings that a start would produce.
 #[derive(Debug, Default)]
 pub struct Rehearsal {
-    /// Each would end it.
+    /// Each of these would fail the start.
     pub errors: Vec<String>,
-    /// It would go on after these.
+    /// The start would continue after these.
     pub warnings: Vec<String>,
 }
 
@@ -53,13 +53,13 @@ fn open_store(config: &Config) -> Result<Vec<String>, String> {
     let class = config.remote_log_storage_manager_class_name().unwrap_or_default();
     let prefix = config.remote_log_storage_manager_impl_prefix();
     let settings = archive::Settings::parse(class, prefix, &config.remote_storage_settings())?;
-    // With a directory for the cache, it would remove the files of a node that runs.
-    let surroundings = archive::Surroundings {
+    // No cache directory is given, or the store would remove the cache files of a running node.
+    let dependencies = archive::Dependencies {
         files: Arc::new(Disk),
         cache_dir: None,
         clock: Clock::System,
         store: None,
     };
-    Archive::open(&settings, surroundings)?;
+    Archive::open(&settings, dependencies)?;
     Ok(settings.warnings().to_vec())
 }

@@ -1,4 +1,4 @@
-//! The parts of the share coordinator, the way to those of other brokers, and the share partitions.
+//! Builds the share coordinator, the client for the share coordinators of all brokers, and the share partitions.
 
 use std::sync::{Arc, Weak};
 
@@ -22,7 +22,7 @@ use vltava_share::coordinator::network::{CreateTopic, Network};
 use vltava_share::coordinator::persister::Persister;
 use vltava_share::coordinator::service::ShareCoordinator;
 use vltava_share::coordinator::settings::ShareStateSettings;
-use vltava_share::partition::registry::{SharePartitions, Surroundings};
+use vltava_share::partition::registry::{Dependencies, SharePartitions};
 
 /// The coordinator of this node, without shards so far.
 pub(super) fn coordinator(
@@ -38,7 +38,7 @@ pub(super) fn coordinator(
     }
 }
 
-/// The way to all coordinators. Their topic is created through `context` when it is first needed.
+/// The client for all share coordinators. Their topic is created through `context` when it is first needed.
 pub(super) fn persister(
     (node_id, image): (NodeId, &Arc<ArcSwap<Image>>),
     here: &ShareCoordinator,
@@ -66,7 +66,7 @@ pub(super) fn partitions(
     clock: &Clock,
     to_brokers: Peers,
 ) -> SharePartitions {
-    SharePartitions::new(Surroundings {
+    SharePartitions::new(Dependencies {
         table: table.clone(),
         image: image.clone(),
         config: config.clone(),

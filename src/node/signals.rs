@@ -1,4 +1,4 @@
-//! The signals that a node heeds: those that stop it, one that has it report, and one that must not end it.
+//! The signals that a node handles: those that stop it, one that makes it log its state, and one that must not end it.
 
 use tokio::signal::unix::{Signal, SignalKind, signal};
 
@@ -10,7 +10,7 @@ pub(super) fn survive_large_files() {
     let number = rustix::process::Signal::XFSZ.as_raw();
     // The handler stays when the receiver is dropped.
     if let Err(error) = signal(SignalKind::from_raw(number)) {
-        tracing::warn!(%error, "a limit on file sizes will end the node");
+        tracing::warn!(%error, "cannot handle SIGXFSZ: exceeding the file size limit will end the node");
     }
 }
 
@@ -23,12 +23,12 @@ pub(super) fn quit_signal() -> Option<Signal> {
 pub(super) async fn report_on_quit(quit: Option<Signal>, status: StatusTree) {
     let Some(mut quit) = quit else { return };
     while quit.recv().await.is_some() {
-        // An operator has asked for it: a quiet log shows it too.
+        // Logged as a warning, so that it appears at a quiet log level too: an operator has asked for it.
         tracing::warn!("the supervision tree:\n{}", status.snapshot());
     }
 }
 
-/// Waits for a signal to stop. A terminal that is closed sends one too, which counts where `heeds_hangup`.
+/// Waits for a signal to stop. `SIGHUP` from a closed terminal counts only if `heeds_hangup`.
 pub(super) async fn stop_signal(heeds_hangup: bool) {
     let (Ok(mut terminate), Ok(mut interrupt), Ok(mut hangup)) = (
         signal(SignalKind::terminate()),
@@ -44,8 +44,8 @@ pub(super) async fn stop_signal(heeds_hangup: bool) {
     }
 }
 
-/// Whether the end of the terminal ends the node: not if it was started with that signal ignored, as by `nohup`. Only
-/// Linux tells; elsewhere the signal is heeded. Must be asked before [`stop_signal`] listens, which changes the answer.
+/// Whether `SIGHUP` ends the node: not if it was started with that signal ignored, as by `nohup`. Only Linux reveals
+/// that; elsewhere the signal always counts. Must be called before [`stop_signal`] listens, which changes the answer.
 pub(super) fn heeds_hangup() -> bool {
     let status = std::fs::read_to_string("/proc/self/status").unwrap_or_default();
     let ignored = status.lines().find_map(|line| line.strip_prefix("SigIgn:"));

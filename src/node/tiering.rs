@@ -18,14 +18,14 @@ use vltava_protocol::error::Error;
 use vltava_replicas::remote_log::Tier;
 use vltava_requests::api::context::Context;
 use vltava_runtime::supervision::{Child, Handle};
-use vltava_tiering::actor::Copier;
+use vltava_tiering::actor::Uploader;
 use vltava_tiering::reader_actor::MetadataReader;
-use vltava_tiering::{MetadataSettings, Notes, Surroundings, Tiering};
+use vltava_tiering::{Dependencies, MetadataSettings, Notes, Tiering};
 
 /// The directory of the cache, in the first log directory. Kafka knows the name.
 const CACHE_DIR: &str = "remote-log-index-cache";
 
-/// Whether a node of this configuration copies segments.
+/// Whether a node of this configuration uploads segments.
 pub(super) fn is_on(config: &Config) -> bool {
     config.is_broker() && config.remote_log_storage_system_enable()
 }
@@ -34,14 +34,14 @@ pub(super) fn is_on(config: &Config) -> bool {
 pub(super) struct Opened {
     storage: Archive,
     settings: MetadataSettings,
-    /// The disk without a watch: neither the cache nor a snapshot takes a log directory offline.
+    /// The file system without failure monitoring: errors of the cache or of a snapshot take no log directory offline.
     files: Arc<dyn Files>,
     notes: Arc<Notes>,
 }
 
 impl Opened {
-    /// Checks the settings, and opens the store: without a request to it, unless its place has changed. `store` stands
-    /// in for that of the settings.
+    /// Checks the settings, and opens the store. Sends it no request, unless its location has changed. `store` replaces
+    /// the one that the settings name.
     pub(super) fn new(
         config: &Config,
         files: &Arc<dyn Files>,
@@ -62,9 +62,9 @@ impl Opened {
             .chain(&settings.warnings)
             .for_each(|line| tracing::warn!("{line}"));
         let cache_dir = config.log_dirs().first().map(|dir| dir.join(CACHE_DIR));
-        let surroundings =
-            archive::Surroundings { files: files.clone(), cache_dir, clock: clock.clone(), store };
-        let storage = Archive::open(&of_store, surroundings).map_err(Error::Config)?;
+        let dependencies =
+            archive::Dependencies { files: files.clone(), cache_dir, clock: clock.clone(), store };
+        let storage = Archive::open(&of_store, dependencies).map_err(Error::Config)?;
         let notes = Notes::open(files.clone(), config.log_dirs(), &storage);
         let notes = Arc::new(notes.map_err(Error::Config)?);
         Ok(Some(Self { storage, settings, files: files.clone(), notes }))
@@ -98,7 +98,7 @@ impl Opened {
     ) -> Option<TieringParts> {
         let peers = || to_brokers(&context.config, &context.image, routes);
         self.storage.set_master_keys(context.logs.as_ref()?.master_keys().clone());
-        let shared = Tiering::new(Surroundings {
+        let shared = Tiering::new(Dependencies {
             node_id: context.node_id,
             cluster_id: context.cluster_id.clone(),
             tier: context.partitions.tier()?.clone(),
@@ -115,7 +115,7 @@ impl Opened {
     }
 }
 
-/// The parts of the two actors.
+/// The parts of the two tiered storage actors.
 #[derive(Clone)]
 pub(super) struct TieringParts {
     pub(super) shared: Arc<Tiering>,
@@ -137,7 +137,7 @@ impl NodeParts {
     pub(super) fn copier_child(self: &Arc<Self>, name: &str) -> Child {
         let TieringParts { shared, thread } = self.tiering_parts();
         Child::on_arbiter(name, thread, 16, &Handle::default(), move |watch| {
-            Copier::new(shared.clone(), watch)
+            Uploader::new(shared.clone(), watch)
         })
     }
 }

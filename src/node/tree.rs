@@ -1,16 +1,16 @@
 //! THE SUPERVISION TREE: every actor of a node, its supervisor, and what a death leads to.
 //!
-//! Children start in the order written here and stop in the reverse, partitions together. A child that keeps failing
-//! ends its parent, and the top ends the process, which systemd starts again; but a partition or a shard goes offline
-//! alone.
+//! Children start in the order written here and stop in the reverse order, partitions in parallel. A child that keeps
+//! failing ends its parent, and the root ends the process, which systemd starts again; but a partition or a shard goes
+//! offline alone.
 //!
 //! The order follows the dependencies: the metadata log first, since everything follows from it; the controller, which
 //! writes it; the broker's actors; then the publisher, so that all receivers of images are there; the listeners at
 //! last. In the reverse order no actor is asked for anything after it has stopped.
 //!
-//! An intensity bounds the restarts that a supervisor accepts. Where one child's deaths say nothing of its siblings
-//! (partitions, shards), it has its own count and goes offline by itself: a corrupt partition must not take the node
-//! down.
+//! An intensity limits the restarts that a supervisor accepts. Where one child's failures say nothing about its
+//! siblings (partitions, shards), it has its own count and goes offline by itself: a corrupt partition must not take
+//! the node down.
 //!
 //! [`children`] is the only list: the running tree ([`build`]) and the picture of it ([`describe`]) are made from it.
 
@@ -32,7 +32,7 @@ struct Shape<'a> {
 /// One child of a supervisor.
 struct Entry {
     name: String,
-    /// When it is started again, for the picture.
+    /// The restart policy, as text for the printed tree.
     restarts: &'static str,
     /// The folder that it comes from, and its task.
     task: &'static str,
@@ -44,7 +44,7 @@ enum Kind {
     Actor(fn(&Arc<NodeParts>, &str) -> Child),
     /// A supervisor with children of its own.
     Supervisor(Intensity, fn(&Shape<'_>) -> Vec<Entry>),
-    /// Many, which an actor beside them adds and removes while the node runs.
+    /// A set of children, which a sibling actor adds and removes while the node runs.
     Added,
 }
 
@@ -80,7 +80,7 @@ fn children(shape: &Shape<'_>) -> Vec<Entry> {
                 "controller: decides on topics, brokers, leaders",
                 NodeParts::controller_child,
             ),
-            actor("registrar", "broker: makes this controller known", NodeParts::registrar_child),
+            actor("registrar", "broker: registers this controller", NodeParts::registrar_child),
             actor("healer", "node: moves replicas where needed", NodeParts::healer_child),
         ]);
     }
@@ -97,14 +97,18 @@ fn children(shape: &Shape<'_>) -> Vec<Entry> {
                 ),
                 actor(
                     "copier",
-                    "tiering: copies segments, deletes copies",
+                    "tiering: uploads and deletes remote segments",
                     NodeParts::copier_child,
                 ),
             ]
         }));
     }
     if config.is_broker() && !config.audit_log_topic().is_empty() {
-        all.push(actor("audit", "audit: decisions to a topic", NodeParts::audit_child));
+        all.push(actor(
+            "audit",
+            "audit: writes access decisions to a topic",
+            NodeParts::audit_child,
+        ));
     }
     if config.is_broker() {
         all.push(actor(
@@ -150,7 +154,11 @@ fn broker(_: &Shape<'_>) -> Vec<Entry> {
         actor("cleaner", "partition: compaction", NodeParts::cleaner_child),
         actor("mover", "partition: replicas to other log directories", NodeParts::mover_child),
         actor("load", "node: disks and traffic for the healer", NodeParts::load_child),
-        actor("assignments", "broker: tells where replicas lie", NodeParts::assignments_child),
+        actor(
+            "assignments",
+            "broker: reports replicas' log directories",
+            NodeParts::assignments_child,
+        ),
         supervisor("replication", "", 10, |_| {
             vec![
                 actor("manager", "replication: metadata to fetchers", NodeParts::fetchers_child),
@@ -173,7 +181,11 @@ fn broker(_: &Shape<'_>) -> Vec<Entry> {
                     NodeParts::transactions_child,
                 ),
                 added("__transaction_state-<n>", SHARD_RESTARTS, "transaction: one shard each"),
-                actor("markers", "transaction: ends to all partitions", NodeParts::markers_child),
+                actor(
+                    "markers",
+                    "transaction: writes commit and abort markers",
+                    NodeParts::markers_child,
+                ),
             ]
         }),
         supervisor("share-state", "", 10, |_| {
@@ -247,7 +259,7 @@ fn branch(
 /// How long a branch may take to stop. Its children have their own bounds, and those of partitions are wide.
 const BRANCH_STOP_MAX: Duration = Duration::from_secs(60 * 60);
 
-/// Children that may be added at once, and deaths that may be told.
+/// The mailbox capacity: enough for the children that may be added at once, and for their failure reports.
 const MAILBOX: usize = 65_536;
 
 /// The tree that a node of this configuration runs, as a picture.

@@ -1,6 +1,6 @@
 //! Makes the specifications of the actors that need more than a few lines.
 //!
-//! Nothing is started here. Each specification may be used for several lives of its actor.
+//! Nothing is started here. Each specification may be used for several incarnations of its actor.
 
 use std::sync::Arc;
 
@@ -122,7 +122,7 @@ pub(super) fn quorum_child(parts: &NodeParts) -> Child {
     vltava_raft::actor::QuorumActor::child(spec, &parts.quorum, parts.quorum_host.clone())
 }
 
-/// A seed that no other node or life has.
+/// A seed that is unique to this node and this run.
 fn seed() -> u64 {
     let random = u128::from_be_bytes(*Uuid::random().as_bytes());
     (random >> 64) as u64 ^ random as u64
@@ -169,7 +169,8 @@ pub(super) fn subscribers(parts: &NodeParts) -> Vec<Port<Published>> {
     subscribers
 }
 
-/// Tells readers of idle partitions at once that they have lost a permission.
+/// Makes fetch sessions re-check their idle partitions when permissions change, so that readers learn at once of a lost
+/// permission.
 fn fetch_sessions_port(parts: &NodeParts) -> Port<Published> {
     let context = parts.context.clone();
     Port::from_fn(move |published: Published| {
@@ -426,8 +427,8 @@ pub(super) fn lifecycle_spec(parts: &NodeParts) -> LifecycleSpec {
     }
 }
 
-/// The broker epoch of the last process, if it has closed all log directories in good order. Otherwise records may be
-/// missing, and the controller must not take this broker's replicas for complete (KIP-966).
+/// The broker epoch of the last process, if it closed all log directories cleanly. Otherwise records may be missing,
+/// and the controller must not treat this broker's replicas as complete (KIP-966).
 pub(super) fn previous_epoch(parts: &NodeParts) -> Option<i64> {
     let own = parts.config.log_dirs();
     let dirs = parts.logs.dirs().iter().filter(|dir| own.iter().any(|one| one == dir.path()));
@@ -501,7 +502,8 @@ fn with_ports<'a>(
     })
 }
 
-/// Looks the name of this machine up if it will be advertised: here nothing else waits for the resolver yet.
+/// Resolves this machine's name if it will be advertised. Done at startup, while nothing else has to wait for the
+/// resolver.
 pub(super) fn look_up_host_name(config: &Config) {
     let mut advertised =
         config.advertised_broker_listeners().chain(config.advertised_controller_listeners());
@@ -515,8 +517,8 @@ fn is_anywhere(host: &str) -> bool {
     matches!(host, "" | "0.0.0.0")
 }
 
-/// The way in which a listener treats connections: those of brokers serve nobody until the broker is unfenced, so that
-/// no client meets a node that is half started.
+/// When a listener serves connections. Broker listeners serve nobody until the broker is unfenced, so that no client
+/// meets a node that is half started.
 pub(super) fn admission(parts: &NodeParts, kind: ListenerKind) -> watch::Receiver<Admission> {
     match kind {
         ListenerKind::Controller => watch::channel(Admission::Serve).1,

@@ -44,7 +44,7 @@ impl Partition {
     }
 }
 
-/// See the module.
+/// The state of a cluster that a plan starts from.
 #[derive(Clone, Debug, Default)]
 pub struct Layout {
     /// The registered brokers.
@@ -53,7 +53,7 @@ pub struct Layout {
     pub partitions: BTreeMap<TopicPartition, Partition>,
     /// The brokers that take no new replicas (KIP-1066).
     pub cordoned: BTreeSet<NodeId>,
-    /// The free bytes of the brokers that have told them.
+    /// The free bytes of the brokers that have reported them.
     pub room: BTreeMap<NodeId, u64>,
     /// The controllers that vote, and whether each follows the active one.
     pub voters: BTreeMap<NodeId, bool>,

@@ -5,10 +5,10 @@
 
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 
-use crate::board::Placed;
+use crate::placement::Placed;
 use vltava_protocol::types::NodeId;
 
-/// See the module.
+/// The graph of possible leadership transfers between brokers.
 struct Graph {
     /// The number of partitions that each broker leads.
     led: BTreeMap<NodeId, usize>,
@@ -36,7 +36,7 @@ pub(super) fn spread(
         let fewest = replicas.iter().copied().filter(|id| able.contains(id)).min_by_key(led);
         let Some(next) = fewest else { continue };
         if !is_led {
-            // The broker that goes comes last.
+            // The previous preferred leader moves to the end of the list.
             replicas.retain(|id| *id != next);
             replicas.rotate_left(1);
             replicas.insert(0, next);

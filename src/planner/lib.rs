@@ -11,11 +11,11 @@
 //! stays as it is: nobody can copy its records, and its move would never end.
 //!
 //! The tools `rebalance` and `drain` take whole plans, in [`stages()`]. The healer takes a few moves at a time from the
-//! same `board`.
+//! same `placement`.
 
-pub mod board;
 pub mod layout;
 mod leaders;
+pub mod placement;
 pub mod racks;
 mod stages;
 #[cfg(test)]
@@ -23,14 +23,14 @@ mod tests;
 
 use std::collections::BTreeSet;
 
-use board::Board;
 use layout::{Assignment, Layout};
+use placement::Placement;
 pub use stages::stages;
 use vltava_protocol::types::{NodeId, TopicPartition};
 
-/// The brokers that come and go. Without any, the whole cluster is evened out.
+/// The brokers to fill and to empty. Without any, the whole cluster is evened out.
 #[derive(Clone, Debug, Default)]
-pub struct Wish {
+pub struct Goal {
     /// The brokers that get a share.
     pub onto: BTreeSet<NodeId>,
     /// The brokers that are emptied. They may be lost already.
@@ -39,7 +39,7 @@ pub struct Wish {
     pub ignores_racks: bool,
 }
 
-/// See the module.
+/// The replica moves that a request needs.
 #[derive(Debug, Default, PartialEq, Eq)]
 pub struct Plan {
     /// The replicas of the partitions that change.
@@ -50,12 +50,12 @@ pub struct Plan {
 }
 
 /// The plan for a layout.
-pub fn plan(layout: &Layout, wish: &Wish) -> Plan {
+pub fn plan(layout: &Layout, goal: &Goal) -> Plan {
     let mut led = layout.clone();
     led.partitions.retain(|_, partition| partition.leader.is_some());
-    let mut plan = plan_led(&led, wish);
+    let mut plan = plan_led(&led, goal);
     for (place, partition) in &layout.partitions {
-        let leaves = partition.replicas.iter().any(|id| wish.off.contains(id));
+        let leaves = partition.replicas.iter().any(|id| goal.off.contains(id));
         if leaves && partition.leader.is_none() {
             plan.stuck.insert(place.clone());
         }
@@ -64,24 +64,24 @@ pub fn plan(layout: &Layout, wish: &Wish) -> Plan {
 }
 
 /// The plan for a layout whose partitions all have leaders.
-fn plan_led(layout: &Layout, wish: &Wish) -> Plan {
+fn plan_led(layout: &Layout, goal: &Goal) -> Plan {
     // A cordoned broker is to be stopped, or was emptied.
-    let takes = |id: &NodeId| !layout.cordoned.contains(id) || wish.onto.contains(id);
+    let takes = |id: &NodeId| !layout.cordoned.contains(id) || goal.onto.contains(id);
     let serving = layout.brokers.iter().filter(|(id, broker)| broker.serves && takes(id));
     let serving = serving.map(|(id, _)| *id);
-    let open: BTreeSet<NodeId> = serving.filter(|id| !wish.off.contains(id)).collect();
-    let is_general = wish.onto.is_empty() && wish.off.is_empty();
-    let mut board = Board::new(layout, open.clone());
-    let stuck = board.leave(&wish.off, wish.ignores_racks);
+    let open: BTreeSet<NodeId> = serving.filter(|id| !goal.off.contains(id)).collect();
+    let is_general = goal.onto.is_empty() && goal.off.is_empty();
+    let mut board = Placement::new(layout, open.clone());
+    let stuck = board.leave(&goal.off, goal.ignores_racks);
     if is_general {
         board.spread_racks();
-        board.level_counts(&open);
+        board.balance_counts(&open);
         // An exchange may make room for a move that was not possible before.
-        while board.level_bytes() {
-            board.level_counts(&open);
+        while board.balance_bytes() {
+            board.balance_counts(&open);
         }
     } else {
-        board.level_counts(&wish.onto);
+        board.balance_counts(&goal.onto);
     }
     let mut partitions = board.into_partitions();
     let is_changed = |(index, before): (usize, Vec<NodeId>)| {

@@ -8,13 +8,13 @@ use std::collections::{BTreeMap, BTreeSet};
 use crate::layout::Layout;
 use vltava_protocol::types::NodeId;
 
-/// The number of a rack; none for the brokers without one.
+/// The index of a rack; none for the brokers without one.
 pub(super) type Rack = Option<usize>;
 
 /// One replica that goes to another broker.
 #[derive(Clone, Copy, Debug)]
 pub struct Shift<'a> {
-    /// The replicas before it.
+    /// The partition's replicas before the move.
     pub replicas: &'a [NodeId],
     /// Those of them that are not in sync.
     pub lagging: &'a [NodeId],
@@ -47,7 +47,7 @@ impl Racks {
         self.count == 0
     }
 
-    /// None for a broker that is not registered.
+    /// The rack of a broker; none if it is not registered.
     pub(super) fn of(&self, id: NodeId) -> Option<Rack> {
         self.brokers.get(&id).copied()
     }

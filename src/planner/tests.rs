@@ -3,7 +3,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use crate::layout::{Broker, Layout, Partition};
-use crate::{Plan, Wish, plan, stages};
+use crate::{Goal, Plan, plan, stages};
 use vltava_protocol::random::Random;
 use vltava_protocol::types::{NodeId, TopicPartition};
 
@@ -76,7 +76,7 @@ fn spread(counts: &BTreeMap<NodeId, usize>) -> usize {
 fn a_cluster_is_evened_out_with_as_few_moves_as_possible() {
     for seed in 0..SEEDS {
         let before = cluster(&mut Random::new(seed), false, false);
-        let found = plan(&before, &Wish::default());
+        let found = plan(&before, &Goal::default());
         let after = apply(&before, &found);
         assert!(spread(&counts(&after)) <= 1, "seed {seed}: {:?}", counts(&after));
         // No plan can do with fewer: each move takes one replica from a broker and gives it to another.
@@ -87,7 +87,7 @@ fn a_cluster_is_evened_out_with_as_few_moves_as_possible() {
         let under: usize = counts.values().map(|count| low.saturating_sub(*count)).sum();
         assert_eq!(moved(&before, &found), over.max(under), "seed {seed}");
         assert!(found.stuck.is_empty());
-        assert_eq!(plan(&after, &Wish::default()), Plan::default(), "seed {seed}: it is even");
+        assert_eq!(plan(&after, &Goal::default()), Plan::default(), "seed {seed}: it is even");
     }
 }
 
@@ -95,14 +95,14 @@ fn a_cluster_is_evened_out_with_as_few_moves_as_possible() {
 fn racks_and_sizes_are_respected() {
     for seed in 0..SEEDS {
         let before = cluster(&mut Random::new(seed), true, true);
-        let found = plan(&before, &Wish::default());
+        let found = plan(&before, &Goal::default());
         let after = apply(&before, &found);
         let all: Vec<NodeId> = before.brokers.keys().copied().collect();
         for (place, partition) in &after.partitions {
             let reachable = partition.replicas.len().min(racks(&before, &all));
             assert_eq!(racks(&after, &partition.replicas), reachable, "seed {seed}: {place}");
         }
-        assert_eq!(plan(&after, &Wish::default()), Plan::default(), "seed {seed}: it is even");
+        assert_eq!(plan(&after, &Goal::default()), Plan::default(), "seed {seed}: it is even");
     }
 }
 
@@ -113,14 +113,14 @@ fn bytes_are_spread_where_numbers_are_equal() {
     for (size, partition) in [900, 900, 10, 10].into_iter().zip(layout.partitions.values_mut()) {
         partition.bytes = size * MB;
     }
-    let found = plan(&layout, &Wish::default());
+    let found = plan(&layout, &Goal::default());
     assert_eq!(found.targets.len(), 2, "{found:?}");
     let after = apply(&layout, &found);
     let bytes = |id| after.hosted(id).map(|(_, partition)| partition.bytes).sum::<u64>();
     assert_eq!((bytes(1), bytes(2)), (910 * MB, 910 * MB));
     // Small differences move nothing.
     layout.partitions.values_mut().for_each(|partition| partition.bytes /= 40);
-    assert_eq!(plan(&layout, &Wish::default()), Plan::default());
+    assert_eq!(plan(&layout, &Goal::default()), Plan::default());
 }
 
 #[test]
@@ -135,8 +135,8 @@ fn brokers_that_go_are_emptied_and_nothing_else_changes() {
             // It is lost already.
             layout.brokers.remove(&gone);
         }
-        let wish = Wish { off: [gone].into(), ignores_racks: true, ..Wish::default() };
-        let found = plan(&layout, &wish);
+        let goal = Goal { off: [gone].into(), ignores_racks: true, ..Goal::default() };
+        let found = plan(&layout, &goal);
         let after = apply(&layout, &found);
         for (place, partition) in &after.partitions {
             let old = &before.partitions[place];
@@ -158,14 +158,14 @@ fn brokers_that_go_are_emptied_and_nothing_else_changes() {
 
 #[test]
 fn partitions_without_a_leader_do_not_move() {
-    // The lost broker has the only copy of the first partition, and the only complete one of the second.
+    // The lost broker has the only replica of the first partition, and the only complete one of the second.
     let mut layout = Layout::of(&["", "", ""], &[&[3], &[3, 1], &[3, 1]]);
     layout.brokers.remove(&3);
     let lost = [0, 1].map(|number| TopicPartition::new("t", number));
     for place in &lost {
         layout.partitions.get_mut(place).expect("known").leader = None;
     }
-    let found = plan(&layout, &Wish { off: [3].into(), ..Wish::default() });
+    let found = plan(&layout, &Goal { off: [3].into(), ..Goal::default() });
     assert_eq!(found.targets.keys().map(|place| place.partition).collect::<Vec<_>>(), [2]);
     assert_eq!(found.stuck, BTreeSet::from(lost));
 }
@@ -176,7 +176,7 @@ fn brokers_that_come_get_their_share_and_no_more() {
         let mut before = cluster(&mut Random::new(seed), false, true);
         let new = before.brokers.len() as NodeId + 1;
         before.brokers.insert(new, Broker { serves: true, ..Broker::default() });
-        let found = plan(&before, &Wish { onto: [new].into(), ..Wish::default() });
+        let found = plan(&before, &Goal { onto: [new].into(), ..Goal::default() });
         let after = apply(&before, &found);
         let counts = counts(&after);
         let all: usize = counts.values().sum();
@@ -198,7 +198,7 @@ fn leaderships_are_spread_along_chains_of_brokers() {
         [&[1, 2], &[1, 2], &[1, 2], &[2, 3], &[2, 3], &[2, 3], &[1], &[1], &[3], &[3]];
     let layout = Layout::of(&["", "", ""], &replicas);
     assert_eq!(layout.preferred().into_values().collect::<Vec<_>>(), [5, 3, 2]);
-    let found = plan(&layout, &Wish::default());
+    let found = plan(&layout, &Goal::default());
     assert_eq!(moved(&layout, &found), 0);
     let leaders = apply(&layout, &found).preferred();
     assert_eq!(leaders.into_values().collect::<Vec<_>>(), [4, 3, 3]);
@@ -224,9 +224,9 @@ fn no_stage_of_a_plan_raises_the_replicas_in_one_rack() {
         let placed: Vec<_> = placed.collect();
         let before = Layout::of(&racks, &placed.iter().map(Vec::as_slice).collect::<Vec<_>>());
         let (off, onto) = ([1, 2].into(), [8].into());
-        let none = Wish::default;
-        for wish in [none(), Wish { off, ..none() }, Wish { onto, ..none() }] {
-            let found = plan(&before, &wish);
+        let none = Goal::default;
+        for goal in [none(), Goal { off, ..none() }, Goal { onto, ..none() }] {
+            let found = plan(&before, &goal);
             for (place, replicas) in stages(&before, &found.targets).iter().flatten() {
                 let old = &before.partitions[place].replicas;
                 let (was, is) = (fullest(&before, old), fullest(&before, replicas));
@@ -240,7 +240,7 @@ fn no_stage_of_a_plan_raises_the_replicas_in_one_rack() {
 fn a_replica_stays_unless_a_broker_can_take_it_safely() {
     let mut layout = Layout::of(&["a", "a", "b", "b", "b"], &[&[1, 2, 3, 4]]);
     let leaves = |layout: &Layout, id: NodeId, ignores_racks: bool| {
-        plan(layout, &Wish { off: [id].into(), ignores_racks, ..Wish::default() }).stuck.is_empty()
+        plan(layout, &Goal { off: [id].into(), ignores_racks, ..Goal::default() }).stuck.is_empty()
     };
     assert!(!leaves(&layout, 1, false) && leaves(&layout, 1, true) && leaves(&layout, 3, false));
     layout.room.insert(5, MB);
@@ -250,6 +250,6 @@ fn a_replica_stays_unless_a_broker_can_take_it_safely() {
 #[test]
 fn three_replicas_in_one_of_two_sites_become_two() {
     let layout = Layout::of(&["a", "a", "b", "b", "b"], &[&[1, 3, 4, 5]]);
-    let after = apply(&layout, &plan(&layout, &Wish::default()));
+    let after = apply(&layout, &plan(&layout, &Goal::default()));
     assert!(after.partitions.values().all(|partition| fullest(&after, &partition.replicas) == 2));
 }

@@ -21,24 +21,24 @@ pub enum Clock {
     #[default]
     System,
     /// A clock that only moves when a test moves it.
-    Manual(Arc<Hands>),
-    /// A clock that goes with the runtime's timers, which a simulation has fire early.
+    Manual(Arc<ManualTimes>),
+    /// A clock that follows the runtime's timers, which a simulation fires early.
     Simulated(Arc<Pace>),
 }
 
 /// The two times of a manual clock.
 #[derive(Debug)]
-pub struct Hands {
+pub struct ManualTimes {
     wall: AtomicI64,
     monotonic: AtomicI64,
 }
 
-/// How a simulated clock goes.
+/// The drift and offset of a simulated clock.
 #[derive(Debug)]
 pub struct Pace {
     began: tokio::time::Instant,
     start: Millis,
-    /// The milliseconds that it gains in a million.
+    /// Its drift, in milliseconds per million.
     gain: i64,
     /// How far the wall clock was set ahead.
     ahead: AtomicI64,
@@ -63,7 +63,7 @@ fn wall() -> Millis {
 impl Clock {
     /// A clock that stays at `now` until [`Clock::advance`].
     pub fn manual(now: Millis) -> Self {
-        Self::Manual(Arc::new(Hands { wall: now.into(), monotonic: now.into() }))
+        Self::Manual(Arc::new(ManualTimes { wall: now.into(), monotonic: now.into() }))
     }
 
     /// A clock that is at `start` and gains `gain` milliseconds in a million. Works only within a tokio runtime.

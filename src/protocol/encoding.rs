@@ -12,7 +12,8 @@ pub fn decode(bytes: &[u8]) -> Option<String> {
             let zeros = |parity: usize| {
                 bytes.iter().skip(parity).step_by(2).filter(|byte| **byte == 0).count()
             };
-            // Without a mark the zeros beside ASCII letters tell. Settings and JSON are full of such letters.
+            // Without a byte-order mark, the zero bytes next to ASCII characters reveal UTF-16. Settings and JSON are
+            // full of such characters.
             let is_full = |zeros: usize| zeros > 0 && zeros * 4 >= bytes.len();
             let text = match (zeros(0), zeros(1)) {
                 (first, second) if first > second && is_full(first) => big(bytes),

@@ -290,7 +290,7 @@ impl Error {
     }
 
     /// Whether a file could not be opened because the process or the machine has no file descriptors left.
-    pub fn is_want_of_files(&self) -> bool {
+    pub fn is_out_of_file_descriptors(&self) -> bool {
         let Self::Io(error) = self else { return false };
         is_one_of(error, &[Errno::MFILE, Errno::NFILE])
     }
@@ -322,7 +322,7 @@ fn is_one_of(error: &io::Error, codes: &[Errno]) -> bool {
     code.is_some_and(|code| codes.iter().any(|one| one.raw_os_error() == code))
 }
 
-/// An error of the system with the action that failed.
+/// An OS error, with the action that failed.
 #[derive(Debug)]
 struct Refusal {
     what: String,

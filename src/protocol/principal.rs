@@ -12,12 +12,12 @@ pub struct Principal {
     text: Arc<str>,
     /// The length of the type.
     kind_bytes: usize,
-    /// Whether a delegation token has proved it. Such a peer may not create further tokens.
+    /// Whether it authenticated with a delegation token. Such a peer may not create further tokens.
     by_token: bool,
 }
 
 impl Principal {
-    /// The type of people and programs.
+    /// The principal type of people and programs.
     pub const USER: &'static str = "User";
 
     /// A principal of any type.
@@ -30,7 +30,7 @@ impl Principal {
         Self::new(Self::USER, name)
     }
 
-    /// A peer that has not said who it is.
+    /// The principal of an unauthenticated peer.
     pub fn anonymous() -> Self {
         Self::user("ANONYMOUS")
     }
@@ -43,12 +43,12 @@ impl Principal {
         }
     }
 
-    /// The same, proved by a delegation token or not.
+    /// Sets whether the principal authenticated with a delegation token.
     pub fn by_token(self, by_token: bool) -> Self {
         Self { by_token, ..self }
     }
 
-    /// Whether a delegation token has proved it.
+    /// Whether it authenticated with a delegation token.
     pub const fn is_by_token(&self) -> bool {
         self.by_token
     }
@@ -76,7 +76,7 @@ impl Default for Principal {
 }
 
 impl PartialEq for Principal {
-    /// The proof does not count.
+    /// Ignores whether a delegation token was used.
     fn eq(&self, other: &Self) -> bool {
         self.text == other.text
     }

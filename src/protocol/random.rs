@@ -10,7 +10,7 @@ thread_local! {
     static SEEDED: RefCell<Option<Random>> = const { RefCell::new(None) };
 }
 
-/// Has all randomness of this thread follow from `seed`.
+/// Derives all randomness of this thread from `seed`.
 pub fn seed_thread(seed: u64) {
     SEEDED.set(Some(Random::new(seed)));
 }

@@ -166,7 +166,7 @@ mod tests {
     }
 
     #[test]
-    fn many_names_are_not_too_many() {
+    fn a_long_list_of_names_stays_within_the_limits() {
         let names = texts(500, 25, b"abcdefghijklmnopqrstuvwxyz0123456789-_");
         let compiled = compile(&names.join("|")).expect("it is small enough");
         for name in &names {

@@ -66,7 +66,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_debt_of_tokens_becomes_a_pause() {
+    fn a_debt_of_tokens_becomes_a_throttle_time() {
         let (fill, mut bucket) = (Fill::new(10.0, 1_000), Bucket::default());
         assert_eq!(bucket.spend(10.0, fill, 5_000), 0.0);
         assert_eq!(bucket.spend(20.0, fill, 5_000), -20.0);

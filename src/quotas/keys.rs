@@ -90,7 +90,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn values_are_judged_as_kafka_does() {
+    fn values_are_validated_as_in_kafka() {
         let says = |address, key: &str, value| match check(address, key, value) {
             Ok(()) => "ok".to_owned(),
             Err(error) => error.text().to_owned(),

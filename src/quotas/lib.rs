@@ -176,7 +176,7 @@ impl Quotas {
         let fill = found.limit.map(|limit| self.fill(kind, limit));
         let throttle_ms = sensor.record(value, fill, self.shape, now);
         match kind {
-            // One window is long enough for thread time.
+            // The throttle time of a request quota is at most one window.
             Kind::Request => throttle_ms.min(self.shape.window_ms),
             _ => throttle_ms,
         }

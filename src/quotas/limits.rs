@@ -16,7 +16,7 @@ pub(super) struct Found<'a> {
     pub(super) user: &'a str,
     /// The client id whose usage is added up; empty for all client ids.
     pub(super) client_id: &'a str,
-    /// Per second.
+    /// The limit, per second.
     pub(super) limit: Option<f64>,
 }
 
@@ -36,7 +36,7 @@ impl FoundAddress {
 /// Quotas by client id, with a default.
 #[derive(Debug, Default)]
 struct Clients {
-    /// Per second, like all limits here.
+    /// The limits of named client ids; per second, like all limits here.
     named: HashMap<String, f64>,
     default: Option<f64>,
 }
@@ -60,7 +60,7 @@ impl Clients {
 /// The quotas of one user, or of all others.
 #[derive(Debug, Default)]
 struct User {
-    /// For any client id.
+    /// The user's limit for any client id.
     own: Option<f64>,
     clients: Clients,
 }

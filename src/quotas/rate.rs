@@ -44,7 +44,7 @@ impl Rate {
         self.purge(shape, now);
     }
 
-    /// Per second.
+    /// The rate per second.
     pub(super) fn measure(&mut self, shape: Shape, now: Millis) -> f64 {
         self.purge(shape, now);
         let sum: f64 = self.windows.iter().map(|window| window.sum).sum();

@@ -36,11 +36,11 @@ pub(super) struct Sensor {
 
 #[derive(Debug, Default)]
 struct State {
-    /// For metrics.
+    /// The usage rate, for metrics.
     rate: Rate,
-    /// For throttling.
+    /// The token bucket, for throttling.
     tokens: Bucket,
-    /// For metrics.
+    /// The average throttle time, for metrics.
     throttle: Average,
 }
 
@@ -106,7 +106,7 @@ impl Sensor {
 
 #[derive(Debug, Default)]
 struct Table {
-    /// In two levels, so that a look-up needs no key in memory of its own.
+    /// Two levels of maps, so that a look-up need not allocate a key.
     by_user: HashMap<Box<str>, HashMap<Box<str>, Arc<Sensor>>>,
     /// The number of sensors.
     count: usize,

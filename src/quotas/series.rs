@@ -9,16 +9,18 @@ use vltava_protocol::types::Millis;
 /// The prefix of a kind's metrics, with the name and the description of its rate.
 const fn names(kind: Kind) -> (&'static str, &'static str, &'static str) {
     match kind {
-        Kind::Produce => ("produce", "byte_rate", "Bytes a second that a client sends."),
-        Kind::Fetch => ("fetch", "byte_rate", "Bytes a second that a client is sent."),
+        Kind::Produce => ("produce", "byte_rate", "Bytes a second that a client produces."),
+        Kind::Fetch => ("fetch", "byte_rate", "Bytes a second that a client fetches."),
         Kind::Request => (
             "request",
             "request_time",
             "The share of a thread's time that a client takes, in percent.",
         ),
-        Kind::ControllerMutation => {
-            ("controllermutation", "mutation_rate", "Partitions a second made or deleted.")
-        }
+        Kind::ControllerMutation => (
+            "controllermutation",
+            "mutation_rate",
+            "Partitions a second that a client creates or deletes.",
+        ),
     }
 }
 

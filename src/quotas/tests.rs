@@ -66,7 +66,7 @@ fn without_a_quota_nothing_is_kept() {
 }
 
 #[test]
-fn a_quota_that_is_no_number_holds_for_nobody() {
+fn a_nan_quota_applies_to_nobody() {
     let quotas = quotas(&[("client-id=*", "producer_byte_rate", f64::NAN)]);
     assert!(!quotas.enabled(Kind::Produce));
 }
@@ -116,7 +116,7 @@ fn quotas_hold_within_five_percent() {
 }
 
 #[test]
-fn a_share_of_a_thread_is_waited_for_one_window_at_most() {
+fn a_request_quota_throttles_for_one_window_at_most() {
     let quotas = quotas(&[("user=*", "request_percentage", 1.0)]);
     assert_eq!(quotas.record(Kind::Request, named("u", "c"), 1.0, 0), 0);
     assert_eq!(quotas.record(Kind::Request, named("u", "c"), 0.5, 0), 500);
@@ -126,7 +126,7 @@ fn a_share_of_a_thread_is_waited_for_one_window_at_most() {
 }
 
 #[test]
-fn partitions_are_made_by_the_bucket() {
+fn partition_mutations_are_limited_by_a_token_bucket() {
     let quotas = quotas(&[("user=u", "controller_mutation_rate", 1.0)]);
     let strict = quotas.mutations(named("u", "c"), true, 0).expect("a quota");
     let permits = |now| Permits::new(Some(&strict), now);

@@ -66,20 +66,20 @@ pub(super) fn spec(files: &MemoryFiles) -> QuorumSpec {
     }
 }
 
-/// The events that a subscriber was told, in short.
+/// A summary of the events that a subscriber has received.
 #[derive(Clone, Default)]
-struct Diary {
+struct ReceivedEvents {
     lines: Arc<Mutex<Vec<String>>>,
     image: Arc<Mutex<Option<Arc<Image>>>>,
-    /// How many events are still taken; the rest meets a full mailbox.
+    /// How many more events are accepted before the mailbox counts as full.
     room: Arc<Mutex<Option<usize>>>,
 }
 
-impl Diary {
+impl ReceivedEvents {
     fn port(&self) -> Port<QuorumEvent> {
-        let diary = self.clone();
+        let event_log = self.clone();
         Port::from_fn(move |event| {
-            if let Some(room) = diary.room.lock().as_mut() {
+            if let Some(room) = event_log.room.lock().as_mut() {
                 let Some(left) = room.checked_sub(1) else { return Err(Refused::Full(event)) };
                 *room = left;
             }
@@ -90,7 +90,7 @@ impl Diary {
                         image.provenance.offset,
                         image.topics.iter().count()
                     );
-                    *diary.image.lock() = Some(image);
+                    *event_log.image.lock() = Some(image);
                     line
                 }
                 QuorumEvent::Committed(batch) => {
@@ -105,9 +105,9 @@ impl Diary {
                 QuorumEvent::Leading(epoch, next) => format!("leading {epoch} next {next}"),
                 QuorumEvent::Following(leader) => format!("following {leader:?}"),
                 QuorumEvent::VotersDue => "voters due".to_owned(),
-                QuorumEvent::Relieved => "relieved".to_owned(),
+                QuorumEvent::RemovedFromVoters => "relieved".to_owned(),
             };
-            diary.lines.lock().push(line);
+            event_log.lines.lock().push(line);
             Ok(())
         })
     }
@@ -162,9 +162,9 @@ fn a_single_voter_leads_commits_and_comes_back() {
         files.create_dir(Path::new("/data")).unwrap();
         files.fsync_dir(Path::new("/")).unwrap();
         let (quorum, _top, _) = start(spec(&files));
-        let diary = Diary::default();
-        quorum.subscribe("one", diary.port());
-        until(|| diary.has("leading 1 next 1")).await;
+        let event_log = ReceivedEvents::default();
+        quorum.subscribe("one", event_log.port());
+        until(|| event_log.has("leading 1 next 1")).await;
         let first =
             quorum.propose(1, Some(1), vec![vec![topic("a"), topic("b")], vec![topic("c")]]);
         let second = quorum.propose(1, Some(4), vec![vec![no_op()]]);
@@ -177,21 +177,21 @@ fn a_single_voter_leads_commits_and_comes_back() {
             Ok(Err(ErrorCode::NotController))
         );
         assert_eq!(quorum.propose(1, None, vec![]).await, Ok(Err(ErrorCode::InvalidRequest)));
-        until(|| diary.has("4-4 epoch 1 records 1")).await;
+        until(|| event_log.has("4-4 epoch 1 records 1")).await;
         let told =
             ["following None", "loaded 0 topics 0", "leading 1 next 1", "1-2 epoch 1 records 2"];
-        let lines = diary.lines();
+        let lines = event_log.lines();
         assert_eq!(lines[lines.len() - 6..lines.len() - 2], told);
         assert_eq!(lines[lines.len() - 2..], ["3-3 epoch 1 records 1", "4-4 epoch 1 records 1"]);
 
-        // Acknowledged is durable, whatever power loss leaves of the rest.
+        // Acknowledged records are durable, whatever a power loss does to the others.
         for (seed, files) in (0..20).map(|seed| (seed, files.after_power_loss(seed))) {
             let (quorum, _top, _) = start(spec(&files));
-            let diary = Diary::default();
-            quorum.subscribe("one", diary.port());
-            until(|| diary.has("leading 2 next 6")).await;
-            assert!(diary.has("loaded 5 topics 3"), "seed {seed}: {:?}", diary.lines());
-            let image = diary.image.lock().clone().expect("loaded");
+            let event_log = ReceivedEvents::default();
+            quorum.subscribe("one", event_log.port());
+            until(|| event_log.has("leading 2 next 6")).await;
+            assert!(event_log.has("loaded 5 topics 3"), "seed {seed}: {:?}", event_log.lines());
+            let image = event_log.image.lock().clone().expect("loaded");
             assert_eq!((image.provenance.offset, image.provenance.epoch), (5, 2));
         }
     });
@@ -230,7 +230,7 @@ fn voters_from_formatting_are_written_by_the_first_leader() {
             top.do_send(Stop);
             assert_eq!(end.await, Ok(End::Stopped));
         }
-        // A voter that is reached elsewhere now says so, once.
+        // A voter whose endpoints have changed writes them once.
         let endpoints =
             vec![crate::voters::Endpoint { name: "CONTROLLER".into(), host: "i".into(), port: 9 }];
         for (epoch, next, is_host_guessed) in [(3, 5, true), (4, 8, false), (5, 9, false)] {
@@ -244,7 +244,7 @@ fn voters_from_formatting_are_written_by_the_first_leader() {
             top.do_send(Stop);
             assert_eq!(end.await, Ok(End::Stopped));
         }
-        // By now the log has them, and the snapshot of formatting may be damaged.
+        // By now the log contains the voters, so damage to the bootstrap snapshot is harmless.
         files.flip_bit(&dir.join(SnapshotId::BOOTSTRAP.file_name()), 800).unwrap();
         let (quorum, _top, _) = start(QuorumSpec { fixed_voters: None, ..spec(&files) });
         leads(&quorum, 6).await;
@@ -261,7 +261,7 @@ fn a_passing_shortage_of_space_or_files_only_delays_a_commit() {
         files.set_capacity(Some(files.used()));
         let waiting = quorum.propose(1, None, vec![vec![topic("a")]]);
         let behind = quorum.propose(1, None, vec![vec![no_op()]]);
-        // Something else that is asked for meanwhile: the quorum is alive, and has committed nothing.
+        // Another request meanwhile shows that the quorum is alive, and has committed nothing.
         assert!(quorum.describe().await.is_ok());
         assert_eq!(quorum.high_watermark(), 1);
         files.set_capacity(None);
@@ -291,7 +291,7 @@ fn a_sync_that_finds_no_room_delays_a_commit_and_ends_no_leadership() {
         files.fill_at_sync_under(Some(Path::new("/data")));
         let waiting = quorum.propose(1, None, vec![vec![topic("a")]]);
         until(|| quorum.view().is_some_and(|view| view.log_end_offset() == 2)).await;
-        // A node of Apache Kafka 4.0 has the record, and does not say what it knows to be committed.
+        // Imitates an Apache Kafka 4.0 node, which has the record but does not send its high watermark.
         let query = LogQuery {
             replica: None,
             epoch: 1,
@@ -302,7 +302,7 @@ fn a_sync_that_finds_no_room_delays_a_commit_and_ends_no_leadership() {
         };
         let asked = quorum.clone();
         let observer = actix_rt::spawn(async move { asked.fetch(query).await.high_watermark });
-        // Longer than it takes until the sync is repeated.
+        // Longer than the backoff before the sync is retried.
         tokio::time::sleep(Duration::from_millis(1_200)).await;
         assert_eq!(quorum.high_watermark(), 1);
         files.fill_at_sync_under(None);
@@ -319,9 +319,9 @@ fn a_failing_disk_restarts_the_quorum_and_refuses_uncommitted_proposals() {
     System::new().block_on(async {
         let files = MemoryFiles::new();
         let (quorum, _top, _) = start(spec(&files));
-        let diary = Diary::default();
-        quorum.subscribe("one", diary.port());
-        until(|| diary.has("leading 1 next 1")).await;
+        let event_log = ReceivedEvents::default();
+        quorum.subscribe("one", event_log.port());
+        until(|| event_log.has("leading 1 next 1")).await;
         files.fail_next(Call::Sync, std::io::ErrorKind::Other);
         let lost = quorum.propose(1, Some(1), vec![vec![topic("a")]]).await;
         assert!(!matches!(lost, Ok(Ok(_))), "{lost:?}");
@@ -329,7 +329,7 @@ fn a_failing_disk_restarts_the_quorum_and_refuses_uncommitted_proposals() {
             quorum.leader_and_epoch().epoch == 2 && quorum.leader_and_epoch().leader_id.is_some()
         })
         .await;
-        until(|| diary.lines().iter().any(|line| line.starts_with("leading 2"))).await;
+        until(|| event_log.lines().iter().any(|line| line.starts_with("leading 2"))).await;
         let next = quorum.high_watermark();
         assert_eq!(quorum.propose(2, Some(next), vec![vec![topic("b")]]).await, Ok(Ok(next)));
     });
@@ -340,7 +340,7 @@ fn slow_and_late_subscribers_miss_nothing() {
     System::new().block_on(async {
         let files = MemoryFiles::new();
         let (quorum, _top, _) = start(spec(&files));
-        let slow = Diary::default();
+        let slow = ReceivedEvents::default();
         *slow.room.lock() = Some(2);
         quorum.subscribe("slow", slow.port());
         leads(&quorum, 1).await;
@@ -349,7 +349,7 @@ fn slow_and_late_subscribers_miss_nothing() {
             last = Some(quorum.propose(1, None, vec![vec![no_op()], vec![no_op()]]));
         }
         assert_eq!(last.expect("proposed").await, Ok(Ok(100)));
-        let late = Diary::default();
+        let late = ReceivedEvents::default();
         quorum.subscribe("late", late.port());
         until(|| late.has("leading 1 next 101")).await;
         assert!(
@@ -372,7 +372,7 @@ pub(super) fn image(offset: Offset, epoch: LeaderEpoch, base: &Image) -> Arc<Ima
 }
 
 #[test]
-fn a_snapshot_stands_for_the_log_before_it() {
+fn a_snapshot_replaces_the_log_before_it() {
     System::new().block_on(async {
         let files = MemoryFiles::new();
         // So small that nothing but the latest snapshot may stay.
@@ -381,9 +381,9 @@ fn a_snapshot_stands_for_the_log_before_it() {
             ..spec(&files)
         };
         let (quorum, top, end) = start(small());
-        let diary = Diary::default();
-        quorum.subscribe("one", diary.port());
-        until(|| diary.has("leading 1 next 1")).await;
+        let event_log = ReceivedEvents::default();
+        quorum.subscribe("one", event_log.port());
+        until(|| event_log.has("leading 1 next 1")).await;
         assert_eq!(quorum.propose(1, None, vec![vec![topic("a"), topic("b")]]).await, Ok(Ok(2)));
         let store = Store::open(
             Arc::new(files.after_kill()),
@@ -400,7 +400,7 @@ fn a_snapshot_stands_for_the_log_before_it() {
         quorum.offer_image(image(99, 1, &loaded));
         quorum.offer_image(image(1, 1, &loaded));
         until(|| exists(2)).await;
-        // One is written at a time, and what is handed in meanwhile is passed over.
+        // One snapshot is written at a time, and images offered meanwhile are skipped.
         let (third, handed) = (image(2, 1, &loaded), quorum.clone());
         until(move || {
             handed.offer_image(third.clone());
@@ -432,10 +432,10 @@ fn a_snapshot_stands_for_the_log_before_it() {
             }
         }
         let (quorum, _top, _) = start(small());
-        let diary = Diary::default();
-        quorum.subscribe("one", diary.port());
-        until(|| diary.has("leading 2 next 4")).await;
-        assert!(diary.has("loaded 3 topics 2"), "{:?}", diary.lines());
+        let event_log = ReceivedEvents::default();
+        quorum.subscribe("one", event_log.port());
+        until(|| event_log.has("leading 2 next 4")).await;
+        assert!(event_log.has("loaded 3 topics 2"), "{:?}", event_log.lines());
     });
 }
 
@@ -455,9 +455,9 @@ fn an_observer_follows_the_log_and_falls_back_on_snapshots() {
             ..spec(&far)
         };
         let (quorum, top, end) = start(observer());
-        let diary = Diary::default();
-        quorum.subscribe("one", diary.port());
-        until(|| diary.has("following Some(1)")).await;
+        let event_log = ReceivedEvents::default();
+        quorum.subscribe("one", event_log.port());
+        until(|| event_log.has("following Some(1)")).await;
         for name in ["a", "b", "c"] {
             assert!(matches!(leader.propose(1, None, vec![vec![topic(name)]]).await, Ok(Ok(_))));
         }
@@ -471,7 +471,7 @@ fn an_observer_follows_the_log_and_falls_back_on_snapshots() {
         top.do_send(Stop);
         assert_eq!(end.await, Ok(End::Stopped));
 
-        // While it is away, the leader's log moves on to where only a snapshot leads.
+        // While the observer is away, the leader's log moves so far that only a snapshot can catch it up.
         assert_eq!(leader.propose(1, None, vec![vec![topic("d")]]).await, Ok(Ok(4)));
         let store = Store::open(
             Arc::new(files.after_kill()),
@@ -484,7 +484,7 @@ fn an_observer_follows_the_log_and_falls_back_on_snapshots() {
         leader.offer_image(image(3, 1, &loaded));
         let dir = Path::new("/data/__cluster_metadata-0");
         until(|| snapshot::list(&files, dir).unwrap().len() == 1).await;
-        // One is written at a time, and what is handed in meanwhile is passed over.
+        // One snapshot is written at a time, and images offered meanwhile are skipped.
         until(|| {
             leader.offer_image(image(4, 1, &loaded));
             leader.view().is_some_and(|view| view.log_start_offset() == 5)
@@ -492,10 +492,11 @@ fn an_observer_follows_the_log_and_falls_back_on_snapshots() {
         .await;
         assert_eq!(leader.propose(1, None, vec![vec![topic("e")]]).await, Ok(Ok(5)));
         let (quorum, _top, _) = start(observer());
-        let diary = Diary::default();
-        quorum.subscribe("one", diary.port());
+        let event_log = ReceivedEvents::default();
+        quorum.subscribe("one", event_log.port());
         until(|| quorum.high_watermark() == 6).await;
-        until(|| diary.has("5-5 epoch 1 records 1") || diary.has("loaded 5 topics 5")).await;
+        until(|| event_log.has("5-5 epoch 1 records 1") || event_log.has("loaded 5 topics 5"))
+            .await;
         assert!(snapshot::list(&far, dir).unwrap().contains(&SnapshotId { offset: 5, epoch: 1 }));
         assert_eq!(quorum.view().unwrap().log_start_offset(), 5);
     });
@@ -512,21 +513,21 @@ fn subscribers_begin_with_no_older_state_than_the_leader_has() {
         let dir = Path::new("/data/__cluster_metadata-0");
         until(|| snapshot::list(&files, dir).unwrap().len() == 1).await;
 
-        // Its files are lost, and the leader's snapshot is all that it has at first.
+        // The observer's files are lost, and at first it has only the leader's snapshot.
         let (quorum, _top, _) = start(QuorumSpec {
             me: ReplicaKey::new(2, Uuid::from_bytes([2; 16])),
             peers: Arc::new(Network::of([(9093, &leader)])),
             ..spec(&far)
         });
-        let diary = Diary::default();
-        quorum.subscribe("one", diary.port());
-        until(|| diary.image.lock().is_some()).await;
-        assert!(diary.has("loaded 5 topics 0"), "{:?}", diary.lines());
+        let event_log = ReceivedEvents::default();
+        quorum.subscribe("one", event_log.port());
+        until(|| event_log.image.lock().is_some()).await;
+        assert!(event_log.has("loaded 5 topics 0"), "{:?}", event_log.lines());
     });
 }
 
 #[test]
-fn without_its_actor_the_quorum_refuses() {
+fn requests_fail_while_the_quorums_actor_is_down() {
     let quorum = Quorum::default();
     System::new().block_on(async {
         let answer = quorum.propose(0, None, vec![vec![no_op()]]).await;

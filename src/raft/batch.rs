@@ -1,8 +1,8 @@
-//! Batches of the metadata log: records to bytes, and bytes to what was committed. Never touches a file.
+//! Encodes and decodes the batches of the metadata log. Never touches a file.
 //!
-//! A batch is atomic: it is committed, told and replayed as a whole. A change that must be atomic and is too large for
-//! one batch goes between `BeginTransactionRecord` and `EndTransactionRecord` (KIP-868), which `metadata::loader` sees
-//! to.
+//! A batch is atomic: it is committed, delivered and replayed as a whole. A change that must be atomic and is too large
+//! for one batch goes between `BeginTransactionRecord` and `EndTransactionRecord` (KIP-868), which `metadata::loader`
+//! handles.
 
 use bytes::Bytes;
 
@@ -81,7 +81,7 @@ pub fn decode(bytes: &[u8]) -> impl Iterator<Item = Result<Decoded, Error>> {
     })
 }
 
-/// The quorum's own records among the whole batches in `bytes`, by offset. Others are not looked into.
+/// The control records among the whole batches in `bytes`, by offset. Other batches are not decoded.
 ///
 /// Errors: bytes that are no batch, and as for [`decode`].
 pub fn control(bytes: &[u8]) -> Result<Vec<(Offset, Control)>, Error> {

@@ -1,8 +1,8 @@
 //! Warns of a `controller.quorum.voters` that was edited since this controller last ran, if it could give the cluster
 //! two leaders. Voters that the log names need no such check: they change one at a time.
 //!
-//! Each node reads the setting when it starts. So some nodes count the old voters for a while, and others the new ones.
-//! That is safe where each majority of the old voters shares a node with each majority of the new ones. Otherwise both
+//! Each node reads the setting when it starts. So for a while some nodes use the old voters, and others the new ones.
+//! That is safe if each majority of the old voters shares a node with each majority of the new ones. Otherwise both
 //! sets can elect a leader at once, or the new one can elect a leader without the committed records.
 //!
 //! It is only a warning: the change may have been made on all nodes already, or the other controllers may be lost.

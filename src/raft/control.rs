@@ -153,7 +153,7 @@ pub struct LeaderChange<'a> {
     pub voters: &'a VoterSet,
     /// The voters that elected it.
     pub granting: &'a [NodeId],
-    /// With a level of `kraft.version` the voters are written too.
+    /// If set, this level of `kraft.version` and the voters are written too.
     pub bootstrap: Option<i16>,
 }
 

@@ -29,7 +29,7 @@ pub struct CommittedBatch {
     pub records: Vec<MetadataRecord>,
 }
 
-/// News of the metadata log, in its order.
+/// An event of the metadata log. Events arrive in log order.
 #[derive(Clone, Debug)]
 pub enum QuorumEvent {
     /// Start over from this state.
@@ -39,17 +39,17 @@ pub enum QuorumEvent {
         /// How many bytes of the log no snapshot covers.
         log_bytes: u64,
     },
-    /// This was committed next.
+    /// The next committed batch.
     Committed(Arc<CommittedBatch>),
-    /// This node leads in this epoch. Everything before this offset is committed and was told; the next proposed record
-    /// gets it.
+    /// This node leads in this epoch. Everything before this offset is committed and delivered; the next proposed
+    /// record gets this offset.
     Leading(LeaderEpoch, Offset),
-    /// New voters are to be written. The active controller numbers the log, so it says where: see
+    /// New voters must be written. The active controller assigns the offsets, so it chooses where: see
     /// [`Quorum::write_voters`](crate::Quorum::write_voters).
     VotersDue,
-    /// This node leads, and is no voter any more: when its work is finished, another must lead. See
+    /// This node leads, but was removed from the voters: it must finish its work and resign. See
     /// [`Quorum::resign`](crate::Quorum::resign).
-    Relieved,
-    /// Another node leads, or none is known to.
+    RemovedFromVoters,
+    /// Another node leads, or no leader is known.
     Following(Option<NodeId>),
 }

@@ -1,4 +1,4 @@
-//! The way to the quorum of this process: a handle that survives restarts of the actor, and the messages it sends.
+//! The handle to this process's quorum, which survives restarts of the actor, and the messages that it sends.
 //!
 //! Leader, voters, high watermark and the log's view are shared values that are read without a message. Only requests
 //! that need a decision go to the actor: proposals, fetches of other nodes, elections.
@@ -43,8 +43,8 @@ pub type ProposalAnswer = oneshot::Receiver<Result<Offset, ErrorCode>>;
 #[derive(Clone)]
 pub(super) struct Subscription {
     pub(super) port: Port<QuorumEvent>,
-    /// The number of this subscription under its name. A new number begins again with the loaded state.
-    pub(super) life: u64,
+    /// The generation of the subscription with this name. A new generation restarts from a loaded image.
+    pub(super) incarnation: u64,
 }
 
 /// The values that handle and actor share.
@@ -72,7 +72,7 @@ pub(super) struct Shared {
     /// The subscriptions by name; they outlive the actor.
     pub(super) subscriptions: Mutex<BTreeMap<String, Subscription>>,
     pub(super) presence: Presence,
-    /// The end of the committed records that this node's log has lost by damage, in any life of the actor.
+    /// The end of the committed records that this node's log has lost by damage. Survives restarts of the actor.
     pub(super) lost: Mutex<OffsetAndEpoch>,
     pub(super) metrics: QuorumMetrics,
 }
@@ -187,13 +187,14 @@ pub struct Description {
 /// A fetch of the metadata log, as a replica or an observer sends it.
 #[derive(Clone, Copy, Debug)]
 pub struct LogQuery {
-    /// The replica that fetches; none for one that is not counted.
+    /// The replica that fetches; none if the leader does not track its progress.
     pub replica: Option<ReplicaKey>,
     /// The epoch of the leader that the replica follows.
     pub epoch: LeaderEpoch,
     /// The end of the replica's log.
     pub position: OffsetAndEpoch,
-    /// The high watermark that it knows (KIP-1166); −1 for none, and the greatest offset if it does not say.
+    /// The high watermark that the replica knows (KIP-1166); −1 for none, and the greatest offset if the request has no
+    /// such field.
     pub high_watermark: Offset,
     /// The size limit of the response; the first batch comes whole.
     pub max_bytes: usize,
@@ -228,7 +229,7 @@ pub enum FetchOutcome {
 /// A fetch of a snapshot.
 #[derive(Clone, Copy, Debug)]
 pub struct SnapshotQuery {
-    /// The replica that fetches; none for one that is not counted.
+    /// The replica that fetches; none if the leader does not track its progress.
     pub replica: Option<ReplicaKey>,
     /// The epoch of the leader that is asked.
     pub epoch: LeaderEpoch,
@@ -260,7 +261,7 @@ impl Quorum {
         **self.0.leader.load()
     }
 
-    /// Whether this node leads, or the leader answers it. A node that is left alone may still name the last leader.
+    /// Whether this node leads, or gets responses from the leader. An isolated node may still name the last leader.
     pub fn hears_leader(&self) -> bool {
         self.0.hears_leader.load(Ordering::Acquire)
     }
@@ -345,8 +346,8 @@ impl Quorum {
         self.0.high_watermark.load(Ordering::Acquire)
     }
 
-    /// The high watermark for other nodes. A new leader has none until a record of its own epoch is committed: its
-    /// earlier one may be lower than theirs, and it can change no voters yet.
+    /// The high watermark reported to other nodes. A new leader reports none until a record of its own epoch is
+    /// committed: its earlier value may be lower than theirs, and it cannot change voters yet.
     fn told_high_watermark(&self) -> Offset {
         let committed = self.high_watermark();
         if committed > self.0.epoch_start.load(Ordering::Acquire) { committed } else { -1 }
@@ -357,21 +358,21 @@ impl Quorum {
         self.0.view.load_full()
     }
 
-    /// Tells `port` of the committed log, from a loaded state on, for as long as the process lives. Subscribing again
-    /// under the same name begins again with the state, as a restarted actor needs.
+    /// Sends the committed log to `port`, starting from a loaded image, for as long as the process lives. Subscribing
+    /// again under the same name starts over from an image, as a restarted actor needs.
     pub fn subscribe(&self, name: &str, port: Port<QuorumEvent>) {
         let mut subscriptions = self.0.subscriptions.lock();
-        let life = subscriptions.get(name).map_or(0, |old| old.life + 1);
-        subscriptions.insert(name.to_owned(), Subscription { port, life });
+        let incarnation = subscriptions.get(name).map_or(0, |old| old.incarnation + 1);
+        subscriptions.insert(name.to_owned(), Subscription { port, incarnation });
         drop(subscriptions);
-        // While the actor is down this is lost, and needless: it looks when it starts.
+        // While the actor is down this message is lost, which is harmless: it reads the subscriptions when it starts.
         let _ = self.0.actor.try_send(Subscribed);
     }
 
-    /// Appends `batches`, each atomic, if this node leads in `epoch` and, where `first` is given, the next offset is
-    /// that. Returns at once; the receiver learns of the commit. Proposals take effect in their order.
+    /// Appends `batches`, each atomic, if this node leads in `epoch` and `first`, if given, is the next offset. Returns
+    /// at once; the receiver learns of the commit. Proposals take effect in their order.
     ///
-    /// Errors: `NOT_CONTROLLER` (another leads, the offset is another, the quorum is overloaded or restarting: begin
+    /// Errors: `NOT_CONTROLLER` (another node leads, the offset is wrong, the quorum is overloaded or restarting: begin
     /// again from a loaded state), `INVALID_REQUEST` (no records), `UNKNOWN_SERVER_ERROR` (encoding has failed).
     pub fn propose(
         &self,
@@ -390,13 +391,13 @@ impl Quorum {
 
     /// Hands the leadership to another voter, if there is one. For a node that will stop soon and still answers.
     pub fn resign(&self) {
-        // Lost while the actor is down: then this node does not lead.
+        // The message is lost while the actor is down, but then this node does not lead.
         let _ = self.0.actor.try_send(Resign);
     }
 
     /// Offers an image of the committed metadata, to be written as a snapshot. One that is not new is ignored.
     pub fn offer_image(&self, image: Arc<Image>) {
-        // Lost while the actor is down: another will come.
+        // The message is lost while the actor is down; a later image will be offered.
         let _ = self.0.actor.try_send(OfferImage(image));
     }
 
@@ -420,9 +421,8 @@ impl Quorum {
         self.ask(Describe).await?
     }
 
-    /// Serves a fetch of the metadata log: at once if there is something, else when there is. A voter is sent records
-    /// as soon as they are written, since they are committed only when it has them; an observer when they are
-    /// committed.
+    /// Serves a fetch of the metadata log, and waits for new data if there is none. A voter is sent records as soon as
+    /// they are written, since they are committed only when it has them; an observer when they are committed.
     pub async fn fetch(&self, query: LogQuery) -> LogAnswer {
         let answer = self.fetch_once(query).await;
         let waits = matches!(&answer.outcome, Ok(FetchOutcome::Records(data)) if data.is_empty());
@@ -433,8 +433,8 @@ impl Quorum {
         let epoch = self.leader_and_epoch();
         let position = query.position.offset;
         let votes = query.replica.is_some_and(|replica| self.voters().contains(replica));
-        // Records that the fetcher has already may have been committed since its last fetch. If it does not say what it
-        // knows to be committed, it knows no more than this answer would tell.
+        // Records that the fetcher already has may have been committed since its last fetch. If it does not send its
+        // high watermark, assume the one in this response.
         let epoch_start = self.0.epoch_start.load(Ordering::Acquire);
         let known = query.high_watermark.min(answer.high_watermark);
         let committed = position.min(known).max(epoch_start);
@@ -489,7 +489,8 @@ impl Quorum {
     }
 }
 
-/// Reads on this thread only from the page cache. The quorum's actor has just answered, so its disk does.
+/// Reads on this thread only from the page cache, and otherwise on the blocking pool. The quorum's actor has just
+/// answered, so the disk is responsive.
 async fn read(view: &Arc<PartitionView>, query: LogQuery) -> Result<FetchOutcome, ErrorCode> {
     let (from, up_to) = (query.position.offset, view.log_end_offset());
     let range = ReadRange { from, up_to, max_bytes: query.max_bytes, min_one: true };
@@ -564,7 +565,7 @@ mod tests {
         for (epoch, pre_vote) in [(1, true), (2, false)] {
             machine.step(Event::Voted { voter: 2, epoch, pre_vote, vote }, 10_000);
         }
-        // Its first record is at 10. Others may know that more than 7 is committed.
+        // The leader's first record is at offset 10. Other nodes may know a high watermark above 7.
         assert_eq!((told(&machine, 7), told(&machine, 10), told(&machine, 11)), (-1, -1, 11));
     }
 }

@@ -2,8 +2,8 @@
 //!
 //! The pure part is [`machine::Machine`]: `step(event, now)` gives [`machine::step::Effect`]s. A node has one
 //! [`machine::role::Role`]. The [`voters::VoterSet`] is written in the log itself (KIP-853) or fixed in the
-//! configuration. Epoch, leader and vote of a node are its [`quorum_state`], on the disk before a message that rests on
-//! them leaves.
+//! configuration. A node's epoch, leader and vote are its [`quorum_state`], which is on disk before a message that
+//! depends on it is sent.
 //!
 //! The actor carries out the effects over [`vltava_log::Log`]: all proposals that wait while one sync is under way are
 //! appended and synced together. The rest of the process holds a [`handle::Quorum`], which survives restarts of the
@@ -16,12 +16,12 @@
 //! 2. [`machine::step`]: events and effects, the whole interface of the machine on one page.
 //! 3. [`machine::role`], [`machine`], `elections`, `transitions` and `following`, and [`machine::leader`];
 //!    [`machine::history`], `changes` and `membership` for voters that come and go.
-//! 4. [`store`]: the files; [`batch`], [`control`] and [`quorum_state`] are their contents. `repair` mends them before
-//!    they are opened: the log with `log_repair`, the latest snapshot with `snapshot_backup`. `configured` compares the
-//!    configured voters with those of the last life.
+//! 4. [`store`]: the files; [`batch`], [`control`] and [`quorum_state`] are their contents. `repair` repairs them
+//!    before they are opened: the log with `log_repair`, the latest snapshot with `snapshot_backup`. `configured`
+//!    compares the configured voters with those of the last run.
 //! 5. [`actor`]: events in, effects out, files and timers in between. `core` is its state while the files are open,
 //!    `writer` writes them, `incoming` answers other nodes, `fetcher` and `messenger` send requests to them over
-//!    [`peers`], `changer` has what changes the voters.
+//!    [`peers`], `changer` handles changes of the voters.
 //! 6. [`handle`] and [`events`]: the interface for the rest of the process; `subscriber` delivers the events.
 //!
 //! # The roles
@@ -54,7 +54,7 @@
 //!
 //! # What must stay true
 //!
-//! * The epoch never goes back; what was committed stays so; both are asserted after each step.
+//! * The epoch and the committed offset never go back; both are asserted after each step.
 //! * One voter changes at a time: a change begins when the one before it is committed, and a record of the leader's own
 //!   epoch is.
 //! * A node votes once an epoch, and the vote is on its disk before it is sent.
@@ -80,7 +80,7 @@ mod configured;
 // The decisions.
 pub mod machine;
 
-// News of the metadata log, for subscribers.
+// Events of the metadata log, for subscribers.
 pub mod events;
 
 // Leader changes and voters, as records.
@@ -100,7 +100,7 @@ pub mod presence;
 // The files.
 pub mod store;
 
-// A subscriber of the committed log, told at its own pace.
+// A subscriber of the committed log, served at its own pace.
 mod subscriber;
 
 // The actor.

@@ -1,10 +1,10 @@
-//! Repairs the metadata log if a batch of it is damaged. To open a log cuts it before its first damaged batch. That is
-//! not enough here, because committed records may come behind it:
+//! Repairs the metadata log if a batch of it is damaged. Opening a log truncates it at its first damaged batch. That is
+//! not enough here, because committed records may follow the damage:
 //!
-//! * Where a snapshot covers the damage, the log begins anew behind the snapshot, with all that follows.
+//! * If a snapshot covers the damage, the log restarts at the snapshot's end, and keeps all later records.
 //! * A torn end was never committed, and is cut off.
-//! * Committed records that are lost here come from the leader again. Until then this node votes for nobody who lacks
-//!   them, and does not stand for election. The only voter does not start: the operator decides how to go on.
+//! * Lost committed records are fetched from the leader again. Until then this node votes for no candidate that lacks
+//!   them, and does not stand for election. A sole voter refuses to start: the operator decides how to go on.
 //!
 //! The checksum of a batch covers neither its offset nor its epoch. But in this log no offset is missing, and an epoch
 //! begins with a control batch, the change of leader.
@@ -18,18 +18,18 @@ use crate::machine::shape::OffsetAndEpoch;
 use crate::store::control_of;
 use vltava_log::files::{Durability, Files, remove_if_there, replace};
 use vltava_log::names;
-use vltava_log::salvage::sound_batches;
+use vltava_log::salvage::intact_batches;
 use vltava_log::scan::{Bad, Scanner};
 use vltava_metadata::snapshot::{self, BATCH_UNPACKED_MAX, SnapshotId};
 use vltava_protocol::error::Error;
 use vltava_protocol::types::{LeaderEpoch, Millis, Offset};
 use vltava_protocol::wire::records::{Batch, BatchHeader, split};
 
-/// Records that are so much older than the last ones were committed, and are no torn end: a leader without a majority
-/// resigns after seconds, and systems write everything to their disks within a minute.
+/// Records that are this much older than the last ones were committed, and are not a torn tail: a leader without a
+/// majority resigns after seconds, and operating systems flush their caches within a minute.
 const SETTLED_MS: Millis = 120_000;
 
-/// The batch that must come next in a sound log.
+/// The batch that must come next in an intact log.
 #[derive(Clone, Copy, Debug)]
 struct Expected {
     offset: Offset,
@@ -42,7 +42,7 @@ impl Expected {
         Self { offset, last_epoch: None }
     }
 
-    /// Whether this batch is the expected one. Then the next one is expected behind it.
+    /// Whether this batch is the expected one. If so, advances to the next.
     fn accepts(&mut self, header: &BatchHeader) -> bool {
         let epoch = header.partition_leader_epoch;
         let is_led = |last: LeaderEpoch| epoch == last || epoch > last && header.is_control();
@@ -59,10 +59,10 @@ impl Expected {
 /// A file of records, and the offset in its name.
 type Segment = (Offset, PathBuf);
 
-/// The first place at which the log is not sound.
+/// The first damaged position in the log.
 #[derive(Debug)]
 struct Damage {
-    /// The end of the sound batches before it.
+    /// The end of the intact batches before the damage.
     offset: Offset,
     /// The segment that it is in, by its first offset.
     segment: Offset,
@@ -70,8 +70,8 @@ struct Damage {
     position: u64,
 }
 
-/// Repairs the log in `dir`, if it is damaged. Gives the end of the committed records that are lost here, if any are.
-/// `is_only` says whether this node is the only one of these voters.
+/// Repairs the log in `dir`, if it is damaged. Returns the end of the lost committed records, if there are any.
+/// `is_only` says whether this node is the sole voter.
 ///
 /// Errors: `Io`; `Corrupt` if the only voter has lost committed records. Then the files are left as they are.
 pub(super) fn repair(
@@ -83,7 +83,7 @@ pub(super) fn repair(
     let Some(damage) = find_damage(files, &segments)? else { return Ok(None) };
     let latest = snapshot::list(files, dir)?.pop();
     let covered = latest.map_or(0, |id| id.offset);
-    let sound = SoundBatches::read(files, &segments, covered)?;
+    let sound = IntactBatches::read(files, &segments, covered)?;
     let lost = sound.lost();
     let segment = dir.join(names::file(damage.segment, names::LOG));
     if let Some(lost) = lost
@@ -92,7 +92,7 @@ pub(super) fn repair(
         return Err(refusal(&segments, &segment, &damage, lost.offset));
     }
     tracing::warn!(segment = %segment.display(), offset = damage.offset, position = damage.position,
-        "the metadata log is not sound from here on");
+        "the metadata log is damaged at this position");
     match damage.offset < covered {
         true => begin_at(files, dir, &segments, covered, &sound.contiguous)?,
         false => cut(files, dir, &segments, &damage)?,
@@ -100,19 +100,19 @@ pub(super) fn repair(
     if let Some(OffsetAndEpoch { offset: end, .. }) = lost {
         tracing::warn!(
             end,
-            "committed records are lost here, and must come from another controller. Until then this node votes for \
-             none that lacks them. Its next start takes that back"
+            "this node has lost committed metadata records, and must fetch them from another controller. Until then \
+             it votes for no candidate that lacks them; a restart lifts that restriction"
         );
     }
     Ok(lost)
 }
 
-/// The voters by the latest snapshot and the sound batches.
+/// The voter history from the latest snapshot and the intact batches.
 fn read_history(
     files: &dyn Files,
     dir: &Path,
     latest: Option<SnapshotId>,
-    sound: &SoundBatches,
+    sound: &IntactBatches,
 ) -> Result<History, Error> {
     let mut history = History::default();
     if let Some(id) = latest {
@@ -125,9 +125,9 @@ fn read_history(
     Ok(history)
 }
 
-/// The error of the only voter, which has lost the committed records up to `lost`: the operator decides. Later segments
-/// have to go with the records before them, or the next start would refuse those. A running broker cuts no committed
-/// records off, so it must restart if it has more than the copy.
+/// The error for a sole voter that has lost the committed records up to `lost`: the operator decides. Later segments
+/// must be deleted with the truncation, or the next start would refuse them. A running broker never truncates committed
+/// records, so it must restart if it has more than the restored log.
 fn refusal(segments: &[Segment], segment: &Path, damage: &Damage, lost: Offset) -> Error {
     let later = segments.iter().filter(|(base, _)| *base > damage.segment);
     let later: Vec<String> = later.map(|(_, path)| path.display().to_string()).collect();
@@ -191,21 +191,22 @@ fn check_next(scanner: &mut Scanner<'_>, expected: &mut Expected) -> Result<Opti
     Ok(Some(expected.accepts(&found.header)))
 }
 
-/// The sound batches of a damaged log that no snapshot covers.
+/// The intact batches of a damaged log that no snapshot covers.
 #[derive(Debug, Default)]
-struct SoundBatches {
-    /// Those that follow the snapshot without a gap.
+struct IntactBatches {
+    /// The batches that follow the snapshot without a gap.
     contiguous: Vec<u8>,
-    /// Those behind the next damage.
+    /// The batches after the next damaged one.
     separated: Vec<u8>,
 }
 
-impl SoundBatches {
+impl IntactBatches {
     fn read(files: &dyn Files, segments: &[Segment], covered: Offset) -> Result<Self, Error> {
         let (mut sound, mut expected) = (Self::default(), Expected::at(covered));
         for (base, path) in segments {
             let mut before = *base;
-            // A damaged offset agrees with neither neighbour. So a batch that the one before does not place waits.
+            // A damaged base offset matches neither neighbour. So a batch that does not continue the previous one is
+            // held until the next one confirms it.
             let mut waiting: Option<(BatchHeader, Vec<u8>)> = None;
             let see = |batch: &Batch<'_>| {
                 let header = *batch.header();
@@ -220,7 +221,7 @@ impl SoundBatches {
                 }
             };
             let read =
-                files.open(path).and_then(|file| sound_batches(&*file, BATCH_UNPACKED_MAX, see));
+                files.open(path).and_then(|file| intact_batches(&*file, BATCH_UNPACKED_MAX, see));
             read.map_err(Error::io(path.display()))?;
         }
         Ok(sound)
@@ -251,8 +252,8 @@ impl SoundBatches {
     }
 }
 
-/// Lets the log begin at `start` with these batches. After a crash in between the later segments repeat some of them,
-/// and are cut off.
+/// Rewrites the log to begin at `start` with these batches. After a crash midway, the later segments repeat some of
+/// them, and are truncated.
 fn begin_at(
     files: &dyn Files,
     dir: &Path,
@@ -266,7 +267,7 @@ fn begin_at(
     others.rev().try_for_each(|(base, _)| remove(files, dir, *base))
 }
 
-/// Cuts the log before the damage, from its end on: a crash in between leaves no gap.
+/// Truncates the log at the damage, last segment first, so that a crash midway leaves no gap.
 fn cut(files: &dyn Files, dir: &Path, segments: &[Segment], damage: &Damage) -> Result<(), Error> {
     let first = segments.first().map_or(0, |(base, _)| *base);
     for (base, path) in segments.iter().rev().take_while(|(base, _)| *base >= damage.segment) {
@@ -428,7 +429,7 @@ mod tests {
     }
 
     #[test]
-    fn a_voter_that_has_lost_records_helps_nobody_to_lead_without_them() {
+    fn a_voter_that_has_lost_records_votes_for_no_candidate_without_them() {
         let voters = VoterSet::fixed("C", [(1, "a", 1), (2, "b", 1), (3, "c", 1)]);
         let mut machine = damaged_voter(voters);
         let mut votes_for = |end: Offset| {

@@ -36,7 +36,7 @@ fn observer(files: &MemoryFiles, peers: &Arc<Network>) -> QuorumSpec {
 }
 
 #[test]
-fn an_observer_without_room_keeps_to_its_leader_and_waits() {
+fn an_observer_with_a_full_disk_keeps_its_leader_and_retries() {
     System::new().block_on(async {
         let (files, far) = (MemoryFiles::new(), MemoryFiles::new());
         let (leader, _top, _) = start(spec(&files));
@@ -50,7 +50,7 @@ fn an_observer_without_room_keeps_to_its_leader_and_waits() {
         let _observing = top.start();
         leads(&quorum, 1).await;
         far.set_capacity(Some(far.used()));
-        // The leader's successor leads in a new epoch, which has no room either.
+        // The restarted leader has a new epoch, which the observer has no room to write either.
         files.fail_next(Call::Sync, std::io::ErrorKind::Other);
         let lost = leader.propose(1, None, vec![vec![topic("a")]]).await;
         assert!(!matches!(lost, Ok(Ok(_))), "{lost:?}");
@@ -82,13 +82,13 @@ fn an_observer_asks_again_when_the_wall_clock_is_set_back() {
         };
         until(|| asked(1)).await;
         clock.set_by(-3_600_000);
-        // One may have been due.
+        // One fetch may have been due before the clock changed.
         until(|| asked(4)).await;
     });
 }
 
 #[test]
-fn an_observer_passes_over_damage_in_its_leaders_log() {
+fn an_observer_skips_damage_in_its_leaders_log() {
     System::new().block_on(async {
         let (files, far) = (MemoryFiles::new(), MemoryFiles::new());
         let (leader, top, end) = start(spec(&files));
@@ -99,7 +99,7 @@ fn an_observer_passes_over_damage_in_its_leaders_log() {
         observing.do_send(Stop);
         assert_eq!(observed.await, Ok(End::Stopped));
 
-        // Enough for an index: what is before its last entry is not checked when the log is opened.
+        // Enough records for an index entry: data before the last entry is not checked when the log is opened.
         let mut last: Offset = 0;
         for _ in 0..200 {
             let committed = leader.propose(1, None, vec![vec![no_op()]]).await;
@@ -123,7 +123,7 @@ fn an_observer_passes_over_damage_in_its_leaders_log() {
 }
 
 #[test]
-fn an_observer_joins_a_leader_whose_log_has_begun_anew() {
+fn an_observer_joins_a_leader_whose_log_was_reset() {
     System::new().block_on(async {
         let (files, far) = (MemoryFiles::new(), MemoryFiles::new());
         let dir = Path::new("/data/__cluster_metadata-0");
@@ -153,7 +153,7 @@ fn an_observer_joins_a_leader_whose_log_has_begun_anew() {
 }
 
 #[test]
-fn an_observer_begins_with_all_that_it_knew() {
+fn a_restarted_observer_starts_with_all_the_metadata_it_had() {
     System::new().block_on(async {
         let (files, far) = (MemoryFiles::new(), MemoryFiles::new());
         let (leader, _top, _) = start(spec(&files));
@@ -192,7 +192,7 @@ fn an_observer_gives_up_a_snapshot_of_records_that_its_leader_has_lost() {
         observing.do_send(Stop);
         assert_eq!(observed.await, Ok(End::Stopped));
 
-        // The operator has given up the end of the only controller's log. It is shorter than the snapshot reaches.
+        // The operator has truncated the only controller's log. It now ends before the observer's snapshot does.
         let (leader, _top, _) = start(spec(&earlier));
         leads(&leader, 2).await;
         let network = Arc::new(Network::of([(9093, &leader)]));

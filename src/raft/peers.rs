@@ -1,7 +1,7 @@
-//! The way to the controller listeners of other nodes. Decides nothing, and retries nothing.
+//! Connections to the controller listeners of other nodes. Decides nothing, and retries nothing.
 //!
-//! A controller serves the requests of one connection one after the other, and a fetch waits there for news. So the
-//! requests of elections have connections of their own, and so have changes of the voters, which wait for commits.
+//! A controller serves the requests of one connection one after the other, and a fetch waits there for new records. So
+//! the requests of elections have connections of their own, and so have changes of the voters, which wait for commits.
 
 use std::pin::Pin;
 use std::sync::Arc;
@@ -29,7 +29,7 @@ use vltava_protocol::wire::messages::update_raft_voter::{
 };
 use vltava_protocol::wire::messages::vote::{VoteRequest, VoteResponse};
 
-/// A response on its way.
+/// A future response.
 pub type Answer<T> = Pin<Box<dyn Future<Output = Result<T, ClientError>> + Send>>;
 
 /// Host and port.
@@ -37,8 +37,8 @@ pub type Address = (String, u16);
 
 macro_rules! peers {
     ($($(#[$doc:meta])* $name:ident($pool:ident, $request:ident) -> $response:ident;)*) => {
-        /// The way to other nodes' controller listeners. A response comes within the request's own time limit, or is an
-        /// error.
+        /// Sends requests to other nodes' controller listeners. Each ends within its own time limit, with a response or
+        /// an error.
         pub trait Peers: Send + Sync {
             $($(#[$doc])* fn $name(&self, to: &Address, request: $request) -> Answer<$response>;)*
         }

@@ -1,7 +1,7 @@
 //! [`Presence`]: which nodes are known to be gone, because the system has closed all of their connections or refuses
 //! new ones. A hanging node, or one behind a broken network, is not among them: its connections stay open.
 //!
-//! The active controller fences a broker by this long before the session of its heartbeats ends.
+//! This lets the active controller fence a dead broker long before its heartbeat session expires.
 
 use std::collections::BTreeMap;
 use std::sync::{Arc, Weak};
@@ -18,7 +18,7 @@ const NODES_MAX: usize = 4_096;
 pub struct Link {
     /// Whether the node has no connection left, or refuses one.
     pub is_lost: bool,
-    /// How often it has come back after such a loss.
+    /// How often the node has reconnected after losing all connections.
     pub returns: u64,
 }
 
@@ -36,12 +36,12 @@ impl Node {
     }
 }
 
-/// See the module. The connections of other nodes to this one.
+/// Tracks the connections of other nodes to this one.
 #[derive(Debug, Default)]
 pub struct Presence(Mutex<BTreeMap<NodeId, Node>>);
 
 impl Presence {
-    /// The node has sent a request over a connection that drops `connection` with its end.
+    /// Notes a request from the node. `connection` is dropped when its connection closes.
     pub fn heard(&self, id: NodeId, connection: &Arc<()>) {
         let mut nodes = self.0.lock();
         if nodes.len() >= NODES_MAX {
@@ -66,7 +66,7 @@ impl Presence {
         node.refuses = !node.is_connected();
     }
 
-    /// Another node leads. Connections to this one say nothing any more.
+    /// Forgets all links, because another node leads and connections to this one mean nothing now.
     pub fn forget(&self) {
         self.0.lock().clear();
     }

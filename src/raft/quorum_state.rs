@@ -1,6 +1,6 @@
 //! The election state of a node, in the form of Kafka's file `quorum-state`: one JSON object in version 0 (fixed
-//! voters) or 1 (voters in the log, KIP-853). Only the text: the actor makes it durable before a message that rests on
-//! it leaves.
+//! voters) or 1 (voters in the log, KIP-853). Only the text: the actor makes it durable before a message that depends
+//! on it is sent.
 //!
 //! ```text
 //! {"leaderId":1,"leaderEpoch":7,"votedId":-1,"votedDirectoryId":"AAAAAAAAAAAAAAAAAAAAAA","data_version":1}
@@ -177,7 +177,7 @@ mod tests {
     }
 
     #[test]
-    fn nonsense_is_refused() {
+    fn invalid_files_are_refused() {
         for text in [
             "",
             "{}",

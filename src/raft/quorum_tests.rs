@@ -136,7 +136,7 @@ fn a_new_leader_takes_over_from_one_that_stops_and_one_that_is_cut_off() {
         until(|| voters.members[&second].quorum.leader_and_epoch().leader_id != Some(second)).await;
         let second = voters.elect(&[1, 2, 3]).await;
 
-        // A leader without followers commits nothing, and what it wrote gives way.
+        // A leader without followers commits nothing, and its uncommitted records are overwritten.
         voters.network.set_cut(port(second), true);
         let quorum = voters.members[&second].quorum.clone();
         let lost = quorum.propose(quorum.leader_and_epoch().epoch, None, vec![vec![topic("lost")]]);
@@ -168,8 +168,8 @@ fn a_voter_with_a_full_disk_gives_no_vote_and_lives_on() {
         let state = Path::new("/data/__cluster_metadata-0/quorum-state");
         let before = full.files.read(state).expect("a state");
         voters.network.set_cut(port(leader), true);
-        // The test asks in the other voter's name. That one may never stand: if the full one stands first, it has
-        // its files closed nearly all the time, and grants no pre-vote.
+        // The test sends the vote request in the other voter's name. That voter may never become a candidate: if the
+        // voter with the full disk tries first, its files are closed nearly all the time, and it grants no pre-vote.
         let epoch = full.quorum.leader_and_epoch().epoch;
         let request = ElectionRequest::Vote {
             candidate: key(others[1]),

@@ -1,5 +1,5 @@
 //! Repairs the files of the quorum before they are opened: the latest snapshot from its backup, and the log from its
-//! sound batches.
+//! intact batches.
 
 use std::path::Path;
 use std::sync::Arc;

@@ -2,8 +2,8 @@
 //! missing, old or damaged, and read when the snapshot's own file is damaged. It counts only if it names the very
 //! snapshot that the log has.
 //!
-//! The log below a snapshot is deleted, so without a backup that one file is all that the only controller of a quorum
-//! has of the cluster.
+//! The log below a snapshot is deleted, so without a backup that one file would be a sole controller's only record of
+//! the cluster.
 
 use std::path::Path;
 
@@ -13,8 +13,8 @@ use vltava_metadata::snapshot::{self, SnapshotId};
 use vltava_metadata::store::SnapshotBackup;
 use vltava_protocol::error::Error;
 
-/// The latest snapshot in `dir`, repaired from the backup if its file is damaged. None if there is no snapshot but that
-/// of formatting.
+/// The latest snapshot in `dir`, repaired from the backup if its file is damaged. None if there is only the bootstrap
+/// snapshot.
 ///
 /// # Errors
 /// `Io`; `Corrupt` where neither the file nor the backup is whole.
@@ -51,16 +51,16 @@ pub(super) fn refresh(files: &dyn Files, dir: &Path, id: SnapshotId, backup: &Sn
     let read = snapshot::read(files, dir, id);
     match read.and_then(|bytes| Ok((snapshot::image(&bytes, id)?.0, bytes))) {
         Ok((image, bytes)) => keep(backup, &image, &bytes),
-        // It may have given way to a later one meanwhile.
+        // A later snapshot may have replaced it meanwhile.
         Err(Error::Io(error)) if error.kind() == std::io::ErrorKind::NotFound => {}
-        Err(error) => tracing::warn!(%error, "a metadata snapshot is not backed up"),
+        Err(error) => tracing::warn!(%error, "cannot back up a metadata snapshot"),
     }
 }
 
 /// Backs up a snapshot that was just written. A failure costs only the backup.
 pub(super) fn keep(backup: &SnapshotBackup, image: &Image, bytes: &[u8]) {
     if let Err(error) = backup.save(image, bytes) {
-        tracing::warn!(%error, "a metadata snapshot is not backed up");
+        tracing::warn!(%error, "cannot back up a metadata snapshot");
     }
 }
 
@@ -95,7 +95,7 @@ mod tests {
         assert_eq!(repair(&Disk, dir, &backup).expect("repaired"), Some(id));
         assert_eq!(std::fs::read(&path).expect("read"), bytes);
 
-        // A backup of nothing, or of another snapshot, is no help, and is replaced.
+        // An empty backup, or one of another snapshot, is useless, and is replaced.
         std::fs::remove_dir_all(dir.join(vltava_metadata::store::STORE_DIR)).expect("removed");
         std::fs::write(dir.join(vltava_metadata::store::STORE_DIR), b"nonsense").expect("written");
         std::fs::write(&path, &damaged).expect("written");

@@ -1,14 +1,14 @@
-//! A subscriber of the committed log, and how far it has been told. A slow one holds up nobody: events that it has not
-//! taken are read from the log again.
+//! A subscriber of the committed log, and its position. A slow one holds up nobody: events that it has not taken are
+//! read from the log again.
 //!
 //! ```text
 //! Following ──▶ Loaded(image up to n) ──▶ Committed(n …) ──▶ Committed(…) ──▶ Leading(epoch, next offset)
 //!    ▲ as soon as a leader is known           ╰── each once, in order ──╯        if this node leads, after all else
 //! ```
 //!
-//! Behind `Leading` come the requests of the quorum to the active controller, `VotersDue` and `Relieved`.
+//! After `Leading` come the quorum's requests to the active controller, `VotersDue` and `RemovedFromVoters`.
 //!
-//! A full mailbox is tried again after a few milliseconds. A subscriber that is down begins again with the state,
+//! A full mailbox is tried again after a few milliseconds. A subscriber that is down starts over from a loaded image,
 //! because its successor knows nothing.
 
 use std::collections::VecDeque;
@@ -29,7 +29,7 @@ pub(super) trait Source {
     fn end(&self) -> Offset;
     /// The leader, and the id of this node.
     fn leader(&self) -> (LeaderAndEpoch, NodeId);
-    /// The number of the voters' change that the active controller is to write, and whether it should give up.
+    /// The number of the voter change that the active controller must write, and whether it must resign.
     fn wishes(&self) -> (Option<u64>, bool);
     /// The committed state, and how many bytes of the log no snapshot covers.
     fn load(&mut self) -> Result<(Arc<Image>, u64), Error>;
@@ -39,10 +39,10 @@ pub(super) trait Source {
     fn read(&self, from: Offset) -> Result<Vec<Arc<CommittedBatch>>, Error>;
 }
 
-/// The outcome of telling a subscriber.
+/// The outcome of delivering events to a subscriber.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) enum Told {
-    /// Everything that there is.
+pub(super) enum DeliveryOutcome {
+    /// The subscriber has received all events.
     All,
     /// Its mailbox is full, or it is down: try again.
     Again,
@@ -53,30 +53,37 @@ pub(super) enum Told {
 pub(super) struct Subscriber {
     port: Port<QuorumEvent>,
     /// The number of the subscription under this name.
-    pub(super) life: u64,
-    /// The next offset to tell; none before a state was loaded.
+    pub(super) incarnation: u64,
+    /// The next offset to deliver; none before a state was loaded.
     next: Option<Offset>,
     /// Read from the source and not yet taken.
     queue: VecDeque<Arc<CommittedBatch>>,
-    /// The leader that it was told.
+    /// The leader that the subscriber last heard of.
     leader: Option<LeaderAndEpoch>,
-    /// The wishes that it was told.
+    /// The quorum's requests that the subscriber has last received.
     wishes: (Option<u64>, bool),
 }
 
 impl Subscriber {
-    /// A subscriber that has been told nothing.
-    pub(super) const fn new(port: Port<QuorumEvent>, life: u64) -> Self {
-        Self { port, life, next: None, queue: VecDeque::new(), leader: None, wishes: (None, false) }
+    /// A subscriber that has received nothing.
+    pub(super) const fn new(port: Port<QuorumEvent>, incarnation: u64) -> Self {
+        Self {
+            port,
+            incarnation,
+            next: None,
+            queue: VecDeque::new(),
+            leader: None,
+            wishes: (None, false),
+        }
     }
 
-    /// Begins again with the state.
+    /// Starts over from a loaded image.
     pub(super) fn restart(&mut self) {
         (self.next, self.leader, self.wishes) = (None, None, (None, false));
         self.queue.clear();
     }
 
-    /// The first offset it has not been told; none before a state was loaded.
+    /// The first offset that it has not received; none before a state was loaded.
     pub(super) const fn next(&self) -> Option<Offset> {
         self.next
     }
@@ -92,18 +99,18 @@ impl Subscriber {
         }
     }
 
-    /// Tells all that it does not know, as far as its mailbox has room.
+    /// Delivers all outstanding events, as far as the subscriber's mailbox has room.
     ///
     /// Errors: the source's.
-    pub(super) fn tell(&mut self, source: &mut dyn Source) -> Result<Told, Error> {
+    pub(super) fn tell(&mut self, source: &mut dyn Source) -> Result<DeliveryOutcome, Error> {
         let (leader, me) = source.leader();
         if leader.leader_id != Some(me) && self.leader != Some(leader) {
             if !self.send(QuorumEvent::Following(leader.leader_id)) {
-                return Ok(Told::Again);
+                return Ok(DeliveryOutcome::Again);
             }
             self.leader = Some(leader);
         }
-        let Some(high_watermark) = source.high_watermark() else { return Ok(Told::All) };
+        let Some(high_watermark) = source.high_watermark() else { return Ok(DeliveryOutcome::All) };
         if self.next.is_some_and(|next| next < source.start()) {
             self.restart();
         }
@@ -111,7 +118,7 @@ impl Subscriber {
             let (image, log_bytes) = source.load()?;
             let next = image.provenance.snapshot_offset();
             if !self.send(QuorumEvent::Loaded { image, log_bytes }) {
-                return Ok(Told::Again);
+                return Ok(DeliveryOutcome::Again);
             }
             self.next = Some(next);
         }
@@ -126,7 +133,7 @@ impl Subscriber {
             debug_assert!(batch.first <= next, "a gap from {next} to {}", batch.first);
             let last = batch.last;
             if last >= next && !self.send(QuorumEvent::Committed(batch)) {
-                return Ok(Told::Again);
+                return Ok(DeliveryOutcome::Again);
             }
             self.queue.pop_front();
             self.next = Some(next.max(last + 1));
@@ -139,31 +146,31 @@ impl Subscriber {
             && self.leader != Some(leader)
         {
             if !self.send(QuorumEvent::Leading(leader.epoch, high_watermark)) {
-                return Ok(Told::Again);
+                return Ok(DeliveryOutcome::Again);
             }
             (self.leader, self.wishes) = (Some(leader), (None, false));
         }
         if leader.leader_id == Some(me) && self.leader == Some(leader) {
             return Ok(self.wish(source.wishes()));
         }
-        Ok(Told::All)
+        Ok(DeliveryOutcome::All)
     }
 
-    /// Tells each wish of the quorum once.
-    fn wish(&mut self, (due, is_relieved): (Option<u64>, bool)) -> Told {
+    /// Delivers each request of the quorum once.
+    fn wish(&mut self, (due, is_relieved): (Option<u64>, bool)) -> DeliveryOutcome {
         if due.is_some() && self.wishes.0 != due {
             if !self.send(QuorumEvent::VotersDue) {
-                return Told::Again;
+                return DeliveryOutcome::Again;
             }
             self.wishes.0 = due;
         }
         if is_relieved && !self.wishes.1 {
-            if !self.send(QuorumEvent::Relieved) {
-                return Told::Again;
+            if !self.send(QuorumEvent::RemovedFromVoters) {
+                return DeliveryOutcome::Again;
             }
             self.wishes.1 = true;
         }
-        Told::All
+        DeliveryOutcome::All
     }
 }
 
@@ -174,7 +181,7 @@ mod tests {
     use super::*;
     use vltava_metadata::Provenance;
 
-    /// A log that begins where nothing more is committed.
+    /// A source whose log starts at its high watermark.
     struct Shortened {
         start: Offset,
         end: Offset,
@@ -212,7 +219,7 @@ mod tests {
     }
 
     #[test]
-    fn a_subscriber_whose_next_records_are_gone_begins_again_with_the_state() {
+    fn a_subscriber_whose_next_records_are_gone_restarts_from_an_image() {
         let loaded = Arc::new(Mutex::new(Vec::new()));
         let told = Arc::clone(&loaded);
         let port = Port::from_fn(move |event| {

@@ -54,7 +54,7 @@ pub(super) fn thread_clock() -> Clock {
     clock
 }
 
-/// The quorums by the port of their voters; what is not here refuses connections.
+/// The quorums by the port of their voters; other ports refuse connections.
 #[derive(Default)]
 pub(super) struct Network {
     quorums: Mutex<BTreeMap<u16, Quorum>>,
@@ -103,7 +103,7 @@ impl Network {
         self.snapshots.load(Ordering::Relaxed)
     }
 
-    /// A node's port is 9092 and its id, as in `VoterSet`s of these tests.
+    /// The quorum at `to`, unless either end is cut off. A node's port is 9092 plus its id.
     fn quorum(&self, from: i32, to: &Address) -> Option<Quorum> {
         let (cut, from) = (self.cut.lock(), u16::try_from(9_092 + from).unwrap_or(0));
         if cut.contains(&from) || cut.contains(&to.1) {

@@ -1,4 +1,4 @@
-//! The machine, by golden scripts: events, and the effects that come of them.
+//! Golden scripts of the machine: events, and their effects.
 
 use std::fmt::Write as _;
 

@@ -1,4 +1,4 @@
-//! The voters and their addresses. Never the leader.
+//! The set of voters and their addresses. Knows nothing of the leader.
 //!
 //! The set is ordered by node id: a node is one voter, whatever directories it has had. Two requests about one node may
 //! name different directories, and then only one of them is a voter.
@@ -29,7 +29,7 @@ impl ReplicaKey {
     }
 }
 
-/// In Kafka's words, for messages.
+/// Formats as Kafka does, for error messages.
 impl fmt::Display for ReplicaKey {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         let Self { id, directory_id } = self;
@@ -78,7 +78,7 @@ impl Voter {
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct VoterSet(BTreeMap<NodeId, Voter>);
 
-/// The keys, in Kafka's words.
+/// Formats the keys as Kafka does.
 impl fmt::Display for VoterSet {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         let keys: Vec<_> = self.0.values().map(|voter| voter.key.to_string()).collect();
@@ -134,8 +134,8 @@ impl VoterSet {
         })
     }
 
-    /// Whether `voter` has moved or supports other versions than the set says. A `guessed` host is no news where an
-    /// operator has configured another one, nor is one that means another machine everywhere, like `localhost`.
+    /// Whether `voter` has other endpoints or versions than the set says. A `guessed` host, or one like `localhost`,
+    /// does not replace a host that an operator has configured.
     pub(crate) fn is_outdated_by(&self, voter: &Voter, guessed: bool) -> bool {
         let known = self.0.get(&voter.key.id).filter(|_| self.contains(voter.key));
         let Some(known) = known.filter(|_| !voter.endpoints.is_empty()) else { return false };
@@ -165,9 +165,8 @@ impl VoterSet {
         Some(Self(voters))
     }
 
-    /// The set with what is new about one of its voters; none if it is not in it. Voters that are `fixed` by the
-    /// configuration keep their addresses, by which the others reach them, but may have another directory after a disk
-    /// was lost.
+    /// The set with one voter updated; none if it is not in the set. Voters that are `fixed` by the configuration keep
+    /// their addresses, by which the others reach them, but may have another directory after a disk was lost.
     pub fn updated(&self, voter: Voter, fixed: bool) -> Option<Self> {
         let mut voters = self.0.clone();
         let is_voter = fixed || self.contains(voter.key);
@@ -247,7 +246,7 @@ mod tests {
     }
 
     #[test]
-    fn voters_go_into_the_log_when_all_is_known_of_them() {
+    fn voters_move_into_the_log_once_their_directories_and_versions_are_known() {
         let fixed = VoterSet::fixed("C", [(1, "a", 1)]);
         let why = |set: &VoterSet| set.check_upgrade(1).map_err(|error| error.text().to_owned());
         assert!(why(&fixed).unwrap_err().ends_with("because not all of the voters support it"));

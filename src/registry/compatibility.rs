@@ -12,7 +12,7 @@ use vltava_schemas::{Policy, Reader};
 
 /// The property that lists the fields which no version may have.
 const RESERVED: &str = "confluent:reserved";
-/// The most letters of an old schema in a message.
+/// The most characters of an old schema that a message quotes.
 const QUOTED_MAX: usize = 10 * 1024;
 
 /// The reasons why `draft` cannot follow `earlier`, which are oldest first. None if it can.
@@ -93,7 +93,7 @@ fn reserved_fields(content: &Content) -> BTreeSet<&str> {
     names.map(str::trim).filter(|name| !name.is_empty()).collect()
 }
 
-/// Clients look for the words of these messages.
+/// The objections about reserved fields. Clients match the wording of these messages.
 fn about_reserved_fields(draft: &Draft, latest: Option<&Content>) -> Vec<String> {
     let (now, before) = (reserved_fields(&draft.content), latest.map(reserved_fields));
     let freed = before.iter().flatten().filter(|name| !now.contains(*name)).map(|name| {

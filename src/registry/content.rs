@@ -47,7 +47,7 @@ impl Reference {
     }
 }
 
-/// All that an id stands for.
+/// Everything that a schema id stands for.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(super) struct Content {
     /// The name of the format. Another registry may have written one that this one does not know.
@@ -109,10 +109,10 @@ impl Content {
 
 /// The hashes of the texts by which a stored schema is recognised, although another registry has printed it.
 #[derive(Clone, Copy, Debug)]
-pub(super) struct Prints {
+pub(super) struct TextHashes {
     pub(super) canonical: Hash,
     pub(super) normalized: Hash,
-    /// With the references written in.
+    /// The hash of the text with its references inlined.
     pub(super) resolved: Hash,
 }
 
@@ -130,9 +130,9 @@ pub(super) struct Version {
     /// The guid in base64, if the record has one. Its writer has then encrypted a part of the metadata.
     pub(super) stored_hash: Option<String>,
     pub(super) content: Arc<Content>,
-    /// Computed at the first need; none if the schema cannot be parsed.
-    pub(super) prints: OnceLock<Option<Prints>>,
-    /// The hash of a Protobuf schema without the parts that a descriptor loses, computed at the first need.
+    /// The hashes of its texts, computed on first use; none if the schema cannot be parsed.
+    pub(super) prints: OnceLock<Option<TextHashes>>,
+    /// The hash of a Protobuf schema without the parts that a descriptor loses, computed on first use.
     pub(super) descriptor_print: OnceLock<Option<Hash>>,
     /// Kept only for a validation that needs the name of a record.
     pub(super) record_names: OnceLock<Option<Arc<RecordNames>>>,

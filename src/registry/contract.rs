@@ -11,7 +11,7 @@ use crate::json::{self, Object};
 /// The property that has the number of the version.
 pub(super) const VERSION_PROPERTY: &str = "confluent:version";
 
-/// Facts about a schema.
+/// The metadata of a schema.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub(super) struct Metadata {
     tags: BTreeMap<String, BTreeSet<String>>,
@@ -41,7 +41,7 @@ impl Metadata {
         object.into()
     }
 
-    /// These metadata with `newer` laid over them.
+    /// These metadata, overridden by `newer`.
     pub(super) fn under(mut self, newer: Self) -> Self {
         self.tags.extend(newer.tags);
         self.properties.extend(newer.properties);

@@ -20,7 +20,7 @@ pub(super) fn parse(bytes: &[u8]) -> Result<Object, Fault> {
     }
     match serde_json::from_slice(bytes.strip_prefix(b"\xef\xbb\xbf").unwrap_or(bytes)) {
         Ok(Value::Object(object)) => Ok(object),
-        Ok(_) => Err(Fault::malformed("The body must be an object of JSON")),
+        Ok(_) => Err(Fault::malformed("The body must be a JSON object")),
         Err(error) => Err(Fault::malformed(format!("The body is not JSON: {error}"))),
     }
 }
@@ -91,7 +91,7 @@ pub(super) fn put(object: &mut Object, name: &str, value: Value) {
     }
 }
 
-/// About the bytes that the content of an object takes in memory. Many small parts take far more than their text.
+/// The approximate memory of an object's content, in bytes. Many small parts take far more than their text.
 pub(super) fn weight(object: &Object) -> usize {
     256 + object.iter().map(|(name, value)| name.len() + weight_of(value)).sum::<usize>()
 }

@@ -17,7 +17,7 @@
 //! - Compaction compares the bytes of keys. So a deletion writes a tombstone for each spelling of its key.
 //! - A permission is checked before an answer tells whether a subject exists.
 //! - An answer that is made of a schema needs the permission for all of its references, at every depth.
-//! - A request asks before each step of long work. One that is cut short has no records.
+//! - A request checks its budget before each step of long work. One that is cut short writes no records.
 
 mod compatibility;
 mod content;

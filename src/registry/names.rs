@@ -28,7 +28,7 @@ pub(super) fn join(context: &str, bare: &str) -> String {
     if context == DEFAULT { bare.to_owned() } else { format!(":{context}:{bare}") }
 }
 
-/// The one spelling of a name that is used in `context`. A context of its own wins.
+/// The canonical spelling of a name that is used in `context`. A context in the name itself wins.
 pub(super) fn within(context: &str, name: &str) -> String {
     let (mut context, mut bare) = (context, name);
     loop {

@@ -5,7 +5,7 @@ use std::sync::{Arc, OnceLock};
 
 use md5::{Digest, Md5};
 
-use crate::content::{Content, Hash, Prints, Version};
+use crate::content::{Content, Hash, TextHashes, Version};
 use crate::contract::VERSION_PROPERTY;
 use crate::fault::Fault;
 use crate::scope::Scope;
@@ -44,9 +44,7 @@ impl<'a> Search<'a> {
                 let show = |one: &&Version| format!("{} version {}", one.subject, one.number);
                 let chain: Vec<_> = self.chain.iter().chain([&&**version]).map(show).collect();
                 let chain = chain.join(" -> ");
-                return Err(Fault::invalid_schema(format!(
-                    "its references form a circle: {chain}"
-                )));
+                return Err(Fault::invalid_schema(format!("its references form a cycle: {chain}")));
             }
             if !self.names.insert(&reference.name) {
                 continue;
@@ -119,7 +117,7 @@ fn hash(text: &str) -> Hash {
     Md5::digest(text).into()
 }
 
-fn prints(scope: Scope<'_>, version: &Version) -> Option<Prints> {
+fn prints(scope: Scope<'_>, version: &Version) -> Option<TextHashes> {
     kept(scope, &version.prints, || {
         let schema = parse_stored(scope.hidden(), version).ok()?;
         let canonical = hash(schema.canonical());
@@ -128,7 +126,7 @@ fn prints(scope: Scope<'_>, version: &Version) -> Option<Prints> {
                 true => hash(&schema.formatted("resolved")),
                 false => canonical,
             };
-        Some(Prints { canonical, normalized: hash(&schema.normalized()), resolved })
+        Some(TextHashes { canonical, normalized: hash(&schema.normalized()), resolved })
     })
 }
 
@@ -138,7 +136,7 @@ fn descriptor_print(scope: Scope<'_>, version: &Version) -> Option<Hash> {
     kept(scope, &version.descriptor_print, print)
 }
 
-/// The value in `place`, which `make` makes at the first need. Work that was cut short says nothing about a schema.
+/// The value in `place`, computed by `make` on first use. A result of work that was cut short is not cached.
 fn kept<T: Copy>(
     scope: Scope<'_>,
     place: &OnceLock<Option<T>>,
@@ -151,9 +149,9 @@ fn kept<T: Copy>(
     if made.is_none() && scope.is_cut_short() { None } else { *place.get_or_init(|| made) }
 }
 
-/// The treatment of a schema that a request has sent.
+/// The options for processing a schema that a request has sent.
 #[derive(Clone, Copy)]
-pub(super) struct Terms {
+pub(super) struct ParseOptions {
     pub(super) strictness: Strictness,
     /// Whether it may become a version, and is not only looked up.
     pub(super) is_new: bool,
@@ -173,7 +171,7 @@ impl Draft {
         scope: Scope<'_>,
         subject: &str,
         mut content: Content,
-        terms: Terms,
+        terms: ParseOptions,
     ) -> Result<Self, Fault> {
         if content.text.trim().is_empty() {
             return Err(Fault::new(42201, "Empty schema"));
@@ -227,7 +225,7 @@ impl Draft {
             alike().find(|version| match has_references(version) {
                 true => prints(scope, version).is_some_and(|it| it.canonical == text),
                 false if sent.references.is_empty() && self.schema.format() == Format::Avro => {
-                    // A match would confirm a guess of the references.
+                    // Check the rights too: a match would confirm a guess at references that the sender may not read.
                     prints(scope, version).is_some_and(|it| it.resolved == text)
                         && references(scope, &version.subject, &version.content, false).is_ok()
                 }

@@ -36,7 +36,7 @@ impl Record {
     }
 }
 
-/// The meaning of a key. The subject of the default context's level and mode is empty.
+/// A parsed key. The subject of the default context's level and mode is empty.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub(super) enum Key {
     Schema(Arc<str>, i32),

@@ -97,7 +97,7 @@ impl Target {
         self.parts.iter().map(String::as_str).collect()
     }
 
-    /// The one spelling of a name in this request.
+    /// The canonical spelling of a name in this request.
     pub(super) fn name(&self, name: &str) -> String {
         names::within(self.context.as_deref().unwrap_or(names::DEFAULT), name)
     }
@@ -134,8 +134,7 @@ impl Target {
 }
 
 fn unescape(text: &str) -> Result<String, Fault> {
-    let broken =
-        || Fault::malformed("The address has an escape that is not valid, or is not UTF-8");
+    let broken = || Fault::malformed("The URL has an invalid escape, or is not UTF-8");
     let mut pieces = text.split('%');
     let mut bytes = pieces.next().unwrap_or_default().as_bytes().to_vec();
     for piece in pieces {

@@ -27,12 +27,12 @@ impl<'a> Scope<'a> {
         Self { state, sender: Some(sender), reveals: true }
     }
 
-    /// For the broker's own work.
+    /// An unrestricted scope, for the broker's own work.
     pub(super) const fn whole(state: &'a State) -> Self {
         Self { state, sender: None, reveals: false }
     }
 
-    /// The same for work of which no answer shows anything.
+    /// This scope, for work whose results no response reveals.
     pub(super) const fn hidden(self) -> Self {
         Self { reveals: false, ..self }
     }
@@ -42,7 +42,7 @@ impl<'a> Scope<'a> {
         let Some(Sender { rights, .. }) = self.sender.filter(|_| self.reveals) else {
             return Ok(());
         };
-        // Only a denial is a decision for the audit log: a request may pass a million references.
+        // Only a denial goes to the audit log: a request may pass through a million references.
         match rights.sees(subject) || rights.may(Need::Read, Some(subject)) {
             true => Ok(()),
             false => Err(Fault::denied(Need::Read, &format!("the subject '{subject}'"))),

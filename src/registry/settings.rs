@@ -8,7 +8,7 @@ use crate::json::{self, Object};
 
 /// The field of the level in records and in the answers to GET.
 const LEVEL: &str = "compatibilityLevel";
-/// The same in PUT and its answer.
+/// The field of the level in PUT requests and their responses.
 const LEVEL_SENT: &str = "compatibility";
 
 /// Two names of one setting: Confluent's, and an earlier one.
@@ -87,7 +87,7 @@ impl Settings {
         }
     }
 
-    /// The same with `level` if they have none.
+    /// Sets the compatibility level to `level` if none is set.
     pub(super) fn or_level(mut self, level: &str) -> Self {
         self.0.entry(LEVEL).or_insert_with(|| json!(level));
         self

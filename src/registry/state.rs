@@ -1,4 +1,4 @@
-//! All that the records of the topic say. A clone is cheap, and later records do not change it.
+//! The registry's state, built from the records of its topic. A clone is cheap, and later records do not change it.
 
 use std::collections::{BTreeSet, HashSet};
 use std::sync::{Arc, Mutex, PoisonError};
@@ -31,16 +31,17 @@ pub struct State {
     modes: OrdMap<String, Mode>,
     contexts: OrdSet<String>,
     highest_ids: OrdMap<String, i32>,
-    /// The bytes of each key whose last record in the topic is no tombstone.
+    /// The byte spellings of each key whose last record in the topic is not a tombstone.
     spellings: OrdMap<Key, Vec<Arc<[u8]>>>,
-    /// The keys that are deleted, but still have such a record. It would come back after a compaction.
+    /// The keys that are deleted, but still have a live record in another spelling, which would come back after a
+    /// compaction.
     leftovers: OrdSet<Key>,
     /// The highest `seq` in the keys of Redpanda.
     sequence: Option<i64>,
-    /// About the bytes in memory for each key that can be deleted, and their sum.
+    /// The approximate memory of each key that can be deleted, and their sum.
     weights: OrdMap<Key, usize>,
     bytes: usize,
-    /// The names that versions keep, each once: many small schemas may stand for one large import. Clones share them.
+    /// The interned record names of versions: many small schemas may stand for one large import. Clones share them.
     record_names: Arc<Mutex<HashSet<Arc<RecordNames>>>>,
 }
 
@@ -103,7 +104,7 @@ impl State {
         }
         self.sequence = self.sequence.max(sequence);
         let value = json::parse(value)?;
-        // A name is in several maps.
+        // A name is stored in several maps.
         let weight = json::weight(&value) + 4 * raw.len();
         self.set(&key, value, timestamp)?;
         if matches!(key, Key::Schema(..) | Key::Config(_) | Key::Mode(_) | Key::Context(_)) {
@@ -263,12 +264,12 @@ impl State {
         self.subjects.len()
     }
 
-    /// About the bytes that it takes in memory.
+    /// Its approximate memory, in bytes.
     pub const fn bytes(&self) -> usize {
         self.bytes
     }
 
-    /// The one copy of these names. Those that no version keeps any more are forgotten.
+    /// Interns these names. Names that no version uses any more are dropped.
     pub(super) fn shared(&self, names: RecordNames) -> Arc<RecordNames> {
         let mut all = self.record_names.lock().unwrap_or_else(PoisonError::into_inner);
         if let Some(known) = all.get(&names) {

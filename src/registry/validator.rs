@@ -52,7 +52,7 @@ pub struct Validator<'a> {
     topic: &'a str,
     is_key: bool,
     strategy: Strategy,
-    /// The last id that was accepted whatever follows it. Most batches have only one.
+    /// The last id that was accepted regardless of the bytes after it. Most batches have only one.
     last: Option<[u8; 5]>,
     /// The prefixes that were accepted.
     accepted: Vec<Vec<u8>>,
@@ -126,7 +126,8 @@ impl<'a> Validator<'a> {
         };
         let subject = state.unaliased(subject);
         match holders.binary_search_by(|version| (*version.subject).cmp(&subject)) {
-            // An alias may lead into a context where the id means another schema than the one that has given the name.
+            // An alias may lead into a context where the id means a different schema than the one that supplied the
+            // record name.
             Ok(at)
                 if named.is_none_or(|named| {
                     named.context() == holders[at].context() || named.guid == holders[at].guid

@@ -1,6 +1,6 @@
-//! The way of a request, from the socket to its handler, and a broker's membership of its cluster.
+//! The path of a request, from the socket to its handler, and a broker's membership of its cluster.
 
-// The audit log: decisions about peers, as records of a topic.
+// The audit log: authentication and authorization decisions, as records of a topic.
 pub mod audit;
 
 // The metrics that clients push to the broker (KIP-714).

@@ -1,6 +1,6 @@
 //! Work that may wait for a disk, away from the threads that serve requests.
 //!
-//! In a simulation it runs in the simulation's own thread, after a pause that follows from the seed.
+//! In a simulation it runs on the simulation's own thread, after a delay derived from the seed.
 
 use std::cell::Cell;
 use std::ops::Deref;

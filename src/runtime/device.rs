@@ -20,15 +20,15 @@ use crate::blocking::{is_serving, spawn_blocking};
 use vltava_protocol::error::ErrorCode;
 use vltava_protocol::random;
 
-/// The reads of old records that run at once. More would only lengthen the queue that writes share.
+/// The most concurrent reads of old records. More would only lengthen the queue that writes share.
 const READS_MAX: usize = 4;
-/// The other jobs that run at once.
+/// The most other jobs that run concurrently.
 const JOBS_MAX: usize = 16;
 /// How often a caller that waits checks whether the disk is stuck.
 pub const CHECK_EVERY: Duration = Duration::from_millis(500);
 /// A write that takes longer shows that the disk has too much to do.
 const SLOW_WRITE: Duration = Duration::from_millis(100);
-/// How long readers of old records give way after such a write.
+/// How long readers of old records are throttled after a slow write.
 const GIVE_WAY_FOR: Duration = Duration::from_secs(1);
 
 /// The kinds of calls.
@@ -45,12 +45,12 @@ pub enum Call {
 /// Whether a disk answers.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub enum Health {
-    /// It does.
+    /// The disk responds.
     #[default]
     Healthy,
-    /// It has not for `log.dir.response.timeout.ms`.
+    /// The disk has not responded for `log.dir.response.timeout.ms`.
     Hung,
-    /// It does again, and must go on for a while before its replicas return.
+    /// The disk responds again, and must keep doing so for a while before its replicas return.
     Recovering,
 }
 
@@ -68,7 +68,7 @@ pub struct Waits {
 /// A fault that a simulation gives a disk.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Fault {
-    /// Nothing that uses the disk goes on.
+    /// Everything that uses the disk hangs.
     Hang,
     /// Each step takes up to so many milliseconds, and half of the reads miss the page cache.
     Slow(usize),
@@ -92,7 +92,7 @@ pub struct Device {
     reads: Arc<Semaphore>,
     jobs: Arc<Semaphore>,
     serving_calls: AtomicU64,
-    /// Whether `fault` is set: a real disk pays one load for it.
+    /// Whether `fault` is set, so that a real disk pays only one atomic load for fault injection.
     has_fault: AtomicBool,
     fault: Mutex<Option<Fault>>,
 }
@@ -134,7 +134,7 @@ impl Device {
     pub fn begin(&self, call: Call) -> Running<'_> {
         if is_serving() {
             self.serving_calls.fetch_add(1, Ordering::Relaxed);
-            tracing::debug!(?call, backtrace = %std::backtrace::Backtrace::capture(), "a serving thread uses a disk");
+            tracing::debug!(?call, backtrace = %std::backtrace::Backtrace::capture(), "a serving thread does blocking disk I/O");
         }
         let (now, mut calls) = (Instant::now(), self.calls.lock());
         calls.next_ticket += 1;
@@ -158,7 +158,7 @@ impl Device {
         Waits { read: oldest(Call::Read), write: oldest(Call::Write), long: oldest(Call::Long) }
     }
 
-    /// The latest verdict.
+    /// The latest health verdict.
     pub fn health(&self) -> Health {
         match (self.is_hung.load(Ordering::SeqCst), self.is_recovering.load(Ordering::SeqCst)) {
             (true, _) => Health::Hung,
@@ -178,7 +178,7 @@ impl Device {
         self.is_stalled() || self.health() == Health::Hung
     }
 
-    /// Publishes a verdict.
+    /// Publishes a health verdict.
     pub fn set_health(&self, health: Health, is_stalled: bool) {
         self.is_recovering.store(health != Health::Healthy, Ordering::SeqCst);
         self.is_hung.store(health == Health::Hung, Ordering::SeqCst);
@@ -222,7 +222,8 @@ impl Device {
         self.run_with(&self.jobs, work).await
     }
 
-    /// As [`Device::run`], for a read of old records. While writes are slow, it leaves them half of the time.
+    /// As [`Device::run`], for a read of old records. While writes are slow, it sleeps for as long as the read took,
+    /// leaving the disk to the writes.
     ///
     /// # Errors
     /// As for [`Device::run`].

@@ -30,8 +30,8 @@ pub fn full_name(host: &str) -> Option<String> {
     canonical(host, &System)
 }
 
-/// The address that Java would use of those that a name has: the first of IPv4, or else the first. Resolvers put IPv6
-/// first, and a listener on `localhost` would be deaf to clients that connect to 127.0.0.1.
+/// The address that Java would choose for a name: the first IPv4 address, or else the first. Resolvers put IPv6 first,
+/// and a listener on `localhost` would then miss clients that connect to 127.0.0.1.
 pub fn preferred(addresses: impl Iterator<Item = IpAddr>) -> Option<IpAddr> {
     let addresses: Vec<_> = addresses.collect();
     addresses.iter().find(|address| address.is_ipv4()).or(addresses.first()).copied()
@@ -74,8 +74,8 @@ fn canonical(own: &str, resolver: &impl Resolver) -> Option<String> {
     by_address.or_else(|| resolver.full_name(own).filter(|name| is_useful(name)))
 }
 
-/// Whether a resolver's answer tells others anything: an address without a name comes back as it was, and some machines
-/// have their own name on the line of `localhost`.
+/// Whether a resolver's answer is of use to other hosts: an address without a name comes back unchanged, and some
+/// machines list their own name on the `localhost` line.
 fn is_useful(name: &str) -> bool {
     !name.is_empty() && !name.starts_with("localhost") && name.parse::<IpAddr>().is_err()
 }
@@ -118,7 +118,7 @@ mod tests {
         let full = Some("broker7.example.test".to_owned());
         for hosts in [
             &[&["127.0.1.1", "broker7.example.test", "broker7"][..]][..],
-            // Of several addresses the one of IPv4 counts, and `localhost` is no name for others.
+            // Of several addresses the IPv4 one counts, and `localhost` is useless to other hosts.
             &[&["::1", "localhost", "broker7"], &["10.0.0.7", "broker7.example.test", "broker7"]],
         ] {
             assert_eq!(canonical("broker7", &Hosts(hosts)), full, "{hosts:?}");

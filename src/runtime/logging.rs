@@ -1,6 +1,6 @@
 //! Log levels under Kafka's names for its loggers, and what they mean for the modules of this program (KIP-412).
 //!
-//! Knows names and levels; what writes the log is handed over by whoever starts it. Decides nothing by a level.
+//! Holds only names and levels; the caller supplies the log writer. No behaviour depends on a level.
 
 use std::collections::BTreeMap;
 use std::time::{Duration, Instant};
@@ -10,7 +10,7 @@ use parking_lot::Mutex;
 /// The logger whose level holds where no other is set.
 pub const ROOT: &str = "root";
 
-/// Kafka's loggers that stand for something here, and for what: modules, or targets that have Kafka's name.
+/// The Kafka loggers that are supported, each with its modules, or with targets that have Kafka's name.
 const LOGGERS: [(&str, &[&str]); 21] = [
     ("kafka.authorizer.logger", &["kafka.authorizer.logger", "security", "api::authorize"]),
     ("kafka.cluster.Partition", &["partition::actor"]),
@@ -35,7 +35,7 @@ const LOGGERS: [(&str, &[&str]); 21] = [
     ("org.apache.kafka.storage.internals.log.UnifiedLog", &["log"]),
 ];
 
-/// Kafka's levels, and how the writer of the log calls them. Nothing here is fatal, so that level is silence.
+/// Kafka's levels, with their names in the log writer. Nothing here is fatal, so FATAL turns logging off.
 const LEVELS: [(&str, &str); 6] = [
     ("DEBUG", "debug"),
     ("ERROR", "error"),
@@ -45,14 +45,14 @@ const LEVELS: [(&str, &str); 6] = [
     ("WARN", "warn"),
 ];
 
-/// Lets one line through in a minute: for what clients can bring about again and again.
+/// Rate-limits a log line to one a minute, for events that clients can trigger repeatedly.
 #[derive(Debug)]
-pub struct Seldom(Mutex<Option<Instant>>);
+pub struct LogRateLimit(Mutex<Option<Instant>>);
 
-impl Seldom {
+impl LogRateLimit {
     const PAUSE: Duration = Duration::from_secs(60);
 
-    /// One that has let nothing through yet.
+    /// A limit that lets the first line through.
     pub const fn new() -> Self {
         Self(Mutex::new(None))
     }
@@ -68,7 +68,7 @@ impl Seldom {
     }
 }
 
-impl Default for Seldom {
+impl Default for LogRateLimit {
     fn default() -> Self {
         Self::new()
     }
@@ -97,7 +97,7 @@ pub fn levels() -> BTreeMap<String, String> {
     LOG.lock().levels.shown()
 }
 
-/// Sets the levels of loggers, or where none is given, takes them away. What is unknown is left out.
+/// Sets the levels of loggers, or removes them where none is given. Unknown loggers and levels are ignored.
 pub fn change<'a>(changes: impl IntoIterator<Item = (&'a str, Option<&'a str>)>) {
     let mut log = LOG.lock();
     for (logger, level) in changes {

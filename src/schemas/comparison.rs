@@ -1,15 +1,15 @@
 //! Compares two graphs of types without recursion. Avro and JSON Schema bring the rule for one pair of types.
 //!
-//! Every pair is taken to fit until its rule finds a reason against that. Then the pairs that relied on it are judged
-//! again. So circles need no special care, and a long chain of types needs no stack. A rule must be monotonic: it may
-//! not drop its last reason because another pair has failed.
+//! Every pair is assumed compatible until its rule finds a reason against that. Then the pairs that relied on it are
+//! judged again. So cycles need no special care, and a long chain of types needs no stack. A rule must be monotonic: it
+//! may not drop its last reason because another pair has failed.
 
 use std::collections::{HashMap, HashSet, VecDeque};
 
 use crate::Incompatibility;
-use crate::misfit::short;
+use crate::mismatch::short;
 
-/// A look-up costs 1, and a new pair `PAIR_WORK`. This bounds both time and memory.
+/// The work limit: a look-up costs 1, and a new pair `PAIR_WORK`. This bounds both time and memory.
 const WORK_MAX: usize = 4_000_000;
 const PAIR_WORK: usize = 12;
 const FINDINGS_MAX: usize = 100;
@@ -38,9 +38,9 @@ enum Reason {
 
 struct State {
     pair: Pair,
-    /// Empty while the pair is taken to fit.
+    /// The reasons against the pair. Empty while it is assumed compatible.
     reasons: Vec<Reason>,
-    /// The pairs that were judged while this one was taken to fit.
+    /// The pairs that were judged while this one was assumed compatible.
     users: Vec<usize>,
     is_queued: bool,
 }

@@ -20,7 +20,7 @@ pub enum SchemaId {
     Guid([u8; 16]),
 }
 
-/// A key or a value whose schema is known by name.
+/// A key or a value with the id of its schema.
 #[derive(Clone, Copy, Debug)]
 pub struct Frame<'a> {
     /// Its schema.

@@ -2,7 +2,8 @@
 //!
 //! Read this file first, then `framing` (how a record names its schema) and `limits`. Each format has a folder with a
 //! parser, a printer, a comparer and a codec. Avro and JSON Schema share `document` (JSON as Java reads and prints it),
-//! `comparison` (the walk over two schemas), `decimal` and `misfit`. `spelling` keeps the digits of numbers in records.
+//! `comparison` (the walk over two schemas), `decimal` and `mismatch`. `spelling` keeps the digits of numbers in
+//! records.
 //!
 //! Invariants:
 //! * No input or output, and no clock. A reference is resolved only among the texts that the caller passes in.
@@ -20,7 +21,7 @@ mod document;
 pub mod framing;
 mod json;
 mod limits;
-mod misfit;
+mod mismatch;
 mod protobuf;
 mod record_names;
 mod spelling;
@@ -97,7 +98,7 @@ pub enum Policy {
     Lenient,
 }
 
-/// The schema that reads in a comparison. It chooses the words of a message.
+/// Which schema is the reader in a comparison. This decides the wording of messages.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Reader {
     /// The new schema reads: a backward check.
@@ -134,7 +135,7 @@ impl SchemaError {
     }
 
     fn in_reference(self, reference: &Reference<'_>) -> Self {
-        let name = misfit::short(reference.name);
+        let name = mismatch::short(reference.name);
         Self { message: format!("in the reference \"{name}\": {}", self.message), ..self }
     }
 }
@@ -298,7 +299,7 @@ impl Schema {
         }
     }
 
-    /// About its memory before it grows.
+    /// Its approximate memory after parsing, before patterns are compiled.
     pub(crate) fn parsed_bytes(&self) -> usize {
         1_024 + 32 * self.1
     }
@@ -336,7 +337,7 @@ impl Schema {
         }
     }
 
-    /// Whether the outermost record has this field. `confluent:reserved` asks.
+    /// Whether the outermost record has this field. Used for `confluent:reserved`.
     pub fn has_top_level_field(&self, name: &str) -> bool {
         match &self.0 {
             Parsed::Avro(schema) => schema.has_top_level_field(name),

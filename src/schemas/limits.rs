@@ -4,11 +4,11 @@ use crate::{Reference, SchemaError, Strictness};
 
 /// A new schema must be smaller than this.
 pub const TEXT_BYTES_MAX: usize = 1_000_000;
-/// A schema with all its references. A stored schema may have this size alone.
+/// The size limit of a schema with all its references. A stored schema may reach it alone.
 const ALL_TEXTS_BYTES_MAX: usize = 16_000_000;
-/// The nesting of a schema.
+/// The nesting limit of a schema.
 pub(super) const DEPTH_MAX: usize = 100;
-/// The nesting of a decoded value. Readers of JSON commonly stop at 128, and a response adds some levels.
+/// The nesting limit of a decoded value. JSON parsers commonly stop at 128, and a response adds some levels.
 pub(super) const VALUE_DEPTH_MAX: usize = 100;
 
 pub(super) fn too_deep() -> SchemaError {

@@ -9,10 +9,10 @@ use crate::decimal::Decimal;
 use crate::document::{Fractions, Json, read_payload};
 use crate::{Parsed, Schema, SchemaError};
 
-/// A double keeps every number with so many digits.
+/// The number of digits that a double always preserves.
 const KEPT_DIGITS: usize = 15;
 
-/// The bits of the doubles that stand for other numbers of a text.
+/// The bit patterns of the doubles to which longer numbers of a text were rounded.
 pub(super) type Rounded = HashSet<u64>;
 
 /// A decoded record as compact JSON.
@@ -53,7 +53,7 @@ impl Schema {
             Parsed::Protobuf(_) => self.encode(indexes, value, out),
             Parsed::Json(schema) => {
                 schema.validate(value)?;
-                // Printed anew, so that a repeated key has only the value that was checked.
+                // Printed again, so that a repeated key has only the value that was checked.
                 out.extend(read_payload(text)?.print(Fractions::Spelled).into_bytes());
                 Ok(())
             }

@@ -87,7 +87,7 @@ fn the_deepest_schemas_work_and_deeper_ones_are_refused() {
 }
 
 #[test]
-fn long_chains_and_circles_need_no_stack() {
+fn long_chains_and_cycles_need_no_stack() {
     on_a_small_stack(|| {
         let chain = |last: &str| {
             let links =
@@ -113,7 +113,7 @@ fn long_chains_and_circles_need_no_stack() {
                     .encode(&[], &json!({"a": 1}), &mut Vec::new())
                     .unwrap_err()
                     .message
-                    .contains("circle")
+                    .contains("cycle")
             );
         }
 

@@ -30,7 +30,7 @@ impl Quoting {
     }
 }
 
-/// About the number of values in JSON.
+/// The approximate number of values in a JSON text.
 pub fn values_in(json: &[u8]) -> usize {
     let (mut quoting, mut count) = (Quoting::default(), 0);
     for &byte in json {

@@ -4,10 +4,9 @@ use vltava_config::Config;
 use vltava_network::sasl::{self, Mechanism};
 use vltava_protocol::types::list_items;
 
-/// Refuses users that cannot be read, and those by whom nodes could not log in to each other any more.
+/// Refuses user lists that cannot be parsed, or with which nodes could no longer log in to each other.
 ///
-/// # Errors
-/// They say what is wrong, without any secret.
+/// Errors: a message that says what is wrong, without any secret.
 pub fn check_users(before: &Config, after: &Config) -> Result<(), String> {
     for listener in after.listeners().iter().filter(|one| one.security_protocol.has_sasl()) {
         let name = listener.name.as_str();
@@ -19,7 +18,12 @@ pub fn check_users(before: &Config, after: &Config) -> Result<(), String> {
             let (old, new) = (users(before), users(after));
             let Some(new) = new.filter(|new| old.as_ref() != Some(new)) else { continue };
             sasl::check_change(mechanism, old.as_deref(), &new, after.is_for_nodes(name)).map_err(
-                |why| format!("the users of {} on the listener {name}: {why}", mechanism.name()),
+                |why| {
+                    format!(
+                        "cannot change the {} users of listener {name}: {why}",
+                        mechanism.name()
+                    )
+                },
             )?;
         }
     }

@@ -1,16 +1,16 @@
-//! The rules for peers: the protection of listeners and connections, credentials, ACLs. No sockets.
+//! The rules for peers: the security of listeners and connections, credentials, ACLs. No sockets.
 
 // Decides whether a principal may perform an operation.
 pub mod authorizer;
-// Changes of open listeners.
+// Checks of dynamic changes to open listeners.
 pub mod changes;
 // Ranges of addresses in ACLs.
 pub mod cidr;
 // Filters of ACLs.
 pub mod filter;
-// The protection of a listener.
+// The TLS and SASL configuration of a listener.
 pub mod listener;
-// The protection of connections to other nodes.
+// The TLS and SASL configuration of connections to other nodes.
 pub mod outbound;
 pub use vltava_network::sasl::scram;
 // Users, as logins need them.

@@ -1,4 +1,4 @@
-//! The protection of one listener: TLS, the mechanisms of its logins, and their limits.
+//! The security of one listener: TLS, its SASL mechanisms, and their limits.
 //!
 //! Settings of a listener have the prefix `listener.name.NAME.`, those of one mechanism
 //! `listener.name.NAME.MECHANISM.`; a key without a prefix is for all listeners.
@@ -30,17 +30,17 @@ pub(super) fn of_mechanism(
 ) -> Option<String> {
     match key {
         sasl::LISTENER => Some(listener.to_lowercase()),
-        // A container finds the file by itself. No dynamic setting may name one.
+        // The JAAS file comes only from a Java option or the static configuration. No dynamic setting may name one.
         sasl::JAAS_FILE => java_switch(key).or_else(|| config.originals().get(key).cloned()),
         sasl::JAVA_ALLOWED_URLS | sasl::JAVA_ALLOWED_FILES => java_switch(key),
         _ => config.of_listener(listener, Some(mechanism.name()), key),
     }
 }
 
-/// The pause before a refusal, unless `connection.failed.authentication.delay.ms` names another.
+/// The delay before a failed login is refused, unless `connection.failed.authentication.delay.ms` sets another.
 pub const FAILURE_DELAY_DEFAULT: Duration = Duration::from_millis(100);
 
-/// See the module. A change of the settings makes another one.
+/// The TLS and SASL configuration of one listener. A change of the settings creates a new one.
 pub struct ListenerSecurity {
     /// The node's certificate; none on a listener without TLS.
     pub tls: Option<tls::Server>,
@@ -86,10 +86,9 @@ pub(super) fn server_of(config: &Config, name: &str) -> Result<Option<tls::Serve
 }
 
 impl ListenerSecurity {
-    /// The protection of the listener called `name`, by the current settings and the files that they name.
+    /// The security of the listener called `name`, from the current settings and the files that they name.
     ///
-    /// # Errors
-    /// They say what is wrong, without any secret.
+    /// Errors: a message that says what is wrong, without any secret.
     pub fn load(config: &Config, name: &str) -> Result<Self, String> {
         let protocol = config.security_protocol(name).ok_or_else(|| no_protocol(name))?;
         let tls = server_of(config, name)?;
@@ -97,8 +96,8 @@ impl ListenerSecurity {
         Ok(Self { tls, logins })
     }
 
-    /// Refuses `newer` in the place of this one: where its certificate is for other names and the settings do not allow
-    /// that, and where nodes could not connect to each other.
+    /// Refuses to replace this configuration by `newer` if its certificate is for other names and the settings do not
+    /// allow that, or if nodes could not connect to each other.
     pub fn check_change(&self, newer: &Self) -> Result<(), String> {
         match (&self.tls, &newer.tls) {
             (Some(old), Some(new)) => old.check_change(new),
@@ -112,7 +111,10 @@ impl ListenerSecurity {
         let mut mechanisms = Vec::new();
         for name in list_items(&names) {
             let mechanism = Mechanism::from_name(name).ok_or_else(|| {
-                format!("sasl.enabled.mechanisms: there is no {name}; there are {}", names_of_all())
+                format!(
+                    "sasl.enabled.mechanisms: unknown mechanism {name}; the supported ones are {}",
+                    names_of_all()
+                )
             })?;
             mechanisms.push(mechanism);
         }

@@ -1,4 +1,4 @@
-//! The protection of this node's connections to others: its certificate, and its own login.
+//! The security of this node's connections to others: its certificate, and its own login.
 //!
 //! A node connects by the settings of the listener that it connects to, which it has itself too.
 
@@ -22,10 +22,9 @@ pub struct Outbound {
 }
 
 impl Outbound {
-    /// The protection that the settings ask for.
+    /// The security that the settings ask for.
     ///
-    /// # Errors
-    /// They say what is wrong, without any secret.
+    /// Errors: a message that says what is wrong, without any secret.
     pub fn load(config: &Config) -> Result<Self, String> {
         let brokers = if config.is_broker() {
             let mechanism = config.sasl_mechanism_inter_broker_protocol();
@@ -48,7 +47,7 @@ fn to(config: &Config, listener: &str, mechanism: &str) -> Result<Security, Stri
     }
     if protocol.has_sasl() {
         let mechanism = Mechanism::from_name(mechanism).ok_or_else(|| {
-            format!("listener {listener}: there is no mechanism {mechanism} for connections between nodes")
+            format!("listener {listener}: unknown SASL mechanism {mechanism} for connections between nodes")
         })?;
         let setting =
             |mechanism: Mechanism, key: &str| of_mechanism(config, listener, mechanism, key);
@@ -57,9 +56,9 @@ fn to(config: &Config, listener: &str, mechanism: &str) -> Result<Security, Stri
     Ok(Security::new(security))
 }
 
-/// A listener like those of the controllers, on a broker that has none itself. The broker tries new certificates on it
-/// before it uses them, or it could lock itself out. Empty where there is nothing to try: the node has the listener, or
-/// has only the settings of a client.
+/// A stand-in for the controllers' TLS listener, on a broker that has none itself. The broker tests new certificates
+/// against it before it uses them, or it could lock itself out. Empty if there is nothing to test: the node has the
+/// listener, or only a client's settings.
 pub struct Rehearsal(ArcSwapOption<tls::Server>);
 
 impl Rehearsal {
@@ -75,18 +74,16 @@ impl Rehearsal {
         }
     }
 
-    /// Tries files that have changed. This waits for disks.
+    /// Tests certificate files that have changed. Blocks on disk I/O.
     ///
-    /// # Errors
-    /// They say why the broker should not use them.
+    /// Errors: the reason why the broker should not use the files.
     pub fn reload(&self) -> Result<(), String> {
         self.0.load().as_ref().map_or(Ok(()), |listener| listener.reload().map(drop))
     }
 
-    /// Tries the files of new settings. This waits for disks.
+    /// Tests the certificate files of new settings. Blocks on disk I/O.
     ///
-    /// # Errors
-    /// They say why the broker should not use them.
+    /// Errors: the reason why the broker should not use the files.
     pub fn renew(&self, config: &Config) -> Result<(), String> {
         let Some(old) = self.0.load_full() else { return Ok(()) };
         let newer = Self::listener(config)?;

@@ -195,7 +195,7 @@ fn on_topic(operation: Operation, name: &str) -> Action<'_> {
 }
 
 #[test]
-fn reasons_read_as_kafkas() {
+fn decision_reasons_match_kafkas_text() {
     use {Operation::*, PermissionType::*};
     let image = image(&[topic_acl("foo", 4, Read, Allow), topic_acl("foobar", 3, Write, Deny)]);
     let authorizer = Authorizer::new(["User:root".to_owned()], false);
@@ -272,7 +272,7 @@ fn filters_match_the_same_entries_as_in_kafka() {
 
 /// CVE-2024-27309: the other entries of a resource stay when one of them is removed.
 #[test]
-fn entries_outlive_their_neighbours() {
+fn removing_an_entry_keeps_the_others_of_its_resource() {
     let of = |principal: &str, operation: Operation, permission_type: PermissionType| Acl {
         resource_type: ResourceType::Topic.code(),
         resource_name: "orders".to_owned(),

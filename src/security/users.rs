@@ -10,7 +10,7 @@ use vltava_protocol::types::Millis;
 pub struct UsersOf {
     /// The cluster's metadata.
     pub image: Arc<Image>,
-    /// The time, by which tokens end.
+    /// The current time, for the expiry of tokens.
     pub now_ms: Millis,
 }
 

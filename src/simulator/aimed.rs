@@ -1,4 +1,5 @@
-//! Faults at moments that random ones rarely meet. Each looks into the nodes until its moment comes, or gives up.
+//! Faults that are aimed at moments which random faults rarely hit. Each watches the nodes until its moment comes, or
+//! gives up.
 
 use std::time::Duration;
 
@@ -15,11 +16,11 @@ const MOMENT_MAX_MS: usize = 5_000;
 /// How often [`World::gather`] looks whether all replicas are in sync, and the pause between two looks.
 const LOOKS_MAX: usize = 75;
 const LOOK: Duration = Duration::from_millis(200);
-/// How long a replica is away before it joins again: the others write so much that it must copy some of it.
+/// How long a replica is down before it rejoins: long enough that it has records to catch up on.
 const AWAY: Duration = Duration::from_millis(3_000);
 /// Links that are slow enough for something to happen while a message is on its way.
 const SLOW: Link = Link { is_cut: false, delay_max_ms: 30 };
-/// How long a controller is cut off: longer than it leads without the others.
+/// How long a controller is cut off: longer than it stays leader without the other voters.
 const STRANDED: Duration = Duration::from_millis(7_000);
 /// How often [`World::flap`] cuts a controller off, and for how long.
 const FLAPS: usize = 6;
@@ -31,22 +32,23 @@ const CRASH_NOTICE: Duration = Duration::from_millis(5);
 const READ_BYTES: usize = 1 << 20;
 
 impl World {
-    /// A replica loses its power just when its leader wants it in the in-sync set, and with the power the records that
-    /// it has just copied. The controller hears of the new life first, and then of the wish, which is about the old one
-    /// (KIP-903).
+    /// A replica loses power just when its leader proposes it for the in-sync set, and so loses the records that it has
+    /// just replicated. The controller learns of the new incarnation first, and then gets the proposal, which is about
+    /// the old one (KIP-903).
     pub(super) async fn restart_joining(&mut self) {
         let node = self.random.below(self.homes.len());
         if !self.gather().await || !self.may_die(node) || !self.may_lose(node) {
             return;
         }
-        self.diary.note(format!("node {} restarts as it joins", self.homes[node].id));
+        self.event_log.note(format!("node {} restarts as it joins", self.homes[node].id));
         self.homes[node].kill(&self.network);
         self.pass(AWAY).await;
         self.slow_all();
         self.start(node);
         if let Some((leader, controller)) = self.moment(|world| world.wish(node)).await {
             let ips = [leader, controller, node].map(|node| self.homes[node].ip);
-            self.diary.note(format!("{} wants it, and does not reach {}", ips[0], ips[1]));
+            self.event_log
+                .note(format!("{} proposes it as in sync, and cannot reach {}", ips[0], ips[1]));
             self.network.set_link(ips[0], ips[1], CUT);
             self.network.set_link(ips[2], ips[0], CUT);
             self.take_power(node);
@@ -56,13 +58,13 @@ impl World {
             self.network.set_link(ips[0], ips[1], Link::default());
             self.pass(Duration::from_millis(1_000)).await;
         }
-        self.network.mend();
+        self.network.repair();
     }
 
     /// Ends the present faults, and waits until all replicas are in sync: only then may a node lose records. False if
     /// that takes too long.
     pub(super) async fn gather(&mut self) -> bool {
-        self.network.mend();
+        self.network.repair();
         self.homes.iter().for_each(Home::repair_disks);
         for node in 0..self.homes.len() {
             if self.homes[node].node.is_none() {
@@ -85,26 +87,26 @@ impl World {
     pub(super) async fn strand_controller(&mut self) {
         let Some(old) = self.leading() else { return };
         let id = self.homes[old].id;
-        self.diary.note(format!("node {id} leads the quorum, and is cut off"));
+        self.event_log.note(format!("node {id} leads the quorum, and is cut off"));
         self.isolate(old);
         let topic = format!("asked-{}", self.random.below(1_000_000));
         drop(actix_rt::spawn(administrator::insist(self.shared.clone(), id, topic)));
         self.pass(STRANDED).await;
-        self.network.mend();
+        self.network.repair();
     }
 
-    /// Whoever leads the quorum is cut off from the other voters, again and again, each time long enough to lose its
-    /// role. Its process must bear that.
+    /// The quorum's current leader is cut off from the other voters again and again, each time long enough to lose its
+    /// role. Its process must survive that.
     pub(super) async fn flap(&mut self) {
         for _ in 0..FLAPS {
             let Some(old) = self.leading() else { break };
-            self.diary.note(format!(
+            self.event_log.note(format!(
                 "node {} leads the quorum, and is cut off a while",
                 self.homes[old].id
             ));
             self.isolate(old);
             self.pass(FLAP).await;
-            self.network.mend();
+            self.network.repair();
             self.pass(Duration::from_millis(1_000)).await;
         }
     }
@@ -121,8 +123,8 @@ impl World {
         let place = self.random.one(&places);
         let leader = self.metadata.leader(place);
         let Some(node) = self.node_with(leader).filter(|node| self.may_die(*node)) else { return };
-        self.diary.note(format!("node {} leads {place}, and fails", self.homes[node].id));
-        self.diary.count(Event::ShareLeaderFailure, 1);
+        self.event_log.note(format!("node {} leads {place}, and fails", self.homes[node].id));
+        self.event_log.count(Event::ShareLeaderFailure, 1);
         if self.random.below(3) == 0 {
             return self.isolate(node);
         }
@@ -131,9 +133,9 @@ impl World {
         self.start(node);
     }
 
-    /// Cuts a node off from the others, and mends all other links. Clients still reach it.
+    /// Cuts a node off from the others, and repairs all other links. Clients still reach it.
     pub(super) fn isolate(&self, node: usize) {
-        self.network.mend();
+        self.network.repair();
         let here = self.homes[node].ip;
         for other in self.homes.iter().filter(|other| other.ip != here) {
             self.network.set_link(here, other.ip, CUT);
@@ -145,11 +147,12 @@ impl World {
     pub(super) async fn kill_electorate(&mut self) {
         let may_die = (0..self.homes.len()).all(|node| self.may_die(node));
         let Some(old) = self.leading().filter(|_| may_die) else { return };
-        self.diary.note(format!("node {} leads, and dies", self.homes[old].id));
+        self.event_log.note(format!("node {} leads, and dies", self.homes[old].id));
         self.slow_all();
         self.homes[old].kill(&self.network);
-        let Some(won) = self.moment(Self::leading).await else { return self.network.mend() };
-        self.diary.note(format!("node {} has won the election, and all die", self.homes[won].id));
+        let Some(won) = self.moment(Self::leading).await else { return self.network.repair() };
+        self.event_log
+            .note(format!("node {} has won the election, and all die", self.homes[won].id));
         self.look();
         for home in &mut self.homes {
             home.kill(&self.network);
@@ -159,19 +162,19 @@ impl World {
         }
         self.pass(Duration::from_millis(3_000)).await;
         self.start(won);
-        self.network.mend();
+        self.network.repair();
     }
 
     /// Opens the logs of a node that has just started, so that the invariants see what they lack.
     async fn open_logs(&self, node: usize) {
         let Some(running) = &self.homes[node].node else { return };
         for replica in running.replicas().all() {
-            // One that is offline stays closed.
+            // An offline replica stays closed.
             let _ = replica.view().await;
         }
     }
 
-    /// Reads the logs of a node from their beginnings, as consumers may: it finds its damaged records.
+    /// Reads the logs of a node from their beginnings, as consumers may, so that the node finds its damaged records.
     pub(super) async fn read_logs(&self, node: usize) {
         let Some(running) = &self.homes[node].node else { return };
         for replica in running.replicas().all() {
@@ -226,8 +229,8 @@ impl World {
         self.homes.iter().position(|home| home.role() == Some("leader"))
     }
 
-    /// A leader that wants `node` in an in-sync set, and the active controller, if that is another node. The replica
-    /// must have records that a power failure may take.
+    /// A leader that is proposing `node` for an in-sync set, and the active controller, if that is another node. The
+    /// replica must have records that a power failure may lose.
     fn wish(&self, node: usize) -> Option<(usize, usize)> {
         let controller = self.leading().filter(|controller| *controller != node)?;
         let id = self.homes[node].id;
@@ -252,12 +255,12 @@ impl World {
         view.is_some_and(|view| view.recovery_point() < view.log_end_offset())
     }
 
-    /// Whether the controller knows the present life of a node, and lets it work.
+    /// Whether the controller knows the current incarnation of a node, and has unfenced it.
     fn works_for(&self, controller: usize, node: usize) -> bool {
         let Some(active) = &self.homes[controller].node else { return false };
         let (image, home) = (active.image(), &self.homes[node]);
-        let life = home.node.as_ref().map(|node| node.incarnation_id());
+        let incarnation = home.node.as_ref().map(|node| node.incarnation_id());
         let broker = image.cluster.broker(home.id).filter(|broker| broker.is_active());
-        broker.is_some_and(|broker| Some(broker.incarnation_id) == life)
+        broker.is_some_and(|broker| Some(broker.incarnation_id) == incarnation)
     }
 }

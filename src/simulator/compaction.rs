@@ -1,5 +1,5 @@
-//! Power failures where compaction and aborted transactions are most exposed to them, and the look into the replicas
-//! of the compacted topic afterwards. Clients only read from the leader, and would miss most of the harm.
+//! Power failures at the moments when compaction and aborted transactions are most vulnerable, and a check of the
+//! compacted topic's replicas afterwards. Clients only read from the leader, and would miss most of the damage.
 
 use std::path::Path;
 use std::time::Duration;
@@ -25,20 +25,21 @@ impl World {
         if !self.wait_for_crash(node, COMPACTION_MAX).await {
             return;
         }
-        self.diary.note(format!("node {} is {calls} calls into a compaction", self.homes[node].id));
+        self.event_log
+            .note(format!("node {} is {calls} calls into a compaction", self.homes[node].id));
         if self.take_power_or_kill(node) {
-            self.diary.count(Event::PowerFailureInCompaction, 1);
+            self.event_log.count(Event::PowerFailureInCompaction, 1);
         }
         self.pause(1_000).await;
         self.start(node);
     }
 
-    /// A node restarts in good order, so that it trusts its files, and loses its power soon: when it has made or
-    /// emptied an index of aborted transactions, if it does.
+    /// A node restarts gracefully, so that it trusts its files, and soon loses power: if possible, just when it has
+    /// created or emptied an index of aborted transactions.
     pub(super) async fn lose_power_after_clean_start(&mut self) {
         let Some(node) = self.choose_for_power_failure().await else { return };
         if !self.site.is_durable {
-            self.wound(node);
+            self.mark_losing_records(node);
         }
         self.stop_node(node).await;
         self.start(node);
@@ -47,7 +48,7 @@ impl World {
         let most = Duration::from_millis(self.random.below(6_000) as u64);
         self.wait_for_crash(node, most).await;
         if self.take_power_or_kill(node) {
-            self.diary.count(Event::PowerFailureAfterCleanStart, 1);
+            self.event_log.count(Event::PowerFailureAfterCleanStart, 1);
         }
         self.pause(1_000).await;
         self.start(node);
@@ -55,7 +56,7 @@ impl World {
 
     /// Ends the present faults, and chooses a node that may lose records.
     async fn choose_for_power_failure(&mut self) -> Option<usize> {
-        let node = self.rotten.unwrap_or_else(|| self.random.below(self.homes.len()));
+        let node = self.node_with_damage.unwrap_or_else(|| self.random.below(self.homes.len()));
         (self.gather().await && self.may_die(node) && self.may_lose(node)).then_some(node)
     }
 
@@ -65,16 +66,16 @@ impl World {
         for home in self.homes.iter_mut().filter(|home| home.is_audit_due) {
             let Some(node) = &home.node else { continue };
             let image = node.image();
-            let life = image.cluster.broker(home.id).map(|broker| broker.incarnation_id);
-            let is_in_sync = life == Some(node.incarnation_id())
+            let incarnation = image.cluster.broker(home.id).map(|broker| broker.incarnation_id);
+            let is_in_sync = incarnation == Some(node.incarnation_id())
                 && image.topics.partition(LEDGER, 0).is_some_and(|one| one.is_in_sync(home.id));
             let replica = node.replicas().find(&place).filter(|_| is_in_sync);
             let Some(view) = replica.and_then(|replica| replica.open_view()) else { continue };
             let end = view.last_stable_offset();
-            // A disk that fails is a fault of the simulation.
+            // Read errors are skipped: they are faults that the simulation has injected.
             let Some(found) = committed_records(&view, end) else { continue };
             home.is_audit_due = false;
-            self.diary.count(Event::Audit, 1);
+            self.event_log.count(Event::Audit, 1);
             let (reader, mut ledger) =
                 (format!("node {}", home.id), self.shared.ledger.borrow_mut());
             match end == view.log_end_offset() {

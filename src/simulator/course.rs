@@ -1,4 +1,4 @@
-//! The course of a run, drawn from its seed: which features the cluster uses, and the kinds of its steps.
+//! The scenario of a run, drawn from its seed: which features the cluster uses, and the kinds of its steps.
 
 use crate::counts::{Counts, Event};
 use vltava_protocol::random::Random;
@@ -42,7 +42,7 @@ pub(super) enum Step {
     LosePower,
     Cut,
     SlowDown,
-    Mend,
+    Repair,
     FailCall,
     Wipe,
     FillDisk,
@@ -58,7 +58,7 @@ pub(super) enum Step {
     ReturnDisks,
     LosePowerInCompaction,
     LosePowerAfterCleanStart,
-    UpsetStore,
+    InjectStoreFault,
     LoseObject,
     BackUp,
     BackUpSlowly,
@@ -96,7 +96,7 @@ const COMMON: [(Step, usize); 19] = [
     (Step::LosePower, 9),
     (Step::Cut, 9),
     (Step::SlowDown, 6),
-    (Step::Mend, 6),
+    (Step::Repair, 6),
     (Step::FailCall, 3),
     (Step::Wipe, 2),
     (Step::FillDisk, 1),
@@ -115,7 +115,7 @@ const WITH_DIRECTORIES: [(Step, usize); 5] = [
 ];
 const WITH_COMPACTION: [(Step, usize); 2] =
     [(Step::LosePowerInCompaction, 3), (Step::LosePowerAfterCleanStart, 2)];
-const WITH_TIERING: [(Step, usize); 1] = [(Step::UpsetStore, 11)];
+const WITH_TIERING: [(Step, usize); 1] = [(Step::InjectStoreFault, 11)];
 const WITH_LOST_OBJECT: [(Step, usize); 1] = [(Step::LoseObject, 8)];
 const WITH_BACKUPS: [(Step, usize); 1] = [(Step::BackUp, 6)];
 const WITH_BACKUPS_AND_TIERING: [(Step, usize); 1] = [(Step::BackUpSlowly, 10)];
@@ -127,14 +127,14 @@ const WITH_RACKS: [(Step, usize); 3] =
 /// Gives the next step, and knows what has happened so far. None ends the faults.
 pub(super) type Steps = Box<dyn FnMut(&Counts) -> Option<Step> + Send>;
 
-/// See the module.
+/// The scenario of one run: its features and its steps.
 pub(super) struct Course {
     pub(super) features: Features,
     pub(super) steps: Steps,
 }
 
 impl Features {
-    /// Most are in a third of the seeds. Backups and old disks have more to meet where there is a store.
+    /// Draws the features. Most are on in a third of the seeds. Backups and old disks are more useful with a store.
     fn draw(random: &mut Random) -> Self {
         let mut has = |percent| random.below(100) < percent;
         let tiering = has(33);
@@ -152,7 +152,7 @@ impl Features {
         }
     }
 
-    /// Its steps, each as often as its weight says.
+    /// The steps for these features, each repeated as often as its weight says.
     fn lots(self) -> Vec<Step> {
         let groups: [(bool, &[(Step, usize)]); 11] = [
             (true, &COMMON),
@@ -179,7 +179,7 @@ impl Course {
         let mut random = Random::new(!seed);
         let features = Features::draw(&mut random);
         let mut lots = features.lots();
-        // Further brokers make each step dearer, and a restore needs a second cluster.
+        // More brokers make each step more expensive, and a restore needs a second cluster.
         let percent = 100 - 30 * usize::from(features.racks) - 10 * usize::from(features.backups);
         let mut left = steps.saturating_mul(percent).div_ceil(100);
         let next = move |counts: &Counts| {

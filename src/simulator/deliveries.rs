@@ -10,7 +10,7 @@ use std::collections::BTreeMap;
 use tokio::time::Instant;
 
 use crate::counts::Event;
-use crate::diary::Diary;
+use crate::event_log::EventLog;
 use vltava_protocol::types::{NodeId, Offset, TopicPartition};
 
 /// `group.share.delivery.count.limit`.
@@ -29,7 +29,7 @@ pub(super) struct Fetch {
 }
 
 struct Record {
-    /// Its delivery count less the unanswered fetches before that delivery; the highest such number.
+    /// The record's delivery count minus the unanswered fetches before that delivery; the highest such value.
     deliveries: i64,
     /// Whether a member's acceptance or rejection may have taken effect.
     may_be_done: bool,
@@ -42,24 +42,26 @@ struct Partition {
     records: BTreeMap<Offset, Record>,
     /// The fetches so far that had no answer.
     unanswered: i64,
-    /// That number before the first delivery of some records. No later record was delivered before then.
+    /// The value of `unanswered` before the first delivery of each of these offsets. No later record was delivered
+    /// before then.
     first_deliveries: BTreeMap<Offset, i64>,
-    /// That number when the group's start offset was seen. No earlier record was delivered after then.
+    /// The value of `unanswered` when each of these start offsets of the group was seen. No earlier record was
+    /// delivered after then.
     starts: BTreeMap<Offset, i64>,
 }
 
-/// See the module.
+/// The deliveries that the share group's members have seen, and the checks of their rules.
 pub(super) struct Deliveries {
-    diary: Diary,
+    event_log: EventLog,
     partitions: BTreeMap<TopicPartition, Partition>,
     /// Accepted records that were delivered by another node than the one that confirmed it.
     suspects: Vec<(TopicPartition, Offset, NodeId)>,
 }
 
 impl Deliveries {
-    /// Nothing is delivered yet.
-    pub(super) const fn new(diary: Diary) -> Self {
-        Self { diary, partitions: BTreeMap::new(), suspects: Vec::new() }
+    /// Starts without any deliveries.
+    pub(super) const fn new(event_log: EventLog) -> Self {
+        Self { event_log, partitions: BTreeMap::new(), suspects: Vec::new() }
     }
 
     fn partition(&mut self, place: &TopicPartition) -> &mut Partition {
@@ -80,10 +82,10 @@ impl Deliveries {
     /// A fetch has brought a record, with its delivery count.
     pub(super) fn deliver(&mut self, fetch: &Fetch, offset: Offset, count: i16) {
         let Fetch { place, node, sent, unanswered } = fetch;
-        self.diary.count(if count > 1 { Event::Redelivery } else { Event::Delivery }, 1);
-        self.diary.count(Event::LastDelivery, usize::from(count == LIMIT));
+        self.event_log.count(if count > 1 { Event::Redelivery } else { Event::Delivery }, 1);
+        self.event_log.count(Event::LastDelivery, usize::from(count == LIMIT));
         if !(1..=LIMIT).contains(&count) {
-            self.diary.find(format!("{place}@{offset} has the delivery count {count}"));
+            self.event_log.find(format!("{place}@{offset} has the delivery count {count}"));
         }
         let partition = self.partition(place);
         if count == 1 {
@@ -100,7 +102,7 @@ impl Deliveries {
         }
     }
 
-    /// A member has accepted or rejected a record, and was not told that it does not hold it.
+    /// Records that a member has accepted or rejected a record, and was not told that it had lost the lock.
     pub(super) fn finish(&mut self, place: &TopicPartition, offset: Offset) {
         if let Some(record) = self.partition(place).records.get_mut(&offset) {
             record.may_be_done = true;
@@ -109,7 +111,7 @@ impl Deliveries {
 
     /// The node of a fetch has confirmed the acceptance of a record.
     pub(super) fn confirm(&mut self, fetch: &Fetch, offset: Offset) {
-        self.diary.count(Event::Acceptance, 1);
+        self.event_log.count(Event::Acceptance, 1);
         if let Some(record) = self.partition(&fetch.place).records.get_mut(&offset) {
             record.accepted.get_or_insert((fetch.node, Instant::now()));
         }
@@ -121,18 +123,18 @@ impl Deliveries {
         partition.starts.entry(start).or_insert(partition.unanswered);
     }
 
-    /// Judges the accepted records that another node has delivered again. As in Kafka, a leader that does not know yet
-    /// of its successor may do that: it asks nobody before it hands out records.
+    /// Checks the accepted records that another node has delivered again. As in Kafka, a replaced leader that does not
+    /// know it yet may do that: it does not confirm its leadership before it hands out records.
     pub(super) fn check(&mut self, leader: impl Fn(&TopicPartition) -> Option<NodeId>) {
         for (place, offset, node) in std::mem::take(&mut self.suspects) {
             match leader(&place) == Some(node) {
                 true => self.report_again(&place, offset, node),
-                false => self.diary.count(Event::DeliveryByFormerLeader, 1),
+                false => self.event_log.count(Event::DeliveryByFormerLeader, 1),
             }
         }
     }
 
-    /// Whether the group may be done with a record by right.
+    /// Whether the group may legitimately be done with a record.
     pub(super) fn is_settled(&self, place: &TopicPartition, offset: Offset) -> bool {
         let Some(partition) = self.partitions.get(place) else { return false };
         let deliveries = match partition.records.get(&offset) {
@@ -146,7 +148,7 @@ impl Deliveries {
     }
 
     fn report_again(&self, place: &TopicPartition, offset: Offset, node: NodeId) {
-        self.diary
+        self.event_log
             .find(format!("{place}@{offset} was accepted, and node {node} delivers it again"));
     }
 }

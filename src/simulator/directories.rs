@@ -1,7 +1,8 @@
-//! The steps of nodes with two log directories: moves at bad moments, and disks that die or are missing at a start.
+//! The steps for nodes with two log directories: replica moves at bad moments, and disks that die or are missing at a
+//! start.
 //!
-//! A dead disk keeps its content, and comes back some time later. So it is as fair as a kill; and while a disk is away,
-//! no other node may lose records.
+//! A dead disk keeps its content, and comes back some time later. So like a kill it destroys no data; but while a disk
+//! is away, no other node may lose records.
 
 use std::path::Path;
 use std::time::Duration;
@@ -12,7 +13,7 @@ use crate::home::DISKS;
 use crate::world::World;
 use vltava_protocol::types::TopicPartition;
 
-/// How long a node that was asked for moves may take to run into its trap.
+/// How long a node that was asked to move replicas may take to reach its planted crash.
 const MOVE_MAX: Duration = Duration::from_secs(2);
 
 impl World {
@@ -21,25 +22,25 @@ impl World {
     pub(super) async fn move_without_controller(&mut self) {
         let Some((node, to, replicas)) = self.choose_moves() else { return };
         let id = self.homes[node].id;
-        self.diary.note(format!("node {id} is cut off, and moves its replicas to {to}"));
+        self.event_log.note(format!("node {id} is cut off, and moves its replicas to {to}"));
         self.isolate(node);
         if mover::ask(self.shared.clone(), id, to, replicas).await {
-            self.diary.count(Event::MoveWithoutController, 1);
+            self.event_log.count(Event::MoveWithoutController, 1);
         }
         self.pause(4_000).await;
         self.die(node);
-        self.network.mend();
+        self.network.repair();
         self.return_after_moves(node, to).await;
     }
 
-    /// A node dies in one of the calls that make a copy, or that put it in the place of the log.
+    /// A node dies in one of the file operations that copy a replica, or that swap the copy with the log.
     pub(super) async fn die_in_move(&mut self) {
         if !self.gather().await {
             return;
         }
         let Some((node, to, replicas)) = self.choose_moves() else { return };
         let id = self.homes[node].id;
-        self.diary.note(format!("node {id} moves its replicas to {to}"));
+        self.event_log.note(format!("node {id} moves its replicas to {to}"));
         let files = self.homes[node].files();
         match self.random.below(2) {
             0 => files.crash_after_creating(is_copy, self.random.below(200) as u64),
@@ -47,14 +48,14 @@ impl World {
         }
         drop(actix_rt::spawn(mover::ask(self.shared.clone(), id, to, replicas)));
         if self.wait_for_crash(node, MOVE_MAX).await {
-            self.diary.count(Event::DeathInMove, 1);
+            self.event_log.count(Event::DeathInMove, 1);
             self.die(node);
             self.return_after_moves(node, to).await;
         }
     }
 
-    /// A node that may die, a disk, and the node's replicas. The node with the only replica of a topic comes first,
-    /// because nobody makes up for its mistakes.
+    /// Chooses a node that may die, a target disk, and the node's replicas. The node with the only replica of a topic
+    /// is preferred, because no other replica can hide its mistakes.
     fn choose_moves(&mut self) -> Option<(usize, &'static str, Vec<TopicPartition>)> {
         let sole = self.homes.iter().position(|home| home.is_sole_keeper() && home.node.is_some());
         let node = sole.filter(|_| self.random.below(2) == 0).or_else(|| self.one(true));
@@ -68,7 +69,7 @@ impl World {
         Some((node, to, replicas.iter().map(|replica| replica.name.clone()).collect()))
     }
 
-    /// Starts a node again, mostly without a disk: rather without the one that its replicas have moved `to`.
+    /// Restarts a node, usually with one disk missing: preferably the one that its replicas have moved `to`.
     async fn return_after_moves(&mut self, node: usize, to: &'static str) {
         self.pause(1_000).await;
         match self.random.below(3) {
@@ -85,11 +86,11 @@ impl World {
         if self.may_die(node) && !self.homes[node].lacks_disk() {
             self.take_any_disk(node);
             self.homes[node].has_bad_disk = true;
-            self.diary.count(Event::DiskDeath, 1);
+            self.event_log.count(Event::DiskDeath, 1);
         }
     }
 
-    /// A node starts, or restarts in good order, and one of its disks is not there.
+    /// A node starts, or restarts gracefully, and one of its disks is missing.
     pub(super) async fn start_without_disk(&mut self) {
         let Some(node) = self.one(false).or_else(|| self.one(true)) else { return };
         if self.may_die(node) && !self.homes[node].lacks_disk() {
@@ -105,7 +106,7 @@ impl World {
     }
 
     fn take_disk(&mut self, node: usize, disk: &'static str) {
-        self.diary.note(format!("the disk {disk} of node {} is dead", self.homes[node].id));
+        self.event_log.note(format!("the disk {disk} of node {} is dead", self.homes[node].id));
         self.homes[node].set_dead_disk(Some(disk));
     }
 
@@ -115,7 +116,7 @@ impl World {
             if !self.homes[node].lacks_disk() {
                 continue;
             }
-            self.diary.note(format!("the disks of node {} work", self.homes[node].id));
+            self.event_log.note(format!("the disks of node {} work", self.homes[node].id));
             self.homes[node].set_dead_disk(None);
             if self.homes[node].lacks_disk() && self.may_die(node) {
                 self.stop_node(node).await;

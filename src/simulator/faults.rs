@@ -1,10 +1,11 @@
-//! The steps of a run: what breaks, and what comes back. Only fair faults: none may destroy the last copy of a record.
+//! The steps of a run: injected faults, and recoveries from them. Only fair faults: none may destroy the last replica
+//! of a record.
 //!
-//! A killed process loses nothing, so any number of nodes may be killed. A machine without power loses what is not
-//! synced, and a new disk is empty. Unless every batch is synced, that happens to one node while all replicas are in
-//! sync, and no other node may die until they are again: the controller cannot know which of the two has lost records,
-//! and lets neither lead by right (KIP-966). The same node may lose more until then, if the controller knows which
-//! replicas are eligible: else the last one in sync may be the one that has lost records.
+//! A killed process loses nothing, so any number of nodes may be killed. A machine without power loses unsynced data,
+//! and a new disk is empty. Unless every batch is synced, that happens to one node while all replicas are in sync, and
+//! no other node may die until they are in sync again: the controller cannot know which of the two has lost records,
+//! and elects neither cleanly (KIP-966). The same node may lose more until then, if the controller tracks eligible
+//! replicas: otherwise the last replica in sync may be the one that has lost records.
 
 use std::io;
 use std::path::Path;
@@ -36,7 +37,7 @@ impl World {
             Step::LosePower => self.lose_power().await,
             Step::Cut => self.cut(),
             Step::SlowDown => self.slow_down(),
-            Step::Mend => self.mend(),
+            Step::Repair => self.repair(),
             Step::FailCall => self.fail_call(),
             Step::Wipe => self.wipe(),
             Step::FillDisk => self.fill_disk(),
@@ -52,7 +53,7 @@ impl World {
             Step::ReturnDisks => self.return_disks().await,
             Step::LosePowerInCompaction => self.lose_power_in_compaction().await,
             Step::LosePowerAfterCleanStart => self.lose_power_after_clean_start().await,
-            Step::UpsetStore => self.upset_store(),
+            Step::InjectStoreFault => self.inject_store_fault(),
             Step::LoseObject => self.lose_object().await,
             Step::BackUp => self.back_up(),
             Step::BackUpSlowly => self.back_up_slowly().await,
@@ -68,11 +69,11 @@ impl World {
 
     async fn wait(&mut self) {
         let wait_ms = [100, 1_000, 3_000, 10_000][self.random.below(4)];
-        self.diary.note(format!("wait {wait_ms} ms"));
+        self.event_log.note(format!("wait {wait_ms} ms"));
         self.pass(Duration::from_millis(wait_ms)).await;
     }
 
-    /// A random node that runs, or that does not.
+    /// A random node that is running, or one that is not, as `runs` says.
     pub(super) fn one(&mut self, runs: bool) -> Option<usize> {
         let fits = |node: &usize| self.homes[*node].node.is_some() == runs;
         let fitting: Vec<usize> = (0..self.homes.len()).filter(fits).collect();
@@ -97,7 +98,7 @@ impl World {
     }
 
     fn kill_node(&mut self, node: usize) {
-        self.diary.note(format!("kill node {}", self.homes[node].id));
+        self.event_log.note(format!("kill node {}", self.homes[node].id));
         self.homes[node].kill(&self.network);
     }
 
@@ -110,7 +111,7 @@ impl World {
         }
     }
 
-    /// Takes the power from a node that may die, if that is fair (true). Otherwise kills it.
+    /// Cuts the power of a node that may die, if that is fair, and returns true. Otherwise kills it.
     pub(super) fn take_power_or_kill(&mut self, node: usize) -> bool {
         let is_fair = self.site.is_durable || self.may_lose(node);
         match is_fair {
@@ -131,45 +132,46 @@ impl World {
     /// Whether a node may die without notice.
     pub(super) fn may_die(&mut self, node: usize) -> bool {
         if self.is_whole() {
-            self.wounded = None;
+            self.node_with_loss = None;
         }
-        self.wounded.is_none_or(|wounded| wounded == node)
+        self.node_with_loss.is_none_or(|node_with_loss| node_with_loss == node)
     }
 
     /// Whether a node may lose records.
     pub(super) fn may_lose(&self, node: usize) -> bool {
-        self.rotten.is_none_or(|rotten| rotten == node)
-            && (self.is_whole() || self.wounded == Some(node) && self.site.has_elr)
+        self.node_with_damage.is_none_or(|node_with_damage| node_with_damage == node)
+            && (self.is_whole() || self.node_with_loss == Some(node) && self.site.has_elr)
     }
 
-    /// A node is about to lose records. No other one may die of an earlier fault.
-    pub(super) fn wound(&mut self, node: usize) {
-        self.wounded = Some(node);
+    /// Marks a node as about to lose records. No other node may then die of an earlier fault.
+    pub(super) fn mark_losing_records(&mut self, node: usize) {
+        self.node_with_loss = Some(node);
         self.homes.iter().for_each(Home::repair_disks);
     }
 
-    /// A node that stops leaves the in-sync sets, perhaps to one that has lost its records and counts as alive.
+    /// Stops a node. It leaves the in-sync sets, which may leave only a replica that has lost its records and still
+    /// counts as alive.
     async fn stop(&mut self) {
         let Some(node) = self.one(true).filter(|node| self.may_die(*node)) else { return };
         self.stop_node(node).await;
     }
 
-    /// Stops a node in good order, if it runs.
+    /// Stops a node gracefully, if it runs.
     pub(super) async fn stop_node(&mut self, node: usize) {
         if self.homes[node].node.is_none() {
             return;
         }
-        self.diary.note(format!("stop node {}", self.homes[node].id));
+        self.event_log.note(format!("stop node {}", self.homes[node].id));
         let stopped = self.homes[node].stop(&self.network).await;
-        self.diary.note(format!("node {} has stopped: {stopped:?}", self.homes[node].id));
+        self.event_log.note(format!("node {} has stopped: {stopped:?}", self.homes[node].id));
     }
 
     async fn lose_power(&mut self) {
         let Some(node) = self.one(true).filter(|node| self.may_die(*node)) else { return };
-        if self.site.is_durable && self.wounded.is_none() && self.random.below(3) == 0 {
-            self.diary.note("the power fails everywhere");
+        if self.site.is_durable && self.node_with_loss.is_none() && self.random.below(3) == 0 {
+            self.event_log.note("the power fails everywhere");
             for home in self.homes.iter_mut().filter(|home| home.node.is_some()) {
-                self.diary.count(Event::PowerFailure, 1);
+                self.event_log.count(Event::PowerFailure, 1);
                 home.lose_power(&self.network, self.random.next_u64());
             }
             return;
@@ -183,10 +185,10 @@ impl World {
     /// Takes the power from a node that may lose records.
     pub(super) fn take_power(&mut self, node: usize) {
         if !self.site.is_durable {
-            self.wound(node);
+            self.mark_losing_records(node);
         }
-        self.diary.note(format!("node {} loses its power", self.homes[node].id));
-        self.diary.count(Event::PowerFailure, 1);
+        self.event_log.note(format!("node {} loses its power", self.homes[node].id));
+        self.event_log.count(Event::PowerFailure, 1);
         self.homes[node].lose_power(&self.network, self.random.next_u64());
     }
 
@@ -196,34 +198,34 @@ impl World {
         if !self.is_whole() || !self.may_lose(node) || self.homes[node].is_sole_keeper() {
             return;
         }
-        self.wound(node);
+        self.mark_losing_records(node);
         let (id, disks) = (self.homes[node].id, self.site.disks());
         if disks.len() > 1 && self.random.below(3) > 0 {
             let disk = *self.random.one(disks);
-            self.diary.note(format!("node {id} gets a new disk for {disk}"));
-            self.diary.count(Event::DiskReplacement, 1);
+            self.event_log.note(format!("node {id} gets a new disk for {disk}"));
+            self.event_log.count(Event::DiskReplacement, 1);
             return self.homes[node].wipe(&self.network, &[disk]);
         }
-        self.rotten = None;
-        self.diary.note(format!("node {id} gets new disks"));
+        self.node_with_damage = None;
+        self.event_log.note(format!("node {id} gets new disks"));
         let metadata = (self.site.voters == Voters::Replaced).then_some(METADATA);
         self.homes[node].wipe(&self.network, &[disks, metadata.as_slice()].concat());
         self.metadata.forget(id);
     }
 
-    /// A node restarts, and one bit of its old records has changed. From then on nobody else may lose any. Now and then
-    /// somebody reads all of them, and the node repairs its records.
+    /// A node restarts with one bit flipped in its old records. From then on no other node may lose records. Sometimes
+    /// all its records are read, so that the node repairs them.
     async fn rot(&mut self) {
         let Some(node) = self.one(true).filter(|node| self.is_whole() && self.may_lose(*node))
         else {
             return;
         };
-        self.wound(node);
+        self.mark_losing_records(node);
         self.homes[node].kill(&self.network);
         if let Some(path) = self.homes[node].rot(&mut self.random) {
             let id = self.homes[node].id;
-            self.diary.note(format!("node {id} restarts, with a damaged {}", path.display()));
-            self.rotten = Some(node);
+            self.event_log.note(format!("node {id} restarts, with a damaged {}", path.display()));
+            self.node_with_damage = Some(node);
         }
         self.start(node);
         if self.random.below(2) == 0 {
@@ -232,23 +234,23 @@ impl World {
         }
     }
 
-    /// Whether each partition has all its replicas in sync, in the eyes of every node, all controllers vote and no
-    /// disk is dead or hangs. Then every replica has all acknowledged records.
+    /// Whether every node sees all replicas of all partitions in sync, all controllers vote, and no disk is dead or
+    /// hangs. Then every replica has all acknowledged records.
     pub(super) fn is_whole(&self) -> bool {
         let nodes: Vec<&Node> = self.homes.iter().filter_map(|home| home.node.as_ref()).collect();
         let committed = nodes.iter().map(|node| node.quorum().high_watermark()).max();
         nodes.len() == self.homes.len()
-            && !self.homes.iter().any(|home| home.lacks_disk() || home.has_sick_disk())
-            && nodes.iter().all(|node| Some(node.shown() + 1) >= committed && self.is_well(node))
+            && !self.homes.iter().any(|home| home.lacks_disk() || home.has_unhealthy_disk())
+            && nodes.iter().all(|node| Some(node.shown() + 1) >= committed && self.is_healthy(node))
     }
 
     /// Whether the metadata of `node` has all brokers alive, and all replicas in sync.
-    fn is_well(&self, node: &Node) -> bool {
+    fn is_healthy(&self, node: &Node) -> bool {
         let image = node.image();
         let is_alive = |home: &Home| {
             let broker = image.cluster.broker(home.id).filter(|broker| broker.is_active());
-            let life = home.node.as_ref().map(Node::incarnation_id);
-            broker.is_some_and(|broker| Some(broker.incarnation_id) == life)
+            let incarnation = home.node.as_ref().map(Node::incarnation_id);
+            broker.is_some_and(|broker| Some(broker.incarnation_id) == incarnation)
         };
         let is_in_sync = |partition: &PartitionRegistration| {
             partition.leader().is_some()
@@ -279,7 +281,7 @@ impl World {
         }
         let way = self.random.below(3);
         let names = ["all it sends", "all it receives", "everything"];
-        self.diary.note(format!("node {id} loses {} with {others:?}", names[way]));
+        self.event_log.note(format!("node {id} loses {} with {others:?}", names[way]));
         let cut = Link { is_cut: true, ..Link::default() };
         for other in others {
             if way != 1 {
@@ -296,33 +298,33 @@ impl World {
         let hosts: Vec<_> = nodes.chain([self.site.ip_of(CLIENTS)]).collect();
         let (from, to) = (*self.random.one(&hosts), *self.random.one(&hosts));
         let delay_max_ms = [20, 200, 1_500][self.random.below(3)];
-        self.diary.note(format!("{from} to {to} takes up to {delay_max_ms} ms"));
+        self.event_log.note(format!("{from} to {to} takes up to {delay_max_ms} ms"));
         self.network.set_link(from, to, Link { is_cut: false, delay_max_ms });
     }
 
-    fn mend(&mut self) {
-        self.diary.note("the network is mended, and all disks answer and have room");
-        self.network.mend();
+    fn repair(&mut self) {
+        self.event_log.note("the network is repaired, and all disks answer and have free space");
+        self.network.repair();
         self.homes.iter().for_each(Home::make_room);
         self.homes.iter().for_each(Home::wake_disks);
-        self.homes.iter().for_each(Home::mend_store);
+        self.homes.iter().for_each(Home::repair_store);
     }
 
-    /// A disk fails once, at whatever comes next.
+    /// Makes the next disk operation of some kind fail, once.
     fn fail_call(&mut self) {
         let Some(node) = self.one(true).filter(|node| self.may_die(*node)) else { return };
         let calls = [Call::Write, Call::Sync, Call::Read, Call::Open, Call::Create];
         let call = *self.random.one(&calls);
-        self.diary.note(format!("the next {call:?} of node {} fails", self.homes[node].id));
+        self.event_log.note(format!("the next {call:?} of node {} fails", self.homes[node].id));
         self.homes[node].files().fail_next(call, io::ErrorKind::Other);
         self.homes[node].has_bad_disk = true;
     }
 
-    /// A disk has no room until the next mend, or until the process starts again.
+    /// Fills a disk until the faults are next repaired, or until the process starts again.
     fn fill_disk(&mut self) {
         let Some(node) = self.one(true).filter(|node| self.may_die(*node)) else { return };
         let directory = *self.random.one(&[self.site.disks(), &[METADATA]].concat());
-        self.diary.note(format!("node {} has no room in {directory}", self.homes[node].id));
+        self.event_log.note(format!("node {} has no room in {directory}", self.homes[node].id));
         self.homes[node].files().fill_under(Some(Path::new(directory)));
         self.homes[node].has_bad_disk = true;
     }
@@ -330,7 +332,8 @@ impl World {
     fn set_clock(&mut self) {
         let node = self.random.below(self.homes.len());
         let by_ms = [-3_600_000, -5_000, 5_000, 3_600_000][self.random.below(4)];
-        self.diary.note(format!("the clock of node {} is set by {by_ms} ms", self.homes[node].id));
+        self.event_log
+            .note(format!("the clock of node {} is set by {by_ms} ms", self.homes[node].id));
         self.homes[node].clock.set_by(by_ms);
     }
 }

@@ -7,18 +7,18 @@ use crate::world::World;
 
 /// How long that may take.
 const HEALING_MAX: Duration = Duration::from_secs(180);
-/// The pause between two looks.
+/// The interval between two checks.
 const LOOK: Duration = Duration::from_millis(500);
 /// The successes that each client needs.
 const SUCCESSES: u64 = 2;
 
 impl World {
-    /// Ends all faults, and waits until the cluster is well.
+    /// Ends all faults, and waits until the cluster is healthy.
     pub(super) async fn heal(&mut self) {
-        self.diary.note("all faults end");
-        self.network.mend();
+        self.event_log.note("all faults end");
+        self.network.repair();
         self.homes.iter().for_each(Home::repair_disks);
-        self.homes.iter().for_each(Home::mend_store);
+        self.homes.iter().for_each(Home::repair_store);
         self.homes.iter_mut().for_each(|home| home.set_dead_disk(None));
         let before = self.shared.progress.borrow().clone();
         let mut waited = Duration::ZERO;
@@ -42,7 +42,7 @@ impl World {
                 })
                 .map(|(name, _)| *name)
                 .collect();
-            if self.diary.has_findings() || (hungry.is_empty() && self.is_whole()) {
+            if self.event_log.has_findings() || (hungry.is_empty() && self.is_whole()) {
                 return;
             }
             if waited >= HEALING_MAX {
@@ -54,17 +54,17 @@ impl World {
     fn complain(&self, hungry: &[&str]) {
         let seconds = HEALING_MAX.as_secs();
         if !hungry.is_empty() {
-            self.diary.find(format!("{hungry:?} are not served {seconds} s after all faults"));
+            self.event_log.find(format!("{hungry:?} are not served {seconds} s after all faults"));
         }
         if self.is_whole() {
             return;
         }
-        self.diary.find(format!("replicas or voters are missing {seconds} s after all faults"));
+        self.event_log.find(format!("replicas or voters are missing {seconds} s after all faults"));
         for home in &self.homes {
             let Some(node) = &home.node else { continue };
             let image = node.image();
             let (offset, quorum) = (image.provenance.offset, node.quorum());
-            self.diary.note(format!(
+            self.event_log.note(format!(
                 "node {}: metadata up to {offset} of {}, {} in {:?}, voters {}",
                 home.id,
                 quorum.high_watermark(),
@@ -73,13 +73,13 @@ impl World {
                 quorum.voters()
             ));
             for broker in image.cluster.brokers.values().filter(|broker| !broker.is_active()) {
-                self.diary.note(format!("  broker {} is fenced or stopping", broker.id));
+                self.event_log.note(format!("  broker {} is fenced or stopping", broker.id));
             }
             for topic in image.topics.iter() {
                 for (id, partition) in topic.partitions.iter() {
                     if partition.isr.len() < partition.replicas.len() || partition.is_reassigning()
                     {
-                        self.diary.note(format!("  {}-{id}: {partition:?}", topic.name));
+                        self.event_log.note(format!("  {}-{id}: {partition:?}", topic.name));
                     }
                 }
             }

@@ -39,7 +39,7 @@ pub(super) const METADATA: &str = "/meta";
 const UNCHECKED_BYTES: usize = 21;
 /// The number of nodes that are brokers and controllers. A cluster with racks has further brokers.
 pub(super) const NODES: i32 = 3;
-/// The racks of such a cluster.
+/// The racks of a cluster that has racks.
 pub(super) const RACKS: [&str; 2] = ["even", "odd"];
 /// `healer.broker.gone.ms`.
 pub(super) const HEALER_GONE: Duration = Duration::from_secs(5);
@@ -47,11 +47,11 @@ pub(super) const HEALER_GONE: Duration = Duration::from_secs(5);
 /// The voters of the metadata quorum.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Voters {
-    /// They are fixed in the configuration.
+    /// The voters are fixed in the configuration.
     Fixed,
-    /// They are in the log. An administrator removes some, which join again by themselves.
+    /// The voters are in the log. An administrator removes some, which join again by themselves.
     Removed,
-    /// They are in the log. Some lose the disk of their metadata log, and join again with a new one.
+    /// The voters are in the log. Some lose the disk of their metadata log, and join again with a new one.
     Replaced,
 }
 
@@ -102,7 +102,8 @@ impl Site {
             subnet,
             voters,
             initial_voters: (voters != Voters::Fixed).then(|| initial_voters.collect()),
-            // Without them, and without syncs, a node that has lost records may lead by right.
+            // Without eligible leader replicas and without syncs, a node that has lost records could be elected
+            // cleanly.
             has_elr: !is_durable || random.below(4) > 0,
             is_durable,
             features,
@@ -136,7 +137,7 @@ fn ip_in(subnet: u8, id: NodeId) -> IpAddr {
     Ipv4Addr::new(10, 0, subnet, id.unsigned_abs() as u8).into()
 }
 
-/// See the module.
+/// One node's machine: its files, its clock and its process.
 pub(super) struct Home {
     pub(super) id: NodeId,
     pub(super) ip: IpAddr,
@@ -146,7 +147,7 @@ pub(super) struct Home {
     files: MemoryFiles,
     /// The remote storage, with the faults that it has for this machine.
     store: Memory,
-    /// Whether a disk has failed the present process, or will.
+    /// Whether a disk error has hit the current process, or is planted for it.
     pub(super) has_bad_disk: bool,
     /// The log directory whose disk fails at everything, also for later processes.
     dead_disk: Option<&'static str>,
@@ -187,7 +188,7 @@ impl Home {
         request.initial_voters = initial_voters;
         request.feature_levels.insert(ELR_VERSION.to_owned(), i16::from(self.site.has_elr));
         request.run(&self.files, &mut std::io::sink()).expect("memory can be formatted");
-        // The directories are older than the node.
+        // Syncs the directories, as if they had been created long before the node starts.
         self.files.fsync_dir(Path::new("/")).expect("memory can be synced");
     }
 
@@ -198,7 +199,7 @@ impl Home {
             clock: self.clock.clone(),
             transport: Transport::Memory(network.host(self.ip)),
             threads: Some([Arbiter::current()].into()),
-            store: Some(self.store.hasty_store(tiering::PATIENCE)),
+            store: Some(self.store.hasty_store(tiering::TIME_LIMIT)),
         };
         self.has_bad_disk = false;
         self.has_disk_fault.set(false);
@@ -207,9 +208,9 @@ impl Home {
         Ok(())
     }
 
-    /// Stops the process in good order.
+    /// Stops the process gracefully.
     pub(super) async fn stop(&mut self, network: &Network) -> Result<(), Error> {
-        // It would wait for a disk that hangs.
+        // The stop would otherwise wait for a disk that hangs.
         self.wake_disks();
         let Some(node) = self.node.take() else { return Ok(()) };
         let stopped = node.shut_down().await;
@@ -238,7 +239,7 @@ impl Home {
         for directory in directories {
             self.files.remove_dir(Path::new(directory)).expect("memory can be wiped");
         }
-        // The old disks are out before the new ones come: a power failure does not bring them back.
+        // Syncs the removal before the new disks come, so that a power failure does not bring the old ones back.
         self.files.fsync_dir(Path::new("/")).expect("memory can be synced");
         self.format(None);
     }
@@ -271,7 +272,7 @@ impl Home {
         self.files.break_under(disk.map(Path::new));
     }
 
-    /// Whether a disk is dead, or the process has given one up.
+    /// Whether a disk is dead, or the process has taken a log directory offline.
     pub(super) fn lacks_disk(&self) -> bool {
         self.dead_disk.is_some() || self.node.as_ref().is_some_and(Node::has_offline_directory)
     }
@@ -356,8 +357,9 @@ impl Home {
         self.has_disk_fault.set(false);
     }
 
-    /// Whether a disk hangs or is slow, or the process does not trust one yet. Its replicas may be about to leave.
-    pub(super) fn has_sick_disk(&self) -> bool {
+    /// Whether a disk hangs or is slow, or the process does not trust one again yet. Its replicas may be about to leave
+    /// the in-sync sets.
+    pub(super) fn has_unhealthy_disk(&self) -> bool {
         self.has_disk_fault.get() || self.node.as_ref().is_some_and(Node::has_hung_disk)
     }
 
@@ -371,8 +373,8 @@ impl Home {
         self.store.set_faults(faults);
     }
 
-    /// Ends them.
-    pub(super) fn mend_store(&self) {
+    /// Ends the faults of the remote storage.
+    pub(super) fn repair_store(&self) {
         self.set_store_faults(Faults::default());
     }
 
@@ -429,7 +431,7 @@ fn config(id: NodeId, site: &Site) -> Config {
     let settings = settings.chain(SETTINGS.iter().chain(&site.defaults).copied());
     let settings =
         settings.chain(tiering::SETTINGS.iter().copied().filter(|_| site.features.tiering));
-    Config::from_map(settings).expect("the settings of a simulated node are sound")
+    Config::from_map(settings).expect("the settings of a simulated node are valid")
 }
 
 /// The settings that all nodes of all clusters have.
@@ -442,7 +444,7 @@ const SETTINGS: &[(&str, &str)] = &[
     ("transaction.state.log.min.isr", "2"),
     ("transaction.state.log.num.partitions", "1"),
     ("share.coordinator.state.topic.num.partitions", "1"),
-    // The state of the share group is written anew and pruned all along.
+    // The state of the share group is rewritten and pruned throughout the run.
     ("share.coordinator.snapshot.update.records.per.snapshot", "20"),
     ("share.coordinator.state.topic.prune.interval.ms", "10000"),
     ("group.share.min.record.lock.duration.ms", "1000"),

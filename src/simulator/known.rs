@@ -5,7 +5,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::ops::Range;
 
 use crate::clients::OUTPUT;
-use crate::diary::Diary;
+use crate::event_log::EventLog;
 use vltava_protocol::types::{Offset, TopicPartition};
 
 /// The records of one partition.
@@ -19,18 +19,18 @@ struct Records {
     excused: Range<Offset>,
 }
 
-/// See the module.
+/// The records that clients know of, by partition.
 pub(super) struct Known {
-    diary: Diary,
+    event_log: EventLog,
     partitions: BTreeMap<TopicPartition, Records>,
     /// The values in transactions that a client has asked to commit.
     decided: BTreeSet<String>,
 }
 
 impl Known {
-    /// Nothing is known yet.
-    pub(super) const fn new(diary: Diary) -> Self {
-        Self { diary, partitions: BTreeMap::new(), decided: BTreeSet::new() }
+    /// Starts without any known records.
+    pub(super) const fn new(event_log: EventLog) -> Self {
+        Self { event_log, partitions: BTreeMap::new(), decided: BTreeSet::new() }
     }
 
     /// A client is about to commit a transaction with this value.
@@ -48,7 +48,7 @@ impl Known {
         how: &str,
     ) {
         if place.topic == OUTPUT && !self.decided.contains(value) {
-            self.diary.find(format!("{place}: {value} was {how}, and nobody has committed it"));
+            self.event_log.find(format!("{place}: {value} was {how}, and nobody has committed it"));
         }
         self.learn(place, offset, value, how);
     }
@@ -59,7 +59,8 @@ impl Known {
         match records.by_offset.entry(offset) {
             Entry::Occupied(known) if known.get() != value => {
                 let known = known.get();
-                self.diary.find(format!("{place}@{offset} was {known}, and is {value} as {how}"));
+                self.event_log
+                    .find(format!("{place}@{offset} was {known}, and is {value} as {how}"));
             }
             Entry::Occupied(_) => return,
             Entry::Vacant(slot) => drop(slot.insert(value.to_owned())),
@@ -67,11 +68,12 @@ impl Known {
         if let Some(other) = records.offsets.insert(value.to_owned(), offset)
             && other != offset
         {
-            self.diary.find(format!("{place} has {value} at {other} and at {offset}, as {how}"));
+            self.event_log
+                .find(format!("{place} has {value} at {other} and at {offset}, as {how}"));
         }
     }
 
-    /// Compares everything that a partition has with everything that is known, and looks at its order.
+    /// Compares all records of a partition with the known ones, and checks their order.
     pub(super) fn compare(&self, place: &TopicPartition, found: &BTreeMap<Offset, String>) {
         let Some(records) = self.partitions.get(place) else { return };
         let lost = records
@@ -79,18 +81,19 @@ impl Known {
             .range(records.deleted..)
             .find(|(offset, _)| !found.contains_key(offset) && !records.excused.contains(offset));
         if let Some((offset, value)) = lost {
-            self.diary.find(format!("{place}@{offset}: {value} is lost"));
+            self.event_log.find(format!("{place}@{offset}: {value} is lost"));
         }
         // A producer numbers its records, and sends one batch after the other.
         let mut latest: BTreeMap<&str, u64> = BTreeMap::new();
         for (offset, value) in found {
             let (name, number) = value.split_once('/').unwrap_or_default();
             let Ok(number) = number.parse::<u64>() else {
-                self.diary.find(format!("{place}@{offset}: nobody has sent {value:?}"));
+                self.event_log.find(format!("{place}@{offset}: nobody has sent {value:?}"));
                 continue;
             };
             if latest.insert(name, number).is_some_and(|before| before >= number) {
-                self.diary.find(format!("{place}@{offset}: {value} comes after a later record"));
+                self.event_log
+                    .find(format!("{place}@{offset}: {value} comes after a later record"));
             }
         }
     }
@@ -117,12 +120,12 @@ impl Known {
         self.partitions.entry(place.clone()).or_default().excused = offsets;
     }
 
-    /// Whether a record was in that object.
+    /// Whether a record was in the object that the store has lost.
     pub(super) fn is_excused(&self, place: &TopicPartition, offset: Offset) -> bool {
         self.partitions.get(place).is_some_and(|records| records.excused.contains(&offset))
     }
 
-    /// The first offset in that object, if there is one.
+    /// The first offset in the lost object, if there is one.
     pub(super) fn first_excused(&self, place: &TopicPartition) -> Option<Offset> {
         self.partitions.get(place)?.excused.clone().next()
     }
@@ -136,7 +139,7 @@ impl Known {
         if excused.contains(&offset) { excused.end } else { offset }
     }
 
-    /// The offset behind the last record that is known of a partition.
+    /// The offset after the last known record of a partition.
     pub(super) fn end(&self, place: &TopicPartition) -> Offset {
         let last = self.partitions.get(place).and_then(|known| known.by_offset.last_key_value());
         last.map_or(0, |(offset, _)| offset + 1)

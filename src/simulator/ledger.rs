@@ -5,7 +5,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::ops::Range;
 
 use crate::counts::Event;
-use crate::diary::Diary;
+use crate::event_log::EventLog;
 use vltava_protocol::types::Offset;
 
 /// A record that was acknowledged. A tombstone has the empty value.
@@ -15,21 +15,21 @@ pub(super) struct Entry {
     pub(super) value: String,
 }
 
-/// See the module.
+/// The expected content of the compacted topic.
 pub(super) struct Ledger {
-    diary: Diary,
+    event_log: EventLog,
     /// The records of the transactions that a client has asked to commit, each with the number of its transaction.
     entries: BTreeMap<Offset, (Entry, usize)>,
-    /// The last of them for each key.
+    /// The offset of the last such record for each key.
     latest: BTreeMap<u8, Offset>,
     /// For each of these transactions, whether it is known to be committed.
     committed: Vec<bool>,
 }
 
 impl Ledger {
-    /// Nothing is written yet.
-    pub(super) const fn new(diary: Diary) -> Self {
-        Self { diary, entries: BTreeMap::new(), latest: BTreeMap::new(), committed: Vec::new() }
+    /// Starts without any records.
+    pub(super) const fn new(event_log: EventLog) -> Self {
+        Self { event_log, entries: BTreeMap::new(), latest: BTreeMap::new(), committed: Vec::new() }
     }
 
     /// A client is about to commit a transaction with these records. Returns its number.
@@ -41,7 +41,7 @@ impl Ledger {
             let latest = self.latest.entry(entry.key).or_default();
             *latest = offset.max(*latest);
             if self.entries.insert(offset, (entry, number)).is_some() {
-                self.diary.find(format!("the ledger has acknowledged offset {offset} twice"));
+                self.event_log.find(format!("the ledger has acknowledged offset {offset} twice"));
             }
         }
         number
@@ -56,7 +56,7 @@ impl Ledger {
     pub(super) fn see(&mut self, reader: &str, offset: Offset, value: &str) {
         match self.entries.get(&offset) {
             Some((entry, number)) if entry.value == value => self.committed[*number] = true,
-            _ => self.diary.find(format!(
+            _ => self.event_log.find(format!(
                 "{reader} finds {value:?} at {offset} of the ledger, which nobody has committed"
             )),
         }
@@ -71,7 +71,8 @@ impl Ledger {
         }
     }
 
-    /// The same for a whole log, which ends at `end`. It shows which of the later values are really committed.
+    /// Like `check`, for a whole log that ends at `end`. The log also shows which of the later values are really
+    /// committed.
     pub(super) fn check_whole(&mut self, reader: &str, end: Offset, found: &[(Offset, String)]) {
         found.iter().for_each(|(offset, value)| self.see(reader, *offset, value));
         let last = self.last_of_each_key(found);
@@ -83,7 +84,7 @@ impl Ledger {
 
     /// Counts the committed records that a whole log does not have any more.
     pub(super) fn count_compacted(&self, found: &[(Offset, String)]) {
-        self.diary.count(Event::CompactedRecord, self.absent(0..Offset::MAX, found).count());
+        self.event_log.count(Event::CompactedRecord, self.absent(0..Offset::MAX, found).count());
     }
 
     /// The last offset of each key among `found`. Compaction never removes these records.
@@ -92,7 +93,7 @@ impl Ledger {
         entries.map(|(entry, _)| (entry.key, entry.offset)).collect()
     }
 
-    /// The offset behind the last record that is known to be committed.
+    /// The offset after the last record that is known to be committed.
     pub(super) fn end(&self) -> Offset {
         let last = self.entries.values().rfind(|(_, number)| self.committed[*number]);
         last.map_or(0, |(entry, _)| entry.offset + 1)
@@ -114,7 +115,7 @@ impl Ledger {
     }
 
     fn report_loss(&self, reader: &str, Entry { offset, key, value }: &Entry) {
-        self.diary.find(format!(
+        self.event_log.find(format!(
             "{reader} lacks {value:?} at {offset} of the ledger, the last value of key {key}"
         ));
     }

@@ -9,13 +9,13 @@
 //!    storage, and the tasks of an `operator`.
 //! 2. [`world`] starts three nodes and the clients, and takes the steps: `faults` breaks things and brings them back,
 //!    and `aimed`, `directories` and `compaction` wait for the moments at which that hurts most.
-//! 3. After each step `replicas` and `metadata` look into the nodes, and `tiering` into the store. `known`, `ledger`
-//!    and `deliveries` have what clients were told.
+//! 3. After each step, `replicas` and `metadata` inspect the nodes, and `tiering` the store. `known`, `ledger` and
+//!    `deliveries` record what clients were told.
 //! 4. `healing` ends all faults. The cluster must serve every client again within bounded time.
 //! 5. `verdict` reads everything back and compares it with what is known. `counts` says what has really happened.
 //! 6. The operator takes a last backup, and restores one into a new cluster.
 //!
-//! # What must stay true in a cluster
+//! # Invariants of a cluster
 //!
 //! * An acknowledged record is there once, at its offset, for ever. No consumer sees a record that later differs. The
 //!   records of a producer keep their order.
@@ -27,14 +27,14 @@
 //! * A compacted topic has the last committed value of each key, on every replica, and shows no aborted one.
 //! * A share group gets each committed record until it is accepted, rejected or at the delivery limit, and no aborted
 //!   one. Once an acceptance is confirmed, only a leader that does not know of its successor delivers the record again.
-//! * A record of a tiered topic leaves a disk only if a whole copy in the store has it, and leaves the log only by
-//!   request. After all faults every closed segment is copied.
-//! * Every record that nobody has ordered away can be read at the end, also after old copies of the disks have run
-//!   against the store. If the store loses an object, only the records in it are excused, and retention goes on.
+//! * A record of a tiered topic leaves a disk only if a complete remote segment has it, and leaves the log only by
+//!   request. After all faults every closed segment is uploaded.
+//! * Every record whose deletion nobody has requested can be read at the end, also after old copies of the disks have
+//!   run against the store. If the store loses an object, only the records in it may be missing, and retention goes on.
 //! * A backup that reports success has every record that it claims, and a restore brings them back.
 //! * No move of the healer raises the largest number of a partition's replicas in one rack.
 //! * A setting whose change was acknowledged keeps its value.
-//! * No process gives itself up while its disks work.
+//! * No process exits by itself while its disks work.
 //!
 //! [`run_mirrors`] is a second kind of run, with two such clusters: see `regions`.
 //!
@@ -50,7 +50,7 @@ mod aimed;
 // The clients.
 mod clients;
 
-// Power failures at compaction, and the look at the compacted replicas.
+// Power failures during compaction, and checks of the compacted replicas.
 mod compaction;
 
 // How often things have happened.
@@ -63,7 +63,7 @@ mod course;
 mod deliveries;
 
 // The steps and findings of a run.
-mod diary;
+mod event_log;
 
 // Moves between log directories, and dead disks.
 mod directories;
@@ -98,8 +98,8 @@ mod replicas;
 // The thread of a run.
 mod run;
 
-// The store of tiered storage, with its faults and invariants.
-mod sick_disks;
+// Disks that hang or are slow.
+mod slow_disks;
 mod tiering;
 
 // Everything that is read back at the end.

@@ -1,36 +1,36 @@
 //! Invariants of the metadata: each epoch of the quorum has one leader, and no node forgets an epoch; no node's
-//! metadata goes back while it lives, and all nodes have the same metadata at one offset; only brokers at work lead
-//! partitions, or are in sync beside others.
+//! metadata goes back while it runs, and all nodes have the same metadata at one offset; only unfenced brokers lead
+//! partitions, or share an in-sync set with others.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
-use crate::diary::Diary;
+use crate::event_log::EventLog;
 use crate::home::Home;
 use vltava_metadata::Image;
 use vltava_node::embedded::Node;
 use vltava_protocol::types::{LeaderEpoch, NodeId, Offset, TopicIdPartition, TopicPartition, Uuid};
 
-/// See the module.
+/// Checks the invariants of the metadata.
 pub(super) struct Metadata {
-    diary: Diary,
+    event_log: EventLog,
     leaders: BTreeMap<LeaderEpoch, NodeId>,
     /// The newest epoch of the quorum that each node has shown.
     epochs: BTreeMap<NodeId, LeaderEpoch>,
-    /// The newest image of each life of a node.
+    /// The offset of the newest image of each incarnation of a node.
     published: BTreeMap<Uuid, Offset>,
     /// The first image of each offset that a node has published.
     images: BTreeMap<Offset, Arc<Image>>,
-    /// The newest image of all, and the state of each partition in it.
+    /// The offset of the newest image of all, and the state of each partition in it.
     newest: Offset,
     partitions: BTreeMap<TopicIdPartition, String>,
 }
 
 impl Metadata {
-    /// Nothing is known yet.
-    pub(super) fn new(diary: Diary) -> Self {
+    /// Starts without any observations.
+    pub(super) fn new(event_log: EventLog) -> Self {
         Self {
-            diary,
+            event_log,
             leaders: BTreeMap::new(),
             epochs: BTreeMap::new(),
             published: BTreeMap::new(),
@@ -40,7 +40,7 @@ impl Metadata {
         }
     }
 
-    /// A node has a new disk, and may begin anew.
+    /// Forgets the state of a node that has a new disk, and may start from scratch.
     pub(super) fn forget(&mut self, node: NodeId) {
         self.epochs.remove(&node);
     }
@@ -50,12 +50,12 @@ impl Metadata {
         self.newest()?.topics.partition(&place.topic, place.partition)?.leader()
     }
 
-    /// That metadata.
+    /// The newest metadata that any node has had.
     pub(super) fn newest(&self) -> Option<&Image> {
         self.images.last_key_value().map(|(_, image)| &**image)
     }
 
-    /// Looks at all nodes.
+    /// Checks the invariants on all nodes.
     pub(super) fn check(&mut self, homes: &[Home]) {
         for home in homes {
             let Some(node) = &home.node else { continue };
@@ -64,7 +64,7 @@ impl Metadata {
             if let Some(leader) = leadership.leader_id {
                 let known = *self.leaders.entry(leadership.epoch).or_insert(leader);
                 if known != leader {
-                    self.diary.find(format!(
+                    self.event_log.find(format!(
                         "epoch {} of the quorum has leaders {known} and {leader}",
                         leadership.epoch
                     ));
@@ -73,7 +73,7 @@ impl Metadata {
             let offset = node.image().provenance.offset;
             let known = self.published.insert(node.incarnation_id(), offset).unwrap_or(-1);
             if offset < known {
-                self.diary.find(format!(
+                self.event_log.find(format!(
                     "the metadata of node {} went back from {known} to {offset}",
                     home.id
                 ));
@@ -101,7 +101,7 @@ impl Metadata {
         let (known, found) = (records(known), records(&image));
         if known != found {
             let at = known.iter().zip(&found).take_while(|(one, other)| one == other).count();
-            self.diary.find(format!(
+            self.event_log.find(format!(
                 "the metadata of node {node} at {offset} have {:?}, and were {:?}",
                 found.get(at),
                 known.get(at)
@@ -124,7 +124,7 @@ impl Metadata {
                     partition.replicas
                 );
                 if self.partitions.get(&place) != Some(&state) {
-                    self.diary.note(format!("  {state}"));
+                    self.event_log.note(format!("  {state}"));
                     self.partitions.insert(place, state);
                 }
             }
@@ -139,7 +139,7 @@ impl Metadata {
         let epoch = node.quorum().leader_and_epoch().epoch;
         let known = self.epochs.insert(home.id, epoch).unwrap_or(epoch);
         if epoch < known {
-            self.diary.find(format!(
+            self.event_log.find(format!(
                 "node {} is in epoch {epoch} of the quorum, and was in {known}",
                 home.id
             ));
@@ -150,15 +150,15 @@ impl Metadata {
         for topic in image.topics.iter() {
             for (id, partition) in topic.partitions.iter() {
                 if partition.leader().is_some_and(|leader| !image.cluster.is_alive(leader)) {
-                    self.diary.find(format!(
+                    self.event_log.find(format!(
                         "{}-{id} is led by {}, which is fenced, in the metadata of node {node}",
                         topic.name, partition.leader
                     ));
                 }
-                // The last one stays in the set: it has the data.
+                // The last replica stays in the in-sync set even if it is fenced: it has the data.
                 let is_idle = |member: &NodeId| !image.cluster.is_alive(*member);
                 if partition.isr.len() > 1 && partition.isr.iter().any(is_idle) {
-                    self.diary.find(format!(
+                    self.event_log.find(format!(
                         "{}-{id} has {:?} in sync, and one of them is fenced, in the metadata of node {node}",
                         topic.name, partition.isr
                     ));

@@ -5,7 +5,7 @@ use std::collections::BTreeMap;
 use std::ops::Range;
 
 use crate::counts::Event;
-use crate::diary::Diary;
+use crate::event_log::EventLog;
 use crate::home::Home;
 use vltava_log::reference::Reference;
 use vltava_log::view::PartitionView;
@@ -19,28 +19,28 @@ const READ_BYTES: usize = 1 << 20;
 /// A committed batch: its last offset, its leader epoch, and the checksum of its content unless that may change.
 pub(super) type Committed = (Offset, LeaderEpoch, u32);
 
-/// See the module.
+/// Checks the invariants of the replicas.
 pub(super) struct Replicas {
-    diary: Diary,
+    event_log: EventLog,
     committed: BTreeMap<TopicIdPartition, BTreeMap<Offset, Committed>>,
-    /// How far the log of a node's life was compared.
+    /// How far each log was compared, by incarnation of its node.
     compared: BTreeMap<(Uuid, TopicIdPartition), Offset>,
-    /// The log directory of each replica in a node's life.
+    /// The log directory of each replica, by incarnation of its node.
     places: BTreeMap<(Uuid, TopicIdPartition), usize>,
     leaders: BTreeMap<(TopicIdPartition, LeaderEpoch), NodeId>,
     /// The newest metadata that any node has published.
     newest: Offset,
     /// Whether all faults are over, and all replicas whole.
     is_over: bool,
-    /// The topic whose committed records may be cut now.
+    /// The topic whose committed records may be truncated now.
     ignored: Option<Uuid>,
 }
 
 impl Replicas {
-    /// Nothing is committed yet.
-    pub(super) fn new(diary: Diary) -> Self {
+    /// Starts without any committed records.
+    pub(super) fn new(event_log: EventLog) -> Self {
         Self {
-            diary,
+            event_log,
             committed: BTreeMap::new(),
             compared: BTreeMap::new(),
             places: BTreeMap::new(),
@@ -51,15 +51,15 @@ impl Replicas {
         }
     }
 
-    /// Forgets the records of a topic that a mirror is about to cut, and compares none until the next call.
+    /// Forgets the records of a topic that a mirror is about to truncate, and compares none until the next call.
     pub(super) fn ignore(&mut self, topic: Option<Uuid>) {
         self.ignored = topic;
         self.committed.retain(|id, _| Some(id.topic_id) != topic);
         self.compared.retain(|(_, id), _| Some(id.topic_id) != topic);
     }
 
-    /// Compares all logs once more, from their beginnings, after the end of all faults: what was there before may have
-    /// been cut and written anew, and nothing committed may be missing in the middle any more.
+    /// Compares all logs once more from their beginnings, after the end of all faults: earlier records may have been
+    /// truncated and rewritten, and no committed record may be missing in the middle any more.
     pub(super) fn check_again(&mut self, homes: &[Home]) {
         self.is_over = true;
         self.compared.clear();
@@ -76,18 +76,22 @@ impl Replicas {
         batches.map(|(offset, batch)| (*offset, *batch)).collect()
     }
 
-    /// Looks at all nodes.
+    /// Checks the invariants on all nodes.
     pub(super) fn check(&mut self, homes: &[Home]) {
         for home in homes {
             let Some(node) = &home.node else { continue };
-            let life = (home.id, node.incarnation_id());
+            let incarnation = (home.id, node.incarnation_id());
             for replica in node.replicas().all() {
                 let Some(view) = replica.open_view() else { continue };
                 let is_compacted = replica.settings().log.compact;
-                self.compare(life, replica.id, &view, view.high_watermark(), is_compacted);
+                self.compare(incarnation, replica.id, &view, view.high_watermark(), is_compacted);
                 let place = replica.log_dir();
-                if self.places.insert((life.1, replica.id), place).is_some_and(|old| old != place) {
-                    self.diary.count(Event::Move, 1);
+                if self
+                    .places
+                    .insert((incarnation.1, replica.id), place)
+                    .is_some_and(|old| old != place)
+                {
+                    self.event_log.count(Event::Move, 1);
                 }
                 if view.leadership().0 {
                     self.lead(home.id, replica.id, &view);
@@ -95,7 +99,7 @@ impl Replicas {
             }
             if let Some(view) = node.quorum().view() {
                 let id = TopicIdPartition { topic_id: Uuid::ONE, partition: 0 };
-                self.compare(life, id, &view, node.quorum().high_watermark(), false);
+                self.compare(incarnation, id, &view, node.quorum().high_watermark(), false);
             }
         }
         let images = homes.iter().filter_map(|home| home.node.as_ref()).map(|node| node.image());
@@ -107,7 +111,7 @@ impl Replicas {
     /// Compares what is newly committed in one log with the other replicas.
     fn compare(
         &mut self,
-        (node, life): (NodeId, Uuid),
+        (node, incarnation): (NodeId, Uuid),
         id: TopicIdPartition,
         view: &PartitionView,
         high_watermark: Offset,
@@ -117,20 +121,21 @@ impl Replicas {
             return;
         }
         let name = view.topic_partition();
-        // Compaction writes a batch anew when it removes some of its records.
+        // Compaction rewrites a batch when it removes some of its records.
         let is_compacted =
             is_compacted || name.topic.starts_with("__") && name.topic != METADATA_TOPIC;
-        let from = self.compared.entry((life, id)).or_default();
+        let from = self.compared.entry((incarnation, id)).or_default();
         *from = view.local_start_offset().max(*from);
         let committed = self.committed.entry(id).or_default();
         while *from < high_watermark {
             let read = view.read(*from, READ_BYTES, true, high_watermark);
-            // A disk that fails is a fault of the simulation.
+            // Read errors are skipped: they are faults that the simulation has injected.
             let Some(bytes) = read.ok().and_then(|data| data.to_vec().ok()) else { return };
             let before = *from;
             for batch in split(&bytes) {
                 let Ok(batch) = batch else {
-                    self.diary.find(format!("node {node} has damaged batches in {name} at {from}"));
+                    self.event_log
+                        .find(format!("node {node} has damaged batches in {name} at {from}"));
                     return;
                 };
                 let header = batch.header();
@@ -139,15 +144,16 @@ impl Replicas {
                     && !is_compacted
                     && let Some((offset, _)) = committed.range(*from..next).next()
                 {
-                    self.diary.find(format!("node {node} lacks {name}@{offset}"));
+                    self.event_log.find(format!("node {node} lacks {name}@{offset}"));
                 }
                 let (last, epoch) = (header.last_offset(), header.partition_leader_epoch);
-                // A copy in remote storage has the real batch, and so has a segment that was repaired from it.
+                // A remote segment has the real batch instead of the reference, and so has a segment that was repaired
+                // from it.
                 let crc = Reference::of(&batch).ok().flatten().map_or(header.crc, |real| real.crc);
                 let found = (last, epoch, if is_compacted { 0 } else { crc });
                 let known = committed.entry(header.base_offset).or_insert(found);
                 if *known != found {
-                    self.diary.find(format!(
+                    self.event_log.find(format!(
                         "node {node} has {found:?} in {name}@{}, and {known:?} was committed",
                         header.base_offset
                     ));
@@ -160,26 +166,26 @@ impl Replicas {
         }
     }
 
-    /// A node leads a partition.
+    /// Records that a node leads a partition, and checks that the epoch has no other leader.
     fn lead(&mut self, node: NodeId, id: TopicIdPartition, view: &PartitionView) {
         let (name, (_, epoch)) = (view.topic_partition(), view.leadership());
         let known = *self.leaders.entry((id, epoch)).or_insert(node);
         if known != node {
-            self.diary.find(format!("{name} has leaders {known} and {node} in epoch {epoch}"));
+            self.event_log.find(format!("{name} has leaders {known} and {node} in epoch {epoch}"));
         }
     }
 
     /// Each replica that is in sync by the newest metadata may be elected, so it must have all committed records.
     fn check_candidates(&mut self, homes: &[Home], image: &Image) {
         if image.provenance.offset < self.newest {
-            // Only dead nodes know the present in-sync sets.
+            // Only nodes that are down know the current in-sync sets.
             return;
         }
         self.newest = image.provenance.offset;
-        // A disk that fails may take records, and the controller hears of it a little later.
+        // A failing disk may lose records, and the controller learns of it a little later.
         for home in homes.iter().filter(|home| !home.has_bad_disk) {
             let Some(node) = &home.node else { continue };
-            // An earlier life was in sync. The controller has not heard of this one yet.
+            // It was an earlier incarnation that was in sync. The controller has not heard of this one yet.
             let broker = image.cluster.broker(home.id);
             if broker.is_none_or(|broker| broker.incarnation_id != node.incarnation_id()) {
                 continue;
@@ -196,7 +202,7 @@ impl Replicas {
                 };
                 let end = view.log_end_offset();
                 if end <= *last {
-                    self.diary.find(format!(
+                    self.event_log.find(format!(
                         "{}: node {}, in sync, ends at {end}, and offset {last} was committed",
                         view.topic_partition(),
                         home.id

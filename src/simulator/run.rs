@@ -6,13 +6,13 @@ use std::time::Duration;
 
 use crate::counts::Counts;
 use crate::course::Course;
-use crate::diary::Diary;
+use crate::event_log::EventLog;
 use crate::regions::Regions;
 use crate::world::World;
 use vltava_protocol::random;
 use vltava_runtime::faults;
 
-/// How long simulated time may stand still in real time. Only in an endless loop it takes longer.
+/// How long, in real time, simulated time may stand still. Only an endless loop takes longer.
 const STANDSTILL_MAX: Duration = Duration::from_secs(300);
 
 /// The description of a run.
@@ -47,13 +47,13 @@ pub fn run(plan: Plan) -> Result<Counts, Finding> {
     follow(plan, Course::draw(plan.seed, plan.steps))
 }
 
-/// The same for a run with two clusters that mirror a topic.
+/// Like `run`, for a run with two clusters that mirror a topic.
 ///
 /// # Errors
 /// The findings.
 pub fn run_mirrors(plan: Plan) -> Result<Counts, Finding> {
-    watch(plan, async move |diary: Diary| {
-        Regions::new(plan.seed, plan.steps, diary).live().await;
+    watch(plan, async move |event_log: EventLog| {
+        Regions::new(plan.seed, plan.steps, event_log).live().await;
     })
 }
 
@@ -68,17 +68,22 @@ pub fn find_planted(plan: Plan, mut seeds: impl Iterator<Item = u64>) -> Option<
 /// A run of one cluster with a given course.
 pub(super) fn follow(plan: Plan, course: Course) -> Result<Counts, Finding> {
     let Course { features, steps } = course;
-    watch(plan, async move |diary: Diary| World::new(plan.seed, features, diary).live(steps).await)
+    watch(plan, async move |event_log: EventLog| {
+        World::new(plan.seed, features, event_log).live(steps).await
+    })
 }
 
-/// Runs `life` in a thread of its own, and waits for its end.
-fn watch(plan: Plan, life: impl AsyncFnOnce(Diary) + Send + 'static) -> Result<Counts, Finding> {
-    let diary = Diary::new(plan.is_loud);
+/// Runs `incarnation` in a thread of its own, and waits for its end.
+fn watch(
+    plan: Plan,
+    incarnation: impl AsyncFnOnce(EventLog) + Send + 'static,
+) -> Result<Counts, Finding> {
+    let event_log = EventLog::new(plan.is_loud);
     let (told, end) = channel();
     let simulated = {
-        let diary = diary.clone();
+        let event_log = event_log.clone();
         move || {
-            simulate(plan, life, diary);
+            simulate(plan, incarnation, event_log);
             // The receiver is gone after a timeout.
             let _ = told.send(());
         }
@@ -86,12 +91,12 @@ fn watch(plan: Plan, life: impl AsyncFnOnce(Diary) + Send + 'static) -> Result<C
     let thread = thread::Builder::new().name(format!("seed {}", plan.seed)).spawn(simulated);
     let thread = thread.expect("the system has room for a thread");
     loop {
-        let looks = diary.looks();
+        let looks = event_log.looks();
         match end.recv_timeout(STANDSTILL_MAX) {
             // The machine is merely slow.
-            Err(RecvTimeoutError::Timeout) if diary.looks() > looks => {}
+            Err(RecvTimeoutError::Timeout) if event_log.looks() > looks => {}
             Err(RecvTimeoutError::Timeout) => {
-                diary.find("the cluster does work that has no end");
+                event_log.find("simulated time stands still: the cluster is in an endless loop");
                 break;
             }
             // A panic of the thread is in the diary.
@@ -101,24 +106,24 @@ fn watch(plan: Plan, life: impl AsyncFnOnce(Diary) + Send + 'static) -> Result<C
             }
         }
     }
-    let (findings, steps) = diary.read();
+    let (findings, steps) = event_log.read();
     match findings.is_empty() {
-        true => Ok(diary.counts()),
+        true => Ok(event_log.counts()),
         false => Err(Finding { seed: plan.seed, findings, steps }),
     }
 }
 
-fn simulate(plan: Plan, life: impl AsyncFnOnce(Diary), diary: Diary) {
+fn simulate(plan: Plan, incarnation: impl AsyncFnOnce(EventLog), event_log: EventLog) {
     random::seed_thread(plan.seed);
     faults::plant_here(plan.planted);
     let runtime = || {
         let mut builder = tokio::runtime::Builder::new_current_thread();
-        // Without sockets there is nothing to ask the system for whenever time jumps.
+        // No I/O driver: without sockets, there is no need to poll the system whenever time jumps.
         let runtime = builder.enable_time().start_paused(true).max_blocking_threads(1).build();
         runtime.expect("the system has room for a runtime")
     };
     actix_rt::System::with_tokio_rt(runtime).block_on(async move {
-        diary.begin();
-        life(diary).await;
+        event_log.begin();
+        incarnation(event_log).await;
     });
 }

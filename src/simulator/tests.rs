@@ -5,7 +5,7 @@ use std::collections::BTreeMap;
 use crate::counts::{Counts, Event};
 use crate::course::{Course, Features, Step};
 use crate::deliveries::{Deliveries, LIMIT};
-use crate::diary::Diary;
+use crate::event_log::EventLog;
 use crate::known::Known;
 use crate::ledger::{Entry, Ledger};
 use crate::run::follow;
@@ -31,12 +31,12 @@ pub(super) fn text(finding: &Finding) -> String {
 fn known_records_must_be_there_in_order() {
     let place = TopicPartition::new("apples", 0);
     let is_wrong = |found: &[(Offset, &str)]| {
-        let diary = Diary::new(false);
-        let mut known = Known::new(diary.clone());
+        let event_log = EventLog::new(false);
+        let mut known = Known::new(event_log.clone());
         known.learn(&place, 1, "producer-1/1", "acknowledged");
         let found = found.iter().map(|(offset, value)| (*offset, (*value).to_owned()));
         known.compare(&place, &found.collect::<BTreeMap<Offset, String>>());
-        diary.has_findings()
+        event_log.has_findings()
     };
     assert!(!is_wrong(&[(0, "producer-1/0"), (1, "producer-1/1"), (2, "producer-2/0")]));
     assert!(is_wrong(&[(0, "producer-1/0")]), "an acknowledged record is missing");
@@ -48,15 +48,15 @@ fn known_records_must_be_there_in_order() {
 fn only_deleted_records_and_those_of_a_lost_object_may_be_missing() {
     let place = TopicPartition::new("pears", 0);
     let is_wrong = |offsets: &[Offset]| {
-        let diary = Diary::new(false);
-        let mut known = Known::new(diary.clone());
+        let event_log = EventLog::new(false);
+        let mut known = Known::new(event_log.clone());
         (0..5).for_each(|at| known.learn(&place, at, &format!("producer-2/{at}"), "acknowledged"));
         known.delete(&place, 1);
         known.excuse(&place, 2..4);
         assert_eq!([0, 1, 2, 3, 4].map(|at| known.next_readable(&place, at)), [1, 1, 4, 4, 4]);
         let found = offsets.iter().map(|at| (*at, format!("producer-2/{at}")));
         known.compare(&place, &found.collect());
-        diary.has_findings()
+        event_log.has_findings()
     };
     assert!(!is_wrong(&[1, 4]));
     assert!(is_wrong(&[1]) && is_wrong(&[4]));
@@ -64,20 +64,20 @@ fn only_deleted_records_and_those_of_a_lost_object_may_be_missing() {
 
 #[test]
 fn records_of_an_open_transaction_must_not_be_read() {
-    let (place, diary) = (TopicPartition::new("output", 0), Diary::new(false));
-    let mut known = Known::new(diary.clone());
+    let (place, event_log) = (TopicPartition::new("output", 0), EventLog::new(false));
+    let mut known = Known::new(event_log.clone());
     known.decide("feeder/0");
     known.learn_committed(&place, 0, "feeder/0", "consumed");
-    assert!(!diary.has_findings());
+    assert!(!event_log.has_findings());
     known.learn_committed(&place, 1, "feeder/1", "consumed");
-    assert!(diary.has_findings());
+    assert!(event_log.has_findings());
 }
 
 #[test]
 fn the_ledger_has_the_last_committed_values_and_no_others() {
     let is_wrong = |offsets: &[Offset]| {
-        let diary = Diary::new(false);
-        let mut ledger = Ledger::new(diary.clone());
+        let event_log = EventLog::new(false);
+        let mut ledger = Ledger::new(event_log.clone());
         let entry = |offset: Offset, key| Entry { offset, key, value: offset.to_string() };
         for entries in [vec![entry(0, 1), entry(1, 2)], vec![entry(3, 1)]] {
             let number = ledger.decide(entries);
@@ -87,7 +87,7 @@ fn the_ledger_has_the_last_committed_values_and_no_others() {
         ledger.decide(vec![entry(7, 1), entry(8, 3)]);
         let found: Vec<_> = offsets.iter().map(|offset| (*offset, offset.to_string())).collect();
         ledger.check_whole("a reader", 10, &found);
-        diary.has_findings()
+        event_log.has_findings()
     };
     for right in [&[0, 1, 3][..], &[1, 3], &[1, 3, 7, 8], &[1, 7, 8]] {
         assert!(!is_wrong(right), "{right:?}");
@@ -101,8 +101,8 @@ fn the_ledger_has_the_last_committed_values_and_no_others() {
 #[tokio::test(start_paused = true)]
 async fn an_accepted_record_may_only_come_again_from_a_replaced_leader() {
     for (node, leader, is_wrong) in [(1, 1, true), (1, 2, true), (2, 2, true), (2, 1, false)] {
-        let (place, diary) = (TopicPartition::new("input", 0), Diary::new(false));
-        let mut deliveries = Deliveries::new(diary.clone());
+        let (place, event_log) = (TopicPartition::new("input", 0), EventLog::new(false));
+        let mut deliveries = Deliveries::new(event_log.clone());
         let first = deliveries.begin(&place, 1);
         deliveries.deliver(&first, 0, 1);
         deliveries.confirm(&first, 0);
@@ -110,14 +110,14 @@ async fn an_accepted_record_may_only_come_again_from_a_replaced_leader() {
         let second = deliveries.begin(&place, node);
         deliveries.deliver(&second, 0, 1);
         deliveries.check(|_| Some(leader));
-        assert_eq!(diary.has_findings(), is_wrong, "from {node}, while {leader} leads");
+        assert_eq!(event_log.has_findings(), is_wrong, "from {node}, while {leader} leads");
     }
 }
 
 #[test]
 fn only_unanswered_fetches_in_its_time_excuse_a_record_that_nobody_got() {
     let place = TopicPartition::new("input", 0);
-    let mut deliveries = Deliveries::new(Diary::new(false));
+    let mut deliveries = Deliveries::new(EventLog::new(false));
     let miss_many = |deliveries: &mut Deliveries| {
         let fetch = deliveries.begin(&place, 1);
         (0..LIMIT).for_each(|_| deliveries.miss(&fetch));
@@ -133,7 +133,7 @@ fn only_unanswered_fetches_in_its_time_excuse_a_record_that_nobody_got() {
 }
 
 #[test]
-fn share_groups_moves_and_compaction_meet_their_faults() {
+fn share_groups_moves_and_compaction_survive_their_faults() {
     let features =
         Features { share_group: true, directories: true, compaction: true, ..Features::default() };
     let aims = [
@@ -146,7 +146,7 @@ fn share_groups_moves_and_compaction_meet_their_faults() {
         (Step::LosePowerInCompaction, Event::PowerFailureInCompaction),
         (Step::LosePowerAfterCleanStart, Event::PowerFailureAfterCleanStart),
     ];
-    // A step may miss its moment, so each is repeated until it has not.
+    // A step may miss its moment, so each is repeated until it hits.
     let mut turns = 0..60;
     let steps = Box::new(move |counts: &Counts| {
         turns.next()?;
@@ -163,15 +163,15 @@ fn share_groups_moves_and_compaction_meet_their_faults() {
 }
 
 #[test]
-fn tiered_topics_meet_their_faults() {
+fn tiered_topics_survive_their_faults() {
     let features = Features { tiering: true, ..Features::default() };
     let round = [
         Step::Wait,
-        Step::UpsetStore,
+        Step::InjectStoreFault,
         Step::Kill,
         Step::Wait,
         Step::Revive,
-        Step::Mend,
+        Step::Repair,
         Step::Wait,
     ];
     let mut steps = round.into_iter().cycle().take(20 * round.len()).enumerate();
@@ -206,7 +206,7 @@ fn mirrors_survive_their_faults() {
     for seed in (first..).take(number("SEEDS").unwrap_or(2) as usize) {
         let counts = run_mirrors(Plan { seed, steps: 24, is_loud: false, planted: None });
         let counts = counts.unwrap_or_else(|finding| panic!("{}", text(&finding)));
-        for event in [Event::WayBack, Event::MirroredWrite, Event::RefusedWrite] {
+        for event in [Event::Failback, Event::MirroredWrite, Event::RefusedWrite] {
             assert!(counts.of(event) > 0, "no {event:?} with seed {seed}:\n{counts}");
         }
     }

@@ -1,6 +1,7 @@
 //! Tiered storage in a run: the store with its faults, and the invariants that look into its objects.
 //!
-//! The objects are read as they lie there, without the remote log metadata: a node must not be believed about them.
+//! The objects are read directly from the store, without the remote log metadata: a node's claims about them are not
+//! trusted.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -8,7 +9,7 @@ use std::time::Duration;
 
 use crate::clients::topics;
 use crate::counts::Event;
-use crate::diary::Diary;
+use crate::event_log::EventLog;
 use crate::home::{BEGINNING, Home, Site};
 use crate::known::Known;
 use crate::replicas::{Committed, Replicas};
@@ -20,20 +21,20 @@ use vltava_protocol::clock::Clock;
 use vltava_protocol::types::{Offset, TopicIdPartition, TopicPartition, Uuid};
 use vltava_protocol::wire::records::split;
 
-/// How long the leaders may take to copy their closed segments after all faults.
+/// How long the leaders may take to upload their closed segments after all faults.
 const COPYING_MAX: Duration = Duration::from_secs(180);
-/// The most bytes of references that one look follows.
+/// The most bytes of references that one check follows.
 const READ_BYTES: usize = 16 << 20;
 const LOOK: Duration = Duration::from_millis(500);
 
 /// How long a node repeats a request to the store.
-pub(super) const PATIENCE: Duration = Duration::from_secs(3);
+pub(super) const TIME_LIMIT: Duration = Duration::from_secs(3);
 
 /// The settings of nodes with tiered storage.
 pub(super) const SETTINGS: &[(&str, &str)] = &[
     ("remote.log.storage.system.enable", "true"),
     ("remote.log.storage.manager.class.name", "io.aiven.kafka.tieredstorage.RemoteStorageManager"),
-    // The store in memory takes the place of this one.
+    // The in-memory store replaces the configured one.
     (
         "rsm.config.storage.backend.class",
         "io.aiven.kafka.tieredstorage.storage.filesystem.FileSystemStorage",
@@ -53,24 +54,24 @@ pub(super) const SETTINGS: &[(&str, &str)] = &[
 
 /// The store of a run, and how far the replicas were compared with it.
 pub(super) struct Bucket {
-    diary: Diary,
+    event_log: EventLog,
     pub(super) store: Memory,
     cluster_id: String,
-    /// The local start of each replica in a node's life, when it was last looked at.
+    /// The local log start offset of each replica at its last check, by incarnation of its node.
     checked: BTreeMap<(Uuid, TopicIdPartition), Offset>,
-    /// How far the references of each replica in a node's life were followed.
+    /// How far the references of each replica were followed, by incarnation of its node.
     followed: BTreeMap<(Uuid, TopicIdPartition), Offset>,
 }
 
 impl Bucket {
     /// An empty store.
-    pub(super) fn new(diary: Diary, site: &Site) -> Self {
+    pub(super) fn new(event_log: EventLog, site: &Site) -> Self {
         let store = Memory::new(Clock::simulated(BEGINNING, 0));
         let cluster_id = site.cluster_id.clone();
-        Self { diary, store, cluster_id, checked: BTreeMap::new(), followed: BTreeMap::new() }
+        Self { event_log, store, cluster_id, checked: BTreeMap::new(), followed: BTreeMap::new() }
     }
 
-    /// Has the next look begin with the first records again.
+    /// Makes the next check begin with the first records again.
     pub(super) fn forget(&mut self) {
         self.checked.clear();
         self.followed.clear();
@@ -89,7 +90,7 @@ impl Bucket {
         })
     }
 
-    /// Looks at the records that have left the disks since the last time; with `all`, at all of them again.
+    /// Checks the records that have left the disks since the last check; with `all`, all of them again.
     pub(super) fn check(&mut self, homes: &[Home], replicas: &Replicas, known: &Known, all: bool) {
         if all {
             self.forget();
@@ -102,7 +103,7 @@ impl Bucket {
                 let (start, local_start) = (view.log_start_offset(), view.local_start_offset());
                 if start > deleted {
                     let id = home.id;
-                    self.diary.find(format!(
+                    self.event_log.find(format!(
                         "{name} starts at {start} on node {id}, and {deleted} was asked for"
                     ));
                 }
@@ -111,13 +112,13 @@ impl Bucket {
                 if from >= local_start {
                     continue;
                 }
-                self.diary.count(Event::LocalDeletion, usize::from(before.is_some()));
+                self.event_log.count(Event::LocalDeletion, usize::from(before.is_some()));
                 let copied = self.batches(&view, replica.id, from);
                 let gone = replicas.committed(&replica.id, from..local_start);
                 let mut lost = gone.into_iter().filter(|batch| !copied.contains(batch));
                 if let Some((offset, _)) = lost.find(|(at, _)| !known.is_excused(name, *at)) {
                     let id = home.id;
-                    self.diary.find(format!(
+                    self.event_log.find(format!(
                         "{name}@{offset} is neither on node {id} nor in a whole copy"
                     ));
                 }
@@ -125,28 +126,29 @@ impl Bucket {
         }
     }
 
-    /// Each new committed reference must lead to its batch, unless the records are deleted, excused or in a whole copy.
+    /// Each new committed reference must lead to its batch, unless the records are deleted, in the lost object, or in a
+    /// complete remote segment.
     fn check_references(&mut self, homes: &[Home], known: &Known, is_end: bool) {
         for node in homes.iter().filter_map(|home| home.node.as_ref()) {
             for replica in node.replicas().all().iter().filter(|replica| replica.is_diskless()) {
                 let Some(view) = replica.open_view() else { continue };
-                let (life, name) = ((node.incarnation_id(), replica.id), &replica.name);
-                let from = self.followed.get(&life).copied().unwrap_or(0);
+                let (incarnation, name) = ((node.incarnation_id(), replica.id), &replica.name);
+                let from = self.followed.get(&incarnation).copied().unwrap_or(0);
                 let from = from.max(view.local_start_offset()).max(known.deleted(name));
-                // A disk that fails is a fault of the simulation.
+                // Read errors are skipped: they are faults that the simulation has injected.
                 let read = view.read(from, READ_BYTES, true, view.high_watermark()).ok();
                 let bytes = read.and_then(|data| data.to_vec().ok()).unwrap_or_default();
                 for batch in split(&bytes).flatten() {
                     let offset = batch.header().base_offset;
-                    self.followed.insert(life, batch.header().next_offset());
+                    self.followed.insert(incarnation, batch.header().next_offset());
                     let Ok(Some(reference)) = Reference::of(&batch) else { continue };
-                    self.diary.count(Event::Reference, usize::from(is_end));
+                    self.event_log.count(Event::Reference, usize::from(is_end));
                     let is_copied = || {
                         self.batches(&view, replica.id, offset).iter().any(|(at, _)| *at == offset)
                     };
                     if !self.has(&reference) && !known.is_excused(name, offset) && !is_copied() {
                         let path = reference.object.path();
-                        self.diary
+                        self.event_log
                             .find(format!("{name}@{offset} refers to {path}, which is missing"));
                         return;
                     }
@@ -155,7 +157,7 @@ impl Bucket {
         }
     }
 
-    /// The batches from `from` on in the whole copies of a partition.
+    /// The batches from `from` on in the complete remote segments of a partition.
     fn batches(
         &self,
         view: &PartitionView,
@@ -181,9 +183,9 @@ impl Bucket {
 }
 
 impl World {
-    /// The store is slow, busy or away, loses its answers, or answers and keeps nothing: for one node or for all, until
-    /// the next mend.
-    pub(super) fn upset_store(&mut self) {
+    /// The store is slow, busy or unavailable, loses its responses, or responds and stores nothing: for one node or for
+    /// all, until the faults are next repaired.
+    pub(super) fn inject_store_fault(&mut self) {
         let kinds = [
             Faults { delay_max: Duration::from_millis(2_500), ..Faults::default() },
             Faults { busy_percent: 60, ..Faults::default() },
@@ -196,11 +198,11 @@ impl World {
         let homes =
             if only < self.homes.len() { &self.homes[only..=only] } else { &self.homes[..] };
         for home in homes {
-            self.diary.note(format!("the store of node {} has {faults:?}", home.id));
+            self.event_log.note(format!("the store of node {} has {faults:?}", home.id));
             home.set_store_faults(faults);
         }
-        self.diary.count(Event::StoreFault, 1);
-        self.diary.count(Event::ForgetfulStore, usize::from(faults.forgetful_percent > 0));
+        self.event_log.count(Event::StoreFault, 1);
+        self.event_log.count(Event::ForgetfulStore, usize::from(faults.forgetful_percent > 0));
     }
 
     /// The log of the replica that leads a partition.
@@ -210,7 +212,7 @@ impl World {
         replicas.find(|replica| replica.leads())?.open_view()
     }
 
-    /// Waits until the leaders have copied the segments that are closed now.
+    /// Waits until the leaders have uploaded the segments that are closed now.
     pub(super) async fn wait_for_copies(&mut self) {
         for place in topics::partitions(&self.site) {
             if !topics::is_tiered(&self.site, &place.topic) || self.cannot_copy(&place) {
@@ -227,18 +229,18 @@ impl World {
             };
             let mut waited = Duration::ZERO;
             while view(self).and_then(|view| copied(&view)) < Some(closed)
-                && !self.diary.has_findings()
+                && !self.event_log.has_findings()
             {
                 self.pass(LOOK).await;
                 waited += LOOK;
                 if waited >= COPYING_MAX {
-                    self.diary
-                        .find(format!("{place} is not copied up to {closed} after all faults"));
+                    self.event_log
+                        .find(format!("{place} is not uploaded up to {closed} after all faults"));
                 }
             }
         }
         let manifests =
             self.bucket.store.keys().into_iter().filter(|key| key.ends_with(".rsm-manifest"));
-        self.diary.count(Event::Copy, manifests.count());
+        self.event_log.count(Event::Copy, manifests.count());
     }
 }

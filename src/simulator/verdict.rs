@@ -1,5 +1,5 @@
-//! Reads everything back at the end of a run, and compares it with what clients were told. Every record that nobody has
-//! ordered away must be there, except those in an object that the store has lost.
+//! Reads everything back at the end of a run, and compares it with what clients were told. Every record whose deletion
+//! nobody has requested must be there, except those in an object that the store has lost.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -14,14 +14,14 @@ const ATTEMPTS: usize = 100;
 const PAUSE: Duration = Duration::from_millis(200);
 
 impl World {
-    /// See the module.
+    /// Reads everything back, and compares it with what clients were told.
     pub(super) async fn judge(&mut self) {
         let mut client = Client::new("judge", 0, &self.shared);
         let (mut input, mut output) = (Vec::new(), Vec::new());
         let mut lasting = BTreeMap::new();
         for place in topics::partitions(&self.site) {
             let Some(found) = self.read(&mut client, &place).await else { return };
-            self.diary.count(Event::KeptRecord, found.len());
+            self.event_log.count(Event::KeptRecord, found.len());
             lasting.insert(place.clone(), self.compare(&place, &found));
             match &*place.topic {
                 INPUT => input.extend(found.into_values()),
@@ -31,7 +31,7 @@ impl World {
         }
         if input != output {
             let at = input.iter().zip(&output).take_while(|(one, other)| one == other).count();
-            self.diary.find(format!(
+            self.event_log.find(format!(
                 "{} records were copied to {}, and differ from the {at}th: {:?} and {:?}",
                 input.len(),
                 output.len(),
@@ -43,14 +43,14 @@ impl World {
             let Some(node) = &home.node else { continue };
             let (image, kept) = (node.image(), self.shared.kept.borrow());
             for name in kept.iter().filter(|name| image.topics.by_name(name).is_none()) {
-                self.diary.find(format!("node {} has lost the topic {name}", home.id));
+                self.event_log.find(format!("node {} has lost the topic {name}", home.id));
             }
             if let Some(wrong) = self.shared.changes.borrow().find_wrong(&image) {
-                self.diary.find(format!("on node {}, {wrong}", home.id));
+                self.event_log.find(format!("on node {}, {wrong}", home.id));
             }
         }
         let known = self.shared.known.borrow().len();
-        self.diary.note(format!("{known} records are known, {} copied", output.len()));
+        self.event_log.note(format!("{known} records are known, {} copied", output.len()));
         for place in topics::shared_partitions(&self.site) {
             self.drain(&place, &lasting[&place]).await;
         }
@@ -79,9 +79,9 @@ impl World {
         for offset in offsets {
             while !self.shared.deliveries.borrow().is_settled(place, *offset) {
                 if waited >= END_MAX {
-                    self.diary.find(format!("the share group does not get {place}@{offset}"));
+                    self.event_log.find(format!("the share group does not get {place}@{offset}"));
                 }
-                if self.diary.has_findings() {
+                if self.event_log.has_findings() {
                     return;
                 }
                 self.pass(PAUSE).await;
@@ -100,7 +100,7 @@ impl World {
         self.read_up_to(client, place, self.known_end(place)).await
     }
 
-    /// The offset behind the last record of a partition that clients know of.
+    /// The offset after the last record of a partition that clients know of.
     pub(super) fn known_end(&self, place: &TopicPartition) -> Offset {
         match &*place.topic {
             LEDGER => self.shared.ledger.borrow().end(),
@@ -118,7 +118,7 @@ impl World {
         self.read_from(client, place, 0, known_end).await
     }
 
-    /// The same from `position` on.
+    /// Like `read_up_to`, from `position` on.
     pub(super) async fn read_from(
         &self,
         client: &mut Client,
@@ -150,7 +150,7 @@ impl World {
                     position = next;
                 }
                 Err(error) => {
-                    self.diary.find(format!("{place}@{position}: {error}"));
+                    self.event_log.find(format!("{place}@{position}: {error}"));
                     return None;
                 }
             }
@@ -158,7 +158,7 @@ impl World {
         if is_at_end {
             return Some(found);
         }
-        self.diary.find(format!("{place} cannot be read at the end"));
+        self.event_log.find(format!("{place} cannot be read at the end"));
         None
     }
 }

@@ -1,4 +1,4 @@
-//! The state of a run: machines, network, clients, and what must stay true.
+//! The state of a run: machines, network, clients, and the invariant checks.
 
 use std::time::Duration;
 
@@ -8,7 +8,7 @@ use tokio::time::timeout;
 use crate::clients::{self, Shared, topics};
 use crate::counts::Event;
 use crate::course::{Features, Steps};
-use crate::diary::Diary;
+use crate::event_log::EventLog;
 use crate::home::{Home, NODES, Site};
 use crate::metadata::Metadata;
 use crate::operator::Operator;
@@ -24,18 +24,18 @@ const START_MAX: Duration = Duration::from_secs(120);
 /// How long a client may take to end its last request.
 pub(super) const END_MAX: Duration = Duration::from_secs(120);
 
-/// See the module.
+/// One simulated cluster, with its clients and its checks.
 pub(super) struct World {
-    pub(super) diary: Diary,
+    pub(super) event_log: EventLog,
     pub(super) random: Random,
     pub(super) network: Network,
     pub(super) homes: Vec<Home>,
     pub(super) shared: Shared,
     pub(super) site: Site,
     /// The node that has lost records, until all replicas are in sync again.
-    pub(super) wounded: Option<usize>,
+    pub(super) node_with_loss: Option<usize>,
     /// The node with a damaged segment, which nobody may have noticed yet.
-    pub(super) rotten: Option<usize>,
+    pub(super) node_with_damage: Option<usize>,
     pub(super) replicas: Replicas,
     pub(super) bucket: Bucket,
     pub(super) metadata: Metadata,
@@ -44,33 +44,38 @@ pub(super) struct World {
 
 impl World {
     /// New machines, which are switched off.
-    pub(super) fn new(seed: u64, features: Features, diary: Diary) -> Self {
+    pub(super) fn new(seed: u64, features: Features, event_log: EventLog) -> Self {
         let mut random = Random::new(seed);
         let site = Site::new(&mut random, features, 0);
         let network = Network::new(random.next_u64());
-        Self::at(site, network, random, diary)
+        Self::at(site, network, random, event_log)
     }
 
-    /// The same in a network that may have other clusters.
-    pub(super) fn at(site: Site, network: Network, mut random: Random, diary: Diary) -> Self {
-        let bucket = Bucket::new(diary.clone(), &site);
+    /// Like `new`, in a network that may have other clusters.
+    pub(super) fn at(
+        site: Site,
+        network: Network,
+        mut random: Random,
+        event_log: EventLog,
+    ) -> Self {
+        let bucket = Bucket::new(event_log.clone(), &site);
         let mut home =
             |id| Home::new(id, &site, random.below(20_000) as i64 - 10_000, &bucket.store);
         let homes = (1..=NODES + i32::from(site.features.racks)).map(&mut home).collect();
-        diary.note(&site);
+        event_log.note(&site);
         Self {
-            shared: Shared::new(&diary, &network, &site),
+            shared: Shared::new(&event_log, &network, &site),
             site,
-            replicas: Replicas::new(diary.clone()),
+            replicas: Replicas::new(event_log.clone()),
             bucket,
-            metadata: Metadata::new(diary.clone()),
-            operator: Operator::new(&diary),
-            diary,
+            metadata: Metadata::new(event_log.clone()),
+            operator: Operator::new(&event_log),
+            event_log,
             random,
             network,
             homes,
-            wounded: None,
-            rotten: None,
+            node_with_loss: None,
+            node_with_damage: None,
         }
     }
 
@@ -80,17 +85,17 @@ impl World {
         let set_up = timeout(START_MAX, topics::set_up(&self.shared, self.random.next_u64()));
         // Every node must know the settings before a client comes.
         if set_up.await.is_err() || !self.gather().await {
-            return self.diary.find("a new cluster does not serve");
+            return self.event_log.find("a new cluster does not serve");
         }
         let clients = clients::start(&mut self.random, &self.shared);
-        while let Some(step) = steps(&self.diary.counts()) {
+        while let Some(step) = steps(&self.event_log.counts()) {
             self.step(step).await;
-            if self.diary.has_findings() {
+            if self.event_log.has_findings() {
                 return;
             }
         }
         self.heal().await;
-        if self.diary.has_findings() {
+        if self.event_log.has_findings() {
             return;
         }
         self.shared.is_over.set(true);
@@ -106,7 +111,7 @@ impl World {
         }
         self.homes.iter_mut().for_each(|home| home.is_audit_due = true);
         self.look();
-        if !self.diary.has_findings() {
+        if !self.event_log.has_findings() {
             self.judge().await;
             self.shared.is_drained.set(true);
             self.join(clients.workers).await;
@@ -117,10 +122,10 @@ impl World {
     /// The operator's work after the verdict.
     async fn end_operations(mut self) {
         let Features { backups, tiering, .. } = self.site.features;
-        if backups && !self.diary.has_findings() {
+        if backups && !self.event_log.has_findings() {
             self.back_up_everything().await;
         }
-        if tiering && !self.diary.has_findings() {
+        if tiering && !self.event_log.has_findings() {
             self.count_lost_records();
             self.expire_everything().await;
         }
@@ -130,10 +135,10 @@ impl World {
     /// Starts a node's process.
     pub(super) fn start(&mut self, node: usize) {
         let home = &mut self.homes[node];
-        self.diary.note(format!("start node {}", home.id));
-        self.diary.count(Event::StartWithoutDisk, usize::from(home.lacks_disk()));
+        self.event_log.note(format!("start node {}", home.id));
+        self.event_log.count(Event::StartWithoutDisk, usize::from(home.lacks_disk()));
         if let Err(error) = home.start(&self.network) {
-            self.diary.note(format!("node {} does not start: {error}", home.id));
+            self.event_log.note(format!("node {} does not start: {error}", home.id));
             home.kill(&self.network);
         }
     }
@@ -141,7 +146,7 @@ impl World {
     /// Lets time pass, and looks at the nodes all along.
     pub(super) async fn pass(&mut self, time: Duration) {
         let mut left = time;
-        while !left.is_zero() && !self.diary.has_findings() {
+        while !left.is_zero() && !self.event_log.has_findings() {
             let slice = left.min(LOOK);
             tokio::time::sleep(slice).await;
             left -= slice;
@@ -155,15 +160,16 @@ impl World {
         self.pass(Duration::from_millis(pause)).await;
     }
 
-    /// Checks the invariants, and notes nodes that have ended. Only a disk is a reason to give up.
+    /// Checks the invariants, and notes nodes that have ended. Only a disk failure is a valid reason for a node to
+    /// exit.
     pub(super) fn look(&mut self) {
-        self.diary.look();
+        self.event_log.look();
         for home in &mut self.homes {
             if let Some(why) = home.node.as_mut().and_then(|node| node.has_ended()) {
                 let text = format!("node {} has ended: {why}", home.id);
                 match why.contains("GaveUp") && !home.has_bad_disk {
-                    true => self.diary.find(text),
-                    false => self.diary.note(text),
+                    true => self.event_log.find(text),
+                    false => self.event_log.note(text),
                 }
                 home.kill(&self.network);
             }
@@ -186,8 +192,8 @@ impl World {
     async fn join(&self, clients: Vec<JoinHandle<()>>) {
         for client in clients {
             match timeout(END_MAX, client).await {
-                Err(_) => self.diary.find("a client does not come to its end"),
-                Ok(Err(error)) => self.diary.find(format!("a client has failed: {error}")),
+                Err(_) => self.event_log.find("a client does not finish"),
+                Ok(Err(error)) => self.event_log.find(format!("a client has failed: {error}")),
                 Ok(Ok(())) => {}
             }
         }

@@ -1,7 +1,7 @@
 //! Helpers that the tests of several modules share: running golden scripts, parsing bytes in their text, and waiting.
 //!
-//! Golden scripts are the text files of goldenscript: commands with their output. `UPDATE_GOLDENFILES=1` writes them
-//! anew, to be reviewed in the diff.
+//! Golden scripts are the text files of goldenscript: commands with their output. `UPDATE_GOLDENFILES=1` rewrites them,
+//! to be reviewed in the diff.
 
 use std::error::Error;
 use std::time::Duration;
@@ -17,13 +17,16 @@ pub async fn until(condition: impl Fn() -> bool) {
         }
         tokio::time::sleep(Duration::from_millis(1)).await;
     }
-    panic!("waited in vain");
+    panic!("timed out waiting for a condition");
 }
 
 /// The most address space that this process has ever had, in MiB. Memory that is reserved and never used counts.
 pub fn reserved_mib() -> u64 {
     let status = std::fs::read_to_string("/proc/self/status").expect("this is Linux");
-    let line = status.lines().find_map(|line| line.strip_prefix("VmPeak:")).expect("it has one");
+    let line = status
+        .lines()
+        .find_map(|line| line.strip_prefix("VmPeak:"))
+        .expect("the status has a line VmPeak");
     line.trim().trim_end_matches(" kB").parse::<u64>().expect("a number") >> 10
 }
 
@@ -55,7 +58,7 @@ pub fn run_script(runner: &mut impl Runner, path: &str) {
 
 /// The next argument without a name.
 pub fn word(args: &mut ArgumentConsumer<'_>) -> Outcome<String> {
-    Ok(args.next_pos().ok_or("something is missing")?.value.clone())
+    Ok(args.next_pos().ok_or("an argument is missing")?.value.clone())
 }
 
 /// The argument of this name.
@@ -63,7 +66,7 @@ pub fn named(args: &mut ArgumentConsumer<'_>, name: &str) -> Option<String> {
     args.lookup(name).map(|argument| argument.value.clone())
 }
 
-/// The number of this name, or what it is when nothing is said.
+/// The numeric argument of this name, or the default if it is not given.
 pub fn number<T: std::str::FromStr>(
     args: &mut ArgumentConsumer<'_>,
     name: &str,

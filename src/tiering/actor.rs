@@ -1,8 +1,8 @@
-//! Gives the tiered replicas their turns, and reports those that do not get on.
+//! Schedules the work on the tiered replicas, and reports those that make no progress.
 //!
-//! Each replica is compared with its copies every `remote.log.manager.task.interval.ms`, and at once when its role
-//! changes. On a leader that leads to a turn of expiring, and to turns of copying, one for each segment. The three
-//! kinds have their own limits, so a store that hangs keeps no follower from deleting its segments.
+//! Each replica is compared with its remote segments every `remote.log.manager.task.interval.ms`, and at once when its
+//! role changes. On a leader that schedules a run of expiry, and one upload for each segment. The three kinds of work
+//! have their own concurrency limits, so a store that hangs keeps no follower from deleting its local segments.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -11,59 +11,60 @@ use std::sync::atomic::Ordering;
 use actix::fut::{ActorFutureExt, wrap_future};
 use actix::{Actor, ActorContext, AsyncContext, Context, Handler};
 
-use crate::board::Failing;
 use crate::copying::Failure;
 use crate::machine::pace::backoff;
 use crate::machine::schedule::Schedule;
+use crate::progress::Failing;
 use crate::{Tiering, chance, duration};
 use vltava_protocol::types::{LeaderEpoch, Millis, TopicIdPartition};
 use vltava_replicas::partition::replica::Replica;
 use vltava_runtime::supervision::{DeathWatch, Stop};
 
-/// The shortest and the longest time between two looks at the replicas.
+/// The shortest and the longest interval between two checks of the replicas.
 const TICK_MS: [Millis; 2] = [10, 500];
-/// The comparisons that run at a time.
+/// The most comparisons that run at a time.
 const COMPARING_MAX: usize = 16;
 /// How often a warning is repeated.
 pub(super) const WARNING_MS: Millis = 60_000;
-/// Copying lags after ten intervals, but within these bounds.
+/// Uploads count as lagging after ten task intervals, clamped to these bounds.
 const LAG_MS: [Millis; 2] = [10_000, 300_000];
-/// How many times the longest pause a segment waits that cannot be copied. Each attempt reads all of it.
+/// The backoff for a segment that cannot be uploaded, as a multiple of the longest usual one. Each attempt reads the
+/// whole segment.
 const LASTING_PAUSES: Millis = 10;
 /// How often the catalogs are searched for deleted topics.
 const MISSING_EVERY_MS: Millis = 5_000;
 
-/// The facts about a replica whose change makes it have a turn at once.
+/// The state of a replica. Any change of it schedules the replica at once.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 struct Role {
     /// The leader epoch, if this node leads.
     leads: Option<LeaderEpoch>,
-    /// Otherwise its copies are to be deleted.
+    /// Whether the topic is tiered. If not, its remote segments are to be deleted.
     is_tiered: bool,
-    /// A log forgets its last comparison when it is opened again.
+    /// Whether the log has been compared with its remote segments. A log forgets that when it is reopened.
     is_compared: bool,
 }
 
-/// The actor.
-pub struct Copier {
+/// The actor that uploads and deletes remote segments.
+pub struct Uploader {
     tiering: Arc<Tiering>,
-    /// The replicas that have turns. Their topics were in the published metadata.
+    /// The replicas that are scheduled. Their topics were in the published metadata.
     roles: BTreeMap<TopicIdPartition, Role>,
     comparing: Schedule,
     copying: Schedule,
     expiring: Schedule,
     /// The followers whose comparisons fail.
     stuck: BTreeMap<TopicIdPartition, Failing>,
-    /// The partitions of deleted topics whose copies this node deletes.
+    /// The partitions of deleted topics whose remote segments this node deletes.
     deleted: BTreeSet<TopicIdPartition>,
-    /// Since when partitions have had copies and no topic.
+    /// The partitions that have remote segments but no topic, and since when.
     missing: BTreeMap<TopicIdPartition, Millis>,
-    /// The time of the next search for them.
+    /// The time of the next search for such partitions.
     search_at: Millis,
     watch: DeathWatch,
 }
 
-impl Copier {
+impl Uploader {
     /// An actor that knows no replica yet.
     pub fn new(tiering: Arc<Tiering>, watch: DeathWatch) -> Self {
         Self {
@@ -169,7 +170,7 @@ impl Copier {
                 Err(why) if copier.may_warn("missing") => {
                     tracing::warn!(
                         why,
-                        "copies without a topic stay until it is sure that the topic is deleted"
+                        "cannot confirm that a missing topic is deleted; its remote segments are kept for now"
                     );
                 }
                 Err(_) => {}
@@ -265,7 +266,7 @@ impl Copier {
         }));
     }
 
-    /// Takes note of a failure, and gives the pause after it.
+    /// Records a failure, and returns the backoff.
     fn copy_failed(&mut self, replica: &Replica, failure: Failure, now: Millis) -> Millis {
         let config = self.tiering.tier().config.load_full();
         let max_ms = config.remote_log_manager_task_retry_backoff_max_ms();
@@ -277,7 +278,7 @@ impl Copier {
             Failure::Lasting(why) => (why, (lasting_ms, lasting_ms)),
         };
         if self.may_warn("copy") {
-            tracing::warn!(partition = %replica.name, why, "a segment cannot be copied to remote storage");
+            tracing::warn!(partition = %replica.name, why, "cannot upload a segment to remote storage");
         }
         let failures = self.tiering.board.change(&replica.id, |progress| {
             progress.copy_failure = Some(Failing::after(progress.copy_failure.take(), why, now));
@@ -306,7 +307,7 @@ impl Copier {
             if let Some(why) = &failure
                 && copier.may_warn("delete")
             {
-                tracing::warn!(topic_id = %id.topic_id, partition = id.partition, why, "copies cannot be deleted from remote storage");
+                tracing::warn!(topic_id = %id.topic_id, partition = id.partition, why, "cannot delete segments from remote storage");
             }
             if is_deleted && failure.is_none() {
                 copier.deleted.remove(&id);
@@ -332,27 +333,30 @@ impl Copier {
             self.roles.len()
         ));
         let limit_ms = self.interval_ms().saturating_mul(10).clamp(LAG_MS[0], LAG_MS[1]);
-        let [lagging, deleting] = self.tiering.board.troubles(limit_ms, now);
+        let [lagging, deleting] = self.tiering.board.problems(limit_ms, now);
         let roles = &self.roles;
         self.stuck.retain(|id, _| roles.get(id).is_some_and(|role| role.leads.is_none()));
         let stuck = self.stuck.values().find(|failing| now - failing.since >= limit_ms);
         let following = stuck.map(|failing| {
-            format!("a follower keeps its local segments, and the disk fills. {}", failing.why)
+            format!(
+                "a follower cannot delete its local segments, so the disk fills. {}",
+                failing.why
+            )
         });
-        for (kind, trouble) in
+        for (kind, problem) in
             [("copying", lagging), ("deleting", deleting), ("following", following)]
         {
-            if let Some(text) = &trouble
+            if let Some(text) = &problem
                 && self.may_warn(kind)
             {
                 tracing::warn!("{text}");
             }
-            self.tiering.tier().set_trouble(kind, trouble);
+            self.tiering.tier().set_node_problem(kind, problem);
         }
     }
 }
 
-/// None for a replica that has nothing to do with copies.
+/// The role of a replica; none if tiered storage has no work for it.
 fn role_of(replica: &Replica) -> Option<Role> {
     let (is_tiered, leads) = (replica.is_tiered(), replica.leads().then(|| replica.leader_epoch()));
     let purges = leads.is_some() && replica.settings().config.remote.delete_on_disable;
@@ -361,7 +365,7 @@ fn role_of(replica: &Replica) -> Option<Role> {
     (is_tiered || purges).then(|| Role { leads, is_tiered, is_compared: is_compared() })
 }
 
-impl Actor for Copier {
+impl Actor for Uploader {
     type Context = Context<Self>;
 
     fn started(&mut self, ctx: &mut Self::Context) {
@@ -374,7 +378,7 @@ impl Actor for Copier {
     }
 }
 
-impl Handler<Stop> for Copier {
+impl Handler<Stop> for Uploader {
     type Result = ();
 
     fn handle(&mut self, _: Stop, ctx: &mut Self::Context) {

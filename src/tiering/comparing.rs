@@ -1,5 +1,5 @@
-//! Compares a replica's log with the copies, on leaders and followers: the log learns how far it is copied, and gets
-//! back what a crash has taken of its start and its older epochs.
+//! Compares a replica's log with its remote segments, on leaders and followers: the log learns how far it is uploaded,
+//! and recovers its start offset and older epochs if a crash has lost them.
 
 use std::sync::Arc;
 
@@ -13,17 +13,17 @@ use vltava_objects::archive::{Error as StoreError, IndexKind};
 use vltava_protocol::error::Error;
 use vltava_protocol::types::{LeaderEpoch, Offset};
 use vltava_replicas::partition::replica::Replica;
-use vltava_replicas::remote_log::Copies;
+use vltava_replicas::remote_log::RemoteSegments;
 
 /// The result of a comparison.
 pub(super) struct Compared {
     pub(super) view: Arc<PartitionView>,
-    /// On a leader, the segment that is to be copied next, with the first offset of the one behind it.
+    /// On a leader, the segment to upload next, with the base offset of the one after it.
     pub(super) next: Option<(Arc<Segment>, Offset)>,
 }
 
 impl Tiering {
-    /// None while the remote log metadata is not read, or the replica has no tiered log that works.
+    /// Compares one replica. None while the remote log metadata is not read, or the replica has no working tiered log.
     pub(super) async fn compare(&self, replica: &Arc<Replica>) -> Result<Option<Compared>, String> {
         let is_purging = self.purging.lock().contains(&replica.id);
         let Some(known) = self.tier().copies(&replica.id).filter(|_| !is_purging) else {
@@ -33,7 +33,7 @@ impl Tiering {
         if view.highest_remote_offset().is_none() {
             self.restore_epochs(replica, &view, &known).await?;
         }
-        // Looked up in the partition's actor, so that the copies are not older than the log's last change.
+        // Look them up in the partition's actor, so that the remote segments are not older than the log's last change.
         let (tier, id) = (self.node.tier.clone(), replica.id);
         let settled =
             replica.with_log(move |log| tier.copies(&id).map(|copies| settle(log, &copies)));
@@ -41,21 +41,21 @@ impl Tiering {
         let Some(copied) = settled.map_err(|error| error.to_string())? else { return Ok(None) };
         if !replica.leads() && known.skips(copied..view.log_end_offset(), &view.epochs()) {
             return Err(format!(
-                "no copy has its records from offset {copied} on with the same leader epochs (make it the leader for a \
-                 while)"
+                "no remote segment has its records from offset {copied} on with the same leader epochs (make it the \
+                 leader for a while)"
             ));
         }
         let next = if replica.leads() { self.backlog(replica, &view, copied) } else { None };
         Ok(Some(Compared { view, next }))
     }
 
-    /// Gives a log the epochs of its copied records, if they begin too late: their file was lost, or the checkpoint of
-    /// the log start.
+    /// Restores the epochs of a log's uploaded records if its epochs begin too late: their file was lost, or the
+    /// checkpoint of the log start.
     async fn restore_epochs(
         &self,
         replica: &Replica,
         view: &PartitionView,
-        copies: &Copies,
+        copies: &RemoteSegments,
     ) -> Result<(), String> {
         let (local_start, first) = (view.local_start_offset(), view.epochs().earliest());
         let known_from = first.map_or(local_start, |first| first.start_offset.min(local_start));
@@ -64,10 +64,11 @@ impl Tiering {
         let Some(copy) = before.filter(|_| known_from > view.log_start_offset()) else {
             return Ok(());
         };
-        let failed = |why: String| format!("the leader epochs of a copy cannot be read: {why}");
+        let failed =
+            |why: String| format!("the leader epochs of a remote segment cannot be read: {why}");
         let text = self.tier().storage.index(&copies.key(copy), IndexKind::LeaderEpochs).await;
         let older = match text {
-            // A lost object must not stop all later copies and the retention. The metadata has the epochs too.
+            // A lost object must not stop all later uploads and the retention. The metadata has the epochs too.
             Err(StoreError::NotFound(_) | StoreError::Damaged(_)) => copies.epochs_before(
                 EpochEntry { epoch, start_offset: known_from },
                 view.log_start_offset(),
@@ -105,7 +106,7 @@ impl Tiering {
             lag: settings.config.copy_lag(),
         };
         let now = self.tier().clock.now();
-        // A segment that cannot be read is due, and its copy reports the error.
+        // A segment that cannot be read counts as due, so that its upload reports the error.
         let age_ms = |at: usize| {
             segments[first + at]
                 .newest_or_modified()
@@ -128,14 +129,16 @@ impl Tiering {
     }
 }
 
-/// Gives the offset up to which the log is copied; none if it is not tiered.
-fn settle(log: &mut Log, copies: &Copies) -> Result<Option<Offset>, Error> {
+/// Updates the log from its remote segments, and returns the offset up to which it is uploaded; none if it is not
+/// tiered.
+fn settle(log: &mut Log, copies: &RemoteSegments) -> Result<Option<Offset>, Error> {
     if !log.view().is_tiered() {
         return Ok(None);
     }
     let (log_start, local_start) = (log.log_start_offset(), log.local_start_offset());
     let leads_copies = log.view().is_leader() && log_start < local_start;
-    // The file in a copy may begin too late as well. Older copies would pass for another history, and be deleted.
+    // The epoch file of a remote segment may begin too late as well. Older segments would then seem to be of a diverged
+    // history, and be deleted.
     let earliest = log.view().epochs().earliest();
     if let Some(first) = earliest.filter(|_| leads_copies) {
         let older = copies.epochs_before(first, log_start);
@@ -145,12 +148,12 @@ fn settle(log: &mut Log, copies: &Copies) -> Result<Option<Offset>, Error> {
     }
     let epochs = log.view().epochs();
     if leads_copies {
-        // A former leader has deleted copies, or a crash has taken the checkpoint. Followers adopt the result.
+        // A former leader has deleted remote segments, or a crash has lost the checkpoint. Followers adopt the result.
         let first =
             copies.chain(log.log_start_offset(), &epochs).next().map(|(_, offsets)| offsets.start);
         let start = first.map_or(local_start, |first| first.min(local_start));
         if start > log.log_start_offset() {
-            tracing::info!(partition = %log.topic_partition(), start, "no copy has the records before this offset");
+            tracing::info!(partition = %log.topic_partition(), start, "advancing the log start: no remote segment has the records before this offset");
             log.delete_records(start)?;
         }
     }

@@ -1,7 +1,7 @@
-//! Copies one segment of a leader: waits for the quota, checks the batches, announces the copy, writes the objects, and
-//! marks the copy as finished.
+//! Uploads one segment of a leader: waits for the quota, checks the batches, records the upload as started, writes the
+//! objects, and records it as finished.
 //!
-//! Each attempt has a new id, so a request that arrives late never changes a later copy.
+//! Each attempt has a new id, so a request that arrives late never changes a later upload.
 
 use std::sync::Arc;
 
@@ -17,19 +17,19 @@ use vltava_log::reference;
 use vltava_log::segment::Segment;
 use vltava_log::view::PartitionView;
 use vltava_metrics::RemoteEvent;
-use vltava_objects::archive::{Error as StoreError, NewCopy, with_masters};
+use vltava_objects::archive::{Error as StoreError, SegmentUpload, with_masters};
 use vltava_protocol::error::Error;
 use vltava_protocol::types::{Millis, Offset, Uuid};
 use vltava_replicas::partition::replica::Replica;
-use vltava_replicas::remote_log::{Copies, CopyState, SegmentCopy};
+use vltava_replicas::remote_log::{RemoteSegment, RemoteSegmentState, RemoteSegments};
 use vltava_runtime::faults;
 
 const IN_CLEAR: &str = "the topic is encrypted and the bucket is not";
 
-/// The time that a copy may take longer for each reference, which may need a request.
+/// The extra time that an upload may take for each reference to a shared object, which may need a request.
 const REFERENCE_MS: Millis = 20;
 
-/// The reason why a segment was not copied.
+/// The reason why a segment was not uploaded.
 #[derive(Debug)]
 pub(super) enum Failure {
     /// The next attempt may succeed.
@@ -51,7 +51,7 @@ impl From<StoreError> for Failure {
 }
 
 impl Tiering {
-    /// Copies the next segment that is due. False if there is none.
+    /// Uploads the next segment that is due. Returns false if there is none.
     pub(super) async fn copy_next(&self, replica: &Arc<Replica>) -> Result<bool, Failure> {
         let now = self.passed();
         let waits = self.board.change(&replica.id, |progress| progress.waits_for_store(now));
@@ -98,7 +98,7 @@ impl Tiering {
         }
     }
 
-    /// False if this node has lost the right to copy the segment meanwhile.
+    /// Uploads one segment. Returns false if this node has lost the right to do so meanwhile.
     async fn copy(
         &self,
         replica: &Replica,
@@ -112,7 +112,7 @@ impl Tiering {
         }
         let (epochs, start) = (view.epochs(), view.log_start_offset().max(segment.base_offset()));
         let original = self.check(replica, segment, end, epochs.clone()).await?;
-        let copy = SegmentCopy::new(
+        let copy = RemoteSegment::new(
             ids::of_cluster(Uuid::random(), &self.node.cluster_id),
             segment.base_offset()..end,
             epochs_in(&epochs, start, end),
@@ -123,7 +123,7 @@ impl Tiering {
         (copy.max_timestamp, copy.changed_at) = (original.max_timestamp, self.tier().clock.now());
         copy.txn_index_empty =
             original.transactions.is_empty() || faults::is_planted("copy-without-aborted");
-        let names = Copies::new(&replica.name.topic, replica.id);
+        let names = RemoteSegments::new(&replica.name.topic, replica.id);
         self.board.change(&replica.id, |progress| progress.attempted_at = self.passed());
         let master = match original.is_encrypted {
             true => segment.master_for_copy(&replica.settings().log),
@@ -131,7 +131,7 @@ impl Tiering {
         };
         let master = master.map_err(|error| Failure::Passing(error.to_string()))?;
         let uploaded = self.upload(&names, &mut copy, original, master).await;
-        // A former leader's log may have been cut while its file was read.
+        // A former leader's log may have been truncated while its file was read.
         let is_valid = replica.leads()
             && replica.is_tiered()
             && copy.agrees_until(start, &view.epochs()) >= end;
@@ -142,17 +142,17 @@ impl Tiering {
             }
             return uploaded.map(|()| false);
         }
-        self.mark(names.partition(), [&copy], CopyState::Finished)
+        self.mark(names.partition(), [&copy], RemoteSegmentState::Finished)
             .await
             .map_err(Failure::Passing)?;
         let state =
             self.tier().copies(&replica.id).map(|all| all.get(copy.id).map(|known| known.state));
-        if matches!(state, Some(None | Some(CopyState::Deleting))) {
-            // It was deleted before its objects were all there.
+        if matches!(state, Some(None | Some(RemoteSegmentState::Deleting))) {
+            // The remote segment was deleted before all its objects were written, so remove them.
             drop(self.tier().storage.delete(&[names.key(&copy)]).await);
             return Ok(false);
         }
-        tracing::info!(partition = %replica.name, start, end, id = %copy.id, "a segment is copied to remote storage");
+        tracing::info!(partition = %replica.name, start, end, id = %copy.id, "uploaded a segment to remote storage");
         Ok(true)
     }
 
@@ -179,7 +179,7 @@ impl Tiering {
             }
             Ok(original) => Ok(original),
             Err(error @ Error::Corrupt(_)) => {
-                // Another replica leads then, and copies its own segment.
+                // Another replica then becomes leader, and uploads its own segment.
                 replica.report_damage(segment.base_offset(), &error);
                 Err(Failure::Lasting(error.to_string()))
             }
@@ -187,11 +187,11 @@ impl Tiering {
         }
     }
 
-    /// Announces the copy, and writes its objects.
+    /// Records the upload as started, and writes its objects.
     async fn upload(
         &self,
-        names: &Copies,
-        copy: &mut SegmentCopy,
+        names: &RemoteSegments,
+        copy: &mut RemoteSegment,
         original: Original,
         master: Option<Arc<str>>,
     ) -> Result<(), Failure> {
@@ -201,7 +201,7 @@ impl Tiering {
         let resolving_ms = (stored.unwrap_or(0) / reference::SIZE as u64) as Millis * REFERENCE_MS;
         let deadline = duration(deadline_ms(original.size, failures.unwrap_or(0)) + resolving_ms);
         let feed = original.references.map(|references| self.tier().diskless.feed(references));
-        let new = NewCopy {
+        let new = SegmentUpload {
             key: names.key(copy),
             end_offset: copy.end_offset,
             max_timestamp: copy.max_timestamp,
@@ -219,7 +219,7 @@ impl Tiering {
         let masters = Vec::from_iter(master.as_deref().map(str::to_owned));
         let copied = timeout(deadline, self.tier().storage.copy_fed(new, feed, master)).await;
         let copied = copied
-            .map_err(|_| Failure::Passing(format!("the upload has not ended in {deadline:?}")))?;
+            .map_err(|_| Failure::Passing(format!("the upload timed out after {deadline:?}")))?;
         let note = copied?.custom_metadata;
         copy.set_custom_metadata(with_masters(note.as_ref(), &masters).as_deref());
         let (len, max) = (
@@ -234,8 +234,8 @@ impl Tiering {
         }
     }
 
-    /// Moves the log start past a segment that cannot be copied, once it is the first and beyond `retention.ms` or
-    /// `retention.bytes`. Otherwise it would keep all later ones on the disk for ever.
+    /// Moves the log start past a segment that cannot be uploaded, once it is the first and beyond `retention.ms` or
+    /// `retention.bytes`. Otherwise it would keep all later ones on the disk forever.
     async fn let_expire(&self, replica: &Replica, segment: &Segment, end: Offset) {
         let settings = replica.settings().log.clone();
         let age_ms = segment

@@ -1,8 +1,8 @@
-//! Deletes copies: some of a partition, or all of one whose topic is gone or not tiered any more (KIP-950).
+//! Deletes remote segments: some of a partition, or all of one whose topic is deleted or not tiered any more (KIP-950).
 //!
 //! The last leader of a deleted topic begins at once. If it dies, the leader of the partition of
-//! `__remote_log_metadata` finds copies of a topic that does not exist, and finishes. Both need proof that a person has
-//! deleted it: controllers that were started from old copies of their disks lack topics too.
+//! `__remote_log_metadata` finds segments of a topic that does not exist, and finishes. Both need proof that a person
+//! has deleted the topic: controllers that were started from old disk snapshots lack topics too.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -19,14 +19,16 @@ use vltava_protocol::wire::messages::describe_quorum::{
     DescribeQuorumRequest, PartitionData, TopicData,
 };
 use vltava_replicas::partition::replica::Replica;
-use vltava_replicas::remote_log::{Catalog, Copies, CopyState, REMOTE_LOG_TOPIC, SegmentCopy};
+use vltava_replicas::remote_log::{
+    Catalog, REMOTE_LOG_TOPIC, RemoteSegment, RemoteSegmentState, RemoteSegments,
+};
 
-/// The copies of one batch of records, and of one request to the store.
+/// The most remote segments in one batch of records, and in one request to the store.
 const AT_ONCE: usize = 300;
 /// How long a topic must be missing before the controller is asked. A controller that was replaced before the topic was
 /// created has resigned by then.
 const MISSING_MS: Millis = 10_000;
-/// How often the log tells of copies whose topic is missing without proof of its deletion.
+/// The interval of the warning about remote segments whose topic is missing without proof of its deletion.
 const UNPROVEN_WARNING_MS: Millis = 6 * 3_600_000;
 
 /// Marks a partition as being purged until it is dropped.
@@ -39,17 +41,16 @@ impl Drop for Purging<'_> {
 }
 
 impl Tiering {
-    /// Deletes the `doomed` ones of `copies`. One that cannot be deleted keeps no other, and is tried again in the next
-    /// round.
+    /// Deletes the `doomed` segments of `copies`. A failure does not stop the others, and is retried in the next round.
     pub(super) async fn delete(
         &self,
-        copies: &Copies,
-        doomed: &[SegmentCopy],
+        copies: &RemoteSegments,
+        doomed: &[RemoteSegment],
     ) -> Result<(), String> {
         let (partition, mut failure) = (copies.partition(), None);
         for some in doomed.chunks(AT_ONCE) {
-            let unmarked = some.iter().filter(|copy| copy.state != CopyState::Deleting);
-            self.mark(partition, unmarked, CopyState::Deleting).await?;
+            let unmarked = some.iter().filter(|copy| copy.state != RemoteSegmentState::Deleting);
+            self.mark(partition, unmarked, RemoteSegmentState::Deleting).await?;
         }
         for some in doomed.chunks(AT_ONCE) {
             let keys: Vec<_> = some.iter().map(|copy| copies.key(copy)).collect();
@@ -63,7 +64,7 @@ impl Tiering {
                 RemoteEvent::DeleteError,
                 (some.len() - deleted.len()) as u64,
             );
-            self.mark(partition, &deleted, CopyState::Gone).await?;
+            self.mark(partition, &deleted, RemoteSegmentState::Gone).await?;
             self.board.change(&partition.1, |progress| progress.deleted(&deleted));
             let error = results.into_iter().find_map(Result::err);
             let is_away = deleted.is_empty() && matches!(error, Some(StoreError::Unavailable(_)));
@@ -75,7 +76,7 @@ impl Tiering {
         failure.map_or(Ok(()), |error| Err(error.to_string()))
     }
 
-    /// Deletes all copies of a leader whose topic is not tiered any more.
+    /// Deletes all remote segments of a leader whose topic is not tiered any more.
     pub(super) async fn purge(&self, replica: &Replica) -> Result<(), String> {
         let Some(copies) = self.tier().copies(&replica.id).filter(|all| all.iter().len() > 0)
         else {
@@ -83,54 +84,57 @@ impl Tiering {
         };
         self.purging.lock().insert(replica.id);
         let _purging = Purging(self, replica.id);
-        // The log start passes the copies when the log gets the setting.
+        // Wait until the log has the setting: only then does its start move past the remote segments.
         let is_off = replica.with_log(|log| !log.view().is_tiered()).await == Ok(true);
         if !is_off || !replica.still_leads().await {
             return Ok(());
         }
         let doomed: Vec<_> = copies.iter().cloned().collect();
         self.board
-            .change(&replica.id, |progress| progress.delete_lag = crate::board::count(&doomed));
+            .change(&replica.id, |progress| progress.delete_lag = crate::progress::count(&doomed));
         self.delete(&copies, &doomed).await
     }
 
-    /// Deletes the copies of a partition whose topic is missing: all if its removal was seen, else the marked ones.
+    /// Deletes the remote segments of a partition whose topic is missing: all if its removal was seen, else those
+    /// marked for deletion.
     pub(super) async fn purge_deleted(&self, id: TopicIdPartition) -> Result<(), String> {
         let Some(copies) = self.tier().copies(&id).filter(|all| all.iter().len() > 0) else {
             return Ok(());
         };
         let is_removed = self.node.image.load().removals.has(id.topic_id);
-        let doomed = copies.iter().filter(|copy| is_removed || copy.state == CopyState::Deleting);
+        let doomed =
+            copies.iter().filter(|copy| is_removed || copy.state == RemoteSegmentState::Deleting);
         let doomed: Vec<_> = doomed.cloned().collect();
         self.delete(&copies, &doomed).await?;
         let (storage, topic) = (&self.tier().storage, copies.partition().0);
         if doomed.len() < copies.iter().len() {
             if self.is_time_to_warn("unproven", UNPROVEN_WARNING_MS) {
                 tracing::warn!(topic, topic_id = %id.topic_id,
-                    "the metadata lacks a topic, and this broker has not seen it deleted: its copies stay. Bring it \
-                     back with vltava restore --from-tiered, or delete its folder in the store");
+                    "the metadata lacks a topic, and this broker has not seen it deleted: its remote segments are \
+                     kept. Restore it with vltava restore --from-tiered, or delete its folder in the store");
             }
             return Ok(());
         }
         tracing::info!(
             topic,
             partition = id.partition,
-            "the copies of a deleted topic are deleted"
+            "deleted the remote segments of a deleted topic"
         );
-        // Nobody will look here again. But the right to list is not needed for anything else.
+        // Check for leftovers, since nothing visits this folder again. Only if sweeps are on: nothing else needs the
+        // right to list.
         if self.tier().config.load().remote_log_orphan_sweep_interval_ms() >= 0
             && let Ok(listed) = storage.list(topic, id.topic_id, id.partition).await
             && !listed.is_empty()
         {
             tracing::warn!(topic, topic_id = %id.topic_id, partition = id.partition, copies = listed.len(),
-                "remote storage has copies of a deleted topic that this cluster has not recorded: they stay. If no \
-                 other state of these disks needs them, delete the topic's folder in the store");
+                "remote storage has segments of a deleted topic that this cluster has not recorded: they are kept. \
+                 If no other state of these disks needs them, delete the topic's folder in the store");
         }
         Ok(())
     }
 
-    /// The partitions with copies and without a topic, in the catalogs whose partitions this broker leads, that have
-    /// been so for long. `missing` has the times since when.
+    /// The partitions that have had remote segments but no topic for long, in the catalogs whose partitions this broker
+    /// leads. `missing` records since when.
     pub(super) fn long_missing(
         &self,
         missing: &mut BTreeMap<TopicIdPartition, Millis>,
@@ -141,14 +145,15 @@ impl Tiering {
             topic.partitions.iter().filter(|(_, one)| one.leader == self.node.node_id)
         {
             self.tier().with_catalog(number, |catalog: &Catalog| {
-                let is_missing =
-                    |all: &&Arc<Copies>| image.topics.by_id(all.partition().1.topic_id).is_none();
-                let is_ours = |all: &&Arc<Copies>| {
+                let is_missing = |all: &&Arc<RemoteSegments>| {
+                    image.topics.by_id(all.partition().1.topic_id).is_none()
+                };
+                let is_ours = |all: &&Arc<RemoteSegments>| {
                     all.iter().any(|copy| is_of_cluster(copy.id, &self.node.cluster_id))
                 };
                 let ids =
                     catalog.iter().filter(is_missing).filter(is_ours).map(|all| all.partition().1);
-                // A stray record in the wrong partition can never be followed by the one that ends it.
+                // Ignore a stray record in the wrong partition: the record that ends it would go to the right one.
                 let ids = ids.filter(|id| self.tier().catalog_of(id) == number);
                 missing.extend(ids.map(|id| (id, before.get(&id).copied().unwrap_or(now))));
             });
@@ -182,7 +187,7 @@ impl Tiering {
                 .filter(|_| quorum.high_watermark > 0)
         });
         let end = end.ok_or_else(|| {
-            format!("DescribeQuorum has no answer ({})", crate::reading::code(response.error_code))
+            format!("DescribeQuorum has failed ({})", crate::reading::code(response.error_code))
         })?;
         for _ in 0..50 {
             let image = self.node.image.load_full();

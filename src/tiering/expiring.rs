@@ -1,5 +1,5 @@
-//! A leader's regular work in the store: deletes the copies that have expired or were never finished, and now and then
-//! sweeps up objects that the remote log metadata does not know.
+//! A leader's regular work in the store: deletes the remote segments that have expired or were never finished, and
+//! periodically sweeps up objects that the remote log metadata does not know.
 
 use std::sync::atomic::Ordering;
 
@@ -9,7 +9,7 @@ use vltava_log::view::PartitionView;
 use vltava_objects::archive::Error as StoreError;
 use vltava_protocol::types::{Millis, Offset};
 use vltava_replicas::partition::replica::Replica;
-use vltava_replicas::remote_log::{Copies, CopyState, SegmentCopy};
+use vltava_replicas::remote_log::{RemoteSegment, RemoteSegmentState, RemoteSegments};
 
 impl Tiering {
     /// One round of a leader.
@@ -22,7 +22,7 @@ impl Tiering {
         let mut plan = expiry::plan(&copies, &leader, self.tier().clock.now());
         let planning_ms = self.passed() - begun;
         for copy in std::mem::take(&mut plan.doomed) {
-            let is_abandoned = copy.state == CopyState::Started
+            let is_abandoned = copy.state == RemoteSegmentState::Started
                 && copy.end_offset >= plan.log_start
                 && !leader.given_up.contains(&copy.id);
             if !is_abandoned || self.is_incomplete(&copies, &copy).await {
@@ -31,17 +31,17 @@ impl Tiering {
         }
         let config = replica.settings().config.clone();
         self.board.change(&replica.id, |progress| {
-            let stored = copies.iter().filter(|copy| copy.state != CopyState::Started);
+            let stored = copies.iter().filter(|copy| copy.state != RemoteSegmentState::Started);
             progress.stored =
                 (copies.iter().len() as u64, stored.map(|copy| u64::from(copy.size)).sum());
-            progress.delete_lag = crate::board::count(&plan.doomed);
+            progress.delete_lag = crate::progress::count(&plan.doomed);
             progress.planning_ms = planning_ms;
             progress.percents = [
                 percent(plan.total_bytes, config.retention_bytes),
                 percent(view.size(), config.local_retention().1),
             ];
         });
-        // A former leader may have settings that were changed long ago.
+        // Confirm the leadership first: a former leader may have outdated settings.
         let has_work = !plan.doomed.is_empty() || plan.log_start > leader.log_start;
         if has_work && replica.still_leads().await {
             let (start, epoch) = (plan.log_start, leader.epoch);
@@ -56,14 +56,20 @@ impl Tiering {
         self.rekey(replica).await
     }
 
-    /// Whether the store lacks the object that makes a copy count. If it has it, these disks may be an old copy, and a
-    /// later state of them may have finished the copy and deleted the segment. It stays until its records expire.
-    async fn is_incomplete(&self, copies: &Copies, copy: &SegmentCopy) -> bool {
+    /// Whether the store lacks the object that completes a remote segment. If it has it, these disks may be an old
+    /// snapshot, and a later state of them may have finished the upload and deleted the local segment. The remote one
+    /// then stays until its records expire.
+    async fn is_incomplete(&self, copies: &RemoteSegments, copy: &RemoteSegment) -> bool {
         matches!(self.tier().storage.size(&copies.key(copy)).await, Err(StoreError::NotFound(_)))
     }
 
-    /// None unless this node leads, and the log was compared with the copies.
-    fn leader(&self, replica: &Replica, view: &PartitionView, copies: &Copies) -> Option<Leader> {
+    /// The leader's state; none unless this node leads, and the log was compared with the remote segments.
+    fn leader(
+        &self,
+        replica: &Replica,
+        view: &PartitionView,
+        copies: &RemoteSegments,
+    ) -> Option<Leader> {
         let (leads, epoch) = view.leadership();
         let highest = view.highest_remote_offset().filter(|_| leads)?;
         let (log_start, settings) = (view.log_start_offset(), replica.settings().log.clone());
@@ -95,13 +101,14 @@ impl Tiering {
         })
     }
 
-    /// Deletes the old remains of copies that no record tells of, if they begin below `copied`. It lists only the
-    /// objects under the id of this topic.
+    /// Deletes old remains of uploads that no record mentions, if they begin below `copied`. It lists only the objects
+    /// under the id of this topic.
     async fn sweep(&self, replica: &Replica, copied: Offset) {
         let (every_ms, now) =
             (self.tier().config.load().remote_log_orphan_sweep_interval_ms(), self.passed());
         let is_due = self.board.change(&replica.id, |progress| {
-            // The first time is at random, so that partitions differ, and a node that often restarts sweeps too.
+            // The first sweep is at a random time, so that partitions differ, and a node that often restarts sweeps
+            // too.
             let due = progress
                 .sweep_at
                 .get_or_insert_with(|| now.saturating_add((every_ms as f64 * chance()) as Millis));
@@ -116,7 +123,7 @@ impl Tiering {
         let listed = match storage.list(&replica.name.topic, id.topic_id, id.partition).await {
             Ok(listed) => listed,
             Err(error) => {
-                return tracing::warn!(partition = %replica.name, %error, "remote storage is not swept");
+                return tracing::warn!(partition = %replica.name, %error, "cannot list remote storage; skipping the sweep for orphaned objects");
             }
         };
         let Some(copies) = self.tier().copies(&id) else { return };
@@ -124,19 +131,19 @@ impl Tiering {
         let (remains, whole) = expiry::orphans(listed, &copies, before, copied);
         if let Some(first) = whole.first() {
             tracing::warn!(partition = %replica.name, copies = whole.len(), first = first.key.start_offset,
-                "remote storage has copies that the remote log metadata does not know: they stay");
+                "remote storage has segments that the remote log metadata does not know: they are kept");
         }
         if !remains.is_empty() {
             let keys: Vec<_> = remains.into_iter().map(|one| one.key).collect();
             let swept =
                 storage.delete(&keys).await.iter().filter(|deleted| deleted.is_ok()).count();
             self.tier().metrics.tiering.swept.fetch_add(swept as u64, Ordering::Relaxed);
-            tracing::info!(partition = %replica.name, swept, "remains of unfinished copies are deleted");
+            tracing::info!(partition = %replica.name, swept, "deleted the remains of unfinished uploads");
         }
     }
 }
 
-/// 0 without a limit.
+/// `bytes` in percent of `limit`; 0 without a limit.
 fn percent(bytes: u64, limit: i64) -> u64 {
     (bytes * 100).checked_div(u64::try_from(limit).unwrap_or(0)).unwrap_or(0)
 }

@@ -2,18 +2,19 @@
 //! metadata in the topic `__remote_log_metadata`, which brokers of Kafka may share.
 //!
 //! Two actors run on a thread of their own, so that no upload delays a request. They reach the topic as clients do,
-//! through the listener between brokers. Reading copies is the work of `remote_read`.
+//! through the inter-broker listener. Reading remote segments is the work of `remote_read`.
 //!
 //! # In which order to read
 //!
-//! 1. `machine` has the decisions: which segment is next, which copies expire, when each partition has its turn.
+//! 1. `machine` has the decisions: which segment is next, which remote segments expire, when each partition's work
+//!    runs.
 //! 2. [`reader_actor`] follows the topic (`reading`), and keeps what it has read in files (`snapshot`). `writing` adds
 //!    records, and waits until they are read back.
-//! 3. [`actor`] gives the partitions their turns: `comparing` on every replica, `copying`, `expiring` and `rekeying` on
-//!    leaders, `deleting` for topics that are gone or not tiered any more.
-//!    It also runs `sweeping`, which deletes the shared objects of diskless topics by the reports of `reporting`, with
-//!    the needs of `strays`, and keeps the files of `notes`.
-//! 4. `board` has each leader's progress, for metrics and warnings.
+//! 3. [`actor`] schedules the work of the partitions: `comparing` on every replica, `copying`, `expiring` and
+//!    `rekeying` on leaders, `deleting` for topics that are gone or not tiered any more. It also runs `sweeping`, which
+//!    deletes the shared objects of diskless topics by the reports of `reporting`, with the needs of `strays`, and
+//!    keeps the files of `notes`.
+//! 4. `progress` has each leader's progress, for metrics and warnings.
 //!
 //! # The life of a segment
 //!
@@ -25,23 +26,24 @@
 //!
 //! # What must stay true
 //!
-//! * A replica deletes a segment only when it has read that finished copies have its records, epoch by epoch.
-//! * A record about a copy is in the topic before any of its objects exists, and after all are gone.
-//! * The log start passes a copy before the copy is deleted.
-//! * A copy is deleted for a missing topic only when this broker has replayed the topic's removal, or another has
-//!   marked the copy. Metadata that merely lacks the topic may be an old copy.
-//! * No object is deleted that this cluster has not recorded as its own: an old copy of the disks knows too little.
-//! * No record is written that a broker of Kafka would stop at.
-//! * Every wait for the store or the topic ends, and a failure is repeated for ever, with pauses.
+//! * A replica deletes a local segment only when it has read that finished remote segments have its records, epoch by
+//!   epoch.
+//! * A record about a remote segment is in the topic before any of its objects exists, and after all are gone.
+//! * The log start passes a remote segment before that is deleted.
+//! * A remote segment is deleted for a missing topic only when this broker has replayed the topic's removal, or another
+//!   has marked the segment. Metadata that merely lacks the topic may come from an old disk snapshot.
+//! * No object is deleted that this cluster has not recorded as its own: an old snapshot of the disks knows too little.
+//! * No record is written that would stop a Kafka broker from reading the topic.
+//! * Every wait for the store or the topic has a timeout, and a failure is retried forever, with backoff.
 
 pub mod actor;
-mod board;
 mod comparing;
 mod copying;
 mod deleting;
 mod expiring;
 mod machine;
 mod notes;
+mod progress;
 pub mod reader_actor;
 mod reading;
 mod rekeying;
@@ -71,7 +73,7 @@ use vltava_replicas::partition::table::PartitionTable;
 use vltava_replicas::remote_log::Tier;
 
 /// The parts of the node that tiered storage uses.
-pub struct Surroundings {
+pub struct Dependencies {
     /// This node's id.
     pub node_id: NodeId,
     /// The cluster's id.
@@ -98,11 +100,11 @@ pub struct Surroundings {
 
 /// The state that both actors and their tasks share. It outlives a restart of either.
 pub struct Tiering {
-    node: Surroundings,
-    board: board::Board,
-    /// The quota of all copies.
+    node: Dependencies,
+    board: progress::ProgressTable,
+    /// The quota of all uploads.
     pace: Mutex<machine::pace::Pace>,
-    /// The partitions whose copies are all being deleted. None of them counts meanwhile.
+    /// The partitions whose remote segments are all being deleted. None of these counts meanwhile.
     purging: Mutex<BTreeSet<TopicIdPartition>>,
     /// When each kind of warning was last logged.
     warned_at: Mutex<BTreeMap<&'static str, Millis>>,
@@ -110,7 +112,7 @@ pub struct Tiering {
 
 impl Tiering {
     /// Tiered storage that has done nothing yet.
-    pub fn new(node: Surroundings) -> Arc<Self> {
+    pub fn new(node: Dependencies) -> Arc<Self> {
         Arc::new(Self {
             node,
             board: Default::default(),
@@ -130,7 +132,7 @@ impl Tiering {
         metrics.keep_topics(|topic| image.topics.by_name(topic).is_some());
         let mut page = metrics.page(now, config.remote_log_reader_threads(), tasks);
         page.extend(self.board.page(now));
-        page.families.extend(board::of_node(self.tier()));
+        page.families.extend(progress::of_node(self.tier()));
         page.families.extend(self.tier().diskless.families());
         page
     }
@@ -149,7 +151,7 @@ impl Tiering {
         is_time
     }
 
-    /// The time for pauses and deadlines.
+    /// The monotonic time, for backoffs and deadlines.
     fn passed(&self) -> Millis {
         self.tier().clock.monotonic()
     }

@@ -1,6 +1,6 @@
-//! The small files in which a broker notes facts about its store: the ledger of shared objects (`machine::ledger`),
-//! the place of the objects, which the next start checks, and the master keys that copies need. Each log directory has
-//! all of them, so they outlast a lost disk.
+//! The small files in which a broker notes facts about its store: the ledger of shared objects (`machine::ledger`), the
+//! location of the objects, which the next start checks, and the master keys that remote segments need. Each log
+//! directory has all of them, so they outlast a lost disk.
 
 use std::io;
 use std::path::PathBuf;
@@ -16,32 +16,33 @@ use vltava_log::files::{Durability, Files, remove_if_there, replace};
 use vltava_log::reference::Needs;
 use vltava_objects::archive::{Archive, SegmentKey};
 use vltava_protocol::types::{Millis, TopicIdPartition};
-use vltava_replicas::remote_log::{CopyState, SegmentCopy};
+use vltava_replicas::remote_log::{RemoteSegment, RemoteSegmentState};
 use vltava_runtime::blocking::spawn_blocking;
 
 const LEDGER: &str = "diskless-runs";
 const PLACE: &str = "remote-storage-place";
-/// How often the note of the place is compared with the replicas.
+/// How often the note of the location is compared with the replicas.
 const PLACE_EVERY: Duration = Duration::from_millis(500);
-/// The name is that of the partitions' files, so that one search finds all that needs a master key.
+/// The note of the master keys. It is named like the partitions' key files, so that one search finds everything that
+/// needs a master key.
 const KEYS: &str = "encryption-keys";
-/// The longest time between two looks at the master keys of all copies.
+/// The longest time between two checks of the master keys of all remote segments.
 const KEYS_EVERY_MS: Millis = 5_000;
 
-/// The files. All functions wait for the disks.
+/// The note files. All functions block on the disks.
 pub struct Notes {
     files: Arc<dyn Files>,
     dirs: Vec<PathBuf>,
-    /// None until it is read. The lock is held while it is written.
+    /// The ledger; none until it is read. The lock is held while it is written.
     ledger: Mutex<Option<Ledger>>,
-    /// The note of the place, as it was last read or written.
+    /// The note of the location, as it was last read or written.
     place: Mutex<String>,
     strays: Mutex<Strays>,
 }
 
 impl Notes {
-    /// The notes in these log directories. Error: the settings of `storage` lead to another place than before, and the
-    /// objects are not there.
+    /// Opens the notes in these log directories. Fails if the settings of `storage` lead to another location than
+    /// before, and the objects are not there.
     pub fn open(
         files: Arc<dyn Files>,
         dirs: Vec<PathBuf>,
@@ -66,7 +67,7 @@ impl Notes {
         self.dirs.iter().filter_map(move |dir| self.files.read(&dir.join(name)).ok())
     }
 
-    /// An empty text removes the file. It fails only if no directory takes it: some may be offline.
+    /// Writes a note; an empty text removes it. Fails only if no directory accepts it: some may be offline.
     fn write(&self, name: &str, text: &str) -> Result<(), String> {
         let write = |dir: &PathBuf| match text {
             "" => remove_if_there(&*self.files, &dir.join(name)),
@@ -110,7 +111,7 @@ impl Tiering {
             .map_err(|error| error.to_string())?
     }
 
-    /// The shared objects that the logs need which are set aside.
+    /// The shared objects that stray logs, which were set aside, still need.
     pub(super) async fn needs_of_strays(&self) -> Result<Needs, String> {
         let (notes, table) = (self.node.notes.clone(), self.node.table.clone());
         let reading = spawn_blocking(move || {
@@ -119,7 +120,7 @@ impl Tiering {
         reading.await.map_err(|error| error.to_string())?
     }
 
-    /// Keeps the note of the place up to date. It never ends.
+    /// Keeps the note of the location up to date. It never ends.
     pub(super) async fn keep_place_note(&self) {
         let (mut copy, mut is_caught_up) = (None, false);
         loop {
@@ -134,12 +135,12 @@ impl Tiering {
                 continue;
             }
             let notes = self.node.notes.clone();
-            // After an error the next look tries again.
+            // After an error the next check tries again.
             drop(spawn_blocking(move || notes.set_place(note)).await);
         }
     }
 
-    /// Keeps the note of the master keys up to date. It ends only if no copy is encrypted.
+    /// Keeps the note of the master keys up to date. It ends only if no remote segment is encrypted.
     pub(super) async fn keep_keys_note(&self) {
         let (mut written, mut is_caught_up) = (None, false);
         while self.tier().storage.is_encrypted() {
@@ -156,7 +157,7 @@ impl Tiering {
         }
     }
 
-    /// Notes the facts since the last look, at a graceful stop. The logs are synced right afterwards.
+    /// Writes the latest facts at a graceful stop. The logs are synced right afterwards.
     pub(super) fn finish_notes(&self) {
         let (notes, unsettled) = (&self.node.notes, self.tier().diskless.first_unsettled());
         let mut outcome = Ok(());
@@ -173,10 +174,10 @@ impl Tiering {
         }
     }
 
-    /// The note for the present replicas; none while their copies are not known. `copy` is the one that it names, and
-    /// stays as long as it exists.
+    /// The location note for the present replicas; none while their remote segments are not known. `copy` is the
+    /// segment that it names, which is kept as long as it exists.
     fn place_note(&self, copy: &mut Option<SegmentKey>) -> Option<String> {
-        let is_finished = |copy: &&SegmentCopy| copy.state == CopyState::Finished;
+        let is_finished = |copy: &&RemoteSegment| copy.state == RemoteSegmentState::Finished;
         copy.take_if(|key| {
             let id = TopicIdPartition { topic_id: key.topic_id, partition: key.partition };
             self.tier().copies(&id).is_none_or(|all| all.get(key.id).filter(is_finished).is_none())
@@ -197,7 +198,7 @@ impl Tiering {
     }
 }
 
-/// The best copy for the note depends on the prefix of the settings, and expires last.
-fn rank(copy: &SegmentCopy) -> (bool, Millis) {
+/// Ranks remote segments for the note. The best one is located by the prefix in the settings, and expires last.
+fn rank(copy: &RemoteSegment) -> (bool, Millis) {
     (copy.custom_metadata().is_none(), copy.changed_at)
 }

@@ -1,9 +1,9 @@
-//! Follows `__remote_log_metadata`, and keeps the catalogs of the node's [`Tier`](vltava_replicas::remote_log::Tier) up to date.
-//! Creates the topic if it is missing.
+//! Follows `__remote_log_metadata`, and keeps the catalogs of the node's [`Tier`](vltava_replicas::remote_log::Tier) up
+//! to date. Creates the topic if it is missing.
 //!
-//! It reads the partitions that tell of this broker's replicas, and those that this broker leads: their leader cleans
-//! up after deleted topics. There is one request at a time to each broker. It never gives up, and a node whose topic
-//! cannot be read serves its local records.
+//! It reads the partitions that have the metadata of this broker's replicas, and those that this broker leads: their
+//! leader cleans up after deleted topics. There is one request at a time to each broker. It never gives up, and a node
+//! whose topic cannot be read serves its local records.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -12,7 +12,7 @@ use std::time::Duration;
 use actix::fut::{ActorFutureExt, wrap_future};
 use actix::{Actor, ActorContext, AsyncContext, Context, Handler};
 
-use crate::reading::{self, News, Wish};
+use crate::reading::{self, News, ReadRequest};
 use crate::{Tiering, snapshot};
 use vltava_metadata::Image;
 use vltava_metadata::topics::TopicImage;
@@ -22,17 +22,17 @@ use vltava_protocol::wire::messages::create_topics::CreateTopicsRequest;
 use vltava_replicas::remote_log::{Catalog, REMOTE_LOG_TOPIC};
 use vltava_runtime::supervision::{DeathWatch, Stop};
 
-/// How often the metadata is looked at, and failed requests are repeated.
+/// How often the metadata is checked, and failed requests are retried.
 const TICK: Duration = Duration::from_millis(250);
 /// A request without news that took less than this is not repeated at once.
 const QUICK_MS: Millis = 100;
-/// How long a partition may be unread before that is a trouble, and how often it is logged.
-const TROUBLE_MS: [Millis; 2] = [30_000, 60_000];
+/// How long a partition may be unread before that is a problem, and how often it is logged.
+const PROBLEM_MS: [Millis; 2] = [30_000, 60_000];
 /// How long a catalog is kept that no replica needs. A deleted topic's leader still has work with it.
 const UNWANTED_MS: Millis = 10 * 60_000;
 /// The pause between two attempts to create the topic.
 const CREATE_PAUSE_MS: Millis = 1_000;
-/// A catalog is written to its file after so many records, or as many as it has copies if those are more.
+/// A catalog is written to its file after this many records, or after as many as it has segments if those are more.
 const SNAPSHOT_RECORDS: Offset = 1_000;
 
 /// A partition that is being read.
@@ -46,7 +46,7 @@ struct Followed {
     stored_offset: Offset,
 }
 
-/// The actor.
+/// The actor that reads the remote log metadata.
 pub struct MetadataReader {
     tiering: Arc<Tiering>,
     /// The topic that the catalogs are of.
@@ -54,7 +54,7 @@ pub struct MetadataReader {
     /// The partitions that are needed, and the image that says so.
     wanted: (BTreeSet<PartitionId>, Option<Arc<Image>>),
     followed: BTreeMap<PartitionId, Followed>,
-    /// The brokers that have a request.
+    /// The brokers with a request in flight.
     busy: BTreeSet<NodeId>,
     /// The time of the next attempt to create the topic.
     create_at: Millis,
@@ -172,14 +172,14 @@ impl MetadataReader {
     fn ask_idle(&mut self, ctx: &mut Context<Self>) {
         let image = self.tiering.node.image.load();
         let Some(topic) = self.topic_id.and_then(|id| image.topics.by_id(id)) else { return };
-        let mut by_leader: BTreeMap<NodeId, Vec<Wish>> = BTreeMap::new();
+        let mut by_leader: BTreeMap<NodeId, Vec<ReadRequest>> = BTreeMap::new();
         for number in self.followed.keys().copied() {
             let Some(partition) = topic.partition(number) else { continue };
             let Some(leader) = partition.leader() else {
                 self.error = ErrorCode::LeaderNotAvailable.to_string();
                 continue;
             };
-            let wish = |catalog: &Catalog| Wish {
+            let read_request = |catalog: &Catalog| ReadRequest {
                 number,
                 leader_epoch: partition.leader_epoch,
                 offset: catalog.next_offset,
@@ -189,15 +189,16 @@ impl MetadataReader {
                 by_leader
                     .entry(leader)
                     .or_default()
-                    .extend(self.tiering.tier().with_catalog(number, wish));
+                    .extend(self.tiering.tier().with_catalog(number, read_request));
             }
         }
-        for (leader, wishes) in by_leader {
+        for (leader, read_requests) in by_leader {
             self.busy.insert(leader);
             let (tiering, topic_id, begun) =
                 (self.tiering.clone(), topic.id, self.tiering.passed());
-            let asking =
-                async move { reading::ask(&tiering.node.readers, leader, topic_id, wishes).await };
+            let asking = async move {
+                reading::ask(&tiering.node.readers, leader, topic_id, read_requests).await
+            };
             ctx.spawn(wrap_future::<_, Self>(asking).map(move |news, reader, ctx| {
                 let (now, mut goes_on) = (reader.tiering.passed(), false);
                 for (number, news) in news {
@@ -225,7 +226,7 @@ impl MetadataReader {
         };
         match news {
             News::End(end) => change(&|catalog| *catalog.needed_offset.get_or_insert(end) == end),
-            // The catalog has begun anew since the request.
+            // The catalog has been reset since the request.
             News::Records(from, _)
                 if tier.with_catalog(number, |one| one.next_offset) < Some(from) =>
             {
@@ -236,7 +237,8 @@ impl MetadataReader {
                 let is_complete = tier.with_catalog(number, Catalog::is_complete) == Some(true);
                 match &decoded.error {
                     Some(error) => self.error.clone_from(error),
-                    // A leader may answer fetches, and never tell its end. Nothing is copied or deleted then.
+                    // A leader may answer fetches but never report its end offset. That is no progress: nothing is
+                    // uploaded or deleted then.
                     None if bytes.is_empty() && !is_complete => {}
                     None => followed.read_at = now,
                 }
@@ -283,7 +285,7 @@ impl MetadataReader {
         let (files, dir) = self.tiering.node.snapshots.clone();
         drop(vltava_runtime::blocking::spawn_blocking(move || {
             if let Err(error) = snapshot::write(&*files, &dir, (topic_id, number), &catalog) {
-                tracing::warn!(number, %error, "the next start reads more of {REMOTE_LOG_TOPIC}");
+                tracing::warn!(number, %error, "cannot write a snapshot of {REMOTE_LOG_TOPIC}; the next start will read more of the topic");
             }
         }));
     }
@@ -296,19 +298,17 @@ impl MetadataReader {
         self.watch.detail(format!("{ready} of {all} partitions are read to their end"));
         let oldest =
             self.followed.values().map(|one| one.read_at).fold(self.usable_at, Millis::min);
-        let trouble = (now - oldest >= TROUBLE_MS[0]).then(|| {
+        let problem = (now - oldest >= PROBLEM_MS[0]).then(|| {
             let error = &self.error;
-            format!(
-                "tiered storage stands still, because {REMOTE_LOG_TOPIC} cannot be read: {error}"
-            )
+            format!("tiered storage is stalled, because {REMOTE_LOG_TOPIC} cannot be read: {error}")
         });
-        if let Some(text) = &trouble
-            && self.logged_at.is_none_or(|at| now - at >= TROUBLE_MS[1])
+        if let Some(text) = &problem
+            && self.logged_at.is_none_or(|at| now - at >= PROBLEM_MS[1])
         {
             self.logged_at = Some(now);
             tracing::warn!("{text}");
         }
-        tier.set_trouble("metadata", trouble);
+        tier.set_node_problem("metadata", problem);
     }
 }
 
@@ -319,13 +319,13 @@ fn restart(number: PartitionId, catalog: &mut Catalog, start: Offset) {
         tracing::warn!(number, offset, start, "a partition of {REMOTE_LOG_TOPIC} has lost records");
     }
     if start <= offset {
-        // It ends before the offset: others will never know the records that were read.
+        // The partition ends before the offset. Other brokers will never see the records that were read, so start over.
         *catalog = Catalog::default();
     }
     catalog.next_offset = start;
 }
 
-/// The partitions of the topic that this broker leads, or that tell of its replicas.
+/// The partitions of the topic that this broker leads, or that have the metadata of its replicas.
 fn needed(tiering: &Tiering, image: &Image, topic: &TopicImage) -> BTreeSet<PartitionId> {
     let me = tiering.node.node_id;
     let led = topic.partitions.iter().filter(|(_, partition)| partition.leader == me);

@@ -18,16 +18,16 @@ use vltava_replicas::remote_log::REMOTE_LOG_TOPIC;
 const WAIT_MS: i32 = 500;
 /// The most bytes of one partition, and of one response.
 const BYTES_MAX: [i32; 2] = [1 << 20, 8 << 20];
-/// The most that a compressed batch may unpack to.
+/// The most that a compressed batch may decompress to.
 const UNPACKED_MAX: usize = 64 << 20;
 const LATEST: i64 = -1;
 const EARLIEST: i64 = -2;
 
 /// A partition that is to be read.
 #[derive(Clone, Copy, Debug)]
-pub(super) struct Wish {
+pub(super) struct ReadRequest {
     pub(super) number: PartitionId,
-    /// A former leader must not answer: it may lack records that this broker has relied on.
+    /// The leader epoch, which fences a former leader: that may lack records that this broker has relied on.
     pub(super) leader_epoch: LeaderEpoch,
     pub(super) offset: Offset,
     /// Whether its end is not known yet.
@@ -41,7 +41,7 @@ pub(super) enum News {
     End(Offset),
     /// Batches from this offset on; perhaps none.
     Records(Offset, Bytes),
-    /// It does not have the wished offset, and starts here.
+    /// The partition does not have the requested offset, and starts here.
     OutOfRange(Offset),
     Failed(ErrorCode),
 }
@@ -51,33 +51,36 @@ pub(super) async fn ask(
     peers: &Peers,
     leader: NodeId,
     topic_id: TopicId,
-    wishes: Vec<Wish>,
+    read_requests: Vec<ReadRequest>,
 ) -> Vec<(PartitionId, News)> {
-    // A fetch tells the high watermark too, but that of a new leader may be below one that was told before (KIP-207).
-    let new: Vec<_> = wishes.iter().copied().filter(|wish| wish.needs_end).collect();
+    // A fetch reports the high watermark too, but that of a new leader may be below an earlier one (KIP-207).
+    let new: Vec<_> = read_requests.iter().copied().filter(|wanted| wanted.needs_end).collect();
     let mut news = list(peers, leader, &new, LATEST, News::End).await;
     let waits = !news.iter().any(|(_, one)| matches!(one, News::End(_)));
     let mut lost = Vec::new();
-    match peers.ask(leader, &fetch(topic_id, &wishes, waits)).await {
+    match peers.ask(leader, &fetch(topic_id, &read_requests, waits)).await {
         Ok(response) if response.error_code == 0 => {
             for data in response.responses.into_iter().flat_map(|topic| topic.partitions) {
                 let number = data.partition_index;
-                let Some(wish) = wishes.iter().find(|wish| wish.number == number) else { continue };
+                let Some(wanted) = read_requests.iter().find(|wanted| wanted.number == number)
+                else {
+                    continue;
+                };
                 match code(data.error_code) {
                     ErrorCode::None => {
                         news.push((
                             number,
-                            News::Records(wish.offset, data.records.unwrap_or_default()),
+                            News::Records(wanted.offset, data.records.unwrap_or_default()),
                         ));
                     }
-                    ErrorCode::OffsetOutOfRange => lost.push(*wish),
+                    ErrorCode::OffsetOutOfRange => lost.push(*wanted),
                     other => news.push((number, News::Failed(other))),
                 }
             }
         }
         failed => {
             let error = failed.map_or_else(|error| error, |response| code(response.error_code));
-            news.extend(wishes.iter().map(|wish| (wish.number, News::Failed(error))));
+            news.extend(read_requests.iter().map(|wanted| (wanted.number, News::Failed(error))));
         }
     }
     news.extend(list(peers, leader, &lost, EARLIEST, News::OutOfRange).await);
@@ -88,15 +91,16 @@ pub(super) fn code(number: i16) -> ErrorCode {
     ErrorCode::from_code(number).unwrap_or(ErrorCode::UnknownServerError)
 }
 
-fn fetch(topic_id: TopicId, wishes: &[Wish], waits: bool) -> FetchRequest {
-    let partition = |wish: &Wish| FetchPartition {
-        partition: wish.number,
-        current_leader_epoch: wish.leader_epoch,
-        fetch_offset: wish.offset,
+fn fetch(topic_id: TopicId, read_requests: &[ReadRequest], waits: bool) -> FetchRequest {
+    let partition = |wanted: &ReadRequest| FetchPartition {
+        partition: wanted.number,
+        current_leader_epoch: wanted.leader_epoch,
+        fetch_offset: wanted.offset,
         partition_max_bytes: BYTES_MAX[0],
         ..Default::default()
     };
-    let (topic, partitions) = (REMOTE_LOG_TOPIC.to_owned(), wishes.iter().map(partition).collect());
+    let (topic, partitions) =
+        (REMOTE_LOG_TOPIC.to_owned(), read_requests.iter().map(partition).collect());
     FetchRequest {
         max_wait_ms: if waits { WAIT_MS } else { 0 },
         min_bytes: 1,
@@ -109,26 +113,30 @@ fn fetch(topic_id: TopicId, wishes: &[Wish], waits: bool) -> FetchRequest {
 async fn list(
     peers: &Peers,
     leader: NodeId,
-    wishes: &[Wish],
+    read_requests: &[ReadRequest],
     timestamp: i64,
     found: fn(Offset) -> News,
 ) -> Vec<(PartitionId, News)> {
-    if wishes.is_empty() {
+    if read_requests.is_empty() {
         return Vec::new();
     }
-    let partition = |wish: &Wish| ListOffsetsPartition {
-        partition_index: wish.number,
-        current_leader_epoch: wish.leader_epoch,
+    let partition = |wanted: &ReadRequest| ListOffsetsPartition {
+        partition_index: wanted.number,
+        current_leader_epoch: wanted.leader_epoch,
         timestamp,
         ..Default::default()
     };
-    let (name, partitions) = (REMOTE_LOG_TOPIC.to_owned(), wishes.iter().map(partition).collect());
+    let (name, partitions) =
+        (REMOTE_LOG_TOPIC.to_owned(), read_requests.iter().map(partition).collect());
     let topics = vec![ListOffsetsTopic { name, partitions, ..Default::default() }];
     let request = ListOffsetsRequest { replica_id: NONE, topics, ..Default::default() };
     let response = match peers.ask(leader, &request).await {
         Ok(response) => response,
         Err(error) => {
-            return wishes.iter().map(|wish| (wish.number, News::Failed(error))).collect();
+            return read_requests
+                .iter()
+                .map(|wanted| (wanted.number, News::Failed(error)))
+                .collect();
         }
     };
     let answers = response.topics.into_iter().flat_map(|topic| topic.partitions);
@@ -144,13 +152,13 @@ async fn list(
 #[derive(Debug, Default)]
 pub(super) struct Decoded {
     pub(super) records: Vec<(Offset, RemoteLogRecord)>,
-    /// The offset behind the last batch that was read; 0 if there was none.
+    /// The offset after the last batch that was read; 0 if there was none.
     pub(super) next_offset: Offset,
     /// The reason why the next batch cannot be read.
     pub(super) error: Option<String>,
 }
 
-/// Decodes batches. Records that are no remote log metadata are left out, so that a stray producer stops nothing.
+/// Decodes batches. Records that are not remote log metadata are skipped, so that a stray producer stops nothing.
 pub(super) fn decode(bytes: &[u8]) -> Decoded {
     let mut decoded = Decoded::default();
     decoded.error = decode_into(bytes, &mut decoded).err();
@@ -168,13 +176,15 @@ fn decode_into(bytes: &[u8], decoded: &mut Decoded) -> Result<(), String> {
             match RemoteLogRecord::decode(Bytes::copy_from_slice(record.value.unwrap_or_default()))
             {
                 Ok(record) => decoded.records.push((offset, record)),
-                // Without it a copy would seem lost, and the log start would pass it.
+                // Do not skip this record: a remote segment would seem lost, and the log start would pass it.
                 Err(DecodeError::Version(version)) => {
                     return Err(format!(
                         "the record at offset {offset} has the unknown version {version}"
                     ));
                 }
-                Err(error) => tracing::debug!(offset, %error, "a record is no remote log metadata"),
+                Err(error) => {
+                    tracing::debug!(offset, %error, "skipped a record that is not remote log metadata")
+                }
             }
         }
         decoded.next_offset = batch.header().next_offset();

@@ -1,37 +1,38 @@
-//! Gives the copies of an encrypted topic its present master key, so that the old one can be removed.
+//! Rewraps the remote segments of an encrypted topic with its present master key, so that the old one can be removed.
 //!
-//! The remote log metadata names the master keys that each copy may need. It names the new one before the manifest is
-//! rewritten, and drops the old one afterwards, so it is right after a crash at any step.
+//! The remote log metadata names the master keys that each segment may need. It names the new one before the manifest
+//! is rewritten, and drops the old one afterwards, so it is right after a crash at any step.
 
 use std::collections::BTreeSet;
 
 use crate::Tiering;
 use vltava_objects::archive::{Error as StoreError, masters_in, with_masters};
 use vltava_replicas::partition::replica::Replica;
-use vltava_replicas::remote_log::{Copies, CopyState, SegmentCopy};
+use vltava_replicas::remote_log::{RemoteSegment, RemoteSegmentState, RemoteSegments};
 
-/// The copies of one batch of records.
+/// The most remote segments in one batch of records.
 const AT_ONCE: usize = 100;
 
-/// The master key that a topic's copies should have: none if the setting is lost, and `Some(None)` if it is off.
+/// The master key that a topic's remote segments should have: none if the setting is lost, and `Some(None)` if it is
+/// off.
 fn wanted(replica: &Replica) -> Option<Option<String>> {
     let settings = replica.settings().log.clone();
     let key = settings.encryption_key.as_deref().map(str::to_owned);
     (key.is_some() || settings.encryption_off).then_some(key)
 }
 
-fn masters_of(copy: &SegmentCopy) -> Vec<String> {
+fn masters_of(copy: &RemoteSegment) -> Vec<String> {
     masters_in(copy.custom_metadata())
 }
 
-fn naming(copy: &SegmentCopy, masters: &[String]) -> SegmentCopy {
+fn naming(copy: &RemoteSegment, masters: &[String]) -> RemoteSegment {
     let mut named = copy.clone();
     named.set_custom_metadata(with_masters(copy.custom_metadata(), masters).as_deref());
     named
 }
 
 impl Tiering {
-    /// A leader's round. Copies without a master key get none, and those whose key is destroyed stay as they are.
+    /// A leader's round. Segments without a master key get none, and those whose key is destroyed stay as they are.
     pub(super) async fn rekey(&self, replica: &Replica) -> Result<(), String> {
         let storage = &self.tier().storage;
         let (Some(master), Some(copies)) = (wanted(replica), self.tier().copies(&replica.id))
@@ -42,15 +43,15 @@ impl Tiering {
         if !storage.is_encrypted() || !target.iter().all(|name| storage.has_master(name)) {
             return Ok(());
         }
-        let is_due = |copy: &&SegmentCopy| {
+        let is_due = |copy: &&RemoteSegment| {
             let masters = masters_of(copy);
-            copy.state == CopyState::Finished
+            copy.state == RemoteSegmentState::Finished
                 && masters != target
                 && masters.iter().any(|name| storage.has_master(name))
         };
         let due: Vec<_> = copies.iter().filter(is_due).collect();
         for some in due.chunks(AT_ONCE) {
-            // A former leader may have settings that were changed long ago.
+            // Confirm the leadership first: a former leader may have outdated settings.
             if !replica.still_leads().await || wanted(replica).as_ref() != Some(&master) {
                 break;
             }
@@ -61,33 +62,34 @@ impl Tiering {
 
     async fn rekey_some(
         &self,
-        copies: &Copies,
-        some: &[&SegmentCopy],
+        copies: &RemoteSegments,
+        some: &[&RemoteSegment],
         target: &[String],
     ) -> Result<(), String> {
-        let with_both = |copy: &&SegmentCopy| {
+        let with_both = |copy: &&RemoteSegment| {
             let (masters, new) = (masters_of(copy), target.first()?);
             (!masters.contains(new)).then(|| naming(copy, &[&masters[..], target].concat()))
         };
         let announced: Vec<_> = some.iter().filter_map(with_both).collect();
-        self.mark(copies.partition(), &announced, CopyState::Finished).await?;
+        self.mark(copies.partition(), &announced, RemoteSegmentState::Finished).await?;
         let (mut done, mut failure) = (Vec::new(), None);
         for copy in some {
             match self.tier().storage.rewrap(&copies.key(copy), target.first().cloned()).await {
                 Ok(()) => done.push(naming(copy, target)),
-                // Its readers report it.
+                // A missing or damaged segment is reported when it is read.
                 Err(StoreError::NotFound(_) | StoreError::Damaged(_)) => {}
                 Err(error) => {
-                    failure = Some(format!("a copy keeps its old master key: {error}"));
+                    failure =
+                        Some(format!("cannot change the master key of a remote segment: {error}"));
                     break;
                 }
             }
         }
-        self.mark(copies.partition(), &done, CopyState::Finished).await?;
+        self.mark(copies.partition(), &done, RemoteSegmentState::Finished).await?;
         failure.map_or(Ok(()), Err)
     }
 
-    /// A line for each master key that the copies of a replica need; none while the copies are not known.
+    /// A line for each master key that the remote segments of a replica need; none while these are not known.
     pub(super) fn keys_note(&self) -> Option<String> {
         let mut lines = BTreeSet::new();
         for replica in self.node.table.all().iter().filter(|replica| replica.is_tiered()) {

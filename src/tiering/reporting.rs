@@ -1,8 +1,8 @@
 //! Writes a broker's report about the shared objects that its replicas need, and reads those of the others.
 //!
 //! A broker replaces only a report that was written from its own disks. Any other shows that these disks are an old
-//! copy, or that another cluster has this id. The broker writes none then, so no broker of its cluster deletes a shared
-//! object, and the evidence stays in the store.
+//! snapshot, or that another cluster has this id. The broker writes none then, so no broker of its cluster deletes a
+//! shared object, and the evidence stays in the store.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -21,8 +21,8 @@ use vltava_runtime::faults;
 const REPORT_BYTES_MAX: usize = 64 << 20;
 
 impl Tiering {
-    /// Begins the ledger of new disks, long before they have references. Else a copy from before their first report
-    /// would pass for new disks too, and accept the reports of their later state.
+    /// Begins the ledger of new disks, long before they have references. Otherwise a snapshot from before their first
+    /// report would look like new disks too, and accept the reports of their later state.
     pub(super) async fn begin_ledger(&self) -> Result<(), String> {
         if self.change_ledger(|ledger| ledger.has_begun()).await? {
             return Ok(());

@@ -1,4 +1,4 @@
-//! The topic `__remote_log_metadata`, as the settings behind `rlmm.config.` describe it. Values only.
+//! The topic `__remote_log_metadata`, as the settings with the prefix `rlmm.config.` describe it. Values only.
 
 pub use vltava_config::MetadataSettings;
 use vltava_protocol::wire::messages::create_topics::{CreatableTopic, CreatableTopicConfig};

@@ -75,7 +75,7 @@ mod tests {
     use vltava_log::epochs::EpochEntry;
     use vltava_log::files::memory::MemoryFiles;
     use vltava_protocol::types::{TopicIdPartition, Uuid};
-    use vltava_replicas::remote_log::{CopyState, SegmentCopy};
+    use vltava_replicas::remote_log::{RemoteSegment, RemoteSegmentState};
 
     #[test]
     fn a_catalog_comes_back_unless_the_file_is_damaged_or_of_another_topic() {
@@ -83,8 +83,8 @@ mod tests {
         files.create_dir(dir).expect("there is room");
         let id = TopicIdPartition { topic_id: Uuid::random(), partition: 1 };
         let epochs = vec![EpochEntry { epoch: 2, start_offset: 5 }];
-        let mut copy = SegmentCopy::new(Uuid::random(), 0..10, epochs).expect("valid");
-        copy.state = CopyState::Finished;
+        let mut copy = RemoteSegment::new(Uuid::random(), 0..10, epochs).expect("valid");
+        copy.state = RemoteSegmentState::Finished;
         copy.set_custom_metadata(Some(b"note"));
         let mut catalog = Catalog::default();
         catalog.restore(&copy.record(("t", id), 1));

@@ -1,5 +1,5 @@
-//! The shared objects that logs refer to which were set aside. The metadata does not list such a log, but it may be
-//! older than the log, or of new controllers. So the objects stay for as long as the directory does.
+//! The shared objects that stray logs refer to. The metadata does not list such a log, but the metadata may be older
+//! than the log, or come from new controllers. So the objects stay for as long as the directory does.
 
 use std::collections::BTreeMap;
 use std::io;
@@ -11,15 +11,15 @@ use vltava_log::reference::{Needs, Reference};
 use vltava_protocol::types::{METADATA_TOPIC, TopicPartition};
 use vltava_protocol::wire::records::split;
 
-/// A larger segment has no references: one with them is closed at half of this.
+/// A larger segment has no references: a segment with references is closed at half of this size.
 const SEGMENT_BYTES_MAX: u64 = 16 << 20;
 
-/// The needs of each directory that was read. Nobody writes to them.
+/// The needs of each stray directory that was read. These directories never change.
 #[derive(Default)]
 pub(super) struct Strays(BTreeMap<PathBuf, Needs>);
 
 impl Strays {
-    /// The needs of all such logs in the log directories. Waits for the disks. Error: also if a log is neither a
+    /// The needs of all stray logs in the log directories. Blocks on the disks. Also fails if a log is neither a
     /// replica's nor set aside yet.
     pub(super) fn needs(
         &mut self,
@@ -28,7 +28,7 @@ impl Strays {
     ) -> Result<Needs, String> {
         let mut present = Vec::new();
         for dir in dirs {
-            // The replicas of a directory that is offline hold the sweep.
+            // An offline directory can be skipped: its replicas block the sweep anyway.
             for entry in files.list(dir).unwrap_or_default().iter().filter(|entry| entry.is_dir) {
                 match names::directory(&entry.name) {
                     Directory::Stray(_) => present.push(dir.join(&entry.name)),

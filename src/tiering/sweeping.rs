@@ -1,9 +1,9 @@
 //! Deletes the shared objects of diskless topics that no replica refers to.
 //!
 //! In each round a broker writes its report into the store, reads those of the others (`machine::census`), and lists
-//! its own objects. An object goes if the broker's ledger covers it (`machine::ledger`), and two rounds in a row find
-//! it without a need. Objects of deleted topics, of failed uploads and of earlier runs need no rule of their own. Those
-//! that the ledger does not cover are only reported. The first living broker also sweeps for those that have left the
+//! its own objects. An object is deleted if the broker's ledger covers it (`machine::ledger`), and two rounds in a row
+//! find it unneeded. Objects of deleted topics, of failed uploads and of earlier runs need no rule of their own. Those
+//! that the ledger does not cover are only reported. The first live broker also sweeps for brokers that have left the
 //! cluster.
 
 use std::collections::{BTreeMap, BTreeSet};
@@ -22,11 +22,11 @@ use vltava_metadata::configs::ResourceType;
 use vltava_objects::archive;
 use vltava_protocol::types::{Millis, NodeId, TopicIdPartition, Uuid};
 
-/// One round finds about so many objects to delete at most.
+/// The approximate limit of objects that one round finds to delete.
 const UNNEEDED_MAX: usize = 200_000;
-/// After so many intervals without a sweep, the node's status tells of it.
+/// After this many intervals without a sweep, the node's status reports a problem.
 const FAILURES_MAX: u32 = 6;
-/// The first pause, and the longest between two looks for a first diskless replica.
+/// The initial and the longest interval between two checks for a first diskless replica.
 const EARLY_MS: [Millis; 2] = [100, 1_000];
 /// A crash leaves at most so many uploads of a run without a reference. More are a problem for the node's status.
 const CRASH_REMAINS_MAX: u64 = 128;
@@ -45,7 +45,7 @@ type Stamps = BTreeMap<NodeId, Stamp>;
 #[derive(Default)]
 struct Round {
     census: Census,
-    /// The objects that it has found without a need, and not deleted.
+    /// The objects that the round has found unneeded, and not deleted.
     unneeded: BTreeSet<ObjectId>,
     /// The number of objects of each run that the ledger does not cover.
     unknown: BTreeMap<(NodeId, Uuid), u64>,
@@ -59,7 +59,7 @@ impl Tiering {
         let interval_ms = self.tier().config.load().diskless_sweep_interval_ms();
         let (mut pause_ms, mut swept_at) = (EARLY_MS[0], self.passed());
         let (mut has_begun, mut stamps) = (false, Stamps::new());
-        // After an error the first report begins it.
+        // After an error the first report begins the ledger.
         drop(self.begin_ledger().await);
         loop {
             sleep(duration(pause_ms.min(interval_ms))).await;
@@ -87,18 +87,18 @@ impl Tiering {
         }
     }
 
-    /// Sets a sentence for the node's status, and logs it now and then.
+    /// Sets a problem in the node's status, and logs it with a rate limit.
     pub(super) fn set_problem(&self, kind: &'static str, text: Option<String>) {
         if let Some(text) = text.as_ref().filter(|_| self.is_time_to_warn(kind, WARNING_MS)) {
             tracing::warn!("{text}");
         }
-        self.tier().set_trouble(kind, text);
+        self.tier().set_node_problem(kind, text);
     }
 
     /// One round. `before` is the result of the last one. Error: the reason why nothing more can be deleted.
     async fn sweep_shared(&self, before: &Round, stamps: &mut Stamps) -> Result<Round, String> {
         let (diskless, storage) = (&self.tier().diskless, &self.tier().storage);
-        // Before the logs are read: they have all references to earlier objects of this run.
+        // Take this before the logs are read: they then have all references to earlier objects of this run.
         let unsettled = diskless.first_unsettled();
         let mut own = self.own_report().await;
         let folders = match self.shared_folders().await {
@@ -161,7 +161,7 @@ impl Tiering {
         learning.await
     }
 
-    /// Adds the objects of a folder that have no need to the round.
+    /// Adds the unneeded objects of a folder to the round.
     async fn look_into(
         &self,
         (folder, first): &Folder,
@@ -245,7 +245,7 @@ impl Tiering {
     }
 }
 
-/// The needs in those reports that have changed since they were last read. One that stands still may be from a later
+/// The needs in those reports that have changed since they were last read. An unchanging report may be from a later
 /// state of these disks: after a snapshot of running nodes, the metadata has the incarnation that went on to write it.
 fn needs_of_living(reports: &BTreeMap<NodeId, Report>, stamps: &mut Stamps) -> Needs {
     let mut needs = Needs::default();
@@ -285,7 +285,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_report_that_stands_still_adds_nothing_to_the_ledger() {
+    fn an_unchanging_report_adds_nothing_to_the_ledger() {
         let (object, mut stamps) = (ObjectId { node: 2, run: Uuid::ONE, number: 0 }, Stamps::new());
         let is_learned = |round| {
             let mut report = Report { stamp: (Uuid::ONE, round), ..Report::default() };

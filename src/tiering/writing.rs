@@ -1,7 +1,7 @@
 //! Writes records to `__remote_log_metadata`, and waits until this broker has read them back.
 //!
 //! A request without an answer is repeated, so a record may be there twice, or arrive late. Neither changes a catalog,
-//! Kafka's included, except that a deleted copy may come back as a started one, which is deleted again.
+//! Kafka's included, except that a deleted segment may come back as a started one, which is deleted again.
 
 use std::time::Duration;
 
@@ -17,32 +17,35 @@ use vltava_protocol::wire::messages::produce::{
 };
 use vltava_protocol::wire::records::BatchBuilder;
 use vltava_protocol::wire::stored::remote_log::RemoteLogRecord;
-use vltava_replicas::remote_log::{CopyState, REMOTE_LOG_TOPIC, SegmentCopy};
+use vltava_replicas::remote_log::{REMOTE_LOG_TOPIC, RemoteSegment, RemoteSegmentState};
 
 /// How long the leader waits for its followers, in ms.
 const REPLICATION_MS: i32 = 10_000;
-/// The first pause before a request is repeated, and the longest.
+/// The initial and the longest backoff before a request is retried.
 const PAUSES: [Duration; 2] = [Duration::from_millis(100), Duration::from_secs(5)];
 
 impl Tiering {
-    /// Writes that a copy has started.
+    /// Writes that an upload has started.
     pub(super) async fn announce(
         &self,
         partition: (&str, TopicIdPartition),
-        copy: &SegmentCopy,
+        copy: &RemoteSegment,
     ) -> Result<(), String> {
-        assert!(copy.state == CopyState::Started, "a broker of Kafka would stop reading the topic");
+        assert!(
+            copy.state == RemoteSegmentState::Started,
+            "a broker of Kafka would stop reading the topic"
+        );
         let record =
             RemoteLogRecord::RemoteLogSegmentMetadata(copy.record(partition, self.node.node_id));
         self.write(partition.1, &[record]).await
     }
 
-    /// Writes a later state of copies, all in one batch.
+    /// Writes a later state of remote segments, all in one batch.
     pub(super) async fn mark<'a>(
         &self,
         partition: (&str, TopicIdPartition),
-        copies: impl IntoIterator<Item = &'a SegmentCopy>,
-        state: CopyState,
+        copies: impl IntoIterator<Item = &'a RemoteSegment>,
+        state: RemoteSegmentState,
     ) -> Result<(), String> {
         let (me, now) = (self.node.node_id, self.tier().clock.now());
         let updates = copies.into_iter().map(|copy| copy.update(partition, state, me, now));
@@ -51,7 +54,7 @@ impl Tiering {
         if records.is_empty() { Ok(()) } else { self.write(partition.1, &records).await }
     }
 
-    /// After an error the records may or may not be there.
+    /// Writes records and waits until they are read back. After an error they may or may not be there.
     async fn write(&self, id: TopicIdPartition, records: &[RemoteLogRecord]) -> Result<(), String> {
         let (number, mut batch) = (self.tier().catalog_of(&id), BatchBuilder::new());
         for record in records {

@@ -11,7 +11,7 @@ use vltava_protocol::error::ErrorCode;
 use vltava_protocol::wire::message::Request;
 use vltava_protocol::wire::messages::list_groups::ListedGroup;
 
-/// Sends a request to the coordinator of a group, and again while the error in the response may pass.
+/// Sends a request to the coordinator of a group, and retries while the response has a transient error.
 pub(super) async fn ask_group<R: Request>(
     cluster: &mut Cluster,
     group: &str,
@@ -32,7 +32,7 @@ pub(super) async fn ask_group<R: Request>(
 pub(super) struct GroupType {
     /// Its name in a list of groups.
     pub(super) name: &'static str,
-    /// The same at the beginning of a sentence.
+    /// The name, capitalised for the beginning of a sentence.
     pub(super) title: &'static str,
     /// The states that such a group can have.
     pub(super) states: &'static [&'static str],
@@ -131,7 +131,7 @@ pub(super) struct Deletion {
 }
 
 impl Deletion {
-    /// Tells the user.
+    /// Prints the outcome.
     pub(super) fn print(&self) {
         let name = self.name;
         let quoted: Vec<_> = self.deleted.iter().map(|group| format!("'{group}'")).collect();

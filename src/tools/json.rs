@@ -1,4 +1,4 @@
-//! The JSON files of tools, read with the types and the complaints of Kafka's `DecodeJson`.
+//! The JSON files of tools, read with the types and the error messages of Kafka's `DecodeJson`.
 
 use serde_json::{Deserializer, Value};
 
@@ -9,7 +9,7 @@ const MAPPING: &str = "com.fasterxml.jackson.databind.JsonMappingException";
 
 /// The JSON value that `text` begins with; the error is what is wrong with it, and where.
 ///
-/// Kafka's tools ignore whatever follows the value. So does this, but it says so.
+/// Kafka's tools ignore any text after the value. So does this function, but it prints a warning.
 pub(super) fn parse(text: &str) -> Result<Value, String> {
     let mut values = Deserializer::from_str(text).into_iter::<Value>();
     let value = match values.next() {
@@ -19,7 +19,7 @@ pub(super) fn parse(text: &str) -> Result<Value, String> {
     let rest = text.get(values.byte_offset()..).unwrap_or_default().trim();
     if !rest.is_empty() {
         let shown: String = rest.chars().take(40).collect();
-        complain(&format!("Warning: ignored the text behind the JSON: {shown}\n"));
+        complain(&format!("Warning: ignored the text after the JSON value: {shown}\n"));
     }
     Ok(value)
 }
@@ -50,7 +50,7 @@ pub(super) fn list<T>(
     elements.iter().map(decode).collect()
 }
 
-/// Text.
+/// A JSON string.
 pub(super) fn text(value: &Value) -> Result<String, Exception> {
     Ok(value.as_str().ok_or_else(|| unexpected_type("String", value))?.to_owned())
 }
@@ -103,7 +103,7 @@ mod tests {
     }
 
     #[test]
-    fn text_behind_the_value_is_ignored() {
+    fn text_after_the_value_is_ignored() {
         assert_eq!(parse("{\"a\": 1} ;\n"), Ok(json!({"a": 1})));
         assert_eq!(parse("{\"a\": 1,}").map_err(|why| why.contains("line 1 column 9")), Err(true));
         assert!(parse("").is_err() && parse("partitions: []").is_err());

@@ -24,7 +24,7 @@ pub use help::HELP;
 pub use own::backup::in_store as backups;
 use vltava_schemas::Format;
 
-/// The name of a command, and the function that runs it: from the arguments behind the name to the exit code.
+/// The name of a command, and the function that takes the arguments after the name and returns the exit code.
 pub type Command = (&'static str, fn(&[String]) -> i32);
 
 /// Every tool.

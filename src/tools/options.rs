@@ -40,7 +40,7 @@ impl Exception {
         Self::new("java.lang.IllegalArgumentException", message)
     }
 
-    /// This as the cause of an `ExecutionException`.
+    /// Wraps this exception in an `ExecutionException`.
     pub(crate) fn in_execution(self) -> Self {
         let line = self.line();
         let mut causes = self.causes;
@@ -53,7 +53,7 @@ impl Exception {
         }
     }
 
-    /// This as the cause of a `RuntimeException`.
+    /// Wraps this exception in a `RuntimeException`.
     pub(crate) fn in_runtime(self) -> Self {
         Self { class: "java.lang.RuntimeException".to_owned(), ..self.in_execution() }
     }
@@ -81,7 +81,7 @@ impl Exception {
     }
 }
 
-/// The reason why a tool ends before its work.
+/// The reason why a tool exits before it does its work.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) enum Stop {
     /// Print this and the table on stderr, and fail.
@@ -93,7 +93,7 @@ pub(crate) enum Stop {
 }
 
 impl Stop {
-    /// The same for tools that print the table with every error in a command line.
+    /// Turns an exception into a usage error, for tools that print the table with every error in a command line.
     pub(super) fn with_table(self) -> Self {
         match self {
             Self::Throw(exception) => Self::Usage(exception.message),
@@ -325,7 +325,7 @@ mod tests {
     }
 
     #[test]
-    fn the_table_is_the_schema() {
+    fn the_help_table_defines_the_options() {
         let given = parse("--flag --count 3 --long-long-long-long-long -x --perhaps --count=4");
         let given = given.expect("it can be read");
         assert!(given.has("flag") && given.has("perhaps") && !given.has("help"));
@@ -337,7 +337,7 @@ mod tests {
     }
 
     #[test]
-    fn complaints() {
+    fn invalid_command_lines_are_reported() {
         let says = |line: &str| match parse(line) {
             Err(Stop::Throw(exception)) => exception.line(),
             Err(Stop::Usage(text)) => text,

@@ -34,7 +34,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn the_next_is_due_later() {
+    fn the_next_record_is_due_later() {
         assert_eq!(Pace::new(None).next(1_000_000), None);
         let slow = Pace::new(Some(0.01));
         assert!(slow.next(0).is_none() && slow.next(1).is_some());

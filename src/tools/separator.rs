@@ -1,17 +1,17 @@
 //! Separators that Kafka's tools read as regular expressions, such as `\t` or `,\s*`.
 //!
-//! A single character stands for itself, and so does a text that is no expression or matches the empty text. Whoever
-//! types `|` or `||` means just that, where Kafka would cut behind every character.
+//! A single character is taken literally, and so is a text that is not a valid expression or matches the empty string.
+//! A user who types `|` or `||` means just that, where Kafka would split after every character.
 
 use std::ops::Range;
 
 use crate::options::Exception;
 use vltava_protocol::java::Pattern;
 
-/// See the module.
+/// A separator: a regular expression, or a literal text.
 pub(super) struct Separator {
     text: String,
-    /// None if the text stands for itself.
+    /// The regular expression; none for a literal separator.
     pattern: Option<Pattern>,
 }
 
@@ -22,7 +22,7 @@ impl Separator {
         Self { text: text.to_owned(), pattern }
     }
 
-    /// The parts before, between and behind the separators, empty ones too. Their bytes need not be UTF-8.
+    /// The parts before, between and after the separators, empty ones too. Their bytes need not be UTF-8.
     pub(super) fn split<'a>(&self, bytes: &'a [u8]) -> Result<Vec<&'a [u8]>, Exception> {
         let places = match &self.pattern {
             Some(pattern) => pattern.find_all(&of_same_length(bytes)).ok_or_else(|| {

@@ -11,7 +11,7 @@ use vltava_protocol::wire::messages::describe_configs::{
 const TOPIC: i8 = 2;
 const BROKER: i8 = 4;
 
-/// Values by key. A key that is not there is not known; a value that is not there is secret.
+/// Values by key. A missing key is unknown; a key without a value is secret.
 pub(super) type Settings = BTreeMap<String, Option<String>>;
 
 fn request(kind: i8, name: &str, keys: &[&str]) -> DescribeConfigsRequest {

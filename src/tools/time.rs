@@ -73,7 +73,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn times() {
+    fn times_are_formatted_and_parsed() {
         assert_eq!(iso(1_000_000_003_123), "2001-09-09T01:46:43,123");
         assert_eq!(parse_datetime("2001-09-09T01:46:43.000"), Some(1_000_000_003_000));
         assert_eq!(parse_datetime("2001-09-09T03:46:45.5+02:00"), Some(1_000_000_005_500));
@@ -82,7 +82,7 @@ mod tests {
     }
 
     #[test]
-    fn spellings_that_java_takes() {
+    fn spellings_that_java_accepts() {
         let noon = parse_datetime("2024-03-01T12:00:00.000");
         for text in [
             "2024-3-1T12:0:0.0",

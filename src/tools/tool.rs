@@ -32,7 +32,7 @@ pub(super) fn property<'a>(properties: &'a Properties, name: &str) -> Option<&'a
 /// may be writing to a pipe that is never read.
 pub fn run<T>(work: impl Future<Output = T>) -> T {
     let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build();
-    let runtime = runtime.expect("a system that runs a process has room for a runtime");
+    let runtime = runtime.expect("a single-threaded runtime can always be built");
     let done = runtime.block_on(work);
     runtime.shutdown_background();
     done
@@ -53,8 +53,8 @@ pub async fn interrupted() -> i32 {
     }
 }
 
-/// As [`interrupted`], and also ends when the terminal is closed, unless `nohup` has started the tool. Records and
-/// offsets that wait can then be sent. That signal may come twice, so it does not count while a tool finishes.
+/// As [`interrupted`], and also for SIGHUP, unless `nohup` has started the tool. Pending records and offsets can then
+/// be sent. SIGHUP may come twice, so it is not heeded while a tool finishes.
 pub async fn told_to_end() -> i32 {
     use tokio::signal::unix::{SignalKind, signal};
     const SIGHUP: i32 = 129;
@@ -68,7 +68,7 @@ pub async fn told_to_end() -> i32 {
     }
 }
 
-/// Whether a process with this status in `/proc` does not ignore the signal for a closed terminal, which is the first.
+/// Whether a process with this status in `/proc` does not ignore SIGHUP, which is signal 1.
 fn heeds_hangup(status: &str) -> bool {
     let ignored = status.lines().find_map(|line| line.strip_prefix("SigIgn:"));
     let ignored = ignored.and_then(|mask| u64::from_str_radix(mask.trim(), 16).ok());
@@ -344,7 +344,7 @@ impl IncludeList {
         text.trim_start_matches(['"', '\'']).trim_end_matches(['"', '\'']).to_owned()
     }
 
-    /// The error is Java's.
+    /// Parses an include list. The error is Java's exception.
     pub(super) fn new(text: &str) -> Result<Self, Exception> {
         let text = Self::expression(text);
         match Pattern::new(&text) {

@@ -11,7 +11,7 @@ use vltava_coordinator::Decision;
 use vltava_protocol::error::ErrorCode;
 use vltava_protocol::types::{Millis, TopicPartition};
 
-/// The producer that adds, or verifies.
+/// The producer whose partitions are added or verified.
 #[derive(Clone, Copy)]
 pub(super) struct Client {
     pub(super) producer: Producer,

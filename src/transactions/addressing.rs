@@ -12,8 +12,8 @@ use vltava_protocol::wire::messages::write_txn_markers::{
     WritableTxnMarker, WritableTxnMarkerTopic, WriteTxnMarkersRequest, WriteTxnMarkersResponse,
 };
 
-/// One request for each leader that does not owe an answer, and the number of transactions with a partition that has no
-/// leader; these wait. The partitions in the requests move to `asked`. Deleted ones need no marker.
+/// One request for each leader that has none in flight, and the number of transactions that must wait because a
+/// partition has no leader. The partitions in the requests move to `asked`. Deleted ones need no marker.
 pub(super) fn requests(
     image: &Image,
     coordinator_epoch: LeaderEpoch,
@@ -70,7 +70,7 @@ fn marker(
     }
 }
 
-/// Takes note that a leader owes no answer any more. Its partitions are open again until their markers are known to be
+/// Notes that a leader's request has ended. Its partitions are pending again until their markers are known to be
 /// written.
 pub(super) fn give_back(open: &mut [Markers], leader: NodeId) {
     for one in open {
@@ -81,18 +81,20 @@ pub(super) fn give_back(open: &mut [Markers], leader: NodeId) {
 }
 
 /// The outcome of one marker.
-enum Fate {
+enum MarkerOutcome {
     Written,
     Again,
     /// The partition refuses the marker for good: a newer coordinator or producer has ended the transaction there.
     Refused,
 }
 
-const fn fate(code: ErrorCode) -> Fate {
+const fn fate(code: ErrorCode) -> MarkerOutcome {
     match code {
-        ErrorCode::None | ErrorCode::UnsupportedForMessageFormat => Fate::Written,
-        ErrorCode::InvalidProducerEpoch | ErrorCode::TransactionCoordinatorFenced => Fate::Refused,
-        _ => Fate::Again,
+        ErrorCode::None | ErrorCode::UnsupportedForMessageFormat => MarkerOutcome::Written,
+        ErrorCode::InvalidProducerEpoch | ErrorCode::TransactionCoordinatorFenced => {
+            MarkerOutcome::Refused
+        }
+        _ => MarkerOutcome::Again,
     }
 }
 
@@ -111,13 +113,20 @@ pub(super) fn apply_response(open: &mut [Markers], response: &WriteTxnMarkersRes
                 let code = ErrorCode::from_code(answered.error_code)
                     .unwrap_or(ErrorCode::UnknownServerError);
                 match fate(code) {
-                    Fate::Written => {
+                    MarkerOutcome::Written => {
                         written += usize::from(partitions.remove(&answered.partition_index));
                     }
-                    Fate::Again => {}
-                    Fate::Refused => {
+                    MarkerOutcome::Again => {}
+                    MarkerOutcome::Refused => {
                         let (id, partition) = (&*one.transactional_id, answered.partition_index);
-                        tracing::error!(id, topic.name, partition, ?code, "a marker is refused");
+                        tracing::error!(
+                            id,
+                            topic.name,
+                            partition,
+                            ?code,
+                            "a partition has permanently refused a transaction marker; the transaction cannot \
+                             complete"
+                        );
                         partitions.remove(&partition);
                         one.is_refused = true;
                     }

@@ -36,7 +36,7 @@ enum Verdict {
     Refused(ErrorCode),
 }
 
-/// The result of an end.
+/// The result of preparing to end a transaction.
 pub(super) enum Prepared {
     /// The producer's next identity.
     Producer(Producer),
@@ -67,7 +67,12 @@ impl TransactionMachine {
             Verdict::Refused(code) => {
                 if code == ErrorCode::InvalidTxnState {
                     let status = known.status.name();
-                    warn!(transactional_id, status, end.committed, "an end that cannot be");
+                    warn!(
+                        transactional_id,
+                        status,
+                        end.committed,
+                        "refusing EndTxn: the transaction's state does not allow it"
+                    );
                 }
                 return refused(code);
             }
@@ -164,7 +169,9 @@ impl TransactionMachine {
                 Ok(Prepared::NeedsProducerId) => {
                     self.wanting_id.insert(id);
                 }
-                Err(code) => warn!(transactional_id = &*id, ?code, "a late transaction stays"),
+                Err(code) => {
+                    warn!(transactional_id = &*id, ?code, "cannot abort a timed-out transaction")
+                }
             }
         }
         if !self.wanting_id.is_empty() {
@@ -186,7 +193,7 @@ impl TransactionMachine {
             let is_ongoing = self.ongoing.contains(&id);
             if is_ongoing && self.transactions.get(&id).is_some_and(is_late) {
                 if let Err(code) = self.abort_as_server(&id, Some(fresh_id), now, out) {
-                    warn!(transactional_id = &*id, ?code, "a late transaction stays");
+                    warn!(transactional_id = &*id, ?code, "cannot abort a timed-out transaction");
                 }
                 break;
             }
@@ -216,7 +223,7 @@ pub(super) fn complete(prepared: &Transaction, now: Millis) -> Transaction {
     next
 }
 
-/// Before version 2: the transaction's state decides about a repeated request.
+/// Decides an EndTxn before transaction version 2: only the transaction's state shows whether it is a retry.
 fn decide_plain(known: &Transaction, end: &End) -> Verdict {
     let (producer_id, producer_epoch) = end.producer;
     if known.producer_id != producer_id {
@@ -236,7 +243,7 @@ fn decide_plain(known: &Transaction, end: &End) -> Verdict {
     }
 }
 
-/// From version 2 on.
+/// Decides an EndTxn from transaction version 2 on, where each end raises the epoch.
 fn decide_raising(known: &Transaction, end: &End) -> Verdict {
     let (producer_id, producer_epoch) = end.producer;
     // This check comes first. The next transaction may already use an epoch or an id that becomes valid only when all
@@ -285,7 +292,7 @@ mod tests {
     use super::{Transaction, is_timed_out};
 
     #[test]
-    fn a_start_that_no_clock_ever_showed_is_borne() {
+    fn extreme_start_times_do_not_overflow() {
         let began = |started_ms| Transaction { started_ms, ..Transaction::new(1, 1_000, 0) };
         assert!(!is_timed_out(&began(i64::MAX), 5_000));
         assert!(is_timed_out(&began(i64::MIN), 5_000));

@@ -110,7 +110,7 @@ fn next_producer(known: &Transaction, expected: Option<Producer>) -> Next {
             || producer_id == known.producer_id
             || (producer_id == known.previous_producer_id && is_epoch_exhausted(epoch))
     };
-    // This check comes first. A producer that goes on may already use an id that becomes valid only when all markers
+    // This check comes first. A producer that continues may already use an id that becomes valid only when all markers
     // are written.
     if known.status.is_preparing() {
         return Next::Refused(ErrorCode::ConcurrentTransactions);

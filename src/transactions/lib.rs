@@ -18,7 +18,7 @@
 //!
 //! 1. [`state`]: the state of one transactional id.
 //! 2. [`request`], then [`machine`]: the requests, and the indexes that are kept in memory beside the ids.
-//! 3. `init`, `add`, `end`: the life of a producer, one file each. `markers`: how ended transactions are completed.
+//! 3. `init`, `add`, `end`: a producer's lifecycle, one file each. `markers`: how ended transactions are completed.
 //! 4. [`marker_actor`]: the only part that communicates with others.
 //! 5. [`list`]; `records`; [`settings`].
 //!
@@ -52,7 +52,7 @@
 //! * The epoch of a producer id never goes back.
 //! * A producer learns that its transaction has ended when the decision is committed. The markers follow. The
 //!   producer's next transaction waits for them (`CONCURRENT_TRANSACTIONS`, which clients retry).
-//! * The records hold the whole state, except for the epoch before the latest rise.
+//! * The records hold the whole state, except for the epoch before the latest bump.
 //!
 //! # What is missing
 //!

@@ -1,6 +1,6 @@
 //! One shard of the transaction coordinator: the transactional ids that hash to one partition of `__transaction_state`.
 //!
-//! The records hold the whole state of an id, except for the epoch before the latest rise. That epoch only serves to
+//! The records hold the whole state of an id, except for the epoch before the latest bump. That epoch only serves to
 //! recognize repeated requests, and is lost when the shard ends, as in Kafka.
 
 use std::collections::{BTreeMap, BTreeSet};
@@ -75,16 +75,16 @@ impl TransactionMachine {
     ) -> Result<(), ErrorCode> {
         let record = records::transaction(transactional_id, state, self.level);
         let record = record.map_err(|cause| {
-            error!(transactional_id, %cause, "a transaction cannot be written down");
+            error!(transactional_id, %cause, "cannot encode the state of a transaction");
             ErrorCode::UnknownServerError
         })?;
         // Half of the limit, because an end may be two records of one batch.
         if record.bytes() > self.settings.batch_bytes_max / 2 {
-            error!(transactional_id, "a transaction holds too much to be written down");
+            error!(transactional_id, "the state of a transaction is too large for a record batch");
             return Err(ErrorCode::UnknownServerError);
         }
         if let Some(known) = self.transactions.get(transactional_id) {
-            assert_sound(transactional_id, known, state);
+            assert_invariants(transactional_id, known, state);
         }
         if let Some(known) = self.transactions.get_mut(transactional_id) {
             known.last_producer_epoch = state.last_producer_epoch;
@@ -133,7 +133,9 @@ impl TransactionMachine {
         for id in expired {
             match records::tombstone(id) {
                 Ok(record) => out.records.push(record),
-                Err(cause) => debug!(id = &**id, %cause, "a transactional id cannot be forgotten"),
+                Err(cause) => {
+                    debug!(id = &**id, %cause, "cannot encode the tombstone of an expired transactional id")
+                }
             }
             if self.is_full(&out) {
                 break;
@@ -166,16 +168,16 @@ impl TransactionMachine {
 }
 
 /// Checks the invariants of every change: a decided end never changes, and no epoch is used twice.
-fn assert_sound(id: &str, known: &Transaction, next: &Transaction) {
+fn assert_invariants(id: &str, known: &Transaction, next: &Transaction) {
     assert!(
         may_change_to(known.status, next.status),
-        "{id}: {} after {}",
+        "{id}: invalid transition to {} from {}",
         next.status.name(),
         known.status.name()
     );
     assert!(
         next.producer_id != known.producer_id || next.producer_epoch >= known.producer_epoch,
-        "{id}: epoch {} after {}",
+        "{id}: the epoch went back to {} from {}",
         next.producer_epoch,
         known.producer_epoch
     );
@@ -277,8 +279,12 @@ impl Machine for TransactionMachine {
             Ok(Entry::Transaction { transactional_id, state }) => {
                 self.set_state(transactional_id, state.map(|state| *state));
             }
-            Ok(Entry::Unknown) => debug!(offset, "a record of an unknown type is passed over"),
-            Err(cause) => error!(offset, %cause, "a record of a transaction cannot be read"),
+            Ok(Entry::Unknown) => {
+                debug!(offset, "skipping a transaction record of an unknown type")
+            }
+            Err(cause) => {
+                error!(offset, %cause, "cannot decode a record of the transaction state topic")
+            }
         }
     }
 

@@ -16,8 +16,7 @@
 //!
 //! A repeated marker has no effect, because the partition has no open transaction of that producer any more. So the
 //! actor repeats every request with an unknown result. Before transaction version 2 the first marker could end the
-//! producer's next transaction, if it arrived after the second. So a `Connection` takes
-//! back what is late.
+//! producer's next transaction, if it arrived after the second. So a `Connection` withdraws requests that are late.
 
 use std::collections::{BTreeMap, BTreeSet, HashMap};
 use std::future::Future;
@@ -52,9 +51,9 @@ use vltava_runtime::supervision::{DeathWatch, Stop};
 pub(super) const UNDER_WAY_MAX: usize = if cfg!(test) { 64 } else { 4_096 };
 /// The most transactions in one request.
 const BATCH_MAX: usize = 256;
-/// The most ends in one report to a shard: ids may be long, and batches are limited.
+/// The most completed transactions in one report to a shard: ids may be long, and batches are limited.
 const REPORT_MAX: usize = 8;
-/// The first pause before a retry, and the longest.
+/// The first and the longest backoff before a retry.
 const BACKOFF_MS: (u64, u64) = (20, 1_000);
 /// The round of a delivery after which the operator is warned: about half a minute.
 const LASTING_ROUNDS: u64 = 35;
@@ -79,7 +78,7 @@ pub struct MarkerSpec {
     pub shards: Shards<TransactionMachine>,
     /// The current metadata.
     pub image: Arc<ArcSwap<Image>>,
-    /// The way to the partitions' leaders.
+    /// Sends markers to the partitions' leaders.
     pub sink: MarkerSink,
     /// The source of producer ids.
     pub producer_ids: ProducerIdSource,
@@ -94,26 +93,26 @@ type ShardKey = (PartitionId, LeaderEpoch);
 /// The state of the requests to one shard.
 #[derive(Default)]
 struct ShardLink {
-    /// Whether a request to the shard is under way, or scheduled after a pause.
+    /// Whether a request to the shard is under way, or scheduled after a backoff.
     has_request: bool,
     /// Whether this actor has asked the shard before. The shard remembers the work that it has handed out.
     has_polled: bool,
     under_way: UnderWay,
-    /// How many of them are held up: a partition has no leader, or its leader refuses the marker for now, or does not
-    /// answer.
+    /// How many transactions under way are held up: a partition has no leader, or its leader refuses the marker for
+    /// now, or does not answer.
     held_up: Arc<AtomicUsize>,
 }
 
-/// The transactions in work. A transaction is removed before the shard learns of its end: the producer's next
+/// The transactions in progress. A transaction is removed before the shard learns of its end: the producer's next
 /// transaction may have the same identity, and may end before the rest of the request is done.
 type UnderWay = Arc<Mutex<BTreeSet<Written>>>;
 
-/// The actor.
+/// The actor that sends transaction markers.
 pub struct MarkerSender {
     spec: MarkerSpec,
     links: BTreeMap<ShardKey, ShardLink>,
     deliveries: mpsc::Sender<Delivery>,
-    /// The other end, until the actor has started.
+    /// The receiver of `deliveries`, until the actor has started.
     receiver: Option<mpsc::Receiver<Delivery>>,
     watch: DeathWatch,
 }
@@ -179,7 +178,7 @@ impl MarkerSender {
         );
     }
 
-    /// Begins the work in a shard's answer.
+    /// Starts to deliver the markers in a shard's answer.
     fn deliver_markers(
         &mut self,
         shard: ShardKey,
@@ -187,7 +186,7 @@ impl MarkerSender {
         ctx: &mut Context<Self>,
     ) {
         if matches!(answer, Ok(TransactionReply::Done)) {
-            // A later request waits in the place of this one.
+            // A later request has replaced this one.
             return;
         }
         let Some(link) = self.links.get_mut(&shard) else { return };
@@ -237,7 +236,7 @@ impl MarkerSender {
     }
 }
 
-/// How many more transactions of a shard may come, if so many are under way and so many of these are held up.
+/// How many more transactions a shard may hand out, given those under way and those of them that are held up.
 const fn room(under_way: usize, held_up: usize) -> usize {
     UNDER_WAY_MAX.saturating_sub(under_way.saturating_sub(held_up))
 }
@@ -262,8 +261,8 @@ async fn run_deliveries(mut receiver: mpsc::Receiver<Delivery>) {
     }
 }
 
-/// The pause after a shard was brought a producer id. While too few replicas are in sync it refuses the id, and wants
-/// another one at once.
+/// The backoff after a producer id was passed to a shard. While too few replicas are in sync it refuses the id, and
+/// wants another one at once.
 pub(super) fn pause_after(answer: &Result<TransactionReply, ErrorCode>) -> Duration {
     let has_taken_it = matches!(answer, Ok(TransactionReply::Done));
     Duration::from_millis(if has_taken_it { 0 } else { BACKOFF_MS.1 })
@@ -342,7 +341,7 @@ impl Delivery {
         self.held_up.0.fetch_sub(before, Ordering::Relaxed);
     }
 
-    /// Removes transactions from those in work.
+    /// Removes transactions from those in progress.
     fn end_work_on(&self, done: &[Written]) {
         let mut under_way = self.under_way.lock();
         for one in done {
@@ -370,7 +369,7 @@ impl Delivery {
             if rounds == LASTING_ROUNDS {
                 self.warn_of_delay(without_leader);
             }
-            // Some transactions have no partition left from the beginning.
+            // Some transactions have no partitions to mark, and are complete at once.
             self.report_to_shard();
             self.await_answers(Duration::from_millis(pause_ms)).await;
             self.count_waiting(without_leader, pause_ms == BACKOFF_MS.1);
@@ -388,12 +387,12 @@ impl Delivery {
             unreported,
             without_markers,
             without_leader,
-            "transactions do not end: their markers or their ends are not written; trying again"
+            "transactions cannot complete: their markers or final states are not written yet; retrying"
         );
     }
 
-    /// Asks all leaders that owe no answer, at the same time. Returns the number of transactions with a partition that
-    /// has no leader.
+    /// Sends markers to all leaders without a request in flight, concurrently. Returns the number of transactions with
+    /// a partition that has no leader.
     fn send_to_leaders(&mut self) -> usize {
         let image = self.spec.image.load_full();
         let (requests, without_leader) = requests(&image, self.shard.1, &mut self.open);
@@ -408,8 +407,8 @@ impl Delivery {
         without_leader
     }
 
-    /// Takes the answers of leaders and of the shard until the pause is over, so that a silent one delays only its own
-    /// part.
+    /// Collects the answers of leaders and of the shard until the backoff is over, so that a silent one delays only its
+    /// own part.
     async fn await_answers(&mut self, pause: Duration) {
         let mut pause = pin!(tokio::time::sleep(pause));
         while !self.is_done() {
@@ -471,8 +470,9 @@ impl Delivery {
     fn shard_answered(&mut self, answer: Result<ReportAnswer, JoinError>) {
         // As a panic anywhere in a delivery, this ends the actor.
         let (answer, done) = answer.unwrap_or_else(|error| resume_unwind(error.into_panic()));
-        // The shard hands out no end twice, so this actor must repeat a report that has failed. But only that: before
-        // transaction version 2, a repeated report would complete the producer's next transaction without its markers.
+        // The shard hands out no transaction twice, so this actor must repeat a report that has failed. But only a
+        // failed one: before transaction version 2, a repeated report would complete the producer's next transaction
+        // without its markers.
         let again = match answer {
             Ok(TransactionReply::NotCompleted(some)) => some,
             // The shard's mailbox was full, or too few replicas are in sync.
@@ -480,12 +480,13 @@ impl Delivery {
             Ok(_) => return,
             // The shard's successor will have all markers written again, which has no effect.
             Err(code) => {
-                tracing::debug!(?self.shard, ?code, "a shard is gone before its ends");
+                tracing::debug!(?self.shard, ?code, "a shard went away before it recorded its completed transactions");
                 return;
             }
         };
         tracing::debug!(?self.shard, count = again.len(), "a report to a shard will be repeated");
-        // These are in work again: a successor of the shard that hands them out must not have them written in parallel.
+        // These are in progress again: if the shard's successor hands them out, their markers must not be written in
+        // parallel.
         self.under_way.lock().extend(again.iter().cloned());
         self.unreported.extend_from_slice(&again);
         self.refused.extend(again);

@@ -16,14 +16,14 @@ pub type Producer = (i64, i16);
 /// A request to one shard.
 #[derive(Clone, Debug)]
 pub enum TransactionRequest {
-    /// Give a transactional id to a producer, or let the producer go on after an error. An open transaction is aborted
-    /// first.
+    /// Give a transactional id to a producer, or let the producer continue after an error. An open transaction is
+    /// aborted first.
     Init {
         /// The id.
         transactional_id: String,
         /// The time limit of its transactions.
         timeout_ms: i32,
-        /// The producer's present identity, if it goes on.
+        /// The producer's current identity, if it is recovering from an error.
         expected: Option<Producer>,
         /// A new producer id, after the machine has asked for one.
         fresh_id: Option<i64>,
@@ -138,7 +138,8 @@ pub enum TransactionReply {
     /// To [`TransactionRequest::MarkersWritten`] and [`TransactionRequest::ProducerId`], and to a
     /// [`TransactionRequest::AwaitMarkers`] that a later one replaces.
     Done,
-    /// To [`TransactionRequest::MarkersWritten`]: the end of these cannot be written. The others are complete.
+    /// To [`TransactionRequest::MarkersWritten`]: the final state of these transactions cannot be written. The others
+    /// are complete.
     NotCompleted(Vec<Written>),
     /// To [`TransactionRequest::Survey`]: the number of transactions in each state, in the order of the states'
     /// numbers.
@@ -148,8 +149,9 @@ pub enum TransactionReply {
 }
 
 impl TransactionReply {
-    /// Whether it ends the producer, or its transaction. A former coordinator would do so from old memory.
-    pub fn turns_away(&self) -> bool {
+    /// Whether the reply is an error that is fatal for the producer or its transaction. A deposed coordinator could
+    /// send one from stale state.
+    pub fn is_fatal_for_producer(&self) -> bool {
         let is_final = |code: ErrorCode| {
             matches!(
                 code,
@@ -187,12 +189,12 @@ mod tests {
             TransactionReply::AddPartitions(partitions)
         };
         for code in [ErrorCode::ProducerFenced, ErrorCode::TransactionAbortable] {
-            assert!(TransactionReply::End(Err(code)).turns_away());
-            assert!(answer(code).turns_away());
+            assert!(TransactionReply::End(Err(code)).is_fatal_for_producer());
+            assert!(answer(code).is_fatal_for_producer());
         }
         for code in [ErrorCode::None, ErrorCode::ConcurrentTransactions] {
-            assert!(!answer(code).turns_away());
+            assert!(!answer(code).is_fatal_for_producer());
         }
-        assert!(!TransactionReply::Init(Ok((7, 0))).turns_away());
+        assert!(!TransactionReply::Init(Ok((7, 0))).is_fatal_for_producer());
     }
 }

@@ -93,7 +93,7 @@ pub struct Transaction {
     pub next_producer_id: i64,
     /// The producer's epoch. While a transaction of version 2 is ending, the epoch of its markers.
     pub producer_epoch: i16,
-    /// The epoch before the latest rise, if a repeated request may still name it. Never written.
+    /// The epoch before the latest bump, if a repeated request may still name it. Never written.
     pub last_producer_epoch: i16,
     /// The time limit of a transaction; `i32::MAX` for none (KIP-939).
     pub timeout_ms: i32,

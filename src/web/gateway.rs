@@ -1,7 +1,8 @@
-//! The listener of `schema.registry.listener`: the schema registry and records over HTTP, behind a `door`.
+//! The listener of `schema.registry.listener`: the schema registry and records over HTTP, behind the logins of
+//! `access`.
 //!
-//! It finds out who sends each request, and hands that to the registry or to `rest`. Where any listener of the broker
-//! asks who its clients are, so does this one, unless a setting says otherwise.
+//! It authenticates each request, and passes it to the registry or to `rest`. If any listener of the broker
+//! authenticates its clients, so does this one, unless a setting says otherwise.
 
 use std::io;
 use std::pin::Pin;
@@ -10,12 +11,12 @@ use std::time::Duration;
 
 use tokio::time::Instant;
 
-use crate::door::logins::{Login, Refusal, credentials_in, is_secured};
-use crate::door::ticket::{Ticket, cost};
-use crate::door::{Door, DoorSpec};
+use crate::access::logins::{Login, Refusal, credentials_in, is_secured};
+use crate::access::ticket::{Ticket, cost};
+use crate::access::{Access, HttpListenerSpec};
 use crate::rest::Rest;
 use vltava_metrics::Page;
-use vltava_network::http::{Body, Head, Reply, Service, Unread, Upload, Visit};
+use vltava_network::http::{AcceptedConnection, Body, Head, Reply, Service, Unread, Upload};
 use vltava_protocol::principal::Principal;
 use vltava_registry::{Answer, Request};
 use vltava_requests::api::schemas::Caller;
@@ -29,7 +30,7 @@ const BODY_MAX: Duration = Duration::from_secs(60);
 /// The longest body that is read before a refusal, and the time for it.
 const REFUSED_BYTES_MAX: usize = 16 * 1024;
 const REFUSED_MAX: Duration = Duration::from_secs(4);
-/// The types of answers, the usual one first.
+/// The media types of responses, the default first.
 const TYPES: [&str; 3] = [
     "application/vnd.schemaregistry.v1+json",
     "application/vnd.schemaregistry+json",
@@ -37,14 +38,14 @@ const TYPES: [&str; 3] = [
 ];
 
 /// Serves until the socket fails.
-pub async fn serve_gateway(spec: DoorSpec) -> io::Result<()> {
-    let door = Door::new("registry", spec);
-    let (listener, rest) = (door.listener(CONNECTIONS_MAX), Rest::new(door.clone()));
-    listener.run(Rc::new(Gateway { door, rest })).await
+pub async fn serve_gateway(spec: HttpListenerSpec) -> io::Result<()> {
+    let access = Access::new("registry", spec);
+    let (listener, rest) = (access.listener(CONNECTIONS_MAX), Rest::new(access.clone()));
+    listener.run(Rc::new(Gateway { access, rest })).await
 }
 
 struct Gateway {
-    door: Rc<Door>,
+    access: Rc<Access>,
     rest: Rest,
 }
 
@@ -53,14 +54,14 @@ impl Service for Gateway {
         &'a self,
         head: Head,
         upload: Upload,
-        visit: &'a Visit,
+        visit: &'a AcceptedConnection,
     ) -> Pin<Box<dyn Future<Output = Reply> + 'a>> {
         Box::pin(async move {
             let mut reply = match self.admit(&head, visit).await {
                 Ok(login) => {
                     let caller =
                         Caller { principal: login.principal.clone(), address: visit.address };
-                    self.door.in_turns(&caller, self.route(&head, upload, &caller, login)).await
+                    self.access.in_turns(&caller, self.route(&head, upload, &caller, login)).await
                 }
                 Err(refusal) => {
                     // A client that gets 401 sends the request again.
@@ -78,15 +79,15 @@ impl Service for Gateway {
 
 impl Gateway {
     /// The sender of a request, if it may be served.
-    async fn admit(&self, head: &Head, visit: &Visit) -> Result<Login, Answer> {
-        let (door, unauthorized) = (&self.door, |why: &str| Answer::error(40101, why));
-        let header = head.header("Authorization").filter(|_| door.has_users());
-        check_browser(head, &door.spec, header.is_some())?;
-        if !door.is_served().await {
+    async fn admit(&self, head: &Head, visit: &AcceptedConnection) -> Result<Login, Answer> {
+        let (access, unauthorized) = (&self.access, |why: &str| Answer::error(40101, why));
+        let header = head.header("Authorization").filter(|_| access.has_users());
+        check_browser(head, &access.spec, header.is_some())?;
+        if !access.is_served().await {
             return Err(Answer::error(50301, "This broker does not serve yet: ask another one"));
         }
         let login = match (header, visit.certified()) {
-            (Some(header), _) => door.log_in(credentials_in(header), visit.address).await,
+            (Some(header), _) => access.log_in(credentials_in(header), visit.address).await,
             (None, Some(certified)) => {
                 certified.check().map(|()| Login::by_certificate(certified)).or(Err(Refusal::Wrong))
             }
@@ -105,12 +106,12 @@ impl Gateway {
             return Ok(login);
         }
         // Listeners may be added while the broker runs.
-        let config = door.spec.registry.context().config.load_full();
-        if !door.has_users() && !is_secured(&config) {
+        let config = access.spec.registry.context().config.load_full();
+        if !access.has_users() && !is_secured(&config) {
             return Ok(login);
         }
         let has_proof = header.is_some() || visit.certified().is_some();
-        match (has_proof || config.schema_registry_allow_anonymous(), door.has_users()) {
+        match (has_proof || config.schema_registry_allow_anonymous(), access.has_users()) {
             // `schema.registry.allow.anonymous` opens the schemas, never the records.
             (true, _) if Rest::serves(&head.path) => {
                 Err(unauthorized("Unauthorized: records need a user of the cluster"))
@@ -125,7 +126,7 @@ impl Gateway {
         if Rest::serves(&head.path) {
             return Box::pin(self.rest.answer(head, upload, caller, Rc::new(login))).await;
         }
-        let registry = &self.door.spec.registry;
+        let registry = &self.access.spec.registry;
         let Some(mut ticket) = Ticket::take(registry.share(caller), upload.peer()).await else {
             return refuse(head, busy());
         };
@@ -157,7 +158,7 @@ impl Gateway {
             Unread::Busy => busy(),
             Unread::Encoding(why) => Answer::error(400, why),
         })?;
-        // The registry takes the body apart on the thread of a worker, after it has checked the rights.
+        // The registry parses the body on a worker thread, after it has checked the rights.
         if !ticket.reserve(cost(body.len(), 0)).await {
             return Err(busy());
         }
@@ -167,7 +168,7 @@ impl Gateway {
         let takes_new_fields =
             !is_java || head.header("Confluent-Accept-Unknown-Properties") == Some("true");
         let request = Request { takes_new_fields, ..Request::new(method, &head.target(), body) };
-        let answer = ticket.while_wanted(self.door.spec.registry.call(caller, request)).await;
+        let answer = ticket.while_wanted(self.access.spec.registry.call(caller, request)).await;
         let gone = "The client has closed its connection. A change may have been stored";
         answer.ok_or_else(|| Answer::error(408, gone))
     }
@@ -175,14 +176,15 @@ impl Gateway {
 
 /// Refuses the requests that a foreign page makes a browser send. `logs_in` says that the request is served only if its
 /// login is right: without users nobody checks the header, and a page may make one up.
-fn check_browser(head: &Head, spec: &DoorSpec, logs_in: bool) -> Result<(), Answer> {
+fn check_browser(head: &Head, spec: &HttpListenerSpec, logs_in: bool) -> Result<(), Answer> {
     let is_foreign = head.is_from_unlisted_page(&spec.host_names);
-    // A foreign name has neither this certificate nor the browser's password for this listener.
+    // DNS rebinding fails with TLS or a login: a foreign name has neither this certificate nor the browser's password
+    // for this listener.
     let is_exposed = spec.tls.is_none() && !logs_in;
     if is_foreign || is_exposed && head.is_by_foreign_name(&spec.host_names) {
         let name = head.origin().filter(|_| is_foreign).unwrap_or(head.host());
         let why = format!(
-            "Browsers may not ask by the name {name:?}: add it to schema.registry.host.names"
+            "Browsers may not use the host name {name:?}: add it to schema.registry.host.names"
         );
         return Err(Answer::error(40301, &why));
     }
@@ -208,5 +210,5 @@ fn reply(head: &Head, status: u16, body: Body) -> Reply {
             "Basic realm=\"schema-registry\", charset=\"UTF-8\"".to_owned(),
         ));
     }
-    Reply { status, headers, body, deadline: Instant::now() + BODY_MAX, patience: Duration::ZERO }
+    Reply { status, headers, body, deadline: Instant::now() + BODY_MAX, time_limit: Duration::ZERO }
 }

@@ -1,10 +1,10 @@
-//! The servers of HTTP: the console, and the listener of the schema registry, which also serves records.
+//! The HTTP servers: the console, and the listener of the schema registry, which also serves records.
 
 // The futures of the consumer are nested deeply.
 #![recursion_limit = "256"]
 
-// The way into the node over HTTP: logins, and each user's share.
-pub mod door;
+// HTTP access to the node: logins, and each user's share of resources.
+pub mod access;
 
 // Groups with their members, and the schemas of a user: for the console and for `rest`.
 mod local_registry;

@@ -17,12 +17,12 @@ pub(crate) struct Local {
     pub(crate) caller: Caller,
 }
 
-/// See the module.
+/// A catalog of the schemas that one user may see.
 pub(crate) type Schemas = Catalog<Local>;
 
 /// The schemas that `caller` may see.
 pub(crate) fn schemas(registry: &Registry, caller: &Caller) -> Schemas {
-    // It saves only the parsing, so all users and listeners can share it.
+    // The cache only saves the parsing, so all users and listeners can share it.
     static CACHE: LazyLock<Cache> = LazyLock::new(Cache::default);
     Catalog::new(Local { registry: registry.clone(), caller: caller.clone() }, CACHE.clone())
 }
@@ -35,7 +35,7 @@ pub(crate) fn framed<'a>(record: &Record<'a>, part: Part) -> Option<(Option<&'a 
 }
 
 impl Local {
-    /// Does work within the user's share. It should end when its job is over.
+    /// Runs work within the user's share. The work should stop when its job is over.
     pub(crate) async fn work<T: Send + 'static>(
         &self,
         work: impl FnOnce(&Job) -> T + Send + 'static,
@@ -43,7 +43,8 @@ impl Local {
         self.registry.work(&self.caller, work).await.ok_or_else(failed)
     }
 
-    /// The parts of an answer that `T` has. A tree of a whole list would take many times its size.
+    /// Deserialises only the fields of a response that `T` has. A JSON tree of a whole list would take many times its
+    /// size.
     pub(crate) async fn get_as<T: DeserializeOwned + Send + 'static>(
         &self,
         target: &str,
@@ -58,7 +59,7 @@ impl Local {
 }
 
 fn failed() -> Refusal {
-    Refusal { status: 500, message: "the work on the records has failed".to_owned() }
+    Refusal { status: 500, message: "processing the records has failed".to_owned() }
 }
 
 impl Source for Local {

@@ -32,7 +32,7 @@ pub(crate) struct Member {
     pub(crate) client: String,
     pub(crate) host: String,
     pub(crate) instance: Option<String>,
-    /// Whether it speaks the classic protocol, which a group of the other one allows too.
+    /// Whether the member uses the classic protocol, which a consumer group (KIP-848) allows too.
     pub(crate) is_classic: bool,
     pub(crate) partitions: BTreeSet<TopicPartition>,
 }
@@ -76,7 +76,7 @@ async fn classic(
     let found = answer.groups.into_iter().next();
     let found = found.ok_or_else(missing)?;
     ClientError::check(found.error_code, found.error_message)?;
-    // A client has written the assignments, so they may name anything, any number of times. Only partitions count that
+    // A client has written the assignments, so they may name anything, any number of times. Count only partitions that
     // exist and that the user may describe, each for one member.
     let mut free = Free::new();
     if with_partitions && !found.members.is_empty() {

@@ -250,7 +250,7 @@ def test_a_backup_checks_its_files(own_node: Node, store: S3Server) -> None:
     write(own_node, "t", "d")
     store.objects = Forgetful(store.objects)
     failed = tool(*backup)
-    assert failed.returncode == 1 and "was written, but has other bytes" in failed.stderr
+    assert failed.returncode == 1 and "was written, but reads back with" in failed.stderr
     assert len(vltava(*backup, "--list").splitlines()) == 4
     assert tool(*backup, "--topics", "misspelt").returncode == 1
 
@@ -290,7 +290,7 @@ def test_an_encrypted_topic_stays_encrypted(own_node_with: Callable[..., Node], 
 
     backup = ["backup", "-b", first.address, "--to"]
     in_clear = tool(*backup, tmp_path / "in-clear")
-    assert in_clear.returncode == 0 and "cards is encrypted, but the backup has its records in clear" in in_clear.stderr
+    assert in_clear.returncode == 0 and "cards is encrypted, but the backup has its records" in in_clear.stderr
     assert has_secret(tmp_path / "in-clear")
     vltava(*backup, str(place), "--encryption-keys", str(keys))
     assert "give --encryption-keys" in tool(*backup, place).stderr

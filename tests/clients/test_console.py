@@ -343,7 +343,7 @@ def test_a_group_is_moved_after_a_look_at_the_new_offsets(page: Browser) -> None
     page.button("Reset offsets").click()
     page.fill(to="offset")
     page.button("Reset", "dialog").click()
-    page.shows("no whole number", "dialog")
+    page.shows("not a whole number", "dialog")
     page.fill(at="17")
     page.button("Reset", "dialog").click()
     page.shows("Press the button again", "dialog")

@@ -89,7 +89,7 @@ def test_a_broker_refuses_another_prefix_and_its_objects_go_when_it_is_gone(tmp_
             with open(leaving.file, "a") as file:
                 file.write("\nrsm.config.key.prefix=other/\n")
             leaving.start()
-            assert leaving.process.wait(60) != 0 and "the new place lacks the shared objects" in nodes.log(2)
+            assert leaving.process.wait(60) != 0 and "the new location lacks the shared objects" in nodes.log(2)
 
             topic.move([1])
             assert nodes.ask("UnregisterBroker", 0, {"broker_id": 2})["error_code"] == 0

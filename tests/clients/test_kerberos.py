@@ -81,7 +81,7 @@ def test_users_log_in_with_tickets(address: str, kdc: Kdc, tmp_path: Path) -> No
     # The KDC refuses a keytab with an old key.
     kdc.admin("cpw", "-randkey", "alice")
     refused = topics(address, client, alice, "--list")
-    assert refused.returncode == 1 and "make a new keytab" in refused.stdout + refused.stderr
+    assert refused.returncode == 1 and "create a new keytab" in refused.stdout + refused.stderr
 
 
 @pytest.mark.skipif(shutil.which("kcat") is None, reason="needs Debian's kcat and libsasl2-modules-gssapi-mit")

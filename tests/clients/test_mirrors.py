@@ -49,7 +49,7 @@ def test_a_link_logs_in_with_scram_over_tls(tmp_path: Path) -> None:
         wrong = login | {"sasl.jaas.config": jaas("scram").replace(PASSWORD, "mistaken")}
         stranger = Link("stranger", source, destination).configure("--create", wrong)
         refused = run(*stranger.command("--start", "--topics", TOPIC))
-        assert refused.returncode == 1 and "The source cannot be asked" in refused.stderr
+        assert refused.returncode == 1 and "The request to the source failed" in refused.stderr
         assert "mistaken" not in refused.stdout + refused.stderr
 
         link = Link("there", source, destination).configure("--create", login)

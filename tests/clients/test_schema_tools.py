@@ -87,7 +87,7 @@ def test_the_console_tools_write_and_read(registry_node: RegistryNode, form: str
     given = [registry, "parse.key=true", f"key.serializer={kafka}StringSerializer", "null.marker=NULL", *properties]
     lines = 'a\t{"cents": 1}\r\n\r\nb\tNULL\nc\t{"cents": "many"}\n'
     produced = tool(f"{form}-console-producer", *topic, *(f"--reader-property={one}" for one in given), given=lines)
-    assert produced.returncode == 1 and "The value in line 4 does not fit" in produced.stderr, produced
+    assert produced.returncode == 1 and "The value in line 4 cannot be encoded" in produced.stderr, produced
     assert tool("console-producer", *topic, given="plain\n").returncode == 0
 
     given = [registry, "print.key=true", f"key.deserializer={kafka}StringDeserializer", "print.schema.ids=true"]

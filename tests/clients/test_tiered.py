@@ -502,7 +502,7 @@ def test_nothing_is_lost_or_doubled_while_the_store_fails(nodes: Cluster, store:
             until("copies lag", lambda: metric(nodes, 1, f'remotecopylagsegments{{topic="{topic.name}"}}') > 0)
             assert topic.offset(EARLIEST_LOCAL) <= topic.offset(LATEST_TIERED) + 1
             if away >= 60:
-                until("the node warns", lambda: re.search("cannot be copied to remote|storage lags", nodes.log(1)), 30)
+                until("the node warns", lambda: re.search("cannot upload a segment|storage lags", nodes.log(1)), 30)
             store.faults(busy=0.2, lost=0.2)
             consume(0.5)
         finally:

@@ -82,14 +82,14 @@ def test_a_topic_comes_back_with_its_offsets(own_node_with: Callable[..., Node],
 
         store.faults(busy=0.1, lost=0.1)
         assert f"orders-0: offsets {FIRST} to {FIRST + 6}," in restore(0, "--list")
-        assert "orders: made with 1 partition" in restore(0, "--bootstrap-server", new.address)
+        assert "orders: created with 1 partition" in restore(0, "--bootstrap-server", new.address)
         assert "must be stopped" in restore(1)
         assert "it is empty" in restore(1, "--bootstrap-server", new.address, "--verify")
         new.stop()
         assert f"aborted at {FIRST + 7}" in restore(0)
         assert "it is not empty. It has the records" in restore(0)
         new.start(new.port())
-        assert "it serves its copies" in restore(0, "--bootstrap-server", new.address, "--verify")
+        assert "it serves the records" in restore(0, "--bootstrap-server", new.address, "--verify")
         assert store.objects == before
 
     # It may get the id that the old producer had.
@@ -118,7 +118,7 @@ def test_the_second_step_succeeds_only_where_nothing_is_missing(tmp_path: Path) 
             name = "restored"
             store.objects = {key.replace(old.name, name): content for key, content in saved.items()}
             code, said = step(2)
-            assert code == 1 and "make it first" in said
+            assert code == 1 and "create it first" in said
             assert tool("restore", "--from-tiered", nodes.servers[1].file, "-b", nodes.address).returncode == 0
             new = Topic(nodes, name)
             until("the topic is known", new.state)

@@ -1,5 +1,5 @@
-//! The logs of coordinators, and what clients tell of themselves: whatever was written to an internal topic, its shard
-//! loads, answers and goes on; whatever a client pushes, a bounded part of it is kept.
+//! Fuzzes the coordinators' logs and client telemetry. Whatever an internal topic holds, its shard must load and keep
+//! answering. Whatever a client pushes, only a bounded part is kept.
 
 use std::sync::Arc;
 
@@ -24,8 +24,8 @@ const NOW: i64 = 1_700_000_000_000;
 /// How many records of an input are applied.
 const RECORDS_MAX: usize = 64;
 
-/// Keys of every type that `__consumer_offsets` and `__transaction_state` have, of one group and one member, each with
-/// every version of every value; and some that follow each other.
+/// The corpus: keys of every type in `__consumer_offsets` and `__transaction_state`, of one group and one member, each
+/// with every version of every value; and some sequences of these.
 pub(crate) fn log_corpus() -> Vec<Vec<u8>> {
     let values = values();
     let mut corpus = Vec::new();
@@ -41,7 +41,7 @@ pub(crate) fn log_corpus() -> Vec<Vec<u8>> {
     corpus
 }
 
-/// The type of a key, and bytes of a value to it: those with every field at its default, in every version.
+/// Each key type with the bytes of its value in every version, with all fields at their defaults.
 fn values() -> Vec<(i16, Bytes)> {
     const NAMES: [(i16, &str); 9] = [
         (0, "TransactionLogValue"),
@@ -72,7 +72,7 @@ fn values() -> Vec<(i16, Bytes)> {
     values
 }
 
-/// A key of a type: its group (or transactional id), and behind that a member or what may pass for a topic.
+/// A key of a type: its group (or transactional id), followed by a member id, which may also be read as a topic.
 fn key(kind: i16) -> Vec<u8> {
     let mut key = kind.to_be_bytes().to_vec();
     key.extend(b"\0\x01g\0\x01m\0\0\0\0");
@@ -105,7 +105,7 @@ fn unpacked(mut input: &[u8]) -> Vec<StoredRecord> {
     records
 }
 
-/// A shard that reads such a log, and is asked and woken then.
+/// Loads a shard from such a log, then sends it requests and fires its timers.
 pub(crate) fn load(input: &[u8]) {
     let Some((how, bytes)) = input.split_first() else { return };
     let records = unpacked(bytes);
@@ -193,7 +193,7 @@ fn ids(records: &[StoredRecord]) {
     }
 }
 
-/// OpenTelemetry's message of one metric of each kind, with attributes; a byte for the codec in front.
+/// An OpenTelemetry message with one metric of each kind, with attributes, prefixed by a byte for the codec.
 pub(crate) fn pushes() -> Vec<Vec<u8>> {
     let field = |number: u8, bytes: &[u8]| [&[number << 3 | 2, bytes.len() as u8], bytes].concat();
     let attribute = |value: &[u8]| field(7, &[field(1, b"key"), field(2, value)].concat());
@@ -219,7 +219,7 @@ fn compressed_zeros() -> Vec<u8> {
 
 const SERIES_MAX: usize = 5;
 
-/// A push: what is kept of it is bounded.
+/// Pushes telemetry. The part that is kept must be bounded.
 pub(crate) fn push(input: &[u8]) {
     let Some((codec, metrics)) = input.split_first() else { return };
     let telemetry = Telemetry::new(SERIES_MAX, 1 << 16);
@@ -239,7 +239,7 @@ pub(crate) fn push(input: &[u8]) {
         compression: codec.cast_signed() % 8,
         metrics: Bytes::copy_from_slice(metrics),
     };
-    // Whether it is taken is its own affair.
+    // It may be accepted or refused.
     let _ = telemetry.push(&configs, &client, &push, NOW);
     let families = telemetry.families(NOW);
     let samples: usize = families.iter().map(|family| family.samples.len()).sum();

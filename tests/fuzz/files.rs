@@ -1,5 +1,5 @@
-//! The files that are read at start, damaged: what opens can be read and written to, and whatever is wrong with the
-//! rest is an error.
+//! Fuzzes the files that are read at start: whatever opens must be readable and writable, and anything else must be an
+//! error.
 
 use std::path::{Path, PathBuf};
 use std::sync::{Arc, OnceLock};
@@ -51,7 +51,7 @@ fn records(n: i32) -> bytes::Bytes {
     batch.build()
 }
 
-/// A formatted directory with a partition of a few segments in it, closed in order or not.
+/// A formatted directory with a partition of a few segments in it, closed cleanly or not.
 fn good(clean: bool) -> &'static MemoryFiles {
     static CLEAN: OnceLock<MemoryFiles> = OnceLock::new();
     static UNCLEAN: OnceLock<MemoryFiles> = OnceLock::new();
@@ -131,7 +131,8 @@ fn listed(files: &MemoryFiles, dir: &Path) -> Vec<PathBuf> {
     found
 }
 
-/// Which of a good directory's files is replaced by the rest: a byte for the shutdown, one for the file.
+/// The corpus: a byte for the kind of shutdown, a byte that chooses a file of a valid directory, then that file's new
+/// contents.
 fn corpus(wanted: fn(&Path) -> bool) -> Vec<Vec<u8>> {
     let mut corpus = Vec::new();
     for clean in [false, true] {
@@ -207,7 +208,7 @@ fn plain() -> bytes::Bytes {
 /// A node one of whose own files is damaged: meta.properties, checkpoints, quorum-state, the metadata log, bootstrap.
 pub(crate) fn node(input: &[u8]) {
     let Some(files) = damaged(input) else { return };
-    // Errors are for the operator; what opens works.
+    // An error is fine, but whatever opens must work.
     let _ = bootstrap::read(&files, Path::new(DATA));
     if let Ok((mut store, _)) = store(&files) {
         let _ = store.close(NOW);

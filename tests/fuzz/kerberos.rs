@@ -1,4 +1,4 @@
-//! Logins with Kerberos: whatever comes first from a stranger gets an answer, and nobody gets in by chance.
+//! Fuzzes Kerberos logins: any first message of an unauthenticated client gets an answer, and nobody gets in by chance.
 
 use std::sync::LazyLock;
 

@@ -1,7 +1,7 @@
-//! Bytes that nobody sane would write, for everything that reads bytes: no panic, no hang, no memory without reason.
+//! Fuzzes everything that parses bytes: no panic, no hang, no excessive memory.
 //!
-//! A mutational fuzzer without instrumentation, so that it runs wherever the tests do: good inputs are damaged from a
-//! seed, and what can be read must hold what its target promises. Without arguments: a short slice of each target.
+//! A mutational fuzzer without instrumentation, so that it runs wherever the tests do: valid inputs are damaged from a
+//! seed, and whatever still parses must keep its target's invariants. Without arguments: a short run of each target.
 //! `scripts/fuzz MINUTES` runs longer; `--target NAME`, `--seconds N` (each), `--seed N`. A failing input is written to
 //! `tests/fuzz/findings` and is tried first from then on.
 
@@ -28,7 +28,7 @@ use mutate::Dice;
 use targets::{TARGETS, Target};
 use vltava_protocol::random::Random;
 
-/// One input may not take longer, without optimisation: of the fuzzer's own time, whoever else the machine works for.
+/// The time limit for one input in an unoptimised build. It is CPU time, so other load on the machine does not count.
 const INPUT_TIME_MAX: Duration = Duration::from_secs(10);
 /// The most memory that the process may use, in KiB.
 const MEMORY_KIB_MAX: u64 = 512 * 1024;
@@ -59,21 +59,21 @@ fn findings() -> PathBuf {
     PathBuf::from(env!("CARGO_MANIFEST_DIR")).join("tests/fuzz/findings")
 }
 
-/// Tries one input; why it fails, if it does.
+/// Tries one input. The error says why it fails.
 fn attempt(target: &Target, input: &[u8]) -> Result<(), String> {
     let began = Instant::now();
     survive(target, input)?;
     if began.elapsed() < INPUT_TIME_MAX {
         return Ok(());
     }
-    // On a busy machine that says little. Once more, by the clock that stands while others have the processor.
+    // Wall time says little on a busy machine. Measure again in CPU time.
     let began = processor_time();
     survive(target, input)?;
     let took = processor_time().saturating_sub(began);
     if took > INPUT_TIME_MAX { Err(format!("took {took:?}")) } else { Ok(()) }
 }
 
-/// Runs the target; what it says when it panics.
+/// Runs the target. The error is the message of its panic.
 fn survive(target: &Target, input: &[u8]) -> Result<(), String> {
     let outcome = catch_unwind(AssertUnwindSafe(|| (target.run)(input)));
     outcome.map_err(|panic| {
@@ -83,14 +83,14 @@ fn survive(target: &Target, input: &[u8]) -> Result<(), String> {
     })
 }
 
-/// How long this thread has had a processor.
+/// The CPU time of this thread.
 fn processor_time() -> Duration {
     let told = std::fs::read_to_string("/proc/thread-self/schedstat").unwrap_or_default();
     let nanos = told.split_whitespace().next().and_then(|nanos| nanos.parse().ok());
     Duration::from_nanos(nanos.unwrap_or(0))
 }
 
-/// The inputs that once failed.
+/// Replays the saved failing inputs.
 fn replay(target: &Target) -> Result<usize, String> {
     let mut count = 0;
     let listed = std::fs::read_dir(findings()).map_err(|error| error.to_string())?;
@@ -138,10 +138,11 @@ fn peak_kib() -> u64 {
     line.and_then(|line| line.split_whitespace().nth(1)?.parse().ok()).unwrap_or(0)
 }
 
-/// Panics of the fuzzer's own thread are caught and told of; those of a node's threads are kept for who drives it.
+/// Catches and reports panics of the fuzzer's own thread. Those of a node's threads are collected for the target that
+/// drives it.
 fn watch_panics() {
     let tell = std::panic::take_hook();
-    // With a backtrace asked for, panics tell where they are.
+    // If a backtrace is asked for, panics print their location.
     let is_told = std::env::var_os("RUST_BACKTRACE").is_some_and(|asked| asked != "0");
     let fuzzer = std::thread::current().id();
     std::panic::set_hook(Box::new(move |panic| {

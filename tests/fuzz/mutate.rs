@@ -1,8 +1,8 @@
-//! Damage: flips, cuts, splices, and the numbers that break readers. From a seed; never from anything else.
+//! Mutations: bit flips, cuts, splices, and boundary numbers. The seed is the only source of randomness.
 
 use vltava_protocol::random::Random;
 
-/// Chance that takes "none of none" for an answer.
+/// A random number generator that tolerates empty ranges.
 pub(crate) struct Dice(pub(crate) Random);
 
 impl Dice {
@@ -31,7 +31,7 @@ const NUMBERS: [&[u8]; 16] = [
     b"\x80\x80\x80\x80\x80\x80\x80\x80\x80\x80\x01",
 ];
 
-/// One of `corpus`, damaged in one to four places. The first byte, which chooses the reader's form, is damaged seldom.
+/// One of `corpus`, damaged in one to four places. The first byte, which chooses the reader's form, is rarely damaged.
 pub(crate) fn damage(corpus: &[Vec<u8>], dice: &mut Dice) -> Vec<u8> {
     let mut bytes = corpus[dice.roll(corpus.len())].clone();
     for _ in 0..=dice.roll(4) {

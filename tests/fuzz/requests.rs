@@ -48,7 +48,7 @@ const NOW: i64 = 1_700_000_000_000;
 const TOPIC: &str = "t";
 /// How long an answer is waited for; some requests ask the node to take its time.
 const ANSWER_TIME: Duration = Duration::from_millis(5);
-/// How long a neighbour may have to wait, on a busy machine and without optimisation.
+/// How long the other connection may have to wait, on a busy machine and without optimisation.
 const NEIGHBOUR_TIME: Duration = Duration::from_secs(30);
 /// How long the node may take to start.
 const START_TIME: Duration = Duration::from_secs(300);
@@ -72,7 +72,7 @@ pub(crate) fn tidy() {
     let _ = std::fs::remove_dir_all(directory());
 }
 
-/// The node, started by the first who asks for it, with one topic.
+/// The node, with one topic. It starts at the first call.
 fn node() -> &'static Node {
     static NODE: OnceLock<Node> = OnceLock::new();
     NODE.get_or_init(|| {
@@ -129,7 +129,7 @@ fn framed<R: Request>(request: &R, version: i16) -> Bytes {
     exchange::frame(request, version, 7, Some("fuzz")).expect("it fits into its version")
 }
 
-/// A request in each of its versions that can say what it says.
+/// A request in each of the versions that can encode it.
 fn each<R: Request>(request: &R) -> impl Iterator<Item = Vec<u8>> {
     let versions = R::VERSIONS;
     versions.filter_map(|version| {
@@ -137,8 +137,8 @@ fn each<R: Request>(request: &R) -> impl Iterator<Item = Vec<u8>> {
     })
 }
 
-/// The golden requests behind a header, and some that find what they ask for. In front of each a byte that says whether
-/// its length is made to fit.
+/// The golden requests with headers, and some that name existing resources. Each is prefixed by a byte that says
+/// whether its length is corrected.
 pub(crate) fn corpus() -> Vec<Vec<u8>> {
     let mut frames: Vec<_> = vectors().filter_map(|vector| golden(&vector)).collect();
     let sensible: Vec<_> = records().chain(groups()).collect();
@@ -243,7 +243,7 @@ fn groups() -> impl Iterator<Item = Vec<u8>> {
     all.into_iter()
 }
 
-/// Sends a stream, takes what comes of it, and asks something else.
+/// Sends a stream, reads any responses, and checks that the other connection is still answered.
 pub(crate) fn run(input: &[u8]) {
     let Some((how, stream)) = input.split_first() else { return };
     let node = node();

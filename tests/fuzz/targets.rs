@@ -16,7 +16,7 @@ use crate::{coordinators, files, kerberos, requests};
 pub(crate) struct Target {
     pub(crate) name: &'static str,
     pub(crate) corpus: fn() -> Vec<Vec<u8>>,
-    /// Panics where a promise is broken.
+    /// Panics if an invariant is broken.
     pub(crate) run: fn(&[u8]),
 }
 
@@ -73,7 +73,7 @@ fn message(input: &[u8]) {
     let version =
         versions.start() + i16::from(version).wrapping_sub(*versions.start()).rem_euclid(span);
     let Ok(outcome) = (codec.read)(Bytes::copy_from_slice(bytes), version) else { return };
-    // Nulls and values that a version cannot say may be read and not written.
+    // A version may decode nulls and values that it cannot encode.
     let Ok(again) = outcome.again else { return };
     let size = (codec.probe)(again.clone(), version).expect("what was written can be read");
     assert_eq!(size, again.len(), "{} {version} is read whole", codec.name);
@@ -110,7 +110,7 @@ fn stored_record(input: &[u8]) {
         "snapshot" => "ProducerSnapshot",
         _ => "",
     };
-    // Whether it can be read is its own affair.
+    // It may be readable or not.
     let _ = table::reframe(kind, name, 0, Bytes::copy_from_slice(bytes));
 }
 
@@ -126,14 +126,14 @@ pub(crate) fn some_batch(codec: Codec, records: usize) -> Vec<u8> {
     builder.build().to_vec()
 }
 
-/// Batches behind a byte that says how they are checked.
+/// Batches, each prefixed by a byte that says how it is checked.
 fn batches() -> Vec<Vec<u8>> {
     let each = |codec| (1..5).map(move |records| some_batch(codec, records));
     let prefixed = |batch: Vec<u8>| (0..8).map(move |how| [&[how], &batch[..]].concat());
     Codec::ALL.into_iter().flat_map(each).flat_map(prefixed).collect()
 }
 
-/// Makes the crc fit, so that what is behind it is looked at.
+/// Corrects the CRC, so that the rest of the batch is parsed.
 fn seal(batch: &mut [u8]) {
     if batch.len() > 61 {
         let crc = checksum(&batch[21..]);
@@ -182,13 +182,13 @@ fn judge(bytes: Bytes, how: u8) {
     assert_eq!(records as i32, accepted.header.records_count);
 }
 
-/// The records of a batch before they are packed, behind a byte for the codec.
+/// The uncompressed records of a batch, prefixed by a byte for the codec.
 fn packed_records() -> Vec<Vec<u8>> {
     let plain = (1..5).map(|records| some_batch(Codec::None, records)[61..].to_vec());
     plain.flat_map(|records| (0..5).map(move |codec| [&[codec], &records[..]].concat())).collect()
 }
 
-/// Damage behind the compression: packed again, so that only the records are wrong.
+/// Compresses damaged records, so that only the records are wrong and not the compression.
 fn records_inside(input: &[u8]) {
     let Some((how, records)) = input.split_first() else { return };
     let codec = Codec::ALL[usize::from(*how) % 5];
@@ -213,7 +213,7 @@ fn codecs() -> Vec<Vec<u8>> {
     corpus
 }
 
-/// No more comes out than is allowed.
+/// Decompression must stay within its limit.
 fn unpack(input: &[u8]) {
     let Some((codec, packed)) = input.split_first() else { return };
     let codec = Codec::ALL[usize::from(*codec) % 5];
@@ -230,7 +230,7 @@ fn quorum_states() -> Vec<Vec<u8>> {
 }
 
 fn quorum_state(input: &[u8]) {
-    // Whether it can be read is its own affair.
+    // It may be readable or not.
     let _ = ElectionState::parse(input);
 }
 
@@ -240,7 +240,7 @@ fn snapshots() -> Vec<Vec<u8>> {
 
 fn read_snapshot(input: &[u8]) {
     let mut bytes = input.to_vec();
-    // The first batch with a crc that fits, so that its records are looked at.
+    // Correct the CRC of the first batch, so that its records are parsed.
     let length =
         bytes.get(8..12).map_or(0, |n| u32::from_be_bytes([n[0], n[1], n[2], n[3]]) as usize + 12);
     if (62..=bytes.len()).contains(&length) {
@@ -248,7 +248,7 @@ fn read_snapshot(input: &[u8]) {
         bytes[17..21].copy_from_slice(&crc.to_be_bytes());
     }
     for bytes in [&bytes[..], input] {
-        // Whether it can be read is its own affair.
+        // It may be readable or not.
         let _ = snapshot::image(bytes, SnapshotId { offset: 5, epoch: 1 });
     }
 }

@@ -1,4 +1,4 @@
-//! Vectors of messages and record batches: the same bytes mean the same values to us, in both directions.
+//! Test vectors of messages and record batches: the bytes must decode to the given values, and encode back.
 //!
 //! Without arguments: the files beside this one. `messages.jsonl` pins the form of every message in every version; it
 //! is of our own making: bytes that a seeded search found to be readable, as we read and write them (`golden write

@@ -15,11 +15,11 @@ use crate::table::{Codec, codec, reframe};
 
 /// A message that was read.
 pub(crate) struct Outcome {
-    /// It as JSON.
+    /// The message as JSON.
     pub(crate) json: Value,
     /// How many bytes were left.
     pub(crate) left: usize,
-    /// It written back.
+    /// The message, encoded again.
     pub(crate) again: Result<Bytes, EncodeError>,
 }
 
@@ -32,7 +32,7 @@ pub(crate) fn read<M: Message>(bytes: Bytes, version: i16) -> Result<Outcome, De
     Ok(Outcome { json: message.to_json(version), left: reader.remaining(), again })
 }
 
-/// Runs over every file of vectors in `directory`: how many passed, of how many.
+/// Runs every file of vectors in `directory`. Returns how many passed, and the total.
 pub(crate) fn run(directory: &Path) -> (usize, usize) {
     let mut files: Vec<PathBuf> = fs::read_dir(directory)
         .expect("the directory of vectors")
@@ -164,7 +164,7 @@ fn same_json(one: &Value, other: &Value) -> bool {
     }
 }
 
-/// Messages that have got tagged fields in Kafka 4.4. Vectors of earlier releases have other bytes under their numbers.
+/// Messages that gained tagged fields in Kafka 4.4. Vectors of earlier releases have other bytes under those tags.
 const LEARNT: [&str; 1] = ["StreamsGroupMetadataValue"];
 
 /// Fields with their names before Kafka 4.4.

@@ -1,7 +1,7 @@
 //! Record batches against Kafka's own: good ones decode to the same records, damaged ones fail at the same stage with
 //! the same error, and appends are judged and stored alike.
 //!
-//! Where Kafka answers −1 because something inside it failed, ours is an error of the protocol; nothing else may
+//! Where Kafka answers UNKNOWN_SERVER_ERROR (−1) for an internal failure, we give a specific error; nothing else may
 //! differ.
 
 use std::collections::HashMap;
@@ -45,7 +45,7 @@ pub(crate) fn run(dir: &Path) -> (usize, usize) {
     (tally.passed, tally.total)
 }
 
-/// The same over a file of good batches alone: those beside this one are of our own making, and read by Kafka's tool.
+/// As `run`, for a file of valid batches only. The committed ones were made by Vltava, and checked with Kafka's tool.
 pub(crate) fn run_file(path: &Path) -> (usize, usize) {
     let mut tally = Tally::default();
     for line in lines(path) {
@@ -101,7 +101,7 @@ fn good(line: &Value) -> Result<(), String> {
     let mut expected = line["batches"].clone();
     for batch in expected.as_array_mut().expect("batches") {
         for record in batch["records"].as_array_mut().expect("records") {
-            // control messages other than markers are the messages' own vectors
+            // control messages other than markers are covered by the vectors of messages
             record.as_object_mut().expect("a record").remove("control");
         }
     }
@@ -227,7 +227,7 @@ fn damaged(line: &Value) -> Result<(), String> {
                 )?;
             }
             Ok(_) => return Err(format!("read, though kafka says {read_stage}")),
-            // The format of lz4 knows no offset 0. Kafka's reader takes it for whatever lay in its memory.
+            // A match offset of 0 is invalid in lz4. Kafka's reader accepts it, and returns whatever was in its memory.
             Err(error) if error.contains("OffsetZero") => return Ok(()),
             Err(error) if ok(read_stage) => return Err(format!("not read: {error}")),
             Err(_) => {}
@@ -241,7 +241,7 @@ fn damaged(line: &Value) -> Result<(), String> {
         agree("produce", &produced, &line["produce"])?;
     }
     if produced.is_err() && !early {
-        return Ok(()); // Kafka appends nothing of these, which no request gets as far as
+        return Ok(()); // Kafka appends nothing of these, and no request gets this far
     }
     let options = Options { depth: Depth::Records, ..Options::new("t", 0, NOW) };
     if is_poison(line) && check(bytes.clone(), &options).is_err() {
@@ -250,7 +250,7 @@ fn damaged(line: &Value) -> Result<(), String> {
     store(&bytes, &options, 0, &mut log(line), &line["append"])
 }
 
-/// Whether Kafka stores what its consumers then cannot read. Here that may be refused.
+/// Whether Kafka stores a batch that its consumers then cannot read. Vltava may refuse such a batch.
 fn is_poison(line: &Value) -> bool {
     ok(&line["append"]) && line.get("read").is_some_and(|read| !ok(read))
 }
@@ -298,7 +298,7 @@ fn setting(line: &Value, key: &str) -> Option<String> {
     line.get("topicConfig")?.get(key)?.as_str().map(str::to_owned)
 }
 
-/// A log on memory, of the topic that a scenario has.
+/// An in-memory log of the scenario's topic.
 fn log(line: &Value) -> Log {
     let log_append_time =
         setting(line, "message.timestamp.type").as_deref() == Some("LogAppendTime");
@@ -338,7 +338,7 @@ fn append(line: &Value, log: &mut Log) -> Result<(), String> {
     store(&bytes(line), &options, transaction_version, log, &line["outcome"])
 }
 
-/// Judges and appends `bytes`, and compares with what Kafka made of them.
+/// Validates and appends `bytes`, and compares the result with Kafka's.
 fn store(
     bytes: &Bytes,
     options: &Options<'_>,
@@ -348,7 +348,7 @@ fn store(
 ) -> Result<(), String> {
     let checked = check(bytes.clone(), options);
     if kafkas["ok"] == json!(true) && kafkas["lastOffset"] == json!(-1) {
-        // a request as empty as this does not get as far
+        // such an empty request never gets this far
         return checked.map_or(Ok(()), |_| Err("stored, though kafka stores nothing".to_owned()));
     }
     let checked = match checked {
@@ -388,7 +388,7 @@ fn store(
     }
 }
 
-/// The same bytes; where the batch was packed anew, the same header (but for length and crc) and the same records.
+/// Checks for the same bytes; for a recompressed batch, the same header (except length and CRC) and the same records.
 fn same_batch(ours: &[u8], kafkas: &[u8], wanted: Target) -> Result<(), String> {
     if ours == kafkas {
         return Ok(());

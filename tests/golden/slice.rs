@@ -1,4 +1,4 @@
-//! Makes the committed vectors: a seeded search for bytes that are readable as a message and say much.
+//! Makes the committed vectors: a seeded search for bytes that decode as a message with many values.
 
 use std::fmt::Write as _;
 use std::path::Path;
@@ -35,8 +35,8 @@ pub(crate) fn write(file: &Path) -> ExitCode {
     ExitCode::SUCCESS
 }
 
-/// Bytes that are a message, climbing from its defaults: a random change is kept when the message then has no fewer
-/// values.
+/// Finds the bytes of a message by hill climbing from its defaults: a random change is kept if the message then has no
+/// fewer values.
 fn search(codec: &Codec, version: i16) -> Bytes {
     let mut dice = Dice(version as u64);
     let mut best = (0, (codec.default)(version));
@@ -62,7 +62,7 @@ fn search(codec: &Codec, version: i16) -> Bytes {
     best.1
 }
 
-/// The same numbers every time.
+/// A deterministic random number generator.
 struct Dice(u64);
 
 impl Dice {
@@ -83,7 +83,7 @@ impl Dice {
     }
 }
 
-/// How many values the bytes hold; none if what they mean cannot be written again.
+/// How many values the bytes hold; none if the message cannot be encoded again.
 fn values(codec: &Codec, bytes: Bytes, version: i16) -> Option<usize> {
     let outcome = (codec.read)(bytes, version).ok()?;
     outcome.again.ok()?;

@@ -23,7 +23,7 @@ pub(crate) struct Codec {
     pub(crate) default: fn(i16) -> Bytes,
     /// Reads it and writes it back.
     pub(crate) read: fn(Bytes, i16) -> Result<Outcome, DecodeError>,
-    /// Reads it: how many bytes it took.
+    /// Decodes it, and returns how many bytes that took.
     pub(crate) probe: fn(Bytes, i16) -> Result<usize, DecodeError>,
 }
 
@@ -54,7 +54,7 @@ pub(crate) fn codec(name: &str) -> Option<Codec> {
     ALL.iter().map(|codec| codec()).find(|codec| codec.name == name)
 }
 
-/// Why a stored record does not come back; `Debug` tells.
+/// Why a stored record does not survive a round trip. Printed with `Debug`.
 #[derive(Debug, PartialEq)]
 #[allow(dead_code)]
 pub(crate) enum Broken {
@@ -62,7 +62,7 @@ pub(crate) enum Broken {
     Decode(DecodeError),
     /// It cannot be written.
     Encode(EncodeError),
-    /// It says that it is of this version.
+    /// The record claims this other version.
     Version(i16),
 }
 

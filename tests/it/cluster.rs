@@ -36,7 +36,7 @@ struct Member {
     dir: PathBuf,
     broker_port: Option<u16>,
     process: Option<Child>,
-    /// How often the node has started. Each life has its own log file.
+    /// How often the node has started. Each run has its own log file.
     lives: usize,
 }
 
@@ -67,7 +67,7 @@ pub(super) struct Produced {
     pub(super) errors: Vec<String>,
 }
 
-/// A producer at work: see [`Cluster::load`].
+/// A running producer: see [`Cluster::load`].
 pub(super) struct Load {
     producer: Child,
     /// Reads its output meanwhile: a full pipe would stop it after some hundred records.
@@ -87,7 +87,7 @@ fn directory_id() -> String {
     text(&output).trim().to_owned()
 }
 
-/// The product.
+/// A command that runs the `vltava` binary.
 pub(super) fn vltava() -> Command {
     Command::new(env!("CARGO_BIN_EXE_vltava"))
 }
@@ -112,7 +112,7 @@ impl Cluster {
         Self::start_all(&controllers, &brokers, overrides, Voters::Fixed)
     }
 
-    /// The same with three controllers whose set can change.
+    /// As `split`, with three controllers in a dynamic quorum.
     pub(super) fn dynamic(brokers: i32, overrides: &[&str]) -> Self {
         let brokers: Vec<_> = (1..=brokers).collect();
         Self::start_all(&[3001, 3002, 3003], &brokers, overrides, Voters::InLog)
@@ -178,7 +178,7 @@ impl Cluster {
             format!("node.id={id}"),
             format!("log.dirs={}", dir.join("data").display()),
         ];
-        // A controller alone may not name a listener that it lacks.
+        // A dedicated controller may not name a listener that it lacks.
         let foreign = |line: &&String| broker_port.is_none() && line.starts_with("inter.broker");
         let here = dir.display().to_string();
         let common = self.common.iter().filter(|line| !foreign(line));
@@ -307,7 +307,7 @@ impl Cluster {
         assert!(sent.expect("a tool").success());
     }
 
-    /// Stops a node in good order. Returns how long that took.
+    /// Stops a node gracefully. Returns how long that took.
     pub(super) fn stop(&mut self, id: i32) -> Duration {
         let begin = Instant::now();
         self.signal(id, "-TERM");
@@ -333,7 +333,7 @@ impl Cluster {
         self.signal(id, "-CONT");
     }
 
-    /// The log of the node's latest life.
+    /// The log of the node's latest run.
     pub(super) fn log(&self, id: i32) -> String {
         std::fs::read_to_string(self.members[&id].log_file()).unwrap_or_default()
     }
@@ -408,7 +408,7 @@ impl Cluster {
     }
 
     /// Waits until every broker serves and every replica is in sync.
-    pub(super) fn await_well(&self) {
+    pub(super) fn await_healthy(&self) {
         until("the cluster is well", || {
             self.tool("cluster status", &[], "").lines().any(|line| line.ends_with(": well"))
         });
@@ -416,7 +416,7 @@ impl Cluster {
 
     /// Starts a producer that sends growing numbers with `acks=all`, until [`Load::finish`].
     pub(super) fn load(&self, topic: &str) -> Load {
-        // With keys, or one partition would get them all.
+        // Use keys, or one partition would get all records.
         let arguments = ["--topic", topic, "--throughput", "200", "--repeating-keys", "100"];
         let mut producer = self.spawn("verifiable-producer", &arguments);
         let output = producer.stdout.take().expect("its output");

@@ -57,7 +57,7 @@ impl Drop for Trace {
 fn a_slow_disk_stops_neither_records_nor_metadata() {
     let cluster = Cluster::combined(3, &["min.insync.replicas=2"]);
     cluster.create("t", 6, 3);
-    cluster.await_well();
+    cluster.await_healthy();
     // It leads the metadata quorum and some of the partitions.
     let active = cluster.active_controller();
     let (calls, delay) = (format!("trace={WRITES}"), format!("inject={WRITES}:delay_enter=100000"));
@@ -73,7 +73,7 @@ fn a_slow_disk_stops_neither_records_nor_metadata() {
         end(&cluster).lines().zip(before.lines()).all(|(now, before)| now != before)
     });
     drop(slow);
-    cluster.await_well();
+    cluster.await_healthy();
     let produced = load.finish();
     assert!(produced.acked.len() > 20, "only {}: {:?}", produced.acked.len(), produced.errors);
     cluster.assert_has("t", &produced);
@@ -93,7 +93,7 @@ fn threads_that_serve_sockets_make_no_call_that_may_wait_for_a_disk() {
     }
     [1, 2].into_iter().for_each(|id| cluster.launch(id));
     [1, 2].into_iter().for_each(|id| cluster.await_serving(id));
-    cluster.await_well();
+    cluster.await_healthy();
     let leader = cluster.leaders("old")[0];
     let (process, file) = (cluster.process_id(leader), cluster.dir(leader).join("calls"));
     let (calls, output) = (format!("trace={WRITES},{OTHERS}"), file.display().to_string());
@@ -115,7 +115,7 @@ fn threads_that_serve_sockets_make_no_call_that_may_wait_for_a_disk() {
         (read_to_string(file).expect("the calls"), cluster.dir(leader).display().to_string());
     let on_disk = traced.lines().filter(|line| line.contains(&data));
     let threads = on_disk.filter_map(|line| Some((line.split(' ').next()?, line)));
-    // The first thread accepts the connections.
+    // The main thread accepts the connections.
     let (serving, others): (Vec<_>, Vec<_>) = threads.partition(|(thread, _)| {
         *thread == process.to_string() || name(thread).starts_with("serving")
     });

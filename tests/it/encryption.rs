@@ -98,7 +98,7 @@ fn nothing_readable_is_on_the_disk_and_keys_change_and_go_under_load() {
     node.create("paid", &[]);
     assert_eq!(node.produce("open", "plain\n"), "");
 
-    // A producer that goes on while the keys change.
+    // A producer that keeps writing while the keys change.
     let mut tool = node.spawn("console-producer", &["--topic", "orders"]);
     let mut input = tool.stdin.take().expect("its input");
     input.write_all(lines(0..1000).as_bytes()).expect("read");
@@ -198,7 +198,7 @@ fn replicas_are_encrypted_and_a_copied_directory_reveals_nothing() {
     }
     let keyed: String = (0..3_000).map(|n| format!("{}\t{SECRET} {n}\n", n % 7)).collect();
     produce(&["--topic", "latest", "--reader-property", "parse.key=true"], &keyed);
-    cluster.await_well();
+    cluster.await_healthy();
 
     // The other replica can read everything, too.
     let first = cluster.leaders("orders")[0];
@@ -209,7 +209,7 @@ fn replicas_are_encrypted_and_a_copied_directory_reveals_nothing() {
         cluster.tool("console-consumer", &[&all[..], &["--timeout-ms", "60000"]].concat(), "");
     assert!(read.starts_with(&lines(0..3_000)));
     cluster.start(first);
-    cluster.await_well();
+    cluster.await_healthy();
     for id in [1, 2] {
         let data = cluster.dir(id).join("data");
         let mut found = Vec::new();

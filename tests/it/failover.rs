@@ -1,4 +1,4 @@
-//! Drills: a cluster loses controllers and brokers, in order and without warning.
+//! Drills: a cluster loses controllers and brokers, gracefully and without warning.
 
 use std::io::{BufRead, BufReader, Write};
 use std::process::{Command, Stdio};
@@ -10,7 +10,7 @@ use super::live::until;
 /// The longest pause of metadata changes that a lost controller may cause. The machines of the tests are slow.
 const PAUSE_MAX: Duration = Duration::from_secs(5);
 
-/// Creates a topic and checks that it takes no longer than a lost controller excuses.
+/// Creates a topic, and checks that it takes no longer than a controller failover may.
 fn create_soon(cluster: &Cluster, topic: &str) {
     let begin = Instant::now();
     // A request may be repeated after its first answer was lost.
@@ -24,7 +24,7 @@ fn metadata_changes_go_on_with_two_of_three_controllers_and_wait_for_the_second(
     let mut cluster = Cluster::combined(3, &["default.replication.factor=1"]);
     create_soon(&cluster, "all");
 
-    // In order.
+    // A graceful stop.
     let first = cluster.active_controller();
     cluster.stop(first);
     create_soon(&cluster, "stopped");
@@ -84,7 +84,7 @@ fn the_partitions_of_a_killed_broker_have_new_leaders_long_before_its_session_en
         });
         let said = cluster.tool("cluster status", &[], "");
         assert!(said.contains(&format!("broker {killed} does not serve")), "{said}");
-        // Its next life need not wait for the end of the session either.
+        // The restarted broker need not wait for the end of its old session either.
         cluster.start(killed);
         assert!(begin.elapsed() < Duration::from_secs(30), "{:?}", begin.elapsed());
     }
@@ -148,16 +148,16 @@ fn the_nodes_of_a_cluster_for_development_end_when_it_is_killed() {
 fn a_rolling_restart_loses_no_acknowledged_record() {
     let mut cluster = Cluster::combined(3, &["min.insync.replicas=2"]);
     cluster.create("t", 3, 3);
-    cluster.await_well();
+    cluster.await_healthy();
     let load = cluster.load("t");
     for id in 1..=3 {
         let took = cluster.stop(id);
         assert!(took < Duration::from_secs(8), "node {id} took {took:?} to stop");
         cluster.start(id);
-        cluster.await_well();
+        cluster.await_healthy();
     }
     let produced = load.finish();
-    // This producer never sends a record again, as Kafka's, so some fail while a leader is away.
+    // Like Kafka's, this producer never retries, so some records fail while a leader is down.
     assert!(produced.acked.len() > 20, "only {}: {:?}", produced.acked.len(), produced.errors);
     cluster.assert_has("t", &produced);
 }
@@ -166,7 +166,7 @@ fn a_rolling_restart_loses_no_acknowledged_record() {
 fn no_acknowledged_record_is_lost_with_a_leader_that_is_killed() {
     let mut cluster = Cluster::combined(3, &["min.insync.replicas=2"]);
     cluster.create("t", 3, 3);
-    cluster.await_well();
+    cluster.await_healthy();
     let load = cluster.load("t");
     for id in [1, 2] {
         std::thread::sleep(Duration::from_millis(500));
@@ -175,7 +175,7 @@ fn no_acknowledged_record_is_lost_with_a_leader_that_is_killed() {
             cluster.leaders("t").iter().all(|&leader| leader > 0 && leader != id)
         });
         cluster.start(id);
-        cluster.await_well();
+        cluster.await_healthy();
     }
     let produced = load.finish();
     assert!(produced.acked.len() > 20, "only {} records", produced.acked.len());

@@ -1,4 +1,4 @@
-//! A node as it is run: what its operator changes takes effect, and what is due is done, while it serves.
+//! A running node: the operator's changes take effect, and its background work is done, while it serves.
 //!
 //! Everything is asked through the tools, so that this says nothing of how a node is made inside.
 
@@ -15,7 +15,7 @@ pub(super) struct Node {
     pub(super) dir: tempfile::TempDir,
 }
 
-/// The setting that gives half of the tests, by their names, the threads of a server on any machine.
+/// A setting that gives half of the tests, chosen by their names, as many threads as a server has, on any machine.
 pub(super) fn serving_threads() -> Option<&'static str> {
     let name = std::thread::current().name().map_or(0, str::len);
     name.is_multiple_of(2).then_some("serving.threads=4")
@@ -57,7 +57,7 @@ impl Node {
         Self { process, address, dir }
     }
 
-    /// Starts a tool that is listened to.
+    /// Starts a tool with its output captured.
     pub(super) fn spawn(&self, name: &str, arguments: &[&str]) -> Child {
         Command::new(env!("CARGO_BIN_EXE_vltava"))
             .args([name, "--bootstrap-server", &self.address])
@@ -69,7 +69,7 @@ impl Node {
             .expect("a tool")
     }
 
-    /// Runs a tool, with `input`, and gives what it says.
+    /// Runs a tool with `input`, and returns its output.
     pub(super) fn tool(&self, name: &str, arguments: &[&str], input: &str) -> String {
         let mut tool = self.spawn(name, arguments);
         let mut stdin = tool.stdin.take().expect("its input");
@@ -214,7 +214,7 @@ fn deleted_topics_leave_nothing_and_stray_partitions_are_set_aside() {
     std::thread::sleep(Duration::from_millis(500));
     assert!(node.files("kept-0").contains(&"00000000000000000000.log".to_owned()));
 
-    // A topic of that name comes again at once.
+    // A topic of that name is created again at once.
     for round in 0..3 {
         node.create("again", &[]);
         assert_eq!(node.produce("again", "b\n"), "", "round {round}");

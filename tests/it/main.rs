@@ -7,7 +7,7 @@ mod docs;
 mod encryption;
 mod failover;
 mod live;
-mod mirror_copier;
+mod mirror_sync;
 mod mirror_tools;
 mod mirrors;
 mod operations;

@@ -1,4 +1,4 @@
-//! `vltava cluster-mirrors` and `vltava link check` with two clusters: a fail-over, the way back, a stop in order.
+//! `vltava cluster-mirrors` and `vltava link check` with two clusters: a fail-over, the way back, a graceful stop.
 
 use std::time::Duration;
 
@@ -13,7 +13,7 @@ use super::live::until;
 fn run(cluster: &Cluster, tool: &str, arguments: &[&str]) -> (i32, Value) {
     let arguments = [&["--mirror", "other", "--json"][..], arguments].concat();
     let output = cluster.spawn(tool, &arguments).wait_with_output().expect("an end");
-    // Without a result, a failed assertion shows the complaint.
+    // Without JSON, return the error text, so that a failed assertion shows it.
     let json = serde_json::from_slice(&output.stdout).unwrap_or_else(|_| text(&output).into());
     (output.status.code().expect("an exit code"), json)
 }
@@ -67,7 +67,7 @@ fn the_tools_check_fail_over_and_go_back() {
     });
     assert_eq!(run(&west, "cluster-mirrors", &["--delete"]).0, 1);
 
-    // A stop in order needs the source. A fail-over does not.
+    // A graceful stop needs the source. A fail-over does not.
     east.kill(1);
     assert_eq!(run(&west, "cluster-mirrors", &["--stop", "--timeout", "1"]).0, 1);
     let stopped = mirrors(&west, &["--stop", "--now"]);
@@ -102,7 +102,7 @@ fn a_link_that_cannot_reach_its_source_says_so_before_any_start() {
     until("the cause is told", || mirrors(&west, &["--describe"]).to_string().contains("refused"));
 }
 
-/// Starts the topic without the tool's look at its records, as if they had come just after that look.
+/// Starts the topic without the tool's preview of its records, as if they had arrived just after that preview.
 fn start_blindly(cluster: &Cluster) -> bool {
     let link = [("link", Some("other".to_owned()))];
     let resources = vec![resource_with((TOPIC, "orders"), "start", link)];
@@ -115,7 +115,7 @@ fn start_blindly(cluster: &Cluster) -> bool {
 }
 
 #[test]
-fn a_recovery_shows_its_cuts_first() {
+fn a_recovery_shows_its_truncations_first() {
     let (east, west) = (Cluster::combined(1, &[]), Cluster::combined(1, &[]));
     east.create("orders", 1, 1);
     west.create("orders", 1, 1);

@@ -1,4 +1,4 @@
-//! Cluster mirrors between two clusters of real processes: the copy, a fail-over, the way back, and a stop in order.
+//! Cluster mirrors between two clusters of real processes: mirroring, a fail-over, the way back, and a graceful stop.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -150,7 +150,7 @@ fn a_topic_is_mirrored_fails_over_and_comes_back() {
     let refusal = ask(&west, async |it| mirrors::delete(it, "other").await).expect_err("in use");
     assert_eq!(refusal.code(), Some(ErrorCode::PolicyViolation));
 
-    // An open transaction holds up a stop in order, but not one at once.
+    // An open transaction holds up a graceful stop, but not a fail-over.
     change(&west, Action::Stop);
     await_state(&west, "the stop waits", |it| {
         it.partitions[0].problem.as_ref().is_some_and(|why| why.contains("transaction"))

@@ -24,7 +24,7 @@ fn a_broker_is_drained_under_load_and_gets_its_share_back() {
     ];
     let cluster = Cluster::combined(3, &twofold);
     cluster.create("t", 6, 2);
-    cluster.await_well();
+    cluster.await_healthy();
     let load = cluster.load("t");
     until("there are records", || {
         !cluster.tool("get-offsets", &["--topic", "t"], "").contains(":0\n")
@@ -61,10 +61,10 @@ fn a_broker_is_drained_under_load_and_gets_its_share_back() {
 }
 
 #[test]
-fn nodes_restart_in_turn_and_a_surprise_stops_that() {
+fn nodes_restart_in_turn_and_a_problem_stops_that() {
     let mut cluster = Cluster::combined(3, &["min.insync.replicas=2"]);
     cluster.create("t", 3, 3);
-    cluster.await_well();
+    cluster.await_healthy();
     let load = cluster.load("t");
     let active = cluster.active_controller();
     let asked = cluster.dir(1).join("asked");
@@ -98,7 +98,7 @@ fn nodes_restart_in_turn_and_a_surprise_stops_that() {
 fn causes_are_found_from_outside() {
     let mut cluster = Cluster::combined(3, &["min.insync.replicas=2"]);
     cluster.create("t", 1, 3);
-    cluster.await_well();
+    cluster.await_healthy();
     let why = |cluster: &Cluster, question: &[&str]| {
         let output = cluster.spawn("why", question).wait_with_output().expect("an end");
         (output.status.code(), text(&output))

@@ -1,4 +1,4 @@
-//! The tools that produce, where something goes wrong: what they have read is sent, or they say that it was not.
+//! The producing tools under failures: they either send the input that they have read, or say that they did not.
 
 use std::io::Write;
 use std::process::{Child, Command};
@@ -8,9 +8,9 @@ use std::time::Duration;
 
 use super::live::{Node, until};
 
-/// The exit code of a tool that is given `input`, and what it complains of.
+/// The exit code of a tool that is given `input`, and its standard error.
 fn outcome(mut tool: Child, input: &str) -> (Option<i32>, String) {
-    // One that has ended reads no more.
+    // A tool that has exited reads no more.
     let _ = tool.stdin.take().expect("its input").write_all(input.as_bytes());
     let output = tool.wait_with_output().expect("an end");
     (output.status.code(), String::from_utf8_lossy(&output.stderr).into_owned())
@@ -72,9 +72,9 @@ fn lines_read_before_a_signal_are_sent() {
     node.tool("topics", &["--create", "--topic", "t", "--partitions", "2"], "");
     let keyed = ["--topic", "t", "--timeout", "600000", "--reader-property", "parse.key=true"];
     let mut tool = node.spawn("console-producer", &keyed);
-    // The first line waits for company in partition 0; the second fills a batch of partition 1.
+    // The first line lingers in a batch of partition 0; the second fills a batch of partition 1.
     let lines = format!("a\tfirst\nd\t{}\n", "x".repeat(20_000));
-    // Open to the end, which would else be another reason to stop.
+    // Keep the input open: its end would be another reason to stop.
     let mut input = tool.stdin.take().expect("its input");
     input.write_all(lines.as_bytes()).expect("read");
     until("the second has arrived", || end_of(&node, "t") == "t:0:0\nt:1:1\n");

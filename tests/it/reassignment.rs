@@ -44,7 +44,7 @@ fn all_partitions_of_a_topic_move_under_load() {
     let load = cluster.load("t");
     let three_from = |first: i32| (0..3).map(|next| 1 + (first + next) % 4).collect::<Vec<_>>();
 
-    // The first plan is given up halfway, or at its end: both must leave a sound topic.
+    // The first plan is cancelled halfway, or at its end: both must leave an intact topic.
     let mut before = Vec::new();
     // A broker's metadata may be behind the controller's answer.
     until("the topic is known", || {
@@ -70,7 +70,7 @@ fn all_partitions_of_a_topic_move_under_load() {
     until("the replicas are those of the plan", || replicas(&cluster, "t") == planned);
     let produced = load.finish();
     assert!(produced.acked.len() > 20, "only {}: {:?}", produced.acked.len(), produced.errors);
-    cluster.await_well();
+    cluster.await_healthy();
     cluster.assert_has("t", &produced);
 
     let said = reassign(&cluster, &second, &["--verify"]);

@@ -14,7 +14,7 @@ fn status(cluster: &Cluster) -> String {
 fn nodes_whose_disk_was_replaced_get_everything_again() {
     let mut cluster = Cluster::combined(3, &["min.insync.replicas=2"]);
     cluster.create("t", 6, 3);
-    cluster.await_well();
+    cluster.await_healthy();
     let load = cluster.load("t");
     until("there are records", || {
         let said = cluster.tool("get-offsets", &["--topic", "t"], "");
@@ -26,11 +26,11 @@ fn nodes_whose_disk_was_replaced_get_everything_again() {
         cluster.kill(id);
         cluster.wipe(id);
         cluster.start(id);
-        cluster.await_well();
+        cluster.await_healthy();
     }
     let produced = load.finish();
     assert!(produced.acked.len() > 20, "only {}: {:?}", produced.acked.len(), produced.errors);
-    // The two that were empty have all records, and decide about metadata.
+    // The two nodes that were empty now have all records, and form a majority of the quorum.
     let last = (1..=3).find(|id| *id != active && *id != 1 + active % 3).expect("the third");
     cluster.kill(last);
     until("the others lead", || {
@@ -45,7 +45,7 @@ fn a_lost_log_directory_takes_only_its_replicas_offline_until_it_is_back() {
     let mut cluster =
         Cluster::split(1, 2, &["log.dirs=$DIR/data,$DIR/more", "min.insync.replicas=1"]);
     cluster.create("t", 4, 2);
-    cluster.await_well();
+    cluster.await_healthy();
     let said = cluster.tool("console-producer", &["--topic", "t"], "a\nb\nc\n");
     assert_eq!(said, "");
     let (more, aside) = (cluster.dir(2).join("more"), cluster.dir(2).join("aside"));
@@ -62,7 +62,7 @@ fn a_lost_log_directory_takes_only_its_replicas_offline_until_it_is_back() {
     cluster.stop(2);
     std::fs::remove_file(&more).and_then(|()| std::fs::rename(&aside, &more)).expect("done");
     cluster.start(2);
-    cluster.await_well();
+    cluster.await_healthy();
     // They have the records from before and after.
     cluster.kill(1);
     until("broker 2 leads", || cluster.leaders("t") == [2; 4]);
@@ -74,16 +74,16 @@ fn a_lost_log_directory_takes_only_its_replicas_offline_until_it_is_back() {
 }
 
 #[test]
-fn an_eligible_replica_whose_log_does_not_open_is_copied_anew() {
+fn an_eligible_replica_whose_log_does_not_open_is_replicated_again() {
     let mut cluster = Cluster::split(1, 2, &["min.insync.replicas=2"]);
     cluster.create("t", 1, 2);
-    cluster.await_well();
+    cluster.await_healthy();
     assert_eq!(cluster.tool("console-producer", &["--topic", "t"], "one\ntwo\n"), "");
     // The in-sync set falls below its minimum, so the replica stays eligible.
     cluster.stop(2);
     std::fs::write(cluster.dir(2).join("data/t-0/partition.metadata"), "damaged").expect("written");
     cluster.start(2);
-    cluster.await_well();
+    cluster.await_healthy();
     assert!(!records(&cluster, 1, "t").is_empty());
     assert_eq!(records(&cluster, 2, "t"), records(&cluster, 1, "t"));
 }
@@ -99,7 +99,7 @@ fn flip_a_bit(file: &Path) {
 /// The records of a replica in its first segment.
 fn records(cluster: &Cluster, id: i32, topic: &str) -> Vec<u8> {
     let file = format!("data/{topic}-0/00000000000000000000.log");
-    // For a moment it is not there: a repaired one takes its place.
+    // The file is missing for a moment while a repaired one replaces it.
     std::fs::read(cluster.dir(id).join(file)).unwrap_or_default()
 }
 
@@ -110,24 +110,24 @@ fn elect(cluster: &Cluster, topic: &str, preferred: i32) {
     until("it leads", || cluster.leaders(topic) == [preferred]);
 }
 
-/// Damages the records of a topic's preferred replica while that is down, and waits until it has them whole again.
-/// Gives the records.
+/// Damages the records of a topic's preferred replica while that is down, and waits until they are repaired. Returns
+/// the records.
 fn damage(cluster: &mut Cluster, topic: &str, damaged: i32) -> Vec<u8> {
     assert_eq!(cluster.tool("console-producer", &["--topic", topic], "one\ntwo\nthree\n"), "");
-    // The one that is damaged has them too.
-    cluster.await_well();
+    // The replica that will be damaged must have the records too.
+    cluster.await_healthy();
     let sound = records(cluster, damaged, topic);
     cluster.stop(damaged);
     let file = format!("data/{topic}-0/00000000000000000000.log");
     flip_a_bit(&cluster.dir(damaged).join(file));
     cluster.start(damaged);
-    cluster.await_well();
+    cluster.await_healthy();
     elect(cluster, topic, damaged);
     let all = ["--topic", topic, "--from-beginning", "--max-messages", "3"];
     let said = cluster.tool("console-consumer", &all, "");
     assert!(said.contains("one\ntwo\nthree\n"), "{said}");
     until("it has the records whole", || records(cluster, damaged, topic) == sound);
-    cluster.await_well();
+    cluster.await_healthy();
     sound
 }
 
@@ -136,16 +136,16 @@ fn damaged_records_are_copied_again_from_another_replica() {
     let mut cluster = Cluster::combined(3, &["min.insync.replicas=1"]);
     cluster.create("pair", 1, 2);
     cluster.create("t", 1, 3);
-    cluster.await_well();
+    cluster.await_healthy();
     // Both are led by their preferred replicas, since they are new.
     let (of_pair, damaged) = (cluster.leaders("pair")[0], cluster.leaders("t")[0]);
     damage(&mut cluster, "pair", of_pair);
     let sound = damage(&mut cluster, "t", damaged);
-    // With a damaged file beside the records, nobody can tell whose they are.
+    // With a damaged metadata file, the topic that the records belong to is unknown.
     cluster.stop(damaged);
     std::fs::write(cluster.dir(damaged).join("data/t-0/partition.metadata"), "?").expect("written");
     cluster.start(damaged);
-    cluster.await_well();
+    cluster.await_healthy();
     assert_eq!(records(&cluster, damaged, "t"), sound);
 }
 

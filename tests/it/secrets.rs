@@ -29,7 +29,7 @@ const REFUSED: &str = "refused-66d8e0";
 /// A master key, as it stands in its file.
 const MASTER: &str = "6d61737465722d6b65792d6f662d33322d62797465732d61732d69742d697321";
 
-/// Everything that a node has let out, by where it was found.
+/// Everything that a node has output or stored, by where it was found.
 struct Found(Vec<(String, String)>);
 
 impl Found {
@@ -174,7 +174,7 @@ fn no_secret_is_in_anything_that_a_busy_node_lets_out() {
     });
     let said = alter("brokers", "1", &format!("{key}=[{PLAIN} user_new=\"a\"{REFUSED};]"));
     assert!(said.contains("JAAS config"), "{said}");
-    // Files that are spoilt while the node runs.
+    // Files that become invalid while the node runs.
     std::fs::write(inputs.join("master-keys"), format!("a = {MASTER}\nb = {MASTER}00\n"))
         .expect("written");
     std::fs::copy(
@@ -185,7 +185,7 @@ fn no_secret_is_in_anything_that_a_busy_node_lets_out() {
     until("the node says so", || {
         let log = cluster.log(1);
         log.contains("changed certificates cannot be used")
-            && log.contains("the master keys stay as they were")
+            && log.contains("cannot reload the master keys")
     });
 
     let describe = ["--describe", "--all", "--entity-type", "brokers", "--entity-name", "1"];

@@ -11,7 +11,7 @@ const LISTENERS: &str = "listener.security.protocol.map=\
 const PLAIN: &str = "org.apache.kafka.common.security.plain.PlainLoginModule";
 const SCRAM: &str = "org.apache.kafka.common.security.scram.ScramLoginModule";
 
-/// As producers have it by default; the one of the load has none.
+/// The producers' default retries. The producer of the load has none otherwise.
 const RETRIES: &str = "retries=2147483647\n";
 
 /// Certificates for nodes and clients on this machine.
@@ -22,7 +22,7 @@ impl Certificates {
         Self::with_password("changeit")
     }
 
-    /// The same with another password for the stores of Java.
+    /// Certificates with another password for the Java key stores.
     pub(super) fn with_password(password: &str) -> Self {
         let folder = tempfile::tempdir().expect("a folder");
         let mut script = Command::new("scripts/make-certs");
@@ -71,7 +71,7 @@ fn roll(cluster: &mut Cluster, settings: impl Fn(i32) -> String) {
         cluster.change(id, &settings(id));
         cluster.stop(id);
         cluster.start(id);
-        cluster.await_well();
+        cluster.await_healthy();
     }
 }
 
@@ -87,7 +87,7 @@ fn a_cluster_moves_from_clear_text_to_tls_and_logins_under_load() {
         assert!(said.contains("Completed updating"), "{said}");
     }
     cluster.create("t", 3, 3);
-    cluster.await_well();
+    cluster.await_healthy();
     cluster.connect_by(&[], RETRIES);
     let load = cluster.load("t");
 
@@ -134,7 +134,7 @@ fn a_cluster_moves_from_clear_text_to_tls_and_logins_under_load() {
     });
     cluster.kill(1);
     cluster.start(1);
-    cluster.await_well();
+    cluster.await_healthy();
     let mut secured = load.finish();
     assert!(in_clear.errors.is_empty(), "{:?}", in_clear.errors);
     assert!(secured.errors.is_empty(), "{:?}", secured.errors);

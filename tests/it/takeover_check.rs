@@ -273,7 +273,7 @@ fn obstacles_in_the_directories_are_found() {
         }),
         ("old-format", "topic orders", |it| it.segment(0, OLD_RECORD)),
         ("old-format", "topic orders", |it| it.segment(0, &[&batch(), OLD_RECORD].concat())),
-        ("tiered", "is no directory", |it| {
+        ("tiered", "is not a directory", |it| {
             it.set(
                 "remote.log.storage.system.enable=true\nrsm.config.chunk.size=4194304\n\
                  rsm.config.storage.root=$DIR/none\n\
@@ -400,12 +400,12 @@ fn a_plain_cluster_has_no_obstacle_until_it_gets_one() {
     let mut cluster = Cluster::combined(3, &[]);
     cluster.create("orders", 3, 3);
     cluster.tool("console-producer", &["--topic", "orders"], "one\ntwo\n");
-    cluster.await_well();
+    cluster.await_healthy();
     let (file, bootstrap) = (cluster.dir(1).join("server.properties"), cluster.bootstrap());
     for options in [&[][..], &["--back", "-b", &bootstrap]] {
         let (code, report) = check(&file, options);
         assert_eq!((code, kinds(&report, "unchecked")), (0, BTreeSet::new()), "{report:#}");
-        // The machine of the test may have little room, or a low limit.
+        // The test machine may have little disk space, or a low limit of open files.
         assert!(
             kinds(&report, "differences").is_subset(&["disk", "open-files"].into()),
             "{report:#}"
@@ -425,7 +425,7 @@ fn a_plain_cluster_has_no_obstacle_until_it_gets_one() {
     fs::write(&meta, old.replace("version=1", "version=0").replace("node.id", "broker.id"))
         .expect("written");
     cluster.start(3);
-    cluster.await_well();
+    cluster.await_healthy();
 
     cluster.create("single", 3, 1);
     until("the single replica is found", || {

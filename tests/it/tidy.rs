@@ -138,7 +138,7 @@ fn pure_folders_name_no_runtime_and_no_clock() {
     for (path, text) in sources().into_iter().filter(|(path, _)| must_be_pure(path)) {
         checked += 1;
         for (number, line) in code_lines(&text) {
-            // The channel that an answer comes through is all that a pure file may name.
+            // A pure file may name only the oneshot channel for replies.
             let line = line.replace("tokio::sync::oneshot", "");
             let impure = ["actix", "tokio::", "Instant::now", "SystemTime::now", "Clock::System"];
             if let Some(name) = impure.into_iter().find(|name| line.contains(name)) {
@@ -153,7 +153,7 @@ fn pure_folders_name_no_runtime_and_no_clock() {
 /// A simulation replaces `clock` and stops tokio's time. It can do nothing about the standard library's.
 #[test]
 fn only_the_clock_reads_real_time() {
-    // They never run in a simulation, or only measure and limit rates that it does not set.
+    // These modules never run in a simulation, or only measure and limit rates that it does not set.
     let outside = ["protocol/clock", "runtime/logging", "cli", "tools", "requests/traces"];
     let rates = ["client/traffic", "requests/net/listener_actor"];
     let mut complaints = Vec::new();

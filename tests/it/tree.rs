@@ -23,16 +23,16 @@ fn check(roles: &str, listeners: &str) {
 }
 
 #[test]
-fn of_a_broker() {
+fn the_tree_of_a_broker() {
     check("broker", "PLAINTEXT://127.0.0.1:9092");
 }
 
 #[test]
-fn of_a_controller() {
+fn the_tree_of_a_controller() {
     check("controller", "CONTROLLER://127.0.0.1:9093");
 }
 
 #[test]
-fn of_both() {
+fn the_tree_of_a_combined_node() {
     check("broker,controller", "PLAINTEXT://127.0.0.1:9092,CONTROLLER://127.0.0.1:9093");
 }

@@ -31,7 +31,7 @@ fn a_controller_joins_and_the_leader_leaves_while_clients_work() {
     let mut cluster =
         Cluster::dynamic(3, &["default.replication.factor=3", "min.insync.replicas=2"]);
     cluster.create("t", 3, 3);
-    cluster.await_well();
+    cluster.await_healthy();
     let load = cluster.load("t");
     cluster.start_controller(3004);
     until("the new controller observes", || cluster.quorum().1.contains(&3004));
@@ -49,7 +49,7 @@ fn a_controller_joins_and_the_leader_leaves_while_clients_work() {
     });
     let left: Vec<_> = (3001..=3004).filter(|id| *id != leader).collect();
     assert_eq!(cluster.quorum().0, left);
-    // Nobody needs it any more, and a restart finds the voters in the log.
+    // The old leader is not needed any more, and a restart finds the voters in the log.
     cluster.stop(leader);
     let second = cluster.active_controller();
     cluster.kill(second);
@@ -92,7 +92,7 @@ fn configured_voters_move_into_the_log_and_a_lost_disk_is_replaced() {
         now.len() == 3 && now != before
     });
     let other = 1 + leader % 3;
-    cluster.await_well();
+    cluster.await_healthy();
     cluster.kill(other);
     until("it is needed for a majority", || cluster.active_controller() != other);
 }

@@ -1,4 +1,4 @@
-//! The log directories of a node, and the clock, which its files tell something about.
+//! Checks the log directories of a node, and the clock against the times of their files.
 
 use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
@@ -13,11 +13,11 @@ use vltava_log::meta_properties::{META_PROPERTIES, MetaProperties};
 use vltava_node::format::misread;
 use vltava_protocol::types::Millis;
 
-/// Less free space than this is a matter of hours on a busy node.
+/// A busy node fills less free space than this within hours.
 const FREE_BYTES_MIN: u64 = 1 << 30;
 /// The clock cannot be right before this: 2025-01-01.
 const EARLIEST: Millis = 1_735_689_600_000;
-/// Clocks of machines that set them by others differ by less.
+/// Synchronised clocks differ by less than this.
 const CLOCK_MARGIN_MS: Millis = 60_000;
 
 /// Checks the log directories and the clock. Returns whether a node already runs with them.
@@ -157,7 +157,7 @@ fn volume_itself(directory: &Path, volume: &Volume, findings: &mut Findings) {
     let until = match volume.kind {
         FileSystem::Memory => Some("is in memory, and is lost when the machine stops"),
         FileSystem::Container => Some("is in the container, and is lost with it"),
-        FileSystem::Network => Some("is on another machine, whose pauses stop this node"),
+        FileSystem::Network => Some("is on a network file system, whose stalls stop this node"),
         FileSystem::Disk if directory.starts_with("/tmp") => {
             Some("is below /tmp, which systems clean up by themselves")
         }
@@ -175,12 +175,12 @@ fn volume_itself(directory: &Path, volume: &Volume, findings: &mut Findings) {
         let (free, all) = (free >> 20, all >> 20);
         findings.warning(
             format!("log.dirs: the disk of {shown} is nearly full: {free} of {all} MiB are free"),
-            "make room, or set log.retention.bytes: writes are refused when it is full",
+            "free up space, or set log.retention.bytes: writes are refused when it is full",
         );
     }
 }
 
-/// A clock that is behind its own files was ahead before, or has stopped.
+/// Checks the clock. If it is behind the node's files, it was ahead before, or has stopped.
 fn clock(formatted: &[(&PathBuf, MetaProperties)], machine: &dyn Host, findings: &mut Findings) {
     const NEXT: &str = "let the system set its clock (chrony, systemd-timesyncd): retention, sessions and \
                         certificates depend on it";

@@ -1,4 +1,4 @@
-//! The facts about a machine that the checks ask for. Changes nothing, and connects to nobody.
+//! The facts about a machine that the checks need. Changes nothing, and opens no connections.
 
 use std::io;
 use std::net::{IpAddr, SocketAddr, ToSocketAddrs};
@@ -17,11 +17,11 @@ use vltava_protocol::types::Millis;
 /// The kinds of file systems that matter to a log.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum FileSystem {
-    /// Memory: gone with the machine's power.
+    /// In memory: lost when the machine stops.
     Memory,
     /// The writable layer of a container: gone with the container.
     Container,
-    /// Another machine's disk.
+    /// A network file system.
     Network,
     /// Anything else.
     Disk,
@@ -31,7 +31,7 @@ pub(super) enum FileSystem {
 #[derive(Clone, Copy, Debug)]
 pub(super) struct Volume {
     pub(super) kind: FileSystem,
-    /// Tells one from another.
+    /// The device id, which identifies the file system.
     pub(super) device: u64,
     pub(super) bytes: u64,
     pub(super) free_bytes: u64,
@@ -43,13 +43,13 @@ pub(super) trait Host {
     fn addresses(&self, host: &str) -> Vec<IpAddr>;
     /// The name that a node advertises where its configuration has none.
     fn own_name(&self) -> String;
-    /// Takes a port as a node does, and gives it back at once.
+    /// Binds a port as a node does, and releases it at once.
     fn try_port(&self, address: SocketAddr) -> io::Result<()>;
     /// The most files that a process may open.
     fn open_files_max(&self) -> u64;
     /// The wall clock.
     fn now(&self) -> Millis;
-    /// Whether the system has set its clock by others; none if it does not say.
+    /// Whether the system clock is synchronised; none if the system does not say.
     fn is_clock_set(&self) -> Option<bool>;
     /// The file system of an existing directory.
     fn volume(&self, directory: &Path) -> io::Result<Volume>;

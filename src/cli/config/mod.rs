@@ -90,7 +90,7 @@ impl Findings {
     }
 }
 
-/// Runs the command. The process's exit code.
+/// Runs the command and returns the exit code.
 pub(super) fn run(arguments: &[String]) -> i32 {
     match CONFIG.parse(arguments) {
         Ok(parsed) if parsed.command == "docs" => {
@@ -116,8 +116,7 @@ fn check(parsed: &Parsed) -> i32 {
     match sources.and_then(|sources| sources.load_with_all_errors()) {
         Ok(config) => examine(&config, file, &System, &mut findings),
         Err(errors) => {
-            let next =
-                "put this right and check again: the other checks need settings that are valid";
+            let next = "fix this and check again: the other checks need valid settings";
             errors.into_iter().for_each(|error| findings.error(error, next));
         }
     }
@@ -146,7 +145,7 @@ fn examine(config: &Config, file: &str, machine: &dyn Host, findings: &mut Findi
     limits(machine, findings);
 }
 
-/// The console, the schema registry, master keys and remote storage, by the node's own checks.
+/// Checks the console, the schema registry, master keys and remote storage, with the node's own checks.
 fn parts(config: &Config, machine: &dyn Host, findings: &mut Findings) {
     let found = rehearse(config, &|host| machine.addresses(host).first().copied());
     for error in found.errors {

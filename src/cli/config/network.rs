@@ -1,4 +1,5 @@
-//! Ports, advertised names and the quorum: whether clients and other nodes will find this node, and it them.
+//! Checks ports, advertised names and the quorum: whether clients and other nodes will find this node, and it will find
+//! them.
 
 use std::collections::BTreeSet;
 use std::io::ErrorKind;
@@ -43,14 +44,14 @@ fn overlap(one: &str, other: &str) -> bool {
     one == other || [one, other].iter().any(|host| matches!(*host, "" | "0.0.0.0"))
 }
 
-/// Why a port cannot be taken, and the next step.
+/// Why a port cannot be bound, and the next step.
 fn refusal(machine: &dyn Host, host: &str, port: u16) -> Option<(String, String)> {
     let everywhere = [IpAddr::V6(Ipv6Addr::UNSPECIFIED), IpAddr::V4(Ipv4Addr::UNSPECIFIED)];
     let mut addresses = match host {
         "" | "0.0.0.0" => everywhere.to_vec(),
         host => machine.addresses(host),
     };
-    // Java's choice, and the node's.
+    // Prefer IPv4, as Java and the node do.
     addresses.sort_by_key(|address| !address.is_ipv4() && !address.is_unspecified());
     let Some(first) = addresses.first() else {
         return Some((
@@ -70,8 +71,8 @@ fn refusal(machine: &dyn Host, host: &str, port: u16) -> Option<(String, String)
             format!("`ss -ltnp 'sport = :{port}'` shows the process: stop it, or choose another port"),
         ),
         ErrorKind::AddrNotAvailable => (
-            format!("{first} is no address of this machine"),
-            "leave the host out of listeners, and write the outer address into advertised.listeners"
+            format!("{first} is not an address of this machine"),
+            "leave the host out of listeners, and write the external address into advertised.listeners"
                 .to_owned(),
         ),
         ErrorKind::PermissionDenied => (
@@ -105,7 +106,7 @@ fn is_alone(config: &Config) -> bool {
     config.is_broker() && config.is_controller() && voters.max(servers) < 2
 }
 
-/// Checks the addresses that others are told.
+/// Checks the advertised addresses.
 pub(super) fn addresses(config: &Config, machine: &dyn Host, findings: &mut Findings) {
     let is_spread = controllers(config).iter().any(|host| !is_loopback(host));
     let is_alone = is_alone(config);
@@ -124,7 +125,7 @@ pub(super) fn addresses(config: &Config, machine: &dyn Host, findings: &mut Find
         let name = &listener.name;
         if is_loopback(&host) {
             let cause = format!(
-                "advertised.listeners: {name} is {host}, which every machine takes for itself"
+                "advertised.listeners: {name} is {host}, a loopback address that other machines cannot use"
             );
             let next = "write the name of this machine that others know";
             match is_spread && !is_alone {

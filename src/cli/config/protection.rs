@@ -9,7 +9,7 @@ use vltava_security::listener::ListenerSecurity;
 use vltava_security::outbound::Outbound;
 
 const DAY_MS: Millis = 86_400_000;
-/// A certificate that ends sooner is due for renewal.
+/// A certificate that expires within this many days is due for renewal.
 const SOON_DAYS: Millis = 30;
 
 /// Reads everything that protects the listeners, and looks at the certificates.
@@ -31,7 +31,7 @@ pub(super) fn check(config: &Config, machine: &dyn Host, findings: &mut Findings
             }
         }
     }
-    // The settings are the same, so that a second message would say the same.
+    // Skip this if a listener has failed already: the settings are the same, and so would be the message.
     if let Some(why) = Outbound::load(config).err().filter(|_| is_whole) {
         findings.error(
             format!("this node cannot connect to others: {why}"),
@@ -58,7 +58,9 @@ fn certificates(
             );
         } else if days < SOON_DAYS {
             findings.warning(
-                format!("{listener}: the certificate of {subject} ends in {days} days, on {end}"),
+                format!(
+                    "{listener}: the certificate of {subject} expires in {days} days, on {end}"
+                ),
                 next,
             );
         }

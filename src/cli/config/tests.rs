@@ -1,4 +1,4 @@
-//! Each finding on a machine that is made up, but for its directories.
+//! Tests of each finding, on a fake machine with real directories.
 
 use std::io;
 use std::net::{IpAddr, SocketAddr};
@@ -101,7 +101,7 @@ fn node(settings: &[(&str, &str)]) -> Node {
     Node { dir, config }
 }
 
-/// The findings, but for the one on /tmp, where the tests have their folders.
+/// The findings, except the one about /tmp, where the tests have their folders.
 fn findings(config: &Config, machine: &Fake) -> Vec<(Level, String)> {
     let mut findings = Findings::default();
     examine(config, "server.properties", machine, &mut findings);
@@ -118,7 +118,7 @@ fn only(config: &Config, machine: &Fake, level: Level, words: &str) {
 }
 
 #[test]
-fn a_sound_node_has_no_findings() {
+fn a_valid_node_has_no_findings() {
     let found = findings(&node(&[]).config, &Fake::default());
     assert!(found.is_empty(), "{found:?}");
 }
@@ -189,7 +189,7 @@ fn a_machine_that_is_not_ready_is_found_out() {
     let behind = Fake { now: Clock::System.now() - hour, ..usual() };
     check(behind, Level::Warning, "s behind");
     check(Fake { now: hour, ..usual() }, Level::Error, "years behind");
-    // Its ports are its own, then.
+    // The ports of a running node are its own, so they are not reported.
     check(Fake { is_locked: true, taken: &[9092], ..usual() }, Level::Warning, "uses");
 }
 
@@ -205,8 +205,14 @@ fn optional_parts_that_would_end_the_start_are_found() {
     let tiered = ("remote.log.storage.system.enable", "true");
     for (settings, words) in [
         ([console, ("schema.registry.listener", ":8080")], "has the port of console.listener"),
-        ([console, ("console.security.protocol", "SSL")], "the console cannot be protected"),
-        ([registry, ("schema.registry.broker.listener", "NONE")], "is no listener of this broker"),
+        (
+            [console, ("console.security.protocol", "SSL")],
+            "cannot set up TLS or logins for the console",
+        ),
+        (
+            [registry, ("schema.registry.broker.listener", "NONE")],
+            "is not a listener of this broker",
+        ),
         ([registry, ("encryption.keys.location", "/no/such/keys")], "encryption.keys.location"),
         ([tiered, ("remote.log.storage.manager.class.name", "NoSuchClass")], "NoSuchClass"),
     ] {
@@ -218,7 +224,7 @@ fn optional_parts_that_would_end_the_start_are_found() {
 }
 
 #[test]
-fn a_directory_may_only_lack_its_disk() {
+fn a_missing_directory_may_be_an_unmounted_disk() {
     let node = node(&[]);
     std::fs::remove_dir_all(node.dir.path().join("data")).expect("it is there");
     let mut findings = Findings::default();
@@ -267,7 +273,7 @@ fn certificate(dir: &Path, year: i32) -> String {
 }
 
 #[test]
-fn certificates_are_looked_at() {
+fn certificates_are_checked() {
     let dir = tempfile::tempdir().expect("a folder");
     let found = |file: &str| {
         let settings = [

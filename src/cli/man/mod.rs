@@ -62,11 +62,14 @@ fn program() -> Page {
     page.paragraph(ABOUT);
     page.verbatim(super::USAGE);
     page.section("SIGNALS");
-    page.entry("SIGTERM, SIGINT", "A node hands over its work, closes its logs and ends.");
+    page.entry("SIGTERM, SIGINT", "A node hands over its work, closes its logs and exits.");
     page.entry("SIGQUIT", "A node writes the state of all its actors to its log.");
     page.section("ENVIRONMENT");
     page.entry("RUST_LOG", "The levels of a node's log, such as info,vltava::group=debug.");
-    page.entry("VLTAVA_NUM_PARTITIONS", "Sets num.partitions, and so for every other setting.");
+    page.entry(
+        "VLTAVA_NUM_PARTITIONS",
+        "Sets num.partitions. Every other setting has such a variable too.",
+    );
     page.section("SEE ALSO");
     page.paragraph("vltava.properties(5), and vltava-COMMAND(1) for each command");
     page
@@ -90,7 +93,7 @@ fn summary(help: &[&str]) -> String {
             .any(|start| part.starts_with(start))
     };
     let paragraphs = help.iter().flat_map(|text| text.split("\n\n"));
-    // In Kafka's tables the description is the line above the head.
+    // In Kafka's tables the description is the line above the header.
     let described = paragraphs.map(|part| part.split("\nOption ").next().unwrap_or_default());
     let mut found = described.filter(|part| !is_list(part)).map(first_sentence);
     found.find(|text| !text.is_empty()).unwrap_or_else(|| "a tool of Kafka".to_owned())
@@ -128,7 +131,7 @@ mod tests {
     }
 
     #[test]
-    fn summaries() {
+    fn summaries_come_from_the_help_texts() {
         let of = |name: &str| {
             let (_, help) = HELP.iter().find(|(known, _)| *known == name).expect("a command");
             summary(help)
@@ -141,7 +144,7 @@ mod tests {
     }
 
     #[test]
-    fn written_into_a_folder() {
+    fn pages_are_written_into_a_folder() {
         let dir = tempfile::tempdir().expect("a folder");
         let into = dir.path().join("new/man").display().to_string();
         assert_eq!(run(std::slice::from_ref(&into)), 0);

@@ -62,7 +62,7 @@ impl Page {
     }
 
     fn begin_paragraph(&mut self) {
-        // The head of a section begins one.
+        // A section heading already begins a paragraph.
         if !self.text.lines().next_back().is_some_and(|line| line.starts_with(".SH ")) {
             self.line(".PP");
         }
@@ -89,7 +89,7 @@ fn expand(line: &str) -> String {
     expanded
 }
 
-/// Text without a meaning in roff. Dashes and quotes stay those that can be typed.
+/// Escapes text for roff. Dashes and quotes stay the ASCII ones that can be typed.
 fn escape(text: &str) -> String {
     let mut escaped = String::with_capacity(text.len());
     if text.starts_with(['.', '\'']) {
@@ -114,7 +114,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_page() {
+    fn a_page_is_rendered_as_roff() {
         let mut page = Page::new("a-b", 1, "does b");
         page.section("OPTIONS");
         page.entry("--c", "It isn't \\n.");

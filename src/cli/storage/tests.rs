@@ -53,7 +53,7 @@ fn wrong_arguments_get_kafkas_messages() {
 }
 
 #[test]
-fn questions_are_answered_as_by_kafka() {
+fn queries_are_answered_as_by_kafka() {
     for (line, text) in [
         (
             "version-mapping",

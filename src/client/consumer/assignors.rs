@@ -4,8 +4,8 @@ use std::collections::BTreeMap;
 
 use vltava_protocol::types::PartitionId;
 
-/// A member, in the order of the strategies: static members come first, by their instance ids. Their member ids change
-/// with each start, and their partitions should not.
+/// A member's sort key: static members come first, by instance id, because their member ids change with each restart
+/// and their partitions should not.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub(super) struct Name {
     is_dynamic: bool,

@@ -1,5 +1,5 @@
-//! Fetched bytes as records, from a position on and without those of aborted transactions. Records are borrowed, never
-//! copied.
+//! Iterates over the records in fetched bytes, from a position on, skipping aborted transactions. Records are borrowed,
+//! never copied.
 
 use std::collections::BTreeSet;
 use std::ops::ControlFlow;
@@ -11,7 +11,7 @@ use vltava_protocol::types::{LeaderEpoch, Offset, TopicPartition};
 use vltava_protocol::wire::messages::fetch::AbortedTransaction;
 use vltava_protocol::wire::records::{BatchHeader, ControlType, Record, RecordsError, split};
 
-/// The largest size of an unpacked batch, in bytes, unless the caller has a limit of its own.
+/// The largest decompressed size of a batch, in bytes, unless the caller has its own limit.
 const UNPACKED_BYTES_MAX: usize = 1 << 30;
 
 /// The part of a fetch response that belongs to one partition.
@@ -32,7 +32,7 @@ impl Chunk {
         Self { place, position, bytes, aborted: None }
     }
 
-    /// The same without the records of these transactions.
+    /// Skips the records of these aborted transactions.
     pub fn without(self, aborted: Option<Vec<AbortedTransaction>>) -> Self {
         Self { aborted, ..self }
     }
@@ -42,7 +42,7 @@ impl Chunk {
         self.bytes.len()
     }
 
-    /// The offset behind the last record.
+    /// The offset after the last record.
     pub fn end(&self) -> Result<Offset, ClientError> {
         let mut end = self.position;
         for batch in split(&self.bytes) {
@@ -58,7 +58,7 @@ impl Chunk {
         last.map_or(-1, |header| header.partition_leader_epoch)
     }
 
-    /// The ranges of offsets that have records, in order. Only batches that lack some are unpacked.
+    /// The offset ranges that have records, in order. Only batches with offset gaps are decompressed.
     pub fn filled(&self) -> Result<Vec<(Offset, Offset)>, ClientError> {
         let mut ranges: Vec<(Offset, Offset)> = Vec::new();
         let mut add = |first: Offset, last: Offset| match ranges.last_mut() {
@@ -83,8 +83,8 @@ impl Chunk {
         Ok(ranges)
     }
 
-    /// Calls `see` with each record and the header of its batch, until it breaks. Returns the offset behind the last
-    /// record that `see` has taken.
+    /// Calls `see` with each record and its batch header, until `see` breaks. Returns the offset after the last record
+    /// that `see` accepted.
     pub fn records(
         &self,
         see: impl FnMut(&BatchHeader, &Record<'_>) -> ControlFlow<()>,
@@ -92,7 +92,7 @@ impl Chunk {
         self.records_within(UNPACKED_BYTES_MAX, see)
     }
 
-    /// The same, but a batch that unpacks to more than `bytes_max` is an error.
+    /// Like `records`, but a batch that decompresses to more than `bytes_max` is an error.
     pub fn records_within(
         &self,
         bytes_max: usize,
@@ -140,8 +140,8 @@ impl Chunk {
                     }
                 }
             }
-            // Compaction may have removed the batch's last records: going on behind the last one left would fetch the
-            // same batch for ever.
+            // Compaction may have removed the batch's last records: resuming after the last remaining one would fetch
+            // the same batch forever.
             next = next.max(header.next_offset());
         }
         Ok(next)

@@ -25,7 +25,7 @@ use vltava_protocol::wire::stored::consumer_protocol::{
     ConsumerProtocolAssignment, ConsumerProtocolSubscription, TopicPartition as TopicPartitions,
 };
 
-/// The time beyond the rebalance timeout in which an answer must come that waits for the other members.
+/// The time added to the rebalance timeout when waiting for a response that depends on the other members.
 const REBALANCE_MARGIN: Duration = Duration::from_secs(5);
 
 /// See the module.
@@ -38,11 +38,12 @@ pub(super) struct ClassicMember {
     /// Whether topics that are missing may be created.
     allow_auto_create_topics: bool,
     assignors: Vec<Assignor>,
-    /// Without a generation while the group does not know the member.
+    /// The member's id and generation. It has no generation while the group does not know the member.
     committer: Committer,
     /// Whether this member assigns the partitions.
     is_leader: bool,
-    /// The topics that this member has assigned without subscribing to them, and their numbers of partitions then.
+    /// The topics that this member assigned as leader without subscribing to them, with their partition counts at that
+    /// time.
     topics_of_others: BTreeMap<String, i32>,
     /// Whether the group rebalances and waits for this member to join again.
     is_rebalancing: bool,
@@ -165,7 +166,7 @@ impl ClassicMember {
         Ok(joined)
     }
 
-    /// The longest wait for an answer that needs all members.
+    /// The timeout for a response that waits for all members.
     fn rebalance_wait(&self) -> Duration {
         let timeout_ms = u64::try_from(self.rebalance_timeout_ms).unwrap_or(0);
         Duration::from_millis(timeout_ms) + REBALANCE_MARGIN
@@ -304,7 +305,7 @@ impl ClassicMember {
             request.member_id = member_id;
         }
         if let Err(error) = connection.send(&request, version).await {
-            tracing::debug!(%error, "the coordinator did not confirm that the member leaves");
+            tracing::debug!(%error, "the coordinator did not confirm that the member has left the group");
         }
     }
 

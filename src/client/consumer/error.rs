@@ -1,4 +1,4 @@
-//! The errors of a consumer that a further poll does not mend.
+//! The errors of a consumer that polling again does not fix.
 
 use std::fmt;
 

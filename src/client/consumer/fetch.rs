@@ -1,7 +1,7 @@
 //! Fetch requests, and their responses as chunks.
 //!
-//! Each request names the epochs of its leaders and of the last records. So a former leader refuses it, and a leader
-//! whose log was truncated says where the consumer must go on (KIP-320).
+//! Each request carries the leader epochs and the epochs of the last fetched records. So a former leader rejects it,
+//! and a leader whose log was truncated says where to resume (KIP-320).
 
 use std::collections::BTreeMap;
 
@@ -66,7 +66,7 @@ impl Consumer {
     fn request(&self, asked: &Positions, version: i16) -> FetchRequest {
         let partition = |&(place, &(fetch_offset, epoch)): &(&TopicPartition, &(Offset, _))| {
             let current_leader_epoch = self.cluster.leader_epoch(place);
-            // Only another leader can lack records. A topic that was made anew must answer "out of range".
+            // Only a newer leader can have truncated the log. A re-created topic must respond with "out of range".
             let is_checked = epoch < current_leader_epoch && version >= LAST_EPOCH_VERSION_MIN;
             FetchPartition {
                 partition: place.partition,
@@ -99,7 +99,7 @@ impl Consumer {
         }
     }
 
-    /// Takes in the response to a fetch from the positions `asked`.
+    /// Buffers the response to a fetch from the positions `asked`.
     pub(super) fn buffer_response(
         &mut self,
         asked: &Positions,

@@ -1,9 +1,8 @@
 //! The meaning of a fetch that brings no records although its offset is below the partition's end.
 //!
-//! Mostly the records are on their way: from remote storage, from a shared object, or behind a quota. Rarely the log
-//! has offsets without records there, which no batch leads over. Only the broker knows which. A reader asks by an empty
-//! tagged field of its request, and the broker answers by one of the partition. Other clients get the same bytes as
-//! from Kafka.
+//! Usually the records are only delayed: by remote storage, a shared object, or a quota. Rarely the log has an offset
+//! gap that no batch spans. Only the broker knows which. A reader asks with an empty tagged field in its request, and
+//! the broker answers with a tagged field in the partition's response. Other clients get the same bytes as from Kafka.
 
 use crate::{ClientError, Connection};
 use vltava_protocol::types::{Millis, Offset, TopicPartition};
@@ -20,7 +19,7 @@ const TAG: u32 = 30_307;
 const TAGS_VERSION_MIN: i16 = 12;
 /// The timestamp that means the beginning of a local log, and the first version of ListOffsets that has it.
 const EARLIEST_LOCAL: (Millis, i16) = (-4, 8);
-/// The number of topics in DescribeConfigs.
+/// The resource type of topics in DescribeConfigs.
 const TOPIC: i8 = 2;
 const DISKLESS: &str = "diskless.enable";
 
@@ -31,7 +30,7 @@ pub fn ask(request: &mut FetchRequest, version: i16) {
     }
 }
 
-/// Whether a request has that question.
+/// Whether a request asks the broker to explain empty partitions.
 pub fn is_asked(request: &FetchRequest) -> bool {
     request.unknown_tags.iter().any(|(tag, _)| tag == TAG)
 }
@@ -47,11 +46,11 @@ fn attached(partition: &PartitionData) -> Option<Offset> {
     Some(Offset::from_be_bytes(body.try_into().ok()?))
 }
 
-/// The offset from which to go on after `answer`, which has no records for a fetch of `wanted`. Its start means to ask
-/// again. Its end is the partition's end for this reader, as `answer` has it.
+/// The offset at which to resume after `answer`, an empty response to a fetch of `wanted`. `wanted.start` means to
+/// fetch again; `wanted.end` is the partition's end for this reader, according to `answer`.
 ///
-/// Kafka and earlier releases do not answer the question. They hold back no record of a log on their own disk, so there
-/// the gap counts if the leader confirms that the partition is such a log at this offset.
+/// Kafka and earlier releases do not send the tagged field. They never hold back records on their local disk, so the
+/// gap is skipped if the leader confirms that this offset is in a local log.
 pub async fn next_offset(
     leader: &Connection,
     at: &TopicPartition,
@@ -155,7 +154,7 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn the_word_of_the_broker_counts() {
+    async fn the_brokers_tagged_field_decides() {
         assert_eq!(next(Some(5), 0, Ok(None)).await, 5);
         assert_eq!(next(Some(7), 8, Ok(Some("true"))).await, 7);
         assert_eq!(next(Some(99), 0, Ok(None)).await, 9);

@@ -1,7 +1,7 @@
 //! A member of a group, of whichever protocol the settings ask for.
 //!
-//! After a change a classic member joins again and gets all partitions anew. A member of the consumer protocol receives
-//! its new assignment with a heartbeat.
+//! After a change, a classic member rejoins and receives its whole assignment again. A member of the consumer protocol
+//! receives its new assignment with a heartbeat.
 
 use tokio::time::Instant;
 
@@ -75,7 +75,7 @@ impl Member {
         }
     }
 
-    /// Takes in a change of the topics or of their partitions. Whether the member must join again for it.
+    /// Handles a change of the topics or of their partitions. Returns whether the member must rejoin.
     pub(super) fn rejoins_for(&mut self, topics: Vec<String>) -> bool {
         match self {
             Self::Classic(member) => member.rejoins_for(&topics),

@@ -4,7 +4,7 @@
 //! One task drives it. A member's heartbeats are sent while [`Consumer::poll`] waits. A caller that needs long for
 //! a chunk works within [`Consumer::run_while_heartbeating`], or the group would remove the member.
 //!
-//! A round retries nothing: an error that may pass is left to the next round, so that a lost node does not delay the
+//! A poll round retries nothing: a transient error is left to the next round, so that a lost node does not delay the
 //! records of the others.
 
 mod assignors;
@@ -43,7 +43,7 @@ use vltava_protocol::types::{NodeId, Offset, TopicPartition};
 
 /// The longest wait for the coordinator when a consumer ends.
 pub const CLOSE_WAIT: Duration = Duration::from_secs(5);
-/// The pause before a failed request is tried again.
+/// The backoff before a failed request is retried.
 pub const RETRY: Duration = Duration::from_millis(100);
 
 /// A change of the assignment.
@@ -51,7 +51,7 @@ pub const RETRY: Duration = Duration::from_millis(100);
 pub enum Event {
     /// The member has got these partitions.
     Assigned(Vec<TopicPartition>),
-    /// It has given these back.
+    /// The member has given these partitions back.
     Revoked(Vec<TopicPartition>),
 }
 
@@ -65,8 +65,8 @@ pub struct Consumer {
     assigned: bool,
     /// The start of the next fetch, by partition.
     positions: BTreeMap<TopicPartition, Position>,
-    /// The positions to commit: behind the last record that the caller has consumed. With automatic commits, a
-    /// partition without such a record stands where its reading began.
+    /// The positions to commit: after the last record that the caller consumed. With auto-commit, a partition with
+    /// nothing consumed has its starting position.
     consumed: Positions,
     last_commit: Instant,
     /// The topics and partitions of the latest metadata.
@@ -74,8 +74,8 @@ pub struct Consumer {
     /// The time of the next metadata request.
     next_refresh: Instant,
     fetches: JoinSet<Fetched>,
-    /// The nodes with a fetch under way, and the positions that it asks for. There is one at a time, since the next
-    /// begins at the end of its response.
+    /// The nodes with a fetch in flight, and its positions. Each node has at most one, since the next fetch starts
+    /// where the response ends.
     fetching: BTreeMap<NodeId, Positions>,
     /// The time when each partition last brought records.
     served: BTreeMap<TopicPartition, Instant>,
@@ -149,8 +149,8 @@ impl Consumer {
         self.buffer.drain(..).collect()
     }
 
-    /// Makes `chunk` the next one to be handed out. No poll may lie between its taking and this: the partition may
-    /// belong to another member after one.
+    /// Makes `chunk` the next one to be returned. Do not poll between taking and putting back a chunk: a poll may move
+    /// the partition to another member.
     pub fn put_back(&mut self, chunk: Chunk) {
         self.buffered_bytes += chunk.size();
         self.buffer.push_front(chunk);
@@ -171,7 +171,7 @@ impl Consumer {
         self.assigned.then(|| self.positions.keys().cloned().collect())
     }
 
-    /// Whether each assigned partition has an offset to read at, or can have none until the caller chooses one.
+    /// Whether each assigned partition has a fetch offset, or cannot have one until the caller seeks.
     pub fn has_positions(&self) -> bool {
         self.positions.values().all(|position| match position {
             Position::At(..) => true,
@@ -197,7 +197,7 @@ impl Consumer {
     pub async fn run_while_heartbeating<T>(&mut self, work: impl Future<Output = T>) -> T {
         let mut work = std::pin::pin!(work);
         loop {
-            // Some duties, such as joining again, only the next poll can do: do not spin until then.
+            // Only the next poll can do some tasks, such as rejoining: do not spin until then.
             let wake = self.next_due().max(Instant::now() + RETRY);
             tokio::select! {
                 biased;
@@ -253,7 +253,7 @@ impl Consumer {
         self.member.as_ref().map_or(commit, |member| member.next_heartbeat().min(commit))
     }
 
-    /// Leaves an error that may pass to the next round, which begins with new metadata. Returns all others.
+    /// Leaves a transient error to the next round, which starts with fresh metadata. Returns all other errors.
     async fn handle_outcome(
         &mut self,
         outcome: Result<(), ConsumerError>,
@@ -262,7 +262,7 @@ impl Consumer {
         match outcome {
             Ok(()) => Ok(()),
             Err(ConsumerError::Client(error)) if is_transient(&error) => {
-                tracing::debug!(%error, "tried again");
+                tracing::debug!(%error, "a consumer request failed and will be retried");
                 self.pause(end).await;
                 self.next_refresh = Instant::now();
                 Ok(())
@@ -315,8 +315,8 @@ impl Consumer {
         self.forget();
     }
 
-    /// Commits while the partitions are still assigned, if that is automatic. If it fails, the next owner reads some
-    /// records again, so a coordinator that moves is waited for.
+    /// With auto-commit, commits while the partitions are still assigned. Waits for a coordinator that is moving,
+    /// because after a failed commit the next owner reads some records again.
     async fn commit_before_revoking(&mut self) {
         if self.settings.auto_commit
             && !matches!(tokio::time::timeout(CLOSE_WAIT, self.commit()).await, Ok(Ok(())))
@@ -367,7 +367,7 @@ impl Consumer {
         let mut pause = Pause::until(self.settings.commit_timeout);
         loop {
             match self.commit_once().await {
-                // A deleted topic does not come back, and the offsets of the others were taken.
+                // A deleted topic does not come back, and the offsets of the other topics were committed.
                 Err(error) if error.code() == Some(ErrorCode::UnknownTopicOrPartition) => {
                     return Err(error.into());
                 }
@@ -383,7 +383,7 @@ impl Consumer {
             self.events.push_back(Event::Revoked(self.positions.keys().cloned().collect()));
         }
         if tokio::time::timeout(CLOSE_WAIT, self.leave()).await.is_err() {
-            tracing::warn!("the group was not told of the end");
+            tracing::warn!("timed out leaving the consumer group");
         }
         self.member = None;
         self.forget();

@@ -167,7 +167,7 @@ impl ModernMember {
         };
         let Ok(connection) = cluster.group_coordinator(&self.group).await else { return };
         if let Err(error) = connection.ask(&request).await {
-            tracing::debug!(%error, "the coordinator did not confirm that the member leaves");
+            tracing::debug!(%error, "the coordinator did not confirm that the member has left the group");
         }
     }
 

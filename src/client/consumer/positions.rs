@@ -34,7 +34,7 @@ impl From<Start> for Position {
 }
 
 impl Consumer {
-    /// Has the reading of a partition go on at `start`. False if the partition is not assigned.
+    /// Seeks a partition to `start`. Returns false if the partition is not assigned.
     pub fn seek_to(&mut self, place: &TopicPartition, start: Start) -> bool {
         if !self.positions.contains_key(place) {
             return false;
@@ -54,8 +54,8 @@ impl Consumer {
         self.positions.extend(places.iter().map(|place| (place.clone(), position)));
     }
 
-    /// Moves the position of a partition without reading. Automatic commits take the new offset, also where no record
-    /// follows: else the group would begin at the end again, and skip the records that came in between.
+    /// Moves a partition's position without reading. Auto-commit stores the new offset even if no record follows:
+    /// otherwise the group would reset to the end again and skip the records written in between.
     pub(super) fn seek(&mut self, place: TopicPartition, position: Position) {
         match position {
             Position::At(offset, epoch) if self.settings.auto_commit => {
@@ -83,7 +83,7 @@ impl Consumer {
                 Ok(found) => {
                     for (place, offset) in found {
                         match offset {
-                            // No record is that young: begin with the next one.
+                            // No record is that recent: start at the end of the log.
                             Ok(..0) => self.seek(place, Position::Time(LATEST)),
                             Ok(offset) => self.seek(place, Position::At(offset, -1)),
                             Err(error) => self.skip([&place], error)?,
@@ -122,7 +122,7 @@ impl Consumer {
         time.ok_or_else(|| ConsumerError::NoOffset(place.clone()))
     }
 
-    /// Skips partitions until new metadata names their leaders, if that may help against `error`.
+    /// Skips partitions until fresh metadata names their leaders, if `error` is transient.
     pub(super) fn skip<'a>(
         &mut self,
         places: impl IntoIterator<Item = &'a TopicPartition>,
@@ -133,7 +133,7 @@ impl Consumer {
         if !is_transient(&error) && !error.code().is_some_and(|code| may_pass.contains(&code)) {
             return Err(error.into());
         }
-        tracing::debug!(%error, "partitions are passed over");
+        tracing::debug!(%error, "skipping partitions until the next metadata refresh");
         for place in places {
             self.cluster.forget_leader(place);
         }

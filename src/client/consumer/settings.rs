@@ -37,7 +37,7 @@ pub enum Start {
 pub enum Reset {
     /// At the first record.
     Earliest,
-    /// Behind the last record.
+    /// After the last record.
     Latest,
     /// At the first record that is younger than this (KIP-1106).
     Younger(Millis),
@@ -49,7 +49,7 @@ impl Reset {
         match self {
             Self::Earliest => EARLIEST,
             Self::Latest => LATEST,
-            // Times below zero have a meaning of their own.
+            // Negative timestamps have special meanings in ListOffsets.
             Self::Younger(age) => now.saturating_sub(age).max(0),
         }
     }
@@ -85,7 +85,7 @@ pub struct Settings {
     pub heartbeat_interval: Duration,
     /// The time in which all members must join again after a change.
     pub rebalance_timeout_ms: i32,
-    /// None makes a missing offset an error.
+    /// `auto.offset.reset`. None makes a missing offset an error.
     pub reset: Option<Reset>,
     /// Whether records of transactions are read only once they are committed.
     pub committed_only: bool,
@@ -109,7 +109,7 @@ pub struct Settings {
     pub max_wait_ms: i32,
     /// `fetch.min.bytes`.
     pub min_bytes: i32,
-    /// The size of buffered chunks from which on no more is fetched.
+    /// Fetching stops while the buffered chunks have at least this many bytes.
     pub buffered_bytes_max: usize,
 }
 
@@ -148,7 +148,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn an_age_is_a_time_since_1970() {
+    fn a_reset_by_age_becomes_an_epoch_timestamp() {
         assert_eq!(Reset::Younger(7).time(10), 3);
         assert_eq!(Reset::Younger(7).time(1), 0);
     }

@@ -15,7 +15,7 @@ use vltava_protocol::java::Pattern;
 use vltava_protocol::types::TopicPartition;
 use vltava_runtime::blocking::spawn_blocking;
 
-/// The age of metadata without a topic or a partition's leader at which it is asked for again.
+/// How soon metadata is refreshed when it lacks a topic or a partition's leader.
 const INCOMPLETE_REFRESH: Duration = Duration::from_millis(500);
 
 /// The topics to subscribe to, and their partitions.
@@ -25,7 +25,7 @@ pub(super) struct Found {
     partitions: Vec<TopicPartition>,
 }
 
-/// The topics whose names match the pattern `text`, among partitions that are in order.
+/// The topics whose names match the pattern `text`. The partitions in `all` must be sorted.
 fn matching(text: &str, all: &[TopicPartition]) -> Result<Found, ConsumerError> {
     let invalid = || ConsumerError::Pattern(format!("{text} is an invalid regex."));
     let (pattern, mut found) = (Pattern::new(text).ok_or_else(invalid)?, Found::default());
@@ -126,8 +126,8 @@ impl Consumer {
         Ok(found)
     }
 
-    /// The partitions of these topics as far as they exist, or of all topics; in order. `exclude.internal.topics`
-    /// decides whether Kafka's own are among all.
+    /// The existing partitions of these topics, or of all topics, sorted. `exclude.internal.topics` decides whether
+    /// "all" includes internal topics.
     async fn partitions_of(
         &mut self,
         topics: Option<Vec<String>>,

@@ -22,7 +22,7 @@ const OF_TLS: [&str; 15] = [
     "truststore.password",
     "truststore.type",
 ];
-/// The same for a login, after `sasl.`.
+/// The settings that a SASL login reads, after `sasl.`.
 const OF_LOGIN: [&str; 28] = [
     "jaas.config",
     "kerberos.min.time.before.relogin",
@@ -82,7 +82,7 @@ impl Link {
         Ok(())
     }
 
-    /// `SSL://` before an address protects nothing, and nobody must believe that it does.
+    /// Rejects a prefix such as `SSL://` before an address: it has no effect, but looks as if it enabled TLS.
     fn check_prefixes(&self, servers: &str) -> Result<(), String> {
         let named = list_items(servers)
             .filter_map(|item| SecurityProtocol::from_name(Address::parse(item).ok()?.protocol))

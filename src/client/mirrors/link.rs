@@ -1,4 +1,4 @@
-//! A link: the way to another cluster, and the rules for all that is mirrored from it. Values only.
+//! A link: the connection settings for a source cluster, and the rules for everything mirrored from it. Values only.
 
 use std::collections::BTreeMap;
 use std::fmt;
@@ -12,24 +12,25 @@ pub const BOOTSTRAP: &str = "bootstrap.servers";
 pub const PROTOCOL: &str = "security.protocol";
 /// The bytes per second that each broker fetches over the link.
 pub const THROTTLE: &str = "mirror.throttle.bytes.per.second";
-/// The time between two looks at the source's leaders and partitions.
+/// The interval between refreshes of the source's leaders and partitions.
 pub const REFRESH_MS: &str = "mirror.metadata.refresh.interval.ms";
-/// The time between two copies of settings, ACLs and offsets.
+/// The interval between syncs of settings, ACLs and offsets.
 pub const SYNC_MS: &str = "mirror.sync.interval.ms";
 /// Whether quotas are copied.
 pub const QUOTAS: &str = "mirror.quotas.enable";
 /// Whether schemas are copied.
 pub const SCHEMAS: &str = "mirror.schemas.enable";
-/// Whether a mirror cuts the records that its source has lost, instead of failing.
+/// Whether a mirror truncates the records that its source has lost, instead of failing.
 pub const FOLLOW_LOSSES: &str = "mirror.follow.source.losses";
 /// The topic of the source's schema registry.
 pub const SCHEMAS_TOPIC: &str = "mirror.schemas.topic";
-/// The address and the principal of the user with whose rights the copier writes. Brokers set it, and never list it.
+/// The address and principal of the user whose rights the metadata sync uses. Brokers set it, and never list it.
 pub const OWNER: &str = "mirror.owner";
 
 /// The topics that may be mirrored although the source has their records in object storage.
 pub const REMOTE_TOPICS: &str = "mirror.remote.topics.include";
-/// The settings that put a topic's records there, also those of other vendors, each with the word for such a topic.
+/// The topic settings, also of other vendors, that put records in object storage, each with the name for that kind of
+/// topic.
 pub const REMOTE_SWITCHES: [(&str, &str); 4] = [
     ("diskless.enable", "diskless"),
     ("remote.storage.enable", "tiered"),
@@ -52,16 +53,16 @@ const FILTERS: [&str; 8] = [
     "mirror.acls.exclude",
 ];
 const PROTOCOLS: [&str; 4] = ["PLAINTEXT", "SSL", "SASL_PLAINTEXT", "SASL_SSL"];
-/// The ends of those names of TLS and SASL whose values may be shown. All others count as secrets.
+/// The suffixes of the TLS and SASL settings whose values may be shown. All others count as secrets.
 const OPEN_ENDS: [&str; 7] =
     [".mechanism", ".location", ".type", ".algorithm", ".protocol", ".protocols", ".name"];
-/// The secrets that reach the source, or a token for it.
+/// The secrets that are sent to the source, or used to get a token for it.
 const CREDENTIALS: [&str; 3] = [
     "sasl.jaas.config",
     "sasl.oauthbearer.assertion.private.key.passphrase",
     "sasl.oauthbearer.client.credentials.client.secret",
 ];
-/// The starts of the names that decide who gets those secrets, and in which form.
+/// The prefixes of the settings that decide where and how the credentials are sent.
 const WAY: [&str; 6] = [
     BOOTSTRAP,
     PROTOCOL,
@@ -87,7 +88,7 @@ pub struct Link {
 }
 
 impl fmt::Debug for Link {
-    /// Without the settings, which have secrets.
+    /// Omits the settings, which contain secrets.
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         write!(f, "Link({})", self.name)
     }
@@ -102,7 +103,7 @@ pub fn is_secret(key: &str) -> bool {
     is_of_security(key) && !OPEN_ENDS.iter().any(|end| key.ends_with(end))
 }
 
-/// The word for a topic with these settings, if its records are in object storage.
+/// The name for this kind of topic, if its settings put its records in object storage.
 pub fn remote_kind<'a>(setting: impl Fn(&str) -> Option<&'a str>) -> Option<&'static str> {
     let is_on = |key: &str| setting(key).is_some_and(|it| it.trim().eq_ignore_ascii_case("true"));
     REMOTE_SWITCHES.into_iter().find(|(key, _)| is_on(key)).map(|(_, kind)| kind)
@@ -111,7 +112,7 @@ pub fn remote_kind<'a>(setting: impl Fn(&str) -> Option<&'a str>) -> Option<&'st
 /// The regular expressions of a list. A comma within any brackets, or in a quotation, is part of its expression.
 fn expressions(list: &str) -> Vec<&str> {
     let (mut found, mut from, mut at) = (Vec::new(), 0, 0);
-    // The end of the innermost brackets is the last.
+    // The expected closing brackets, innermost last.
     let mut open: Vec<char> = Vec::new();
     while let Some(letter) = list[at..].chars().next() {
         at += letter.len_utf8();
@@ -127,7 +128,7 @@ fn expressions(list: &str) -> Vec<&str> {
             _ if is_in_class => {}
             '[' => {
                 open.push(']');
-                // A bracket that comes first is a member.
+                // A `]` at the start of a character class is a literal.
                 at += ["]", "^]"].iter().find(|it| rest.starts_with(**it)).map_or(0, |it| it.len());
             }
             '(' => open.push(')'),
@@ -161,7 +162,7 @@ impl Filter {
         self.include.is_empty()
     }
 
-    /// Whether `name` is chosen. It is not if an expression is too large to tell.
+    /// Whether `name` passes the filter. False if an expression is too large to evaluate.
     pub fn matches(&self, name: &str) -> bool {
         self.include.iter().any(|pattern| pattern.is_match(name) == Ok(true))
             && self.exclude.iter().all(|pattern| pattern.is_match(name) == Ok(false))
@@ -212,7 +213,9 @@ impl Link {
         }
         let bytes: usize = self.settings.iter().map(|(key, value)| key.len() + value.len()).sum();
         if bytes > LINK_BYTES_MAX {
-            return Err(format!("All settings together have at most {LINK_BYTES_MAX} bytes."));
+            return Err(format!(
+                "The settings of a cluster mirror may have at most {LINK_BYTES_MAX} bytes in total."
+            ));
         }
         let servers = self.get(BOOTSTRAP).unwrap_or_default();
         let is_address = |item: &str| Address::parse(item).is_ok_and(|it| !it.host.is_empty());
@@ -225,8 +228,8 @@ impl Link {
         self.settings.iter().try_for_each(|(key, value)| self.check_one(key, value))
     }
 
-    /// Checks a change from `before` by a request with the settings `given`. Whoever changes the way to the source must
-    /// know the credentials: the brokers would send them to any server.
+    /// Checks a change from `before` by a request with the settings `given`. Changing how the source is reached
+    /// requires the credentials again: otherwise the brokers could be made to send them to any server.
     pub fn check_change(&self, before: &Self, given: &[&str]) -> Result<(), String> {
         let is_of_way = |key: &str| WAY.iter().any(|start| key.starts_with(start));
         let changed = given.iter().find(|key| is_of_way(key) && self.get(key) != before.get(key));
@@ -245,7 +248,7 @@ impl Link {
             let is_valid = value.trim().parse::<i64>().is_ok_and(|number| number >= least);
             return is_valid
                 .then_some(())
-                .ok_or(format!("{key} must be a number from {least} on."));
+                .ok_or(format!("{key} must be a number of at least {least}."));
         }
         if [QUOTAS, SCHEMAS, FOLLOW_LOSSES].contains(&key) {
             let is_valid = value.trim().to_ascii_lowercase().parse::<bool>().is_ok();

@@ -18,9 +18,10 @@ use vltava_protocol::wire::messages::incremental_alter_configs::{
 pub const TOPICS_MAX: usize = 1_000;
 /// The most starts or previews that are sent in one request: the broker asks the source about them before it answers.
 const STARTS_MAX: usize = 100;
-/// The refusal of a topic that must be sent again without the others. Earlier releases give it to all but single ones.
+/// The error for a topic that must be sent again in a request of its own. Earlier releases return it for every request
+/// with several topics.
 pub const SEND_ALONE: &str = "A request changes one cluster mirror or one topic.";
-/// The same for a preview.
+/// The error for a preview that must be requested on its own.
 pub const ASK_ALONE: &str = "A request describes one resource of cluster mirrors.";
 
 /// The result of each topic.
@@ -31,8 +32,8 @@ pub async fn change(cluster: &mut Cluster, topics: &[String], action: Action) ->
     send(cluster, topics.iter().map(|topic| change_of(topic, action)).collect(), TOPICS_MAX).await
 }
 
-/// [`super::start`] for many topics, without a look at their records. Unless [`Start::truncate`] is given, a partition
-/// fails that would lose some.
+/// [`super::start`] for many topics, without a preview. A partition that would lose records fails, unless
+/// [`Start::truncate`] is given.
 pub async fn start(
     cluster: &mut Cluster,
     link: &str,
@@ -102,7 +103,7 @@ fn add_losses(
     result: DescribeConfigsResult,
 ) -> Result<(), ClientError> {
     ClientError::check(result.error_code, result.error_message)?;
-    // The parts of a partition's loss follow its total.
+    // A partition's total loss comes first, then its breakdown.
     for entry in result.configs {
         if let Ok(partition) = entry.name.trim_end_matches(":parts").parse() {
             let (known, told) =

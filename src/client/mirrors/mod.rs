@@ -3,16 +3,16 @@
 //! The requests of KIP-1279 are not final, so these are IncrementalAlterConfigs and DescribeConfigs, with kinds of
 //! resources that Kafka does not have. [`link`] has the settings of a link, [`state`] those of topics and partitions.
 
-pub mod copier;
 mod effect;
 pub mod link;
+pub mod link_sync;
 pub mod many;
 pub mod state;
 
 use std::collections::BTreeMap;
 
-use self::copier::{CopierStatus, Outcome, Part};
 use self::link::Link;
+use self::link_sync::{Outcome, Part, SyncStatus};
 use self::state::{Described, Loss, Mirror, Status};
 use crate::{ClientError, Cluster};
 use vltava_protocol::error::ErrorCode;
@@ -24,21 +24,21 @@ use vltava_protocol::wire::messages::incremental_alter_configs::{
     AlterConfigsResource, AlterableConfig, IncrementalAlterConfigsRequest,
 };
 
-/// The kind of resource of a link, by its name.
+/// The resource type of a link, addressed by name.
 pub const LINK: i8 = 100;
-/// The kind of a mirrored topic, by its name.
+/// The resource type of a mirrored topic, addressed by name.
 pub const TOPIC: i8 = 101;
-/// The kind of a broker's report: of a topic by its id, or of a partition by `id:number`. It is described by the
-/// name of a link, for the last round of its copier.
+/// The resource type of a broker's report on a topic (by id) or a partition (by `id:number`). Describing it with a
+/// link's name returns that link's last sync round.
 pub const REPORT: i8 = 102;
-/// The kind of the records that a start would remove, by `link:topic`; those of a recovery by `:topic`.
+/// The resource type for previewing the records that a start (`link:topic`) or a recovery (`:topic`) would remove.
 pub const PREVIEW: i8 = 103;
 
 /// The entry that names the change.
 pub const ACTION: &str = "action";
 /// The entry that allows the removal of records.
 pub const TRUNCATE: &str = "truncate";
-/// The entry of a copier's status that has the link's user at the source.
+/// The entry of a sync status that holds the link's user name at the source.
 pub const SOURCE_USER: &str = "source.user";
 
 /// A change of a mirrored topic.
@@ -46,15 +46,15 @@ pub const SOURCE_USER: &str = "source.user";
 pub enum Action {
     /// Copies nothing for now.
     Pause,
-    /// Goes on after a pause, or calls a stop in order off.
+    /// Resumes after a pause, or cancels a graceful stop.
     Resume,
-    /// Stops in order: when the source confirms that all has arrived, and no transaction is open.
+    /// Stops gracefully: once the source confirms that all records have arrived and no transaction is open.
     Stop,
-    /// Stops at once, without the source.
+    /// Fails over: stops without contacting the source.
     StopNow,
     /// Tries failed partitions again.
     Recover,
-    /// The same, and allows them to remove records that the source does not share.
+    /// Retries failed partitions, and lets them remove records that the source does not have.
     RecoverAndTruncate,
 }
 
@@ -67,7 +67,7 @@ pub struct Start {
     pub replication_factor: Option<i16>,
 }
 
-/// Whether `kind` is one of the kinds of resources here.
+/// Whether `kind` is one of the resource types of mirrors.
 pub const fn is_of_mirrors(kind: i8) -> bool {
     matches!(kind, LINK..=PREVIEW)
 }
@@ -138,8 +138,8 @@ pub async fn delete(cluster: &mut Cluster, link: &str) -> Result<(), ClientError
     send(cluster, resource_with::<&str>((LINK, link), "delete", [])).await
 }
 
-/// Begins to mirror a topic, which is created if it is missing. An existing one keeps the records that it shares with
-/// the source: this is the way back. If it has others, nothing changes without [`Start::truncate`].
+/// Starts mirroring a topic, and creates it if it is missing. An existing topic keeps the records that it shares with
+/// the source, which allows failback. If it has other records, nothing changes without [`Start::truncate`].
 pub async fn start(
     cluster: &mut Cluster,
     link: &str,
@@ -169,7 +169,7 @@ fn start_of(link: &str, topic: &str, options: Start) -> AlterConfigsResource {
     resource_with((TOPIC, topic), "start", entries)
 }
 
-/// Asks for a change. A stop goes on after the response: [`describe`] tells when it is finished.
+/// Requests a change. A stop continues after the response: [`describe`] tells when it is finished.
 pub async fn change(cluster: &mut Cluster, topic: &str, action: Action) -> Result<(), ClientError> {
     send(cluster, change_of(topic, action)).await
 }
@@ -214,17 +214,17 @@ pub async fn list(cluster: &mut Cluster) -> Result<Vec<Link>, ClientError> {
     Ok(links.into_iter().map(|(name, settings)| Link { name, settings }).collect())
 }
 
-/// The last round of each part of a link's copier.
-pub async fn copier_status(cluster: &mut Cluster, link: &str) -> Result<CopierStatus, ClientError> {
+/// The last sync round of a link, for each kind of metadata.
+pub async fn copier_status(cluster: &mut Cluster, link: &str) -> Result<SyncStatus, ClientError> {
     require_vltava(cluster).await?;
     let request = question(REPORT, link);
     let mut all = entries(cluster.ask(&request).await?)?;
-    // The copier moves when brokers come and go.
+    // The sync moves to another broker when brokers join or leave.
     for id in cluster.node_ids().await? {
         let Ok(connection) = cluster.node(id).await else { continue };
         all.extend(connection.ask(&request).await.and_then(entries).unwrap_or_default());
     }
-    let mut status = CopierStatus::default();
+    let mut status = SyncStatus::default();
     for (name, text) in all {
         let part = Part::ALL.into_iter().find(|part| part.name() == name);
         if let Some((part, outcome)) = part.zip(Outcome::decode(&text)) {
@@ -244,7 +244,8 @@ pub async fn source_user(cluster: &mut Cluster, link: &str) -> Result<Option<Str
     Ok(all.into_iter().find(|(name, _)| name == SOURCE_USER).map(|(_, user)| user))
 }
 
-/// A topic's entry has its name, and is followed by those of its partitions, `topic:number`.
+/// Parses topics from entries. A topic's entry has its name, and is followed by those of its partitions,
+/// `topic:number`.
 fn topics_in(entries: Vec<(String, String)>) -> Vec<Described> {
     let mut topics: Vec<Described> = Vec::new();
     for (name, text) in entries {
@@ -270,7 +271,7 @@ pub async fn stored(
     Ok(topics_in(entries(response)?))
 }
 
-/// The same with the offsets and lags of all leaders that answer.
+/// Like [`stored`], plus the offsets and lags from all leaders that respond.
 pub async fn describe(
     cluster: &mut Cluster,
     topic: Option<&str>,
@@ -297,7 +298,8 @@ pub async fn describe(
     Ok(topics)
 }
 
-/// The number of offsets that [`Action::RecoverAndTruncate`] would remove from each partition that is not cut yet.
+/// The number of offsets that [`Action::RecoverAndTruncate`] would remove from each partition that is not truncated
+/// yet.
 pub async fn preview_recovery(
     cluster: &mut Cluster,
     topic: &str,

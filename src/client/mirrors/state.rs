@@ -28,7 +28,7 @@ pub fn plain_reason(reason: &str) -> String {
     each.map(|one| if one.is_control() { ' ' } else { one }).collect()
 }
 
-/// How far a mirrored topic has come. It refuses writes in all phases but the last.
+/// The phase of a mirrored topic. It rejects writes in all phases but the last.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub enum Phase {
     /// Records are copied.
@@ -36,9 +36,10 @@ pub enum Phase {
     Mirroring,
     /// Nothing is copied.
     Paused,
-    /// A stop in order copies the last records. It can still be called off.
+    /// A graceful stop is copying the last records. It can still be cancelled.
     Draining,
-    /// The source is left behind: transactions are aborted, and its producers are forgotten.
+    /// The topic is being detached from the source: open transactions are aborted, and the source's producers are
+    /// forgotten.
     Sealing,
     /// An ordinary topic again.
     Stopped,
@@ -70,7 +71,7 @@ pub struct Mirror {
     pub source_cluster: String,
     /// The topic's id at the source; zero if the source has no topic ids.
     pub source_topic: TopicId,
-    /// Counts the starts in both directions, to tell the later of two stops.
+    /// Counts mirror starts in both directions, to decide which of two stops is the later.
     pub generation: i64,
     /// Whether the partitions may remove the records outside of their [`Stored::keep`].
     pub may_cut: bool,
@@ -79,7 +80,7 @@ pub struct Mirror {
 }
 
 impl Mirror {
-    /// The text.
+    /// Encodes it as `name=value` lines.
     pub fn encode(&self) -> String {
         let mut text = String::new();
         put(&mut text, "link", Some(&self.link));
@@ -92,7 +93,7 @@ impl Mirror {
         text
     }
 
-    /// Reads a text. An unknown phase counts as a pause, in which nothing changes.
+    /// Parses the encoded form. An unknown phase counts as paused, in which nothing changes.
     pub fn decode(text: &str) -> Option<Self> {
         let name: String = field(text, "phase")?;
         let known = Phase::NAMES.into_iter().find(|(_, known)| *known == name);
@@ -111,7 +112,7 @@ impl Mirror {
 /// The end of a part of a log.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Point {
-    /// The offset behind its last record.
+    /// The offset after its last record.
     pub offset: Offset,
     /// The leader epoch of that record; −1 without records.
     pub epoch: LeaderEpoch,
@@ -132,7 +133,7 @@ impl Point {
     }
 }
 
-/// The place at which a partition has left its source.
+/// The position at which a partition stopped mirroring.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Stop {
     /// The end of the mirrored records: its offset is the first that has not arrived.
@@ -149,10 +150,10 @@ pub struct Stop {
     pub is_sealed: bool,
 }
 
-/// The place of the records that a partition has cut last.
+/// Where the records of a partition's last truncation are set aside.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Aside {
-    /// The time of their removal, by the wall clock.
+    /// The wall-clock time at which they will be deleted.
     pub until: Millis,
     /// The broker that has them.
     pub broker: NodeId,
@@ -173,24 +174,24 @@ impl Aside {
     }
 }
 
-/// The offsets that a cut removes from a partition.
+/// The number of offsets that a truncation removes from a partition.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct Loss {
-    /// Those before the source's log start offset.
+    /// The offsets before the source's log start offset.
     pub head: i64,
-    /// Those at the end of the log.
+    /// The offsets at the end of the log.
     pub tail: i64,
     /// Whether the tail is the whole log, which is then copied again.
     pub is_whole: bool,
 }
 
 impl Loss {
-    /// All of them.
+    /// The sum of head and tail.
     pub const fn total(self) -> i64 {
         self.head.saturating_add(self.tail)
     }
 
-    /// The text.
+    /// Encodes it as text.
     pub fn encode(self) -> String {
         format!("head={}\ntail={}\nwhole={}\n", self.head, self.tail, self.is_whole)
     }
@@ -208,28 +209,30 @@ impl Loss {
 /// The part of a mirrored partition's state that is in the metadata.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Stored {
-    /// The part of its log that it may keep; none once all replicas have cut the rest.
+    /// The end of the part of the log that may be kept; none once all replicas have truncated the rest.
     pub keep: Option<Point>,
     /// The first offset of that part, if the source starts later and the link follows its retention.
     pub keep_from: Option<Offset>,
-    /// Whether the link's settings allow this one cut.
+    /// Whether the link's settings allow this one truncation.
     pub may_cut: bool,
-    /// The part that a failed partition could go on with. Only a recovery with truncation makes it [`Stored::keep`].
+    /// The point from which a failed partition could continue. Only a recovery with truncation makes it
+    /// [`Stored::keep`].
     pub proposed: Option<Point>,
     /// The reason why it has failed.
     pub failure: Option<String>,
-    /// Its stop, from the time when it takes no more records.
+    /// The partition's stop position, set once it accepts no more mirrored records.
     pub stop: Option<Stop>,
     /// The offsets at the source's start that retention had deleted here at a graceful stop.
     pub expired: Option<i64>,
-    /// For a compacted topic: a time whose records had all arrived, by the wall clock. There may be a later one.
+    /// For a compacted topic: a wall-clock time up to which all records had arrived. It may not be the latest such
+    /// time.
     pub caught_up_at: Option<Millis>,
-    /// The records of its last cut.
+    /// Where the records of its last truncation are set aside.
     pub aside: Option<Aside>,
 }
 
 impl Stored {
-    /// The part that the plan of a start may set.
+    /// Keeps only the fields that a start request may set.
     pub fn planned(self) -> Self {
         Self { keep: self.keep, keep_from: self.keep_from, ..Self::default() }
     }
@@ -240,7 +243,7 @@ impl Stored {
         Self { keep, proposed: None, failure: None, ..self }
     }
 
-    /// The text.
+    /// Encodes it as `name=value` lines.
     pub fn encode(&self) -> String {
         let mut text = String::new();
         put(&mut text, "keep", self.keep.map(Point::text));
@@ -264,7 +267,7 @@ impl Stored {
         text
     }
 
-    /// Reads a text.
+    /// Parses the encoded form.
     pub fn decode(text: &str) -> Self {
         let transaction = |both: &str| {
             let (id, first) = both.split_once('@')?;
@@ -298,7 +301,7 @@ impl Stored {
 /// The state of a partition, by the names of KIP-1279.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum State {
-    /// Its replicas cut the records that the source does not share.
+    /// Its replicas truncate the records that the source does not have.
     LogAlignment,
     /// Its leader epoch must first rise above the source's.
     EpochFencing,
@@ -310,7 +313,7 @@ pub enum State {
     Stopping,
     /// It accepts writes.
     Stopped,
-    /// It waits to be recovered, or stopped at once.
+    /// It waits for a recovery or a failover.
     Failed,
 }
 
@@ -346,13 +349,13 @@ pub struct Status {
     pub lag_ms: Option<Millis>,
     /// The time of the source's last good answer, by the wall clock.
     pub contact_at: Option<Millis>,
-    /// The reason why it does not get on. It tries again by itself.
+    /// The reason why the partition makes no progress. It retries by itself.
     pub problem: Option<String>,
     /// Whether its leader epoch is not above the source's yet.
     pub is_fencing: bool,
     /// The bytes that this leader has mirrored.
     pub bytes: u64,
-    /// The offsets that this leader has cut.
+    /// The number of offsets that this leader has truncated.
     pub cut: i64,
     /// The offsets that the source has deleted before this leader could fetch them.
     pub missed: i64,
@@ -378,7 +381,7 @@ impl Status {
         Some(self.source_end?.saturating_sub(self.end?).max(0))
     }
 
-    /// The text, without the number.
+    /// Encodes it as `name=value` lines, without the partition number.
     pub fn encode(&self) -> String {
         let mut text = self.stored.encode();
         put(&mut text, "leader", self.leader);
@@ -428,7 +431,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn states_survive_their_text() {
+    fn states_round_trip_through_text() {
         for (phase, _) in Phase::NAMES {
             let mirror = Mirror { link: "east".to_owned(), phase, ..Mirror::default() };
             assert_eq!(Mirror::decode(&mirror.encode()), Some(mirror));

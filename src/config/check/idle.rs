@@ -32,9 +32,9 @@ mod tests {
             idle(&config).collect::<Vec<_>>(),
             [
                 "group.classic.heartbeat.wait.max.ms has no effect: heartbeats are answered at once",
-                "listener.name.plaintext.ssl.provider has no effect: TLS is a part of the program",
-                "num.io.threads has no effect: the program sees to its threads, buffers and queues itself",
-                "remote.log.storage.manager.class.path has no effect: tiered storage is a part of the program",
+                "listener.name.plaintext.ssl.provider has no effect: TLS is built in",
+                "num.io.threads has no effect: Vltava sizes its threads, buffers and queues itself",
+                "remote.log.storage.manager.class.path has no effect: tiered storage is built in",
             ]
         );
     }

@@ -9,9 +9,8 @@ use vltava_protocol::types::list_items;
 /// Refuses security settings that cannot be satisfied.
 pub(super) fn check(config: &Config) -> Checked {
     check_inter_broker_login(config)?;
-    let not_yet = |key: &str, value: &str| {
-        format!("{key}={value} asks for what is not there yet: leave {key} out")
-    };
+    let not_yet =
+        |key: &str, value: &str| format!("{key}={value} is not supported yet: leave {key} out");
     check_authorizer(config)?;
     for (key, class) in [
         ("create.topic.policy.class.name", config.create_topic_policy_class_name()),
@@ -45,9 +44,7 @@ fn check_authorizer(config: &Config) -> Checked {
     let class = config.authorizer_class_name();
     demand(
         class.is_empty() || class == STANDARD_AUTHORIZER,
-        format!(
-            "authorizer.class.name={class} asks for what is not there: only {STANDARD_AUTHORIZER} is"
-        ),
+        format!("authorizer.class.name={class} is not supported: only {STANDARD_AUTHORIZER} is"),
     )?;
     for user in config.super_users().filter(|_| config.has_authorizer()) {
         demand(

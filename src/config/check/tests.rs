@@ -37,7 +37,7 @@ fn changed(changes: &str) -> Result<Config, String> {
 }
 
 #[test]
-fn kafkas_answers_are_ours() {
+fn results_match_kafkas() {
     let mut lines = CASES.lines();
     let mut different = Vec::new();
     while let (Some(changes), Some(answer)) = (lines.next(), lines.next()) {
@@ -60,7 +60,7 @@ fn unsupported_settings_are_refused_with_a_reason() {
         ),
         (
             "authorizer.class.name=com.example.Authorizer",
-            "authorizer.class.name=com.example.Authorizer asks for what is not there: only \
+            "authorizer.class.name=com.example.Authorizer is not supported: only \
              org.apache.kafka.metadata.authorizer.StandardAuthorizer is",
         ),
         (
@@ -87,7 +87,7 @@ fn settings_that_secure_nothing_get_a_warning() {
         [
             "sasl.enabled.mechanisms secures nothing: no listener speaks SASL",
             "ssl.client.auth secures nothing: no listener speaks SSL",
-            "super.users means nothing without authorizer.class.name",
+            "super.users has no effect without authorizer.class.name",
         ]
     );
     assert!(!config.has_authorizer());
@@ -131,7 +131,7 @@ fn controllers_that_would_refuse_each_other_get_a_warning() {
 }
 
 #[test]
-fn strange_keys_are_taken_with_a_word() {
+fn unknown_keys_are_accepted_with_a_warning() {
     let config = changed(
         "num.partition=3 zookeeper.connect=h:1 super.users=User:a wholly.foreign.thing=1 \
          listener.name.ext.ssl.keystore.location=/x",
@@ -143,7 +143,7 @@ fn strange_keys_are_taken_with_a_word() {
             "unknown setting num.partition: did you mean num.partitions?",
             "unknown setting wholly.foreign.thing",
             "zookeeper.connect is no longer a setting: ZooKeeper is gone: metadata lives in the controllers' quorum",
-            "super.users means nothing without authorizer.class.name",
+            "super.users has no effect without authorizer.class.name",
         ]
     );
     assert_eq!(config.get("num.partition").as_deref(), Some("3"));
@@ -183,9 +183,9 @@ fn no_cleaner_thread_at_all_is_refused() {
     assert!(refused.ends_with("Log cleaner threads should be at least 1"), "{refused}");
 }
 
-/// Each example is a configuration that a node accepts, without a remark.
+/// Each example is a configuration that a node accepts without a warning.
 #[test]
-fn the_examples_are_sound() {
+fn the_examples_are_valid() {
     let mut files =
         vec![PathBuf::from(vltava_testing::repository_file("config/server.properties"))];
     let secured =

@@ -3,7 +3,7 @@
 use super::{Checked, demand};
 use crate::server::Config;
 
-/// The only keeper of remote log metadata.
+/// The only supported remote log metadata manager.
 const TOPIC_BASED: &str =
     "org.apache.kafka.server.log.remote.metadata.storage.TopicBasedRemoteLogMetadataManager";
 
@@ -20,7 +20,7 @@ pub(super) fn check(config: &Config) -> Checked {
     demand(
         class == TOPIC_BASED,
         format!(
-            "remote.log.metadata.manager.class.name={class} asks for what is not there: only {TOPIC_BASED} is"
+            "remote.log.metadata.manager.class.name={class} is not supported: only {TOPIC_BASED} is"
         ),
     )?;
     if let Some(name) = config.remote_log_metadata_manager_listener_name() {
@@ -34,7 +34,7 @@ pub(super) fn check(config: &Config) -> Checked {
             ),
         )?;
     }
-    // A change has its own check, in other words.
+    // Dynamic changes have their own check, with different messages.
     let dynamic = config.overlay_given();
     match dynamic.default.is_empty() && dynamic.broker.is_empty() {
         true => config.check_local_retention(),

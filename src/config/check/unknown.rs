@@ -40,7 +40,7 @@ fn remark(name: &str) -> Option<String> {
     }
     if let Some(synonym) = keys::find(TOPIC, key).and_then(|key| topic_synonyms(key.name).first()) {
         let synonym = synonym.name;
-        return Some(format!("{name} is a setting of single topics: {synonym} is the one for all"));
+        return Some(format!("{name} is a topic setting: the broker-wide default is {synonym}"));
     }
     Some(match nearest(key, 3) {
         Some(near) => format!("unknown setting {name}: did you mean {prefix}{near}?"),
@@ -115,7 +115,7 @@ mod tests {
             (
                 "retention.ms",
                 Some(
-                    "retention.ms is a setting of single topics: log.retention.ms is the one for all",
+                    "retention.ms is a topic setting: the broker-wide default is log.retention.ms",
                 ),
             ),
             ("log.dri", Some("unknown setting log.dri: did you mean log.dir?")),

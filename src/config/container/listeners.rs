@@ -3,7 +3,7 @@
 use super::Map;
 use vltava_protocol::types::{Address, list_items};
 
-/// The listeners of a node that is told nothing about a cluster, unless it is told about its listeners.
+/// Adds the default listeners of a single node without cluster settings, unless listeners are configured.
 pub(super) fn of_single(settings: &mut Map) {
     const PROTOCOLS: &str = "CONTROLLER:PLAINTEXT,PLAINTEXT:PLAINTEXT,PLAINTEXT_HOST:PLAINTEXT,SSL:SSL,\
                              SASL_PLAINTEXT:SASL_PLAINTEXT,SASL_SSL:SASL_SSL";

@@ -1,6 +1,6 @@
-//! The users of a node in the place of `bitnami/kafka`, from its variables. Settings that are given win.
+//! The SASL users of a node that replaces `bitnami/kafka`, from its variables. Explicit settings win.
 //!
-//! That image gives every user without a password the same one, which the whole world knows. Here nobody has it.
+//! That image gives every user without a password the same publicly known one. Vltava has no default password.
 
 use super::protection::{insert, protocols, value};
 use super::{Map, Start};
@@ -148,7 +148,7 @@ impl Users<'_> {
         Some((self.name(role), password.to_owned()))
     }
 
-    /// The user by whom this node logs in at `listener`; none if other settings see to that.
+    /// The user as which this node logs in at `listener`; none if other settings provide it.
     fn needed(&self, role: &Role, listener: &str) -> Result<Option<User>, String> {
         let mechanism = setting(self.settings, role.mechanism);
         // The mechanism is GSSAPI unless one is named.
@@ -170,7 +170,7 @@ impl Users<'_> {
         if let Some(client) = self.clients.iter().find(|(client, _)| *client == name) {
             return Ok(Some(client.clone()));
         }
-        // SCRAM stores the password of the first start, and each start has another secret.
+        // Only for PLAIN: SCRAM stores the password of the first start, and the secret changes with each start.
         if let Some(secret) = self.secret.filter(|_| mechanism == "PLAIN") {
             return Ok(Some((name, secret.to_owned())));
         }

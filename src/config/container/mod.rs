@@ -1,6 +1,6 @@
 //! The variables and mounted files of a container, as the settings of a node.
 //!
-//! Three images have set the habits of Compose files: `apache/kafka`, `confluentinc/cp-kafka`, and `bitnami/kafka`,
+//! Compose files follow the conventions of three images: `apache/kafka`, `confluentinc/cp-kafka`, and `bitnami/kafka`,
 //! whose variables begin with `KAFKA_CFG_`. A file that was written for one of them starts a node here too.
 //!
 //! Read [`start`] first. `listeners` completes what the images derive, `protection` finds certificates, and
@@ -26,7 +26,7 @@ pub type Map = BTreeMap<String, String>;
 /// Reads a file of the container; none if there is no such file.
 pub type Read<'a> = &'a dyn Fn(&str) -> Option<Vec<u8>>;
 
-/// The image whose rules hold.
+/// The Kafka image whose conventions apply.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Image {
     /// `apache/kafka`.
@@ -122,7 +122,7 @@ pub struct Start {
 /// The id of a cluster whose nodes are given none. It is the same in each of them, as in `apache/kafka`.
 const CLUSTER_ID: &str = "5L6g3nShT-eMCtK--X86sw";
 
-/// Settings of a node that is told nothing of a cluster. Those of listeners are in `listeners`.
+/// The settings of a single node without cluster settings. Its listeners are in `listeners`.
 const SINGLE: [(&str, &str); 4] = [
     ("controller.listener.names", "CONTROLLER"),
     ("controller.quorum.bootstrap.servers", "localhost:9093"),
@@ -130,8 +130,8 @@ const SINGLE: [(&str, &str); 4] = [
     ("process.roles", "broker,controller"),
 ];
 
-/// Settings of Kafka's own `server.properties` that are not the defaults. `bitnami/kafka` begins with that file, and
-/// `apache/kafka` if it is told nothing.
+/// The non-default settings in Kafka's packaged `server.properties`. `bitnami/kafka` starts from that file, and so does
+/// `apache/kafka` if no settings are given.
 const PACKAGED: [(&str, &str); 5] = [
     ("offsets.topic.replication.factor", "1"),
     ("share.coordinator.state.topic.min.isr", "1"),
@@ -162,7 +162,7 @@ pub fn start(image: Image, variables: &Map, read: Read<'_>, secret: &str) -> Res
     start.initial_controllers = filled("KAFKA_INITIAL_CONTROLLERS");
     let file = mounted(image, variables, read)?;
     if let Some(file) = file.clone().filter(|_| image == Image::Bitnami) {
-        // There a file of one's own turns all variables off.
+        // In `bitnami/kafka`, a mounted file disables all variables.
         start.settings = file;
         find_jaas_file(variables, &mut start.settings, read);
     } else {
@@ -213,9 +213,7 @@ fn add_packaged(start: &mut Start) {
     }
     if !single.is_empty() && !is_only_controller(start) {
         let names = single.join(", ");
-        start
-            .warnings
-            .push(format!("as in bitnami/kafka, these are 1 unless they are set: {names}"));
+        start.warnings.push(format!("as in bitnami/kafka, these settings default to 1: {names}"));
     }
 }
 
@@ -272,7 +270,7 @@ fn prepared(image: Image, variables: &Map, read: Read<'_>) -> Result<Map, String
         {
             prepared.insert(name.clone(), value.clone());
         }
-        // One underscore is a dot, but for two names of listeners.
+        // A single underscore means a dot, except in two listener names.
         let renamed =
             name.replace("SASL_SSL_", "SASL__SSL_").replace("SASL_PLAINTEXT_", "SASL__PLAINTEXT_");
         if name.starts_with("KAFKA_CFG_LISTENER_NAME_") && renamed != name {

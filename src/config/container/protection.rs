@@ -1,4 +1,4 @@
-//! Certificates of a container, found by the rules of each image. Settings that are given win.
+//! Finds a container's certificates by the conventions of each image. Explicit settings win.
 
 use super::{Image, Map, Read, text};
 use vltava_protocol::types::list_items;

@@ -33,7 +33,7 @@ fn answer(config: &Config, case: &str) -> Result<(), ApiError> {
 }
 
 #[test]
-fn kafkas_answers_are_ours() {
+fn results_match_kafkas() {
     let config = node();
     let mut lines = CASES.lines();
     let mut different = Vec::new();
@@ -106,7 +106,7 @@ fn reporters_in_the_file_forbid_no_change() {
 }
 
 #[test]
-fn stored_settings_that_nobody_could_set_now_are_passed_over() {
+fn invalid_stored_settings_are_skipped() {
     let stored = [
         ("advertised.listeners", "PLAINTEXT://h:1"),
         ("log.retention.ms", "5"),

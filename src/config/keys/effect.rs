@@ -1,6 +1,6 @@
 //! The keys of Kafka that do nothing here, and those that are refused, each with the reason. All others are in effect.
 //!
-//! A key that a listener's or a group's prefix precedes has the effect of the key itself.
+//! A key with a listener's or a group's prefix has the same effect as the plain key.
 
 use super::listener_key;
 
@@ -11,11 +11,11 @@ pub enum Effect {
     Full,
     /// Every valid value is accepted, and changes nothing, for this reason.
     Nothing(&'static str),
-    /// A value that asks for something is refused, for this reason.
+    /// A value that enables the feature is refused, for this reason.
     Refused(&'static str),
 }
 
-/// Keys, or prefixes of keys (which end with a dot), by a reason.
+/// Keys, or key prefixes (which end with a dot), grouped by reason.
 type Reasons = &'static [(&'static str, &'static [&'static str])];
 
 const NO_PLUG_INS: &str = "there are no plug-ins";
@@ -33,7 +33,7 @@ const REFUSED: Reasons = &[(
 const IDLE: Reasons = &[
     (NO_PLUG_INS, &["group.share.dlq.manager.class.name"]),
     (
-        "the program sees to its threads, buffers and queues itself",
+        "Vltava sizes its threads, buffers and queues itself",
         &[
             "background.threads",
             "delete.records.purgatory.purge.interval.requests",
@@ -76,7 +76,7 @@ const IDLE: Reasons = &[
         ],
     ),
     (
-        "tiered storage is a part of the program",
+        "tiered storage is built in",
         &[
             "remote.log.metadata.manager.class.name",
             "remote.log.metadata.manager.class.path",
@@ -115,25 +115,28 @@ const IDLE: Reasons = &[
         ],
     ),
     (
-        "the log has no such lines",
+        "the controller does not log the performance of its events",
         &[
             "controller.performance.always.log.threshold.ms",
             "controller.performance.sample.period.ms",
         ],
     ),
     (
-        "controller.quorum.request.timeout.ms and request.timeout.ms hold instead",
+        "controller.quorum.request.timeout.ms and request.timeout.ms apply instead",
         &["controller.socket.timeout.ms"],
     ),
     (
-        "another node has two seconds to accept a connection",
+        "the timeout for connecting to another node is fixed at two seconds",
         &["socket.connection.setup.timeout.max.ms", "socket.connection.setup.timeout.ms"],
     ),
     (
         "a controller's listeners open at the start, and a broker's when it can serve",
         &["early.start.listeners"],
     ),
-    ("a node goes on trying", &["log.dir.failure.timeout.ms", "server.max.startup.time.ms"]),
+    (
+        "a node keeps retrying without a time limit",
+        &["log.dir.failure.timeout.ms", "server.max.startup.time.ms"],
+    ),
     (
         "a commit waits as long as the coordinator leads its partition",
         &["offsets.commit.timeout.ms"],
@@ -144,7 +147,7 @@ const IDLE: Reasons = &[
     ),
     ("LZ4 has one level here, the fastest", &["compression.lz4.level"]),
     (
-        "TLS is a part of the program",
+        "TLS is built in",
         &[
             "ssl.keymanager.algorithm",
             "ssl.provider",
@@ -153,11 +156,11 @@ const IDLE: Reasons = &[
         ],
     ),
     (
-        "Kerberos is a part of the program, which fetches a ticket when a connection needs it",
+        "Kerberos is built in, and fetches a ticket when a connection needs it",
         &["sasl.kerberos.kinit.cmd", "sasl.kerberos.ticket.renew.jitter"],
     ),
     (
-        "a token is renewed after four fifths of its life",
+        "a token is renewed after four fifths of its lifetime",
         &[
             "sasl.login.refresh.buffer.seconds",
             "sasl.login.refresh.min.period.seconds",
@@ -174,7 +177,7 @@ const IDLE: Reasons = &[
     ),
     ("it is for Kafka's own tests", &["internal."]),
     (
-        "there are no unfinished versions",
+        "there are no unstable versions",
         &["unstable.api.versions.enable", "unstable.feature.versions.enable"],
     ),
     (
@@ -283,7 +286,7 @@ mod tests {
             .collect();
         assert!(accessors.len() > 100, "the accessors are not understood");
         let (mut literals, mut calls) = (BTreeSet::new(), BTreeSet::new());
-        // Some accessors are for others in the same file.
+        // Some accessors are used only by other accessors in the same file.
         let shared = source.split_once("\nimpl Config {").expect("the last part").1.to_owned();
         for text in users().into_iter().chain([shared]) {
             literals.extend(text.split('"').map(str::to_owned));
@@ -310,7 +313,7 @@ mod tests {
                 Effect::Full if !is_read => {
                     wrong.push(format!("{} has no effect: name the reason in this file", key.name));
                 }
-                // The level is read and handed on to an encoder that has none.
+                // The LZ4 level is read and passed to an encoder that has no levels.
                 Effect::Nothing(_) if is_read && key.name != "compression.lz4.level" => {
                     wrong.push(format!("{} has an effect: take it out of this file", key.name));
                 }

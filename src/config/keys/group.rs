@@ -1,7 +1,7 @@
 //! The settings of one group.
 //!
-//! Six are our own, for what share groups have beyond Kafka: `docs/queues.md` has them, and
-//! `metadata::own_settings` must name them too.
+//! Six are Vltava's own, for share group features beyond Kafka's. `docs/queues.md` describes them, and
+//! `metadata::own_settings` must list them too.
 //!
 //! A table and nothing else: `name: type = default, allowed values, importance, how it may change, documentation`.
 
@@ -19,21 +19,21 @@ pub static GROUP: &[Key] = keys! {
     "consumer.session.timeout.ms": Int = "45000", AtLeast(1), Medium, ClusterWide,
         "Without a heartbeat for this long a member leaves this consumer group.";
     "errors.deadletterqueue.copy.record.enable": Boolean = "false", Any, Medium, ClusterWide,
-        "Whether a dead letter has the key and the value of its record, or only says which one it was.";
+        "Whether a dead letter includes the key and value of the original record, or only identifies it.";
     "errors.deadletterqueue.topic.name": String = "", Any, Medium, ClusterWide,
-        "The topic for records that this share group gives up. Empty means none.";
+        "The dead-letter topic for records that this share group fails to process. Empty means none.";
     "share.assignment.interval.ms": Int = "1000", AtLeast(0), Medium, ClusterWide,
         "Least time between two assignments of this share group.";
     "share.assignor.offload.enable": Boolean = "true", Any, Internal, ClusterWide,
         "Whether this share group is assigned in a thread of its own.";
     "share.auto.offset.reset": String = "latest", OffsetReset, Medium, ClusterWide,
-        "Where this share group begins: latest, earliest, or by_duration:P… before now.";
+        "Start position of this share group: latest, earliest, or by_duration:P… before now.";
     "share.delivery.count.limit": Int = "5", AtLeast(2), Medium, ClusterWide,
-        "How often a record is delivered to this share group before it is given up.";
+        "Most delivery attempts of a record to this share group.";
     "share.delivery.delay.ms": Long = "0", AtLeast(0), Internal, ClusterWide,
         "How long after its timestamp a record is delivered to this share group for the first time.";
     "share.filter": String = "", RecordFilter, Internal, ClusterWide,
-        "A condition on the headers of records. This share group gets no others.";
+        "A filter on record headers. This share group receives only matching records.";
     "share.heartbeat.interval.ms": Int = "5000", AtLeast(1), Medium, ClusterWide,
         "How often members of this share group are told to send heartbeats.";
     "share.isolation.level": String = "read_uncommitted", OneOf(&["read_committed", "read_uncommitted"]), Medium, ClusterWide,
@@ -49,13 +49,13 @@ pub static GROUP: &[Key] = keys! {
     "share.renew.acknowledge.enable": Boolean = "true", Any, Medium, ClusterWide,
         "Whether members of this share group may ask to hold a record for longer.";
     "share.retry.backoff.max.ms": Long = "60000", AtLeast(0), Internal, ClusterWide,
-        "The longest pause before this share group gets a released record again.";
+        "Maximum backoff before a released record is redelivered to this share group.";
     "share.retry.backoff.ms": Long = "0", AtLeast(0), Internal, ClusterWide,
-        "The pause before this share group gets a released record again. It doubles with each delivery.";
+        "Initial backoff before a released record is redelivered to this share group. It doubles with each delivery.";
     "share.session.timeout.ms": Int = "45000", AtLeast(1), Medium, ClusterWide,
         "Without a heartbeat for this long a member leaves this share group.";
     "streams.acceptable.recovery.lag": Long = "10000", AtLeast(0), Internal, ClusterWide,
-        "How many offsets behind a copy of a task may be to become active in this streams group.";
+        "Largest lag, in offsets, at which a replica of a task may become active in this streams group.";
     "streams.assignment.interval.ms": Int = "1000", AtLeast(0), Medium, ClusterWide,
         "Least time between two assignments of this streams group.";
     "streams.assignor.name": String = null, Any, Medium, ClusterWide,
@@ -67,15 +67,15 @@ pub static GROUP: &[Key] = keys! {
     "streams.initial.rebalance.delay.ms": Int = "3000", AtLeast(0), Medium, ClusterWide,
         "How long this streams group waits for more members before it first rebalances.";
     "streams.num.standby.replicas": Int = "0", AtLeast(0), Medium, ClusterWide,
-        "Standby copies of each task of this streams group.";
+        "Standby replicas of each task of this streams group.";
     "streams.num.warmup.replicas": Int = "2", AtLeast(0), Internal, ClusterWide,
         "Most tasks of this streams group that warm up at once.";
     "streams.rack.aware.assignment.tags": List = "", List, Low, ClusterWide,
-        "Client tags over which standby copies of this streams group are spread.";
+        "Client tags over which standby replicas of this streams group are spread.";
     "streams.session.timeout.ms": Int = "45000", AtLeast(1), Medium, ClusterWide,
         "Without a heartbeat for this long a member leaves this streams group.";
     "streams.task.offset.interval.ms": Int = "60000", AtLeast(1), Internal, ClusterWide,
-        "How often members of this streams group tell the offsets of their tasks.";
+        "How often members of this streams group report the offsets of their tasks.";
 };
 
 /// The broker key that a group's key falls back to; none where only the table's default holds.

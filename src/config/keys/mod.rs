@@ -50,7 +50,7 @@ pub enum Kind {
 }
 
 impl Kind {
-    /// The number of `DescribeConfigs` (KIP-569).
+    /// The type's number in `DescribeConfigs` (KIP-569).
     pub const fn code(self) -> i8 {
         match self {
             Self::Boolean => 1,

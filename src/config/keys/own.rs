@@ -9,73 +9,77 @@ use super::{Key, keys};
 /// Vltava's own keys of `server.properties`. By name.
 pub static OWN: &[Key] = keys! {
     "audit.log.events": String = "denied", OneOf(&["denied", "all"]), Low, ReadOnly,
-        "Which decisions the audit log has: refused requests and logins, or all of them.";
+        "Which decisions the audit log records: only refused requests and logins, or all of them.";
     "audit.log.topic": String = "", Any, Medium, ReadOnly,
         "The topic of the audit log. It is created if it is missing. Empty: there is no such topic.";
     "client.telemetry.series.max": Long = "0", AtLeast(0), Low, ReadOnly,
         "How many series the metrics that clients push (KIP-714) may take up. With 0 clients are not asked for any.";
     "console.broker.listener": String = "", Any, Low, ReadOnly,
-        "The broker's listener whose users the console has. Empty: the first one whose users have passwords, else tokens, or any if none has users.";
+        "The broker listener whose users may log in to the console. Empty: the first one whose users have passwords, \
+         else tokens, or any if none has users.";
     "console.host.names": List = "", List, Low, ReadOnly,
         "The names by which browsers may reach the console, besides addresses and localhost.";
     "console.listener": String = "", Endpoint, Medium, ReadOnly,
-        "Where browsers find the console: host:port, or :port for this machine alone. Empty: nowhere.";
+        "The address of the console: host:port, or :port for this machine only. Empty: disabled.";
     "console.plaintext.passwords": Boolean = "false", Any, Low, ReadOnly,
         "Whether the console asks for passwords over plain HTTP from other machines.";
     "console.security.protocol": String = "PLAINTEXT", OneOf(&["PLAINTEXT", "SSL"]), Medium, ReadOnly,
-        "SSL: the console speaks HTTPS, with the ssl settings of a listener called console.";
+        "Set to SSL to serve the console over HTTPS, with the ssl settings of a listener called console.";
     "diskless.buffer.bytes": Int = "134217728", AtLeast(1), Low, ReadOnly,
         "How many bytes of diskless topics may wait for their upload. Beyond that, producers must try again.";
     "diskless.cache.bytes": Long = "268435456", AtLeast(0), Medium, ReadOnly,
         "How many bytes of shared objects a broker keeps in memory for consumers.";
     "diskless.linger.ms": Int = "250", Between(1, 10_000), Medium, ReadOnly,
-        "How long a shared object collects batches. Less is quicker, and costs more requests.";
+        "How long batches are collected into a shared object before its upload. Lower values cut latency, but cost \
+         more requests to the store.";
     "diskless.object.bytes": Int = "8388608", Between(1, 268_435_456), Low, ReadOnly,
-        "Size at which a shared object is written before its time.";
+        "Size at which a shared object is uploaded without waiting for diskless.linger.ms.";
     "diskless.sweep.adopted.runs": List = "", List, Low, ClusterWide,
-        "Runs of brokers that this cluster has not recorded, and whose shared objects it may delete all the same.";
+        "Ids of broker runs that this cluster has no record of, but whose shared objects it may delete anyway.";
     "diskless.sweep.interval.ms": Long = "600000", AtLeast(100), Low, ReadOnly,
         "How often a broker looks for shared objects that no replica needs.";
     "diskless.upload.timeout.ms": Int = "15000", AtLeast(1), Low, ReadOnly,
         "How long the upload of a shared object may take, before its producers must try again.";
     "encryption.keys.location": String = "", Any, Medium, ReadOnly,
-        "The file with the master keys for encrypted topics: a name, =, and 32 bytes in base64 or hex a line.";
+        "The file with the master keys for encrypted topics. Each line is NAME=KEY, with a key of 32 bytes in base64 \
+         or hex.";
     "group.classic.heartbeat.wait.max.ms": Int = "0", Between(0, 2500), Low, ReadOnly,
         "Without effect: heartbeats are answered at once.";
     "healer.broker.gone.ms": Long = "1800000", AtLeast(1000), Medium, ClusterWide,
-        "How long a broker may be away before the healer replaces its replicas.";
+        "How long a broker may be down before the healer replaces its replicas.";
     "healer.bytes.per.second": Long = "20971520", AtLeast(1024), Medium, ClusterWide,
-        "How many bytes a second one broker copies for the moves of the healer.";
+        "Most bytes per second that one broker replicates for the healer's moves.";
     "healer.disk.max.percent": Int = "85", Between(10, 100), Medium, ClusterWide,
         "How full a disk may be before the healer moves replicas off it.";
     "healer.exclude.topics": List = "", List, Low, ClusterWide,
-        "The topics that the healer never moves: names, or their beginnings with *.";
+        "The topics that the healer never moves: names, or prefixes followed by *.";
     "healer.interval.ms": Int = "30000", Between(100, 600000), Low, ClusterWide,
         "How often brokers report their disks and traffic, and the healer looks at the cluster.";
     "healer.journal": List = "", List, Low, ClusterWide,
-        "The work that the healer has in hand. It writes this setting itself.";
+        "The healer's journal of work in progress. The healer writes this setting itself.";
     "healer.level": String = "suggest", OneOf(&["off", "suggest", "on"]), High, ClusterWide,
-        "Whether the healer moves replicas (on), only says which it would move (suggest), or does not look (off).";
+        "Whether the healer moves replicas (on), only reports which it would move (suggest), or is disabled (off).";
     "healer.load.imbalance.percent": Int = "50", Between(0, 1000), Low, ClusterWide,
         "How far the traffic of a broker may be above the average. 0: traffic causes no move.";
     "healer.load.window.ms": Int = "900000", AtLeast(1000), Low, ClusterWide,
         "The time over which traffic is averaged, and for which it must stay uneven before the healer acts.";
     "healer.lost.max.percent": Int = "40", Between(0, 100), Low, ClusterWide,
-        "The healer begins no move while a larger part of the brokers is gone.";
+        "The healer starts no move while more than this percentage of the brokers is down.";
     "healer.moves.max": Int = "10", Between(1, 100), Medium, ClusterWide,
         "How many replicas the healer moves at the same time, in the whole cluster.";
     "log.dir.response.timeout.ms": Int = "6000", AtLeast(-1), Medium, ClusterWide,
-        "How long the disk of a log directory may leave a call unanswered before its replicas hand over. -1: for ever, as in Kafka.";
+        "How long an I/O call on a log directory may hang before its replicas hand over leadership. -1: no limit, as in Kafka.";
     "log.encryption.key": String = "", Any, Medium, ClusterWide,
         "The encryption.key of topics that have none of their own.";
     "logging.format": String = "text", OneOf(&["text", "json"]), Low, ReadOnly,
-        "How the node's own log is written: as text, or as a JSON object a line.";
+        "The format of the node's own log: text, or one JSON object per line.";
     "metrics.prometheus.listener": String = "", Endpoint, Medium, ReadOnly,
-        "Where monitoring is answered (GET /metrics, /status, /healthz, /readyz): host:port, or :port for every address. Empty: nowhere.";
+        "The address of the monitoring endpoints (GET /metrics, /status, /healthz, /readyz): host:port, or :port for \
+         every address. Empty: disabled.";
     "remote.log.orphan.sweep.interval.ms": Long = "86400000", AtLeast(-1), Low, ReadOnly,
-        "How often a leader looks for remains of unfinished copies in remote storage. -1: never.";
+        "How often a leader looks for leftovers of unfinished uploads in remote storage. -1: never.";
     "replica.page.cache.bytes": Long = "67108864", AtLeast(-1), Low, ClusterWide,
-        "How many of their newest bytes the followers of a broker keep in the page cache, all together. -1: as many as the system likes, as in Kafka.";
+        "Total bytes of recent data that a broker's follower replicas keep in the page cache. -1: no limit, as in Kafka.";
     "rest.consumer.instance.timeout.ms": Int = "300000", AtLeast(1), Low, ReadOnly,
         "How long a consumer instance of the HTTP interface lives without a call.";
     "rest.consumer.instances.max": Int = "256", AtLeast(0), Low, ReadOnly,
@@ -83,23 +87,24 @@ pub static OWN: &[Key] = keys! {
     "rest.enable": Boolean = "true", Any, Medium, ReadOnly,
         "Whether the listener of the schema registry also serves records and administration over HTTP.";
     "sasl.oauthbearer.allowed.urls": List = "", List, Medium, PerBroker,
-        "The addresses from which OAUTHBEARER may fetch keys and tokens; for Kafka a switch of the Java VM.";
+        "The URLs from which OAUTHBEARER may fetch keys and tokens. In Kafka this is a Java system property.";
     "schema.registry.allow.anonymous": Boolean = "false", Any, Low, ReadOnly,
         "Whether the schema registry serves clients without a login, as User:ANONYMOUS, although the broker has users.";
     "schema.registry.broker.listener": String = "", Any, Low, ReadOnly,
-        "The broker's listener whose users the schema registry has. Empty: the first one with passwords or tokens.";
+        "The broker listener whose users may log in to the schema registry. Empty: the first one with passwords or \
+         tokens.";
     "schema.registry.compatibility.level": String = "BACKWARD", OneOf(&["NONE", "BACKWARD", "BACKWARD_TRANSITIVE", "FORWARD", "FORWARD_TRANSITIVE", "FULL", "FULL_TRANSITIVE"]), Medium, ClusterWide,
-        "The level of compatibility of subjects for which the schema registry has none.";
+        "The compatibility level of subjects for which none is set in the schema registry.";
     "schema.registry.host.names": List = "", List, Low, ReadOnly,
         "The names by which browsers may reach the schema registry, besides addresses and localhost, and from whose pages it takes calls.";
     "schema.registry.listener": String = "", Endpoint, Medium, ReadOnly,
-        "Where clients find the schema registry: host:port, or :port for this machine alone. Empty: nowhere.";
+        "The address of the schema registry: host:port, or :port for this machine only. Empty: disabled.";
     "schema.registry.plaintext.passwords": Boolean = "false", Any, Low, ReadOnly,
         "Whether the schema registry takes passwords and tokens over plain HTTP from other machines.";
     "schema.registry.security.protocol": String = "PLAINTEXT", OneOf(&["PLAINTEXT", "SSL"]), Medium, ReadOnly,
-        "SSL: the schema registry speaks HTTPS, with the ssl settings of a listener called registry.";
+        "Set to SSL to serve the schema registry over HTTPS, with the ssl settings of a listener called registry.";
     "schema.registry.topic": String = "_schemas", Any, Medium, ReadOnly,
-        "The topic that has the schemas. All brokers need the same.";
+        "The topic that stores the schemas. It must be the same on all brokers.";
     "schema.registry.topic.protected": Boolean = "true", Any, Low, ClusterWide,
         "Whether brokers with a schema registry refuse to delete its topic, to add partitions, and to change its cleanup.policy.";
     "schema.registry.topic.replication.factor": Short = "3", AtLeast(1), Medium, ReadOnly,

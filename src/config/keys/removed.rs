@@ -1,4 +1,4 @@
-//! Keys of older Kafka releases that files still carry: accepted, and said to do nothing.
+//! Keys of older Kafka releases that files still carry. They are accepted, with a warning that they do nothing.
 
 /// The advice for a configuration of Kafka 3 or older that is refused.
 pub(crate) const ZOOKEEPER_GONE: &str = "ZooKeeper is gone: metadata lives in the controllers' quorum. Set process.roles, \
@@ -10,7 +10,7 @@ pub(crate) fn zookeeper_setting<'a>(mut names: impl Iterator<Item = &'a str>) ->
     names.find(|name| name.starts_with("zookeeper."))
 }
 
-/// The fate of a key that older releases knew; none for other keys.
+/// The explanation for a key that Kafka has removed; none for other keys.
 pub fn removed(name: &str) -> Option<&'static str> {
     if name.starts_with("zookeeper.") {
         return Some("ZooKeeper is gone: metadata lives in the controllers' quorum");
@@ -33,7 +33,7 @@ pub fn removed(name: &str) -> Option<&'static str> {
         }
         "group.coordinator.new.enable" => "there is one group coordinator",
         "inter.broker.protocol.version" => "it is a feature level now: metadata.version",
-        "leader.imbalance.per.broker.percentage" => "any imbalance is put right",
+        "leader.imbalance.per.broker.percentage" => "every leader imbalance is corrected",
         "log.cleaner.min.dirty.ratio" => "the name is log.cleaner.min.cleanable.ratio",
         "log.message.downconversion.enable" | "log.message.format.version" => {
             "there is one message format"
@@ -41,7 +41,9 @@ pub fn removed(name: &str) -> Option<&'static str> {
         "log.message.timestamp.difference.max.ms" => {
             "set log.message.timestamp.before.max.ms and log.message.timestamp.after.max.ms instead"
         }
-        "metadata.log.segment.min.bytes" => "there is no such floor any more",
+        "metadata.log.segment.min.bytes" => {
+            "the minimum size of metadata segments is not configurable any more"
+        }
         "offsets.commit.required.acks" => "offset commits wait for all in-sync replicas",
         "replica.high.watermark.checkpoint.interval" => {
             "the name is replica.high.watermark.checkpoint.interval.ms"

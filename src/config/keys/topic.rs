@@ -2,12 +2,13 @@
 //!
 //! A table and nothing else: `name: type = default, allowed values, importance, how it may change, documentation`.
 //!
-//! Our own keys are `Internal`, so that descriptions have them only where they are set, and are otherwise Kafka's.
+//! Our own keys are `Internal`, so that DescribeConfigs lists them only where they are set, and otherwise matches
+//! Kafka's output.
 
 use super::Validator::*;
 use super::{Key, keys};
 
-/// The rules for the names of subjects: short, and as the classes of Confluent's serializers.
+/// The subject name strategies: their short names, and the class names of Confluent's serializers.
 const NAME_STRATEGIES: &[&str] = &[
     "TopicNameStrategy",
     "RecordNameStrategy",
@@ -42,15 +43,16 @@ pub static TOPIC: &[Key] = keys! {
     "diskless.enable": Boolean = "false", Any, Internal, ClusterWide,
         "Whether the records are in object storage alone. Set when the topic is created. Vltava's own.";
     "encryption.key": String = "", Any, Internal, ClusterWide,
-        "The name of the master key for new segments. Empty or \"none\": they are not encrypted. If the setting is lost, and not deleted by name, an encrypted topic keeps its key. Vltava's own.";
+        "The name of the master key for new segments. Empty or \"none\": they are not encrypted. An encrypted topic \
+         keeps its key if this setting disappears without being deleted explicitly. Vltava's own.";
     "errors.deadletterqueue.group.enable": Boolean = "false", Any, Medium, ClusterWide,
         "Whether share groups may write dead letters to this topic.";
     "file.delete.delay.ms": Long = "60000", AtLeast(0), Medium, ClusterWide,
-        "How long the file of a deleted segment stays for those who still read it.";
+        "How long the file of a deleted segment is kept for reads in progress.";
     "flush.messages": Long = "9223372036854775807", AtLeast(1), Medium, ClusterWide,
-        "Messages that may be lost with the machine's power: the log is synced after so many.";
+        "Number of messages after which the log is synced to disk. Unsynced messages may be lost in a power failure.";
     "flush.ms": Long = "9223372036854775807", AtLeast(0), Medium, ClusterWide,
-        "Time within which messages may be lost with the machine's power: the log is synced after so long.";
+        "Time after which the log is synced to disk. Unsynced messages may be lost in a power failure.";
     "follower.replication.throttled.replicas": List = "", Throttled, Medium, ClusterWide,
         "Replicas whose followers are throttled, as partition:broker entries, or *.";
     "index.interval.bytes": Int = "4096", AtLeast(0), Medium, ClusterWide,
@@ -80,7 +82,7 @@ pub static TOPIC: &[Key] = keys! {
     "min.compaction.lag.ms": Long = "0", AtLeast(0), Medium, ClusterWide,
         "How long a record stays uncompacted at least.";
     "min.insync.replicas": Int = "1", AtLeast(1), Medium, ClusterWide,
-        "Copies that must have a record before a producer with acks=all is answered.";
+        "Minimum number of in-sync replicas for a write with acks=all to succeed.";
     "preallocate": Boolean = "false", Any, Medium, ClusterWide,
         "Whether the file of a new segment gets its full size at once.";
     "redpanda.key.schema.id.validation": Boolean = "false", Any, Internal, ClusterWide,
@@ -92,13 +94,14 @@ pub static TOPIC: &[Key] = keys! {
     "redpanda.value.subject.name.strategy": String = "TopicNameStrategy", OneOf(NAME_STRATEGIES), Internal, ClusterWide,
         "Redpanda's name for confluent.value.subject.name.strategy.";
     "remote.copy.lag.bytes": Long = "-1", AtLeast(-1), Medium, ClusterWide,
-        "Newer bytes of a partition before a segment goes to remote storage. -1 follows local retention.";
+        "Bytes of newer data that a partition must have before a segment is uploaded to remote storage. -1 follows \
+         local retention.";
     "remote.copy.lag.ms": Long = "0", AtLeast(-1), Medium, ClusterWide,
         "Age at which a segment goes to remote storage. -1 follows local retention.";
     "remote.log.copy.disable": Boolean = "false", Any, Medium, ClusterWide,
-        "Whether no more segments go to remote storage.";
+        "Whether uploads of segments to remote storage are stopped.";
     "remote.log.delete.on.disable": Boolean = "false", Any, Medium, ClusterWide,
-        "Whether what lies in remote storage is deleted when remote storage is given up.";
+        "Whether the remote segments are deleted when remote storage is disabled.";
     "remote.storage.enable": Boolean = "false", Any, Medium, ClusterWide,
         "Whether old segments go to remote storage.";
     "retention.bytes": Long = "-1", Any, Medium, ClusterWide,

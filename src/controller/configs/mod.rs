@@ -25,7 +25,7 @@ use vltava_protocol::wire::messages::incremental_alter_configs::{
 use vltava_raft::events::VersionedRecord;
 
 /// The result for one resource: error code, message, kind and name.
-type Verdict = (i16, Option<String>, i8, String);
+type ResourceResult = (i16, Option<String>, i8, String);
 
 /// Sets and deletes values, and edits lists (KIP-339). Each resource succeeds or fails on its own. `is_direct` says
 /// that the client has asked the controller itself, and not a broker.
@@ -85,7 +85,7 @@ fn decide_each<C>(
     named: Vec<(i8, &str, &[C])>,
     validate_only: bool,
     changes: impl Fn(&Target<'_>, &[C]) -> Result<Changes, ApiError>,
-) -> (Vec<VersionedRecord>, Vec<Verdict>) {
+) -> (Vec<VersionedRecord>, Vec<ResourceResult>) {
     let mut records = Vec::new();
     let mut verdicts = Vec::with_capacity(named.len());
     let mut times: HashMap<(i8, &str), usize> = HashMap::with_capacity(named.len());

@@ -119,7 +119,8 @@ impl<'a> Target<'a> {
     pub(super) fn decide(&self, changes: Changes) -> Result<Vec<VersionedRecord>, ApiError> {
         let after = self.after(&changes)?;
         self.validate(&after)?;
-        // This check follows that of the settings, as in Kafka, which decides which error a client gets if both fail.
+        // As in Kafka, this check comes after that of the settings; the order decides which error a client gets if both
+        // fail.
         self.check_existence()?;
         Ok(self.records(changes, &after))
     }
@@ -129,12 +130,14 @@ impl<'a> Target<'a> {
         let mut after = self.current.clone();
         after.retain(|key, _| self.is_known(key));
         for (key, value) in changes {
-            // Such a record would change a topic or a mirror without any of their checks.
+            // A reserved key would change a topic or a mirror without their validation.
             if self.kind == ResourceType::BROKER
                 && self.name.is_empty()
                 && own_settings::is_reserved(key)
             {
-                return Err(invalid_config(format!("Only the controller writes {key}.")));
+                return Err(invalid_config(format!(
+                    "{key} is reserved: only the controller may write it."
+                )));
             }
             if self.has_elr() && key == MIN_INSYNC_REPLICAS && self.kind == ResourceType::BROKER {
                 self.check_min_insync_replicas(value.as_ref())?;
@@ -197,7 +200,7 @@ impl<'a> Target<'a> {
         records
     }
 
-    /// Gives partitions without a leader their eligible replicas back, which do not depend on the minimum.
+    /// Restores the eligible replicas of leaderless partitions: they do not depend on `min.insync.replicas`.
     fn restore_eligible(&self, after: &Settings) -> Vec<VersionedRecord> {
         let version = self.image.features.metadata_version().partition_record_version();
         let mut records = Vec::new();
@@ -253,7 +256,7 @@ impl<'a> Target<'a> {
         }
     }
 
-    /// A master key for all topics must not meet one that is copied to a plain bucket.
+    /// Refuses a cluster-wide master key if it would apply to a topic whose data goes to an unencrypted bucket.
     fn check_nothing_in_clear(&self, name: &str) -> Result<(), ApiError> {
         if master_key(name.trim()).is_none() || self.config.encrypts_copies() {
             return Ok(());
@@ -285,8 +288,8 @@ impl<'a> Target<'a> {
         Err(invalid_config(format!("{text}4.3-IV0")))
     }
 
-    /// Only a broker knows its log directories. So a request that has not come through it can end cordons, but begin
-    /// none.
+    /// Only a broker knows its log directories. So a request sent directly to the controller may uncordon directories,
+    /// but not cordon them.
     fn check_cordons(&self, wanted: &str) -> Result<(), ApiError> {
         let current = self.current.get(CORDONED_LOG_DIRS).map_or("", String::as_str);
         let current = parse_list(current);

@@ -165,7 +165,7 @@ fn a_stored_setting_that_no_longer_exists_forbids_no_change() {
 }
 
 #[test]
-fn refusals_are_kafkas() {
+fn errors_match_kafkas() {
     let mut cluster = Cluster::new(1);
     for (case, expected) in [
         (
@@ -237,7 +237,7 @@ fn refusals_are_kafkas() {
 }
 
 #[test]
-fn clients_of_a_controller_can_only_end_cordons() {
+fn direct_requests_to_a_controller_can_only_uncordon() {
     let mut cluster = Cluster::new(0);
     cluster.replay(&[MetadataRecord::FeatureLevel(FeatureLevelRecord {
         name: METADATA_VERSION.to_owned(),
@@ -260,7 +260,7 @@ fn clients_of_a_controller_can_only_end_cordons() {
 }
 
 #[test]
-fn the_old_request_replaces_everything() {
+fn legacy_alter_configs_replaces_all_settings() {
     let mut cluster = Cluster::new(0);
     assert_eq!(
         cluster.run("TOPIC t SET:retention.ms=5 SET:segment.ms=9"),
@@ -292,7 +292,7 @@ fn the_old_request_replaces_everything() {
 
 /// A client may send hundreds of thousands of invented names.
 #[test]
-fn many_resources_are_judged_in_no_more_time_than_their_number_takes() {
+fn validation_time_is_linear_in_the_number_of_resources() {
     let cluster = Cluster::new(0);
     let resource = |number: usize| AlterConfigsResource {
         resource_type: 2,

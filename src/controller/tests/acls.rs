@@ -97,7 +97,7 @@ fn entries_are_checked_as_kafka_checks_them() {
 }
 
 #[test]
-fn the_same_entry_is_made_once_and_goes_once() {
+fn a_duplicate_acl_is_created_once_and_deleted_once() {
     let mut cluster = Cluster::new(7);
     let twice = vec![creation(|_| ()), creation(|_| ())];
     assert_eq!(create(&mut cluster, twice), ["made", "made"]);

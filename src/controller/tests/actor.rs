@@ -133,7 +133,7 @@ fn run(test: impl Future<Output = ()>) {
 }
 
 #[test]
-fn answers_wait_for_the_commit_and_share_it() {
+fn responses_wait_for_one_shared_commit() {
     run(async {
         let quorum = Arc::new(Quorum::default());
         let (handle, actor) = start(&quorum);
@@ -178,7 +178,7 @@ fn losing_the_quorum_ends_the_actor_and_refuses_waiting_requests() {
 }
 
 #[test]
-fn a_deadline_ends_the_waiting() {
+fn a_request_times_out_at_its_deadline() {
     run(async {
         let quorum = Arc::new(Quorum::default());
         let (handle, actor) = start(&quorum);
@@ -219,7 +219,7 @@ fn a_silent_broker_is_fenced_in_time_when_the_wall_clock_is_set_back() {
 }
 
 #[test]
-fn new_voters_get_the_next_place_in_the_log() {
+fn voter_records_are_written_at_the_next_offset() {
     run(async {
         let quorum = Arc::new(Quorum::default());
         let (handle, actor) = start(&quorum);
@@ -249,10 +249,10 @@ fn new_voters_get_the_next_place_in_the_log() {
         let (answer, ()) = tokio::join!(write("share.version", 1), committing);
         assert_eq!(answer.map(|answer| answer.error_code), Ok(0));
 
-        // A leader that was removed answers what it has decided, and nothing new.
+        // A leader that was removed from the voters answers the requests that it has decided, and accepts no new ones.
         let (answer, ()) = tokio::join!(write("streams.version", 1), async {
             let last = quorum.next().await;
-            actor.ask(QuorumEvent::Relieved).await.expect("it lives");
+            actor.ask(QuorumEvent::RemovedFromVoters).await.expect("it lives");
             // Its node may stop at the same time.
             let (stopping, mut may_stop) = oneshot::channel();
             actor.ask(Retire(stopping)).await.expect("it lives");
@@ -280,11 +280,11 @@ impl Handler<Contradict> for Controller {
 
     fn handle(&mut self, _: Contradict, context: &mut Context<Self>) -> bool {
         let record = MetadataRecord::PartitionChange(PartitionChangeRecord::default());
-        self.goes_on_after(vec![(record, 0)], context)
+        self.write_and_survive(vec![(record, 0)], context)
     }
 }
 
-/// The work of a timer would stay due, and the thread would repeat it for ever.
+/// Otherwise the timer's work would stay due, and the thread would repeat it forever.
 #[test]
 fn a_record_that_cannot_be_applied_ends_the_machine() {
     run(async {

@@ -1,4 +1,4 @@
-//! When a broker serves, and when it counts as dead, while the log or the controller goes on without it.
+//! When a broker is unfenced and when it counts as dead, while it lags behind the log or the controller changes.
 
 use super::*;
 use vltava_protocol::types::Offset;

@@ -1,4 +1,4 @@
-//! The client before controllers that are servers of the test, while the quorum changes its leader.
+//! The controller client against mock controllers, while the quorum changes its leader.
 
 use std::net::IpAddr;
 use std::sync::{Arc, LazyLock};
@@ -44,7 +44,7 @@ fn named(name: &str) -> UnregisterBrokerResponse {
     UnregisterBrokerResponse { error_message: Some(name.to_owned()), ..Default::default() }
 }
 
-/// Forwards a client's request; the response says who gave it.
+/// Forwards a client's request; the response names the controller that sent it.
 async fn forward(client: &ControllerClient, timeout_ms: Millis) -> Result<String, ErrorCode> {
     let request = UnregisterBrokerRequest { broker_id: 9, ..Default::default() };
     let deadline = client.clock.monotonic() + timeout_ms;
@@ -103,7 +103,7 @@ fn a_node_that_leads_answers_itself() {
 }
 
 #[test]
-fn a_request_that_is_too_long_for_a_controller_stays_here() {
+fn a_request_too_long_for_a_controller_is_not_forwarded() {
     run(async |quorum, client| {
         let controller = serve(&VERSIONS, |asked| open(asked, "controller")).await;
         quorum.elect(2, &controller);
@@ -118,7 +118,7 @@ fn requests_follow_the_leader() {
     run(async |quorum, client| {
         let second = serve(&VERSIONS, |asked| open(asked, "second")).await;
         let next = (quorum.clone(), second.clone());
-        // It resigns while it is asked.
+        // The first leader resigns during the request.
         let first = serve(&VERSIONS, move |asked| {
             next.0.elect(3, &next.1);
             not_controller(asked)

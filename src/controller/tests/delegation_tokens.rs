@@ -1,4 +1,4 @@
-//! The life of delegation tokens, and who may do what with them.
+//! The lifecycle of delegation tokens, and the permissions for each operation.
 
 use super::*;
 use crate::delegation_tokens::TokenSettings;
@@ -53,7 +53,7 @@ impl Cluster {
         response
     }
 
-    /// The error code and the new end.
+    /// Renews a token. Returns the error code and the new expiration time.
     fn renew(&mut self, user: &str, hmac: &[u8], renew_period_ms: i64) -> (i16, Millis) {
         let hmac = hmac.to_vec().into();
         let request = RenewDelegationTokenRequest { hmac, renew_period_ms, ..Default::default() };
@@ -150,7 +150,7 @@ fn expired_tokens_are_removed_by_a_timer() {
 }
 
 #[test]
-fn tokens_for_others_and_refusals() {
+fn tokens_for_other_owners_and_invalid_requests() {
     let mut cluster = with_key();
     let request = CreateDelegationTokenRequest {
         owner_principal_type: Some("User".to_owned()),

@@ -38,7 +38,7 @@ fn leader_after(cluster: &mut Cluster, id: NodeId) -> NodeId {
 }
 
 #[test]
-fn a_new_minimum_leaves_eligible_replicas_without_a_leader() {
+fn a_leaderless_partition_keeps_its_eligible_replicas_when_min_isr_changes() {
     for name in ["t", ""] {
         for id in [1, 2] {
             let mut cluster = offline();
@@ -57,13 +57,13 @@ fn a_new_minimum_leaves_eligible_replicas_without_a_leader() {
 
 /// One request may change the minimum of a topic and that of all topics, each without regard to the other.
 #[test]
-fn nobody_stays_eligible_beside_a_leader_that_commits_alone() {
+fn no_replica_stays_eligible_when_the_leader_commits_alone() {
     let mut cluster = offline();
     assert_eq!((leader_after(&mut cluster, 1), &*partition(&cluster).elr), (1, &[][..]));
 }
 
 #[test]
-fn without_the_feature_the_last_leader_counts() {
+fn turning_elr_off_puts_the_last_leader_in_the_isr() {
     let mut cluster = offline();
     set_elr(&mut cluster, 0);
     let known = partition(&cluster);
@@ -71,7 +71,7 @@ fn without_the_feature_the_last_leader_counts() {
     assert_eq!((leader_after(&mut cluster, 1), leader_after(&mut cluster, 2)), (NONE, 2));
 }
 
-/// Nobody is in sync or eligible, so the last leader is the best choice. But it must be there.
+/// No replica is in sync or eligible, so the last leader is the best choice. But it must be running.
 #[test]
 fn the_last_leader_is_not_elected_while_it_is_down() {
     let partition =
@@ -100,7 +100,7 @@ fn a_broker_leads_nothing_in_a_directory_that_fails_before_it_serves() {
     assert_eq!(leader_after(&mut cluster, 2), 2);
 }
 
-/// Its broker replaces the log only then, and writers wait for that.
+/// The broker replaces the log only after the replica has left the set, and producers wait for that.
 #[test]
 fn an_eligible_replica_that_is_reported_as_lost_leaves_the_set_if_another_leads() {
     for has_leader in [false, true] {

@@ -117,7 +117,7 @@ fn start(cluster: &mut Cluster, topic: &str, source: &str) -> ErrorCode {
 }
 
 #[test]
-fn a_start_that_does_not_fit_is_refused() {
+fn an_invalid_mirror_start_is_refused() {
     let cluster = &mut linked();
     assert_eq!(start(cluster, "t", &"x".repeat(32_767)), ErrorCode::InvalidRequest);
     assert_eq!(start(cluster, "deleted", "a"), ErrorCode::InvalidRequest);
@@ -143,7 +143,7 @@ fn one_request_starts_many_topics_but_none_that_collide() {
 }
 
 #[test]
-fn a_stop_that_loses_confirmed_records_is_not_in_order() {
+fn a_stop_that_loses_confirmed_records_is_not_graceful() {
     let (cluster, fine) = (&mut linked(), ErrorCode::None);
     let stop = |offset| Stop {
         at: Point { offset, epoch: 2 },
@@ -163,7 +163,7 @@ fn a_stop_that_loses_confirmed_records_is_not_in_order() {
 }
 
 #[test]
-fn a_copier_with_an_old_state_is_not_confirmed() {
+fn a_sync_with_a_stale_mirror_state_is_not_confirmed() {
     let (cluster, fine) = (&mut linked(), ErrorCode::None);
     let state = |cluster: &Cluster| mirrors::mirror_of(cluster.machine.image(), ID).unwrap();
     let confirm = |cluster: &mut Cluster, known: &Mirror| {
@@ -185,7 +185,7 @@ fn a_copier_with_an_old_state_is_not_confirmed() {
 }
 
 #[test]
-fn a_secret_goes_to_no_other_server_without_being_known() {
+fn redirecting_a_link_requires_its_secret_again() {
     let (cluster, link) = (&mut linked(), (LINK, "east"));
     let (secret, moved) = (("sasl.jaas.config", "hush"), ("bootstrap.servers", "b:1"));
     let secured = [("security.protocol", "SASL_SSL"), secret];
@@ -199,7 +199,7 @@ fn a_secret_goes_to_no_other_server_without_being_known() {
 }
 
 #[test]
-fn no_client_writes_the_entries_as_settings_of_brokers() {
+fn clients_cannot_write_reserved_keys_as_broker_settings() {
     let (cluster, of_brokers) = (&mut linked(), (4, ""));
     for key in [mirrors::topic_key(ID), format!("vltava.topic:diskless.enable:{ID}")] {
         let code = ask(cluster, of_brokers, "", &[(key.as_str(), "true")]);

@@ -1,4 +1,4 @@
-//! Reassignments that no administrator means, and when one ends (KIP-455).
+//! Malformed reassignments, and when a reassignment completes (KIP-455).
 
 use super::*;
 use vltava_protocol::error::ErrorCode;
@@ -11,7 +11,7 @@ use vltava_protocol::wire::messages::alter_partition_reassignments::{
 use vltava_protocol::wire::messages::broker_heartbeat::BrokerHeartbeatRequest;
 
 #[test]
-fn a_partition_goes_to_one_place_at_a_time() {
+fn a_partition_named_twice_in_one_request_is_refused() {
     let partition = PartitionRecord { isr: vec![1, 2], leader: 1, ..Default::default() };
     let mut cluster = Cluster::with_partition(3, partition);
     let to = |replicas: &[NodeId]| ReassignablePartition {
@@ -94,7 +94,7 @@ fn a_broker_that_is_down_does_not_hold_up_the_replacement_of_another() {
     }
     assert_eq!(moved(&mut cluster, &[3, 2], &[1, 3]), (vec![3, 2], vec![3]));
     assert_eq!(moved(&mut cluster, &[3, 2, 4], &[3, 4]), (vec![3, 2, 4], vec![3, 4]));
-    // Fewer replicas than before must all be in sync.
+    // If the replica count shrinks, all remaining replicas must be in sync.
     assert_eq!(moved(&mut cluster, &[3, 2], &[3, 4]), (vec![3, 2, 4], vec![3, 4]));
 }
 

@@ -1,6 +1,6 @@
-//! Random histories of one partition: the controller, the leaders that it elects, and followers that copy from them.
-//! Brokers learn of changes late, stop in good order or not, and lose records when they do not. After each step every
-//! replica that may be elected has all committed records.
+//! Random histories of one partition: the controller, the leaders that it elects, and their followers. Brokers learn of
+//! changes late, stop cleanly or crash, and lose records when they crash. After each step every replica that may be
+//! elected has all committed records.
 
 use super::Cluster;
 use super::histories::{reassign, set_min_insync_replicas};
@@ -26,7 +26,7 @@ const TOPIC: &str = "t";
 const MIN_INSYNC_REPLICAS: &str = "min.insync.replicas";
 const LAG_MAX_MS: Millis = 2_000;
 
-/// The epoch of the leader that wrote it, and a number that no other record has.
+/// A record: the epoch of the leader that wrote it, and a unique number.
 type Record = (LeaderEpoch, u32);
 
 /// A broker with its replica.
@@ -34,7 +34,7 @@ type Record = (LeaderEpoch, u32);
 struct Broker {
     /// Whether its process runs.
     is_up: bool,
-    /// Whether the last process has stopped in good order.
+    /// Whether the last process stopped cleanly.
     is_clean: bool,
     /// Whether it wants to stop.
     leaves: bool,
@@ -42,7 +42,7 @@ struct Broker {
     epoch: i64,
     /// The metadata that it knows; none before they include its registration.
     seen: Option<usize>,
-    /// The first metadata with its registration.
+    /// The index of the first image that contains its registration.
     registered: usize,
     machine: Machine,
     log: Vec<Record>,
@@ -53,10 +53,10 @@ struct World {
     random: Random,
     cluster: Cluster,
     brokers: Vec<Broker>,
-    /// All metadata so far, each with the offset behind it.
+    /// All metadata images so far, each with its next offset.
     images: Vec<(Offset, Image)>,
     committed: Vec<Record>,
-    /// Leaders of earlier epochs do not count any more: an election has given up records.
+    /// Leaders of earlier epochs are not checked any more, because an unclean election has dropped records.
     counts_from: LeaderEpoch,
     written: u32,
     /// Proposals on their way to the controller, and its answers on their way back.
@@ -122,7 +122,7 @@ impl World {
         world
     }
 
-    /// Takes note of what the controller has changed.
+    /// Publishes the controller's changes as a new image.
     fn publish(&mut self) {
         let image = self.cluster.machine.image().clone();
         let before = self.images.last().and_then(|(_, image)| partition(image));
@@ -131,7 +131,7 @@ impl World {
             && now.leader > 0
             && now.leader_recovery_state == LeaderRecoveryState::Recovering
         {
-            // Nobody is left that is known to have everything. What the new leader has counts.
+            // No replica is known to have all committed records, so the new leader's log becomes the reference.
             let log = &self.brokers[at(now.leader)].log;
             let kept = log.iter().zip(&self.committed).take_while(|(one, other)| one == other);
             let kept = kept.count();
@@ -237,7 +237,7 @@ impl World {
         match machine.fetched(&progress, self.cluster.now) {
             Ok(true) => self.propose(leader),
             Ok(false) => {}
-            // It gets no records.
+            // The follower gets no records.
             Err(_) => return,
         }
         let some = self.random.below(5).min(theirs.len() - common);
@@ -342,8 +342,8 @@ impl World {
         broker.machine = Machine::default();
     }
 
-    /// A process starts. After a crash its log may lack records, unless that is the only one: without eligible leader
-    /// replicas nobody learns of it.
+    /// A broker starts. After a crash its log may lack records, unless it is the only in-sync replica and eligible
+    /// leader replicas are off: nothing could detect that loss.
     fn start(&mut self, id: NodeId) {
         let known = partition(self.cluster.machine.image());
         let is_last =
@@ -421,7 +421,7 @@ impl World {
     }
 }
 
-/// Runs so many histories, and gives the number of committed records.
+/// Runs `seeds` histories, and returns the number of committed records.
 fn run(seeds: u64) -> usize {
     let mut committed = 0;
     for seed in 0..seeds {

@@ -2,7 +2,7 @@
 
 use super::member::Owned;
 use crate::modern::checks::{Sender, invalid};
-use crate::modern::member::{LEAVING, LEFT_FOR_A_WHILE};
+use crate::modern::member::{LEAVING, LEFT_TEMPORARILY};
 use crate::settings::ConsumerSettings;
 use vltava_protocol::error::{ApiError, ErrorCode};
 use vltava_protocol::wire::messages::consumer_group_heartbeat::{
@@ -41,9 +41,9 @@ pub(super) fn check(
                 "Either SubscribedTopicNames or SubscribedTopicRegex must be non-null when (re-)joining.",
             ));
         }
-    } else if epoch == LEFT_FOR_A_WHILE && request.instance_id.is_none() {
+    } else if epoch == LEFT_TEMPORARILY && request.instance_id.is_none() {
         return Err(invalid("InstanceId can't be null."));
-    } else if epoch < LEFT_FOR_A_WHILE {
+    } else if epoch < LEFT_TEMPORARILY {
         return Err(invalid("MemberEpoch is invalid."));
     }
     let names = settings.assignor_names();

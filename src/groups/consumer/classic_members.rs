@@ -51,7 +51,7 @@ impl GroupMachine {
             Ok(response) => {
                 let is_settled = group.epochs.group == epoch && group.state() == State::Stable;
                 step.reply(ticket, GroupReply::Join(response));
-                // It may have replaced the last member of the consumer protocol.
+                // The new member may have replaced the last member of the consumer protocol.
                 self.downgrade_without(&request.group_id, &[], is_settled, step);
             }
             Err((code, member_id)) => step.refuse_join(ticket, &member_id, code),
@@ -105,7 +105,7 @@ impl GroupMachine {
             return Err(ErrorCode::IllegalGeneration);
         }
         step.watch(&group.id, &member.id, session_ms(&member));
-        // Rejoining is useless before there can be another assignment, and a client that rejoins reads nothing.
+        // Rejoining is useless until a new assignment is possible, and a client consumes nothing while it rejoins.
         let must_rejoin = member.current.epoch < group.epochs.assignment
             || group.can_assign(settings, step.now)
             || match member.current.state {
@@ -145,7 +145,7 @@ impl GroupMachine {
             });
             if let Ok(member_id) = found {
                 let reason = identity.reason.as_deref().unwrap_or("not provided");
-                info!(group = %group_id, member = %member_id, reason, "a member leaves");
+                info!(group = %group_id, member = %member_id, reason, "a member leaves the group");
                 gone.push(member_id);
             }
         }
@@ -229,7 +229,7 @@ impl ConsumerGroup {
         if is_other_type || is_other_name {
             return Err(ErrorCode::InconsistentGroupProtocol);
         }
-        // A member that must revoke partitions needs its assignment first, to know the others.
+        // A member that must revoke partitions has to get its assignment first, to learn which to revoke.
         if self.epochs.assignment > member.current.epoch
             && member.current.state != MemberState::Unrevoked
         {
@@ -291,8 +291,8 @@ impl ConsumerGroup {
         }
         let before = self.member_or_new(&member_id);
         let subscription = updated_subscription(&before.profile, request, context, &wanted);
-        // The member has no regular expression, but those of others may be due.
-        let changed = self.subscribe_anew(&before, subscription, &context.filter, inputs, step);
+        // This member has no regular expression, but those of other members may be due for a refresh.
+        let changed = self.resubscribe(&before, subscription, &context.filter, inputs, step);
         self.assign_if_due(inputs, step);
         let owned = classic_protocol::owned(&wanted, inputs.image);
         self.reconcile(&member_id, changed, Some(&owned), inputs, step)

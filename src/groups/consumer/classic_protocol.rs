@@ -84,7 +84,7 @@ pub(super) fn write_assignment(target: &Target, metadata: &Bytes, image: &Image)
     };
     let mut writer = Writer::new();
     writer.i16(version);
-    assignment.encode(&mut writer, version).expect("names of topics fit");
+    assignment.encode(&mut writer, version).expect("topic names are short enough to encode");
     writer.freeze()
 }
 

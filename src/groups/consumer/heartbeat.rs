@@ -14,7 +14,7 @@ use super::subscription::updated;
 use crate::machine::GroupMachine;
 use crate::modern::assign::Target;
 use crate::modern::member::LEAVING;
-use crate::modern::settings::is_restless;
+use crate::modern::settings::has_changed_recently;
 use crate::request::RequestContext;
 use crate::settings::ConsumerSettings;
 use crate::step::Step;
@@ -136,7 +136,7 @@ impl ConsumerGroup {
         let before = self.member_or_new(&member_id);
         let subscription = updated(&before.profile, request, &heartbeat.context);
         let changed =
-            self.subscribe_anew(&before, subscription, &heartbeat.context.filter, inputs, step);
+            self.resubscribe(&before, subscription, &heartbeat.context.filter, inputs, step);
         self.assign_if_due(inputs, step);
         self.reconcile(&member_id, changed, request.topic_partitions.as_deref(), inputs, step)?;
         step.watch(&self.id, &member_id, inputs.settings.common.session_ms());
@@ -155,7 +155,7 @@ impl ConsumerGroup {
             heartbeat_interval_ms: self.interval_ms(
                 member,
                 idle_ms,
-                is_restless(self.changed_at, step.now),
+                has_changed_recently(self.changed_at, step.now),
             ),
             assignment: (is_full || has_changed).then(|| answer(member)),
             ..ConsumerGroupHeartbeatResponse::default()
@@ -205,7 +205,7 @@ impl ConsumerGroup {
         debug_assert!(
             partitions(&next.assigned)
                 .all(|(topic, id)| { member.current.has(topic, id) || !self.is_owned(topic, id) }),
-            "{}: {member_id} is given what another has",
+            "{}: {member_id} is assigned a partition that another member owns",
             self.id
         );
         self.store_current(member_id, next, step);

@@ -61,9 +61,9 @@ impl GroupMachine {
         Ok(())
     }
 
-    /// Downgrades the group if only classic members remain without the members `without`, which are sorted. Returns
-    /// false if the group stays as it is. The remaining members must rejoin, unless `is_settled`: then they already
-    /// have their target assignments.
+    /// Downgrades the group if only classic members remain once `members`, which are sorted, are removed. Returns false
+    /// if the group stays as it is. The remaining members must rejoin, unless `is_settled`: then they already have
+    /// their target assignments.
     pub(crate) fn downgrade_without(
         &mut self,
         group_id: &str,
@@ -85,7 +85,7 @@ impl GroupMachine {
         }
         self.downgrade(group_id, members, step);
         if let Some(group) = self.classic(group_id).filter(|_| !is_settled) {
-            group.prepare_rebalance("the group has become a classic one", step);
+            group.prepare_rebalance("the group was downgraded to the classic protocol", step);
         }
         true
     }
@@ -187,7 +187,12 @@ fn upgraded(
         };
         group.write(Change::Current(id, Some(current)), out);
     }
-    debug_assert_eq!(group.members.len(), classic.members.len(), "{}: somebody is lost", group.id);
+    debug_assert_eq!(
+        group.members.len(),
+        classic.members.len(),
+        "{}: the upgrade has lost a member",
+        group.id
+    );
     Ok(group)
 }
 

@@ -1,4 +1,4 @@
-//! The state that only consumer groups have, and their place in the skeleton of [`crate::modern`].
+//! The state that only consumer groups have, and how they plug into [`crate::modern`].
 //!
 //! Decides nothing.
 
@@ -39,12 +39,12 @@ pub(crate) struct Consumer {
     has_partition_metadata: bool,
 }
 
-/// The state without records that only consumer groups have.
+/// The in-memory state, never written, that only consumer groups have.
 #[derive(Clone, Default)]
 pub(crate) struct Volatile {
     /// Classic members that were told to rejoin.
     pub(crate) called: BTreeSet<Arc<str>>,
-    /// When the first and the last of the members left that the target assignment still includes.
+    /// When the first and the last member left, among those that the target assignment still includes.
     pub(super) leaving: Option<(Millis, Millis)>,
 }
 

@@ -115,7 +115,7 @@ impl Reconciler<'_> {
                 into.entry(*topic).or_default().insert(*partition, *since);
             }
         }
-        // The member itself still counts as the owner of what it was to revoke, and may get that back.
+        // The member still counts as the owner of the partitions that it was to revoke, and may get them back.
         let is_taken = |topic: &TopicId, partition: &PartitionId| {
             let given_up = self.current.revoking.get(topic);
             let is_own = given_up.is_some_and(|held| held.contains_key(partition));

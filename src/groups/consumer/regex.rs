@@ -31,9 +31,9 @@ impl Default for TopicFilter {
 pub(crate) struct Resolved {
     /// The matching topics.
     pub(crate) topics: BTreeSet<String>,
-    /// The offset of the metadata.
+    /// The metadata offset at which it was resolved.
     pub(crate) version: Offset,
-    /// The time.
+    /// When it was resolved.
     pub(crate) timestamp: Millis,
 }
 
@@ -63,7 +63,11 @@ pub(crate) fn resolve(expression: &str, filter: &TopicFilter, image: &Image) -> 
             Ok(true) if (filter.0)(name) => drop(topics.insert(name.to_owned())),
             Ok(_) => {}
             Err(why) => {
-                tracing::warn!(expression, why, "a subscription stands for no topics");
+                tracing::warn!(
+                    expression,
+                    why,
+                    "cannot match a subscription's regular expression; it matches no topics"
+                );
                 return BTreeSet::new();
             }
         }

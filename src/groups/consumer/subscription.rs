@@ -18,7 +18,7 @@ use vltava_protocol::wire::messages::consumer_group_heartbeat::ConsumerGroupHear
 impl ConsumerGroup {
     /// Stores a member's subscription, and raises the group's epoch if its topics or its assignor change. Returns
     /// whether the member's topics have changed.
-    pub(super) fn subscribe_anew(
+    pub(super) fn resubscribe(
         &mut self,
         before: &Member,
         subscription: Subscription,
@@ -41,9 +41,9 @@ impl ConsumerGroup {
         if regex_changed {
             self.write_unused_regexes(&mut step.out.records);
         }
-        let resolved_anew = self.resolve(later.as_deref(), filter, inputs, step);
+        let resolved_again = self.resolve(later.as_deref(), filter, inputs, step);
         let changed = names_changed || regex_changed;
-        let must = changed || resolved_anew || is_other_assignor || self.epochs.group == 0;
+        let must = changed || resolved_again || is_other_assignor || self.epochs.group == 0;
         self.bump_if(must, inputs.image, step);
         self.is_fresh = true;
         changed
@@ -102,7 +102,7 @@ impl ConsumerGroup {
             self.write_epoch(epoch, hash, &mut step.out.records);
             self.changed_at = step.now;
             step.metrics.consumer_rebalances.add(1);
-            debug!(group = %self.id, epoch = self.epochs.group, "the group is to be assigned anew");
+            debug!(group = %self.id, epoch = self.epochs.group, "the group's epoch was raised: it needs a new assignment");
         }
     }
 }

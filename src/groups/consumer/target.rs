@@ -18,10 +18,10 @@ use vltava_metadata::Image;
 use vltava_protocol::types::{Millis, TopicId};
 
 /// How long a small group waits for more members to leave before the next assignment, in milliseconds.
-const LULL_MS: Millis = 60;
+const LEAVE_WAIT_MS: Millis = 60;
 
 impl ConsumerGroup {
-    /// A member has left, and others may follow, if there are any.
+    /// Notes that a member has left, and that more may follow.
     pub(super) fn expect_more_to_leave(&mut self, now: Millis) {
         let first = self.volatile.leaving.map_or(now, |(first, _)| first);
         self.volatile.leaving = (!self.members.is_empty()).then_some((first, now));
@@ -31,8 +31,8 @@ impl ConsumerGroup {
     /// assignment between two of them would give partitions to members that are about to leave. Large groups do not
     /// wait, and neither does a group whose clock was set back.
     fn is_emptying(&self, now: Millis) -> bool {
-        let half = Millis::try_from(self.members.len() / 2).unwrap_or(LULL_MS);
-        let lull_ms = LULL_MS - half.min(LULL_MS);
+        let half = Millis::try_from(self.members.len() / 2).unwrap_or(LEAVE_WAIT_MS);
+        let lull_ms = LEAVE_WAIT_MS - half.min(LEAVE_WAIT_MS);
         self.volatile.leaving.is_some_and(|(first, last)| {
             (last..last + lull_ms).contains(&now) && (first..first + 5 * lull_ms).contains(&now)
         })

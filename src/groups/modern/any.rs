@@ -5,7 +5,7 @@ use std::sync::Arc;
 
 use super::checks::not_found;
 use super::group::GroupOf;
-use super::member::{LEFT_FOR_A_WHILE, MemberState};
+use super::member::{LEFT_TEMPORARILY, MemberState};
 use super::offsets::{Read, Reader};
 use super::protocol::Protocol;
 use super::records::Change;
@@ -38,8 +38,8 @@ pub(crate) trait ModernGroup: Any {
     /// The epoch since which the member has read the partition; none if it no longer does.
     fn reads_since(&self, member_id: &str, read: Read<'_>) -> Option<i32>;
 
-    /// Whether the member must revoke within its rebalance timeout. One that has left for a while has the time of its
-    /// session.
+    /// Whether the member must revoke within its rebalance timeout. A static member that has left temporarily has its
+    /// session timeout instead.
     fn is_revoking(&self, member_id: &str) -> bool;
 
     /// When the last member left a group whose offsets expire; none if it has members.
@@ -51,7 +51,7 @@ pub(crate) trait ModernGroup: Any {
     /// Writes the tombstones of the whole group, in reverse order of creation.
     fn tombstones(&self, out: &mut Vec<StoredRecord>);
 
-    /// Replays a record of the time `written` while the shard is loading. False if it deletes the group.
+    /// Replays a record with the timestamp `written` while the shard is loading. False if it deletes the group.
     fn replay(&mut self, key: GroupKey, value: Option<GroupValue>, written: Millis) -> bool;
 
     /// Starts the timers of all members after loading.
@@ -93,12 +93,12 @@ impl<P: Protocol> ModernGroup for GroupOf<P> {
     fn is_revoking(&self, member_id: &str) -> bool {
         self.members.get(member_id).is_some_and(|member| {
             member.current.state == MemberState::Unrevoked
-                && member.current.epoch != LEFT_FOR_A_WHILE
+                && member.current.epoch != LEFT_TEMPORARILY
         })
     }
 
     fn empty_since(&self) -> Option<Millis> {
-        // The last change was that nobody is left.
+        // In an empty group, the last change was the departure of its last member.
         (self.members.is_empty() && P::KIND != GroupKind::Share).then_some(self.changed_at)
     }
 

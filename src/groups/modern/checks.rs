@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use super::group::GroupOf;
-use super::member::{LEFT_FOR_A_WHILE, Member};
+use super::member::{LEFT_TEMPORARILY, Member};
 use super::protocol::Protocol;
 use crate::kind::GroupKind;
 use vltava_protocol::error::{ApiError, ErrorCode};
@@ -106,7 +106,7 @@ impl<P: Protocol> GroupOf<P> {
             None => Ok(None),
             // The first response was lost.
             Some(owner) if owner.id.as_ref() == member_id => Ok(None),
-            Some(owner) if owner.is_classic() || owner.current.epoch == LEFT_FOR_A_WHILE => {
+            Some(owner) if owner.is_classic() || owner.current.epoch == LEFT_TEMPORARILY => {
                 Ok(Some(owner.id.clone()))
             }
             Some(Member { id: owner, .. }) => Err(ApiError::new(

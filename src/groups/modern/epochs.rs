@@ -29,7 +29,11 @@ impl Epochs {
 
     /// Sets the group's epoch.
     pub(crate) fn raise(&mut self, epoch: i32, metadata_hash: i64) {
-        debug_assert!(epoch >= self.group, "epoch {epoch} after {}", self.group);
+        debug_assert!(
+            epoch >= self.group,
+            "the group's epoch cannot go to {epoch} from {}",
+            self.group
+        );
         (self.group, self.metadata_hash) = (epoch, metadata_hash);
     }
 }

@@ -57,7 +57,7 @@ pub(crate) struct GroupOf<P: Protocol> {
     /// The stored state that only this protocol has.
     pub(crate) own: P,
 
-    // The rest has no records, and starts anew when the shard is loaded.
+    // The remaining fields are never written, and are reset when the shard is loaded.
     /// Whether a heartbeat has looked at the group's topics, and they have not changed since.
     pub(crate) is_fresh: bool,
     /// When the group's epoch was last raised.

@@ -6,7 +6,7 @@ use std::sync::Arc;
 use tracing::info;
 
 use super::checks::Sender;
-use super::member::{Current, LEFT_FOR_A_WHILE};
+use super::member::{Current, LEFT_TEMPORARILY};
 use super::protocol::Protocol;
 use super::records::Change;
 use crate::machine::{Group, GroupMachine};
@@ -22,11 +22,11 @@ impl GroupMachine {
     ) -> Result<(), ApiError> {
         let group = self.group_mut::<P>(sender.group_id)?;
         let member = group.find(sender)?.clone();
-        info!(group = %group.id, member = %member.id, epoch = sender.epoch, "a member leaves");
+        info!(group = %group.id, member = %member.id, epoch = sender.epoch, "a member leaves the group");
         // A static member that leaves temporarily keeps its assignment, so that a restart does not affect the others.
-        if sender.epoch == LEFT_FOR_A_WHILE {
+        if sender.epoch == LEFT_TEMPORARILY {
             let revoking = Default::default();
-            let mut left = Current { epoch: LEFT_FOR_A_WHILE, revoking, ..member.current };
+            let mut left = Current { epoch: LEFT_TEMPORARILY, revoking, ..member.current };
             P::suspend(&mut left.assigned);
             group.write(Change::Current(member.id, Some(left)), &mut step.out.records);
         } else {
@@ -35,7 +35,7 @@ impl GroupMachine {
         Ok(())
     }
 
-    /// Removes members, for whatever reason. They are sorted.
+    /// Removes members, for whatever reason. The list must be sorted.
     pub(crate) fn fence(&mut self, group_id: &str, members: &[Arc<str>], step: &mut Step) {
         if members.is_empty() || self.downgrade_without(group_id, members, false, step) {
             return;
@@ -55,7 +55,7 @@ impl GroupMachine {
     ) {
         let group = self.groups.get(group_id).and_then(Group::modern);
         if group.is_some_and(|group| group.reader(member_id).is_some()) {
-            info!(group = group_id, member = %member_id, why, "a member is fenced");
+            info!(group = group_id, member = %member_id, why, "a member is fenced and removed from the group");
             self.fence(group_id, slice::from_ref(member_id), step);
         }
     }
@@ -69,7 +69,12 @@ impl GroupMachine {
     ) {
         let group = self.groups.get(group_id).and_then(Group::modern);
         if group.is_some_and(|group| group.is_revoking(member_id)) {
-            self.member_timed_out(group_id, member_id, "the rebalance timeout", step);
+            self.member_timed_out(
+                group_id,
+                member_id,
+                "it has not revoked its assignment within the rebalance timeout",
+                step,
+            );
         }
     }
 }

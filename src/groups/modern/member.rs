@@ -6,7 +6,7 @@ use super::protocol::Protocol;
 use crate::kind::GroupKind;
 
 /// The epoch of a static member that has left temporarily.
-pub(crate) const LEFT_FOR_A_WHILE: i32 = -2;
+pub(crate) const LEFT_TEMPORARILY: i32 = -2;
 /// The epoch of a heartbeat that leaves the group.
 pub(crate) const LEAVING: i32 = -1;
 

@@ -1,4 +1,4 @@
-//! The skeleton of all protocols in which the coordinator assigns: consumer groups (KIP-848), share groups (KIP-932)
+//! The common base of all protocols in which the coordinator assigns: consumer groups (KIP-848), share groups (KIP-932)
 //! and streams groups (KIP-1071). Each has a folder of its own, where it implements [`protocol::Protocol`].
 //!
 //! Nothing here knows a protocol's messages.

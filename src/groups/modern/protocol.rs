@@ -31,7 +31,7 @@ pub(crate) trait Protocol: Clone + Debug + Default + PartialEq + 'static {
     type Assigned: Clone + Debug + Default + PartialEq;
     /// A partition or task that one member has at a time.
     type Part: Clone + Debug + Ord;
-    /// The state without records that only groups of this protocol have.
+    /// The in-memory state, never written, that only groups of this protocol have.
     type Volatile: Clone + Default;
 
     /// The broker's settings for this protocol.
@@ -97,7 +97,7 @@ pub(crate) trait Protocol: Clone + Debug + Default + PartialEq + 'static {
     /// Writes the tombstones of the records that are no [`Change`].
     fn tombstones(&self, group_id: &str, out: &mut Vec<StoredRecord>);
 
-    /// Replays a record of the time `written`. False if it deletes the group.
+    /// Replays a record with the timestamp `written`. False if it deletes the group.
     fn replay(
         group: &mut GroupOf<Self>,
         key: GroupKey,

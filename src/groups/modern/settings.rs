@@ -7,20 +7,21 @@ use vltava_metadata::Image;
 use vltava_metadata::configs::{ConfigMap, ResourceType};
 use vltava_protocol::types::Millis;
 
-/// After a change members send heartbeats more often for this time, in milliseconds, because changes seldom come alone.
-pub(crate) const RESTLESS_MS: Millis = 1_000;
+/// For this long after a change, in milliseconds, members send heartbeats more often, because more changes often
+/// follow.
+pub(crate) const RECENT_CHANGE_MS: Millis = 1_000;
 
-/// Whether a group has changed a moment ago. A clock that was set back makes none seem so.
-pub(crate) fn is_restless(changed_at: Millis, now: Millis) -> bool {
-    (changed_at..changed_at.saturating_add(RESTLESS_MS)).contains(&now)
+/// Whether a group has changed recently. False if the clock was set back since.
+pub(crate) fn has_changed_recently(changed_at: Millis, now: Millis) -> bool {
+    (changed_at..changed_at.saturating_add(RECENT_CHANGE_MS)).contains(&now)
 }
 
-/// A number of the broker, which a group may replace by its own within limits.
+/// A numeric broker setting that a group may override within limits.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Bounded<N = i32> {
-    /// The number in effect.
+    /// The value in effect.
     pub value: N,
-    /// Whether it is the group's own.
+    /// Whether the group has overridden it.
     pub(crate) is_own: bool,
     min: N,
     max: N,
@@ -82,8 +83,9 @@ impl CommonSettings {
         if is_own { value } else { value.min(fair.max(IDLE_MS_MIN)) }
     }
 
-    /// The least time between two assignments of a group with this many members. Kafka's default fits the cost of an
-    /// assignment there; here it is the limit of a time that grows with the group. A group's own is used as it is.
+    /// The least time between two assignments of a group with this many members. Assignments are cheaper here than in
+    /// Kafka, so the time grows with the group, and the broker's setting only caps it. A group's own setting is used as
+    /// it is.
     pub(crate) fn assignment_ms(&self, members: usize) -> Millis {
         let Bounded { value, is_own, .. } = self.assignment_interval_ms;
         let fair = i32::try_from(members / 8).unwrap_or(i32::MAX);

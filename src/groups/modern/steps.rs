@@ -25,7 +25,7 @@ impl<P: Protocol> GroupOf<P> {
     ) {
         let Some(member) = self.members.get(old).cloned() else { return };
         let target = self.target(old).cloned().unwrap_or_default();
-        info!(group = %self.id, old = %old, new = %new, "a static member takes its place again");
+        info!(group = %self.id, old = %old, new = %new, "a static member has rejoined with a new member id");
         // Records follow the order of their dependencies.
         let out = &mut step.out.records;
         self.write_removal(old, out);
@@ -47,7 +47,7 @@ impl<P: Protocol> GroupOf<P> {
         match self.members.get(member_id) {
             Some(member) if *member.profile == profile => return false,
             Some(_) => {}
-            None => debug!(group = %self.id, member = %member_id, "a member joins"),
+            None => debug!(group = %self.id, member = %member_id, "a member joins the group"),
         }
         let change = Change::Profile(member_id.clone(), Some(Arc::new(profile)));
         self.write(change, &mut step.out.records);
@@ -68,7 +68,7 @@ impl<P: Protocol> GroupOf<P> {
         }
         self.write_target_epoch(step.now, &mut step.out.records);
         let (epoch, members) = (self.epochs.group, self.members.len());
-        info!(group = %self.id, epoch, members, assignor, "a new target assignment");
+        info!(group = %self.id, epoch, members, assignor, "computed a new target assignment");
     }
 
     /// Stores a member's next assignment, and starts or ends its time for revoking.
@@ -81,7 +81,7 @@ impl<P: Protocol> GroupOf<P> {
         let member = self.members.get(member_id);
         let Some(member) = member.filter(|member| member.current != next) else { return };
         match next.state {
-            // It revokes when it rejoins, and has timers for that.
+            // A classic member revokes when it rejoins, and has its own timers for that.
             _ if member.is_classic() => {}
             MemberState::Unrevoked => self.watch_revocation(member, step),
             _ => step.cancel(self.revocation(member)),
@@ -97,11 +97,16 @@ impl<P: Protocol> GroupOf<P> {
         Timer::Revocation { group: self.id.clone(), member: member.id.clone() }
     }
 
-    /// The time until a member's next heartbeat: a short one if it has a pending change or the group `is_restless`,
-    /// else `idle_ms`.
-    pub(crate) fn interval_ms(&self, member: &Member<P>, idle_ms: i32, is_restless: bool) -> i32 {
+    /// The time until a member's next heartbeat: a short one if it has a pending change or the group
+    /// `has_changed_recently`, else `idle_ms`.
+    pub(crate) fn interval_ms(
+        &self,
+        member: &Member<P>,
+        idle_ms: i32,
+        has_changed_recently: bool,
+    ) -> i32 {
         const SOON_MS: (i32, i32) = (50, 500);
-        if self.is_settled(member) && !is_restless {
+        if self.is_settled(member) && !has_changed_recently {
             return idle_ms;
         }
         // A busy coordinator can answer four heartbeats per millisecond.

@@ -37,7 +37,7 @@ pub(crate) fn assign(
             held.filter(|part| wanted.contains(part)).collect()
         });
         let subscribers: Vec<usize> = (0..members.len()).collect();
-        // The hash code of a record with these two fields.
+        // Java's hash code for a record class with these two fields.
         let hash =
             |(topic, partition): &Part| uuid_hash(topic).wrapping_mul(31).wrapping_add(*partition);
         let found = spread(&parts, &subscribers, held.collect(), hash);
@@ -73,7 +73,7 @@ fn parts_of(topic: TopicId, assignable: &Partitions) -> impl Iterator<Item = Par
     partitions.map(move |partition| (topic, *partition))
 }
 
-/// Spreads `parts` over the members in `subscribers`. `held` has what each member holds, in Java's order, and so has
+/// Spreads `parts` over the members in `subscribers`. `held` lists each member's current parts in Java's order, as does
 /// the result.
 fn spread<P: Copy + Ord>(
     parts: &[P],
@@ -92,7 +92,7 @@ fn spread<P: Copy + Ord>(
         let before = |at: usize| (each * at as f64).ceil() as usize;
         quotas[*member] = before(at + 1) - before(at);
     }
-    // All parts in the order in which a hash table learns of them.
+    // All parts, in the order in which Kafka inserts them into its hash table.
     let mut known: Vec<P> = Vec::with_capacity(parts.len());
     let mut sharers: BTreeMap<P, BTreeSet<usize>> = BTreeMap::new();
     let all =
@@ -129,7 +129,7 @@ fn spread<P: Copy + Ord>(
     held
 }
 
-/// Gives each part that has too few members more of those that have too few parts, one after the other.
+/// Gives each part that has too few members to further members that have too few parts, round-robin.
 fn fill<P: Copy + Ord>(
     parts: &[P],
     sharing: usize,

@@ -1,14 +1,14 @@
-//! The requests to the share coordinator that may still be open, as the group's coordinator knows them.
+//! Tracks the group coordinator's requests to the share coordinator that may still be in flight ("open").
 //!
 //! The share coordinator may carry out a request late: after the next one, or when another node coordinates the group
 //! already. Three rules keep late requests away from partitions that members read:
 //!
-//! * Each request to begin a partition's state has a higher epoch than the one before. The share coordinator refuses a
-//!   lower one.
+//! * Each request to initialize a partition's state has a higher epoch than the one before. The share coordinator
+//!   refuses a lower one.
 //! * Only the answer to the latest request counts.
 //! * While a request may be open, no member gets the partition, and offsets are neither set nor deleted.
 //!
-//! Nothing of this is written. A new shard takes what its predecessor has asked for as open.
+//! None of this is written. A new shard treats its predecessor's requests as still open.
 
 use std::collections::BTreeMap;
 
@@ -18,7 +18,7 @@ use vltava_protocol::types::{Millis, PartitionId, TopicId};
 /// How long a request may be open, in milliseconds. The persister tries for 15 s, and the last try takes some time.
 pub(super) const OPEN_MS: Millis = 30_000;
 
-/// The latest request to begin the state of a partition.
+/// The latest request to initialize the state of a partition.
 #[derive(Clone, Copy)]
 struct Begin {
     /// When it was sent; none after its answer.
@@ -33,14 +33,14 @@ pub(crate) struct Calls {
     begins: BTreeMap<(TopicId, PartitionId), Begin>,
     /// When the deletion of a topic's state was asked for.
     deletions: BTreeMap<TopicId, Millis>,
-    /// When the last request was sent that another has replaced before its answer. Only the epochs of this group keep
-    /// it from doing harm, so the group must outlive it.
+    /// When the last request was sent that was superseded before its answer. Only this group's epochs fence it, so the
+    /// group must not be deleted while it may be open.
     replaced: Option<Millis>,
-    /// Whether it is known what a former shard has asked for.
+    /// Whether the previous shard's requests have been taken over.
     is_complete: bool,
 }
 
-/// Whether a request of the time `since` may be open. A clock that was set back ends the wait.
+/// Whether a request sent at `since` may still be open. A clock that was set back ends the wait.
 fn may_be_open(since: Millis, now: Millis) -> bool {
     (since..since.saturating_add(OPEN_MS)).contains(&now)
 }
@@ -50,7 +50,7 @@ fn each(partitions: &Partitions) -> impl Iterator<Item = (TopicId, PartitionId)>
 }
 
 impl Calls {
-    /// Takes what a former shard has asked for as open from now on. Only the first call has an effect.
+    /// Treats the previous shard's requests as open from now on. Only the first call has an effect.
     pub(super) fn inherit(&mut self, states: &States, now: Millis) {
         if std::mem::replace(&mut self.is_complete, true) {
             return;
@@ -64,11 +64,11 @@ impl Calls {
         for topic in states.deleting.keys() {
             self.deletions.entry(*topic).or_insert(now);
         }
-        // It may have asked more than once.
+        // The previous shard may have sent more than one request.
         self.replaced = self.begins.values().next().map(|_| now);
     }
 
-    /// The share coordinator is asked to begin the state of these partitions.
+    /// Records a request to initialize the state of these partitions.
     pub(super) fn begin(&mut self, partitions: &Partitions, epoch: i32, now: Millis) {
         self.is_complete = true;
         let begin = Begin { open_since: Some(now), epoch: Some(epoch) };
@@ -78,8 +78,8 @@ impl Calls {
         }
     }
 
-    /// The partitions for which the answer to a request of this epoch counts. They are open no longer. Whether a former
-    /// shard has sent others after it follows from the group's present epoch, `group_epoch`.
+    /// Closes the requests of this epoch, and returns the partitions for which the answer counts. For requests of a
+    /// previous shard, it counts only if its epoch is still `group_epoch`.
     pub(super) fn answered(
         &mut self,
         mut partitions: Partitions,
@@ -114,7 +114,7 @@ impl Calls {
         })
     }
 
-    /// Whether the share coordinator may still begin the partition's state.
+    /// Whether the share coordinator may still initialize the partition's state.
     pub(super) fn may_begin(&self, partition: (TopicId, PartitionId), now: Millis) -> bool {
         let since = self.begins.get(&partition).and_then(|begin| begin.open_since);
         since.is_some_and(|since| may_be_open(since, now))
@@ -126,13 +126,13 @@ impl Calls {
         known.any(|begin| begin.epoch.is_none_or(|latest| latest >= epoch))
     }
 
-    /// The share coordinator is asked to delete the state of these topics.
+    /// Records a request to delete the state of these topics.
     pub(super) fn delete(&mut self, topics: impl Iterator<Item = TopicId>, now: Millis) {
         self.is_complete = true;
         self.deletions.extend(topics.map(|topic| (topic, now)));
     }
 
-    /// The share coordinator has answered.
+    /// Records that the share coordinator has answered the deletion of this topic's state.
     pub(super) fn deleted(&mut self, topic: TopicId) {
         self.deletions.remove(&topic);
     }

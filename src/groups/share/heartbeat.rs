@@ -1,7 +1,7 @@
 //! ShareGroupHeartbeat: a member joins, stays, changes its topics or leaves, and gets its assignment.
 //!
 //! The request is checked completely before anything is changed. The reply also says for which partitions the share
-//! coordinator must begin state; the caller asks for it, and tells the group the result ([`super::request`]).
+//! coordinator must initialize state; the caller asks for it, and tells the group the result ([`super::request`]).
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -18,7 +18,7 @@ use crate::modern::hash::hash_of;
 use crate::modern::java::java_set_of_names;
 use crate::modern::member::LEAVING;
 use crate::modern::records::Change;
-use crate::modern::settings::RESTLESS_MS;
+use crate::modern::settings::RECENT_CHANGE_MS;
 use crate::step::Step;
 use vltava_metadata::Image;
 use vltava_protocol::error::ApiError;
@@ -35,7 +35,7 @@ pub(super) struct Inputs<'a> {
     pub(super) settings: ShareSettings,
 }
 
-/// A response, and the state that must be begun at the share coordinator.
+/// A response, and the state that the share coordinator must initialize.
 type Answer = (ShareGroupHeartbeatResponse, Option<InitializeShareGroupStateRequest>);
 
 fn sender(request: &ShareGroupHeartbeatRequest) -> Sender<'_> {
@@ -150,13 +150,13 @@ impl ShareGroup {
         let initialize = self.initialize(stateless, step);
         step.watch(&self.id, &before.id, inputs.settings.common.session_ms());
         let member = self.member(&before.id)?;
-        let is_restless = self.volatile.calls.are_open(step.now)
-            || step.now.saturating_sub(self.changed_at) < RESTLESS_MS;
+        let has_changed_recently = self.volatile.calls.are_open(step.now)
+            || step.now.saturating_sub(self.changed_at) < RECENT_CHANGE_MS;
         let is_full = request.member_epoch == 0 || request.subscribed_topic_names.is_some();
         let response = ShareGroupHeartbeatResponse {
             member_id: Some(member.id.as_ref().into()),
             member_epoch: member.current.epoch,
-            heartbeat_interval_ms: self.interval_ms(member, idle_ms, is_restless),
+            heartbeat_interval_ms: self.interval_ms(member, idle_ms, has_changed_recently),
             assignment: (is_full || member.current.assigned != before.current.assigned)
                 .then(|| answer(member)),
             ..ShareGroupHeartbeatResponse::default()
@@ -164,8 +164,8 @@ impl ShareGroup {
         Ok((response, initialize))
     }
 
-    /// The partitions that can be assigned: they exist, members subscribe to them, and they have state that does not
-    /// begin anew.
+    /// The partitions that can be assigned: they exist, members subscribe to them, and they have state that is not
+    /// being initialized again.
     fn assignable(&self, image: &Image, now: Millis) -> Partitions {
         let calls = &self.volatile.calls;
         let topic = |name: &String| {

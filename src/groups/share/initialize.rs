@@ -1,4 +1,4 @@
-//! Begins the state of partitions at the share coordinator. Partitions are assigned only when they have it.
+//! Initializes the state of partitions at the share coordinator. Partitions are assigned only when they have it.
 
 use std::collections::BTreeMap;
 
@@ -12,7 +12,7 @@ use vltava_protocol::wire::messages::initialize_share_group_state::{
     InitializeShareGroupStateRequest, InitializeStateData, PartitionData,
 };
 
-/// How long nothing is asked after the share coordinator has refused, in milliseconds.
+/// The backoff after the share coordinator has refused a request, in milliseconds.
 const PAUSE_MS: Millis = 1_000;
 /// The start offset of a partition whose first reader finds it by `share.auto.offset.reset`.
 const UNKNOWN_START: Offset = -1;
@@ -24,14 +24,14 @@ pub struct Outcome {
     pub epoch: i32,
     /// The partitions that have state.
     pub begun: Partitions,
-    /// The partitions whose state was not begun.
+    /// The partitions whose state was not initialized.
     pub refused: Partitions,
-    /// The highest epoch of states for which the request's epoch is too low: a former group of this name has left them.
+    /// The highest state epoch that has fenced the request. An earlier group of the same name has left such state.
     pub fenced_by: Option<i32>,
 }
 
 impl ShareGroup {
-    /// The partitions of the members' topics for which the share coordinator must begin state now.
+    /// The partitions of the members' topics for which the share coordinator must initialize state now.
     pub(super) fn stateless(
         &self,
         inputs: Inputs<'_>,
@@ -40,7 +40,7 @@ impl ShareGroup {
         let paused_until = self.volatile.paused_until;
         let is_paused = (paused_until.saturating_sub(PAUSE_MS)..paused_until).contains(&now);
         let (calls, image) = (&self.volatile.calls, inputs.image);
-        // State that is begun during a deletion may be deleted too, or outlive its group.
+        // State that is initialized during a deletion may be deleted too, or outlive its group.
         if is_paused || calls.may_delete(now) {
             return BTreeMap::new();
         }
@@ -59,7 +59,7 @@ impl ShareGroup {
         self.volatile.calls.had_epoch(&partitions_in(topics), self.epochs.group)
     }
 
-    /// Asks the share coordinator to begin the state of these partitions.
+    /// Asks the share coordinator to initialize the state of these partitions.
     pub(super) fn initialize(
         &mut self,
         stateless: BTreeMap<TopicId, TopicState>,
@@ -69,8 +69,8 @@ impl ShareGroup {
             return None;
         }
         let starts = stateless.iter().map(|(id, topic)| {
-            // Records must not be lost that were written to a new partition of a known topic, or since the group has
-            // asked first. So Kafka too begins with the first record in these cases.
+            // Start at offset 0 for a new partition of a known topic, and for a repeated request, as Kafka does:
+            // otherwise records written in the meantime would be skipped.
             let start = if self.own.states.has_begun(*id) { 0 } else { UNKNOWN_START };
             (*id, topic.partitions.iter().map(|partition| (*partition, start)).collect())
         });
@@ -78,7 +78,7 @@ impl ShareGroup {
         Some(self.ask_for(stateless, starts, step))
     }
 
-    /// Asks the share coordinator to begin the state of partitions with these start offsets.
+    /// Asks the share coordinator to initialize the state of partitions with these start offsets.
     pub(super) fn ask_for(
         &mut self,
         topics: BTreeMap<TopicId, TopicState>,
@@ -93,7 +93,7 @@ impl ShareGroup {
 }
 
 impl GroupMachine {
-    /// The share coordinator has begun the state of partitions, or has refused.
+    /// Handles the share coordinator's answer to a request to initialize state.
     pub(super) fn share_initialized(&mut self, group_id: &str, outcome: Outcome, step: &mut Step) {
         // The group may have been deleted since.
         let Ok(group) = self.group_mut::<Share>(group_id) else { return };
@@ -121,7 +121,7 @@ fn partitions_in(topics: &BTreeMap<TopicId, TopicState>) -> Partitions {
     topics.iter().map(|(id, topic)| (*id, topic.partitions.clone())).collect()
 }
 
-/// Asks the share coordinator to begin the state of partitions with these start offsets.
+/// The request that initializes the state of partitions with these start offsets.
 fn initialize_request(
     group_id: &str,
     state_epoch: i32,

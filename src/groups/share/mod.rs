@@ -1,8 +1,8 @@
 //! Share groups (KIP-932). Their members read the same partitions, and each record goes to one of them. The coordinator
-//! assigns partitions. Who gets which record is decided by the partition's leader.
+//! assigns partitions. The partition's leader decides which member gets which record.
 //!
 //! A partition is assigned only when it has state at the share coordinator. A heartbeat finds out which partitions need
-//! some, and the caller has it begun:
+//! state, and the caller has it initialized:
 //!
 //! ```text
 //! heartbeat ──▶ machine ──▶ response, and partitions without state
@@ -24,7 +24,7 @@
 //!
 //! * A member's epoch is never ahead of the assignment, and the assignment never ahead of the group.
 //! * Only partitions with state are assigned, and each of them has a member if anybody subscribes to its topic.
-//! * The share coordinator neither begins nor deletes the state of a partition that a member has.
+//! * The share coordinator neither initializes nor deletes the state of a partition that a member has.
 //! * Replaying a group's records gives the same group, except for volatile state.
 
 // The assignor.

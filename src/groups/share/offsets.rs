@@ -30,8 +30,8 @@ impl GroupMachine {
         if group.members.is_empty() { Ok(group) } else { Err(ErrorCode::NonEmptyGroup.into()) }
     }
 
-    /// A share group without members, for which the share coordinator has nothing to do. It carries out requests in any
-    /// order, and so the later one may lose.
+    /// A share group without members and without open requests to the share coordinator, which may reorder requests, so
+    /// that a later one would be overwritten.
     ///
     /// # Errors
     /// `COORDINATOR_LOAD_IN_PROGRESS`: clients try again after a pause.
@@ -110,7 +110,7 @@ impl GroupMachine {
             }
             group.ask_for(wanted, starts, step)
         });
-        // A group with records must not go without tombstones: the next shard would have it again.
+        // A group with records must not be dropped without tombstones, or the next shard would load it again.
         if is_new && initialize.is_none() {
             self.groups.remove(request.group_id.as_str());
         }

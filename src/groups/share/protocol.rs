@@ -1,4 +1,4 @@
-//! The state that only share groups have, and their place in the skeleton of [`crate::modern`].
+//! The state that only share groups have, and how they plug into [`crate::modern`].
 //!
 //! Decides nothing.
 
@@ -51,12 +51,12 @@ pub(crate) struct Share {
     pub(crate) states: States,
 }
 
-/// The state without records that only share groups have.
+/// The in-memory state, never written, that only share groups have.
 #[derive(Clone, Default)]
 pub(crate) struct Volatile {
     /// The requests to the share coordinator that may be open.
     pub(crate) calls: Calls,
-    /// Until then nothing is asked, because the share coordinator has just refused.
+    /// No request is sent before this time, because the share coordinator has just refused one.
     pub(crate) paused_until: Millis,
 }
 
@@ -67,7 +67,7 @@ impl ShareGroup {
         self.epochs.raise(epoch, hash);
     }
 
-    /// Raises the group's epoch without a reason in its members or topics.
+    /// Raises the group's epoch although neither its members nor its topics have changed.
     pub(super) fn raise_epoch(&mut self, epoch: i32, step: &mut Step) {
         self.write_epoch(epoch, self.epochs.metadata_hash, &mut step.out.records);
         if self.members.is_empty() {

@@ -1,7 +1,7 @@
 //! The requests to a shard about share groups, and their replies.
 //!
-//! Some replies name partitions whose state the share coordinator must begin or delete. The caller asks for that, and
-//! sends the result as another request: a machine never waits for anybody.
+//! Some replies name partitions whose state the share coordinator must initialize or delete. The caller asks for that,
+//! and sends the result as another request: a machine never waits.
 
 use crate::machine::GroupMachine;
 use crate::request::RequestContext;
@@ -43,7 +43,7 @@ pub enum ShareRequest {
         /// The group.
         group_id: String,
     },
-    /// The share coordinator was asked to begin the state of partitions.
+    /// The share coordinator has answered a request to initialize the state of partitions.
     Initialized {
         /// The group.
         group_id: String,
@@ -57,7 +57,7 @@ pub enum ShareRequest {
     },
     /// Set where the group begins to read. The topics exist.
     AlterOffsets(AlterShareGroupOffsetsRequest),
-    /// Delete where the group begins to read.
+    /// Delete the group's start offsets.
     DeleteOffsets(DeleteShareGroupOffsetsRequest),
     /// The share coordinator was asked to delete the state of topics.
     OffsetsDeleted {
@@ -82,7 +82,7 @@ pub enum ShareReply {
     Heartbeat {
         /// The response.
         response: ShareGroupHeartbeatResponse,
-        /// The state that the share coordinator must begin.
+        /// The state that the share coordinator must initialize.
         initialize: Option<InitializeShareGroupStateRequest>,
     },
     /// To [`ShareRequest::Describe`].
@@ -95,7 +95,7 @@ pub enum ShareReply {
     AlterOffsets {
         /// The response, unless the share coordinator refuses.
         response: AlterShareGroupOffsetsResponse,
-        /// The state that the share coordinator must begin.
+        /// The state that the share coordinator must initialize.
         initialize: Option<InitializeShareGroupStateRequest>,
     },
     /// To [`ShareRequest::DeleteOffsets`].

@@ -15,7 +15,7 @@ pub enum OffsetReset {
     Earliest,
     /// With the next record that is written.
     Latest,
-    /// With the records of this last time, in milliseconds.
+    /// With the records that are at most this old, in milliseconds.
     Since(Millis),
 }
 
@@ -133,7 +133,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_reset_is_a_place_or_a_time() {
+    fn offset_reset_strategies_are_parsed() {
         assert_eq!(OffsetReset::parse("earliest"), Some(OffsetReset::Earliest));
         assert_eq!(OffsetReset::parse("latest"), Some(OffsetReset::Latest));
         assert_eq!(OffsetReset::parse("by_duration:PT1M"), Some(OffsetReset::Since(60_000)));

@@ -1,4 +1,4 @@
-//! The partitions of a group that have state at the share coordinator: which are to get one, have one, or lose it.
+//! Tracks which partitions of a group have state at the share coordinator: initializing, initialized, or being deleted.
 //!
 //! ```text
 //!              a member subscribes                the coordinator has it
@@ -30,9 +30,9 @@ pub(crate) struct TopicState {
 /// The partitions of a group with state at the share coordinator.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub(crate) struct States {
-    /// The share coordinator has been asked to begin the state of these.
+    /// The partitions whose initialization was requested.
     pub(crate) initializing: BTreeMap<TopicId, TopicState>,
-    /// These have state.
+    /// The partitions that have state.
     pub(crate) initialized: BTreeMap<TopicId, TopicState>,
     /// The names of topics whose state is to be deleted.
     pub(crate) deleting: BTreeMap<TopicId, String>,
@@ -59,7 +59,7 @@ impl States {
         self.initialized.contains_key(&topic) || self.initializing.contains_key(&topic)
     }
 
-    /// The share coordinator is asked to begin the state of these partitions.
+    /// Records a request to initialize the state of these partitions.
     pub(crate) fn ask_for(&mut self, topics: BTreeMap<TopicId, TopicState>) {
         for (id, topic) in topics {
             self.deleting.remove(&id);
@@ -67,8 +67,8 @@ impl States {
         }
     }
 
-    /// The share coordinator has begun the state of these partitions. Those that do not wait for it are left out: their
-    /// state may have been deleted since.
+    /// Marks these partitions as initialized. Those that were not initializing are left out: their state may have been
+    /// deleted since.
     pub(crate) fn begin(&mut self, partitions: &Partitions) {
         for (id, partitions) in partitions {
             let Some(waiting) = self.initializing.get(id) else { continue };
@@ -81,7 +81,7 @@ impl States {
         self.give_up(partitions);
     }
 
-    /// Nobody waits for the state of these partitions any more.
+    /// Stops waiting for the initialization of these partitions.
     pub(crate) fn give_up(&mut self, partitions: &Partitions) {
         for (id, partitions) in partitions {
             if let Some(topic) = self.initializing.get_mut(id) {
@@ -91,8 +91,8 @@ impl States {
         self.initializing.retain(|_, topic| !topic.partitions.is_empty());
     }
 
-    /// Forgets deleted topics. Returns whether there were any. Metadata without the offsets topic are older than the
-    /// group. Then only topics that were in the image `before` are known to be deleted.
+    /// Forgets deleted topics, and returns whether there were any. An image without the offsets topic is older than the
+    /// group; then only topics that were in the image `before` count as deleted.
     pub(crate) fn forget_deleted(&mut self, before: &Image, image: &Image) -> bool {
         let is_old = image.topics.id(OFFSETS_TOPIC).is_none();
         let exists = |id: &TopicId| {

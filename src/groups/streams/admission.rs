@@ -12,13 +12,13 @@ use crate::modern::hash::hash_of;
 use vltava_protocol::error::{ApiError, ErrorCode};
 use vltava_protocol::wire::messages::streams_group_heartbeat::StreamsGroupHeartbeatRequest;
 
-/// A request that has passed its checks, with what was found out on the way.
+/// A request that has passed its checks, with the values computed along the way.
 pub(super) struct Checked {
     /// The earlier member id of a static member that comes back.
     pub(super) replaced: Option<Arc<str>>,
     /// The group's topology, or the one that its first member brings.
     pub(super) topology: Arc<Topology>,
-    /// The topology as it fits the topics of today.
+    /// The topology, fitted to the current topics.
     pub(super) configured: Arc<ConfiguredTopology>,
     /// The hash of the topics.
     pub(super) metadata_hash: i64,
@@ -58,7 +58,7 @@ impl StreamsGroup {
         self.own.topology.as_ref().is_some_and(|known| Arc::ptr_eq(known, topology))
     }
 
-    /// The group's topology, or that of its first member. If nobody runs the old one, another may take its place: the
+    /// The group's topology, or that of its first member. If no member runs the old one, a new one may replace it: the
     /// application has new code.
     fn agreed_topology(
         &self,

@@ -1,5 +1,5 @@
-//! The response to a heartbeat: the member's tasks, what stands in the way of the application, and where it answers
-//! queries.
+//! The response to a heartbeat: the member's tasks, the statuses that block the application, and its endpoints for
+//! interactive queries.
 
 use std::collections::BTreeSet;
 
@@ -10,7 +10,7 @@ use super::member::Member;
 use super::protocol::StreamsGroup;
 use super::tasks::{TaskId, grouped};
 use crate::modern::group::State;
-use crate::modern::settings::is_restless;
+use crate::modern::settings::has_changed_recently;
 use vltava_metadata::Image;
 use vltava_protocol::error::ApiError;
 use vltava_protocol::types::Millis;
@@ -87,7 +87,7 @@ fn interval_ms(group: &StreamsGroup, member: &Member, inputs: Inputs<'_>, now: M
     let is_settled = !group.volatile.is_delayed
         && group.state() != State::NotReady
         && group.is_settled(member)
-        && !is_restless(group.changed_at, now);
+        && !has_changed_recently(group.changed_at, now);
     if is_hopeless || is_settled {
         return configured_ms;
     }
@@ -145,7 +145,7 @@ fn statuses(
     all
 }
 
-/// The partitions whose records each instance of the application can answer for.
+/// The partitions for which each instance of the application serves interactive queries.
 fn endpoints(group: &StreamsGroup, image: &Image) -> Vec<EndpointToPartitions> {
     let members = group.members.values();
     let of_member = |member: &Member| {

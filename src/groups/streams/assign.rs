@@ -1,6 +1,6 @@
 //! The assignor `sticky`: balances tasks over processes and their members, and leaves tasks where their state is.
 //!
-//! Active tasks go to the member that had them, else to one with a copy of their state, else to the process with the
+//! Active tasks go to the member that had them, else to one with a replica of their state, else to the process with the
 //! least load. No member gets more than its share in the first two steps. Standby tasks follow in the same way, never
 //! on a process that has the task already. Pure: the same input gives the same result.
 
@@ -85,7 +85,7 @@ struct Assignment {
     total_quota: Quota,
     /// The member that had each active task.
     active_before: HashMap<TaskId, usize>,
-    /// The members with a copy of a task's state, best first.
+    /// The members with a replica of each task's state, best first.
     copies: HashMap<TaskId, Vec<usize>>,
 }
 
@@ -164,8 +164,8 @@ impl Assignment {
         self.processes[self.process_of[member]].tasks.contains(task)
     }
 
-    /// The member with a copy of the task's state whose process has the least load. With `is_standby` the process must
-    /// not have the task yet.
+    /// The member with a replica of the task's state whose process has the least load. With `is_standby` the process
+    /// must not have the task yet.
     fn copy_with_least_load(&self, task: &TaskId, is_standby: bool) -> Option<usize> {
         let mut best: Option<(usize, f64, usize)> = None;
         for member in self.copies.get(task)?.iter().copied() {
@@ -241,7 +241,7 @@ impl Assignment {
         rest.sort_unstable_by(|a, b| b.cmp(a));
         let mut by_load = self.by_load();
         for (task, standbys) in rest {
-            // With too few processes, the task has fewer copies than it should.
+            // With too few processes, the task gets fewer standbys than configured.
             for _ in 0..standbys {
                 if !self.add_to_least_load(&mut by_load, task.clone(), false) {
                     break;
@@ -251,7 +251,7 @@ impl Assignment {
     }
 }
 
-/// The members with a copy of each task's state. Those that are assigned a standby task come before those that only
+/// The members with a replica of each task's state. Those that are assigned a standby task come before those that only
 /// report some state, and members with more state before others.
 fn copies(members: &[SpecMember<'_>]) -> HashMap<TaskId, Vec<usize>> {
     type Rank = (bool, Reverse<i64>, usize);

@@ -6,7 +6,7 @@ use super::configure::ConfiguredTopology;
 use super::tasks::{AssignedTasks, TaskId, Tasks, of_subtopology};
 use super::topology::invalid as invalid_topology;
 use crate::modern::checks::{Sender, invalid};
-use crate::modern::member::LEFT_FOR_A_WHILE;
+use crate::modern::member::LEFT_TEMPORARILY;
 use vltava_protocol::error::ApiError;
 use vltava_protocol::wire::messages::streams_group_heartbeat::{
     StreamsGroupHeartbeatRequest, TaskIds, TaskOffset, Topology,
@@ -31,10 +31,10 @@ pub(super) fn check(request: &StreamsGroupHeartbeatRequest) -> Result<(), ApiErr
     sender(request).check(true, request.rack_id.as_deref())?;
     match request.member_epoch {
         0 => check_join(request)?,
-        LEFT_FOR_A_WHILE if request.instance_id.is_none() => {
+        LEFT_TEMPORARILY if request.instance_id.is_none() => {
             return Err(invalid("InstanceId can't be null."));
         }
-        epoch if epoch < LEFT_FOR_A_WHILE => {
+        epoch if epoch < LEFT_TEMPORARILY => {
             let text = format!("MemberEpoch is {epoch}, but must be greater than or equal to -2.");
             return Err(invalid(text));
         }

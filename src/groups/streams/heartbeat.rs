@@ -19,7 +19,7 @@ use crate::kind::GroupKind;
 use crate::machine::{Group, GroupMachine, Timer};
 use crate::modern::any::other_kind;
 use crate::modern::checks::not_found;
-use crate::modern::member::LEFT_FOR_A_WHILE;
+use crate::modern::member::LEFT_TEMPORARILY;
 use crate::request::RequestContext;
 use crate::step::Step;
 use vltava_metadata::Image;
@@ -136,7 +136,7 @@ impl GroupMachine {
             Some(_) => return Err(other_kind(GroupKind::Streams, group_id)),
         }
         let before = step.out.records.len();
-        // An empty classic group has no say.
+        // An empty classic group of that name is replaced.
         self.write_tombstones(group_id, step);
         let id: Arc<str> = group_id.into();
         let mut group = StreamsGroup::new(id.clone());
@@ -189,8 +189,8 @@ impl StreamsGroup {
         let checked = self.check(request, inputs)?;
         // From here on the only possible error is a member with an unknown state.
         let member_id: Arc<str> = request.member_id.as_str().into();
-        // The application has stopped as one of its members wanted, and begins again.
-        if self.members.values().all(|member| member.current.epoch == LEFT_FOR_A_WHILE) {
+        // All members have left, so a requested shutdown is over, and the application starts again.
+        if self.members.values().all(|member| member.current.epoch == LEFT_TEMPORARILY) {
             self.volatile.shutdown = None;
         }
         if let Some(old) = &checked.replaced {
@@ -222,7 +222,7 @@ impl StreamsGroup {
     /// Remembers the first member that wants the whole application to stop.
     fn note_shutdown(&mut self, request: &StreamsGroupHeartbeatRequest) {
         if request.shutdown_application && self.volatile.shutdown.is_none() {
-            info!(group = %self.id, member = %request.member_id, "a member wants the application to stop");
+            info!(group = %self.id, member = %request.member_id, "a member requests the shutdown of the streams application");
             self.volatile.shutdown = Some(request.member_id.as_str().into());
         }
     }

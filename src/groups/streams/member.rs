@@ -30,7 +30,7 @@ pub(crate) struct Profile {
     pub(crate) process_id: Arc<str>,
     /// The host and port where the application answers queries about its state.
     pub(crate) endpoint: Option<(String, u16)>,
-    /// Where the process runs, in the application's own terms.
+    /// The client tags, which describe where the process runs.
     pub(crate) client_tags: BTreeMap<String, String>,
 }
 

@@ -1,4 +1,4 @@
-//! The state that only streams groups have, and their place in the skeleton of [`crate::modern`].
+//! The state that only streams groups have, and how they plug into [`crate::modern`].
 //!
 //! Decides nothing.
 
@@ -61,7 +61,7 @@ pub(crate) struct TaskOffsets {
     pub(crate) end_offsets: BTreeMap<TaskId, i64>,
 }
 
-/// The state without records that only streams groups have.
+/// The in-memory state, never written, that only streams groups have.
 #[derive(Clone, Default)]
 pub(crate) struct Volatile {
     /// The topology as it fits the topics.
@@ -99,7 +99,7 @@ impl StreamsGroup {
         step.out.records.push(records::metadata(&self.id, Some(self.own.stored.clone())));
         self.epochs.raise(epoch, metadata_hash);
         (self.own.basis, self.changed_at) = (basis, step.now);
-        debug!(group = %self.id, epoch, "the group is to be assigned anew");
+        debug!(group = %self.id, epoch, "the group's epoch was raised: it needs a new assignment");
     }
 
     pub(super) fn write_topology(&mut self, topology: Arc<Topology>, out: &mut Vec<StoredRecord>) {
@@ -136,7 +136,7 @@ impl Protocol for Streams {
         assigned.active.keys().cloned()
     }
 
-    /// The member begins with epoch 0 when it is back.
+    /// Resets the tasks' epochs, because the member returns with epoch 0.
     fn suspend(assigned: &mut AssignedTasks) {
         assigned.active.values_mut().for_each(|since| *since = 0);
     }

@@ -1,8 +1,8 @@
 //! Moves a member towards its target assignment: first it gives up tasks, then it gets those that are free.
 //!
-//! Kafka's rules. A task has one active owner. A process has one copy of a task's state, so none of its members gets a
-//! task that another of them still has in any role. A member that changes its own role for a task does so in one step:
-//! the state stays where it is. Pure.
+//! Kafka's rules. A task has one active owner. A process has one replica of a task's state, so none of its members gets
+//! a task that another of them still has in any role. A member that changes its own role for a task does so in one
+//! step: the state stays where it is. Pure.
 
 use super::member::Current;
 use super::tasks::{AssignedTasks, TaskId, TaskSet, Tasks};
@@ -19,7 +19,7 @@ pub(crate) struct Reconciler<'a> {
     pub(crate) target: &'a Tasks,
     /// The tasks that it reports; none without a report.
     pub(crate) owned: Option<&'a Tasks>,
-    /// The member that has an active task, and whether it runs in the same process.
+    /// For an active task: none if it has no owner, else whether the owner runs in the same process.
     pub(crate) owner: &'a dyn Fn(&TaskId) -> Option<bool>,
     /// All members of the same process, with this one.
     pub(crate) process: &'a [&'a Current],
@@ -164,12 +164,12 @@ impl Reconciler<'_> {
                 next.revoking.warmup.remove(task);
             }
         }
-        // A copy that becomes active need not be given up.
+        // A standby task that becomes active need not be revoked.
         next.revoking.standby.retain(|task| !self.target.active.contains(task));
         next.revoking.warmup.retain(|task| !self.target.active.contains(task));
     }
 
-    /// The member keeps the copy of a task that it is to process, until it gets the task.
+    /// The member keeps the standby of a task that it will run as active, until it gets that task.
     fn keep_copies_until_promoted(&self, next: &mut Next, must_revoke: bool) {
         let is_kept = |task: &&TaskId| {
             let comes_now = !must_revoke && next.coming.active.contains_key(*task);

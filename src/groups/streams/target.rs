@@ -29,13 +29,13 @@ impl StreamsGroup {
             return Some("Assignment delayed due to the configured assignment interval.");
         }
         let ids: Vec<Arc<str>> = self.members.keys().cloned().collect();
-        let targets = self.targets_anew(inputs);
+        let targets = self.new_targets(inputs);
         self.store_targets(ids.into_iter().zip(targets), NAME, step);
         None
     }
 
     /// One target for each member. While topics are missing nobody has tasks.
-    fn targets_anew(&self, inputs: Inputs<'_>) -> Vec<Tasks> {
+    fn new_targets(&self, inputs: Inputs<'_>) -> Vec<Tasks> {
         let Some(configured) = self.configured().filter(|one| one.problem.is_none()) else {
             return vec![Tasks::default(); self.members.len()];
         };

@@ -34,11 +34,11 @@ pub(crate) type TaskSet = BTreeSet<TaskId>;
 /// The tasks of a member by role, as a target or as a client reports them.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub(crate) struct Tasks {
-    /// It processes these.
+    /// The tasks that the member processes.
     pub(crate) active: TaskSet,
-    /// It keeps a copy of the state of these.
+    /// The tasks whose state the member replicates.
     pub(crate) standby: TaskSet,
-    /// It restores the state of these, to process them later.
+    /// The tasks whose state the member restores, to process them later.
     pub(crate) warmup: TaskSet,
 }
 
@@ -79,7 +79,7 @@ impl AssignedTasks {
             || !self.warmup.is_disjoint(&tasks.warmup)
     }
 
-    /// Whether the member has the task as a copy.
+    /// Whether the member has the task as a standby.
     pub(crate) fn has_standby(&self, task: &TaskId) -> bool {
         self.standby.contains(task)
     }

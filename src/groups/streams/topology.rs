@@ -49,7 +49,7 @@ impl Topology {
             let subtopology = subtopology(sent);
             check_topics(&subtopology)?;
             if subtopologies.insert(sent.subtopology_id.as_str().into(), subtopology).is_some() {
-                let text = format!("Subtopology {} is there twice.", sent.subtopology_id);
+                let text = format!("Subtopology {} appears twice.", sent.subtopology_id);
                 return Err(invalid(text));
             }
         }
@@ -116,7 +116,7 @@ fn check_topics(subtopology: &Subtopology) -> Result<(), ApiError> {
     }
     let id = &subtopology.subtopology_id;
     Err(invalid(format!(
-        "A copartition group of subtopology {id} names a topic that is not there."
+        "A copartition group of subtopology {id} refers to a topic that the subtopology does not have."
     )))
 }
 

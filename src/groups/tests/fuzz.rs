@@ -230,7 +230,7 @@ fn check_group(group: &ClassicGroup, shard: &Shard) {
         let timer =
             crate::machine::Timer::Session { group: group.id.clone(), member: member.id.clone() };
         assert!(
-            shard.timers.contains_key(&timer) || member.is_excused(),
+            shard.timers.contains_key(&timer) || member.is_exempt_from_heartbeats(),
             "someone minds {}",
             member.id
         );
@@ -308,7 +308,7 @@ fn history(seed: u64, steps: usize) {
 }
 
 #[test]
-fn random_histories_keep_the_promises() {
+fn random_histories_keep_the_invariants() {
     for seed in 0..60 {
         history(seed, 150);
     }

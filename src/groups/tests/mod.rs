@@ -1,8 +1,8 @@
 //! Tests of the group machine: golden scripts, random histories, and records written by Kafka.
 
 mod consumer;
+mod deleted_topics;
 mod fuzz;
-mod gone;
 mod kafka;
 mod replies;
 mod scripts;

@@ -1,4 +1,4 @@
-//! Golden scripts: one for each part of the protocol, in `scripts/`. `UPDATE_GOLDENFILES=1` writes them anew.
+//! Golden scripts: one for each part of the protocol, in `scripts/`. `UPDATE_GOLDENFILES=1` rewrites them.
 //!
 //! Members have short names: `c-1` is the first member of the client `c`. Lines that begin with `>` are records. Lines
 //! that begin with `#` are replies, by the number of the request.
@@ -19,7 +19,7 @@ use crate::machine::Group;
 use crate::request::{GroupRequest, RequestContext};
 use crate::settings::GroupSettings;
 use vltava_coordinator::{Machine, StoredRecord};
-use vltava_log::producers::Voucher;
+use vltava_log::producers::VerificationGuard;
 use vltava_metadata::Image;
 use vltava_metadata::topics::TopicImage;
 use vltava_protocol::types::Uuid;
@@ -152,7 +152,11 @@ fn heartbeat(args: &mut ArgumentConsumer<'_>) -> Outcome<HeartbeatRequest> {
 /// An empty commit in a transaction.
 fn commit_in_transaction(args: &mut ArgumentConsumer<'_>) -> Outcome<GroupRequest> {
     let request = TxnOffsetCommitRequest { group_id: word(args)?, ..Default::default() };
-    Ok(GroupRequest::CommitInTransaction { request, version: 5, voucher: Voucher::None })
+    Ok(GroupRequest::CommitInTransaction {
+        request,
+        version: 5,
+        verification_guard: VerificationGuard::None,
+    })
 }
 
 /// `c-1` leaves with its member id, `c-1/i` with both ids, and `/i` is removed by its instance id.

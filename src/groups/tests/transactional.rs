@@ -4,7 +4,7 @@ use crate::machine::GroupMachine;
 use crate::request::{GroupReply, GroupRequest};
 use crate::settings::GroupSettings;
 use vltava_coordinator::{Decision, Machine, Ticket};
-use vltava_log::producers::Voucher;
+use vltava_log::producers::VerificationGuard;
 use vltava_metadata::Image;
 use vltava_protocol::error::ErrorCode;
 use vltava_protocol::wire::messages::offset_fetch::{
@@ -52,7 +52,11 @@ fn commit_in(
         topics: vec![topic],
         ..Default::default()
     };
-    let request = GroupRequest::CommitInTransaction { request, version, voucher: Voucher::None };
+    let request = GroupRequest::CommitInTransaction {
+        request,
+        version,
+        verification_guard: VerificationGuard::None,
+    };
     machine.decide(Ticket(1), request, NOW)
 }
 
@@ -119,7 +123,7 @@ fn offsets_that_the_partition_refuses_are_not_kept() {
 }
 
 #[test]
-fn a_member_that_nobody_knows_commits_nothing() {
+fn an_unknown_member_cannot_commit() {
     let mut machine = machine();
     for (version, code) in [(5, ErrorCode::IllegalGeneration), (6, ErrorCode::GroupIdNotFound)] {
         let decision = commit_in(&mut machine, 5, 3, version);

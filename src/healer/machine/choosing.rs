@@ -1,4 +1,4 @@
-//! Chooses the next moves on the planner's board, for one trigger after the other.
+//! Chooses the next moves on the planner's model of the placement, for one trigger after the other.
 //!
 //! A partition has one move at a time, within the rules of `planner::racks`. It goes back to a broker that it has left
 //! only if it lacks a replica and no other broker can take one.
@@ -13,8 +13,8 @@ use crate::journal::{Cause, Move};
 use crate::settings::Settings;
 use crate::view::View;
 use vltava_client::healer::{Kind, Line};
-use vltava_planner::board::Board;
 use vltava_planner::layout::Partition;
+use vltava_planner::placement::Placement;
 use vltava_protocol::types::{NodeId, TopicPartition};
 
 /// How many of the quietest brokers are tried as targets for traffic.
@@ -29,15 +29,15 @@ pub(super) struct Choice {
     pub(super) is_handover: bool,
 }
 
-/// See the module.
+/// Chooses the moves of one step.
 #[derive(Debug)]
 pub(super) struct Chooser<'a> {
     view: &'a View,
     settings: &'a Settings,
     memory: &'a Memory,
     disks: Disks,
-    board: Board<'a>,
-    /// By their indices on the board.
+    board: Placement<'a>,
+    /// The partitions, by their indices in the planner's placement.
     partitions: Vec<(&'a TopicPartition, &'a Partition)>,
     /// The brokers that take replicas.
     open: BTreeSet<NodeId>,
@@ -46,7 +46,7 @@ pub(super) struct Chooser<'a> {
     inflow: BTreeMap<NodeId, u64>,
     limit: usize,
     pub(super) choices: Vec<Choice>,
-    /// The troubles that no move mends.
+    /// The problems that no move can repair.
     pub(super) stuck: Vec<Line>,
 }
 
@@ -75,7 +75,7 @@ impl<'a> Chooser<'a> {
             settings,
             memory,
             disks,
-            board: Board::new(layout, open.clone()),
+            board: Placement::new(layout, open.clone()),
             partitions: layout.partitions.iter().collect(),
             open,
             taken: BTreeSet::new(),
@@ -98,8 +98,8 @@ impl<'a> Chooser<'a> {
             && !self.memory.is_resting(place)
     }
 
-    /// Whether a partition can bear a move that is only a matter of balance.
-    fn is_well(&self, index: usize) -> bool {
+    /// Whether a partition is healthy and free enough for a move that only improves balance.
+    fn is_healthy(&self, index: usize) -> bool {
         let (_, Partition { replicas, in_sync, leader, .. }) = self.partitions[index];
         leader.is_some() && replicas.iter().all(|id| in_sync.contains(id)) && self.is_free(index)
     }
@@ -114,8 +114,8 @@ impl<'a> Chooser<'a> {
         self.view.rate_in(self.partitions[index].0) >= self.settings.bytes_per_second
     }
 
-    /// Whether a move that begins now can end. The moves to a broker share one rate: together they leave half of it for
-    /// old records.
+    /// Whether a move that begins now can complete. The moves to a broker share one throttle: their new records may use
+    /// only half of it, to leave the rest for old ones.
     fn catches_up(&self, index: usize, to: NodeId) -> bool {
         let (rate, budget) =
             (self.view.rate_in(self.partitions[index].0), self.settings.bytes_per_second);
@@ -168,12 +168,12 @@ impl<'a> Chooser<'a> {
             }
             match self.replacement(index, from) {
                 Ok(to) if self.catches_up(index, to) => self.take(cause, index, from, to),
-                // Its turn comes when the target has ended other moves.
+                // The move waits until the target has completed other moves.
                 Ok(_) => {}
                 Err(why) => {
                     let place = self.partitions[index].0;
-                    let trouble = Move { cause, place: place.clone(), from, to: from }.reason();
-                    let reason = format!("{trouble}, and {why}");
+                    let problem = Move { cause, place: place.clone(), from, to: from }.reason();
+                    let reason = format!("{problem}, and {why}");
                     self.stuck.push(Line::new(Kind::Stuck, reason, place.to_string()));
                 }
             }
@@ -191,7 +191,9 @@ impl<'a> Chooser<'a> {
             return Err("partitions without a leader cannot be copied");
         }
         if self.is_too_busy(index) {
-            return Err("partitions get records faster than healer.bytes.per.second");
+            return Err(
+                "its partitions are written faster than healer.bytes.per.second can copy them",
+            );
         }
         let fits = |to: NodeId| {
             self.disks.has_room(to, partition.bytes) && self.board.may_replace(index, from, to)
@@ -199,17 +201,17 @@ impl<'a> Chooser<'a> {
         let best = self.board.destination(index, from, |to| fits(to) && self.admits(index, to));
         let best = best.or_else(|| self.board.destination(index, from, fits));
         let to =
-            best.ok_or("no other broker with room and a fitting rack can take its replicas")?;
+            best.ok_or("no other broker has both room and a suitable rack for its replicas")?;
         let strangers = partition.replicas.iter().filter(|id| !self.is_registered(**id));
         if strangers.count() > 1 {
             return Err(
-                "partitions with two brokers that are not registered need vltava rebalance",
+                "partitions with replicas on two or more unregistered brokers need vltava rebalance",
             );
         }
         Ok(to)
     }
 
-    /// Takes replicas off a broker's fullest disk, the largest first. Returns whether that is to go on.
+    /// Takes replicas off a broker's fullest disk, the largest first. Returns whether to continue in the next step.
     pub(super) fn relieve(&mut self, from: NodeId) -> bool {
         let Some(load) = self.view.loads.get(&from) else { return false };
         let mut indices = self.board.indices(from);
@@ -238,14 +240,14 @@ impl<'a> Chooser<'a> {
         }
         if self.disks.stays_full(from) && !self.is_spent() {
             let reason =
-                format!("a disk of broker {from} is too full, and no replica can leave it");
-            let used = format!("{} % are used", load.used * 100 / load.total.max(1));
+                format!("a disk of broker {from} is too full, and no replica can be moved off it");
+            let used = format!("{} % used", load.used * 100 / load.total.max(1));
             self.stuck.push(Line::new(Kind::Stuck, reason, used));
         }
         self.disks.is_settling(from)
     }
 
-    /// Gives a broker replicas of those with the most. Returns whether there are any to give, now or later.
+    /// Moves replicas to a broker from those with the most. Returns whether there are any to move, now or later.
     pub(super) fn fill(&mut self, to: NodeId) -> bool {
         let all: usize = self.open.iter().map(|id| self.board.held(*id)).sum();
         let (share, before) = (all / self.open.len().max(1), self.choices.len());
@@ -260,7 +262,7 @@ impl<'a> Chooser<'a> {
                     let past = self.memory.of(self.partitions[index].0);
                     let has_just_come = past.iter().any(|past| past.reached == Some(from));
                     !has_just_come
-                        && self.is_well(index)
+                        && self.is_healthy(index)
                         && self.admits(index, to)
                         && self.catches_up(index, to)
                 };
@@ -278,27 +280,34 @@ impl<'a> Chooser<'a> {
         let lacks_rack = brokers.get(&to).is_some_and(|broker| broker.rack.is_none())
             && brokers.values().any(|broker| broker.rack.is_some());
         if !goes_on && lacks_rack && self.board.held(to) < share {
-            let reason = format!("broker {to} lacks its share, and has no rack, unlike others");
+            let reason = format!(
+                "broker {to} cannot get its share of replicas: it has no rack, unlike other brokers"
+            );
             self.stuck.push(Line::new(Kind::Stuck, reason, "set its broker.rack"));
         }
         goes_on
     }
 
-    /// Takes traffic off the busiest brokers, until they are half as far above the average as is allowed.
+    /// Takes traffic off the busiest brokers, until their excess over the average is half of the allowed one.
     pub(super) fn even_out(&mut self, mut traffic: Traffic<'_>) {
         while !self.is_spent() {
             let busy = traffic.above(self.settings.imbalance_percent / 2);
-            // One partition alone may make a broker busy, and the next one can still be helped.
+            // One hot partition may make a broker impossible to relieve, so the next busiest ones are tried too.
             let mut tried = busy.into_iter().take(QUIET_MAX);
-            let found = tried.find_map(|from| Some((from, self.lightening(&traffic, from)?)));
+            let found =
+                tried.find_map(|from| Some((from, self.best_traffic_move(&traffic, from)?)));
             let Some((from, (index, to, rate))) = found else { break };
             traffic.shift(from, to, rate);
             self.take(Cause::Load, index, from, to);
         }
     }
 
-    /// The partition, the target and the rate of the best move. A leadership goes first: it costs no bytes.
-    fn lightening(&self, traffic: &Traffic<'_>, from: NodeId) -> Option<(usize, NodeId, u64)> {
+    /// The partition, the target and the rate of the best move. Moving a leadership is preferred: it copies no data.
+    fn best_traffic_move(
+        &self,
+        traffic: &Traffic<'_>,
+        from: NodeId,
+    ) -> Option<(usize, NodeId, u64)> {
         let mut quiet: Vec<NodeId> = self.open.iter().copied().collect();
         quiet.sort_by_key(|id| traffic.brokers.get(id).copied());
         quiet.truncate(QUIET_MAX);
@@ -308,7 +317,7 @@ impl<'a> Chooser<'a> {
             let (count, leads) =
                 (partition.replicas.len(), partition.replicas.first() == Some(&from));
             let rate = traffic.of_replica(place, count, leads);
-            if rate == 0 || !self.is_well(index) || !self.memory.of(place).is_empty() {
+            if rate == 0 || !self.is_healthy(index) || !self.memory.of(place).is_empty() {
                 continue;
             }
             let handed = rate - traffic.of_replica(place, count, false);

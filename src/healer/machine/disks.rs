@@ -6,8 +6,8 @@ use crate::settings::Settings;
 use crate::view::View;
 use vltava_protocol::types::{NodeId, TopicPartition};
 
-/// A disk takes replicas only up to so many percent below the limit, and one above the limit is relieved down to there.
-/// So no move makes another one necessary.
+/// A disk takes replicas only up to this many percent below the limit, and a disk above the limit is relieved down to
+/// there. So no move makes another one necessary.
 const MARGIN_PERCENT: u64 = 5;
 
 #[derive(Debug)]
@@ -24,7 +24,7 @@ impl Disk {
     }
 }
 
-/// See the module. A disk of unknown size has room.
+/// The projected usage of each broker's fullest disk. A disk of unknown size counts as having room.
 #[derive(Debug)]
 pub(super) struct Disks {
     disks: BTreeMap<NodeId, Disk>,
@@ -75,7 +75,7 @@ impl Disks {
         disk.is_some_and(|disk| disk.exceeds(disk.used.saturating_sub(disk.leaving), percent))
     }
 
-    /// Whether it can take so many more bytes. Those that leave do not count: they may stay for a while.
+    /// Whether the disk can take `bytes` more. Replicas that are leaving free no room yet: they may stay for a while.
     pub(super) fn has_room(&self, id: NodeId, bytes: u64) -> bool {
         let percent = self.limit.saturating_sub(MARGIN_PERCENT);
         let disk = self.disks.get(&id);

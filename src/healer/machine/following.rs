@@ -9,7 +9,7 @@ use vltava_client::healer::{Kind, Line};
 use vltava_planner::racks::{Racks, Shift};
 use vltava_protocol::types::{Millis, NodeId};
 
-/// A move that has come no nearer to its end for so long is reported, or cancelled if it is only for balance.
+/// A move that has made no progress for this long is reported, or cancelled if it is only for balance.
 const STALLED_MS: Millis = 900_000;
 
 /// The state of a move.
@@ -70,16 +70,16 @@ impl Healer {
         } else if view.layout.cordoned.contains(&one.to) {
             Some("is cordoned")
         } else if is_stalled && matches!(one.cause, Cause::Empty | Cause::Load) {
-            // It would keep its place from a move that mends something.
+            // A stalled balancing move would take the slot of a repair.
             Some("does not catch up")
         } else if !is_safe(view, one) {
             Some("would put too many replicas into its rack")
         } else {
             let has_failed = partition.is_some_and(|it| it.offline.contains(&one.to));
-            has_failed.then_some("has lost the disk")
+            has_failed.then_some("has lost the replica's log directory")
         };
         if is_stalled {
-            let reason = "moves come no nearer to their end: is healer.bytes.per.second below their traffic?";
+            let reason = "moves make no progress: is healer.bytes.per.second below their partitions' traffic?";
             step.status.lines.push(Line::new(Kind::Stuck, reason, one.text()));
         }
         let detail = format!("{}, {} MB to copy", one.text(), lacking / 1_000_000);
@@ -110,7 +110,7 @@ impl Healer {
         } else if progress.is_some_and(|progress| !progress.is_cancelled) {
             self.memory.rest(&one.place, self.now);
             self.note(
-                "somebody has changed the move".to_owned(),
+                "another client has changed or cancelled the move".to_owned(),
                 format!("gave up {}", one.text()),
             );
         }

@@ -19,11 +19,11 @@ pub(super) struct Past {
     pub(super) reached: Option<NodeId>,
 }
 
-/// See the module.
+/// The recent moves of each partition.
 #[derive(Debug, Default)]
 pub(super) struct Memory {
     past: BTreeMap<TopicPartition, Vec<Past>>,
-    /// The ends of rests.
+    /// Until when each partition must not be moved.
     rests: BTreeMap<TopicPartition, Millis>,
 }
 

@@ -22,11 +22,11 @@ use traffic::Traffic;
 use vltava_client::healer::{Kind, Line};
 use vltava_protocol::types::{Millis, NodeId, TopicPartition};
 
-/// The most moves that are suggested at once, and the most troubles that are listed.
+/// The most moves that are suggested at once, and the most problems that are listed.
 const LISTED_MAX: usize = 100;
 /// The number of past events that the status has.
 const EVENTS_MAX: usize = 50;
-/// The pause after a broker's return: in a rolling restart the next one follows.
+/// The wait after a broker's return: in a rolling restart the next one follows.
 const CALM_MS: Millis = 120_000;
 
 /// The healer's state, for people and for metrics.
@@ -57,7 +57,7 @@ pub struct Step {
     pub is_busy: bool,
 }
 
-/// See the module. One lives as long as its controller is active.
+/// The healer's decision state. It lives as long as its controller is active.
 #[derive(Debug, Default)]
 pub struct Healer {
     now: Millis,
@@ -134,7 +134,7 @@ impl Healer {
         }
     }
 
-    /// Notes which brokers are away, and which lack their share.
+    /// Notes which brokers are down, and which have too few replicas.
     fn observe(&mut self, view: &View, settings: &Settings) {
         let (layout, now) = (&view.layout, self.now);
         let replicas = layout.partitions.values().flat_map(|partition| &partition.replicas);
@@ -155,12 +155,12 @@ impl Healer {
         self.failed_since = offline.filter(|id| layout.serves(**id)).map(noticed).collect();
 
         let takes = |id: &NodeId| layout.serves(*id) && !layout.cordoned.contains(id);
-        // Only a new healer needs the journal for this: it would bring back a broker that has got its share.
+        // Only a new healer takes this from the journal: later it would re-add a broker that has already got its share.
         if !std::mem::replace(&mut self.has_begun, true) {
             self.filling.extend(&view.journal.filling);
         }
         self.filling.extend(self.shares.far_below(layout));
-        // One that restarts halfway goes on afterwards.
+        // A broker that restarts while it is being filled is filled further afterwards.
         let restarts = |id: &NodeId| self.down_since.contains_key(id) && !self.gone.contains(id);
         self.filling.retain(|id| takes(id) || restarts(id));
     }
@@ -187,15 +187,18 @@ impl Healer {
             && self.now - at < CALM_MS.min(settings.gone_ms)
         {
             let reason = format!("broker {id} has just returned");
-            lines.push(Line::new(Kind::Waits, reason, "another one may restart next"));
+            lines.push(Line::new(Kind::Waits, reason, "another broker may restart next"));
         }
         let foreign = view.moving.keys().filter(|place| own.iter().all(|one| one.place != **place));
         for place in foreign.take(LISTED_MAX) {
-            lines.push(Line::new(Kind::Waits, "somebody else moves partitions", place.to_string()));
+            lines.push(Line::new(
+                Kind::Waits,
+                "another reassignment is in progress",
+                place.to_string(),
+            ));
         }
         for id in serving().filter(|id| !view.loads.contains_key(id)) {
-            let reason =
-                "brokers have not reported their disks: they have just started, or are Kafka's";
+            let reason = "some brokers have not reported their disks: they have just started, or run Apache Kafka";
             lines.push(Line::new(Kind::Waits, reason, format!("broker {id}")));
         }
         lines
@@ -208,7 +211,7 @@ impl Healer {
             let left_ms = settings.gone_ms - (self.now - since);
             if left_ms > 0 {
                 let reason =
-                    format!("a log directory of broker {id} has failed, and may be mended");
+                    format!("a log directory of broker {id} has failed, and may still be repaired");
                 let detail = format!("it counts as lost in {} s", left_ms / 1000);
                 lines.push(Line::new(Kind::Waits, reason, detail));
             } else {
@@ -244,19 +247,19 @@ impl Healer {
         };
         let failed = self.failed(settings, lines);
         let is_whole = self.gone.is_empty() && failed.is_empty();
-        let is_well = is_whole && self.relieving.is_empty() && self.filling.is_empty();
-        if limit == 0 || is_well && !is_uneven {
+        let is_healthy = is_whole && self.relieving.is_empty() && self.filling.is_empty();
+        if limit == 0 || is_healthy && !is_uneven {
             return Vec::new();
         }
         let mut chooser = Chooser::new(view, settings, &self.memory, disks, limit);
         chooser.replace_lost(&self.gone, &failed);
         self.relieving.retain(|id| chooser.relieve(*id));
-        // A partition that moves now may be the one to give later.
+        // Keep filling while moves run: a partition that is moving now may be the one to take later.
         let is_quiet = running.is_empty() && chooser.choices.is_empty();
         self.filling.retain(|id| chooser.fill(*id) || !is_quiet);
         if is_uneven && chooser.choices.is_empty() {
             chooser.even_out(traffic);
-            // The reports need a window to show the effect.
+            // Wait one window, so that the reports show the effect.
             if settings.level == Level::On {
                 self.uneven_since = None;
             }
@@ -297,7 +300,7 @@ impl Healer {
         let has = |kind: Kind| lines.iter().any(|line| line.kind == kind);
         let states = [
             (Kind::Moves, "moves replicas"),
-            (Kind::Stuck, "cannot mend everything"),
+            (Kind::Stuck, "cannot repair everything"),
             (Kind::Waits, "waits"),
             (Kind::Suggests, "suggests moves"),
         ];

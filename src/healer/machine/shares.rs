@@ -9,7 +9,8 @@ use vltava_protocol::types::NodeId;
 #[derive(Debug, Default)]
 pub(super) struct Shares {
     held: BTreeMap<NodeId, usize>,
-    /// The brokers that have too few because replicas were moved away. That was meant, and holds until they restart.
+    /// The brokers that have too few because replicas were deliberately moved away. They are not filled until they
+    /// restart.
     emptied: BTreeSet<NodeId>,
 }
 

@@ -1,4 +1,5 @@
-//! The traffic of brokers, from that of partitions. The preferred leader counts as the leader: it will be.
+//! The traffic of brokers, computed from that of partitions. The preferred leader counts as the leader, since it will
+//! become it.
 
 use std::collections::BTreeMap;
 
@@ -9,7 +10,7 @@ use vltava_protocol::types::{NodeId, TopicPartition};
 /// Smaller differences between brokers are not worth a move, in bytes a second.
 const GAP_MIN: u64 = 1 << 20;
 
-/// See the module.
+/// The traffic of each partition and broker.
 #[derive(Debug)]
 pub(super) struct Traffic<'a> {
     /// The rates of producers and of consumers.
@@ -69,7 +70,7 @@ impl<'a> Traffic<'a> {
     pub(super) fn gain(&self, from: NodeId, to: NodeId, rate: u64) -> Option<u64> {
         let (source, target) = (*self.brokers.get(&from)?, *self.brokers.get(&to)?);
         let gain = source.saturating_sub(source.saturating_sub(rate).max(target + rate));
-        // A partition that merely makes another broker the busiest one would come back.
+        // A move that merely makes another broker the busiest one would be reversed later.
         (gain > rate / 4 && gain >= source / 200).then_some(gain)
     }
 

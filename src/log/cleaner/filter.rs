@@ -17,9 +17,9 @@ use vltava_protocol::wire::records::{Batch, BatchBuilder, Record, RecordsError, 
 pub(super) enum Kept {
     /// The unchanged batch.
     Whole,
-    /// This batch instead.
+    /// A rebuilt batch that replaces the original.
     Other(Bytes),
-    /// Nothing.
+    /// The batch is dropped.
     Nothing,
 }
 
@@ -80,7 +80,7 @@ impl Rules<'_> {
         if kept == 0 {
             return Ok(nothing());
         }
-        // The horizon is set by the first round that finds the batch. Later rounds keep it.
+        // The delete horizon is set by the first round that finds the batch. Later rounds keep it.
         let begins = (tombstones || verdict.idle_marker) && !header.has_delete_horizon();
         if kept == seen && !begins {
             return Ok(Kept::Whole);

@@ -1,5 +1,5 @@
-//! Writes a closed segment of a diskless topic anew, with the real batches in the place of its references. The cleaner
-//! then finds records in it, as in any log. The caller brings the batches.
+//! Rewrites a closed segment of a diskless topic, replacing its references with the real batches, so that the cleaner
+//! can compact it like any log. The caller fetches the batches.
 
 use std::sync::Arc;
 
@@ -20,7 +20,7 @@ use vltava_protocol::wire::records::split;
 pub struct Inlining {
     old: Arc<Segment>,
     output: Output,
-    /// The first offset that is not written, and the offset behind the segment.
+    /// The first offset that is not written, and the offset after the segment.
     rest: (Offset, Offset),
 }
 
@@ -54,7 +54,7 @@ impl Inlining {
         (self.rest.0 < self.rest.1).then_some(self.rest)
     }
 
-    /// Takes the next real batches, which are checked. Empty bytes say that the segment has no more.
+    /// Appends the next real batches, after checking them. Empty input means that the segment has no more.
     pub fn push(&mut self, batches: &[u8]) -> Result<(), Error> {
         if batches.is_empty() {
             self.rest.0 = self.rest.1;
@@ -69,7 +69,8 @@ impl Inlining {
 
     /// Completes the files.
     pub fn finish(mut self) -> Result<Replacement, Error> {
-        // The new index of aborted transactions is trusted, so the old one must not be a lost one.
+        // The new index of aborted transactions will be trusted, so a missing old index must be checked against the
+        // batches.
         self.old.suspect_no_file();
         for aborted in self.old.aborted()?.iter() {
             self.output.aborted(*aborted)?;

@@ -23,7 +23,7 @@
 //!
 //! # What must stay true
 //!
-//! * A reader that has read up to offset `n` finds the same records behind `n` as before, or later ones of their keys:
+//! * A reader that has read up to offset `n` finds the same records after `n` as before, or later ones of their keys:
 //!   offsets and order never change.
 //! * A tombstone (a key without a value) stays for `delete.retention.ms` after the first round that finds it, so that
 //!   slow readers see it. The end of that time is in the batch (its delete horizon, KIP-534), and so does not depend on
@@ -54,8 +54,8 @@ use std::io;
 
 use vltava_protocol::error::Error;
 
-/// Called with a number of bytes before they are read and after they are written. It waits if there is a rate limit.
-/// False ends the work.
+/// The throttle callback. Called with a number of bytes before they are read and after they are written. It blocks if
+/// there is a rate limit. Returning false stops the compaction.
 pub type Pace<'a> = &'a mut dyn FnMut(u64) -> bool;
 
 /// The error if `Pace` has ended the work.

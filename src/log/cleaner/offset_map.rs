@@ -2,9 +2,9 @@
 //!
 //! The digest has a random key, so nobody can produce a collision on purpose. The map never grows.
 //!
-//! If two keys had the same digest, the record of the older one would be lost. Among 2⁶⁴ keys that is to be expected,
-//! so it is less likely than a damaged crc; Kafka accepts the same risk with MD5. The map uses open addressing with
-//! linear probing: 24 bytes a key, and no pointers.
+//! If two keys had the same digest, the record of the older one would be lost. That takes about 2⁶⁴ keys, so it is less
+//! likely than damage that a crc misses; Kafka accepts the same risk with MD5. The map uses open addressing with linear
+//! probing: 24 bytes a key, and no pointers.
 
 use std::collections::hash_map::RandomState;
 use std::hash::BuildHasher;
@@ -82,7 +82,7 @@ impl OffsetMap {
         self.latest
     }
 
-    /// Sets that all records up to `offset` were seen.
+    /// Records that all offsets up to `offset` were seen.
     pub(super) fn seen(&mut self, offset: Offset) {
         self.latest = self.latest.max(offset);
     }
@@ -98,7 +98,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn keys_are_held_until_it_is_full() {
+    fn the_map_holds_keys_until_it_is_full() {
         let mut map = OffsetMap::new(1_000, 24 * 100, 0.9);
         assert_eq!(map.latest(), -1);
         let key = |n: u64| n.to_be_bytes();

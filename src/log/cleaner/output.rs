@@ -5,8 +5,8 @@
 //! .swap      whole and on the disk    a new start removes what they were made from, and finishes
 //! ```
 //!
-//! The file of records is renamed last to `.swap`, and first from there. So at each step it is clear which segment
-//! counts.
+//! The `.log` file is the last to be renamed to `.swap`, and the first to be renamed from it. So after a crash at any
+//! step it is clear which segment is valid.
 //!
 //! The new file gets the time of the last old segment. Retention uses that time if no record has a timestamp.
 
@@ -59,7 +59,7 @@ pub(in super::super) struct Output {
     encryption: Option<Encryption>,
 }
 
-/// The means to encrypt a segment.
+/// The state needed to encrypt the new segment.
 #[derive(Debug)]
 struct Encryption {
     key: Arc<DataKey>,
@@ -121,7 +121,10 @@ impl Output {
         let size = bytes.len() as u64 + overhead;
         if self.size() + size > size_max {
             let log = self.path(LOG);
-            let text = format!("{}: compacted it would be larger than a segment", log.display());
+            let text = format!(
+                "{}: the compacted segment would exceed the maximum segment size",
+                log.display()
+            );
             return Err(Error::Corrupt(text));
         }
         if header.max_timestamp > self.newest.timestamp {
@@ -217,7 +220,7 @@ fn remove(place: &Place, base_offset: Offset, stage: &str) {
     for suffix in SUFFIXES {
         let path = path(place, base_offset, suffix, stage);
         if let Err(error) = remove_if_there(&*place.files, &path) {
-            tracing::warn!(path = %path.display(), %error, "unfinished work of the cleaner stays");
+            tracing::warn!(path = %path.display(), %error, "cannot remove an unfinished file of the log cleaner");
         }
     }
 }
@@ -229,9 +232,9 @@ pub struct Replacement {
     base_offset: Offset,
     size: u64,
     newest: Newest,
-    /// Kept here, so that the first reader need not read all batches for it.
+    /// The aborted transactions, kept here so that the first reader need not scan all batches for them.
     aborted: Arc<Vec<AbortedTxn>>,
-    /// Whether those are from a damaged segment, whose batches could not prove them.
+    /// Whether the aborted transactions come from a damaged segment, whose batches could not confirm them.
     is_repair: bool,
     segments: Vec<Arc<Segment>>,
     /// Keeps the data key until the segment is in its place.
@@ -239,8 +242,8 @@ pub struct Replacement {
 }
 
 impl Replacement {
-    /// The same for a damaged segment. Its index of aborted transactions may have been lost, or wrong behind the
-    /// damage, so the first reader looks at the new batches.
+    /// Marks this as the repair of a damaged segment. Its index of aborted transactions may have been lost, or be wrong
+    /// after the damage, so the first reader checks it against the new batches.
     pub(in super::super) fn into_repair(self) -> Self {
         Self { is_repair: true, ..self }
     }

@@ -56,8 +56,8 @@ fn bytes(segments: &[Arc<Segment>], settings: &LogSettings) -> u64 {
     segments.iter().map(|segment| settings.counted_size(segment)).sum()
 }
 
-/// The part that may be compacted of a log whose records below `checkpoint` are compacted: not the active segment, no
-/// records that are undecided, unsynced or too young.
+/// The cleanable part of a log whose records below `checkpoint` are compacted. It excludes the active segment, and
+/// records that are unsynced, too recent or in open transactions.
 pub fn candidate(
     view: &PartitionView,
     settings: &LogSettings,
@@ -71,8 +71,8 @@ pub fn candidate(
     let reset = known < start || known > view.log_end_offset();
     let first_dirty = if reset { start } else { known };
     let active = segments.last().map_or(first_dirty, |active| active.base_offset());
-    // Behind the last stable offset it is not decided which records count. And an old value may only be removed when
-    // the new one is synced: a power loss could take both. Closed segments are synced every few seconds.
+    // Beyond the last stable offset, records may still be aborted. And an old value may only be removed when the new
+    // one is synced: a power loss could take both. Closed segments are synced every few seconds.
     let mut limit = view.last_stable_offset().min(view.recovery_point()).min(active);
     let closed = match first_dirty > active {
         true => &[],

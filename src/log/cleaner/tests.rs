@@ -226,7 +226,7 @@ fn check_producers(log: &Log, model: &Model, what: &str) {
     }
 }
 
-/// Runs a script, and gives the numbers of compactions, deaths and errors.
+/// Runs a random script, and returns the numbers of compactions, crashes and errors.
 fn run(seed: u64, steps: usize, fails: bool) -> [usize; 3] {
     let files = memory();
     let mut random = Random::new(seed);
@@ -340,7 +340,7 @@ fn segments_keep_the_aborted_transactions_that_the_cleaner_found() {
 }
 
 #[test]
-fn the_last_value_of_each_key_stays_whatever_dies() {
+fn the_last_value_of_each_key_survives_any_crash() {
     let mut all = [0; 3];
     for seed in 1..=5 {
         encrypt((seed > 3).then_some("one"));
@@ -351,7 +351,7 @@ fn the_last_value_of_each_key_stays_whatever_dies() {
 }
 
 #[test]
-fn the_last_value_of_each_key_stays_whatever_fails() {
+fn the_last_value_of_each_key_survives_any_disk_error() {
     let mut all = [0; 3];
     for seed in 10..=25 {
         encrypt((seed > 20).then_some("one"));
@@ -408,7 +408,7 @@ fn a_value_stays_until_the_one_that_takes_its_place_is_on_the_disk() {
 }
 
 #[test]
-fn a_segment_that_finds_no_room_at_its_end_leaves_nothing() {
+fn a_full_disk_while_finishing_a_segment_leaves_no_files() {
     let files = memory();
     let mut log = reopen(&files, 0);
     append(&mut log, large(b"key", 1), Origin::Client, NOW);
@@ -436,7 +436,7 @@ fn records_without_a_time_are_as_old_as_their_file() {
 }
 
 #[test]
-fn records_that_are_cut_do_not_come_back_with_compacted_ones() {
+fn truncated_records_do_not_come_back_with_compacted_ones() {
     let files = memory();
     let mut log = reopen(&files, 0);
     for key in [b"one", b"two"] {

@@ -13,14 +13,14 @@ use vltava_protocol::wire::records::{BatchHeader, ControlType};
 
 struct Aborting {
     txn: AbortedTxn,
-    /// Whether it still has batches.
+    /// Whether the aborted transaction still has batches.
     observed: bool,
 }
 
 /// The meaning of a control batch for the cleaner.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub(super) struct Control {
-    /// There are no records left that need it.
+    /// Whether the marker can be dropped, because no records of its transaction are left.
     pub(super) discard: bool,
     /// The aborted transaction that readers still have to skip.
     pub(super) aborted: Option<AbortedTxn>,

@@ -1,7 +1,7 @@
 //! The compaction of one log: first the map of its dirty part, then one group of segments after the other.
 //!
-//! Everything is read through the view, so the writer continues meanwhile. Its new records are behind the bounds. If it
-//! deletes segments, the replacement for them is discarded.
+//! Everything is read through the view, so the writer continues meanwhile. Its new records lie beyond the range being
+//! compacted. If it deletes segments, the replacement for them is discarded.
 
 use std::collections::{HashMap, VecDeque};
 use std::sync::{Arc, OnceLock};
@@ -140,7 +140,7 @@ impl Work {
             if !self.map_segment(segment, from, pace)? {
                 return Ok(());
             }
-            // The last offsets may be missing.
+            // The segment's last offsets may have no records.
             self.map.seen(next.min(self.first_uncleanable) - 1);
         }
         Ok(())
@@ -310,10 +310,10 @@ impl From<Error> for Fault {
     }
 }
 
-/// Notes the segment of an error that stands for a damaged batch.
+/// Records the segment's base offset in `damaged_at` if `error` means a damaged batch.
 fn note_damage(damaged_at: &OnceLock<Offset>, segment: &Segment, error: Error) -> Error {
     if matches!(error, Error::Corrupt(_)) {
-        // The first one counts.
+        // Only the first damaged segment is reported.
         let _ = damaged_at.set(segment.base_offset());
     }
     error

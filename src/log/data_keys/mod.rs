@@ -14,9 +14,10 @@
 //! may change at any time: the next append begins a new segment. Each line stands alone, and a damaged one concerns its
 //! own segment only.
 //!
-//! The writer appends a line before the first batch that needs it, and the next flush syncs it with the records. If a
-//! power loss takes the line, recovery takes the batches too, because nobody was promised them. All other changes write
-//! a new file, which is durable before it replaces the old one; that happens on threads that may wait for the disk.
+//! The writer appends a line before the first batch that needs it, and the next flush syncs it with the records. If the
+//! line is lost in a power loss, recovery drops the batches too: they were never acknowledged as durable. All other
+//! changes write a new file, which is durable before it replaces the old one; that happens on threads that may wait for
+//! the disk.
 //!
 //! A log without encrypted batches has no such file, and pays one atomic load for each read.
 
@@ -46,7 +47,7 @@ use vltava_protocol::random;
 use vltava_protocol::types::{Offset, TopicPartition};
 use vltava_protocol::wire::records::{Batch, BatchHeader, checksum, split};
 
-/// The beginning of a line in the only format.
+/// The prefix of each line: the format version, of which there is only one.
 const FORMAT: &str = "1 ";
 /// Unwrapped keys that are kept for readers. Beyond that all are unwrapped again.
 const OPEN_MAX: usize = 64;
@@ -58,7 +59,8 @@ struct Line {
     id: u32,
     wrapped: Vec<u8>,
     master: Arc<str>,
-    /// The compaction that writes with the key. Until it has ended, no segment of the log names the key.
+    /// A claim held by the compaction that writes with this key. Until it ends, no segment of the log refers to the
+    /// key.
     claim: Weak<()>,
 }
 
@@ -82,7 +84,7 @@ impl Line {
         let (id, wrapped) = (self.id, BASE64_STANDARD.encode(&self.wrapped));
         let rest = format!("{} {id:08x} {wrapped} {}", self.base_offset, self.master);
         writeln!(text, "{FORMAT}{:08x} {rest}", checksum(rest.as_bytes()))
-            .expect("a string takes everything");
+            .expect("writing to a String cannot fail");
     }
 }
 
@@ -91,7 +93,7 @@ impl Line {
 struct Table {
     lines: Vec<Line>,
     /// Lines of another format, or damaged ones. They are kept byte for byte: their keys exist nowhere else, and a
-    /// flipped bit can be found again.
+    /// flipped bit can still be corrected.
     others: Vec<Vec<u8>>,
     /// The length of the file, and whether its last line is whole.
     len: u64,
@@ -158,7 +160,7 @@ pub(crate) struct DataKeys {
     in_use: AtomicBool,
     /// None until the file is needed. Boxed, because most logs never need it.
     table: Mutex<Option<Box<Table>>>,
-    /// Held while the file is written anew.
+    /// Held while the file is rewritten.
     storing: Mutex<()>,
 }
 
@@ -178,12 +180,12 @@ impl DataKeys {
         self.in_use.load(Ordering::Acquire)
     }
 
-    /// An encrypted batch, or the file, was found.
+    /// Records that an encrypted batch, or the key file, was found.
     pub(crate) fn found(&self) {
         self.in_use.store(true, Ordering::Release);
     }
 
-    /// Whether the master keys are as they were when `key` was unwrapped.
+    /// Whether the master keys are unchanged since `key` was unwrapped.
     pub(crate) fn is_current(&self, key: &DataKey) -> bool {
         key.is_current(&self.masters)
     }
@@ -217,7 +219,7 @@ impl Place {
         Ok(MutexGuard::map(table, |table| &mut **table.get_or_insert_default()))
     }
 
-    /// None for a log without encrypted batches, which pays one atomic load.
+    /// The log's latest encryption state; none for a log without encrypted batches, at the cost of one atomic load.
     pub(crate) fn last_keys(&self) -> Result<Option<LastKeys>, Error> {
         if !self.data_keys.in_use() {
             return Ok(None);
@@ -321,7 +323,7 @@ impl Place {
         let context = keys.context(base_offset, id);
         let made = DataKey::create(&keys.masters, master, id, &context);
         let (key, wrapped) = made.map_err(|why| {
-            let text = format!("{} is to be encrypted, and {why}", keys.partition);
+            let text = format!("cannot encrypt {}: {why}", keys.partition);
             Error::from(ApiError::new(ErrorCode::KafkaStorageError, text))
         })?;
         Ok((key, Line { base_offset, id, wrapped, master: master.clone(), claim }))
@@ -332,12 +334,12 @@ impl Place {
         table.open.insert(line.id, key.clone());
         table.lines.push(line);
         table.changes += 1;
-        // Before the first batch: a reader that finds one knows that it may be encrypted.
+        // Set before the first batch is written, so that a reader that finds the batch knows that it may be encrypted.
         self.data_keys.found();
         key
     }
 
-    /// Writes the file anew, and makes it durable. The writer may add keys meanwhile. Waits for the disk.
+    /// Rewrites the key file, and makes it durable. The writer may add keys meanwhile. Waits for the disk.
     pub(crate) fn store_keys(&self) -> Result<(), Error> {
         let _storing = self.data_keys.storing.lock();
         loop {
@@ -416,7 +418,7 @@ impl Segment {
     }
 
     /// Whether it has a first batch with a correct crc. Only then is [`Segment::data_key_id`] certain.
-    pub(crate) fn begins_sound(self: &Arc<Self>) -> io::Result<bool> {
+    pub(crate) fn has_valid_first_batch(self: &Arc<Self>) -> io::Result<bool> {
         let file = self.file()?;
         let mut scanner = Scanner::headers(&*file, 0, self.size(), self.base_offset());
         let first = scanner.next_header().and_then(|found| found.ok_or(Bad::Short));

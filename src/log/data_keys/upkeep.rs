@@ -1,5 +1,5 @@
-//! The regular work on the data keys of a log: those of segments that are gone are removed, and the others get the
-//! topic's present master key.
+//! Periodic maintenance of a log's data keys: removes those of deleted segments, and rewraps the others with the
+//! topic's current master key.
 //!
 //! The log's actor prepares the work, and any thread does it. Keys that are made meanwhile are left alone.
 
@@ -19,7 +19,7 @@ use vltava_protocol::types::Offset;
 pub struct KeysTask {
     place: Arc<Place>,
     segments: Arc<Vec<Arc<Segment>>>,
-    /// The keys that may go, with the first offsets of their segments.
+    /// The keys that may be removed, with the base offsets of their segments.
     candidates: Vec<(Offset, u32)>,
     /// The topic's master key.
     master: Option<Arc<str>>,
@@ -58,14 +58,16 @@ impl KeysTask {
         Ok(has_work.then(|| Self { place: place.clone(), segments, candidates, master }))
     }
 
-    /// Does it.
+    /// Runs the task.
     pub fn run(&self) -> Result<(), Error> {
         let mut gone = Vec::new();
         for (base_offset, id) in &self.candidates {
             let at = self.segments.binary_search_by_key(base_offset, |one| one.base_offset());
             let is_gone = match at.ok().and_then(|at| self.segments.get(at)) {
-                // A damaged first batch does not tell which key the others need.
-                Some(segment) => segment.data_key_id()? != Some(*id) && segment.begins_sound()?,
+                // If the first batch is damaged, it does not tell which key the other batches need, so the key stays.
+                Some(segment) => {
+                    segment.data_key_id()? != Some(*id) && segment.has_valid_first_batch()?
+                }
                 None => true,
             };
             if is_gone {
@@ -111,7 +113,7 @@ impl KeysTask {
             table.changes += 1;
             table.open.clear();
             let partition = &keys.partition;
-            tracing::info!(%partition, master = %master, count, "data keys have another master key");
+            tracing::info!(%partition, master = %master, count, "rewrapped data keys with a new master key");
         }
     }
 }

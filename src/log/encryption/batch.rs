@@ -43,7 +43,8 @@ pub(crate) fn key_id(bytes: &[u8]) -> Option<u32> {
     Some(u32::from_be_bytes(bytes.get(BatchHeader::SIZE..NONCE_AT)?.try_into().ok()?))
 }
 
-/// The nonces of one write: a random one, and those after it. There are so many that two writes never meet.
+/// The nonces of one write: consecutive values from a random start. The range is so large that two writes never
+/// overlap.
 #[derive(Debug)]
 pub struct Nonces(u128);
 
@@ -106,8 +107,8 @@ impl DataKey {
         stored
     }
 
-    /// Appends the plain form of an encrypted batch to `out`. False, and no change of `out`, if the batch is not as
-    /// this key has encrypted it.
+    /// Appends the plain form of an encrypted batch to `out`. False, and no change of `out`, if the batch fails
+    /// authentication with this key.
     #[must_use]
     pub fn decrypt(&self, stored: &Batch<'_>, out: &mut Vec<u8>) -> bool {
         let (header, bytes) = (stored.header(), stored.bytes());
@@ -148,7 +149,7 @@ impl DataKey {
     }
 }
 
-/// An encrypted control batch as it was, apart from its crc. This takes no key, and authenticates nothing.
+/// The plain form of an encrypted control batch, apart from its crc. This needs no key, and authenticates nothing.
 pub fn control_batch(stored: &Batch<'_>) -> Option<Vec<u8>> {
     let (header, bytes) = (stored.header(), stored.bytes());
     let end = bytes.len().checked_sub(TAG_BYTES + OWN_BYTES)?;

@@ -12,7 +12,7 @@ use vltava_protocol::random;
 pub struct DataKey {
     id: u32,
     master: Arc<str>,
-    /// The number of changes of the master keys when this one was unwrapped.
+    /// The change counter of the master keys when this key was unwrapped.
     changes: u64,
     pub(super) cipher: LessSafeKey,
 }
@@ -52,13 +52,13 @@ impl DataKey {
         context: &str,
         wrapped: &[u8],
     ) -> Result<Self, String> {
-        // Before the key is unwrapped: a change in between makes it outdated.
+        // Read before the key is unwrapped, so that a change in between marks the key as outdated.
         let changes = keys.changes();
         let key = keys.unwrap(master, context, wrapped)?;
         Ok(Self { id, master: master.clone(), changes, cipher: cipher(&key) })
     }
 
-    /// Its number, which each of its batches has.
+    /// The key's id, which is stored in each batch that it encrypts.
     pub const fn id(&self) -> u32 {
         self.id
     }
@@ -68,7 +68,7 @@ impl DataKey {
         &self.master
     }
 
-    /// Whether the master keys are as they were when it was unwrapped. Otherwise it must be unwrapped again.
+    /// Whether the master keys are unchanged since this key was unwrapped. Otherwise it must be unwrapped again.
     pub fn is_current(&self, keys: &MasterKeys) -> bool {
         self.changes == keys.changes()
     }

@@ -5,9 +5,9 @@
 //! orders-2026 = 8pZ0hTZ4o6bYb1k0m2CqQ4yR9c7f0lWn3xUuKpVtE1A=
 //! ```
 //!
-//! The file is read again when it changes. A new key counts at once. One that is missing or different counts as changed
-//! only when the next look finds the same, because an editor may be writing the file. If the file cannot be read, the
-//! keys stay as they are.
+//! The file is read again when it changes. A new key takes effect at once. A missing or different key takes effect only
+//! when the next read confirms it, because an editor may be writing the file. If the file cannot be read, the old keys
+//! stay in use.
 
 use std::collections::BTreeMap;
 use std::fmt;
@@ -41,10 +41,10 @@ pub struct KeyFile {
     looks: Mutex<Looks>,
 }
 
-/// The findings of the last look that are not settled yet.
+/// Unconfirmed results of the last read of the file.
 #[derive(Default)]
 struct Looks {
-    /// Keys that lack or change present ones.
+    /// The keys of the last read, if it dropped or changed a key that is in use.
     doubted: Option<BTreeMap<String, Key>>,
     /// The reason why the file could not be read.
     problem: Option<String>,
@@ -64,7 +64,7 @@ impl KeyFile {
             .and_then(|file| file.metadata())
             .is_ok_and(|metadata| metadata.permissions().mode() & 0o004 != 0)
         {
-            tracing::warn!(path = %path.display(), "everyone may read the master keys: chmod o-r");
+            tracing::warn!(path = %path.display(), "the master key file is readable by all users: run chmod o-r on it");
         }
         tracing::info!(path = %path.display(), keys = keys.len(), "read the master keys");
         Ok(Self {
@@ -119,8 +119,7 @@ impl KeyProvider for KeyFile {
 
     fn unwrap(&self, master: &str, context: &str, wrapped: &[u8]) -> Result<Key, String> {
         let cipher = self.cipher(master)?;
-        let bad =
-            || format!("the master key {master} is not the one that has wrapped the data key");
+        let bad = || format!("the master key {master} is not the key that wrapped this data key");
         let (nonce, rest) = wrapped.split_first_chunk::<NONCE_LEN>().ok_or_else(bad)?;
         let mut rest = rest.to_vec();
         let nonce = Nonce::assume_unique_for_key(*nonce);
@@ -138,7 +137,7 @@ impl KeyProvider for KeyFile {
             Ok(found) => found,
             Err(why) => {
                 if looks.problem.as_ref() != Some(&why) {
-                    tracing::error!(%why, "the master keys stay as they were");
+                    tracing::error!(%why, "cannot reload the master keys; the old ones stay in use");
                     looks.problem = Some(why);
                 }
                 return;
@@ -175,7 +174,7 @@ fn read(path: &Path) -> Result<BTreeMap<String, Key>, String> {
     let file = File::open(path).map_err(|error| in_file(&error))?;
     file.take(SIZE_MAX + 1).read_to_end(&mut bytes).map_err(|error| in_file(&error))?;
     if bytes.len() as u64 > SIZE_MAX {
-        return Err(in_file(&"too large for a file of keys"));
+        return Err(in_file(&"too large for a master key file"));
     }
     parse(&bytes).map_err(|why| in_file(&why))
 }
@@ -190,7 +189,7 @@ pub(super) fn parse(bytes: &[u8]) -> Result<BTreeMap<String, Key>, String> {
             format!("{name} is not a key of 32 bytes in base64 or hex: openssl rand -base64 32 makes one")
         })?;
         if keys.insert(name.clone(), key).is_some_and(|other| other != key) {
-            return Err(format!("there are two keys {name}"));
+            return Err(format!("the key {name} is defined twice"));
         }
     }
     Ok(keys)

@@ -7,7 +7,7 @@
 //! in a file of its own    in the partition's directory (`log::data_keys`)
 //! ```
 //!
-//! A data key is stored only in its wrapped form. So old data gets a new master key without being written again, and
+//! A data key is stored only in its wrapped form. So old data gets a new master key without being rewritten, and
 //! without its master key it cannot be read by anybody.
 //!
 //! # What must stay true

@@ -8,8 +8,8 @@ pub(crate) const KEY_BYTES: usize = 32;
 
 /// Wraps data keys with master keys, which never leave it. Errors are texts for the operator, without secrets.
 ///
-/// A partition's writer calls `wrap` when it begins a segment, and readers call `unwrap`. So a provider that asks a
-/// service must have the answers beforehand, or answer at once that it does not.
+/// A partition's writer calls `wrap` when it begins a segment, and readers call `unwrap`. So a provider that calls a
+/// key service must cache the results in advance, or fail at once.
 pub trait KeyProvider: Send + Sync + fmt::Debug {
     /// Encrypts a data key with the master key `master`. Only the same `context` unwraps it.
     fn wrap(
@@ -31,7 +31,7 @@ pub trait KeyProvider: Send + Sync + fmt::Debug {
     /// more.
     fn changes(&self) -> u64;
 
-    /// Looks for changes. Called every second, on a thread that may wait.
+    /// Checks for changed master keys. Called every second, on a thread that may block.
     fn look(&self);
 }
 

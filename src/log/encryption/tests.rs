@@ -1,4 +1,4 @@
-//! Batches and keys that come back as they were, or not at all.
+//! Tests that batches and keys either decrypt to the original or are rejected.
 
 use std::fs;
 use std::path::Path;
@@ -49,7 +49,7 @@ fn marker() -> Vec<u8> {
 }
 
 #[test]
-fn a_batch_comes_back_as_it_was_and_any_change_of_it_is_noticed() {
+fn a_batch_survives_a_round_trip_and_any_tampering_is_detected() {
     let key = data_key();
     let mut builder = BatchBuilder::new().producer(5, 1, 9);
     builder.append(1, Some(b"key"), Some(b"a value that nobody may read"));
@@ -85,7 +85,7 @@ fn a_marker_is_read_without_a_key() {
 }
 
 #[test]
-fn keys_are_read_as_people_save_them() {
+fn key_files_are_parsed_in_all_common_notations() {
     let text = format!("# comment\r\n{ONE}\r\n\r\n{TWO}three: {}=\r\n", &TWO[7..50]);
     let utf16: Vec<u8> = text.encode_utf16().flat_map(u16::to_le_bytes).collect();
     for bytes in [text.as_bytes(), &[b"\xef\xbb\xbf", text.as_bytes()].concat(), &utf16] {
@@ -99,12 +99,12 @@ fn keys_are_read_as_people_save_them() {
         assert!(why.starts_with(says) && !why.contains("secret"), "{why}");
     }
     let twice = format!("{ONE}{}", TWO.replace("two", "one"));
-    assert_eq!(parse(twice.as_bytes()).unwrap_err(), "there are two keys one");
+    assert_eq!(parse(twice.as_bytes()).unwrap_err(), "the key one is defined twice");
     assert!(KeyFile::open(Path::new("/no/such/file")).unwrap_err().starts_with("/no/such/file: "));
 }
 
 #[test]
-fn data_keys_need_their_master_key_and_their_place() {
+fn data_keys_unwrap_only_with_their_master_key_and_context() {
     let (dir, keys) = file(&format!("{ONE}{TWO}"));
     let keys = MasterKeys::of(Arc::new(keys));
     let (one, two) = (Arc::from("one"), Arc::from("two"));
@@ -116,7 +116,7 @@ fn data_keys_need_their_master_key_and_their_place() {
     assert!(DataKey::open(&keys, &one, 7, "t-1", &wrapped).is_err());
     let rewrapped = keys.rewrap(("one", "two"), "t-0", &wrapped).unwrap();
     let path = dir.path().join("keys");
-    // An editor may be writing the file: a missing key counts at the second look, a new one at once.
+    // An editor may be writing the file: a missing key takes effect at the second check, a new one at once.
     fs::write(&path, TWO).unwrap();
     keys.look();
     assert!(again.is_current(&keys));

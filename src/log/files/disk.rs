@@ -39,8 +39,8 @@ impl Disk {
 struct DiskFile(DropAside<fs::File>);
 
 fn opened(file: fs::File) -> Arc<dyn File> {
-    // Otherwise each read behind a write changes the inode, and that waits for the file system's journal. Only the
-    // file's owner may ask for this.
+    // Otherwise each read after a write updates the inode's access time, and that waits for the file system's journal.
+    // Only the file's owner may set this flag.
     let _ = rustix::fs::fcntl_setfl(&file, OFlags::NOATIME);
     Arc::new(DiskFile(DropAside::new(file)))
 }
@@ -107,7 +107,7 @@ impl File for DiskFile {
     }
 
     fn allocate(&self, position: u64, len: u64) -> io::Result<()> {
-        // The size stays the same, so that a reader never finds zeros behind the last batch.
+        // The size stays the same, so that a reader never finds zeros after the last batch.
         match rustix::fs::fallocate(&*self.0, FallocateFlags::KEEP_SIZE, position, len) {
             Err(Errno::OPNOTSUPP | Errno::NOSYS) => Ok(()),
             other => Ok(other?),

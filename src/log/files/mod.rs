@@ -10,7 +10,7 @@
 //! * A rename is atomic: after a power loss the file has the old name or the new one.
 //! * The names in a directory change in order, as with a journal: a power loss undoes the last unsynced changes.
 //! * A failed sync may have dropped the data that it could not write, and the next sync may succeed all the same. So
-//!   the data must be written again before (`log::rewrite`).
+//!   the data must be rewritten first (`log::rewrite`).
 
 use std::fmt;
 use std::io::{self, IoSlice};
@@ -28,7 +28,7 @@ pub mod memory;
 // Reads that must not wait, and the hints for the page cache.
 pub mod page_cache;
 
-// Reports broken devices, and calls that wait.
+// Reports broken devices and hanging calls.
 pub mod watched;
 
 /// An entry of a directory.
@@ -75,7 +75,7 @@ pub trait File: Send + Sync + fmt::Debug {
     /// cannot.
     fn allocate(&self, position: u64, len: u64) -> io::Result<()>;
 
-    /// Cuts the file (or extends it with zeros) to `len` bytes, and gives back the room that is reserved behind them.
+    /// Cuts the file (or extends it with zeros) to `len` bytes, and gives back the room that is reserved after them.
     fn truncate(&self, len: u64) -> io::Result<()>;
 
     /// The size in bytes.
@@ -103,7 +103,7 @@ pub trait Files: Send + Sync + fmt::Debug {
     /// Renames a file or directory. An existing file of the new name is replaced.
     fn rename(&self, from: &Path, to: &Path) -> io::Result<()>;
 
-    /// Gives a file a second name. Not every file system can.
+    /// Creates a hard link. Not every file system supports that.
     fn link(&self, _from: &Path, _to: &Path) -> io::Result<()> {
         Err(io::ErrorKind::Unsupported.into())
     }
@@ -126,7 +126,7 @@ pub trait Files: Send + Sync + fmt::Debug {
     /// The size of a file in bytes.
     fn len(&self, path: &Path) -> io::Result<u64>;
 
-    /// Gives back the room that is reserved behind the end of a file. Nobody may write to the file meanwhile.
+    /// Gives back the room that is reserved after the end of a file. Nobody may write to the file meanwhile.
     fn release_reserve(&self, path: &Path) -> io::Result<()>;
 
     /// The time of a file's last change.
@@ -138,7 +138,8 @@ pub trait Files: Send + Sync + fmt::Debug {
     /// The file system with the directory `dir`; none if its size is unknown.
     fn volume(&self, dir: &Path) -> Option<Volume>;
 
-    /// Closes a directory to other users. A group that may write keeps its rights: containers share their files so.
+    /// Closes a directory to other users. A group that may write keeps its rights: containers share their files that
+    /// way.
     fn make_private(&self, _dir: &Path) -> io::Result<()> {
         Ok(())
     }
@@ -174,11 +175,11 @@ pub fn read_exact_at(file: &dyn File, buffer: &mut [u8], position: u64) -> io::R
 /// How durable a replaced file is when the call returns.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Durability {
-    /// Not at all: after a power loss the file may have any content. For files that can be rebuilt.
+    /// Not durable: after a power loss the file may have any content. For files that can be rebuilt.
     None,
-    /// The content is: after a power loss there is the old file or the new one, or none if there was none.
+    /// The content is durable: after a power loss there is the old file or the new one, or none if there was none.
     Content,
-    /// Content and name are: after a power loss there is the new file.
+    /// Content and name are durable: after a power loss there is the new file.
     All,
 }
 

@@ -11,13 +11,15 @@ use rustix::fs::{Advice, fadvise};
 
 use super::{File, read_exact_at};
 
-/// The distance between two bytes by which a range is judged. The kernel reads and evicts neighbouring pages together.
+/// The distance between the bytes that are sampled to tell whether a range is cached. The kernel reads and evicts
+/// neighbouring pages together.
 const PROBE_BYTES: u64 = 512 << 10;
 /// The size of one read or hint. The kernel cuts larger hints at its own limit for read-ahead.
 const STEP_BYTES: u64 = 128 << 10;
 /// The most that is read ahead of one reader.
 const AHEAD_BYTES_MAX: u64 = 8 << 20;
-/// So many old bytes stay behind a reader: its response is still being sent, and another reader may be close.
+/// The bytes that stay cached behind a reader of old records: its response is still being sent, and another reader may
+/// be close.
 const BEHIND_BYTES: u64 = 32 << 20;
 /// The largest unit of the page cache. One that a hint covers only in part stays.
 const FOLIO_BYTES: u64 = 2 << 20;
@@ -34,7 +36,7 @@ thread_local! {
     static MODE: Cell<Mode> = const { Cell::new(Mode::MayWait) };
 }
 
-/// Runs `read` without waiting for a disk. None if it needs one, whatever it has made of that error.
+/// Runs `read` without waiting for a disk. None if it needed the disk, even if `read` ignored that error.
 pub fn cached_only<T>(read: impl FnOnce() -> T) -> Option<T> {
     /// Restores the mode even after a panic.
     struct Restore(Mode);
@@ -78,11 +80,11 @@ pub fn is_cached(file: &dyn File, position: u64, len: usize) -> bool {
     samples.all(|at| file.read_cached_at(&mut [0], at).is_ok())
 }
 
-/// Brings these bytes into the page cache, and starts the reads of the following ones. True if those were missing too:
-/// then the reader is in old records, and what it has left behind is evicted before it can push out the newest.
+/// Loads these bytes into the page cache, and starts read-ahead. True if the following bytes were not cached either:
+/// then the reader is in old records, and the pages that it has passed are evicted before they push out the newest
+/// records.
 ///
-/// # Errors
-/// Those of the disk.
+/// # Errors I/O errors of the disk.
 pub fn load(file: &dyn File, position: u64, len: usize) -> io::Result<bool> {
     let end = position + len as u64;
     let ahead = end + (len as u64 * 4).min(AHEAD_BYTES_MAX);

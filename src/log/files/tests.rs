@@ -1,4 +1,4 @@
-//! Both file systems keep the same promises, and the one in memory breaks them on request.
+//! Tests that the disk and the in-memory file system behave alike, and that the latter injects faults on request.
 
 use std::path::PathBuf;
 
@@ -111,7 +111,7 @@ fn power_loss_keeps_synced_bytes() {
     assert_eq!(seen.len(), 10);
 }
 
-/// Every power loss leaves the files that `is_there` says, whatever else it takes.
+/// Asserts that after any power loss `path` exists exactly if `is_there`.
 fn always(files: &MemoryFiles, path: &str, is_there: bool) {
     for seed in 0..50 {
         let found = files.after_power_loss(seed).open(Path::new(path)).is_ok();

@@ -22,7 +22,7 @@ use vltava_protocol::types::Millis;
 use vltava_runtime::blocking::is_serving;
 use vltava_runtime::device::{Call, Device, Running};
 
-/// On a file system that cannot tell, so many bytes before the end of the last write count as being in the page cache.
+/// If the file system cannot tell what is cached, this many bytes before the end of the last write are assumed to be.
 const RECENT_BYTES: u64 = 16 << 20;
 
 /// Called when a directory has failed.
@@ -33,7 +33,7 @@ pub struct Failures {
     dirs: Vec<(PathBuf, AtomicBool)>,
     rooms: Vec<Room>,
     devices: Arc<[Arc<Device>]>,
-    /// The file system, not watched.
+    /// The underlying file system, without failure reporting.
     files: Arc<dyn Files>,
     told: OnceLock<Told>,
 }
@@ -69,8 +69,8 @@ fn is_of_device(error: &io::Error) -> bool {
     BROKEN.iter().any(|errno| code == Some(errno.raw_os_error()))
 }
 
-/// Whether a sync has failed because of the device. A sync has no arguments that could be wrong, so everything counts
-/// but a shortage, a missing file and a missing permission.
+/// Whether a sync has failed because of the device. A sync has no arguments that could be wrong, so every error counts
+/// except a resource shortage, a missing file and a missing permission.
 fn is_of_device_in_sync(error: &io::Error) -> bool {
     let is_of_caller =
         matches!(error.kind(), io::ErrorKind::NotFound | io::ErrorKind::PermissionDenied);
@@ -112,7 +112,7 @@ impl Failures {
         self.dirs.get(at).is_none_or(|(_, failed)| failed.load(Ordering::SeqCst))
     }
 
-    /// Gives a directory up, and calls the function of [`Failures::on_failure`] the first time.
+    /// Takes a directory offline, and calls the callback of [`Failures::on_failure`] the first time.
     pub fn fail(&self, at: usize, why: &dyn fmt::Display) {
         let Some((path, failed)) = self.dirs.get(at) else { return };
         if failed.swap(true, Ordering::SeqCst) {
@@ -124,7 +124,8 @@ impl Failures {
         }
     }
 
-    /// Has `told` called whenever a directory fails, on the thread that notices. Only the first call counts.
+    /// Registers `told` as the callback for a failed directory; it runs on the thread that notices. Only the first
+    /// registration counts.
     pub fn on_failure(&self, told: impl Fn() + Send + Sync + 'static) {
         // Only the first function is kept.
         let _ = self.told.set(Box::new(told));
@@ -136,7 +137,7 @@ impl Failures {
         holders.max_by_key(|(_, (dir, _))| dir.as_os_str().len()).map(|(at, _)| at)
     }
 
-    /// Gives the directory `at` up if `result` is an error that `is_of_device` blames on the device.
+    /// Takes the directory `at` offline if `result` is an error that `is_of_device` blames on the device.
     fn heed<T>(
         &self,
         at: Option<usize>,
@@ -197,7 +198,7 @@ impl Files for WatchedFiles {
     }
 
     fn link(&self, from: &Path, to: &Path) -> io::Result<()> {
-        // A refusal says nothing about the device.
+        // A failed link says nothing about the device's health.
         self.files.link(from, to)
     }
 
@@ -312,7 +313,7 @@ impl File for WatchedFile {
             return self.file.pwritev(slices, position);
         };
         let bytes: u64 = slices.iter().map(|slice| slice.len() as u64).sum();
-        // Any write may find that there is room again.
+        // Checked on every write, since space may have become free again.
         if room.is_full() && self.holds_records && position + bytes > self.len()? {
             return Err(Errno::NOSPC.into());
         }
@@ -328,7 +329,7 @@ impl File for WatchedFile {
         let _running = self.begin(Call::Long)?;
         let (synced, failures) = (self.file.fdatasync(), &self.failures);
         if let (Err(error), Some(at)) = (&synced, self.holder) {
-            // The note may need the reserve, and must be there before the failure ends the process.
+            // The marker file may need the reserved space, and must exist before the failure ends the process.
             if is_disk_full(error) {
                 failures.room(at).ran_out(0);
             }
@@ -341,7 +342,7 @@ impl File for WatchedFile {
         let _running = self.begin(Call::Long)?;
         let is_full = self.holder.is_some_and(|at| self.failures.room(at).is_full());
         match if is_full { Err(Errno::NOSPC.into()) } else { self.file.allocate(position, len) } {
-            // Much room may be left, though not that much.
+            // The directory is not marked as full: there may be much free space, only less than was requested.
             Err(error) if is_disk_full(&error) => Err(error),
             result => self.heed(result),
         }
@@ -428,7 +429,7 @@ mod tests {
                 assert!(fails(call, errno), "{call:?} {errno:?}");
             }
         }
-        // No argument of a sync can be wrong, that of a write can.
+        // `EINVAL` from a sync means a bad device; from a write it may mean a bad argument.
         assert!(fails(Call::Sync, Errno::INVAL) && !fails(Call::Write, Errno::INVAL));
         let of_caller = [Errno::NOSPC, Errno::DQUOT, Errno::NOMEM, Errno::MFILE, Errno::NOENT];
         for errno in of_caller.into_iter().chain([Errno::ACCESS, Errno::PERM]) {

@@ -23,7 +23,7 @@ impl LogManager {
             Ok(()) => {}
             // The old file still exists, and the next attempt is soon.
             Err(error) if error.is_shortage() => {
-                tracing::warn!(path = %dir.path.display(), name, %error, "a checkpoint is written later");
+                tracing::warn!(path = %dir.path.display(), name, %error, "cannot write a checkpoint file; will retry");
             }
             Err(error) => dir.set_offline(&error),
         }
@@ -42,8 +42,8 @@ impl LogManager {
         written
     }
 
-    /// Writes the checkpoint files without a deleted log, before another log gets its name. One write does this for all
-    /// logs that were deleted until then.
+    /// Rewrites the checkpoint files without a deleted log, before another log gets its name. One write covers all logs
+    /// deleted so far.
     pub(super) fn write_off(&self, dir: &LogDir, at: &TopicPartition) -> Result<(), Error> {
         if !dir.checkpointed.lock().has_trace(at) {
             return Ok(());

@@ -3,7 +3,7 @@
 //! Finding the partitions only reads names: no log is opened before it is used. The controller decides which partitions
 //! should exist.
 //!
-//! # The life of a process
+//! # Lifecycle
 //!
 //! 1. [`LogManager::open`] takes the locks, and reads the checkpoints and the markers of a clean stop.
 //!    [`LogManager::begin`] removes the markers durably, so that a later crash is noticed.
@@ -14,7 +14,7 @@
 //! 4. [`LogManager::note`] is called now and then, [`LogManager::write_checkpoints`] every few seconds, and
 //!    [`LogManager::truncated`] after each truncation.
 //! 5. [`LogManager::closed`] is called for every log, then [`LogManager::clean_shutdown`]. It writes the checkpoints
-//!    first, then the marker that vouches for them. A directory gets no marker if one of its logs was not closed, or
+//!    first, then the marker that declares them valid. A directory gets no marker if one of its logs was not closed, or
 //!    was never checked after an earlier crash.
 //!
 //! A directory that fails is offline until the next start: its partitions answer `KAFKA_STORAGE_ERROR`, the others go
@@ -65,8 +65,8 @@ pub struct LogManager {
     master_keys: MasterKeys,
     dirs: Vec<LogDir>,
     failures: Arc<Failures>,
-    /// The id of this process.
-    life: Uuid,
+    /// The incarnation id of this process.
+    incarnation: Uuid,
 }
 
 impl LogManager {
@@ -80,7 +80,7 @@ impl LogManager {
         for (at, path) in paths.iter().enumerate() {
             match log_dir::open(&*files, path, (at, &failures)) {
                 Ok(dir) => dirs.push(dir),
-                // A shortage is no reason to start without the directory's partitions.
+                // A resource shortage fails the start, rather than starting without the directory's partitions.
                 Err(error) if error.is_shortage() => return Err(error),
                 Err(Error::Io(error)) => {
                     failures.fail(at, &error);
@@ -93,10 +93,10 @@ impl LogManager {
             return Err(Error::Config("none of the log directories (log.dirs) can be used".into()));
         }
         let (cache, master_keys) = (Cache::new(limits), MasterKeys::default());
-        Ok(Self { files, cache, master_keys, dirs, failures, life: Uuid::random() })
+        Ok(Self { files, cache, master_keys, dirs, failures, incarnation: Uuid::random() })
     }
 
-    /// The same with master keys for encrypted topics.
+    /// Sets the master keys for encrypted topics.
     pub fn with_master_keys(self, master_keys: MasterKeys) -> Self {
         Self { master_keys, ..self }
     }
@@ -130,9 +130,9 @@ impl LogManager {
     fn store_directory_ids(&self) {
         let Some(ids) = self.present_ids().filter(|ids| ids.len() > 1) else { return };
         for dir in self.dirs.iter().filter(|dir| dir.earlier_ids != ids && !dir.is_offline()) {
-            // Without the file, a later start only takes a disk that is back for a new one.
+            // Not fatal: without the file, a later start merely mistakes a returning disk for a new one.
             if let Err(error) = directory_ids::write(&*self.files, &dir.path, &ids) {
-                tracing::warn!(path = %dir.path.display(), %error, "the ids of the log directories are not stored");
+                tracing::warn!(path = %dir.path.display(), %error, "cannot store the ids of the log directories");
             }
         }
     }
@@ -157,7 +157,7 @@ impl LogManager {
         self.dirs.get(log_dir).is_some_and(|dir| !dir.is_offline() && dir.room().was_full())
     }
 
-    /// Has `told` called whenever a log directory fails, on the thread that notices.
+    /// Registers `told` as the callback for a failed log directory; it runs on the thread that notices.
     pub fn on_failure(&self, told: impl Fn() + Send + Sync + 'static) {
         self.failures.on_failure(told);
     }
@@ -184,7 +184,7 @@ impl LogManager {
         Ok(each.collect::<Result<Vec<_>, _>>()?.concat())
     }
 
-    /// The same for one log directory.
+    /// Like `discover`, for one log directory.
     pub fn discover_in(&self, log_dir: usize) -> Result<Vec<Discovered>, Error> {
         let mut found = Vec::new();
         let Some(dir) = self.dirs.get(log_dir).filter(|dir| !dir.is_offline()) else {
@@ -201,7 +201,7 @@ impl LogManager {
         for entry in entries.into_iter().filter(|entry| entry.is_dir) {
             let kind = names::directory(&entry.name);
             let is_being_made = matches!(&kind, Directory::Deleted(at)
-                if entry.name == names::deleted(at, self.life));
+                if entry.name == names::deleted(at, self.incarnation));
             if kind != Directory::Other && !is_being_made {
                 found.push(Discovered { log_dir, path: dir.path.join(entry.name), kind });
             }
@@ -247,7 +247,9 @@ impl LogManager {
         self.write_off(dir, &at)?;
         let mut checkpointed = dir.checkpointed.lock();
         if checkpointed.over {
-            return Err(Error::Io(io::Error::other(format!("{at} is not opened any more"))));
+            return Err(Error::Io(io::Error::other(format!(
+                "cannot open {at}: the node is shutting down"
+            ))));
         }
         let known = checkpointed.known(&at);
         checkpointed.opened(&at);
@@ -259,14 +261,14 @@ impl LogManager {
             log_start_offset: known.log_start_offset,
             high_watermark: known.high_watermark,
             owner,
-            life: self.life,
+            incarnation: self.incarnation,
             cache: self.cache.clone(),
             master_keys: self.master_keys.clone(),
             now,
         };
         let path = dir.path.join(names::partition(&at));
         let log = Log::open_for(view, self.files.clone(), &path, settings, &options)?;
-        // It may end before its recovery point, if a truncation was not checkpointed.
+        // The log may end before its checkpointed recovery point, if a truncation was not checkpointed.
         crate::open::or_later(self.truncated(log_dir, &at, log.offsets()))?;
         Ok(log)
     }
@@ -284,7 +286,7 @@ impl LogManager {
         let offline = || Error::Io(io::Error::other(format!("the directory of {name} is offline")));
         let dir = dir.ok_or_else(offline)?;
         let options = OpenOptions {
-            life: self.life,
+            incarnation: self.incarnation,
             cache: self.cache.clone(),
             master_keys: self.master_keys.clone(),
             ..options
@@ -313,13 +315,13 @@ impl LogManager {
             .or_else(|| self.dirs.iter().map(|dir| &dir.earlier_ids).find(fits).cloned())
     }
 
-    /// The ids of all log directories, if each has shown its own.
+    /// The ids of all log directories, if each one's own id could be read.
     fn present_ids(&self) -> Option<BTreeSet<Uuid>> {
         (0..self.dirs.len()).map(|at| self.directory_id(at)).collect()
     }
 
-    /// Sets a log's offsets for the next checkpoint. They are read when no truncation can be noted in between: it would
-    /// be undone.
+    /// Sets a log's offsets for the next checkpoint. `offsets` is called under the lock, so that stale values cannot
+    /// overwrite those of a concurrent truncation.
     pub fn note(&self, log_dir: usize, at: &TopicPartition, offsets: impl FnOnce() -> LogOffsets) {
         if let Some(dir) = self.dirs.get(log_dir) {
             let mut checkpointed = dir.checkpointed.lock();
@@ -354,8 +356,8 @@ impl LogManager {
         if offsets.recovery_point < known.recovery_point || start < known.log_start_offset {
             checkpointed.note(at, offsets);
         }
-        // Only synced records are compacted. Those that come behind the cut are dirty: a tombstone among them would
-        // expire before the older values of its key are removed, and these would be back.
+        // Only synced records are compacted. Records appended after the truncation are dirty: otherwise a tombstone
+        // among them would expire before the older values of its key are removed, and those would reappear.
         checkpointed.limit_cleaned(at, offsets.recovery_point);
         let lowered = [
             checkpoint::RECOVERY_POINTS,
@@ -372,8 +374,8 @@ impl LogManager {
         })
     }
 
-    /// As [`LogManager::truncated`], for a cut that may have taken committed records. The next start must not take
-    /// the records in their place for committed.
+    /// Like [`LogManager::truncated`], for a truncation that may have removed committed records. The next start must
+    /// not treat the records that replace them as committed.
     pub fn cut(
         &self,
         log_dir: usize,
@@ -417,16 +419,21 @@ impl LogManager {
         self.dirs.get(log_dir)?.checkpointed.lock().high_watermark(at)
     }
 
-    /// Whether the checkpoints of the last process show records of a partition whose directory is not beside them.
+    /// Whether the previous process's checkpoints show records of a partition whose directory is missing.
     pub fn has_vanished(&self, at: &TopicPartition) -> bool {
         self.dirs.iter().any(|dir| dir.checkpointed.lock().vanished.contains(at))
     }
 
     /// The end of a topic's log that is not open, if all its records are committed and that is certain. Reads one small
     /// file.
-    pub fn end_at_rest(&self, log_dir: usize, at: &TopicPartition, id: TopicId) -> Option<Offset> {
+    pub fn end_without_opening(
+        &self,
+        log_dir: usize,
+        at: &TopicPartition,
+        id: TopicId,
+    ) -> Option<Offset> {
         let dir = self.dirs.get(log_dir).filter(|dir| !dir.is_offline())?;
-        let end = dir.checkpointed.lock().end_at_rest(at, dir.clean_shutdown)?;
+        let end = dir.checkpointed.lock().end_without_opening(at, dir.clean_shutdown)?;
         // The directory may belong to a deleted topic of the same name.
         let found = partition_metadata::read(&*self.files, &self.partition_path(log_dir, at)?);
         found.is_ok_and(|found| found == Some(id)).then_some(end)
@@ -442,7 +449,7 @@ impl LogManager {
         found.is_ok_and(|found| found.is_some_and(|found| found != id))
     }
 
-    /// Sets for the next checkpoint that all records below `offset` are compacted.
+    /// Records for the next checkpoint that the log is compacted below `offset`.
     pub fn note_cleaned(&self, log_dir: usize, at: &TopicPartition, offset: Offset) {
         if let Some(dir) = self.dirs.get(log_dir) {
             dir.checkpointed.lock().note_cleaned(at, offset);
@@ -493,7 +500,7 @@ impl LogManager {
     pub fn remove_files(&self, paths: &[PathBuf]) {
         for path in paths {
             if let Err(error) = remove_if_there(&*self.files, path) {
-                tracing::warn!(path = %path.display(), %error, "a file that was given up stays");
+                tracing::warn!(path = %path.display(), %error, "cannot remove a deleted log file");
             }
         }
     }
@@ -534,7 +541,7 @@ impl LogManager {
                 text.as_bytes(),
                 Durability::All,
             ) {
-                tracing::error!(path = %dir.path.display(), %error, "the next start will not know of this stop");
+                tracing::error!(path = %dir.path.display(), %error, "cannot write the clean shutdown marker; the next start will recover the logs");
             }
         }
     }
@@ -564,7 +571,7 @@ impl LogManager {
             _ => false,
         });
         if let Some(first) = unchecked {
-            tracing::info!(%path, first = first.name, "logs were not used since the node died: the next start checks");
+            tracing::info!(%path, first = first.name, "some logs were not opened since the last crash: the next start checks this directory");
         }
         unchecked.is_none()
     }

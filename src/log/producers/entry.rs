@@ -49,7 +49,7 @@ pub struct ProducerEntry {
     pub last_timestamp: Millis,
     /// The first offset of its open transaction.
     pub txn_first_offset: Option<Offset>,
-    /// The last batches of the present epoch, oldest first. In place, so that a producer needs no allocation.
+    /// The last batches of the present epoch, oldest first. Stored inline, so that a producer needs no allocation.
     batches: [AppendedBatch; BATCHES_MAX],
     /// The number of batches.
     count: u8,
@@ -91,8 +91,9 @@ impl ProducerEntry {
 
     /// The batch that `header` repeats.
     ///
-    /// In a transaction only a batch of the same one counts. The first idempotent clients give the number of a batch
-    /// whose answer they have missed to other records after the abort. These would be acknowledged, and never written.
+    /// For a transactional batch, only batches of the same transaction count. Early idempotent clients reuse the
+    /// sequence number of an unacknowledged batch for other records after an abort. Those would be acknowledged but
+    /// never written.
     pub fn duplicate(&self, header: &BatchHeader) -> Option<AppendedBatch> {
         if header.producer_epoch != self.epoch {
             return None;
@@ -195,11 +196,11 @@ impl ProducerEntry {
     }
 
     fn check_epoch(&self, header: &BatchHeader, transaction_version: i16) -> Result<(), ApiError> {
-        // Without an open transaction the marker is a repeated one.
+        // Without an open transaction, the marker is a retry.
         let above = i16::from(transaction_version >= 2 && self.txn_first_offset.is_some());
         if header.producer_epoch < self.epoch.saturating_add(above) {
             let how = format!(
-                "epoch {} is behind the last seen epoch {}",
+                "epoch {} is older than the last seen epoch {}",
                 header.producer_epoch, self.epoch
             );
             return Err(refusal(ErrorCode::InvalidProducerEpoch, header, &how));
@@ -216,7 +217,8 @@ impl ProducerEntry {
         let sequence = header.base_sequence;
         match verification {
             Some(open) if !open.admits(sequence, self.batches().is_empty()) => {
-                let how = format!("sequence {sequence} comes before others that are waited for");
+                let how =
+                    format!("sequence {sequence} must wait for earlier batches of the transaction");
                 Err(refusal(ErrorCode::OutOfOrderSequenceNumber, header, &how))
             }
             _ => Ok(()),

@@ -9,13 +9,13 @@
 //! producer's batch    epoch ≥ the last one, sequence = the last one's + 1     else INVALID_PRODUCER_EPOCH,
 //!                                                                             OUT_OF_ORDER_SEQUENCE_NUMBER
 //!   the same again    one of the last five of this epoch, and of the same transaction: answered, not written again
-//!   begins a txn      somebody vouches for it ([`Voucher`])                   else INVALID_TXN_STATE
+//!   begins a txn      somebody vouches for it ([`VerificationGuard`])                   else INVALID_TXN_STATE
 //! coordinator's       epoch ≥ the last one (above it in version 2), and no
 //!   marker            older coordinator                                       else TRANSACTION_COORDINATOR_FENCED
 //! replication         nothing: the leader has checked
 //! ```
 //!
-//! # The life of a transaction
+//! # The lifecycle of a transaction
 //!
 //! The first batch sets the first offset in the producer's entry, and adds the transaction to the *ongoing* ones. The
 //! marker removes both, and adds the transaction to the *unreplicated* ones until the marker is committed. The last
@@ -36,7 +36,7 @@ mod verification;
 pub mod snapshot;
 
 pub use entry::{AppendedBatch, ProducerEntry};
-pub use verification::{Beginning, Guard, Verifications, Voucher};
+pub use verification::{Beginning, Guard, VerificationGuard, Verifications};
 
 /// The number of batches that are kept for each producer: the most that it may have in flight.
 const BATCHES_MAX: usize = 5;
@@ -112,8 +112,8 @@ pub struct Candidate<'a> {
     pub marker: Option<Marker>,
     /// The transaction version of the request that brought the marker.
     pub transaction_version: i16,
-    /// The permission to begin a transaction.
-    pub voucher: Voucher,
+    /// The verification guard that allows the batch to begin a transaction.
+    pub verification_guard: VerificationGuard,
     /// The source of the batch.
     pub origin: Origin,
 }
@@ -138,7 +138,7 @@ pub struct Producers {
     latest: Option<Offset>,
     /// The leader epoch of the last [`Producers::forget_before`].
     forgotten_in: Option<LeaderEpoch>,
-    /// The questions to transaction coordinators. They are not in the snapshots, and are asked again after a start.
+    /// The pending transaction verifications. They are not in the snapshots, and are repeated after a restart.
     verifications: Verifications,
 }
 
@@ -192,7 +192,7 @@ impl Producers {
             // The marker's record was compacted away, and its transaction with it.
             None if header.is_control() => return Ok(Staged::Fresh),
             None => {
-                self.check_voucher(candidate, &entry)?;
+                self.check_verification_guard(candidate, &entry)?;
                 entry.append(header, candidate.origin, self.verifications.get(id))?;
             }
         }
@@ -205,7 +205,7 @@ impl Producers {
     }
 
     /// Checks that the coordinator knows a transaction that begins here. A fenced producer gets another error later.
-    fn check_voucher(
+    fn check_verification_guard(
         &self,
         candidate: &Candidate<'_>,
         entry: &ProducerEntry,
@@ -216,7 +216,7 @@ impl Producers {
             || ongoing
             || candidate.origin == Origin::Replication
             || header.producer_epoch < entry.epoch
-            || self.verifications.accept(header.producer_id, candidate.voucher)
+            || self.verifications.accept(header.producer_id, candidate.verification_guard)
         {
             return Ok(());
         }
@@ -224,12 +224,12 @@ impl Producers {
         Err(ApiError::new(ErrorCode::InvalidTxnState, text))
     }
 
-    /// The pending questions to transaction coordinators, for the log that replaces this one.
+    /// Takes the pending transaction verifications, to hand them to the log that replaces this one.
     pub fn take_verifications(&mut self) -> Verifications {
         std::mem::take(&mut self.verifications)
     }
 
-    /// Takes over the pending questions of the log before.
+    /// Takes over the pending transaction verifications of the log that this one replaces.
     pub fn resume_verifications(&mut self, verifications: Verifications) {
         self.verifications = verifications;
     }
@@ -274,7 +274,7 @@ impl Producers {
     fn complete(&mut self, txn: &CompletedTxn) -> Offset {
         self.ongoing.remove(&txn.first_offset);
         self.unreplicated.insert(txn.first_offset, txn.last_offset);
-        // The producer's next transaction may have begun in the same write. It is behind the marker.
+        // The producer's next transaction may have begun in the same write. It is after the marker.
         let mut others = self.ongoing.iter().filter(|(_, id)| **id != txn.producer_id);
         others.next().map_or(Offset::MAX, |(first, _)| *first).min(txn.last_offset + 1)
     }
@@ -297,7 +297,7 @@ impl Producers {
             header,
             marker,
             transaction_version: 0,
-            voucher: Voucher::Waived,
+            verification_guard: VerificationGuard::Waived,
             origin: Origin::Replication,
         };
         self.stage(&candidate).ok()?;
@@ -337,9 +337,9 @@ impl Producers {
         self.get(*id).map(|entry| entry.last_timestamp)
     }
 
-    /// Removes producers that have not written for `expiration_ms` and have no open transaction. That is told by the
-    /// timestamps of their records, which may be old already when they are written. So those that have written since
-    /// the last call stay.
+    /// Removes producers that have not written for `expiration_ms` and have no open transaction. This goes by record
+    /// timestamps, which may already be old when they are written. So producers that have written since the last call
+    /// stay.
     pub fn expire(&mut self, now: Millis, expiration_ms: Millis) {
         let latest = self.entries.values().filter_map(ProducerEntry::last_offset).max();
         let before = std::mem::replace(&mut self.latest, latest);
@@ -349,9 +349,10 @@ impl Producers {
         self.verifications.expire(now, expiration_ms);
     }
 
-    /// Forgets the batches before `offset`, once in each leader epoch. They were mirrored from another cluster, whose
-    /// producers may have the ids of this one's. The markers of a stop miss a producer that had expired on that leader,
-    /// and compaction removes them: a replica that reads its log again would take new records for duplicates.
+    /// Forgets the batches before `offset`, once per leader epoch. They were mirrored from another cluster, whose
+    /// producer ids may collide with this cluster's. The markers written when the mirror stops miss producers that had
+    /// expired on that leader, and compaction removes them: a replica that rereads its log would mistake new records
+    /// for duplicates.
     pub(super) fn forget_before(&mut self, offset: Offset, leader_epoch: LeaderEpoch) {
         if self.forgotten_in.replace(leader_epoch) != Some(leader_epoch) {
             self.entries.retain(|_, entry| entry.keep_from(offset));
@@ -389,7 +390,7 @@ impl Producers {
         self.entries.is_empty()
     }
 
-    /// Whether there are no producers, and no question was ever asked.
+    /// Whether there are no producers, and no verification was ever started.
     pub fn is_blank(&self) -> bool {
         self.is_empty() && self.verifications.is_unused()
     }

@@ -1,4 +1,4 @@
-//! Idempotence and transactions as Kafka has them.
+//! Tests that idempotence and transactions behave as in Kafka.
 
 use super::*;
 
@@ -19,7 +19,7 @@ fn candidate(header: &BatchHeader) -> Candidate<'_> {
         header,
         marker: None,
         transaction_version: 0,
-        voucher: Voucher::Waived,
+        verification_guard: VerificationGuard::Waived,
         origin: Origin::Client,
     }
 }
@@ -51,7 +51,7 @@ fn sequences_follow_and_wrap() {
 }
 
 #[test]
-fn only_five_batches_are_known() {
+fn only_the_last_five_batches_are_remembered() {
     let mut producers = Producers::default();
     for n in 0..6 {
         stage(&mut producers, &header(1, 0, n, i64::from(n), 1)).unwrap();
@@ -117,7 +117,7 @@ fn transactions_end_in_the_write_they_began_in() {
 }
 
 #[test]
-fn snapshots_survive_and_damage_is_known() {
+fn snapshots_survive_a_round_trip_and_damage_is_detected() {
     let mut producers = Producers::default();
     for id in 0..20 {
         let transactional = if id % 3 == 0 { 0x10 } else { 0 };
@@ -140,7 +140,7 @@ fn snapshots_survive_and_damage_is_known() {
 }
 
 #[test]
-fn silent_producers_are_forgotten() {
+fn idle_producers_expire() {
     let mut producers = Producers::default();
     stage(&mut producers, &header(1, 0, 0, 0, 1)).unwrap();
     stage(&mut producers, &BatchHeader { attributes: 0x10, ..header(2, 0, 0, 1, 1) }).unwrap();
@@ -171,10 +171,10 @@ fn a_producer_of_old_records_is_known_while_it_writes() {
 fn begin(
     producers: &mut Producers,
     header: &BatchHeader,
-    voucher: Voucher,
+    verification_guard: VerificationGuard,
 ) -> Result<Staged, ErrorCode> {
     producers.begin();
-    let staged = producers.stage(&Candidate { voucher, ..candidate(header) });
+    let staged = producers.stage(&Candidate { verification_guard, ..candidate(header) });
     match staged {
         Ok(staged) => {
             producers.keep();
@@ -217,25 +217,31 @@ fn in_transaction(epoch: i16, sequence: i32, offset: Offset) -> BatchHeader {
 fn a_guard_opens_one_transaction() {
     let mut producers = Producers::default();
     let batch = in_transaction(0, 0, 0);
-    assert_eq!(begin(&mut producers, &batch, Voucher::None), Err(ErrorCode::InvalidTxnState));
+    assert_eq!(
+        begin(&mut producers, &batch, VerificationGuard::None),
+        Err(ErrorCode::InvalidTxnState)
+    );
     let guard = producers.verify(&beginning(0, 0, false), 0).unwrap().unwrap();
     assert_eq!(producers.verify(&beginning(0, 1, false), 0), Ok(Some(guard)));
-    // A later batch may not come first: the first would be refused afterwards.
+    // A later batch must not be appended first: the first batch would then be rejected.
     let behind = in_transaction(0, 1, 0);
-    let refused = begin(&mut producers, &behind, Voucher::Guard(guard));
+    let refused = begin(&mut producers, &behind, VerificationGuard::Guard(guard));
     assert_eq!(refused, Err(ErrorCode::OutOfOrderSequenceNumber));
-    assert_eq!(begin(&mut producers, &batch, Voucher::Guard(guard)), Ok(Staged::Fresh));
+    assert_eq!(begin(&mut producers, &batch, VerificationGuard::Guard(guard)), Ok(Staged::Fresh));
     assert_eq!(producers.verify(&beginning(0, 1, false), 0), Ok(None));
-    assert_eq!(begin(&mut producers, &in_transaction(0, 1, 1), Voucher::None), Ok(Staged::Fresh));
+    assert_eq!(
+        begin(&mut producers, &in_transaction(0, 1, 1), VerificationGuard::None),
+        Ok(Staged::Fresh)
+    );
     assert_eq!(end(&mut producers, 0, 0), Ok(Staged::Fresh));
     // A guard can be used once, and not after its transaction has ended without records.
     let late = in_transaction(0, 2, 60);
-    let refused = begin(&mut producers, &late, Voucher::Guard(guard));
+    let refused = begin(&mut producers, &late, VerificationGuard::Guard(guard));
     assert_eq!(refused, Err(ErrorCode::InvalidTxnState));
     let other = producers.verify(&beginning(0, 2, false), 0).unwrap().unwrap();
     assert_ne!(other, guard);
     assert_eq!(end(&mut producers, 0, 0), Ok(Staged::Fresh));
-    let refused = begin(&mut producers, &late, Voucher::Guard(other));
+    let refused = begin(&mut producers, &late, VerificationGuard::Guard(other));
     assert_eq!(refused, Err(ErrorCode::InvalidTxnState));
 }
 
@@ -244,19 +250,19 @@ fn epochs_separate_transactions() {
     let mut producers = Producers::default();
     let guard = producers.verify(&beginning(0, 0, true), 0).unwrap().unwrap();
     let batch = in_transaction(0, 0, 0);
-    assert_eq!(begin(&mut producers, &batch, Voucher::Guard(guard)), Ok(Staged::Fresh));
+    assert_eq!(begin(&mut producers, &batch, VerificationGuard::Guard(guard)), Ok(Staged::Fresh));
     // A marker with the transaction's own epoch is a late one.
     assert_eq!(end(&mut producers, 0, 2), Err(ErrorCode::InvalidProducerEpoch));
     // The first batch of the next transaction may arrive before the marker of the last one.
     let next = producers.verify(&beginning(1, 0, true), 0).unwrap().unwrap();
     assert_eq!(end(&mut producers, 1, 2), Ok(Staged::Fresh));
     let batch = in_transaction(1, 0, 60);
-    assert_eq!(begin(&mut producers, &batch, Voucher::Guard(next)), Ok(Staged::Fresh));
+    assert_eq!(begin(&mut producers, &batch, VerificationGuard::Guard(next)), Ok(Staged::Fresh));
     // A repeated marker does no harm after its transaction has ended.
     assert_eq!(end(&mut producers, 2, 2), Ok(Staged::Fresh));
     assert_eq!(end(&mut producers, 2, 2), Ok(Staged::Fresh));
     let stale = in_transaction(1, 1, 70);
-    let refused = begin(&mut producers, &stale, Voucher::None);
+    let refused = begin(&mut producers, &stale, VerificationGuard::None);
     assert_eq!(refused, Err(ErrorCode::InvalidProducerEpoch));
     assert_eq!(
         producers.verify(&beginning(1, 1, true), 0).unwrap_err().code,
@@ -264,15 +270,15 @@ fn epochs_separate_transactions() {
     );
     // For an unknown epoch only the first sequence number is accepted.
     let guard = producers.verify(&beginning(2, 3, true), 0).unwrap().unwrap();
-    let refused = begin(&mut producers, &in_transaction(2, 3, 70), Voucher::Guard(guard));
+    let refused = begin(&mut producers, &in_transaction(2, 3, 70), VerificationGuard::Guard(guard));
     assert_eq!(refused, Err(ErrorCode::OutOfOrderSequenceNumber));
 }
 
 #[test]
-fn a_batch_never_passes_for_one_of_an_aborted_transaction() {
+fn a_batch_is_never_a_duplicate_of_one_in_an_aborted_transaction() {
     let mut producers = Producers::default();
     let write = |producers: &mut Producers, sequence, offset| {
-        begin(producers, &in_transaction(0, sequence, offset), Voucher::Waived)
+        begin(producers, &in_transaction(0, sequence, offset), VerificationGuard::Waived)
     };
     assert_eq!(write(&mut producers, 0, 0), Ok(Staged::Fresh));
     assert!(matches!(write(&mut producers, 0, 1), Ok(Staged::Duplicate(_))), "a lost answer");
@@ -283,12 +289,13 @@ fn a_batch_never_passes_for_one_of_an_aborted_transaction() {
     assert!(matches!(write(&mut producers, 1, 52), Ok(Staged::Duplicate(_))));
 }
 
-/// With the producer, the epoch of its last coordinator would be forgotten, and a marker of an earlier one be accepted.
+/// If the producer expired, its last coordinator epoch would be forgotten, and a marker of an earlier coordinator
+/// accepted.
 #[test]
 fn a_marker_keeps_its_producer_known() {
     let mut producers = Producers::default();
     let old = in_transaction(0, 0, 0);
-    assert_eq!(begin(&mut producers, &old, Voucher::Waived), Ok(Staged::Fresh));
+    assert_eq!(begin(&mut producers, &old, VerificationGuard::Waived), Ok(Staged::Fresh));
     end(&mut producers, 0, 0).unwrap();
     let expiration_ms = 100;
     for (now, left) in [(0, 1), (old.max_timestamp + expiration_ms, 1), (1_000, 0)] {
@@ -306,9 +313,10 @@ fn a_marker_records_the_epoch_of_its_coordinator() {
 }
 
 #[test]
-fn mirrored_batches_are_no_duplicates_of_own_ones() {
+fn local_batches_are_not_duplicates_of_mirrored_ones() {
     let mut producers = Producers::default();
-    // Both producers of the source have namesakes here, and the second of these has written at offset 3.
+    // Both producer ids of the source cluster are also used here, and the second local producer has written at offset
+    // 3.
     for (id, sequence, offset) in [(1, 0, 0), (2, 0, 1), (2, 1, 2), (2, 0, 3)] {
         producers.replay(&header(id, 0, sequence, offset, 1), None);
     }

@@ -1,6 +1,6 @@
 //! Checks that the transaction coordinator knows a transaction before it begins in this partition (KIP-890). Pure.
 //!
-//! The coordinator is asked before the first batch of a transaction is appended. The asker gets a guard, and passes it
+//! The coordinator is asked before the first batch of a transaction is appended. The caller gets a guard, and passes it
 //! on with the batch. The guard becomes invalid as soon as any record of the transaction is in the log, including its
 //! marker. So a late answer for a transaction that has ended allows nothing.
 //!
@@ -17,19 +17,20 @@ use std::collections::HashMap;
 use vltava_protocol::types::Millis;
 use vltava_protocol::wire::records::BatchHeader;
 
-/// Identifies one question to the coordinator.
+/// Identifies one verification request to the coordinator.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Guard(u64);
 
-/// The permission of a batch to begin a transaction.
+/// The verification that allows a batch to begin a transaction.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub enum Voucher {
+pub enum VerificationGuard {
     /// None: the batch may only continue a transaction.
     #[default]
     None,
-    /// The coordinator has agreed to the question with this guard.
+    /// The coordinator has confirmed the verification with this guard.
     Guard(Guard),
-    /// No question is needed (`transaction.partition.verification.enable` is off, or the batch is known to be correct).
+    /// No verification is needed (`transaction.partition.verification.enable` is off, or the batch is known to be
+    /// correct).
     Waived,
 }
 
@@ -46,17 +47,17 @@ pub struct Beginning {
     pub supports_epoch_bump: bool,
 }
 
-/// A question that is pending, or was answered and not used yet.
+/// A verification that is pending, or was confirmed and not used yet.
 #[derive(Clone, Copy, Debug)]
 pub(super) struct Verification {
     /// The guard that the batch needs.
     guard: Guard,
-    /// The producer's epoch in the last question.
+    /// The producer's epoch in the last verification request.
     epoch: i16,
     /// The lowest sequence number so far. No later batch may be appended first, or that one would be refused.
     lowest_sequence: i32,
     supports_epoch_bump: bool,
-    /// The time of the first question.
+    /// The time of the first verification request.
     since: Millis,
 }
 
@@ -68,16 +69,16 @@ impl Verification {
     }
 }
 
-/// The questions of a partition, by producer.
+/// The transaction verifications of a partition, by producer.
 #[derive(Debug, Default)]
 pub struct Verifications {
     open: HashMap<i64, Verification>,
-    /// The number of questions so far. It makes the guards of one log unique.
+    /// The number of verifications so far. It makes the guards of one log unique.
     asked: u64,
 }
 
 impl Verifications {
-    /// The question for a producer's next transaction. A pending one is used again.
+    /// Starts the verification of a producer's next transaction, or reuses a pending one.
     pub(super) fn ask(&mut self, beginning: &Beginning, now: Millis) -> Guard {
         let (epoch, sequence) = (beginning.producer_epoch, beginning.base_sequence);
         let asked = &mut self.asked;
@@ -97,24 +98,24 @@ impl Verifications {
         entry.guard
     }
 
-    /// The question for a producer's next transaction.
+    /// The verification of a producer's next transaction.
     pub(super) fn get(&self, producer_id: i64) -> Option<&Verification> {
         self.open.get(&producer_id)
     }
 
-    /// Whether the permission is valid.
-    pub(super) fn accept(&self, producer_id: i64, voucher: Voucher) -> bool {
-        match voucher {
-            Voucher::None => false,
-            Voucher::Waived => true,
-            Voucher::Guard(guard) => {
+    /// Whether `verification_guard` allows the producer to begin a transaction.
+    pub(super) fn accept(&self, producer_id: i64, verification_guard: VerificationGuard) -> bool {
+        match verification_guard {
+            VerificationGuard::None => false,
+            VerificationGuard::Waived => true,
+            VerificationGuard::Guard(guard) => {
                 self.open.get(&producer_id).is_some_and(|open| open.guard == guard)
             }
         }
     }
 
-    /// Ends the question of a transactional batch that is staged. Only a question for the producer's next transaction
-    /// stays valid beyond the marker of the last one, if the epoch tells them apart.
+    /// Ends the verification when a transactional batch is staged. Only a verification for the producer's next
+    /// transaction stays valid beyond the marker of the last one, if the epoch tells them apart.
     pub(super) fn settle(&mut self, header: &BatchHeader) {
         let Some(open) = self.open.get(&header.producer_id) else { return };
         let is_of_next =
@@ -124,12 +125,12 @@ impl Verifications {
         }
     }
 
-    /// Whether no question was ever asked. Then no guard exists that a new count could repeat.
+    /// Whether no verification was ever started. Then no guard exists that a restarted counter could repeat.
     pub(super) const fn is_unused(&self) -> bool {
         self.asked == 0
     }
 
-    /// Removes old questions that no batch has used.
+    /// Removes old verifications that no batch has used.
     pub(super) fn expire(&mut self, now: Millis, expiration_ms: Millis) {
         self.open.retain(|_, open| now.saturating_sub(open.since) < expiration_ms);
     }

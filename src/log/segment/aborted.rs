@@ -44,24 +44,24 @@ impl Segment {
         }
     }
 
-    /// Has the first reader look at the batches even if there is no file, because it may be lost.
+    /// Makes the first reader check the batches even if there is no index file, because it may be lost.
     pub(crate) fn suspect_aborted(&self) -> io::Result<()> {
         let (log, path) = (self.path(names::LOG), self.path(names::TXN_INDEX));
         self.aborted.load(Some(&self.read_beside(&log, &path)?.unwrap_or_default()));
         Ok(())
     }
 
-    /// Has the next reader look at the batches of this closed segment if it has no file. Never waits.
+    /// Makes the next reader check the batches of this closed segment if it has no index file. Never waits.
     pub(crate) fn suspect_no_file(&self) {
         self.aborted.suspect();
     }
 
-    /// Has the next reader compare the aborted transactions of this new segment with its batches.
+    /// Makes the next reader compare the aborted transactions of this new segment with its batches.
     pub(crate) fn uncheck_aborted(&self) {
         self.aborted.uncheck();
     }
 
-    /// Whether a transaction that began below `offset` is open at the end, as far as the batches were looked at.
+    /// Whether a transaction that began below `offset` is open at the end, as far as the batches were scanned.
     pub(crate) fn leaves_open_below(&self, offset: Offset) -> bool {
         self.first_open.load(Ordering::Acquire) < offset
     }
@@ -69,7 +69,7 @@ impl Segment {
     /// Reads the file, unless that is done.
     fn load_aborted(&self) -> io::Result<()> {
         if !self.aborted.is_loaded() {
-            // In this order, a rename in between is noticed.
+            // The paths are taken in this order so that a rename in between is noticed.
             let (log, path) = (self.path(names::LOG), self.path(names::TXN_INDEX));
             self.aborted.load(self.read_beside(&log, &path)?.as_deref());
         }
@@ -122,7 +122,7 @@ impl Segment {
                     return Ok(Evidence { is_complete: true, ..evidence });
                 }
                 Err(Bad::Io(error)) => return Err(error),
-                // No crc covers an offset: that of the batch before may be the wrong one.
+                // No crc covers an offset, so the previous batch's offset may be the wrong one.
                 Err(Bad::Order(_)) => {
                     evidence.entries.retain(|entry| entry.last_offset < before_last);
                     return Ok(Evidence { until: before_last, ..evidence });
@@ -151,7 +151,7 @@ impl Segment {
         self.aborted.replace_from(&*self.place.files, &self.path(names::TXN_INDEX), from, new)
     }
 
-    /// Has the next sync include the aborted transactions.
+    /// Makes the next sync include the index of aborted transactions.
     pub(crate) fn doubt_aborted(&self) {
         self.aborted.doubt();
     }

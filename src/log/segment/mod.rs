@@ -3,9 +3,8 @@
 //! Only the writer changes it (`writing`). A segment opens its file when it is needed, and may close it at any time; a
 //! reader that has the handle keeps it.
 //!
-//! It answers these questions: where is the batch with this offset ([`Segment::locate`]), which is the last whole batch
-//! within so many bytes ([`Segment::last_before`]), what is the newest timestamp (`newest`), which transactions were
-//! aborted (`aborted`).
+//! It finds the batch with a given offset ([`Segment::locate`]), the last whole batch within a byte limit
+//! ([`Segment::last_before`]), the newest timestamp (`newest`), and the aborted transactions (`aborted`).
 
 mod aborted;
 mod newest;
@@ -110,11 +109,11 @@ pub struct Segment {
     aborted: TxnIndex,
     /// Held while the aborted transactions are compared with the batches, so that one reader does it for all.
     comparing: Mutex<()>,
-    /// The first offset of the transactions that that comparison has found open at the end.
+    /// The lowest first offset of the transactions that the comparison found open at the segment's end.
     first_open: AtomicI64,
     newest: Mutex<Option<Newest>>,
     verified: Verified,
-    /// The sum of its references; none unless it was wanted.
+    /// The totals of its references to shared objects; none until they are needed.
     referred: Mutex<Option<Box<referred::Referred>>>,
     /// Whether records were written since the last sync.
     unsynced: AtomicBool,
@@ -204,7 +203,7 @@ impl Segment {
         }
     }
 
-    /// Its sound parts.
+    /// The parts of it that were verified as intact.
     pub(crate) const fn verified(&self) -> &Verified {
         &self.verified
     }
@@ -376,7 +375,7 @@ impl Segment {
                 return (scanner, first);
             }
             if !page_cache::has_missed() {
-                tracing::warn!(path = %self.path(names::INDEX).display(), ?hint, "index entry points nowhere");
+                tracing::warn!(path = %self.path(names::INDEX).display(), ?hint, "an offset index entry does not match a batch; ignoring it");
             }
         }
         (Scanner::headers(file, otherwise, end, self.base_offset), None)
@@ -419,15 +418,15 @@ impl Segment {
         match bad {
             Bad::Io(error) => Error::Io(io::Error::new(error.kind(), error.to_string())),
             bad => Error::Corrupt(format!(
-                "{} at byte {position}: {bad}. The file has been changed since it was written, and what is damaged is \
-                 not served. Restore the file from a replica or a copy while the node is down, or let the log begin \
-                 behind the damage (kafka-delete-records) to give these records up",
+                "{} at byte {position}: {bad}. The file has been changed since it was written, and the damaged \
+                 records are not served. Restore the file from a replica or a backup while the node is down, or move \
+                 the log start past the damage (kafka-delete-records) to give these records up",
                 self.path(names::LOG).display()
             )),
         }
     }
 
-    /// The offset behind the last batch, read from the end of the file; the base offset if there are no batches.
+    /// The offset after the last batch, read from the end of the file; the base offset if there are no batches.
     pub(crate) fn read_next_offset(self: &Arc<Self>) -> Result<Offset, Error> {
         let end = self.size();
         if end == 0 {

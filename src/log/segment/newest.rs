@@ -1,5 +1,5 @@
 //! The newest timestamp of a segment. Retention deletes by it, and searches by time skip segments by it, so a time
-//! index that has lost its end is not believed.
+//! index that has lost its end is not trusted.
 
 use std::sync::Arc;
 
@@ -38,15 +38,15 @@ impl Segment {
     /// The newest timestamp of all batches, if one of the last ones is newer than `indexed`.
     fn newer_than(&self, indexed: Millis) -> Result<Option<Newest>, Error> {
         let hint = self.offsets.peek_last(&*self.place.files, &self.path(names::INDEX))?;
-        // Not kept open: most segments are asked for nothing else.
+        // The file is not kept open: most segments are needed for nothing else.
         let file = self.open_file()?;
         // An index has no entry for the time 0.
         let Some(late) = self.newest_from(&*file, hint, indexed.max(0))? else { return Ok(None) };
-        tracing::warn!(path = %self.path(names::TIME_INDEX).display(), "the time index lacks its end: reading the batches");
+        tracing::warn!(path = %self.path(names::TIME_INDEX).display(), "the time index is incomplete: scanning the batches");
         Ok(Some(self.newest_from(&*file, None, late.timestamp - 1)?.unwrap_or(late)))
     }
 
-    /// The first of the newest batches from `hint` on, if it is sound and newer than `timestamp`.
+    /// The first of the newest batches from `hint` on, if it is valid and newer than `timestamp`.
     fn newest_from(
         &self,
         file: &dyn File,
@@ -76,7 +76,7 @@ impl Segment {
     }
 
     /// The newest timestamp of the batches below `offset`, which end at byte `end`. The time index does not have it yet
-    /// if the batch is behind the last entry.
+    /// if the batch is after the last entry.
     pub(crate) fn newest_below(
         self: &Arc<Self>,
         offset: Offset,

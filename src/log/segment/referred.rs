@@ -1,6 +1,6 @@
 //! The references in a segment of a diskless topic, summed up: the real size, and the objects that they need.
 //!
-//! No file has the sum. It is read from the batches when it is first wanted, and from then on only from new ones.
+//! The totals are not stored. They are computed from the batches when first needed, and then updated from new batches.
 
 use std::sync::Arc;
 
@@ -9,10 +9,10 @@ use crate::reference::{Needs, Reference};
 use crate::scan::{Bad, Scanner};
 use vltava_protocol::error::Error;
 
-/// The sum of the first batches of a segment.
+/// The totals of a segment's batches up to a position.
 #[derive(Debug, Default)]
 pub(super) struct Referred {
-    /// The position behind them.
+    /// The position after them.
     position: u64,
     /// Their real size.
     bytes: u64,

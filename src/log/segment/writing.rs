@@ -62,7 +62,7 @@ impl Segment {
 
     /// Syncs the records.
     pub(crate) fn sync_records(&self, file: &dyn File) -> io::Result<()> {
-        // Before the sync, because records that are written meanwhile set it again.
+        // The flag is cleared before the sync, because records that are written meanwhile set it again.
         self.unsynced.store(false, Ordering::Relaxed);
         let synced = file.fdatasync();
         if synced.is_err() {
@@ -148,7 +148,7 @@ impl Segment {
             self.offsets.last(files, &self.path(names::INDEX))?.map_or(0, |entry| entry.offset);
         self.times
             .keep_while(files, &self.path(names::TIME_INDEX), |entry| entry.offset <= last)?;
-        // Time entries are rarer than offset entries if timestamps do not grow. The offset entries behind the last time
+        // Time entries are rarer than offset entries if timestamps do not grow. The offset entries after the last time
         // entry are removed too, so that the batches there are read again: otherwise the newest timestamp could be
         // lost, and the segment would seem older than it is.
         let newest =

@@ -27,7 +27,7 @@ fn first_offsets(bytes: &[u8]) -> Vec<Offset> {
 }
 
 #[test]
-fn both_ends_outlast_the_cut_and_a_power_loss_for_a_day() {
+fn records_cut_from_both_ends_are_kept_for_a_day_even_after_a_power_loss() {
     let files = memory();
     let mut log = open(&files, small());
     fill(&mut log);
@@ -46,7 +46,7 @@ fn both_ends_outlast_the_cut_and_a_power_loss_for_a_day() {
 }
 
 #[test]
-fn a_full_disk_leaves_no_half_copy() {
+fn a_full_disk_leaves_no_partial_copy() {
     let files = memory();
     let mut log = open(&files, small());
     fill(&mut log);

@@ -108,7 +108,7 @@ fn segments_roll_and_reads_span_them() {
 }
 
 #[test]
-fn time_rolls_segments_too() {
+fn segments_also_roll_by_time() {
     let files = memory();
     let mut log = open(&files, LogSettings { segment_ms: 1_000, ..LogSettings::default() });
     for n in [0, 500, 1_000, 1_001, 1_500, 2_001, 2_002] {
@@ -227,7 +227,7 @@ fn a_truncation_keeps_the_times_of_the_records_that_stay() {
 }
 
 #[test]
-fn the_front_is_deleted() {
+fn the_oldest_segments_are_deleted() {
     let files = memory();
     let settings = LogSettings { retention_ms: 1_000, file_delete_delay_ms: 50, ..small() };
     let mut log = open(&files, settings.clone());
@@ -300,7 +300,7 @@ fn each_waiter_wakes_when_its_watched_offset_moves() {
 }
 
 #[test]
-fn a_log_is_blank_until_something_would_be_lost_with_it() {
+fn a_log_is_blank_until_it_has_state_to_lose() {
     let files = memory();
     let mut log = open(&files, LogSettings::default());
     assert!(log.is_blank());
@@ -401,7 +401,7 @@ fn a_directory_belongs_to_one_topic() {
 }
 
 #[test]
-fn damaged_indexes_cost_time_only() {
+fn damaged_indexes_only_slow_reads_down() {
     let files = memory();
     let mut log = open(&files, LogSettings { index_interval_bytes: 100, ..LogSettings::default() });
     for n in 0..100 {
@@ -446,7 +446,7 @@ fn logs_can_be_sent_to_threads() {
 }
 
 #[test]
-fn the_time_of_the_append_is_stamped_when_it_is_appended() {
+fn log_append_time_is_stamped_at_the_append() {
     let files = memory();
     let mut log = open(&files, LogSettings { log_append_time: true, ..LogSettings::default() });
     for size in [10, 5_000] {
@@ -464,7 +464,7 @@ fn the_time_of_the_append_is_stamped_when_it_is_appended() {
 }
 
 #[test]
-fn the_epoch_of_a_leader_that_has_not_written_is_noted_with_its_first_batch() {
+fn a_leaders_epoch_is_stored_with_its_first_batch() {
     let files = memory();
     let mut log = open(&files, LogSettings::default());
     for _ in 0..2 {
@@ -479,7 +479,7 @@ fn the_epoch_of_a_leader_that_has_not_written_is_noted_with_its_first_batch() {
 }
 
 #[test]
-fn an_index_of_an_older_kafka_is_followed() {
+fn an_index_of_an_older_kafka_is_used() {
     let files = memory();
     let mut log = open(&files, LogSettings::default());
     for n in 0..40 {
@@ -516,7 +516,7 @@ fn the_epoch_of_a_leader_that_never_wrote_ends_where_the_next_begins() {
     assert_eq!(log.view().end_offset_for_epoch(EPOCH + 5), None);
 }
 
-/// A follower that begins from remote storage asks so for the epoch of the last record.
+/// A follower that bootstraps from remote storage asks in this way for the epoch of the last record.
 #[test]
 fn an_epoch_whose_batches_were_all_refused_is_not_that_of_the_last_record() {
     let mut log = open(&memory(), LogSettings::default());
@@ -548,7 +548,7 @@ fn a_copy_of_a_compacted_log_keeps_the_starts_of_its_epochs() {
 }
 
 #[test]
-fn an_epoch_without_records_gives_way_to_batches_of_an_earlier_one() {
+fn an_epoch_without_records_is_replaced_by_batches_of_an_earlier_one() {
     let mut log = open(&memory(), LogSettings::default());
     let follow = |log: &mut Log, offset: Offset, epoch: i32| {
         let mut batch = BatchBuilder::new().base_offset(offset).partition_leader_epoch(epoch);

@@ -8,7 +8,7 @@ const BATCHES: i64 = 12;
 /// Batches by their base offsets.
 type Batches = Vec<(Offset, Vec<u8>)>;
 
-/// A log with several segments that was closed in order: its files, and its batches by their base offsets.
+/// A log with several segments that was closed cleanly: its files, and its batches by their base offsets.
 fn closed() -> (MemoryFiles, Batches) {
     let files = memory();
     let mut log = open(&files, LogSettings { segment_bytes: 500, ..small() });
@@ -74,15 +74,15 @@ fn batches_with_a_flipped_bit_are_refused_and_the_others_served() {
         let position = segment.locate(*base, segment.size()).unwrap().unwrap().position;
         let path = segment.path(names::LOG);
         drop(log);
-        // Every bit behind the base offset and the leader epoch is covered by the crc, or belongs to the crc, the
-        // length or the magic.
+        // Every bit after the base offset and the leader epoch is covered by the crc, or belongs to the crc, the length
+        // or the magic.
         for byte in (8..bytes.len() as u64).filter(|byte| !(12..16).contains(byte)) {
             let bit = (position + byte) * 8 + byte % 8;
             let broken = files.after_kill();
             broken.flip_bit(&path, bit).unwrap();
             let log = reopened(&broken);
             if log.log_end_offset() < BATCHES * 2 {
-                // The last segment was checked at the start, and cut.
+                // The last segment was checked and truncated at startup.
                 assert!(served(&log).expect("sound").iter().all(|batch| batches.contains(batch)));
                 continue;
             }
@@ -97,7 +97,7 @@ fn batches_with_a_flipped_bit_are_refused_and_the_others_served() {
 }
 
 #[test]
-fn a_read_that_begins_behind_the_damage_is_served() {
+fn a_read_that_begins_after_the_damage_is_served() {
     let (files, batches) = closed();
     let path = dir().join(names::file(0, names::LOG));
     files.flip_bit(&path, 8 * 70).unwrap();
@@ -112,7 +112,7 @@ fn a_read_that_begins_behind_the_damage_is_served() {
 }
 
 #[test]
-fn offsets_that_do_not_go_on_are_damage_too() {
+fn offsets_out_of_sequence_are_damage_too() {
     let (files, batches) = closed();
     for bit in 0..64 {
         let broken = files.after_kill();
@@ -138,7 +138,7 @@ fn bases(log: &Log) -> Vec<Offset> {
 }
 
 #[test]
-fn a_damaged_segment_is_repaired_or_stays_wherever_the_process_dies() {
+fn a_crash_during_a_repair_leaves_the_old_or_the_repaired_segment() {
     let (closed, batches) = closed();
     let bases = bases(&reopened(&closed));
     // A closed segment, and the one that is written to.
@@ -177,7 +177,7 @@ fn a_damaged_segment_is_repaired_or_stays_wherever_the_process_dies() {
 }
 
 #[test]
-fn a_repair_ends_after_errors_and_not_because_it_waits() {
+fn a_repair_is_abandoned_after_errors_but_not_for_waiting() {
     let (files, _) = closed();
     let mut log = damaged(&files, 0);
     let mut goes_on = |errors| log.repair([0], errors, NOW).unwrap();

@@ -1,7 +1,7 @@
 //! A long script in which the process dies, or the power fails, in every change of a file; with failing calls, full
 //! disks, flipped bits and misdirected writes.
 //!
-//! After a kill, everything that was answered is there. After a power loss, everything that was synced is. In both
+//! After a kill, everything that was acknowledged is there. After a power loss, everything that was synced is. In both
 //! cases the log has only whole batches that were appended to it, in order; the producers match them; and the log can
 //! be written to.
 
@@ -9,17 +9,17 @@ use super::model::{Ever, IS_TIERED, Model, Process, Written, read_until};
 use super::*;
 use vltava_protocol::random::Random;
 
-/// The events of a script.
+/// Counts of the events of a script.
 #[derive(Debug, Default, PartialEq, Eq)]
 struct Tally {
     deaths: usize,
     errors: usize,
     damages: usize,
-    /// The steps after which records were in copies alone.
+    /// The steps after which some records were only in remote segments.
     remote: usize,
 }
 
-/// A new process opens the remains, checks them and continues.
+/// Opens the files that a crash has left in a new process, checks them and continues.
 fn check_death(files: &MemoryFiles, model: &Model, ever: &Ever, power_lost: bool, what: &str) {
     let mut process = Process::start(files).unwrap_or_else(|error| panic!("{what}: {error}"));
     let mut found = model.check(&process.log, ever, power_lost, what);
@@ -34,7 +34,7 @@ fn check_death(files: &MemoryFiles, model: &Model, ever: &Ever, power_lost: bool
     assert_eq!(model::read_all(&again.log, what), found, "{what}");
 }
 
-/// Checks every death of a step: as a kill, and as a power loss.
+/// Checks a crash at every change of a step: as a kill, and as a power loss.
 fn check_deaths(
     files: &MemoryFiles,
     model: &Model,
@@ -78,8 +78,8 @@ const fn kind(every: usize) -> &'static str {
     if every == 0 { "calm" } else { "with errors" }
 }
 
-/// Runs a script of `steps` steps, and checks the deaths from step `from` on. Errors and damage come about once in
-/// `every` steps; 0 means never.
+/// Runs a script of `steps` steps, and checks crashes from step `from` on. Errors and damage come about once in `every`
+/// steps; 0 means never.
 fn run(seed: u64, (from, steps): (usize, usize), every: usize, deaths: bool) -> Tally {
     let files = memory();
     let (mut random, mut model, mut ever) = (Random::new(seed), Model::default(), Ever::new());
@@ -133,7 +133,7 @@ fn run(seed: u64, (from, steps): (usize, usize), every: usize, deaths: bool) -> 
 }
 
 #[test]
-fn a_checkpoint_that_finds_no_room_leaves_the_one_before() {
+fn a_checkpoint_on_a_full_disk_keeps_the_previous_one() {
     let files = memory();
     let mut process = Process::start(&files).unwrap();
     append(&mut process.log, batch(3, 10, NOW)).unwrap();
@@ -178,7 +178,7 @@ fn a_truncation_that_is_interrupted_leaves_no_gap() {
 }
 
 #[test]
-fn records_behind_a_truncation_are_not_taken_for_synced() {
+fn records_appended_after_a_truncation_do_not_count_as_synced() {
     let files = memory();
     let mut process = with_synced_records(&files);
     process.log.truncate_to(2, NOW).unwrap();
@@ -239,13 +239,13 @@ fn from_environment(name: &str, otherwise: u64) -> u64 {
 }
 
 #[test]
-fn every_death_is_recovered_from() {
+fn a_log_recovers_from_every_crash() {
     let tally = run(1, (0, 60), 0, true);
     assert!(tally.deaths > 200, "{tally:?}");
 }
 
 #[test]
-fn every_death_of_an_encrypted_log_is_recovered_from() {
+fn an_encrypted_log_recovers_from_every_crash() {
     encrypt(Some("one"));
     let tally = run(2, (0, 40), 0, true);
     assert!(tally.deaths > 100, "{tally:?}");
@@ -253,7 +253,7 @@ fn every_death_of_an_encrypted_log_is_recovered_from() {
 }
 
 #[test]
-fn every_death_of_a_tiered_log_is_recovered_from() {
+fn a_tiered_log_recovers_from_every_crash() {
     IS_TIERED.set(true);
     let tally = run(3, (50, 90), 0, true);
     assert!(tally.deaths > 100 && tally.remote > 0, "{tally:?}");
@@ -262,7 +262,7 @@ fn every_death_of_a_tiered_log_is_recovered_from() {
 }
 
 #[test]
-fn errors_full_disks_and_damage_lose_nothing_that_was_answered() {
+fn errors_full_disks_and_damage_lose_nothing_that_was_acknowledged() {
     errors_lose_nothing();
 }
 

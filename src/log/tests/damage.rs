@@ -35,7 +35,7 @@ fn put(files: &MemoryFiles, path: &Path, content: &[u8]) {
 }
 
 #[test]
-fn a_log_outlives_the_damage_of_all_but_its_records() {
+fn a_log_survives_damage_to_any_file_but_its_records() {
     let files = memory();
     let mut log = open(&files, small());
     log.assign_topic_id(Uuid::ONE).unwrap();
@@ -85,7 +85,7 @@ fn a_log_outlives_the_damage_of_all_but_its_records() {
 }
 
 #[test]
-fn aborted_transactions_outlive_the_damage_of_their_index() {
+fn aborted_transactions_survive_damage_to_their_index() {
     let files = memory();
     let mut log = open(&files, small());
     for n in 0..24 {
@@ -183,7 +183,7 @@ fn a_log_knows_which_records_a_power_loss_has_taken_from_its_middle() {
     }
 }
 
-/// The records that took the place of its own are in the segment before it.
+/// The records that replaced the removed segment's records are in the previous segment.
 #[test]
 fn a_removed_segment_that_is_back_after_a_power_loss_hides_no_records() {
     let files = memory();
@@ -212,7 +212,7 @@ fn a_removed_segment_that_is_back_after_a_power_loss_hides_no_records() {
 }
 
 #[test]
-fn the_only_replica_keeps_the_sound_records_behind_a_flipped_bit() {
+fn the_only_replica_keeps_the_intact_records_after_a_flipped_bit() {
     let files = memory();
     let mut log = open(&files, small());
     for _ in 0..20 {

@@ -1,5 +1,5 @@
-//! Encrypted segments: no file has the records, and all else works as it does for plain ones. Keys that change, move
-//! and are destroyed.
+//! Encrypted segments: no file has the plain records, and all else works as for plain segments. Also keys that change,
+//! move and are destroyed.
 
 use std::path::PathBuf;
 
@@ -10,7 +10,7 @@ use crate::names;
 use crate::view::decrypt;
 use vltava_protocol::wire::records::{BatchHeader, checksum};
 
-/// A text that may be in no file.
+/// A text that must not appear in any file.
 const SECRET: &[u8] = b"nobody may read this";
 
 fn settings(key: Option<&str>) -> LogSettings {
@@ -28,7 +28,7 @@ fn missing() -> LogSettings {
     LogSettings { encryption_off: false, ..settings(None) }
 }
 
-/// Lets the topic's setting be `key`.
+/// Sets the topic's `encryption.key` to `key`.
 fn set(log: &mut Log, key: Option<&str>) {
     log.update_config(Arc::new(settings(key)));
 }
@@ -105,7 +105,7 @@ fn compact(log: &mut Log) {
 }
 
 #[test]
-fn no_file_has_the_records_whatever_happens_to_them() {
+fn no_file_ever_has_the_plain_records() {
     let files = memory();
     let mut log = open(&files, settings(Some("one")));
     for n in 0..12u8 {
@@ -199,7 +199,7 @@ fn old_data_gets_a_new_master_key_without_being_written_again() {
 }
 
 #[test]
-fn without_its_master_key_a_segment_is_lost_and_no_other() {
+fn a_lost_master_key_makes_only_its_own_segments_unreadable() {
     let files = memory();
     let mut log = open(&files, settings(Some("one")));
     write(&mut log, 4);
@@ -214,12 +214,12 @@ fn without_its_master_key_a_segment_is_lost_and_no_other() {
     let slices = log.view().read(0, 700, true, Offset::MAX).unwrap().slices;
     assert_eq!(code(decrypt(slices)), ErrorCode::CorruptMessage);
     assert_eq!(count(&log, 4), 1);
-    // Nothing can be written with the lost key, and anything with another one.
+    // Appends fail with the lost key, and succeed with another one.
     set(&mut log, Some("one"));
     for _ in 0..3 {
         let refused = append(&mut log, secret(b"a")).unwrap_err();
         assert_eq!(refused.code, ErrorCode::KafkaStorageError);
-        assert!(refused.text().contains("t-0 is to be encrypted, and there is no master key one"));
+        assert!(refused.text().contains("cannot encrypt t-0: there is no master key one"));
     }
     assert!(!log.is_failed() && log.view().segments().len() < 9);
     set(&mut log, Some("two"));
@@ -270,7 +270,7 @@ fn a_forged_batch_is_not_served_and_those_before_it_are() {
         let next = log.view().read(1, 10_000, true, Offset::MAX).unwrap().slices;
         assert_eq!(code(decrypt(next)), ErrorCode::CorruptMessage, "{byte}");
     }
-    // In the place of another partition's records the segment is worth nothing.
+    // Copied into another partition, the segment cannot be decrypted.
     let (other, at) = (Path::new("/logs/u-0"), TopicPartition::new("u", 0));
     files.rename(dir(), other).unwrap();
     let options =
@@ -278,7 +278,7 @@ fn a_forged_batch_is_not_served_and_those_before_it_are() {
     let log =
         Log::open(Arc::new(files.clone()), other, at, Arc::new(settings(Some("one"))), &options)
             .unwrap();
-    assert!(read(&log, 0).unwrap_err().to_string().contains("is not the one that has wrapped"));
+    assert!(read(&log, 0).unwrap_err().to_string().contains("is not the key that wrapped"));
     // Without the file of keys, the encrypted bytes are not served as if they were records.
     files.remove(&other.join(names::ENCRYPTION_KEYS)).unwrap();
     files.rename(other, dir()).unwrap();
@@ -375,7 +375,7 @@ fn nothing_is_written_if_the_setting_and_the_data_keys_are_lost() {
 }
 
 #[test]
-fn damage_costs_no_data_key() {
+fn damage_never_removes_a_data_key() {
     let files = memory();
     let mut log = open(&files, settings(Some("one")));
     write(&mut log, 9);

@@ -104,7 +104,7 @@ fn a_roll_that_fails_half_way_leaves_nothing_amid_the_log() {
 }
 
 #[test]
-fn truncating_below_deleted_records_begins_there() {
+fn truncating_below_the_log_start_moves_the_start_there() {
     let files = memory();
     let mut log = open(&files, LogSettings::default());
     for _ in 0..10 {
@@ -118,7 +118,7 @@ fn truncating_below_deleted_records_begins_there() {
 }
 
 #[test]
-fn a_log_that_cannot_begin_anew_has_failed() {
+fn a_log_fails_if_a_full_truncation_fails() {
     let files = memory();
     let mut log = open(&files, small());
     append(&mut log, batch(1, 10, NOW)).unwrap();
@@ -128,7 +128,7 @@ fn a_log_that_cannot_begin_anew_has_failed() {
 }
 
 #[test]
-fn a_crash_while_a_log_begins_anew_does_not_raise_its_start() {
+fn a_crash_during_a_full_truncation_does_not_raise_the_log_start() {
     let files = memory();
     let mut log = open(&files, small());
     for _ in 0..3 {
@@ -183,7 +183,7 @@ fn a_leader_whose_epoch_could_not_be_written_down_writes_it_later() {
 }
 
 #[test]
-fn a_want_of_descriptors_leaves_the_log_as_it_was() {
+fn running_out_of_descriptors_leaves_the_log_unchanged() {
     let files = memory();
     let mut log = open(&files, LogSettings::default());
     append(&mut log, batch(1, 10, NOW)).unwrap();
@@ -221,7 +221,7 @@ fn a_flush_after_recovery_syncs_the_files_left_unsynced_before() {
 }
 
 #[test]
-fn aborted_transactions_that_were_cut_off_stay_away() {
+fn truncated_aborted_transactions_do_not_reappear() {
     let files = memory();
     let mut log = open(&files, small());
     append(&mut log, producer_batch(7, 0, 0, 1, true)).unwrap();
@@ -242,7 +242,7 @@ fn aborted_transactions_that_were_cut_off_stay_away() {
 }
 
 #[test]
-fn a_full_disk_keeps_no_log_from_being_opened_and_giving_room_back() {
+fn a_log_can_be_opened_and_free_space_on_a_full_disk() {
     let files = memory();
     let mut log = open(&files, LogSettings { retention_bytes: 500, ..small() });
     for _ in 0..20 {
@@ -272,7 +272,7 @@ fn a_full_disk_keeps_no_log_from_being_opened_and_giving_room_back() {
 }
 
 #[test]
-fn an_aborted_transaction_that_finds_no_room_in_its_index_is_known_all_the_same() {
+fn an_aborted_transaction_is_known_even_if_a_full_disk_rejects_its_index_entry() {
     let files = memory();
     let mut log = open(&files, small());
     append(&mut log, producer_batch(7, 0, 0, 1, true)).unwrap();
@@ -283,7 +283,7 @@ fn an_aborted_transaction_that_finds_no_room_in_its_index_is_known_all_the_same(
     assert!(!log.is_failed());
     let aborted = log.view().aborted_transactions(0, 2).unwrap();
     assert_eq!(aborted.len(), 1);
-    // The next process finds the disk as full, whether it checks the records or not.
+    // The disk is still full for the next process, whether it checks the records or not.
     for recovery_point in [0, 2] {
         let left = files.after_kill();
         left.set_capacity(Some(capacity));
@@ -297,7 +297,7 @@ fn an_aborted_transaction_that_finds_no_room_in_its_index_is_known_all_the_same(
 }
 
 #[test]
-fn a_sync_that_failed_is_not_made_up_for_by_another() {
+fn a_later_sync_does_not_cover_a_failed_one() {
     let files = memory();
     let mut log = open(&files, small());
     append(&mut log, batch(1, 10, NOW)).unwrap();
@@ -312,7 +312,7 @@ fn a_sync_that_failed_is_not_made_up_for_by_another() {
 }
 
 #[test]
-fn a_sync_says_nothing_of_records_that_were_written_after_a_truncation() {
+fn a_sync_does_not_cover_records_written_after_a_truncation() {
     let files = memory();
     let mut log = open(&files, small());
     for _ in 0..3 {
@@ -330,7 +330,7 @@ fn a_sync_says_nothing_of_records_that_were_written_after_a_truncation() {
 }
 
 #[test]
-fn a_sync_of_a_log_says_nothing_of_the_one_that_has_replaced_it() {
+fn a_sync_of_a_log_does_not_cover_the_log_that_replaced_it() {
     let files = memory();
     let mut log = open(&files, small());
     append(&mut log, batch(1, 10, NOW)).unwrap();
@@ -397,7 +397,7 @@ fn the_times_of_a_segment_outlive_a_power_loss_right_after_it_was_closed() {
 }
 
 #[test]
-fn the_times_that_a_check_has_made_anew_are_kept() {
+fn timestamps_rebuilt_by_recovery_are_kept() {
     let files = memory();
     let mut log = open(&files, small());
     for n in 0..20 {
@@ -462,7 +462,7 @@ fn a_roll_that_fails_leaves_the_snapshot_of_the_last_stop() {
 }
 
 #[test]
-fn a_quota_that_is_used_up_and_a_want_of_descriptors_pass() {
+fn an_exhausted_quota_and_a_lack_of_descriptors_are_temporary() {
     let files = memory();
     let mut log = open(&files, small());
     append(&mut log, batch(1, 10, NOW)).unwrap();
@@ -473,7 +473,7 @@ fn a_quota_that_is_used_up_and_a_want_of_descriptors_pass() {
     log.roll(None, NOW).unwrap();
     let task = log.prepare_flush(2).unwrap().unwrap();
     files.fail_next(Call::Open, Errno::MFILE);
-    assert!(task.run().unwrap_err().is_want_of_files());
+    assert!(task.run().unwrap_err().is_out_of_file_descriptors());
     log.flush(2, NOW).unwrap();
     assert_eq!(log.recovery_point(), 2);
 }

@@ -1,4 +1,4 @@
-//! Files that follow from the records: a power failure does not make them wrong, and wrong ones are not believed.
+//! Files that are derived from the records: a power failure does not corrupt them, and wrong ones are not trusted.
 
 use std::io::ErrorKind;
 
@@ -66,7 +66,7 @@ fn synced_entries_stay_on_the_disk_whenever_the_power_fails() {
 }
 
 #[test]
-fn an_emptied_index_is_not_believed_before_a_torn_batch() {
+fn an_emptied_index_is_not_trusted_before_a_torn_batch() {
     let files = with_aborts();
     append(&mut open_with(&files, large(), &clean()), batch(1, 100, NOW)).unwrap();
     files.create(&path(0, names::TXN_INDEX)).unwrap();
@@ -76,7 +76,7 @@ fn an_emptied_index_is_not_believed_before_a_torn_batch() {
 }
 
 #[test]
-fn an_emptied_index_is_not_believed_after_a_read_error() {
+fn an_emptied_index_is_not_trusted_after_a_read_error() {
     for passes in 0..4 {
         let files = with_aborts();
         files.create(&path(0, names::TXN_INDEX)).unwrap();
@@ -90,7 +90,7 @@ fn an_emptied_index_is_not_believed_after_a_read_error() {
 }
 
 #[test]
-fn an_emptied_index_is_not_believed_for_lack_of_a_snapshot() {
+fn an_emptied_index_is_not_trusted_for_lack_of_a_snapshot() {
     let files = memory();
     let mut log = open(&files, large());
     // As a new replica of a partition whose first records are deleted.

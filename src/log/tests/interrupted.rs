@@ -1,4 +1,4 @@
-//! A crash comes before all files know of a truncation or a deletion. Those that do not must not mislead a start.
+//! Crashes before a truncation or a deletion has reached all files. The outdated files must not mislead the next start.
 
 use super::model::Process;
 use super::*;
@@ -22,14 +22,14 @@ fn may_have_snapshot(files: &MemoryFiles) -> bool {
 }
 
 #[test]
-fn the_snapshot_behind_a_truncation_stays_away() {
+fn a_snapshot_beyond_a_truncation_does_not_reappear() {
     let files = memory();
     closed(&files).truncate_to(1, NOW).unwrap();
     assert!(!may_have_snapshot(&files));
 }
 
 #[test]
-fn the_snapshot_behind_lost_records_stays_away() {
+fn a_snapshot_beyond_lost_records_does_not_reappear() {
     let files = memory();
     closed(&files).abandon();
     files.open(&dir().join(names::file(0, names::LOG))).unwrap().truncate(0).unwrap();
@@ -38,7 +38,7 @@ fn the_snapshot_behind_lost_records_stays_away() {
 }
 
 #[test]
-fn segments_stay_away_if_a_truncation_is_repeated_after_a_kill() {
+fn segments_do_not_reappear_if_a_truncation_is_repeated_after_a_kill() {
     let files = memory();
     let mut log = open(&files, small());
     for _ in 0..3 {
@@ -60,7 +60,7 @@ fn segments_stay_away_if_a_truncation_is_repeated_after_a_kill() {
 }
 
 #[test]
-fn records_behind_a_truncation_do_not_get_the_epoch_of_the_removed_ones() {
+fn records_appended_after_a_truncation_do_not_get_the_epoch_of_the_removed_ones() {
     let of_epoch = |epoch| {
         let mut batch = BatchBuilder::new().base_offset(0).partition_leader_epoch(epoch);
         batch.append(NOW, None, Some(b"value"));
@@ -81,7 +81,7 @@ fn records_behind_a_truncation_do_not_get_the_epoch_of_the_removed_ones() {
 }
 
 #[test]
-fn records_that_are_back_have_their_epochs_even_if_all_were_deleted() {
+fn reappeared_records_have_their_epochs_even_if_all_were_deleted() {
     let files = memory();
     let mut log = open(&files, small());
     append(&mut log, batch(3, 10, NOW)).unwrap();
@@ -95,7 +95,7 @@ fn records_that_are_back_have_their_epochs_even_if_all_were_deleted() {
 }
 
 #[test]
-fn records_behind_a_truncation_below_the_start_do_not_count_as_deleted() {
+fn records_appended_after_a_truncation_below_the_start_do_not_count_as_deleted() {
     let files = memory();
     let mut process = Process::start(&files).unwrap();
     for _ in 0..6 {

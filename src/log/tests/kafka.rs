@@ -34,7 +34,7 @@ fn is_the_logs(step: &Value) -> bool {
 
 #[test]
 #[ignore = "needs VLTAVA_APPENDS"]
-fn appends_end_as_kafkas() {
+fn appends_have_the_same_results_as_in_kafka() {
     let text = std::fs::read_to_string(variable("VLTAVA_APPENDS")).unwrap();
     let mut log = open(&memory(), LogSettings::default());
     let mut steps = 0;

@@ -27,7 +27,7 @@ fn open_in(manager: &LogManager, log_dir: usize, partition: i32) -> Log {
 }
 
 #[test]
-fn a_clean_stop_is_remembered_once() {
+fn a_clean_stop_counts_only_for_the_next_start() {
     let files = MemoryFiles::new();
     let first = manager(&files);
     let mut open: Vec<_> = (0..6).map(|n| open_in(&first, n as usize % 2, n)).collect();
@@ -73,12 +73,12 @@ fn a_clean_stop_is_remembered_once() {
 }
 
 #[test]
-fn a_failed_directory_is_offline_alone() {
+fn a_failed_directory_takes_no_other_offline() {
     let files = MemoryFiles::new();
     let manager = manager(&files);
     let _log = open_in(&manager, 0, 0);
     let view = PartitionView::new(TopicPartition::new("t", 1));
-    // A lack of descriptors is temporary, and a damaged log concerns itself alone.
+    // A lack of descriptors is temporary, and a damaged log affects no other log.
     files.fail_next(Call::List, Errno::MFILE);
     let error =
         manager.open_log(1, view.clone(), Arc::new(small()), Owner::default(), NOW).unwrap_err();
@@ -155,7 +155,7 @@ fn a_stop_is_not_clean_without_its_checkpoints() {
 }
 
 #[test]
-fn a_stop_is_not_clean_while_a_log_is_as_a_crash_has_left_it() {
+fn a_stop_is_not_clean_while_a_log_is_unrecovered_after_a_crash() {
     let files = MemoryFiles::new();
     let first = manager(&files);
     for n in 0..2 {
@@ -171,7 +171,7 @@ fn a_stop_is_not_clean_while_a_log_is_as_a_crash_has_left_it() {
 }
 
 /// Appends three batches to a new log, and checks that a new process finds them.
-fn begin_anew(files: &MemoryFiles, manager: &LogManager) {
+fn begin_again(files: &MemoryFiles, manager: &LogManager) {
     let mut log = open_in(manager, 0, 0);
     assert_eq!((log.log_start_offset(), log.log_end_offset()), (0, 0));
     for _ in 0..3 {
@@ -182,7 +182,7 @@ fn begin_anew(files: &MemoryFiles, manager: &LogManager) {
 }
 
 #[test]
-fn a_log_that_is_made_again_has_nothing_of_the_one_that_was_deleted() {
+fn a_recreated_log_inherits_nothing_from_the_deleted_one() {
     let files = MemoryFiles::new();
     let first = manager(&files);
     let mut log = open_in(&first, 0, 0);
@@ -195,13 +195,13 @@ fn a_log_that_is_made_again_has_nothing_of_the_one_that_was_deleted() {
     log.rename_for_delete(vltava_protocol::types::Uuid::ONE).unwrap();
     // The process dies, and the next one does not know about the deletion.
     let left = files.after_kill();
-    begin_anew(&left, &manager(&left));
+    begin_again(&left, &manager(&left));
     first.forget(0, log.topic_partition());
-    begin_anew(&files, &first);
+    begin_again(&files, &first);
 }
 
 #[test]
-fn records_behind_a_truncation_are_not_compacted_yet() {
+fn records_appended_after_a_truncation_do_not_count_as_compacted() {
     for is_full in [false, true] {
         truncate_compacted(is_full);
     }
@@ -232,7 +232,7 @@ fn truncate_compacted(is_full: bool) {
 }
 
 #[test]
-fn records_behind_a_cut_of_committed_ones_are_not_committed() {
+fn records_that_replace_truncated_committed_ones_are_not_committed() {
     let files = MemoryFiles::new();
     let first = manager(&files);
     let mut log = open_in(&first, 0, 0);
@@ -350,7 +350,7 @@ fn a_new_directory_is_whole_or_not_there() {
 }
 
 #[test]
-fn a_start_that_comes_to_nothing_leaves_the_last_stop_clean() {
+fn an_aborted_start_leaves_the_last_stop_clean() {
     let files = MemoryFiles::new();
     manager(&files).clean_shutdown(7);
     for _ in 0..2 {

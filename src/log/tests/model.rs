@@ -24,7 +24,7 @@ pub(super) struct Model {
     pub(super) start: Offset,
     /// The highest offset that the log start was asked to move to.
     deleted: Offset,
-    /// Copies have the records below this.
+    /// The records below this offset are in remote segments.
     copied: Offset,
     pub(super) end: Offset,
     /// All records below this are synced.
@@ -46,7 +46,7 @@ pub(super) struct Model {
 pub(super) type Ever = HashSet<Written>;
 
 thread_local! {
-    /// Whether the logs of this thread's test have copies in remote storage.
+    /// Whether the logs of this thread's test are tiered.
     pub(super) static IS_TIERED: Cell<bool> = const { Cell::new(false) };
 }
 
@@ -220,7 +220,7 @@ impl Model {
     fn retain(&mut self, log: &mut Log, random: &mut Random) -> Result<(), Error> {
         self.starting = self.end;
         if IS_TIERED.get() {
-            // The segments of the leader that has made the copies may end anywhere.
+            // The remote segments were uploaded by a leader whose segments may end anywhere.
             let stable = log.view().last_stable_offset();
             self.copied = self.copied.max(stable - random.below(8) as Offset).min(self.end);
             log.set_highest_remote_offset(self.copied - 1);
@@ -248,7 +248,7 @@ impl Model {
         Ok(())
     }
 
-    /// Stops in order, and starts again.
+    /// Stops cleanly, and starts again.
     fn restart(&mut self, process: &mut Process, files: &MemoryFiles) -> Result<(), Error> {
         process.log.close(NOW)?;
         self.synced = self.end;

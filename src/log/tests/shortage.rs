@@ -73,7 +73,7 @@ fn records_that_the_page_cache_has_lost_make_the_log_fail() {
 }
 
 #[test]
-fn a_log_that_is_opened_again_without_room_can_be_read_and_is_synced_later() {
+fn a_log_reopened_on_a_full_disk_can_be_read_and_is_synced_later() {
     let files = memory();
     let mut log = open(&files, small());
     append(&mut log, batch(1, 10, NOW)).unwrap();
@@ -119,7 +119,7 @@ fn room_is_reserved_only_where_the_topic_asks_for_it() {
 }
 
 #[test]
-fn a_reservation_that_there_is_no_room_for_takes_none() {
+fn a_preallocation_that_does_not_fit_takes_no_space() {
     let files = memory();
     let cache = Cache::new(Limits::default());
     let mut log = neighbour(&files, "a", preallocated(), &cache);
@@ -144,7 +144,7 @@ fn a_reserve_keeps_no_file_open() {
 }
 
 #[test]
-fn a_write_that_finds_no_room_gets_that_which_other_logs_have_reserved() {
+fn a_write_on_a_full_disk_gets_the_space_preallocated_by_other_logs() {
     for rolls in [false, true] {
         let files = memory();
         let cache = Cache::new(Limits::default());
@@ -183,7 +183,7 @@ fn room_that_a_killed_process_had_reserved_is_given_back_when_the_log_is_opened(
 }
 
 #[test]
-fn the_room_of_a_log_that_has_failed_is_nobodys_to_give_back() {
+fn the_preallocated_space_of_a_failed_log_is_not_released() {
     let files = memory();
     let cache = Cache::new(Limits::default());
     let mut failed = neighbour(&files, "a", preallocated(), &cache);
@@ -193,7 +193,7 @@ fn the_room_of_a_log_that_has_failed_is_nobodys_to_give_back() {
     failed.roll(None, NOW).unwrap();
     append(&mut failed, batch(1, 10, NOW)).unwrap();
     failed.fail();
-    // Another life of the log may write to the file now, and a truncation would cut off its records.
+    // Another incarnation of the log may write to the file now, and a truncation would cut off its records.
     assert!(!failed.place.release_reserves());
 }
 

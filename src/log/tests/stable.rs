@@ -114,7 +114,7 @@ fn history(seed: u64) {
 }
 
 #[test]
-fn random_transactions_are_stable_in_order() {
+fn random_transactions_keep_the_last_stable_offset_correct() {
     for seed in 0..150 {
         let outcome = std::panic::catch_unwind(|| history(seed));
         assert!(outcome.is_ok(), "seed {seed}");

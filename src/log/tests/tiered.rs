@@ -1,5 +1,5 @@
-//! Logs with copies in remote storage: their two starts, and the segments that they hand out. `crash` takes them
-//! through crashes too.
+//! Tiered logs: their log start and local start offsets, and the segments that they hand out for upload. `crash` tests
+//! them with crashes too.
 
 use super::*;
 use crate::epochs;
@@ -23,7 +23,7 @@ fn filled(files: &MemoryFiles) -> Log {
     log
 }
 
-/// The same, of which the first two segments are in copies alone.
+/// A log like that of `filled`, whose first two segments are only in remote storage.
 fn half_remote(files: &MemoryFiles) -> Log {
     let mut log = filled(files);
     log.flush(7, NOW).unwrap();
@@ -48,7 +48,7 @@ fn flush_sealed(log: &mut Log) {
 }
 
 #[test]
-fn a_segment_leaves_the_disk_when_it_is_copied_and_synced() {
+fn a_segment_leaves_the_disk_when_it_is_uploaded_and_synced() {
     let mut log = filled(&memory());
     log.set_highest_remote_offset(4);
     log.retention(LATER).unwrap();
@@ -66,7 +66,7 @@ fn a_segment_leaves_the_disk_when_it_is_copied_and_synced() {
 }
 
 #[test]
-fn the_active_segment_is_rolled_and_waits_for_its_copy() {
+fn the_active_segment_is_rolled_and_waits_for_its_upload() {
     let mut log = half_remote(&memory());
     log.set_highest_remote_offset(5);
     log.retention(LATER).unwrap();
@@ -92,7 +92,7 @@ fn without_checkpoints_the_log_start_stays_and_the_high_watermark_is_the_local_s
 }
 
 #[test]
-fn without_copying_retention_moves_the_log_start_and_without_copies_there_is_one_start() {
+fn without_uploads_retention_moves_the_log_start_and_without_tiering_there_is_one_start() {
     let mut log = half_remote(&memory());
     let mut settings = LogSettings { retention_bytes: 1, ..tiered(1) };
     settings.tier.iter_mut().for_each(|tier| tier.is_copying = false);
@@ -106,7 +106,7 @@ fn without_copying_retention_moves_the_log_start_and_without_copies_there_is_one
 }
 
 #[test]
-fn a_cut_below_the_first_segment_begins_anew_at_the_log_start() {
+fn a_truncation_below_the_first_segment_restarts_at_the_log_start() {
     let mut log = half_remote(&memory());
     log.truncate_to(4, NOW).unwrap();
     assert_eq!((starts(&log), log.log_end_offset()), ((0, 4), 4));
@@ -125,7 +125,7 @@ fn with_transactions(files: &MemoryFiles) -> Log {
 }
 
 #[test]
-fn a_log_that_begins_from_a_copy_has_its_producers_whenever_it_dies() {
+fn a_log_bootstrapped_from_a_remote_segment_keeps_its_producers_after_any_crash() {
     let source = with_transactions(&memory());
     let original = source.view().segments()[0].original(3, source.view().epochs(), 100).unwrap();
     let (files, epochs) = (memory(), epochs::decode(&original.epochs).unwrap());
@@ -147,7 +147,7 @@ fn a_log_that_begins_from_a_copy_has_its_producers_whenever_it_dies() {
 }
 
 #[test]
-fn a_new_log_that_begins_from_a_copy_outlasts_a_power_failure() {
+fn a_new_log_bootstrapped_from_a_remote_segment_survives_a_power_failure() {
     let source = with_transactions(&memory());
     let original = source.view().segments()[0].original(3, source.view().epochs(), 100).unwrap();
     let (files, epochs) = (memory(), epochs::decode(&original.epochs).unwrap());
@@ -158,7 +158,7 @@ fn a_new_log_that_begins_from_a_copy_outlasts_a_power_failure() {
 }
 
 #[test]
-fn an_original_has_the_files_of_its_segment_even_if_the_snapshot_is_lost() {
+fn an_upload_has_the_files_of_its_segment_even_if_the_snapshot_is_lost() {
     let files = memory();
     let log = with_transactions(&files);
     files.remove(&dir().join("00000000000000000003.snapshot")).unwrap();
@@ -174,7 +174,7 @@ fn an_original_has_the_files_of_its_segment_even_if_the_snapshot_is_lost() {
 }
 
 #[test]
-fn an_original_has_the_aborted_transactions_even_if_their_index_is_lost() {
+fn an_upload_has_the_aborted_transactions_even_if_their_index_is_lost() {
     let files = memory();
     with_transactions(&files).close(NOW).unwrap();
     let path = dir().join("00000000000000000000.txnindex");
@@ -187,7 +187,7 @@ fn an_original_has_the_aborted_transactions_even_if_their_index_is_lost() {
 }
 
 #[test]
-fn a_mended_segment_has_the_aborted_transactions_even_if_their_index_is_lost() {
+fn a_repaired_segment_has_the_aborted_transactions_even_if_their_index_is_lost() {
     let files = memory();
     with_transactions(&files).close(NOW).unwrap();
     let path = dir().join("00000000000000000000.txnindex");
@@ -195,15 +195,15 @@ fn a_mended_segment_has_the_aborted_transactions_even_if_their_index_is_lost() {
     files.remove(&path).unwrap();
     let options = OpenOptions { clean_shutdown: true, now: NOW, ..OpenOptions::default() };
     let mut log = open_with(&files, tiered(-1), &options);
-    let mut mending = log.begin_mending(0).unwrap().unwrap();
-    assert_eq!(mending.advance(&Bytes::new()).unwrap(), None);
-    assert!(log.finish_mending(mending, NOW).unwrap());
+    let mut repairing = log.begin_repair(0).unwrap().unwrap();
+    assert_eq!(repairing.advance(&Bytes::new()).unwrap(), None);
+    assert!(log.finish_repair(repairing, NOW).unwrap());
     assert!(!log.view().segments()[0].aborted().unwrap().is_empty());
     assert_eq!(files.read(&path).unwrap(), index);
 }
 
 #[test]
-fn a_damaged_segment_is_no_original() {
+fn a_damaged_segment_is_not_uploaded() {
     let files = memory();
     let log = filled(&files);
     files.flip_bit(&dir().join("00000000000000000002.log"), 8 * 600).unwrap();

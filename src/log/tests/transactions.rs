@@ -1,7 +1,7 @@
 //! Transactions and idempotence through the whole log, and across restarts.
 
 use super::*;
-use crate::producers::Voucher;
+use crate::producers::VerificationGuard;
 
 fn append_marker(log: &mut Log, id: i64, kind: ControlType) {
     append_as(log, marker_batch(id, 0, kind, 0), Origin::Coordinator).unwrap();
@@ -70,7 +70,7 @@ fn the_view_has_the_time_of_the_oldest_open_transaction() {
 }
 
 #[test]
-fn duplicates_get_their_first_answer() {
+fn duplicates_get_the_result_of_the_first_append() {
     let files = memory();
     let mut log = open(&files, small());
     for n in 0..20 {
@@ -106,7 +106,7 @@ fn duplicates_get_their_first_answer() {
     let mut clean = open_with(&files, small(), &options);
     assert!(append(&mut clean, producer_batch(9, 1, 44, 2, false)).unwrap().duplicate);
     assert!(!append(&mut clean, producer_batch(9, 1, 46, 2, false)).unwrap().duplicate);
-    // The first time it has written since the start.
+    // The first pass keeps the producer, which counts as having written since the start.
     clean.expire_producers(NOW + 100_000_000);
     assert_eq!(clean.active_producers().len(), 1);
     clean.expire_producers(NOW + 100_000_000);
@@ -128,11 +128,11 @@ fn a_producer_of_old_records_is_known_after_a_start() {
 }
 
 #[test]
-fn a_transaction_does_not_begin_without_a_voucher() {
+fn a_transaction_does_not_begin_without_a_verification_guard() {
     let files = memory();
     let mut log = open(&files, LogSettings::default());
     let mut appends = [PendingAppend {
-        voucher: Voucher::None,
+        verification_guard: VerificationGuard::None,
         ..PendingAppend::new(producer_batch(1, 0, 0, 1, true), Origin::Client)
     }];
     log.append_as_leader(&mut appends, EPOCH, NOW).unwrap();
@@ -142,7 +142,7 @@ fn a_transaction_does_not_begin_without_a_voucher() {
     );
     append(&mut log, producer_batch(1, 0, 0, 1, true)).unwrap();
     appends[0] = PendingAppend {
-        voucher: Voucher::None,
+        verification_guard: VerificationGuard::None,
         ..PendingAppend::new(producer_batch(1, 0, 1, 1, true), Origin::Client)
     };
     log.append_as_leader(&mut appends, EPOCH, NOW).unwrap();
@@ -154,7 +154,7 @@ fn a_transaction_does_not_begin_without_a_voucher() {
 }
 
 #[test]
-fn truncation_takes_transactions_back() {
+fn truncation_undoes_transactions() {
     let files = memory();
     let mut log = open(&files, small());
     for n in 0..10 {
@@ -199,7 +199,7 @@ fn a_read_keeps_its_aborted_transactions_after_its_segment_is_deleted() {
 }
 
 #[test]
-fn an_index_that_has_just_got_another_name_is_not_taken_for_none() {
+fn an_index_that_was_just_renamed_does_not_count_as_missing() {
     let files = memory();
     let mut log = open(&files, small());
     append(&mut log, producer_batch(1, 0, 0, 2, true)).unwrap();
@@ -235,7 +235,7 @@ fn aborted_transactions_of_a_log_at_rest_are_read_once() {
 }
 
 #[test]
-fn a_log_that_begins_anew_knows_no_producers() {
+fn a_fully_truncated_log_knows_no_producers() {
     let files = memory();
     let mut log = open(&files, small());
     append(&mut log, producer_batch(7, 0, 0, 1, true)).unwrap();

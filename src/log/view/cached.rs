@@ -20,8 +20,8 @@ pub struct ReadRange {
 }
 
 impl PartitionView {
-    /// Reads without waiting; none if the records, or the way to them, are not in memory. Plain slices of up to
-    /// `copy_max` bytes are copied, which costs no more than to ask whether they are there.
+    /// Reads without waiting; none if the records, or the index entries that lead to them, are not in memory. Plain
+    /// slices of up to `copy_max` bytes are copied, which costs no more than checking whether they are cached.
     pub fn read_cached(
         &self,
         range: ReadRange,
@@ -43,8 +43,8 @@ impl PartitionView {
         cached_only(read)
     }
 
-    /// Reads, and brings the records into the page cache. The flag says that the following ones were not there either.
-    /// Waits for the disk.
+    /// Reads, and brings the records into the page cache. The flag says that the following records were not cached
+    /// either. Waits for the disk.
     ///
     /// # Errors
     /// As for [`PartitionView::read`].

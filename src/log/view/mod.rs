@@ -98,7 +98,7 @@ pub struct PartitionView {
     log_start_offset: AtomicI64,
     /// The offset in the name of the first segment.
     first_base_offset: AtomicI64,
-    /// Whether records before the first segment may be in copies.
+    /// Whether records before the first segment may be in remote segments.
     is_tiered: AtomicBool,
     /// See [`PartitionView::highest_remote_offset`]; `i64::MIN` while it is unknown.
     highest_remote_offset: AtomicI64,
@@ -107,7 +107,7 @@ pub struct PartitionView {
     first_unstable_offset: AtomicI64,
     log_end_offset: AtomicI64,
     recovery_point: AtomicI64,
-    /// The first and the end of the offsets without records that the log ended in, when it was opened or last cut.
+    /// The range of offsets without records at the end of the log, as of its opening or last truncation.
     final_gap: (AtomicI64, AtomicI64),
     /// The leader epoch, shifted left by one, and whether this node leads in the lowest bit: both change at once.
     leadership: AtomicI64,
@@ -156,7 +156,8 @@ impl PartitionView {
         self.log_start_offset.load(Ordering::SeqCst)
     }
 
-    /// The first offset that may be read from the disk. Those from the log start up to here are in copies alone.
+    /// The first offset that may be read from the disk. Those from the log start up to here are only in remote
+    /// segments.
     pub fn local_start_offset(&self) -> Offset {
         let first =
             if self.is_tiered() { self.first_base_offset.load(Ordering::SeqCst) } else { 0 };
@@ -172,7 +173,7 @@ impl PartitionView {
         self.is_tiered.store(is_tiered, Ordering::SeqCst);
     }
 
-    /// The last offset that copies have; −1 if they have none. None until the log was compared with the remote log
+    /// The last offset in remote segments; −1 if there are none. None until the log was compared with the remote log
     /// metadata.
     pub fn highest_remote_offset(&self) -> Option<Offset> {
         Some(self.highest_remote_offset.load(Ordering::SeqCst)).filter(|last| *last != Offset::MIN)
@@ -182,19 +183,19 @@ impl PartitionView {
         self.highest_remote_offset.store(offset.unwrap_or(Offset::MIN), Ordering::SeqCst);
     }
 
-    /// The offset behind the last committed record.
+    /// The offset after the last committed record.
     pub fn high_watermark(&self) -> Offset {
         self.high_watermark.load(Ordering::SeqCst)
     }
 
-    /// The offset behind the last record that is committed and in no open transaction.
+    /// The offset after the last record that is committed and in no open transaction.
     pub fn last_stable_offset(&self) -> Offset {
         // In this order: a transaction is known as open before its first record is committed.
         let committed = self.high_watermark();
         self.first_unstable_offset.load(Ordering::SeqCst).min(committed)
     }
 
-    /// The offset behind the last record.
+    /// The offset after the last record.
     pub fn log_end_offset(&self) -> Offset {
         self.log_end_offset.load(Ordering::SeqCst)
     }
@@ -208,22 +209,23 @@ impl PartitionView {
         self.recovery_point.store(offset, Ordering::SeqCst);
     }
 
-    /// How far a reader has come that has all records below `offset`: further, if the log ended in a gap there.
+    /// The position of a reader that has all records below `offset`: the end of the final gap if `offset` is in it,
+    /// otherwise `offset`.
     pub fn behind_gap(&self, offset: Offset) -> Offset {
         let (first, end) = (&self.final_gap.0, self.final_gap.1.load(Ordering::SeqCst));
         if offset < end && offset >= first.load(Ordering::SeqCst) { end } else { offset }
     }
 
-    /// The high watermark that a follower is told whose log ends at `end`. One that ends anywhere in a final
-    /// gap counts as in sync. It must not learn of a higher one: it would think that it cannot be elected, and cut the
-    /// records that it does not know to be committed.
+    /// The high watermark to report to a follower whose log ends at `end`. A follower that ends anywhere in a final gap
+    /// counts as in sync. It must not learn of a higher watermark: it would think that it cannot be elected, and
+    /// truncate the records that it does not know to be committed.
     pub fn high_watermark_for_follower(&self, end: Offset) -> Offset {
         let committed = self.high_watermark();
         if self.behind_gap(end) > end { committed.min(end) } else { committed }
     }
 
     pub(crate) fn set_final_gap(&self, gap: Range<Offset>) {
-        // In this order the new end never goes with the old first offset.
+        // Stored in this order, so that a reader never sees the new end with the old first offset.
         self.final_gap.0.store(Offset::MAX, Ordering::SeqCst);
         self.final_gap.1.store(gap.end, Ordering::SeqCst);
         self.final_gap
@@ -433,7 +435,7 @@ impl PartitionView {
         }
     }
 
-    /// The largest known epoch that is not above `epoch`, and the offset behind its last record.
+    /// The largest known epoch that is not above `epoch`, and the offset after its last record.
     pub fn end_offset_for_epoch(&self, epoch: LeaderEpoch) -> Option<(LeaderEpoch, Offset)> {
         let unwritten = self.unwritten_epoch();
         if let Some(unwritten) = unwritten.filter(|unwritten| unwritten.epoch == epoch) {
@@ -442,8 +444,8 @@ impl PartitionView {
         let epochs = self.epochs.read();
         let latest = epochs.latest().map(|latest| latest.start_offset);
         if let Some(unwritten) = unwritten.filter(|next| Some(next.start_offset) == latest) {
-            // The last epoch has no records, because its only batch was refused or repeated. No copy in remote storage
-            // has that epoch, so the answer is the one that follows the first write.
+            // The last epoch has no records, because its only batch was rejected or a duplicate. No remote segment has
+            // that epoch, so the answer is the same as after the first write.
             let mut later = epochs.clone();
             later.assign(unwritten.epoch, unwritten.start_offset);
             return later.end_offset_for(epoch, self.log_end_offset());

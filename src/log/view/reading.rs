@@ -36,9 +36,9 @@ pub struct RecordsSlice {
 pub(super) enum Form {
     /// They are in the file as they are served.
     Plain(Arc<dyn File>),
-    /// Some may be encrypted, with keys that are in this place.
+    /// Some may be encrypted, with the data keys of this partition directory.
     Encrypted(Arc<dyn File>, Arc<Place>),
-    /// These are the plain batches: decrypted ones, or those of a copy in remote storage.
+    /// These are the plain batches: decrypted ones, or those of a remote segment.
     InMemory(Bytes),
 }
 
@@ -132,7 +132,7 @@ pub fn decrypt(slices: Vec<RecordsSlice>) -> Result<Vec<RecordsSlice>, Error> {
 pub struct FetchData {
     /// The batches, in order.
     pub slices: Vec<RecordsSlice>,
-    /// The offset behind the last batch; the start of the read if there are no batches.
+    /// The offset after the last batch; the start of the read if there are no batches.
     pub next_offset: Offset,
     /// The segments at the time of the read. The cleaner may have replaced them since, with fewer aborted transactions.
     segments: Arc<Vec<Arc<Segment>>>,
@@ -146,8 +146,8 @@ impl FetchData {
         aborted_in(&self.segments, from_offset, self.next_offset, Segment::aborted)
     }
 
-    /// The same, if it is in memory. Otherwise it is read from files, perhaps from all batches of a segment, which
-    /// needs a thread that may wait for the disk.
+    /// Like `aborted_transactions`, if they are in memory. Otherwise they must be read from files, perhaps from all
+    /// batches of a segment, on a thread that may wait for the disk.
     pub fn known_aborted_transactions(&self, from_offset: Offset) -> Option<Vec<AbortedTxn>> {
         let known = |segment: &Arc<Segment>| segment.known_aborted().ok_or(());
         aborted_in(&self.segments, from_offset, self.next_offset, known).ok()
@@ -195,7 +195,7 @@ impl FetchData {
 }
 
 impl PartitionView {
-    /// Reads whole batches from the one with `start_offset` on: at most `max_bytes`, and none at or behind
+    /// Reads whole batches from the one with `start_offset` on: at most `max_bytes`, and none at or after
     /// `up_to_offset`. With `min_one_message` the first batch is included whatever its size. Errors:
     /// `OFFSET_OUT_OF_RANGE`, `OFFSET_MOVED_TO_TIERED_STORAGE` below the local start, `Io`, `Corrupt`.
     pub fn read(
@@ -212,7 +212,8 @@ impl PartitionView {
         // Under the lock on `ends`, because the cleaner and an opening of the log change both at once.
         let segments = self.segments.load();
         drop(ends);
-        // Before the log start, which passes the copies first when they are given up.
+        // Read before the log start offset: when tiering is switched off, the start moves past the remote segments
+        // first.
         let is_tiered = self.is_tiered();
         if start_offset < self.log_start_offset() || start_offset > end.offset {
             return Err(self.out_of_range(start_offset, end.offset));
@@ -285,8 +286,8 @@ fn aborted_in<E>(
     let first =
         segments.partition_point(|segment| segment.base_offset() <= from_offset).saturating_sub(1);
     for (at, segment) in segments.iter().enumerate().skip(first) {
-        // An index may be lost. The search for that is too costly where the reader has met no transaction, and in the
-        // active segment, from which all consumers read at once after a start.
+        // A transaction index may be lost. Checking for that is too costly where the reader has met no transaction, and
+        // in the active segment, from which all consumers read at once after a start.
         let is_read = segment.base_offset() < to_offset && segment.verified().has_transactions();
         let may_end_one = match at > first {
             true => segments[at - 1].leaves_open_below(to_offset),
@@ -313,7 +314,7 @@ fn known_in(place: &End, segment: &Segment, offset: Offset) -> bool {
     place.offset == offset && place.segment == segment.base_offset()
 }
 
-/// The position behind the batches below `up_to` in `segment`, the last segment with such batches.
+/// The position after the batches below `up_to` in `segment`, the last segment with such batches.
 fn end_position(
     segment: &Arc<Segment>,
     up_to: Offset,
@@ -334,7 +335,7 @@ struct Limit {
     offset: Offset,
 }
 
-/// The position behind the batches below `up_to` in `segment`, the last segment with such batches. If there is damage
+/// The position after the batches below `up_to` in `segment`, the last segment with such batches. If there is damage
 /// before that position, the batch at `from` can be read all the same.
 fn limit_of(
     segment: &Arc<Segment>,
@@ -389,8 +390,8 @@ fn read_segment(
     Ok(whole && stop >= limit.position)
 }
 
-/// The end of the whole batches from `first` on that are before `limit` and fit into `room` bytes; and the offset
-/// behind them, unless they reach the limit. None if `first` does not fit, unless it must be included anyway.
+/// The end of the whole batches from `first` on that are before `limit` and fit into `room` bytes; and the offset after
+/// them, unless they reach the limit. None if `first` does not fit, unless it must be included anyway.
 fn whole_batches(
     segment: &Arc<Segment>,
     first: &Found,

@@ -45,9 +45,9 @@ fn brokers_register_change_and_go() {
 
     let stale = UnfenceBrokerRecord { epoch: 99, ..unfence };
     assert!(fails(&image, MetadataRecord::UnfenceBroker(stale)).contains("epoch 99"));
-    let stranger = BrokerRegistrationChangeRecord { broker_id: 2, ..change };
+    let outsider = BrokerRegistrationChangeRecord { broker_id: 2, ..change };
     assert!(
-        fails(&image, MetadataRecord::BrokerRegistrationChange(stranger))
+        fails(&image, MetadataRecord::BrokerRegistrationChange(outsider))
             .contains("not registered")
     );
 
@@ -102,8 +102,8 @@ fn topics_come_and_go_with_their_configs() {
     assert_eq!(changes.deleted_topics[&id(1)].partitions.len(), 2);
     assert_eq!(changes.configs.len(), 1);
     assert_eq!(Changes::between(&image, &after), changes);
-    assert!(fails(&after, MetadataRecord::RemoveTopic(remove.clone())).contains("is no topic"));
-    assert!(fails(&after, partition(id(1), 0)).contains("is no topic"));
+    assert!(fails(&after, MetadataRecord::RemoveTopic(remove.clone())).contains("unknown topic"));
+    assert!(fails(&after, partition(id(1), 0)).contains("unknown topic"));
 
     let both = [
         topic("c", id(3)),
@@ -166,7 +166,7 @@ fn partitions_change() {
 }
 
 #[test]
-fn misfits_are_refused() {
+fn records_that_contradict_the_image_are_refused() {
     let (image, _) = replayed(&[topic("a", id(1)), partition(id(1), 0)]);
     let change = PartitionChangeRecord { topic_id: id(1), partition_id: 7, ..Default::default() };
     assert!(fails(&image, MetadataRecord::PartitionChange(change.clone())).contains("a-7"));
@@ -181,7 +181,7 @@ fn misfits_are_refused() {
     assert!(fails(&image, partition(id(1), -1)).contains("a--1"));
     assert!(fails(&image, level("metadata.version", 34)).contains("34"));
     let entry = RemoveAccessControlEntryRecord { id: id(1), ..Default::default() };
-    assert!(fails(&image, MetadataRecord::RemoveAccessControlEntry(entry)).contains("no entry"));
+    assert!(fails(&image, MetadataRecord::RemoveAccessControlEntry(entry)).contains("unknown ACL"));
 }
 
 #[test]
@@ -298,7 +298,7 @@ fn features_producers_quotas_and_the_rest() {
 }
 
 #[test]
-fn transactions_show_whole_or_not_at_all() {
+fn transactions_apply_whole_or_not_at_all() {
     let begin = MetadataRecord::BeginTransaction(BeginTransactionRecord::default());
     let end = MetadataRecord::EndTransaction(EndTransactionRecord::default());
     let abort = MetadataRecord::AbortTransaction(AbortTransactionRecord::default());

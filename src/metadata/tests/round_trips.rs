@@ -75,7 +75,7 @@ fn any_record(dice: &mut Random, image: &Image) -> MetadataRecord {
 }
 
 #[test]
-fn an_image_survives_its_records_and_its_snapshot() {
+fn an_image_round_trips_through_records_and_a_snapshot() {
     for seed in 1..=60 {
         let mut dice = Random::new(seed);
         let first = [level("metadata.version", 33), level(ELR_VERSION, 1)];

@@ -1,4 +1,4 @@
-//! Snapshots as files, and the copy in sled.
+//! Snapshots as files, and their backup in sled.
 
 use super::*;
 
@@ -46,7 +46,7 @@ fn snapshots_carry_the_quorum() {
 }
 
 #[test]
-fn the_copy_comes_back_and_damage_is_no_harm() {
+fn the_backup_round_trips_and_tolerates_damage() {
     let dir = tempfile::tempdir().unwrap();
     let store = SnapshotBackup::new(dir.path());
     assert!(store.load().is_none());
@@ -78,7 +78,7 @@ fn image_at(offset: i64) -> Image {
 }
 
 #[test]
-fn the_copy_does_not_grow_with_each_snapshot() {
+fn the_backup_does_not_grow_with_each_snapshot() {
     let dir = tempfile::tempdir().unwrap();
     let (store, path) = (SnapshotBackup::new(dir.path()), dir.path().join(store::STORE_DIR));
     std::fs::create_dir(&path).unwrap();
@@ -92,11 +92,11 @@ fn the_copy_does_not_grow_with_each_snapshot() {
 }
 
 #[test]
-fn a_copy_of_the_first_release_is_read_and_its_blobs_are_removed() {
+fn a_backup_of_the_first_release_is_read_and_its_blobs_are_removed() {
     let dir = tempfile::tempdir().unwrap();
     let path = dir.path().join(store::STORE_DIR);
     let (at, bytes) = (SnapshotId { offset: 10, epoch: 2 }, vec![7; 600 << 10]);
-    // Pieces of 256 KiB, and ACLs that they have too.
+    // Format 1: pieces of 256 KiB, which also contain the ACLs.
     let db = sled::Config::new().path(&path).mode(sled::Mode::LowSpace).open().unwrap();
     let tree = db.open_tree("image").unwrap();
     for (n, piece) in (0u32..).zip(bytes.chunks(256 << 10)) {

@@ -1,7 +1,7 @@
-//! Tells the requests that a foreign page makes a browser send from all others. Pure.
+//! Detects cross-site requests: those that a foreign web page makes a browser send. Pure.
 //!
-//! A page elsewhere can have a browser send requests here. By a name of its own that leads to this address (DNS
-//! rebinding) it can even read the answers. `names` are always those that the operator has listed.
+//! Any page can make a browser send requests here. With a host name of its own that resolves to this address (DNS
+//! rebinding), it can even read the responses. `names` always means the host names that the operator has listed.
 
 use std::net::IpAddr;
 
@@ -24,12 +24,12 @@ impl Head {
         is_own_name(self.host(), names)
     }
 
-    /// Whether a browser has sent it. A page can set `User-Agent`, but it can neither leave out `Accept-Language` nor
-    /// add a header that begins with `Sec-`. Node's `fetch` sends a language too, and a mode without a site, as no
-    /// browser does.
+    /// Whether a browser sent the request. A page can set `User-Agent`, but can neither omit `Accept-Language` nor add
+    /// a `Sec-` header. Node's `fetch` sends a language too, but unlike any browser it sends `Sec-Fetch-Mode` without
+    /// `Sec-Fetch-Site`.
     fn is_from_browser(&self) -> bool {
         let has = |name: &'static str| self.header(name).is_some();
-        // PowerShell and many health checkers name themselves as browsers do.
+        // PowerShell and many health checkers use a browser-like `User-Agent`.
         let is_of_browser = |agent: &str| {
             agent.starts_with("Mozilla/")
                 && !["PowerShell/", "compatible;"].iter().any(|word| agent.contains(word))
@@ -40,22 +40,22 @@ impl Head {
             || has("Accept-Language") && !has("Sec-Fetch-Mode")
     }
 
-    /// Whether a browser asks by a name that may be a foreign page's own. Other clients may use any name.
+    /// Whether a browser uses a host name that a foreign page may control. Other clients may use any name.
     pub fn is_by_foreign_name(&self, names: &[String]) -> bool {
         self.is_from_browser() && !self.has_own_host(names)
     }
 
-    /// Whether a page has sent it whose origin is not listed.
+    /// Whether the request comes from a page whose origin is not listed.
     pub fn is_from_unlisted_page(&self, names: &[String]) -> bool {
         self.header("Origin").is_some() && !self.origin().is_some_and(|name| is_listed(name, names))
     }
 
-    /// Whether the browser says that a page of another origin has sent it, also one that asks for an image.
+    /// Whether the browser marks the request as coming from another origin, even if it is only for an image.
     pub fn is_from_other_site(&self) -> bool {
         matches!(self.header("Sec-Fetch-Site"), Some("cross-site" | "same-site"))
     }
 
-    /// Whether it comes from a page that this very listener has served, or from no page at all.
+    /// Whether the request comes from a page that this listener served, or from no page at all.
     pub fn is_from_own_page(&self, names: &[String]) -> bool {
         let site = self.header("Sec-Fetch-Site");
         if site.is_some_and(|site| site != "same-origin") {

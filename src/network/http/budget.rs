@@ -1,7 +1,7 @@
 //! The memory and the threads that the HTTP requests of a node may take together, and each user's share of them.
 //!
-//! The sizes here are for a process with [`UNIT_BYTES`] of memory. They grow with it, up to [`SCALE_MAX`] times.
-//! A request takes its parts in the order of [`Share`]'s functions, so that no two wait for each other.
+//! The sizes here are for a process with [`UNIT_BYTES`] of memory. They grow with it, up to [`SCALE_MAX`] times. To
+//! avoid deadlock, a request acquires its resources in the order of [`Share`]'s functions.
 
 use std::path::Path;
 use std::sync::{Arc, LazyLock};
@@ -14,12 +14,13 @@ use super::workers::{Job, Workers};
 
 const UNIT_BYTES: usize = 512 << 20;
 const SCALE_MAX: usize = 16;
-/// A user's requests under way. There are four such shares, and two of each kind of memory.
+/// The concurrent requests of one user. The node allows four times as many, and twice a user's share of each kind of
+/// memory.
 const REQUESTS: usize = 64;
 const BODY_BYTES: usize = 16 << 20;
 const PARSED_BYTES: usize = 40 << 20;
 const ANSWER_BYTES: usize = 32 << 20;
-/// A request has so much of each kind without asking.
+/// The bytes of each kind of memory that a request may use without being counted.
 const FREE_BYTES: usize = 32 << 10;
 /// How long one computation may take.
 const JOB_MAX: Duration = Duration::from_secs(20);
@@ -84,14 +85,14 @@ impl Budget {
 /// One user's part of a [`Budget`].
 #[derive(Clone)]
 pub struct Share {
-    /// The whole.
+    /// The node's whole budget.
     pub budget: Budget,
     /// The name under which it is counted.
     pub user: Arc<str>,
 }
 
 impl Share {
-    /// Places for requests under way.
+    /// Slots for concurrent requests.
     pub fn requests(&self) -> Held {
         self.budget.0.requests.empty(&self.user)
     }
@@ -101,12 +102,12 @@ impl Share {
         self.budget.0.bodies.empty(&self.user)
     }
 
-    /// Memory for all that a request makes of its body.
+    /// Memory for everything that a request parses from its body.
     pub fn parsed(&self) -> Held {
         self.budget.0.parsed.empty(&self.user)
     }
 
-    /// Memory for an answer until it has left. Nobody may wait for it: the answer is there already.
+    /// Memory for a response until it is sent. Do not wait for this memory: the response is already allocated.
     pub fn answers(&self) -> Held {
         self.budget.0.answers.empty(&self.user)
     }
@@ -154,7 +155,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn the_limit_of_a_group_above_the_own_counts() {
+    fn the_limit_of_a_parent_cgroup_applies() {
         let files = [
             ("/proc/meminfo", "MemTotal:  4 kB\nMemFree: 1 kB\n"),
             (

@@ -1,5 +1,5 @@
-//! Requests to another server, and answers of a bounded size. Each has a connection of its own, unless the endpoint
-//! keeps them.
+//! An HTTP client with bounded response sizes. Each request opens its own connection, unless the endpoint keeps
+//! connections alive.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -13,7 +13,7 @@ use hyper_util::rt::TokioIo;
 use tokio::time::timeout;
 use tokio_rustls::TlsConnector;
 
-use super::kept::Kept;
+use super::idle::IdleConnections;
 use super::proxy::{Proxies, Proxy};
 use super::{Stream, Url, explain};
 use crate::dial::{self, Buffers};
@@ -21,7 +21,7 @@ use crate::tls;
 use vltava_config::java_switch;
 use vltava_protocol::types::host_port;
 
-/// The time to connect, and that for the answer, where no setting says otherwise.
+/// The default timeout for connecting, and for the response.
 pub const TIMEOUT: Duration = Duration::from_secs(10);
 /// The beginning of the error for an answer beyond [`Message::answer_max`].
 pub const TOO_LONG: &str = "the answer is too long";
@@ -29,9 +29,9 @@ pub const TOO_LONG: &str = "the answer is too long";
 const ANSWER_MAX: usize = 1 << 20;
 /// The most room that is reserved for an answer before its bytes arrive. Pages that are never written cost nothing.
 const RESERVE_MAX: usize = 8 << 20;
-/// As in Java.
+/// The most redirects that are followed, as in Java.
 const REDIRECTIONS_MAX: usize = 20;
-/// Headers of each request that has no others of these names. Firewalls refuse requests without the first two.
+/// The default headers of each request. Firewalls reject requests without the first two.
 const USUAL_HEADERS: [(&str, &str); 4] = [
     ("User-Agent", concat!("vltava/", env!("CARGO_PKG_VERSION"))),
     ("Accept", "*/*"),
@@ -41,18 +41,18 @@ const USUAL_HEADERS: [(&str, &str); 4] = [
 
 type Outgoing = hyper::Request<Full<Bytes>>;
 
-/// A server, and the way to it.
+/// A server, and how to connect to it.
 pub struct Endpoint {
     /// The address.
     pub url: Url,
     /// Trusted authorities. None for `http:`.
     tls: Option<tls::Client>,
     pub(super) proxies: Proxies,
-    /// None if each connection ends with its request.
-    kept: Option<Kept<Ends>>,
+    /// The idle keep-alive connections; none if each connection closes after its request.
+    kept: Option<IdleConnections<Ends>>,
 }
 
-/// Any request.
+/// An HTTP request with any method.
 #[derive(Clone)]
 pub struct Message<'a> {
     /// `GET`, `POST` and so on.
@@ -75,10 +75,10 @@ pub struct Request<'a> {
     pub body: Option<&'a [u8]>,
 }
 
-/// An answer.
+/// An HTTP response.
 #[derive(Debug)]
 pub struct Response {
-    /// 200 and so on.
+    /// The status code.
     pub status: u16,
     /// The content.
     pub body: Vec<u8>,
@@ -91,7 +91,7 @@ impl Response {
         self.headers.get(name)?.to_str().ok()
     }
 
-    /// The pause that a busy server asks for, if it gives it in seconds.
+    /// The backoff that a busy server asks for, if it gives it in seconds.
     pub fn retry_after(&self) -> Option<Duration> {
         self.header("retry-after")?.parse().ok().map(Duration::from_secs)
     }
@@ -112,25 +112,25 @@ impl Endpoint {
         Ok(Self { url, tls, proxies, kept: None })
     }
 
-    /// The same server, with connections that [`call`](Self::call) uses again. A request that fails on such a
-    /// connection is sent once more on a new one, so it must be harmless to repeat.
+    /// Makes [`call`](Self::call) reuse connections. A request that fails on a reused connection is sent once more on a
+    /// new one, so it must be idempotent.
     pub fn keeping_connections(self) -> Self {
-        Self { kept: Some(Kept::default()), ..self }
+        Self { kept: Some(IdleConnections::default()), ..self }
     }
 
-    /// The same server without any proxy.
+    /// Disables all proxies for this endpoint.
     pub fn direct(self) -> Self {
         Self { proxies: Proxies::default(), ..self }
     }
 
-    /// The same server as one that gets log-ins. A proxy for `http:` reads secrets and can replace keys, so only Java's
-    /// switch names one: `HTTP_PROXY` is often set for all programs of a machine.
+    /// Marks the endpoint as receiving credentials. A proxy for `http:` can read secrets and replace keys, so only
+    /// Java's system property may name one: `HTTP_PROXY` is often set for all programs of a machine.
     pub fn for_logins(mut self) -> Self {
         self.proxies.forget_plain_variables();
         self
     }
 
-    /// Sends a request to the endpoint's address. The two times are those to connect and to answer.
+    /// Sends a request to the endpoint's URL. The two durations are the connect timeout and the response timeout.
     ///
     /// A GET follows redirections within one protocol, as in Java. A POST has secrets, so it follows only those that
     /// stay on the server and keep the method.
@@ -155,7 +155,7 @@ impl Endpoint {
             else {
                 return Ok(response);
             };
-            let next = url.join(location).ok_or("it redirects to something that is no address")?;
+            let next = url.join(location).ok_or("the server redirects to an invalid URL")?;
             let stays = next.origin().eq_ignore_ascii_case(&url.origin());
             let may_follow = match body {
                 Some(_) => stays && response.status >= 307,
@@ -167,7 +167,7 @@ impl Endpoint {
             headers.retain(|(name, _)| stays || name.eq_ignore_ascii_case("Accept"));
             url = next;
         }
-        Err("it redirects without end".to_owned())
+        Err("too many redirects".to_owned())
     }
 
     /// Sends any request to the endpoint's server, and follows no redirection.
@@ -206,7 +206,7 @@ impl Endpoint {
         // In a tunnel the request is for the server alone.
         let request = || outgoing(url, message, proxy.filter(|_| !url.is_secure));
         let kept = self.kept.as_ref().filter(|_| *url == self.url);
-        if let Some(ends) = kept.and_then(Kept::take) {
+        if let Some(ends) = kept.and_then(IdleConnections::take) {
             let again = exchange(ends, request()?, message.answer_max, kept);
             // The server may have closed the connection while it was idle.
             if let Ok(response) = timeout(answer, again).await.map_err(|_| "no answer in time")? {
@@ -234,7 +234,7 @@ impl Endpoint {
             exchange(begin(stream).await?, request, message.answer_max, kept).await
         };
         let response = timeout(answer, answered).await.map_err(|_| "no answer in time")??;
-        // After an error of this server another address may do better.
+        // After a server error, another address of the host may do better.
         if response.status < 500 {
             attempt.answered();
         }
@@ -267,12 +267,12 @@ type Ends = (SendRequest<Full<Bytes>>, Connection<TokioIo<Box<dyn Stream>>, Full
 
 async fn begin(stream: Box<dyn Stream>) -> Result<Ends, String> {
     let mut builder = Builder::new();
-    // Some old servers and proxies know headers only in their usual spelling.
+    // Some old servers and proxies accept header names only in title case.
     builder.title_case_headers(true).allow_obsolete_multiline_headers_in_responses(true);
     builder.handshake(TokioIo::new(stream)).await.map_err(|error| explain(&error))
 }
 
-/// Has the proxy at the other end of `stream` connect it to the server of `url`.
+/// Asks the proxy at the other end of `stream` for a tunnel to the server of `url`.
 async fn tunnel(
     stream: Box<dyn Stream>,
     url: &Url,
@@ -295,16 +295,16 @@ async fn tunnel(
     };
     let driving = async { connection.without_shutdown().await.map_err(|error| explain(&error)) };
     let ((), parts) = tokio::try_join!(asking, driving)?;
-    // In TLS the client speaks first, so nothing has come behind the proxy's answer.
+    // In TLS the client speaks first, so no bytes follow the proxy's response.
     Ok(parts.io.into_inner())
 }
 
-/// Sends a request and reads its answer. Then the connection goes to `kept`, if it is fit for another request.
+/// Sends a request and reads its answer. Then the connection goes to `idle`, if it is fit for another request.
 async fn exchange(
     (mut sender, connection): Ends,
     mut request: Outgoing,
     answer_max: usize,
-    kept: Option<&Kept<Ends>>,
+    kept: Option<&IdleConnections<Ends>>,
 ) -> Result<Response, String> {
     if kept.is_some() {
         request.headers_mut().remove("connection");
@@ -317,7 +317,8 @@ async fn exchange(
         let announced = usize::try_from(incoming.size_hint().lower()).unwrap_or(usize::MAX);
         let mut body = Vec::with_capacity(announced.min(answer_max).min(RESERVE_MAX));
         while let Some(frame) = incoming.frame().await {
-            let frame = frame.map_err(|error| format!("the answer is cut: {}", explain(&error)))?;
+            let frame =
+                frame.map_err(|error| format!("the response is truncated: {}", explain(&error)))?;
             let piece = frame.into_data().unwrap_or_default();
             if body.len() + piece.len() > answer_max {
                 return Err(TOO_LONG.to_owned());
@@ -327,7 +328,7 @@ async fn exchange(
         Ok(Response { status: head.status.as_u16(), body, headers: head.headers })
     };
     let driving = async {
-        // The request or its answer gets each error that matters.
+        // Every error that matters is also reported by the request or its response.
         if let Some(open) = &mut connection {
             let _ = open.await;
         }

@@ -1,4 +1,4 @@
-//! The head of a request that a server has received, and the name by which it was asked. Pure.
+//! The head of a request that a server has received, and the host name that the client used. Pure.
 
 use vltava_protocol::types::split_authority;
 
@@ -21,7 +21,7 @@ impl Head {
         Self { method, path, query, headers: Vec::new() }
     }
 
-    /// The same with more headers.
+    /// Adds headers.
     pub fn with(mut self, headers: &[(&str, &str)]) -> Self {
         let owned = headers.iter().map(|(name, value)| ((*name).to_owned(), (*value).to_owned()));
         self.headers.extend(owned);

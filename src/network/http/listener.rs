@@ -13,9 +13,9 @@ use tokio::sync::{Semaphore, watch};
 use tokio::task::JoinSet;
 use tokio::time::{sleep, timeout};
 
+use super::accepted::{AcceptedConnection, Certified, UnauthenticatedConnections};
 use super::pool::Pool;
 use super::server::serve_within;
-use super::visits::{Certified, Visit, Visits};
 use super::{Head, Limits, Reply, Stream, Upload};
 use crate::tls;
 use vltava_runtime::blocking;
@@ -26,7 +26,8 @@ const HANDSHAKE_MAX: Duration = Duration::from_secs(10);
 const RELOAD_EVERY: Duration = Duration::from_secs(10);
 /// How long to wait after a connection could not be accepted.
 const ACCEPT_PAUSE: Duration = Duration::from_millis(100);
-/// How many connections of one address may have sent a long head, whose memory they keep. There are two such shares.
+/// How many connections of one address may hold the enlarged buffer of a long request head. The listener allows twice
+/// as many in total.
 const LONG_HEADS_MAX: usize = 256;
 
 /// Answers the requests of a listener. It limits its own time.
@@ -36,7 +37,7 @@ pub trait Service {
         &'a self,
         head: Head,
         upload: Upload,
-        visit: &'a Visit,
+        visit: &'a AcceptedConnection,
     ) -> Pin<Box<dyn Future<Output = Reply> + 'a>>;
 }
 
@@ -49,11 +50,11 @@ pub struct Listener {
     pub socket: Arc<std::net::TcpListener>,
     /// The certificate that clients see; none for plain HTTP.
     pub tls: Option<Arc<tls::Server>>,
-    /// How many connections there may be. Then those without a user give way, or more wait.
+    /// The connection limit. When it is reached, unauthenticated connections are closed, or new ones wait.
     pub connections_max: usize,
-    /// How many of them one address may have; more are closed.
+    /// The connection limit for one address; further connections are closed.
     pub per_address_max: usize,
-    /// The limits of each.
+    /// The limits of each connection.
     pub limits: Limits,
 }
 
@@ -74,14 +75,14 @@ impl Listener {
         let addresses = Pool::new(self.per_address_max, self.connections_max);
         let (long_heads, reloads) = (Pool::new(LONG_HEADS_MAX, 2), watch::Sender::new(()));
         let shared = Rc::new(Shared { listener: self, service, long_heads, reloads });
-        let (mut visits, mut tasks) = (Visits::default(), JoinSet::new());
+        let (mut visits, mut tasks) = (UnauthenticatedConnections::default(), JoinSet::new());
         tasks.spawn_local(shared.clone().reload());
         loop {
             while tasks.try_join_next().is_some() {}
             let Ok(place) = places.clone().acquire_owned().await else { return Ok(()) };
             let (stream, peer) = match socket.accept().await {
                 Ok(accepted) => accepted,
-                // One client's problem, or the node has no file to spare: neither lasts.
+                // Either one client failed, or the node is out of file descriptors. Both are temporary.
                 Err(error) => {
                     tracing::warn!(listener = name, %error, "a connection could not be accepted");
                     sleep(ACCEPT_PAUSE).await;
@@ -107,7 +108,7 @@ impl Listener {
 }
 
 impl Shared {
-    async fn attend(&self, stream: TcpStream, peer: SocketAddr, visit: &Visit) {
+    async fn attend(&self, stream: TcpStream, peer: SocketAddr, visit: &AcceptedConnection) {
         let ended = tokio::select! {
             ended = self.serve(stream, visit) => ended,
             () = visit.dismissal.notified() => Err("the listener is full".to_owned()),
@@ -118,7 +119,7 @@ impl Shared {
         }
     }
 
-    async fn serve(&self, stream: TcpStream, visit: &Visit) -> Result<(), String> {
+    async fn serve(&self, stream: TcpStream, visit: &AcceptedConnection) -> Result<(), String> {
         // A body must not wait until its head has been acknowledged.
         stream.set_nodelay(true).map_err(|error| error.to_string())?;
         let stream: Box<dyn Stream> = match &self.listener.tls {
@@ -130,8 +131,8 @@ impl Shared {
         serve_within(stream, self.listener.limits, long_head, &handler).await
     }
 
-    /// Ends with the reason when the certificate of the client counts no more.
-    async fn revocation(&self, visit: &Visit) -> String {
+    /// Completes, with the reason, when the client's certificate is revoked.
+    async fn revocation(&self, visit: &AcceptedConnection) -> String {
         let mut reloads = self.reloads.subscribe();
         loop {
             // It cannot fail: the sender is a part of this listener.
@@ -150,11 +151,15 @@ impl Shared {
             let tls = tls.clone();
             match blocking::spawn_blocking(move || tls.reload()).await {
                 Ok(Ok(true)) => {
-                    tracing::info!(listener, "the listener uses new certificates");
+                    tracing::info!(listener, "reloaded the listener's certificates");
                     self.reloads.send_replace(());
                 }
                 Ok(Err(why)) => {
-                    tracing::warn!(listener, why, "the listener keeps its certificates")
+                    tracing::warn!(
+                        listener,
+                        why,
+                        "cannot reload the listener's certificates; the old ones stay in use"
+                    )
                 }
                 Ok(Ok(false)) | Err(_) => {}
             }
@@ -162,19 +167,19 @@ impl Shared {
     }
 }
 
-/// Makes the handshake, and tells `visit` of the client's certificate.
+/// Performs the TLS handshake, and stores the client's certificate in `visit`.
 async fn protect(
     stream: TcpStream,
     tls: &Arc<tls::Server>,
-    visit: &Visit,
+    visit: &AcceptedConnection,
 ) -> Result<Box<dyn Stream>, String> {
     let accepting = tokio_rustls::TlsAcceptor::from(tls.config()).accept(stream);
     let stream = timeout(HANDSHAKE_MAX, accepting).await;
-    let stream = stream.map_err(|_| "the handshake takes too long")?;
+    let stream = stream.map_err(|_| "the TLS handshake timed out")?;
     let stream = stream.map_err(|error| tls::explain(&error))?;
     if let Some(chain) = stream.get_ref().1.peer_certificates() {
         let certified = Certified::new(tls.clone(), chain)?;
-        // The lists may have changed during the handshake.
+        // The revocation lists may have changed during the handshake.
         certified.check()?;
         visit.certify(certified);
     }

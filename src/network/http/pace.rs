@@ -1,4 +1,4 @@
-//! The time limits of a server's connection. hyper has none for a peer that takes nothing of a response.
+//! The timeouts of a server's connection. hyper has none for a peer that stops reading a response.
 
 use std::future::poll_fn;
 use std::io::{self, IoSlice};
@@ -19,11 +19,11 @@ const READ_BYTES: usize = 8_000;
 enum Phase {
     /// Between two requests, since this time.
     Idle(Instant),
-    /// A head arrives: the times of its first and its latest piece.
+    /// A request head is arriving: the times of its first and its latest bytes.
     Head(Instant, Instant),
     /// The handler works, within limits of its own.
     Handling,
-    /// The response leaves. `is_written` says that hyper has all of it.
+    /// The response is being sent. `is_written` says that hyper has all of it.
     Sending { deadline: Instant, is_written: bool },
 }
 
@@ -31,11 +31,11 @@ enum Phase {
 pub(super) struct Pace {
     limits: Limits,
     phase: Phase,
-    /// How long the peer may take nothing.
+    /// How long the peer may go without reading.
     stall_max: Duration,
-    /// The time since which it takes nothing.
+    /// The time since which the peer has read nothing.
     stalled: Option<Instant>,
-    /// The bytes of the head that arrives.
+    /// The bytes of the request head received so far.
     head_bytes: usize,
 }
 
@@ -59,7 +59,7 @@ impl Pace {
         of_phase.into_iter().chain(self.stalled.map(|since| since + self.stall_max)).min()
     }
 
-    /// Whether a request has come whose response has not left.
+    /// Whether a request has arrived whose response is not fully sent.
     pub(super) const fn owes_response(&self) -> bool {
         matches!(self.phase, Phase::Handling | Phase::Sending { .. })
     }
@@ -68,9 +68,9 @@ impl Pace {
         (self.phase, self.head_bytes) = (Phase::Handling, 0);
     }
 
-    pub(super) fn send(&mut self, deadline: Instant, patience: Duration) {
+    pub(super) fn send(&mut self, deadline: Instant, time_limit: Duration) {
         self.phase = Phase::Sending { deadline, is_written: false };
-        self.stall_max = patience.max(self.limits.piece_max);
+        self.stall_max = time_limit.max(self.limits.piece_max);
     }
 
     /// Notes that hyper has taken the whole response.
@@ -133,7 +133,7 @@ impl Peer {
 pub(super) struct Paced {
     pub(super) peer: Peer,
     pub(super) pace: Arc<Mutex<Pace>>,
-    /// The place of a connection whose buffer has grown for a long head.
+    /// The slot that a connection holds once its buffer has grown for a long request head.
     pub(super) long_head: Held,
 }
 
@@ -153,7 +153,9 @@ impl AsyncRead for Paced {
     ) -> Poll<io::Result<()>> {
         let is_long = self.pace.lock().head_bytes >= READ_BYTES;
         if is_long && !self.long_head.try_grow_to(1) {
-            return Poll::Ready(Err(io::Error::other("too many connections have long heads")));
+            return Poll::Ready(Err(io::Error::other(
+                "too many connections have sent long request headers",
+            )));
         }
         let mut part = ReadBuf::new(room.initialize_unfilled_to(room.remaining().min(READ_BYTES)));
         let mut socket = self.peer.0.lock();

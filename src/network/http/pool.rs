@@ -1,7 +1,7 @@
-//! A resource of which each user gets a share: bytes of memory, places for requests, or threads.
+//! A resource of which each user gets a share: bytes of memory, request slots, or threads.
 //!
-//! A user waits behind that user's own requests first, and takes from the whole only within the share. So with a whole
-//! of two shares or more, one user alone never makes another wait.
+//! A request first queues behind those of the same user, who never takes more than one share of the pool. So in a pool
+//! of two or more shares, one user alone cannot make another wait.
 
 use std::collections::HashMap;
 use std::sync::{Arc, Weak};
@@ -19,7 +19,7 @@ impl<T> Default for PerKey<T> {
 }
 
 impl<T> PerKey<T> {
-    /// The value of `key`, which `make` makes if nobody has it.
+    /// The value of `key`, created with `make` if the key is not in use.
     pub fn of(&self, key: &str, make: impl FnOnce() -> T) -> Arc<T> {
         let mut all = self.0.lock();
         if let Some(known) = all.get(key).and_then(Weak::upgrade) {
@@ -40,7 +40,7 @@ impl<T> PerKey<T> {
 pub struct Pool {
     all: Arc<Semaphore>,
     share: usize,
-    /// So much of each [`Held`] is not counted, so that large requests never lock small ones out.
+    /// The amount of each [`Held`] that is not counted, so that large requests never lock small ones out.
     free: usize,
     users: PerKey<Semaphore>,
 }
@@ -56,14 +56,14 @@ impl Pool {
         Self { free, ..self }
     }
 
-    /// Nothing yet, in the name of `user`.
+    /// An empty reservation for `user`.
     pub fn empty(&self, user: &str) -> Held {
         let own = self.users.of(user, || Semaphore::new(self.share));
         Held { all: self.all.clone(), own, share: self.share, free: self.free, taken: 0 }
     }
 }
 
-/// A part of a [`Pool`]. It goes back when it is dropped.
+/// A reservation in a [`Pool`], released when dropped.
 pub struct Held {
     all: Arc<Semaphore>,
     own: Arc<Semaphore>,
@@ -73,12 +73,12 @@ pub struct Held {
 }
 
 impl Held {
-    /// The amount that it covers.
+    /// The reserved amount.
     pub const fn amount(&self) -> usize {
         self.taken + self.free
     }
 
-    /// The most that it could cover.
+    /// The largest amount that can be reserved.
     pub const fn amount_max(&self) -> usize {
         self.share + self.free
     }
@@ -91,11 +91,11 @@ impl Held {
         u32::try_from(amount.saturating_sub(self.amount())).unwrap_or(u32::MAX)
     }
 
-    /// Waits until it covers `amount`, or the whole share if that is less. Two that wait while they hold a part may
-    /// wait for each other, so this is for one that is empty.
+    /// Waits until `amount` is reserved, or the whole share if that is less. Call it only on an empty reservation: two
+    /// waiters that each hold a part could deadlock.
     pub async fn wait_for(&mut self, amount: usize) {
         let lacks = self.lacks(amount.min(self.amount_max()));
-        // Nobody closes them.
+        // The semaphores are never closed.
         let Ok(own) = self.own.acquire_many(lacks).await else { return };
         let Ok(all) = self.all.acquire_many(lacks).await else { return };
         own.forget();
@@ -103,7 +103,7 @@ impl Held {
         self.taken += lacks as usize;
     }
 
-    /// Makes it cover `amount` if that is possible now.
+    /// Grows the reservation to `amount` if that is possible without waiting.
     #[must_use]
     pub fn try_grow_to(&mut self, amount: usize) -> bool {
         let lacks = self.lacks(amount);

@@ -1,5 +1,5 @@
-//! Chooses the proxy for an address: by Java's switches if there is one for its protocol, else by the variables that
-//! most other programs read. Pure.
+//! Chooses the proxy for a URL: by Java's system properties if one is set for its protocol, else by the usual
+//! environment variables. Pure.
 
 use std::collections::BTreeMap;
 use std::net::IpAddr;
@@ -22,7 +22,7 @@ const SWITCHES: [&str; 7] = [
 const VARIABLES: [&str; 6] =
     ["http_proxy", "HTTP_PROXY", "https_proxy", "HTTPS_PROXY", "no_proxy", "NO_PROXY"];
 
-/// The switches and variables about proxies. They may have passwords, so they are never shown.
+/// The system properties and environment variables about proxies. They may contain passwords, so they are never shown.
 #[derive(Default)]
 pub(super) struct Proxies(BTreeMap<&'static str, String>);
 
@@ -31,7 +31,7 @@ pub(super) struct Proxy {
     pub(super) url: Url,
     /// The value of `Proxy-Authorization`.
     pub(super) authorization: Option<String>,
-    /// The switch or the variable that names it.
+    /// The system property or environment variable that names the proxy.
     pub(super) setting: &'static str,
 }
 
@@ -83,7 +83,8 @@ impl Proxies {
         proxy.map(Some).ok_or_else(|| format!("{setting} is ignored: it is not http://HOST:PORT"))
     }
 
-    /// Java adds this machine to the list, unless the list is set and empty.
+    /// Whether Java would bypass the proxy for `host`. Java adds this machine to the bypass list, unless the list is
+    /// set and empty.
     fn is_direct_in_java(&self, host: &str) -> bool {
         let Some(list) = self.0.get("http.nonProxyHosts") else { return is_local(host) };
         let host = host.to_ascii_lowercase();
@@ -143,7 +144,7 @@ fn is_in_network(host: &str, network: &str, bits: &str) -> Option<bool> {
 
 #[cfg(test)]
 impl Proxies {
-    /// Switches and variables in one list.
+    /// Builds the settings from one list of system properties and environment variables.
     pub(super) fn of(settings: &[(&str, &str)]) -> Self {
         let find = |name: &str| {
             let found = settings.iter().find(|(known, _)| *known == name);
@@ -167,7 +168,7 @@ mod tests {
     }
 
     #[test]
-    fn the_switches_of_java_win_over_variables() {
+    fn java_properties_override_environment_variables() {
         let settings = [
             ("https.proxyHost", "java"),
             ("http.nonProxyHosts", "*.inner.test|10.*"),

@@ -18,7 +18,7 @@ use tokio::time::{Instant, sleep};
 use super::pace::{Pace, Paced, Peer};
 use super::{Head, Held, Pool, Stream, Upload, explain};
 
-/// A body leaves in pieces of this size.
+/// A response body is sent in pieces of this size.
 const PIECE_BYTES: usize = 64 * 1024;
 
 /// The limits of a connection.
@@ -28,27 +28,28 @@ pub struct Limits {
     pub head_bytes_max: usize,
     /// How long the next request may take to begin. None allows one request, whose time counts from the start.
     pub idle_max: Option<Duration>,
-    /// How long a whole head may take. Letter by letter it would keep a place for days.
+    /// The timeout for a whole request head. Without it, a peer that sends byte by byte could hold a connection for
+    /// days.
     pub head_max: Duration,
-    /// How long the peer may send nothing of a request that has begun, or take nothing of a response.
+    /// How long the peer may stall while sending a request or reading a response.
     pub piece_max: Duration,
 }
 
 /// Answers a request. It limits its own time.
 pub type Handler<'a> = dyn Fn(Head, Upload) -> Pin<Box<dyn Future<Output = Reply> + 'a>> + 'a;
 
-/// A response. To a HEAD it goes without its body.
+/// A response. Its body is omitted for a HEAD request.
 pub struct Reply {
-    /// 200 and so on.
+    /// The status code.
     pub status: u16,
     /// Names and values.
     pub headers: Vec<(&'static str, String)>,
     /// The content.
     pub body: Body,
-    /// The time by which the peer must have taken all of it.
+    /// The time by which the peer must have read the whole response.
     pub deadline: Instant,
-    /// How long the peer may take nothing of it, if that is longer than [`Limits::piece_max`].
-    pub patience: Duration,
+    /// How long the peer may stall while reading the response, if that is longer than [`Limits::piece_max`].
+    pub time_limit: Duration,
 }
 
 /// Makes the next piece of a response; an empty one is the end.
@@ -84,7 +85,7 @@ impl Body {
         Self { next: Box::new(next), left: None }
     }
 
-    /// The same content of a known length, which tells `sent` when its last piece leaves.
+    /// Signals `sent` when the last piece of a body of known length is sent.
     pub fn reporting(self, sent: oneshot::Sender<()>) -> Self {
         let Self { mut next, left } = self;
         let (mut sent, mut unsent) = (Some(sent), left.unwrap_or(usize::MAX));
@@ -99,7 +100,7 @@ impl Body {
         Self { next: Box::new(next), left }
     }
 
-    /// The same content, which keeps `permit` until its last piece leaves.
+    /// Holds `permit` until the last piece of the body is sent.
     pub fn holding(self, permit: impl Sized + 'static) -> Self {
         let Self { mut next, left } = self;
         let next = move |cx: &mut Context<'_>| {
@@ -113,7 +114,7 @@ impl Body {
 /// A [`Body`] for hyper.
 struct Sending {
     body: Body,
-    /// Lets others work between two pieces, since the socket may never be full.
+    /// Yields to other tasks between two pieces, since the socket may never be full.
     pause: Option<Pin<Box<dyn Future<Output = ()>>>>,
     pace: Arc<Mutex<Pace>>,
 }
@@ -161,7 +162,7 @@ pub async fn serve(
     serve_within(stream, limits, Pool::new(1, 1).empty(""), handler).await
 }
 
-/// The same, where a long head needs one place of `long_head`.
+/// Like [`serve`], but a long request head needs a slot in `long_head`.
 pub(super) async fn serve_within(
     stream: Box<dyn Stream>,
     limits: Limits,
@@ -185,7 +186,7 @@ pub(super) async fn serve_within(
         }
         let Some(deadline) = pace.lock().deadline() else { return Poll::Pending };
         alarm.as_mut().reset(deadline);
-        alarm.as_mut().poll(cx).map(|()| Err("it takes the response too slowly".to_owned()))
+        alarm.as_mut().poll(cx).map(|()| Err("the client reads the response too slowly".to_owned()))
     });
     let ended = ended.await;
     let owes_response = pace.lock().owes_response();
@@ -210,7 +211,7 @@ async fn respond(
     drop(parts);
     let upload = Upload::new(&head, incoming, limits.piece_max, peer.clone());
     let reply = handler(head, upload).await;
-    pace.lock().send(reply.deadline, reply.patience);
+    pace.lock().send(reply.deadline, reply.time_limit);
     let mut response = hyper::Response::builder().status(reply.status);
     for (name, value) in reply.headers {
         response = response.header(name, value);

@@ -1,4 +1,4 @@
-//! The body of a request: its pieces, unpacked if they come in gzip, and the whole of it within a user's share.
+//! The body of a request: read in pieces, decompressed if it is gzip, or read whole within a user's memory share.
 
 use std::time::Duration;
 
@@ -12,9 +12,9 @@ use super::Head;
 use super::pace::Peer;
 use super::pool::{Held, Pool};
 
-/// The most that one step unpacks.
+/// The most bytes that one step decompresses.
 const UNPACKED_BYTES: usize = 32 << 10;
-/// How long a body that is a little too long is read before its refusal.
+/// How long a slightly oversized body is drained before it is rejected.
 const REFUSED_MAX: Duration = Duration::from_secs(2);
 /// The size of gzip's window, as a power of two.
 const WINDOW_BITS: u8 = 15;
@@ -35,7 +35,7 @@ enum Coding {
 
 #[derive(Default)]
 struct Gzip {
-    /// None between two members.
+    /// The decompressor of the current gzip member; none between two members.
     member: Option<Decompress>,
     packed: Bytes,
     /// Whether the last step may have left something in `member`.
@@ -57,7 +57,8 @@ pub enum Unread {
     Encoding(&'static str),
 }
 
-const NOT_GZIP: Unread = Unread::Encoding("The body is not whole gzip, as Content-Encoding says.");
+const NOT_GZIP: Unread =
+    Unread::Encoding("Content-Encoding is gzip, but the body is not valid and complete gzip.");
 
 impl Upload {
     pub(super) fn new(head: &Head, incoming: Incoming, piece_max: Duration, peer: Peer) -> Self {
@@ -71,7 +72,7 @@ impl Upload {
         Self { incoming, piece_max, peer, coding }
     }
 
-    /// The sender, to notice that it goes while its answer is made.
+    /// The client's connection, for detecting a disconnect while the response is prepared.
     pub fn peer(&self) -> Peer {
         self.peer.clone()
     }
@@ -92,7 +93,7 @@ impl Upload {
                 None => return if gzip.member.is_none() { Ok(None) } else { Err(NOT_GZIP) },
             }
         }
-        // A few bytes may unpack for a long time.
+        // A few bytes can take a long time to decompress.
         tokio::task::yield_now().await;
         gzip.unpack().map(Some)
     }
@@ -119,7 +120,8 @@ impl Upload {
         Self { coding: Coding::Plain, ..self }.read_within(&mut room, bytes_max, time_max).await
     }
 
-    /// The same for JSON, which is unpacked. `room` is empty before, and covers the body afterwards.
+    /// Reads the whole body for JSON, decompressing it if needed. `room` is empty before, and covers the body
+    /// afterwards.
     pub async fn read_json(
         self,
         room: &mut Held,
@@ -162,8 +164,8 @@ impl Upload {
     }
 }
 
-/// Makes `room` cover the `bytes` of a body whose size is not known. Once that is not small, it waits for `likely`
-/// bytes. More it gets only if they are free, so that no two bodies wait for each other.
+/// Grows the reservation `room` to `bytes`, for a body of unknown size. Once the body is no longer small, waits for
+/// `likely` bytes. Grows further only if memory is free, so that two bodies cannot deadlock.
 pub async fn make_room(room: &mut Held, bytes: usize, likely: usize) -> Result<(), Unread> {
     if bytes > room.amount() && room.is_empty() {
         room.wait_for(bytes.max(likely)).await;
@@ -171,7 +173,7 @@ pub async fn make_room(room: &mut Held, bytes: usize, likely: usize) -> Result<(
     if room.try_grow_to(bytes) { Ok(()) } else { Err(Unread::Busy) }
 }
 
-/// Names the encodings that would only look like wrong JSON.
+/// Detects UTF-16 and gzip, which would otherwise be reported only as invalid JSON.
 pub const fn check_start(body: &[u8]) -> Result<(), Unread> {
     match body {
         [0xff, 0xfe, ..] | [0xfe, 0xff, ..] | [0, 1..=255, ..] | [1..=255, 0, ..] => {

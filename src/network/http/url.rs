@@ -1,10 +1,10 @@
-//! Addresses that begin with `http://` or `https://`. Pure.
+//! URLs that begin with `http://` or `https://`. Pure.
 
 use std::fmt;
 
 use vltava_protocol::types::split_authority;
 
-/// An address. It never contains a password.
+/// An HTTP or HTTPS URL. It never contains a password.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct Url {
     pub(super) is_secure: bool,
@@ -66,7 +66,7 @@ impl Url {
         format!("{}://{}", if self.is_secure { "https" } else { "http" }, self.host())
     }
 
-    /// The address that the header `Location` of an answer from this one names.
+    /// Resolves the `Location` header of a response against this URL.
     pub(super) fn join(&self, location: &str) -> Option<Self> {
         let (origin, path) = (self.origin(), self.path.split('?').next()?);
         let is_whole = location.split(['/', '?']).next()?.ends_with(':');

@@ -43,14 +43,14 @@ impl Drop for Waiter {
     }
 }
 
-/// See the module. There are as many threads as there have been jobs at once, so the callers limit those.
+/// The worker threads. Their number is the peak number of concurrent jobs, so the callers must limit those.
 #[derive(Default)]
 pub struct Workers {
     idle: Arc<Mutex<Vec<mpsc::SyncSender<Task>>>>,
 }
 
 impl Workers {
-    /// Runs `work`, which has `time`, and keeps `place` until it has ended. None if it has panicked.
+    /// Runs `work` with the time limit `time`, and holds `place` until it ends. None if it panicked.
     pub async fn run<T: Send + 'static>(
         &self,
         place: impl Send + 'static,

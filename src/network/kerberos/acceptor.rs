@@ -1,5 +1,5 @@
-//! The service's side of GSSAPI: a client shows a ticket, both agree that no layer of security follows (TLS is the one
-//! that Kafka offers), and the client has a name.
+//! The service's side of GSSAPI: the client presents a ticket, both agree on no SASL security layer (Kafka offers TLS
+//! instead), and the client's principal is mapped to a user name.
 //!
 //! | client sends | service answers |
 //! |---|---|
@@ -124,9 +124,9 @@ impl Rejection {
 
 enum State {
     First,
-    /// The client has the proof that it wanted, and answers with nothing.
+    /// The service has authenticated itself, and expects an empty message from the client.
     Proven(Box<Context>),
-    /// The client has the list of layers.
+    /// The service has sent its list of security layers.
     Offered(Box<Context>),
     Over,
 }
@@ -141,7 +141,7 @@ struct Context {
 }
 
 impl Context {
-    /// The list of layers, which has only one, and the length of messages within a layer: 0.
+    /// The offer of security layers: only "none", with a maximum message length of 0.
     fn offer(&self) -> Vec<u8> {
         gss::wrap(&self.key, self.is_own_key, Sender::Acceptor, self.sequence, &[NO_LAYER, 0, 0, 0])
     }
@@ -165,7 +165,7 @@ impl AcceptorExchange {
 
     fn first(&mut self, message: &[u8], now_ms: Millis) -> Result<Step, Rejection> {
         let Ok((Kind::ApReq, request)) = gss::open_frame(message) else {
-            return Err("the message is no request of Kerberos".into());
+            return Err("the message is not a Kerberos AP-REQ".into());
         };
         let request = ApReq::read(request).map_err(|_| "the request is malformed")?;
         let (authenticator, key) = self.service.check(&request, now_ms)?;
@@ -175,7 +175,7 @@ impl AcceptorExchange {
             self.state = State::Offered(Box::new(context));
             return Ok(Step::Challenge(offer));
         };
-        // With a key that is new, nobody can answer who only repeats what a client once sent.
+        // With a fresh subkey, an attacker who only replays a client's messages cannot complete the exchange.
         let own_key = Key::random(context.key.encryption());
         proof.subkey = Some(own_key.clone());
         (context.key, context.is_own_key) = (own_key, true);
@@ -185,14 +185,14 @@ impl AcceptorExchange {
 
     fn last(&self, context: &Context, message: &[u8]) -> Result<Step, String> {
         let chosen = gss::unwrap(&context.key, Sender::Initiator, message)
-            .ok_or("the choice of a layer of security does not have the client's key")?;
+            .ok_or("the choice of security layer is not protected with the client's key")?;
         // The name that may follow is ignored, as in Kafka: the ticket tells who the client is.
         let [layer, _, _, _, ..] = chosen[..] else {
-            return Err("the choice of a layer of security is malformed".to_owned());
+            return Err("the choice of security layer is malformed".to_owned());
         };
         if layer & NO_LAYER == 0 {
             return Err(format!(
-                "the client wants the layer of security {layer}, and only 1 (none) is offered"
+                "the client wants security layer {layer}, but only 1 (none) is offered"
             ));
         }
         self.service.names.name(&context.client).map(Step::Done)
@@ -201,19 +201,19 @@ impl AcceptorExchange {
 
 type Proof = (ApRep, Key);
 
-/// The context that follows from a valid request, and the proof if the client wants one.
+/// The security context of a valid request, and the AP-REP if the client wants mutual authentication.
 fn context(
     authenticator: Authenticator,
     ticket_key: Key,
 ) -> Result<(Context, Option<Proof>), String> {
-    /// The type of a checksum that holds flags for GSS-API instead, and the place of its flags.
+    /// The checksum type that holds GSS-API flags instead of a checksum, and the offset of the flags.
     const FLAGS: i64 = 0x8003;
     const WANTS_PROOF: u8 = 2;
     let flags = match &authenticator.checksum {
         Some((FLAGS, bytes)) if bytes.len() >= 24 => bytes[20],
         _ => return Err("the authenticator has no flags for GSS-API".to_owned()),
     };
-    // Numbers have 32 bits here, and some clients send them with a sign.
+    // Sequence numbers have 32 bits, and some clients send them signed.
     let clients_sequence = authenticator.sequence_number.unwrap_or_default() & 0xffff_ffff;
     let key = authenticator.subkey.clone().unwrap_or_else(|| ticket_key.clone());
     let mut context = Context {
@@ -223,7 +223,7 @@ fn context(
         sequence: clients_sequence.unsigned_abs(),
     };
     if flags & WANTS_PROOF == 0 {
-        // Without a proof, both sides count from the client's number.
+        // Without mutual authentication, both sides count from the client's sequence number.
         return Ok((context, None));
     }
     let [a, b, c, d, ..] = random::entropy();
@@ -283,7 +283,7 @@ impl Service {
         if ticket.ends_at_ms < now_ms - skew_ms {
             return Err(format!("the ticket of {client} has expired").into());
         }
-        // A time that is ahead by the skew is accepted until the clock is behind it by the skew.
+        // A timestamp that is ahead by the allowed skew stays valid for twice the skew.
         let seen = self.replays.lock().check(
             &client.to_string(),
             request.authenticator.bytes,

@@ -7,7 +7,7 @@ use super::crypto::{Encryption, Key};
 use super::principal::Principal;
 use vltava_protocol::types::Millis;
 
-/// More bytes are no ticket cache.
+/// The size limit of a ticket cache.
 const FILE_BYTES_MAX: u64 = 64 << 20;
 
 /// A ticket with its key.
@@ -25,7 +25,7 @@ pub(super) struct Credential {
 }
 
 impl Credential {
-    /// The realm whose tickets this one is for, if it is for a KDC.
+    /// The realm that this ticket grants tickets for, if it is a ticket-granting ticket.
     pub(super) fn granting_realm(&self) -> Option<&str> {
         match &self.server.parts[..] {
             [service, realm] if service == "krbtgt" => Some(realm),
@@ -34,7 +34,7 @@ impl Credential {
     }
 }
 
-/// Reads the ticket for the KDC of the user's own realm from a ticket cache.
+/// Reads the ticket-granting ticket of the user's own realm from a ticket cache.
 pub(super) fn read_cache(path: &Path) -> Result<Credential, String> {
     let failed =
         |cause: String| format!("cannot read the ticket cache {}: {cause}", path.display());
@@ -56,7 +56,7 @@ pub(super) fn parse_cache(bytes: &[u8]) -> Result<Credential, String> {
             rest.take(length.into()).ok_or_else(damaged)?;
         }
         [5, 3] => {}
-        _ => return Err("it is no ticket cache of version 3 or 4".to_owned()),
+        _ => return Err("it is not a ticket cache of version 3 or 4".to_owned()),
     }
     let user = rest.principal().ok_or_else(damaged)?;
     let granting = Principal::ticket_granting(&user.realm, &user.realm);
@@ -122,7 +122,7 @@ impl<'a> Cursor<'a> {
         let key = self.counted()?;
         let (authenticated_at_ms, starts_at_ms) = (self.time()?, self.time()?);
         let (ends_at_ms, renewable_until_ms) = (self.time()?, self.time()?);
-        // Whether it is for another user's key, and its flags.
+        // Skips the user-to-user marker and the ticket flags.
         self.take(5)?;
         // Addresses and authorization data: a type and bytes each.
         for _ in 0..2 {

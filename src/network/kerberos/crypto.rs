@@ -85,7 +85,7 @@ impl Encryption {
         }
     }
 
-    /// The keyed hash of `parts`, without the bytes that this type cuts off.
+    /// The HMAC of `parts`, truncated to this type's length.
     fn hash(self, key: &[u8], parts: &[&[u8]]) -> Vec<u8> {
         let mut hash = match self {
             Self::Aes128Sha1 | Self::Aes256Sha1 => full_hash::<Hmac<Sha1>>(key, parts),
@@ -156,7 +156,7 @@ impl Key {
         &self.bytes
     }
 
-    /// The key for one purpose of one usage. Each kind of message has its number as usage.
+    /// Derives the key for one purpose and key usage number. Each kind of message has its own usage number.
     fn derive(&self, usage: u32, purpose: Purpose) -> Vec<u8> {
         let [a, b, c, d] = usage.to_be_bytes();
         let label = [a, b, c, d, purpose as u8];
@@ -295,7 +295,7 @@ impl Cipher {
         let mut blocks: Vec<[u8; BLOCK]> =
             sealed.chunks(BLOCK).map(|chunk| xor([0; BLOCK], chunk)).collect();
         if let [.., last_but_one, last] = &mut blocks[..] {
-            // The end that the last block lacks is found in the one before it.
+            // The missing tail of the last block is recovered from the block before it.
             let length = (sealed.len() - 1) % BLOCK + 1;
             last[length..].copy_from_slice(&self.decrypt(*last_but_one)[length..]);
         }
@@ -339,7 +339,7 @@ fn fold(label: [u8; 5]) -> [u8; BLOCK] {
             sums[at] = (sums[at] & 0xff) + carries[(at + 1) % BLOCK];
         }
     }
-    sums.map(|sum| u8::try_from(sum).expect("carries are gone"))
+    sums.map(|sum| u8::try_from(sum).expect("all carries were folded in"))
 }
 
 #[cfg(test)]
@@ -369,7 +369,7 @@ mod tests {
     }
 
     #[test]
-    fn texts_of_all_lengths_return() {
+    fn plaintexts_of_all_lengths_round_trip() {
         let text: Vec<u8> = (0..70).collect();
         for key in keys() {
             for length in 0..text.len() {
@@ -386,7 +386,7 @@ mod tests {
     }
 
     #[test]
-    fn old_types_are_named() {
+    fn errors_name_obsolete_encryption_types() {
         let error = Encryption::from_number(23).expect_err("it is broken");
         assert!(
             error.starts_with("the encryption type arcfour-hmac (23) is not supported"),

@@ -1,7 +1,8 @@
-//! The values of Kerberos: numbers, flags, texts and times, within the elements that [`vltava_protocol::der`] reads and writes.
+//! The values of Kerberos: numbers, flags, texts and times, within the elements that [`vltava_protocol::der`] reads and
+//! writes.
 //!
-//! Reading borrows from the message and allocates nothing but texts. A [`Reader`] goes one level deep, so nested values
-//! of strangers never recurse.
+//! Reading borrows from the message and allocates only strings. A [`Reader`] goes one level deep, so untrusted nested
+//! values cannot cause recursion.
 
 pub(super) use vltava_protocol::der::application;
 use vltava_protocol::der::{
@@ -9,7 +10,7 @@ use vltava_protocol::der::{
 };
 use vltava_protocol::types::Millis;
 
-/// The bytes are not what they must be.
+/// The bytes are not a valid encoding of the expected value.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub(super) struct Malformed;
 
@@ -91,7 +92,7 @@ impl<'a> Reader<'a> {
 
     pub(super) fn text(&mut self) -> Result<String> {
         let text = self.element(GENERAL_STRING)?.content;
-        // Nothing is replaced: two names must never become the same.
+        // No lossy conversion: two different names must never become equal.
         std::str::from_utf8(text).map(str::to_owned).map_err(|_| Malformed)
     }
 
@@ -144,7 +145,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn integers_return() {
+    fn integers_round_trip() {
         for number in [0, 1, -1, 127, 128, -128, -129, 255, 256, 0xffff_ffff, i64::MAX, i64::MIN] {
             assert_eq!(Reader::new(&integer(number)).integer(), Ok(number), "{number}");
         }
@@ -153,7 +154,7 @@ mod tests {
     }
 
     #[test]
-    fn a_value_that_is_cut_is_not_an_absent_one() {
+    fn a_truncated_value_is_not_treated_as_absent() {
         let bytes = field(1, &integer(7));
         let mut reader = Reader::new(&bytes[..bytes.len() - 1]);
         assert!(matches!(reader.optional_field(0), Ok(None)));

@@ -7,7 +7,7 @@ use super::der::{self, Malformed, Reader};
 const KERBEROS: [u8; 9] = [0x2a, 0x86, 0x48, 0x86, 0xf7, 0x12, 0x01, 0x02, 0x02];
 const OBJECT_IDENTIFIER: u8 = 0x06;
 
-/// The number that SASL gives to the layer of security that does nothing.
+/// SASL's number for "no security layer".
 pub(super) const NO_LAYER: u8 = 1;
 
 /// The kind of a framed message.
@@ -60,7 +60,7 @@ const FROM_ACCEPTOR: u8 = 1;
 const ENCRYPTED: u8 = 2;
 const WITH_ACCEPTORS_KEY: u8 = 4;
 
-/// Wraps a message that anybody may read, with its checksum.
+/// Wraps a message with a checksum, without encrypting it.
 pub(super) fn wrap(
     key: &Key,
     is_acceptors_key: bool,
@@ -82,7 +82,7 @@ pub(super) fn wrap(
     [&header, message, &checksum].concat()
 }
 
-/// The message of a wrapped one, encrypted or not. None: another key wrapped it, or somebody changed it.
+/// Unwraps a message, encrypted or not. None if another key wrapped it, or it was tampered with.
 ///
 /// Neither the sequence number nor the length of the checksum is checked: some clients always send 0 and 12, and Kafka
 /// accepts them.
@@ -103,7 +103,7 @@ pub(super) fn unwrap(key: &Key, sender: Sender, token: &[u8]) -> Option<Vec<u8>>
     header[6..8].fill(0);
     if flags & ENCRYPTED != 0 {
         let mut message = key.decrypt(sender.usage(), &body)?;
-        // A copy of the header ends the message, behind bytes that fill it up.
+        // The message ends with filler bytes and a copy of the header.
         let end = message.len().checked_sub(HEADER)?;
         if message[end..] != header {
             return None;

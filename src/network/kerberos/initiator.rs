@@ -1,5 +1,5 @@
-//! The client's side of GSSAPI: shows a ticket, has the service prove that it is the right one, and chooses no layer of
-//! security. `acceptor` has the table of the messages.
+//! The client's side of GSSAPI: presents a ticket, has the service authenticate itself, and chooses no security layer.
+//! `acceptor` has the table of the messages.
 
 use super::credential::Credential;
 use super::crypto::Key;
@@ -18,13 +18,13 @@ pub struct InitiatorExchange {
 
 enum State {
     First,
-    /// The request is sent. The service must return its time.
+    /// The request is sent. The service must echo its timestamp.
     Asked {
         microseconds: i64,
         subkey: Key,
         sequence: u32,
     },
-    /// The service has proved itself, and is to offer its layers of security.
+    /// The service has authenticated itself, and must now offer its security layers.
     Proven {
         key: Key,
         is_acceptors_key: bool,
@@ -42,15 +42,15 @@ impl InitiatorExchange {
 
     /// The first message to the server.
     pub fn first(&mut self) -> Result<Vec<u8>, String> {
-        /// The type of a checksum that holds flags for GSS-API instead.
+        /// The checksum type that holds GSS-API flags instead of a checksum.
         const FLAGS: i64 = 0x8003;
-        /// The service is to prove itself, and messages are to have checksums.
+        /// The GSS-API flags for mutual authentication and integrity.
         const WANTS_PROOF_AND_INTEGRITY: u8 = 2 | 32;
-        // The length and the content of the description of the channel, which is empty, and the flags.
+        // The length and content of the channel bindings, which are empty, and then the flags.
         let mut flags = vec![0; 24];
         (flags[0], flags[20]) = (16, WANTS_PROOF_AND_INTEGRITY);
         let [a, b, c, d, ..] = random::entropy();
-        // Some services read the number with a sign.
+        // Some services read the sequence number as signed.
         let sequence = u32::from_be_bytes([a, b, c, d]) >> 2;
         let key = &self.credential.key;
         let subkey = Key::random(key.encryption());
@@ -81,9 +81,12 @@ impl InitiatorExchange {
             State::Proven { key, is_acceptors_key, sequence } => {
                 let offer = gss::unwrap(&key, Sender::Acceptor, challenge);
                 let offer =
-                    offer.ok_or("the server's offer of layers of security has a wrong checksum")?;
+                    offer.ok_or("the server's offer of security layers has a wrong checksum")?;
                 if offer.len() != 4 || offer[0] & NO_LAYER == 0 {
-                    return Err("the server insists on a layer of security of SASL".to_owned());
+                    return Err(
+                        "the server requires a SASL security layer, which is not supported"
+                            .to_owned(),
+                    );
                 }
                 self.state = State::Chosen;
                 let choice = [NO_LAYER, 0, 0, 0];
@@ -97,7 +100,7 @@ impl InitiatorExchange {
             }
             State::Chosen if challenge.is_empty() => Ok(None),
             State::First | State::Chosen | State::Over => {
-                Err("the server sent a message too many".to_owned())
+                Err("the server sent an unexpected extra message".to_owned())
             }
         }
     }
@@ -111,14 +114,14 @@ impl InitiatorExchange {
                 let cause = Refusal::read(error).map(|refusal| refusal.to_string());
                 return Err(format!("{server} refused the ticket: {}", cause.unwrap_or_default()));
             }
-            _ => return Err(format!("{server} did not prove itself")),
+            _ => return Err(format!("{server} did not authenticate itself")),
         };
         let proof = ApRep::read(reply, &self.credential.key)?;
         // Messages have the time in seconds and microseconds.
         if (proof.time_ms, proof.microseconds)
             != (self.now_ms - self.now_ms.rem_euclid(1000), microseconds)
         {
-            return Err(format!("{server} repeated the proof of another exchange"));
+            return Err(format!("{server} replayed the response of another exchange"));
         }
         Ok(proof)
     }

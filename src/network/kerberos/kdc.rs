@@ -19,7 +19,7 @@ const REPLY_MAX: u32 = 1 << 20;
 /// The time for the answer to a datagram. It is sent twice, because it may get lost.
 const DATAGRAM_TIMEOUT: Duration = Duration::from_secs(1);
 const TCP_TIMEOUT: Duration = Duration::from_secs(5);
-/// How long a KDC is asked alone, before the next one is asked too.
+/// How long to wait for one KDC before the next is asked in parallel.
 const LEAD: Duration = Duration::from_secs(1);
 
 /// Asks the KDCs until one answers. One that was silent is asked last, because a login has little time.
@@ -39,7 +39,7 @@ pub(super) async fn ask(realm: &str, kdcs: &[String], request: &[u8]) -> Result<
     Err(format!("no KDC of the realm {realm} answers ({})", causes.join("; ")))
 }
 
-/// Asks the addresses of one name: that of a domain stands for all of its controllers.
+/// Asks all addresses of one host name. A domain's name resolves to all of its domain controllers.
 async fn ask_host(kdc: &str, request: &[u8]) -> io::Result<Vec<u8>> {
     let addresses = timeout(TCP_TIMEOUT, dial::addresses(address(kdc))).await??;
     let asked = dial::first(addresses, LEAD, &|at| Box::pin(ask_one(at, request))).await;
@@ -59,7 +59,7 @@ async fn ask_one(kdc: SocketAddr, request: &[u8]) -> io::Result<Vec<u8>> {
                     break;
                 }
                 Ok(Ok(reply)) => return Ok(reply),
-                // Nobody listens: there may be a listener for TCP.
+                // Nothing listens on UDP, but the KDC may listen on TCP.
                 Ok(Err(_)) => break,
                 Err(_) => {}
             }
@@ -70,7 +70,7 @@ async fn ask_one(kdc: SocketAddr, request: &[u8]) -> io::Result<Vec<u8>> {
         .unwrap_or_else(|_| Err(io::Error::new(io::ErrorKind::TimedOut, "no answer in time")))
 }
 
-/// The host and the port of `host`, `host:port` or `[address]:port`. Java's way to name a protocol is left out.
+/// The host and the port of `host`, `host:port` or `[address]:port`. Java's protocol prefix is dropped.
 fn address(kdc: &str) -> (&str, u16) {
     let kdc = kdc.strip_prefix("tcp/").or_else(|| kdc.strip_prefix("udp/")).unwrap_or(kdc);
     let (host, port) = split_authority(kdc);

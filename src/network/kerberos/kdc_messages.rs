@@ -14,9 +14,9 @@ const TICKET_REQUEST_CHECKSUM: u32 = 6;
 const TICKET_REQUEST_AUTHENTICATOR: u32 = 7;
 const TICKET_REPLY: u32 = 8;
 
-/// The type of a login's request; its reply has the next number.
+/// The message type of AS-REQ; its reply has the next number.
 const LOGIN: u8 = 10;
-/// The type of a request for a ticket that another ticket allows.
+/// The message type of TGS-REQ.
 const TICKET: u8 = 12;
 
 /// A KDC's refusal.
@@ -29,7 +29,7 @@ pub(super) struct Refusal {
 }
 
 impl Refusal {
-    /// The client must prove that it has its key.
+    /// The error code that demands pre-authentication.
     pub(super) const PROOF_REQUIRED: i64 = 25;
     /// The response has no room in a datagram.
     pub(super) const TOO_LONG: i64 = 52;
@@ -42,7 +42,7 @@ impl Refusal {
                 let Some(mut field) = fields.optional_field(number)? else { continue };
                 match number {
                     6 => refusal.code = field.integer()?,
-                    // A text that is none is no reason to lose the code.
+                    // Keep the error code even if the text is malformed.
                     11 => refusal.text = field.text().ok(),
                     12 => refusal.encryptions = encryptions(field).unwrap_or_default(),
                     _ => {}
@@ -79,7 +79,7 @@ impl std::fmt::Display for Refusal {
             14 => "the KDC has no key of a common encryption type",
             18 => "the client's principal is locked, or has expired",
             23 => "the client's key has expired",
-            24 => "the KDC has another key of the client: make a new keytab",
+            24 => "the KDC has a different key for the client: create a new keytab",
             32 => "the ticket has expired",
             37 => "the clocks of this node and of the KDC are too far apart",
             68 => "the principal belongs to another realm",
@@ -92,16 +92,16 @@ impl std::fmt::Display for Refusal {
 }
 
 /// The content of a request.
-pub(super) struct Wish<'a> {
+pub(super) struct TicketRequest<'a> {
     pub(super) client: &'a Principal,
     pub(super) server: &'a Principal,
     pub(super) encryptions: &'a [Encryption],
     pub(super) ends_at_ms: Millis,
-    /// Makes a new ticket of a renewable one.
+    /// Whether it renews a renewable ticket.
     pub(super) is_renewal: bool,
 }
 
-/// A request with what its reply must fit to.
+/// An encoded request, with the values that its reply must match.
 pub(super) struct Request {
     pub(super) bytes: Vec<u8>,
     kind: u8,
@@ -109,8 +109,8 @@ pub(super) struct Request {
     client: Principal,
 }
 
-impl Wish<'_> {
-    /// The user logs in. With a key, the request proves that the user has it.
+impl TicketRequest<'_> {
+    /// Builds an AS-REQ. With a key, it includes pre-authentication.
     pub(super) fn login(&self, key: Option<&Key>, now_ms: Millis) -> Request {
         let proof = key.map(|key| {
             let time = [
@@ -128,7 +128,7 @@ impl Wish<'_> {
         }
     }
 
-    /// The user asks for a ticket and shows `granting`, a ticket for the KDC.
+    /// Builds a TGS-REQ with the ticket-granting ticket `granting`.
     pub(super) fn ticket(&self, granting: &Credential, now_ms: Millis) -> Request {
         let (nonce, body) = self.body(false);
         let key = &granting.key;
@@ -147,7 +147,7 @@ impl Wish<'_> {
         Request { bytes, kind: TICKET, nonce, client: self.client.clone() }
     }
 
-    /// The request without its proof, and the number that its reply must repeat.
+    /// The request body without pre-authentication, and the nonce that the reply must repeat.
     fn body(&self, is_login: bool) -> (i64, Vec<u8>) {
         const RENEWABLE: u32 = 1 << (31 - 8);
         const MAY_BE_REFERRED: u32 = 1 << (31 - 15);
@@ -158,7 +158,7 @@ impl Wish<'_> {
             (false, false) => MAY_BE_REFERRED,
         };
         let [a, b, c, d, ..] = random::entropy();
-        // Some KDCs read a number with a sign.
+        // Some KDCs read the nonce as signed.
         let nonce = i64::from(u32::from_be_bytes([a, b, c, d]) >> 1);
         let encryptions: Vec<_> =
             self.encryptions.iter().map(|encryption| der::integer(encryption.number())).collect();
@@ -186,7 +186,8 @@ fn request(kind: u8, proof: Option<(i64, Vec<u8>)>, body: &[u8]) -> Vec<u8> {
     der::value(application(kind), &der::sequence(&fields))
 }
 
-/// The part of a time below a second. What the clock does not tell is random, so that two requests never look the same.
+/// The microseconds of a timestamp. The digits below a millisecond are random, so that two requests never look the
+/// same.
 pub(super) fn microseconds(now_ms: Millis) -> i64 {
     let [random, ..] = random::entropy();
     now_ms.rem_euclid(1000) * 1000 + i64::from(random)
@@ -202,7 +203,7 @@ impl Request {
         }
         let usage = if self.kind == LOGIN { LOGIN_REPLY } else { TICKET_REPLY };
         let Some(content) = keys.iter().find_map(|key| sealed.open(key, usage)) else {
-            return Err(format!("the KDC has another key of {client}: make a new keytab"));
+            return Err(format!("the KDC has a different key for {client}: create a new keytab"));
         };
         let content = Content::read(&content).map_err(malformed)?;
         if content.nonce != self.nonce {
@@ -229,7 +230,7 @@ impl Request {
     }
 }
 
-/// The part of a reply for the client alone.
+/// The part of a reply that is encrypted for the client.
 struct Content {
     key: RawKey,
     nonce: i64,
@@ -241,7 +242,7 @@ struct Content {
 
 impl Content {
     fn read(bytes: &[u8]) -> Result<Self, Malformed> {
-        // Some KDCs give the replies to a login the type of the others.
+        // Some KDCs tag the encrypted part of an AS-REP as that of a TGS-REP.
         let mut fields = open(bytes, 25).or_else(|_| open(bytes, 26))?;
         let key = RawKey::read(fields.field(0)?)?;
         fields.field(1)?;

@@ -11,9 +11,9 @@ use super::crypto::{Encryption, Key};
 use super::messages::{Sealed, usage};
 use super::principal::Principal;
 
-/// More keys are not tried for one ticket.
+/// The most keys that are tried for one ticket.
 const TRIED_KEYS_MAX: usize = 4;
-/// More bytes are no keytab.
+/// The size limit of a keytab.
 const FILE_BYTES_MAX: u64 = 16 << 20;
 
 /// A key of a principal.
@@ -32,7 +32,7 @@ pub(super) fn parse(bytes: &[u8]) -> Result<Vec<Entry>, String> {
         [5, 1, ..] => {
             return Err("it has the old format 0x501; write it again with ktutil".to_owned());
         }
-        _ => return Err("it is no keytab".to_owned()),
+        _ => return Err("it is not a keytab".to_owned()),
     };
     let mut entries = Vec::new();
     while let Some((length, behind)) = rest.split_first_chunk() {
@@ -160,7 +160,8 @@ fn open(entries: &[Entry], principal: &Principal, ticket: &Sealed<'_>) -> Result
         .filter_map(|entry| Some((entry.version, entry.key.as_ref().ok()?)))
         .filter(|(_, key)| key.encryption() == encryption)
         .collect();
-    // The version that the ticket names first, then the newest. Some KDCs name none, or only its last byte.
+    // Try the key version that the ticket names first, then the newest. Some KDCs send no version, or only its last
+    // byte.
     let wanted = ticket.key_version.unwrap_or_default();
     keys.sort_by_key(|(version, _)| (i64::from(*version) != wanted, std::cmp::Reverse(*version)));
     let opened =

@@ -9,7 +9,7 @@ use vltava_config::java_switch;
 use vltava_protocol::encoding;
 use vltava_protocol::types::Millis;
 
-/// Files that include each other any deeper do so in a circle.
+/// The deepest nesting of includes. Anything deeper is taken for a cycle.
 const INCLUDES_MAX: usize = 8;
 
 /// The content of `krb5.conf`: each value with its section and its names, such as `realms`, `EXAMPLE.COM`, `kdc`.
@@ -24,7 +24,7 @@ impl Krb5Conf {
         let switch = |name: &str| settings(name).or_else(|| java_switch(name));
         let named = switch("java.security.krb5.conf");
         let mut conf = Self::default();
-        // As in Java, these two come before the file, which is not needed then.
+        // As in Java, these two system properties override the file, which is then optional.
         let given = switch("java.security.krb5.realm").zip(switch("java.security.krb5.kdc"));
         if let Some((realm, kdcs)) = &given {
             conf.add(&["libdefaults", "default_realm"], realm);
@@ -36,7 +36,9 @@ impl Krb5Conf {
         };
         match read {
             Err(error) if given.is_some() => {
-                tracing::warn!("{error}; the switches name the realm and its KDCs");
+                tracing::warn!(
+                    "{error}; using java.security.krb5.realm and java.security.krb5.kdc instead"
+                );
             }
             other => other?,
         }
@@ -76,7 +78,7 @@ impl Krb5Conf {
         .map_err(|cause| if cause.starts_with("cannot read") { cause } else { failed(&cause) })
     }
 
-    /// Reads the files of a folder that look like configuration, not the copies of editors.
+    /// Reads the files of a folder that look like configuration, skipping editor backups.
     fn read_folder(&mut self, path: &Path, depth: usize) -> Result<(), String> {
         let Ok(files) = fs::read_dir(path) else { return Ok(()) };
         let mut paths: Vec<_> = files.flatten().map(|file| file.path()).collect();
@@ -122,7 +124,7 @@ impl Krb5Conf {
                 }
                 names.pop();
             } else if let Some((name, value)) = line.split_once('=') {
-                // A star forbids later files to add values. There is nothing to forbid: the first value counts.
+                // A star forbids later files to add values. It can be ignored, because the first value wins anyway.
                 names.push(name.trim().trim_end_matches('*').to_owned());
                 let value = value.trim();
                 let is_brace = |text: &str| text.split('#').next().map(str::trim) == Some("{");
@@ -179,8 +181,8 @@ impl Krb5Conf {
         !["false", "no"].iter().any(|off| off.eq_ignore_ascii_case(value))
     }
 
-    /// The realms that trust leads through from one realm to another: those of `capaths`, or else those above the first
-    /// and above the second, as their names tell.
+    /// The intermediate realms on the trust path between two realms: from `capaths`, or else from the hierarchy of
+    /// their names.
     pub(super) fn realms_between(&self, from: &str, to: &str) -> Vec<String> {
         let mut named = self.words(&["capaths", from, to]);
         if !named.is_empty() {
@@ -196,7 +198,7 @@ impl Krb5Conf {
             common = up.pop();
             down.pop();
         }
-        // If one realm is above the other, the way ends there.
+        // If one realm is an ancestor of the other, the path ends there.
         let is_one_above =
             up.last().is_some_and(|top| top == to) || down.last().is_some_and(|top| top == from);
         let way =

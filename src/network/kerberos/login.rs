@@ -1,6 +1,6 @@
 //! The client's side: a node or a tool that logs in with a keytab or a ticket cache, and gets tickets for services.
 //!
-//! Tickets are fetched when a connection needs them, and again before they end. The old ones serve meanwhile.
+//! Tickets are fetched when a connection needs them, and again before they expire. The old ones stay in use meanwhile.
 
 use std::collections::HashMap;
 use std::env;
@@ -15,7 +15,7 @@ use super::credential::{self, Credential};
 use super::crypto::{Encryption, Key};
 use super::initiator::InitiatorExchange;
 use super::kdc;
-use super::kdc_messages::{Refusal, Request, Wish};
+use super::kdc_messages::{Refusal, Request, TicketRequest};
 use super::keytab::Keytab;
 use super::krb5_conf::Krb5Conf;
 use super::principal::Principal;
@@ -23,19 +23,19 @@ use super::{Lookup, Options, is_on, keytab_path, service_name};
 use vltava_protocol::types::Millis;
 use vltava_runtime::blocking;
 use vltava_runtime::host_name;
-use vltava_runtime::logging::Seldom;
+use vltava_runtime::logging::LogRateLimit;
 
-/// The KDC shortens this to what it allows.
+/// The requested ticket lifetime. The KDC shortens it to its own limit.
 const LIFETIME_MS: Millis = 24 * 3_600_000;
-/// A way through more realms is a circle.
+/// The longest path through realms. Anything longer is taken for a cycle.
 const REALMS_MAX: usize = 8;
-/// The services whose tickets are kept.
+/// The most services whose tickets are cached.
 const SERVICES_MAX: usize = 1_000;
-/// The part of a ticket's life after which a new one is fetched, if Kafka's setting does not tell.
+/// The default fraction of a ticket's lifetime after which a new one is fetched.
 const RENEW_WINDOW: f64 = 0.8;
-/// Lets one failure a minute into the log: each connection may cause another one.
-static FAILURES: Seldom = Seldom::new();
-/// The pause after a failed renewal, if Kafka's setting does not tell.
+/// Limits the log to one failure a minute, since every connection may cause another.
+static FAILURES: LogRateLimit = LogRateLimit::new();
+/// The default backoff after a failed renewal.
 const PAUSE_MS: Millis = 60_000;
 
 /// How a client logs in.
@@ -46,7 +46,7 @@ pub struct Login {
     /// Asks the resolver for the full name of a host.
     pub(super) full_name: fn(&str) -> Option<String>,
     renew_window: f64,
-    /// How long to wait after a failed renewal, as long as the old ticket does.
+    /// The backoff after a failed renewal, while the old ticket is still valid.
     pause_ms: Millis,
     /// Locked while a KDC is asked.
     tickets: Arc<Mutex<Tickets>>,
@@ -71,7 +71,7 @@ struct Cache {
 
 #[derive(Default)]
 struct Tickets {
-    /// The ticket for the KDC.
+    /// The ticket-granting ticket.
     granting: Option<Credential>,
     /// The tickets for the service, by its hosts.
     services: HashMap<String, Credential>,
@@ -125,8 +125,8 @@ impl Login {
         Ok(InitiatorExchange::new(ticket, now_ms))
     }
 
-    /// Gets a ticket in a task of its own. A connection may give up before a KDC is found that answers, and the next
-    /// connection would begin with the first KDC again.
+    /// Gets a ticket in a separate task. Otherwise a connection could time out before a responsive KDC is found, and
+    /// the next connection would start with the first KDC again.
     fn start(
         self: &Arc<Self>,
         mut tickets: OwnedMutexGuard<Tickets>,
@@ -183,12 +183,13 @@ impl Login {
     }
 
     fn is_fresh(&self, ticket: &Credential, now_ms: Millis) -> bool {
-        let life_ms = ticket.ends_at_ms.saturating_sub(ticket.starts_at_ms);
-        now_ms < ticket.starts_at_ms.saturating_add((life_ms as f64 * self.renew_window) as Millis)
+        let lifetime_ms = ticket.ends_at_ms.saturating_sub(ticket.starts_at_ms);
+        now_ms
+            < ticket.starts_at_ms.saturating_add((lifetime_ms as f64 * self.renew_window) as Millis)
     }
 
-    /// Sees to it that there is a ticket for the KDC. One that will end soon is used as long as no new one is to be
-    /// had.
+    /// Ensures that there is a ticket-granting ticket. One that expires soon stays in use while no new one can be
+    /// obtained.
     async fn refresh(&self, tickets: &mut Tickets, now_ms: Millis) -> Result<(), String> {
         let is_usable = tickets.granting.as_ref().is_some_and(|ticket| now_ms < ticket.ends_at_ms);
         let is_fresh =
@@ -231,7 +232,7 @@ impl Login {
         encryptions.dedup();
         let granting = Principal::ticket_granting(&user.realm, &user.realm);
         let ends_at_ms = now_ms + LIFETIME_MS;
-        let wish = Wish {
+        let wanted = TicketRequest {
             client: user,
             server: &granting,
             encryptions: &encryptions,
@@ -239,15 +240,15 @@ impl Login {
             is_renewal: false,
         };
         let failed = |cause: String| format!("{user} cannot log in: {cause}");
-        let unproven = wish.login(None, now_ms);
+        let unproven = wanted.login(None, now_ms);
         let of_kdc = match self.ask(&user.realm, &unproven, &keys).await.map_err(failed)? {
             Ok(ticket) => return Ok(ticket),
             Err(refusal) if refusal.code == Refusal::PROOF_REQUIRED => refusal.encryptions,
             Err(refusal) => return Err(failed(refusal.to_string())),
         };
-        // A keytab may have types that the account has not. One attempt only: wrong proofs lock accounts.
+        // A keytab may have key types that the account lacks. Try only once: failed pre-authentications lock accounts.
         let of_type = |number: &i64| keys.iter().find(|key| key.encryption().number() == *number);
-        let proven = wish.login(of_kdc.iter().find_map(of_type).or(keys.first()), now_ms);
+        let proven = wanted.login(of_kdc.iter().find_map(of_type).or(keys.first()), now_ms);
         let reply = self.ask(&user.realm, &proven, &keys).await.map_err(failed)?;
         reply.map_err(|refusal| failed(refusal.to_string()))
     }
@@ -300,7 +301,7 @@ impl Login {
             let (full_name, short) = (self.full_name, host.to_owned());
             let full = blocking::spawn_blocking(move || full_name(&short)).await.ok().flatten();
             let full = full.map(|full| full.trim_end_matches('.').to_ascii_lowercase());
-            // Nobody vouches for the resolver's answers, so they may only add a domain.
+            // DNS responses are not authenticated, so they may only append a domain.
             if let Some(full) = full.filter(|full| full.starts_with(&format!("{host}."))) {
                 hosts.insert(0, full);
             }
@@ -341,7 +342,7 @@ impl Login {
             }
             granting = ticket;
         }
-        Err(format!("no way leads to the realm of {service}"))
+        Err(format!("no trust path leads to the realm of {service}"))
     }
 
     /// Gets a ticket for the KDC of `goal`, or else for that of a later realm on the `way` there.
@@ -374,14 +375,14 @@ impl Login {
         is_renewal: bool,
         now_ms: Millis,
     ) -> Result<Credential, String> {
-        let wish = Wish {
+        let wanted = TicketRequest {
             client: &granting.client,
             server,
             encryptions: &Encryption::ALL,
             ends_at_ms: granting.ends_at_ms,
             is_renewal,
         };
-        let request = wish.ticket(granting, now_ms);
+        let request = wanted.ticket(granting, now_ms);
         let realm = granting.granting_realm().unwrap_or(&granting.server.realm);
         let failed = |cause: String| format!("no ticket for {server}: {cause}");
         let reply =
@@ -414,8 +415,8 @@ impl Source {
             (_, Some(keytab)) => keytab.map(|(user, keytab)| Self::Keytab(user, keytab)),
             (Some(cache), None) => cache.map(Self::Cache),
             (None, None) => {
-                Err("Krb5LoginModule needs useKeyTab=true with keyTab and principal, or \
-                useTicketCache=true: nobody can be asked for a password"
+                Err("Krb5LoginModule needs useKeyTab=true with keyTab and principal, or useTicketCache=true: \
+                     prompting for a password is not supported"
                     .to_owned())
             }
         }

@@ -15,7 +15,7 @@ pub(super) mod usage {
     pub(crate) const AP_REP: u32 = 12;
 }
 
-/// A set-up message of type `number` holds one sequence.
+/// Opens a message with the application tag `number`, which holds one sequence.
 pub(super) fn open(bytes: &[u8], number: u8) -> Result<Reader<'_>> {
     Reader::new(bytes).value(application(number))?.sequence()
 }
@@ -93,7 +93,7 @@ pub(super) fn write_key(key: &Key) -> Vec<u8> {
     ])
 }
 
-/// A ticket as everybody sees it.
+/// A ticket as it is sent, with its content still encrypted.
 #[derive(Debug)]
 pub(super) struct Ticket<'a> {
     pub(super) server: Principal,
@@ -112,7 +112,7 @@ impl<'a> Ticket<'a> {
     }
 }
 
-/// The part of a ticket for its service alone.
+/// The part of a ticket that is encrypted for its service.
 pub(super) struct TicketContent {
     pub(super) flags: u32,
     pub(super) key: RawKey,
@@ -216,7 +216,7 @@ pub(super) struct ApReq<'a> {
 impl<'a> ApReq<'a> {
     /// The ticket is encrypted with the key of another ticket.
     pub(super) const USE_SESSION_KEY: u32 = 1 << (31 - 1);
-    /// The service is to prove that it has the ticket's key.
+    /// The client asks for mutual authentication.
     pub(super) const MUTUAL: u32 = 1 << (31 - 2);
 
     pub(super) fn read(bytes: &'a [u8]) -> Result<Self> {

@@ -49,8 +49,8 @@ pub use login::Login;
 
 /// The text of a setting by its name in Kafka. The caller has resolved the prefixes of listeners.
 ///
-/// Three names are no keys of Kafka but switches of the Java VM: `java.security.krb5.conf`,
-/// `java.security.krb5.realm` and `java.security.krb5.kdc`. Where there is no such setting, `KAFKA_OPTS` is asked.
+/// Three names are Java system properties rather than Kafka settings: `java.security.krb5.conf`,
+/// `java.security.krb5.realm` and `java.security.krb5.kdc`. If they are not set, they are looked up in `KAFKA_OPTS`.
 pub type Lookup<'a> = &'a dyn Fn(&str) -> Option<String>;
 
 /// The options of `Krb5LoginModule` in JAAS configuration.

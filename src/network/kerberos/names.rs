@@ -38,7 +38,8 @@ struct Substitution {
 }
 
 impl Substitution {
-    /// None where Java throws: a number that is no group is an error, if anything is to be replaced.
+    /// Applies the substitution. None where Java throws: when the replacement is used and refers to a group that does
+    /// not exist.
     fn apply(&self, text: &str) -> Option<String> {
         let replaced = self.from.replace(text, &self.to, self.is_repeated)?;
         let mut groups = self.to.match_indices('$').filter_map(|(at, _)| {

@@ -16,7 +16,7 @@ pub(super) struct Principal {
 }
 
 impl Principal {
-    /// Reads `kafka/host@REALM`. A backslash takes the meaning from the character behind it.
+    /// Parses `kafka/host@REALM`. A backslash escapes the next character.
     pub(super) fn parse(
         text: &str,
         default_realm: Option<&str>,
@@ -41,7 +41,7 @@ impl Principal {
             )
         })?;
         if realm.is_empty() || parts.iter().any(String::is_empty) {
-            return Err(format!("{text} is no Kerberos principal"));
+            return Err(format!("{text} is not a Kerberos principal"));
         }
         Ok(Self { parts, realm })
     }
@@ -56,7 +56,7 @@ impl Principal {
         Self::service("krbtgt", realm, of_realm)
     }
 
-    /// Reads the name of a message, whose realm stands beside it.
+    /// Reads a principal name from a message, which has the realm in a separate field.
     pub(super) fn read(mut name: Reader<'_>, realm: String) -> Result<Self> {
         let mut fields = name.sequence()?;
         fields.field(0)?.integer()?;
@@ -73,7 +73,8 @@ impl Principal {
         self.write_as(if self.parts.len() == 2 { SERVICE } else { USER })
     }
 
-    /// The same for a login. There a node is a user too, and Active Directory looks names up by their type.
+    /// Writes the name with the type of a user, for a login. There a node is a user too, and Active Directory looks
+    /// names up by their type.
     pub(super) fn write_as_user(&self) -> Vec<u8> {
         self.write_as(USER)
     }

@@ -1,7 +1,8 @@
-//! The requests that a service has seen. An eavesdropper could send one again, as long as its time is accepted.
+//! The replay cache: the requests that a service has seen. An eavesdropper could replay one for as long as its
+//! timestamp is accepted.
 //!
-//! A request is remembered until no clock would accept its time. Only clients with a valid ticket get into this memory.
-//! It is bounded, and so is the part of one client: who exceeds it is refused, and nobody else.
+//! A request is remembered until no clock would accept its timestamp. Only clients with a valid ticket get entries. The
+//! cache is bounded, and so is each client's share: a client that exceeds it is refused, and no other.
 
 use std::collections::{BTreeSet, HashMap, HashSet};
 
@@ -9,9 +10,9 @@ use sha2::{Digest, Sha256};
 
 use vltava_protocol::types::Millis;
 
-/// The requests of all clients that are remembered.
+/// The most requests that are remembered in total.
 const REQUESTS_MAX: usize = 500_000;
-/// The requests of one client that are remembered.
+/// The most requests that are remembered for one client.
 const CLIENT_REQUESTS_MAX: u32 = 100_000;
 
 type Fingerprint = [u8; 16];
@@ -30,8 +31,8 @@ pub(super) enum Refusal {
 #[derive(Default, Debug)]
 pub(super) struct Replays {
     seen: HashSet<Fingerprint>,
-    /// When each request may be forgotten, and its client. Sorted, because a clock that was ahead for a while would
-    /// otherwise keep all later requests as long as its own.
+    /// The expiry time and client of each request. Sorted by time, or entries from a clock that was briefly ahead would
+    /// delay the expiry of all later ones.
     order: BTreeSet<(Millis, Fingerprint, Fingerprint)>,
     by_client: HashMap<Fingerprint, u32>,
 }
@@ -92,7 +93,7 @@ mod tests {
     }
 
     #[test]
-    fn a_clock_that_was_ahead_keeps_no_later_requests() {
+    fn a_clock_that_was_ahead_does_not_delay_later_expiries() {
         let mut replays = Replays::default();
         assert_eq!(replays.check("alice", b"1", 1_000_000, 10), Ok(()));
         assert_eq!(replays.check("alice", b"2", 0, 10), Ok(()));

@@ -27,7 +27,7 @@ fn bytes(digits: &str) -> Vec<u8> {
     (0..digits.len()).step_by(2).map(digit).collect()
 }
 
-/// The lines of a recording: a word and what belongs to it.
+/// The lines of a recording, each as a keyword and its value.
 fn lines(text: &str) -> impl Iterator<Item = (&str, &str)> {
     text.lines().filter_map(|line| line.split_once(' ')).filter(|(word, _)| *word != "#")
 }
@@ -62,7 +62,7 @@ fn options(keytab: &str) -> Options {
     options.map(|(name, value)| (name.to_owned(), value.to_owned())).into()
 }
 
-/// No file of the system has an influence on a test.
+/// Settings that keep the system's files from affecting a test.
 fn settings(key: &str) -> Option<String> {
     match key {
         "java.security.krb5.realm" => Some("TEST.VLTAVA".to_owned()),

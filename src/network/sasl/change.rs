@@ -3,9 +3,8 @@
 use super::jaas::{self, Module, Side};
 use super::{Mechanism, PLAIN_MODULE};
 
-/// Refuses `new` in the place of `old`, both texts of `sasl.jaas.config`: if it cannot be read; and on a listener that
-/// nodes use among themselves (`is_for_nodes`) also if nodes with the one and nodes with the other could not log in to
-/// each other by PLAIN. An error has no secret.
+/// Checks a change of `sasl.jaas.config` from `old` to `new`. Fails if `new` cannot be parsed or, on an inter-node
+/// listener (`is_for_nodes`), if old and new nodes could not log in to each other by PLAIN. Errors contain no secrets.
 pub fn check_change(
     mechanism: Mechanism,
     old: Option<&str>,
@@ -23,7 +22,7 @@ pub fn check_change(
     }
     let old = old.and_then(|old| read(old).ok()).unwrap_or_default();
     let (Some(old), Some(new)) = (plain(&old), plain(&new)) else { return Ok(()) };
-    // Nothing is lost where the nodes could not log in before.
+    // The change does no harm if the nodes could not log in before either.
     if !admits(old, old) || admits(new, old) && admits(old, new) {
         return Ok(());
     }

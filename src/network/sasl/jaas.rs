@@ -4,7 +4,7 @@
 //! The text is full of passwords. An error names only what cannot be a part of one: the name of a known option, or the
 //! first login module and its flag, which stand before every password.
 //!
-//! `${NAME}` in a JAAS file stands for the switch `-DNAME=…` of the Java VM. Without such a switch it stays as it is.
+//! `${NAME}` in a JAAS file is replaced by the Java system property `-DNAME=…`, or left as it is if that is not set.
 
 use std::collections::BTreeMap;
 use std::iter::Peekable;
@@ -17,7 +17,7 @@ use super::{
 use vltava_config::java_switch;
 use vltava_protocol::encoding;
 
-/// The login modules that there are.
+/// The supported login modules.
 const MODULES: [&str; 4] = [PLAIN_MODULE, SCRAM_MODULE, OAUTHBEARER_MODULE, KERBEROS_MODULE];
 
 /// A login module with its options.
@@ -46,7 +46,7 @@ const OPTIONS: [&str; 14] = [
     "scope",
 ];
 
-/// The owner of a section of a JAAS file.
+/// The side that a section of a JAAS file configures.
 #[derive(Clone, Copy, PartialEq)]
 pub(super) enum Side {
     /// A node: its listeners, and its own connections to those of others.
@@ -83,7 +83,7 @@ pub(super) fn load(
         None => load_file(mechanism, settings, side)?,
     };
     match modules.iter().position(|module| !MODULES.contains(&&*module.class)) {
-        // The name is not shown: a quote too many makes a module of a password.
+        // The name is not shown: with a stray quote, a password can be parsed as a module name.
         Some(at) => {
             Err(format!("No LoginModule found for number {} of {}", at + 1, mechanism.name()))
         }
@@ -139,7 +139,7 @@ fn load_file(
     ))
 }
 
-/// The path in the switch that names the JAAS file. It may be a `file:` address, and have `=` before it.
+/// The path in the system property that names the JAAS file. It may be a `file:` URL, and may start with `=`.
 fn path_of(named: &str) -> String {
     let named = expanded(named.strip_prefix('=').unwrap_or(named), &property);
     match named.strip_prefix("file:") {
@@ -148,7 +148,7 @@ fn path_of(named: &str) -> String {
     }
 }
 
-/// A property of the Java VM: a switch, or one of those that name folders.
+/// A Java system property: one given with `-D`, or a built-in one that names a folder.
 fn property(name: &str) -> Option<String> {
     java_switch(name).or_else(|| match name {
         "/" | "file.separator" => Some("/".to_owned()),
@@ -222,7 +222,7 @@ impl<'a> Tokens<'a> {
         }
     }
 
-    /// A number has no text in Java. `-` alone is a sign.
+    /// Reads a number, which has no text in Java's tokenizer. A lone `-` is a symbol.
     fn number(&mut self, first: char) -> Token {
         let is_digit = |c: &char| c.is_ascii_digit() || *c == '.';
         if first == '-' && !self.rest.peek().is_some_and(is_digit) {
@@ -315,7 +315,7 @@ fn shown(key: Option<&str>, number: usize) -> String {
     }
 }
 
-/// Whether `key` has the form of `user_NAME`. A password with a quote too many may leave anything as a key.
+/// Whether `key` has the form `user_NAME`. With a stray quote, any part of a password may be parsed as a key.
 fn is_user(key: &str) -> bool {
     key.strip_prefix("user_").is_some_and(|name| {
         !name.is_empty()
@@ -365,8 +365,8 @@ fn module(class: Token, tokens: &mut Tokens<'_>, is_first: bool) -> Result<Modul
     Ok(Module { class, options })
 }
 
-/// The login modules of the section of a JAAS file that has the first of `names` which the file knows. As
-/// in Java, an empty section is none.
+/// The login modules of the first section in `names` that a JAAS file has. As in Java, an empty section counts as
+/// missing.
 pub(super) fn parse_file(text: &str, names: &[String]) -> Result<Option<Vec<Module>>, String> {
     let mut tokens = Tokens::new(text, true);
     let mut sections = BTreeMap::new();
@@ -440,7 +440,7 @@ mod tests {
     }
 
     #[test]
-    fn mistakes_are_kafkas_mistakes() {
+    fn syntax_errors_match_kafkas() {
         let unfinished = "JAAS config entry not terminated by semi-colon";
         for (text, expected) in [
             ("", unfinished),
@@ -474,7 +474,7 @@ mod tests {
 
     #[test]
     fn errors_show_no_passwords() {
-        // Each text has a quote too few or too many, and the secret lies open.
+        // Each text has a missing or stray quote, which leaves the secret unquoted.
         for text in [
             "password=\"a\"secret\";",
             "password=\"a\nsecret\";",
@@ -490,7 +490,7 @@ mod tests {
     }
 
     #[test]
-    fn switches_of_java_stand_in_values() {
+    fn java_properties_are_expanded_in_values() {
         let property = |name: &str| (name == "secret").then(|| "word".to_owned());
         assert_eq!(expanded("a${secret}$b${other}${secret}${", &property), "aword$b${other}word${");
     }

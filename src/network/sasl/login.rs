@@ -18,7 +18,7 @@ pub struct Login {
     proof: Proof,
 }
 
-/// The proof of a client's name.
+/// The credentials by which a client authenticates.
 enum Proof {
     Password {
         user: String,
@@ -43,7 +43,7 @@ impl Login {
         Ok(Self { mechanism, proof: proof? })
     }
 
-    /// The name that goes with a password. The id of a delegation token is none.
+    /// The user name of a password login; none for a delegation token.
     pub fn password_user(&self) -> Option<&str> {
         match &self.proof {
             Proof::Password { user, is_token: false, .. } => Some(user),
@@ -139,13 +139,13 @@ impl ClientExchange {
         })
     }
 
-    /// The answer to the server's message. None: the exchange is complete, and the server is the right one if the
-    /// mechanism can tell.
+    /// The reply to the server's message. None when the exchange is complete; the server is then authenticated too, if
+    /// the mechanism supports that.
     pub fn step(&mut self, challenge: &[u8]) -> Result<Option<Vec<u8>>, String> {
         match &mut self.0 {
             State::Plain(_) => Ok(None),
             State::Scram(scram) => scram.step(challenge),
-            // A message of the server is an error. It tells the error again when it has got this answer.
+            // Any message from the server is an error. The server reports it again once the client has acknowledged it.
             State::OAuth(_) => Ok((!challenge.is_empty()).then(|| UNDERSTOOD.to_vec())),
             State::Kerberos(kerberos) => kerberos.step(challenge),
         }

@@ -4,21 +4,21 @@
 //! A [`Server`] has the mechanisms of a listener, and an [`Exchange`] is one client's attempt. A [`Login`] is the
 //! client's side; it makes a [`ClientExchange`] for each connection.
 //!
-//! An outsider cannot learn which users exist: for each of them the messages have the same form, the steps and the work
-//! are the same, and so is the error. A secret appears in no error and in no log.
+//! An outsider cannot learn which users exist: the messages, steps, work and error are the same for every name. No
+//! secret appears in an error or in the log.
 //!
 //! The crate `sasl` does the client's side of PLAIN and SCRAM. Its server's side is not used, because it
 //!
 //! * needs the salted password, where Kafka stores only the keys that follow from it;
 //! * refuses clients that do not know channel binding (`n,,`), which all of Kafka's clients are;
-//! * compares proofs in a time that depends on them, and tells unknown users from wrong passwords.
+//! * does not compare proofs in constant time, and reveals whether the user or the password was wrong.
 
 mod change;
 mod jaas;
 mod login;
 pub(crate) mod oauth;
 mod plain;
-// SCRAM, and the keys that the metadata have for its users.
+// SCRAM, and the user keys that are stored in the metadata.
 pub mod scram;
 #[cfg(test)]
 mod tests;
@@ -40,10 +40,10 @@ const OAUTHBEARER_MODULE: &str =
     "org.apache.kafka.common.security.oauthbearer.OAuthBearerLoginModule";
 const KERBEROS_MODULE: &str = "com.sun.security.auth.module.Krb5LoginModule";
 
-/// The longest cause of a failed login in the log, in letters. A stranger may have chosen most of it.
+/// The longest cause of a failed login in the log, in characters. An unauthenticated client may have chosen most of it.
 const LOGGED_MAX: usize = 1_000;
 
-/// Told to a client that wants to act for somebody else.
+/// The error for a client that asks to act as another user.
 const OTHER_AUTHORIZATION_ID: &str =
     "Authentication failed: Client requested an authorization id that is different from username";
 
@@ -104,8 +104,8 @@ impl From<scram::Mechanism> for Mechanism {
 
 /// The text of a setting for a mechanism. The caller resolves the prefixes of listeners and mechanisms as Kafka does.
 ///
-/// Some names are no keys of Kafka: [`LISTENER`], [`ALLOWED_URLS`], and [`JAAS_FILE`], [`JAVA_ALLOWED_URLS`] and
-/// [`JAVA_ALLOWED_FILES`], which are switches of the Java VM.
+/// Some names are not Kafka settings: [`LISTENER`], [`ALLOWED_URLS`], and the Java system properties [`JAAS_FILE`],
+/// [`JAVA_ALLOWED_URLS`] and [`JAVA_ALLOWED_FILES`].
 pub type Lookup<'a> = &'a dyn Fn(Mechanism, &str) -> Option<String>;
 
 /// The setting with the listener's name in lower case, which a section of a JAAS file may begin with.
@@ -113,17 +113,17 @@ pub const LISTENER: &str = "listener.name";
 
 /// The setting with the addresses that OAUTHBEARER may read keys and tokens from, with commas between them.
 pub const ALLOWED_URLS: &str = "sasl.oauthbearer.allowed.urls";
-/// The same list in Kafka, where it is a switch of the Java VM.
+/// Kafka's name for [`ALLOWED_URLS`], where it is a Java system property.
 pub const JAVA_ALLOWED_URLS: &str = "org.apache.kafka.sasl.oauthbearer.allowed.urls";
-/// The files that clients may read for their assertions in Kafka.
+/// Kafka's list of the files that clients may read for their assertions.
 pub const JAVA_ALLOWED_FILES: &str = "org.apache.kafka.sasl.oauthbearer.allowed.files";
 
 /// The parts of the cluster's metadata that authentication needs.
 pub trait Users {
     /// The credential of a user.
     fn scram(&self, mechanism: Mechanism, user: &str) -> Option<ScramCredential>;
-    /// The credential of any user, the same one on all brokers and for as long as possible. The answers to unknown
-    /// users resemble it.
+    /// The credential of an arbitrary user, the same on all brokers and stable over time. The fake responses for
+    /// unknown users imitate it.
     fn any_scram(&self, mechanism: Mechanism) -> Option<ScramCredential>;
     /// The delegation token with this id.
     fn token(&self, token_id: &str) -> Option<Token>;
@@ -134,7 +134,7 @@ pub trait Users {
 pub struct Token {
     /// The principal that it stands for, such as `User:alice`.
     pub owner: String,
-    /// The time at which it ends.
+    /// The time at which it expires.
     pub expires_at_ms: Millis,
 }
 
@@ -143,7 +143,7 @@ pub struct Token {
 pub struct Identity {
     /// The principal, such as `User:alice`.
     pub principal: String,
-    /// The time at which the credential ends, and the session with it.
+    /// The time at which the credential expires, and the session with it.
     pub expires_at_ms: Option<Millis>,
     /// The id of the delegation token that was used.
     pub by_token: Option<String>,
@@ -155,11 +155,11 @@ impl Identity {
     }
 }
 
-/// The end of an exchange without success.
+/// A failed authentication.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct Failure {
-    /// Whether the client should try again. As in Kafka, it gets no answer then, only the end of the connection: an
-    /// answer would mean that its credentials are wrong.
+    /// Whether the client should retry. As in Kafka, the connection is then closed without a response, because an error
+    /// response would mean that the credentials are wrong.
     pub is_temporary: bool,
     /// Kafka's text for the client, which tells an outsider nothing.
     pub told: String,
@@ -212,7 +212,7 @@ pub struct Server {
     kerberos: Option<kerberos::Acceptor>,
 }
 
-/// The Java classes that check users in Kafka, where no other one is named.
+/// Kafka's default callback handler classes.
 const HANDLERS: [&str; 3] = [
     "org.apache.kafka.common.security.authenticator.SaslServerCallbackHandler",
     "org.apache.kafka.common.security.plain.internals.PlainServerCallbackHandler",
@@ -230,7 +230,7 @@ impl Server {
                 continue;
             }
             let class = settings(mechanism, "sasl.server.callback.handler.class");
-            // A class for tokens may be set without the prefix of its mechanism, and is not meant for the others.
+            // An OAUTHBEARER class may be set without its mechanism's prefix; the other mechanisms ignore it.
             let is_known =
                 |class: &str| HANDLERS.contains(&class) || class.starts_with(oauth::PACKAGE);
             if let Some(class) = class.filter(|class| !is_known(class)) {
@@ -262,7 +262,7 @@ impl Server {
         })
     }
 
-    /// Fetches the keys of OAUTHBEARER if they come from another server and it is time to. Call it every few seconds.
+    /// Fetches the OAUTHBEARER keys if they come from a server and a refresh is due. Call it every few seconds.
     pub async fn refresh(&self) {
         if let Some(validator) = &self.oauth {
             validator.refresh().await;
@@ -306,14 +306,14 @@ enum State {
     ScramFirst(scram::Mechanism, Arc<scram::server::Keys>),
     ScramLast(scram::Mechanism, Box<scram::server::Begun>),
     OAuth(Arc<oauth::Validator>),
-    /// The client has got the error, and answers once more.
+    /// The client has received the error, and must acknowledge it.
     OAuthRefused(Refusal),
     Kerberos(Box<kerberos::AcceptorExchange>),
     Over,
 }
 
 impl Exchange {
-    /// The same exchange for a client that is authenticated already (KIP-368). Only the texts differ.
+    /// Marks the exchange as a re-authentication (KIP-368). Only the error messages differ.
     pub fn again(self) -> Self {
         Self { is_again: true, ..self }
     }

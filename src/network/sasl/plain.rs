@@ -44,7 +44,7 @@ impl Accounts {
     /// The answer to the only message: `[authorization id] NUL user NUL password`.
     pub(super) fn check(&self, message: &[u8]) -> Result<Identity, Refusal> {
         let text = String::from_utf8_lossy(message);
-        // More than four parts are told apart by nobody.
+        // Any number of parts above four is reported as four.
         let parts: Vec<&str> = text.splitn(5, '\0').take(4).collect();
         let [asked, user, password] = parts[..] else {
             let count = parts.len();
@@ -79,7 +79,7 @@ mod tests {
 
     /// CVE-2021-38153: a comparison that ends at the first difference tells how much of a guess is right.
     #[test]
-    fn the_digest_of_a_nearly_right_password_is_another() {
+    fn a_nearly_right_password_has_a_different_digest() {
         let right = "a".repeat(32);
         let module = Module {
             class: PLAIN_MODULE.to_owned(),

@@ -188,7 +188,7 @@ async fn tokens_stand_for_their_owners() {
     assert!(begun.is_refused());
 }
 
-/// CVE-2017-12610: nobody acts for somebody else (`bob` here, and in the next test).
+/// CVE-2017-12610: no user may act as another (`bob` here, and in the next test).
 #[test]
 fn plain_answers_with_kafkas_messages() {
     const ID: &str = OTHER_AUTHORIZATION_ID;
@@ -354,7 +354,7 @@ async fn a_node_logs_in_by_the_section_of_its_listener() {
     }
 }
 
-/// Cut, with a flipped bit, and with a part of it twice.
+/// Damaged variants of a message: truncated, with a flipped bit, and with a part repeated.
 fn damaged(message: &[u8], at: usize) -> [Vec<u8>; 4] {
     let mut damaged = [(); 4].map(|()| message.to_vec());
     damaged[0].truncate(at);
@@ -366,7 +366,7 @@ fn damaged(message: &[u8], at: usize) -> [Vec<u8>; 4] {
 
 #[tokio::test]
 async fn damaged_messages_let_nobody_in() {
-    // The server draws the same numbers in each run, so that the client's messages can be said again.
+    // The server draws the same random numbers in each run, so that the client's messages can be replayed.
     let seed = || vltava_protocol::random::seed_thread(7);
     let server = plain_server();
     for mechanism in MECHANISMS {

@@ -126,7 +126,7 @@ pub fn cause(error: &io::Error) -> Cause {
     }
 }
 
-/// The same as a sentence, with the names and times that matter.
+/// Why a handshake has failed, as a sentence with the relevant names and times.
 pub fn explain(error: &io::Error) -> String {
     let Some(tls) = tls_error(error) else {
         return match cause(error) {

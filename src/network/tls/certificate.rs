@@ -1,4 +1,4 @@
-//! The parts of an X.509 certificate that this module decides by.
+//! The parts of an X.509 certificate that this module checks.
 
 use std::collections::BTreeSet;
 
@@ -16,7 +16,7 @@ pub(super) mod extension {
     pub(crate) const POLICY_CONSTRAINTS: &[u8] = &[0x55, 0x1d, 36];
     pub(crate) const EXTENDED_KEY_USAGE: &[u8] = &[0x55, 0x1d, 37];
     pub(crate) const INHIBIT_ANY_POLICY: &[u8] = &[0x55, 0x1d, 54];
-    /// It only says where revocation lists are; they come from `ssl.crl.location`.
+    /// The CRL distribution points. Unused: revocation lists come from `ssl.crl.location`.
     const DISTRIBUTION_POINTS: &[u8] = &[0x55, 0x1d, 31];
 
     pub(super) const UNDERSTOOD: [&[u8]; 10] = [
@@ -161,7 +161,7 @@ impl<'a> Certificate<'a> {
             && self.allows(SIGNS_CERTIFICATES)
     }
 
-    /// How many authorities may stand between this one and a peer; none if it sets no limit.
+    /// The path length constraint: the most authorities between this one and a peer; none without a limit.
     pub(super) fn authorities_below_max(&self) -> Option<usize> {
         let limit = self.basic_constraints()?.find(|part| part.tag == der::INTEGER)?;
         Some(limit.number().map_or(0, |limit| limit as usize))
@@ -172,7 +172,7 @@ impl<'a> Certificate<'a> {
         Name::of(&self.issuer) == Name::of(&self.subject)
     }
 
-    /// Refuses extensions that might hide a limit: damaged ones, doubled ones, and unknown critical ones.
+    /// Refuses extensions that might hide a constraint: damaged, duplicate, and unknown critical ones.
     pub(super) fn check_extensions(&self) -> Result<(), String> {
         let damaged = || "has a damaged extension".to_owned();
         let (mut all, mut seen) = (self.extensions.clone(), BTreeSet::new());
@@ -199,7 +199,7 @@ impl<'a> Certificate<'a> {
         )
     }
 
-    /// The names beside the subject.
+    /// The subject alternative names.
     pub(super) fn alternative_names(&self) -> impl Iterator<Item = AlternativeName<'a>> {
         let list = self
             .extension(extension::ALTERNATIVE_NAMES)
@@ -213,7 +213,7 @@ impl<'a> Certificate<'a> {
     }
 }
 
-/// A name beside the subject.
+/// A subject alternative name.
 #[derive(Clone, Copy, Debug)]
 pub(super) struct AlternativeName<'a>(pub(super) Element<'a>);
 

@@ -52,13 +52,13 @@ impl Client {
         Ok(Self { settings, clock, checks_names, current })
     }
 
-    /// The current configuration. Take it anew for each connection.
+    /// The current configuration. Call this again for each connection.
     pub fn config(&self) -> Arc<ClientConfig> {
         self.current.load().config.clone()
     }
 
-    /// Reads the files again if one has another content, and says whether that was so. On an error everything stays as
-    /// it was. This waits for disks.
+    /// Reloads the files if any has changed, and returns whether one had. On an error nothing changes. Does blocking
+    /// file I/O.
     pub fn reload(&self) -> Result<bool, String> {
         if !self.current.load().files.have_changed() {
             return Ok(false);
@@ -92,8 +92,9 @@ impl Loaded {
             Arc::new(Time(clock.clone())),
         );
         let builder = builder.with_protocol_versions(&suites::versions(settings)?);
-        let builder =
-            builder.map_err(|_| "ssl.cipher.suites has none for ssl.enabled.protocols")?;
+        let builder = builder.map_err(
+            |_| "ssl.cipher.suites has no suite for the versions in ssl.enabled.protocols",
+        )?;
         let builder = builder.dangerous();
         let builder =
             builder.with_custom_certificate_verifier(Arc::new(ServerCheck { trust, checks_names }));

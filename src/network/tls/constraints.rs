@@ -1,16 +1,16 @@
 //! Name constraints (RFC 5280, 4.2.1.10): the names that an authority permits and excludes for all below it.
 //!
-//! A limit concerns the names of its own kind alone. Where a name cannot be compared with it, the name is refused.
+//! A constraint applies only to names of its own kind. A name that cannot be compared with it is refused.
 
 use super::certificate::{AlternativeName, Certificate, DIRECTORY, DNS, EMAIL, IP, URI, extension};
 use super::name::{self, Name};
 use vltava_protocol::der::{self, Element, Reader};
 
-/// Comparisons of a name with a limit, for one authority and one certificate.
+/// The most comparisons of names with constraints, for one authority and one certificate.
 const COMPARISONS_MAX: usize = 100_000;
 
-/// Checks the names of `certificate` against the limits of `authority`. `is_host`: the common name stands for a host,
-/// unless there are alternative names of its kind.
+/// Checks the names of `certificate` against the name constraints of `authority`. With `is_host`, the common name
+/// counts as a host name, unless there are alternative names of that kind.
 pub(super) fn check(
     authority: &Certificate<'_>,
     certificate: &Certificate<'_>,
@@ -47,7 +47,7 @@ fn read(value: &[u8]) -> Option<[Vec<Element<'_>>; 2]> {
     for list in Reader::new(value).read(der::SEQUENCE)?.parts()? {
         let at = [der::field(0), der::field(1)].iter().position(|tag| *tag == list.tag)?;
         for subtree in list.parts()? {
-            // Nobody uses the least and the greatest distance from a name; some write the least, which is 0.
+            // A subtree's minimum and maximum are unused in practice; some authorities write the minimum, which is 0.
             match subtree.parts()?[..] {
                 [base] | [base, Element { tag: 0x80, content: [0], .. }] => limits[at].push(base),
                 _ => return None,
@@ -74,8 +74,8 @@ fn names(certificate: &Certificate<'_>, is_host: bool) -> Vec<(u8, Vec<u8>)> {
     names
 }
 
-/// Whether a name is within a limit of its kind; none if that cannot be told. `in_part`: it is enough that one of the
-/// hosts is which a wildcard stands for.
+/// Whether a name is within a constraint of its kind; none if that cannot be decided. With `in_part`, it is enough that
+/// one host matching a wildcard is.
 fn is_within(name: &Element<'_>, limit: &[u8], in_part: bool) -> Option<bool> {
     let text = |bytes: &[u8]| Some(std::str::from_utf8(bytes).ok()?.to_ascii_lowercase());
     Some(match name.tag {
@@ -99,7 +99,7 @@ fn is_within(name: &Element<'_>, limit: &[u8], in_part: bool) -> Option<bool> {
     })
 }
 
-/// `a.test` has itself and all hosts below it, `.a.test` only those below it, and the empty domain all.
+/// `a.test` covers itself and all hosts below it, `.a.test` only the hosts below it, and the empty domain everything.
 fn is_in_domain(host: &str, domain: &str, in_part: bool) -> bool {
     let mut labels = host.trim_end_matches('.').rsplit('.');
     let mut wanted = domain.rsplit('.').filter(|label| !label.is_empty());

@@ -9,7 +9,7 @@ use rustls::pki_types::{IpAddr, ServerName};
 use super::certificate::Certificate;
 use super::name;
 
-/// An error says for what the certificate was made.
+/// Checks that the certificate is valid for `host`. The error lists the names that it is valid for.
 pub(super) fn check(certificate: &Certificate<'_>, host: &ServerName<'_>) -> Result<(), String> {
     let names = || certificate.alternative_names();
     let fits = match host {

@@ -108,7 +108,7 @@ impl Identities {
 }
 
 impl ResolvesServerCert for Identities {
-    /// Some certificate is always better than none: rustls then finds out, and says, what the two sides lack.
+    /// Falls back to the first certificate, so that rustls detects and reports the mismatch.
     fn resolve(&self, hello: ClientHello<'_>) -> Option<Arc<CertifiedKey>> {
         let first = || self.0.first().map(|identity| &identity.key);
         self.choose(hello.signature_schemes()).next().or_else(first).cloned()
@@ -138,7 +138,7 @@ impl ResolvesClientCert for Identities {
     }
 }
 
-/// The key with its certificate first, and behind it those that lead to an authority.
+/// The key with its chain: its own certificate first, then those that lead to an authority.
 fn certified(entry: KeyEntry) -> Result<CertifiedKey, String> {
     let mut pool = entry.certificates;
     let (at, key) = own_certificate(&entry.key, &pool)?;
@@ -148,7 +148,7 @@ fn certified(entry: KeyEntry) -> Result<CertifiedKey, String> {
         let is_issuer = |bytes: &CertificateDer<'_>| {
             Certificate::read(bytes).is_some_and(|one| Name::of(&one.subject) == issuer)
         };
-        // An authority's new key is signed by its old one, under the same name.
+        // Self-issued does not imply root: an authority's new key is signed by its old one, under the same name.
         let is_root = last.is_self_issued() && last.signed.is_by(last.public_key.whole);
         let Some(at) = pool.iter().position(is_issuer).filter(|_| !is_root) else { break };
         chain.push(pool.remove(at));
@@ -156,7 +156,7 @@ fn certified(entry: KeyEntry) -> Result<CertifiedKey, String> {
     Ok(CertifiedKey::new(chain, key))
 }
 
-/// The place of the key's own certificate among some, and the key, ready to sign.
+/// The index of the key's own certificate in a list, and the signing key.
 fn own_certificate(
     key: &PrivateKeyDer<'_>,
     certificates: &[CertificateDer<'_>],

@@ -1,4 +1,5 @@
-//! The trust store of the switch `javax.net.ssl.trustStore`. In Java it counts wherever no setting names another.
+//! The trust store named by the system property `javax.net.ssl.trustStore`. Java uses it wherever no setting names
+//! another.
 
 use std::path::Path;
 
@@ -9,14 +10,16 @@ use super::{Lookup, store};
 
 const SWITCH: &str = "javax.net.ssl.trustStore";
 
-/// The certificates of that store. None without the switch, and, as in Java, if there is no such file.
+/// The certificates of that store. None if the property is not set or, as in Java, the file is missing.
 pub(super) fn trusted(
     switch: Lookup<'_>,
     files: &mut Files,
 ) -> Result<Option<Vec<CertificateDer<'static>>>, String> {
     let Some(path) = switch(SWITCH) else { return Ok(None) };
     if !Path::new(&path).is_file() {
-        tracing::warn!("-D{SWITCH}={path} is no file: the system's authorities are trusted");
+        tracing::warn!(
+            "-D{SWITCH}={path} is not a file; trusting the system's authorities instead"
+        );
         return Ok(None);
     }
     let settings = Settings::new(&|key| match key {

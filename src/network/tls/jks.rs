@@ -1,4 +1,5 @@
-//! Java's first key store, which begins with `fe ed fe ed`. Its keys are protected by a scheme of its own.
+//! JKS, Java's original key store format, which begins with `fe ed fe ed`. Its keys are protected by a proprietary
+//! scheme.
 
 use ring::digest::{Context, SHA1_FOR_LEGACY_USE_ONLY, digest};
 use rustls::pki_types::{CertificateDer, PrivatePkcs8KeyDer};
@@ -11,7 +12,7 @@ pub(super) const MAGIC: [u8; 4] = [0xfe, 0xed, 0xfe, 0xed];
 const KEY: u32 = 1;
 const CERTIFICATE: u32 = 2;
 /// Java adds these words to the password before it signs a store.
-const SEASONING: &[u8] = b"Mighty Aphrodite";
+const INTEGRITY_SALT: &[u8] = b"Mighty Aphrodite";
 const PROTECTED_KEY: &[u8] = &[0x2b, 6, 1, 4, 1, 0x2a, 2, 17, 1, 1];
 const HASH: usize = 20;
 
@@ -23,7 +24,7 @@ pub(super) fn read(bytes: &[u8], password: Option<&str>, keys: Keys<'_>) -> Resu
     if let Some(password) = password {
         let mut context = Context::new(&SHA1_FOR_LEGACY_USE_ONLY);
         context.update(&utf16(password));
-        context.update(SEASONING);
+        context.update(INTEGRITY_SALT);
         context.update(body);
         if context.finish().as_ref() != check {
             return Err("the password of the key store is wrong, or the file is damaged".to_owned());

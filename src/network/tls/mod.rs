@@ -6,7 +6,7 @@
 //!
 //! Invariants:
 //! * No error, log line or `Debug` text has a secret.
-//! * Bytes from a peer never cause a panic, and cost no more memory than they have.
+//! * Bytes from a peer never cause a panic, and use no more memory than their own size.
 //! * A file that cannot be read leaves the configuration as it was.
 
 mod cause;

@@ -1,5 +1,5 @@
-//! Names of certificates' subjects, as text. Access rules of Kafka's users have them as Java's `X500Principal.getName`
-//! writes them: `CN=orders,OU=Shop,C=CZ`, the last part of the certificate first.
+//! Certificate subject names as text. Kafka's ACLs use the form of Java's `X500Principal.getName`:
+//! `CN=orders,OU=Shop,C=CZ`, with the certificate's last component first.
 
 use std::fmt::Write;
 
@@ -21,11 +21,11 @@ const SHORT_NAMES: [(&[u8], &str); 9] = [
     (&[0x09, 0x92, 0x26, 0x89, 0x93, 0xf2, 0x2c, 0x64, 1, 1], "UID"),
 ];
 
-/// The letters of a name that a message has.
+/// The most characters of a name that a message shows.
 const SHOWN_MAX: usize = 200;
 
-/// A name in the form in which names are compared. As in Java, capitals, further spaces and the kind of string make no
-/// difference: an authority's name is often written otherwise in the certificates that it signs.
+/// A name, normalised for comparison. As in Java, case, extra spaces and the string type are ignored: an authority's
+/// name is often spelled differently in the certificates that it signs.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(super) struct Name(Vec<Vec<Vec<u8>>>);
 
@@ -40,7 +40,7 @@ impl Name {
         Self(parts.collect())
     }
 
-    /// Whether it is `other`, or has further parts.
+    /// Whether this name equals `other`, or extends it with more components.
     pub(super) fn is_below(&self, other: &Self) -> bool {
         self.0.starts_with(&other.0)
     }
@@ -67,7 +67,7 @@ pub(super) fn java_text(name: &Element<'_>) -> Option<String> {
     Some(parts.join(","))
 }
 
-/// The name for a message. A peer has chosen it, so it is kept short and on its line.
+/// The name for use in a message. A peer chose it, so it is shortened and kept on one line.
 pub(super) fn shown(name: &Element<'_>) -> String {
     let text = java_text(name).unwrap_or_else(|| "a name that cannot be read".to_owned());
     let is_long = text.chars().nth(SHOWN_MAX).is_some();
@@ -159,7 +159,7 @@ pub(super) fn mail_addresses<'a>(name: &Element<'a>) -> impl Iterator<Item = &'a
     values(name, MAIL_ADDRESS).map(|value| value.content)
 }
 
-/// The subject's last common name, which stood for the host before certificates had names of hosts.
+/// The subject's last common name, the legacy place for the host name.
 pub(super) fn common_name(name: &Element<'_>) -> Option<String> {
     let value = values(name, COMMON_NAME).last()?;
     match value.tag {

@@ -9,7 +9,8 @@ use ring::{digest, pbkdf2};
 use super::name::numbers;
 use vltava_protocol::der::{self, Element, Reader};
 
-/// More rounds than any program writes; Java has the same limit. Tests do not wait for the numbers in damaged files.
+/// The iteration limit, higher than any program writes, and the same as Java's. It is lower in tests, where damaged
+/// files contain huge counts.
 const ITERATIONS_MAX: u32 = if cfg!(test) { 200_000 } else { 5_000_000 };
 
 const PBES2: &[u8] = &[0x2a, 0x86, 0x48, 0x86, 0xf7, 0x0d, 1, 5, 13];
@@ -88,7 +89,7 @@ pub(super) fn decrypt(
 
 fn unsupported(id: &[u8]) -> String {
     format!(
-        "it is encrypted by the algorithm {}, which is not supported: write it anew by keytool or OpenSSL",
+        "it is encrypted with the unsupported algorithm {}: export it again with keytool or OpenSSL",
         numbers(id)
     )
 }
@@ -98,7 +99,7 @@ pub(super) fn iterations(element: Option<Element<'_>>) -> Result<u32, String> {
     let number = element
         .and_then(|element| element.number())
         .filter(|number| (1..=ITERATIONS_MAX).contains(number));
-    number.ok_or_else(|| format!("the number of iterations is not one of 1 to {ITERATIONS_MAX}"))
+    number.ok_or_else(|| format!("the number of iterations is not between 1 and {ITERATIONS_MAX}"))
 }
 
 fn pbes2(parameters: &Element<'_>, data: &[u8], password: &str) -> Result<Vec<u8>, String> {
@@ -222,7 +223,7 @@ pub(super) fn derive(
             out.truncate(length);
             return out;
         }
-        // Each block of the input grows by the result, repeated, and one.
+        // Adds the repeated result, plus one, to each block of the input.
         for chunk in input.chunks_mut(block) {
             let mut carry = 1_u16;
             for (at, byte) in chunk.iter_mut().enumerate().rev() {

@@ -1,8 +1,8 @@
-//! Checks a path of certificates whose signatures are right (RFC 5280, 6.1): dates, purposes, and the limits that
-//! authorities have set for those below them. `constraints` has the limits of names, and `policies` the policies.
+//! Validates a certificate path whose signatures are correct (RFC 5280, 6.1): dates, purposes, and the constraints that
+//! authorities set. `constraints` checks name constraints, and `policies` the policies.
 //!
-//! As in Java, the purposes of an authority limit nobody, and of a certificate in the trust store only the name and the
-//! key count. But its limits of names hold too, which Java ignores.
+//! As in Java, an authority's extended key usage is not enforced, and only the name and key of a trust anchor count.
+//! Unlike in Java, the anchor's name constraints apply too.
 
 use super::cause::{Cause, Refusal};
 use super::certificate::Certificate;
@@ -18,7 +18,7 @@ const FOR_ANYTHING: &[u8] = &[0x55, 0x1d, 37, 0];
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Peer {
     Server,
-    /// A server whose certificate must be for the name of a host. Only then may its common name stand for one.
+    /// A server whose certificate must match a host name. Only then may its common name count as one.
     NamedServer,
     Client,
 }
@@ -41,7 +41,7 @@ pub(super) fn check(peer: Peer, path: &[Certificate<'_>], now: i64) -> Result<()
     };
     for (at, authority) in between.iter().enumerate() {
         check_alone(authority, now)?;
-        // An authority that only changes its key is no further step.
+        // A self-issued certificate (a key rollover) does not count towards the path length.
         let below = between[at + 1..].iter().filter(|one| !one.is_self_issued()).count();
         if authority.authorities_below_max().is_some_and(|max| below > max) {
             return Err(bad(authority, "does not allow so many authorities below it"));
@@ -60,7 +60,7 @@ pub(super) fn check(peer: Peer, path: &[Certificate<'_>], now: i64) -> Result<()
     policies::check(between, own).map_err(|why| bad(own, why))
 }
 
-/// Checks the dates of a certificate, and that all is understood which must be.
+/// Checks a certificate's dates, and that all its critical extensions are supported.
 fn check_alone(certificate: &Certificate<'_>, now: i64) -> Result<(), Refusal> {
     let refused = |cause: Cause, what: String| {
         Err(Refusal::new(
@@ -74,7 +74,7 @@ fn check_alone(certificate: &Certificate<'_>, now: i64) -> Result<(), Refusal> {
     }
     if now < certificate.not_before {
         let start = time::show(certificate.not_before);
-        return refused(Cause::NotYetValid, format!("is valid from {start} on"));
+        return refused(Cause::NotYetValid, format!("is not valid before {start}"));
     }
     certificate.check_extensions().map_err(|why| bad(certificate, &why))
 }

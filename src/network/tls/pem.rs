@@ -13,7 +13,7 @@ use vltava_protocol::der::{self, Reader};
 const BEGIN: &str = "-----BEGIN ";
 const DASHES: &str = "-----";
 
-/// The bytes between two lines of dashes, and the words in the first.
+/// A PEM section: its label, and the bytes between its BEGIN and END lines.
 pub(super) struct Section<'a> {
     pub(super) label: &'a str,
     pub(super) bytes: Vec<u8>,

@@ -15,7 +15,7 @@ const ENCRYPTED_DATA: &[u8] = &[0x2a, 0x86, 0x48, 0x86, 0xf7, 0x0d, 1, 7, 6];
 /// The kinds of bags; the last number tells which.
 const BAG: &[u8] = &[0x2a, 0x86, 0x48, 0x86, 0xf7, 0x0d, 1, 12, 10, 1];
 const FRIENDLY_NAME: &[u8] = &[0x2a, 0x86, 0x48, 0x86, 0xf7, 0x0d, 1, 9, 20];
-/// Joins a key and its certificate.
+/// The attribute that links a key to its certificate.
 const KEY_ID: &[u8] = &[0x2a, 0x86, 0x48, 0x86, 0xf7, 0x0d, 1, 9, 21];
 /// Java's mark of a trusted certificate.
 const TRUSTED: &[u8] = &[0x60, 0x86, 0x48, 1, 0x86, 0xf9, 0x66, 0xad, 0xca, 0x7b, 1, 1];
@@ -77,7 +77,7 @@ fn content(info: &Element<'_>, password: Option<&str>) -> Result<Vec<u8>, String
     password::decrypt(&algorithm, &data, password)
 }
 
-/// Whether the store's code of authentication fits its bytes and the password.
+/// Whether the store's MAC matches its bytes and the password.
 fn is_intact(mac: &Element<'_>, safe: &[u8], password: &str) -> Result<bool, String> {
     let mut parts = mac.inside();
     let mut info = parts.read(der::SEQUENCE).ok_or(DAMAGED)?.inside();

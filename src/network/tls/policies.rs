@@ -1,5 +1,5 @@
-//! Certificate policies (RFC 5280, 6.1). As in Java no policy is asked for, but an authority may demand that all
-//! certificates of a path have one in common.
+//! Certificate policies (RFC 5280, 6.1). As in Java, no particular policy is required, but an authority may demand that
+//! all certificates of a path share one.
 //!
 //! Only the lowest level of the RFC's tree of policies decides that, so nothing else is kept.
 
@@ -18,7 +18,7 @@ pub(super) fn check(
     match has_policy_or_needs_none(between, own) {
         Some(true) => Ok(()),
         Some(false) => Err("has none of the policies that its authorities demand"),
-        None => Err("has policies that cannot be read, or its authorities have"),
+        None => Err("has unreadable policies, or one of its authorities has"),
     }
 }
 
@@ -45,10 +45,10 @@ fn has_policy_or_needs_none<'a>(
 
 /// The policies on the way down a path. Each method gives none if the certificate cannot be read.
 struct State<'a> {
-    /// The policies that all certificates so far have, by the names that they have for the next one.
+    /// The policies that all certificates so far share, as mapped for the next certificate.
     valid: BTreeSet<&'a [u8]>,
-    /// The certificates that may follow before a policy is required, before policies may not be renamed, and before
-    /// `anyPolicy` stands for nothing.
+    /// How many more certificates may follow before a policy is required, before policy mapping is inhibited, and
+    /// before `anyPolicy` is inhibited.
     until_required: u32,
     until_no_mapping: u32,
     until_no_any: u32,
@@ -74,7 +74,7 @@ impl<'a> State<'a> {
         Some(())
     }
 
-    /// Renames the policies as `authority` says. Where that is not allowed any more, they end.
+    /// Applies the policy mappings of `authority`. If mapping is inhibited, the mapped policies are dropped.
     fn map(&mut self, authority: &Certificate<'a>) -> Option<()> {
         let mut renamed = BTreeSet::new();
         let mut kept = self.valid.clone();
@@ -94,7 +94,7 @@ impl<'a> State<'a> {
         Some(())
     }
 
-    /// Counts a step, and takes the lower limits that `certificate` sets.
+    /// Counts one certificate of the path, and applies any tighter limits that `certificate` sets.
     fn count(&mut self, certificate: &Certificate<'a>, is_step: bool) -> Option<()> {
         for left in [&mut self.until_required, &mut self.until_no_mapping, &mut self.until_no_any] {
             *left = left.saturating_sub(is_step.into());

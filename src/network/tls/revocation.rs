@@ -1,7 +1,7 @@
-//! Revocation lists (`ssl.crl.location`): the certificates that authorities have taken back.
+//! Certificate revocation lists (`ssl.crl.location`).
 //!
-//! A list counts if its authority has signed it. One that should have been replaced by now still counts: a certificate
-//! that is in it stays revoked, and nobody else is kept out because a download has failed. The log warns of it.
+//! A list counts if its authority has signed it. An outdated list still counts, with a warning in the log: its
+//! certificates stay revoked, and a failed download locks nobody else out.
 
 use std::collections::HashSet;
 use std::sync::OnceLock;
@@ -29,7 +29,7 @@ struct List {
     bytes: Vec<u8>,
     issuer: Name,
     serials: HashSet<Vec<u8>>,
-    /// The key that has signed it, as soon as that is known: a large list takes long to check.
+    /// The key that signed the list, cached because a large list is slow to verify.
     signer: OnceLock<Vec<u8>>,
 }
 
@@ -79,7 +79,7 @@ impl Revocations {
         Ok(())
     }
 
-    /// Whether a list in the name of the certificate's issuer has its number. No signature is checked.
+    /// Whether a list that names the certificate's issuer contains its serial number. No signature is checked.
     pub(super) fn mentions(&self, bytes: &[u8]) -> bool {
         let Some(certificate) = self.0.first().and_then(|_| Certificate::read(bytes)) else {
             return false;
@@ -104,10 +104,7 @@ impl List {
     fn read(path: &str, bytes: Vec<u8>) -> Result<(Self, Option<i64>), String> {
         let parsed = Parsed::read(&bytes).ok_or("the revocation list is damaged")?;
         if parsed.is_partial {
-            return Err(
-                "the list has changes only, or is for several authorities, which is not supported"
-                    .to_owned(),
-            );
+            return Err("delta and indirect revocation lists are not supported".to_owned());
         }
         let Parsed { issuer, serials, next, .. } = parsed;
         let (path, issuer) = (path.to_owned(), Name::of(&issuer));

@@ -1,9 +1,8 @@
 //! `ssl.principal.mapping.rules`: short names of users, made from the names in their certificates.
 //!
-//! Rules are separated by commas, and the first that fits counts. `DEFAULT` keeps the whole name.
-//! `RULE:PATTERN/REPLACEMENT/` replaces what a regular expression matches, if it matches the whole name; an `L` or `U`
-//! behind it makes small or capital letters. Within a rule, commas are text, and a backslash takes away the meaning of
-//! a slash.
+//! Rules are separated by commas, and the first match wins. `DEFAULT` keeps the whole name. `RULE:PATTERN/REPLACEMENT/`
+//! applies if the regular expression matches the whole name; a trailing `L` or `U` converts to lower or upper case.
+//! Within a rule, commas are literal, and a backslash escapes a slash.
 
 use std::fmt;
 
@@ -147,7 +146,7 @@ mod tests {
     }
 
     #[test]
-    fn rules_that_are_none() {
+    fn invalid_rules_are_refused() {
         for rules in [
             "DEFAULTS",
             "RULE:a/b",

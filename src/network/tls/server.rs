@@ -44,14 +44,14 @@ pub struct Server {
     current: ArcSwap<Loaded>,
 }
 
-/// The end of a certificate.
+/// The expiry of a certificate.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Ending {
     /// The certificate's subject.
     pub subject: String,
-    /// The time.
+    /// The expiry time.
     pub ends_at_ms: Millis,
-    /// The same for people.
+    /// The expiry time as readable text.
     pub end: String,
 }
 
@@ -60,7 +60,7 @@ struct Loaded {
     identities: Arc<Identities>,
     trust: Arc<Trust>,
     files: Files,
-    /// Another node with the same settings; none on a listener that nodes do not use.
+    /// A TLS client with the same settings, standing in for another node; none on a listener that nodes do not use.
     node: Option<Client>,
 }
 
@@ -70,8 +70,8 @@ impl Server {
         Self::load_at(settings, Clock::System, false)
     }
 
-    /// The same for a listener that nodes use among themselves. As in Kafka, they must be able to connect to each other
-    /// with these settings.
+    /// Like `load`, for an inter-node listener. As in Kafka, nodes must be able to connect to each other with these
+    /// settings.
     pub fn load_for_nodes(settings: Lookup<'_>) -> Result<Self, String> {
         Self::load_at(settings, Clock::System, true)
     }
@@ -89,21 +89,22 @@ impl Server {
         Ok(Self { settings, clock, is_for_nodes, rules, current })
     }
 
-    /// The current configuration. Take it anew for each connection.
+    /// The current configuration. Call this again for each connection.
     pub fn config(&self) -> Arc<ServerConfig> {
         self.current.load().config.clone()
     }
 
-    /// When the node's certificate expires, in seconds since 1970: of several the first.
+    /// When the node's certificate expires, in seconds since 1970; the earliest if there are several.
     pub fn expires_at(&self) -> Option<i64> {
         self.current.load().identities.expire_at()
     }
 
-    /// Reads the files again if one has another content, and says whether that was so. New connections then use the new
-    /// certificates; sessions of before cannot be resumed. On an error everything stays as it was.
+    /// Reloads the files if any has changed, and returns whether one had. New connections then use the new
+    /// certificates, and earlier sessions cannot be resumed. On an error nothing changes.
     ///
-    /// Certificates for other names are refused unless `ssl.allow.dn.changes` and `ssl.allow.san.changes` allow them;
-    /// on a listener for nodes also those by which nodes could not connect to each other. This waits for disks.
+    /// Certificates for other names are refused unless `ssl.allow.dn.changes` and `ssl.allow.san.changes` allow them.
+    /// An inter-node listener also refuses those with which nodes could not connect to each other. Does blocking file
+    /// I/O.
     pub fn reload(&self) -> Result<bool, String> {
         let old = self.current.load();
         if !old.files.have_changed() {
@@ -120,7 +121,7 @@ impl Server {
         self.current.load().check_change(&newer.current.load(), &newer.settings)
     }
 
-    /// The certificate that ends first, of those that clients see.
+    /// The server certificate that expires first.
     pub fn first_to_end(&self) -> Option<Ending> {
         let loaded = self.current.load();
         let all = loaded.identities.chains().flatten().filter_map(|bytes| Certificate::read(bytes));
@@ -135,7 +136,7 @@ impl Server {
     /// Whether a client that connects to `host` would accept one of the certificates as that host's.
     pub fn check_host(&self, host: &str) -> Result<(), String> {
         let name =
-            ServerName::try_from(host).map_err(|_| format!("{host} is no name of a host"))?;
+            ServerName::try_from(host).map_err(|_| format!("{host} is not a valid host name"))?;
         let loaded = self.current.load();
         let owns = loaded.identities.chains().filter_map(|chain| Certificate::read(chain.first()?));
         let mut outcomes: Vec<_> =
@@ -160,7 +161,7 @@ impl Server {
         let damaged = "the subject of the client's certificate is damaged";
         let certificate = Certificate::read(own).ok_or(damaged)?;
         let name = name::java_text(&certificate.subject).ok_or(damaged)?;
-        // A client may resume a session, and then shows no certificate anew.
+        // A client that resumes a session does not present its certificate again.
         let is_expired = certificate.not_after < self.clock.now() / 1000;
         if is_expired && !self.current.load().trust.certificates().contains(own) {
             return Err(format!(
@@ -189,8 +190,9 @@ impl Loaded {
             Arc::new(Time(clock.clone())),
         );
         let builder = builder.with_protocol_versions(&suites::versions(settings)?);
-        let builder =
-            builder.map_err(|_| "ssl.cipher.suites has none for ssl.enabled.protocols")?;
+        let builder = builder.map_err(
+            |_| "ssl.cipher.suites has no suite for the versions in ssl.enabled.protocols",
+        )?;
         let builder =
             match settings.filled("ssl.client.auth").unwrap_or("none") {
                 mode if mode.eq_ignore_ascii_case("none") => builder.with_no_client_auth(),
@@ -205,8 +207,8 @@ impl Loaded {
                 }
             };
         let mut config = builder.with_cert_resolver(identities.clone());
-        // Tickets hold the sessions, and this node only the key of the tickets. It is made anew with each loading, so
-        // nobody comes back by a certificate that is not trusted any more.
+        // Sessions live in tickets; this node keeps only the ticket key. Each load creates a new key, so no client can
+        // resume with a certificate that has lost its trust.
         config.ticketer = Ticketer::new().map_err(|error| error.to_string())?;
         config.send_tls13_tickets = 1;
         config.session_storage = Arc::new(NoServerSessionStorage {});
@@ -220,9 +222,9 @@ impl Loaded {
         Ok(loaded)
     }
 
-    /// Refuses `newer` in the place of this one, as `settings` say.
+    /// Checks whether `settings` allow `newer` to replace this configuration.
     fn check_change(&self, newer: &Self, settings: &Settings) -> Result<(), String> {
-        // Nothing is lost where nodes cannot connect anyway, because a certificate has expired.
+        // The change does no harm if nodes cannot connect anyway, because a certificate has expired.
         if self.node.as_ref().is_some_and(|node| self.try_with(node).is_err()) {
             return Ok(());
         }
@@ -245,7 +247,8 @@ impl Loaded {
     }
 }
 
-/// Another node with the same settings. The trial has no host whose name could be checked.
+/// A TLS client with the same settings, standing in for another node. It skips host name checks, since the trial
+/// handshake has no host.
 fn node(settings: &Settings, clock: &Clock) -> Result<Client, String> {
     let lookup = |key: &str| match key {
         "ssl.endpoint.identification.algorithm" => Some(String::new()),
@@ -277,7 +280,7 @@ pub(super) fn trust(
     Ok(trust)
 }
 
-/// The time of rustls.
+/// The clock, adapted for rustls.
 #[derive(Debug)]
 pub(super) struct Time(pub(super) Clock);
 

@@ -50,7 +50,7 @@ impl Settings {
         self.0.get(key).map(String::as_str)
     }
 
-    /// The text of a setting that means nothing when it is empty.
+    /// The text of a setting; none if it is unset or empty.
     pub(super) fn filled(&self, key: &str) -> Option<&str> {
         self.get(key).map(str::trim).filter(|text| !text.is_empty())
     }

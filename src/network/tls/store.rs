@@ -15,7 +15,7 @@ pub(super) struct Store {
     pub(super) trusted: Vec<CertificateDer<'static>>,
 }
 
-/// A private key, and certificates among which is its own.
+/// A private key, with certificates that include its own.
 pub(super) struct KeyEntry {
     pub(super) alias: String,
     pub(super) key: PrivateKeyDer<'static>,

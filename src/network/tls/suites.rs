@@ -8,7 +8,7 @@ use rustls::{SupportedCipherSuite, SupportedProtocolVersion};
 use super::settings::Settings;
 use super::signature;
 
-/// Names that Java knows. The old ones are only accepted beside newer ones.
+/// The protocol names that Java knows. Obsolete ones are accepted only alongside newer ones.
 const VERSIONS: [(&str, Option<&SupportedProtocolVersion>); 6] = [
     ("TLSv1.3", Some(&rustls::version::TLS13)),
     ("TLSv1.2", Some(&rustls::version::TLS12)),
@@ -83,7 +83,7 @@ pub(super) fn provider(settings: &Settings) -> Result<Arc<CryptoProvider>, Strin
     Ok(Arc::new(provider))
 }
 
-/// `TLS_AES_256_GCM_SHA384`: rustls begins it with `TLS13`.
+/// Java's name of a suite, such as `TLS_AES_256_GCM_SHA384`; rustls starts it with `TLS13`.
 fn java_name(suite: &SupportedCipherSuite) -> String {
     format!("{:?}", suite.suite()).replacen("TLS13_", "TLS_", 1)
 }

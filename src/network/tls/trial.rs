@@ -53,7 +53,7 @@ pub(super) fn connect(
     Err(rustls::Error::HandshakeNotComplete)
 }
 
-/// Memory takes and gives any number of bytes.
+/// Unwraps the result of in-memory I/O, which cannot fail.
 fn carry(moved: std::io::Result<usize>) {
     moved.expect("memory does not fail");
 }

@@ -1,13 +1,13 @@
 //! Whether a peer's certificate is trusted: the search for a path from the trust store to it. `path` checks each path.
 //!
-//! The rules are Java's, because the authorities of companies are made for them. webpki, which is made for browsers,
-//! refuses policies, limits to names of a directory, old certificates and more.
+//! The rules are Java's, because corporate authorities are built for them. webpki, made for browsers, rejects policies,
+//! directory name constraints, old certificates and more.
 //!
 //! * A certificate that is itself in the trust store is accepted as it is, whatever its dates say.
 //! * A certificate in the trust store vouches for others only if it is an authority. Else every client with a
 //!   certificate of its own there could make certificates for other names.
 //!
-//! The search begins at the trust store, so no signature is ever checked by a key that a stranger has made.
+//! The search starts at the trust store, so no signature is ever verified with an untrusted key.
 
 use rustls::pki_types::{CertificateDer, UnixTime};
 
@@ -17,16 +17,16 @@ use super::name::{self, Name};
 use super::path::{self, Peer};
 use super::revocation::Revocations;
 
-/// Further certificates of a peer are not looked at. Java takes no more either.
+/// The most certificates of a peer that are considered, as in Java.
 pub(super) const SENT_MAX: usize = 10;
-/// The signatures that are checked for one peer. Only authorities with equal names make it more than a few.
+/// The most signatures that are verified for one peer. Only authorities with equal names need more than a few.
 const SIGNATURES_MAX: usize = 100;
 
 /// A trust store with the revocation lists beside it.
 #[derive(Debug)]
 pub(super) struct Trust {
     certificates: Vec<CertificateDer<'static>>,
-    /// The subjects of those that may vouch for others, with their places among the certificates.
+    /// The subjects of the certificates that may sign others, with their indexes.
     authorities: Vec<(Name, usize)>,
     revocations: Revocations,
 }
@@ -38,7 +38,7 @@ impl Trust {
     ) -> Self {
         let authorities = certificates.iter().enumerate().filter_map(|(at, bytes)| {
             let certificate = Certificate::read(bytes)?;
-            // Before version 3 nothing in a certificate could say what it is.
+            // Before version 3, a certificate could not say whether it is an authority.
             let may_vouch = certificate.version < 3 || certificate.is_authority();
             may_vouch.then(|| (Name::of(&certificate.subject), at))
         });
@@ -134,7 +134,7 @@ struct Search<'a> {
     now: i64,
     /// The peer's certificates with their issuers, its own first.
     sent: &'a [(Name, Certificate<'a>)],
-    /// How many were checked.
+    /// The number of signatures verified so far.
     signatures: usize,
     /// The fault of the last whole path, or else the first wrong signature.
     refusal: Option<Refusal>,
@@ -152,7 +152,7 @@ impl<'a> Search<'a> {
                 (one.subject.whole, one.public_key.whole)
                     == (next.subject.whole, next.public_key.whole)
             };
-            // The key of a certificate that is no authority may be anybody's: it checks nothing.
+            // A certificate that is not an authority may be anybody's, so its key must verify nothing.
             let is_useless = !is_own && (!next.is_authority() || begun.iter().any(is_again));
             if *issuer != subject || is_useless || !self.has_signed(last, next) {
                 continue;

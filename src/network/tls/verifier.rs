@@ -15,7 +15,8 @@ use super::path::Peer;
 use super::signature::{ALGORITHMS, is_valid};
 use super::trust::Trust;
 
-/// A longer list of authorities would not fit into the server's message. Clients then show any certificate.
+/// The size limit of the authority list in the server's certificate request. A longer list is omitted, and clients then
+/// present any certificate.
 const HINT_BYTES_MAX: usize = 60_000;
 
 /// Checks servers.

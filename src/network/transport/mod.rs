@@ -3,7 +3,7 @@
 //! Everything that connects to other nodes or accepts connections gets a [`Transport`]. It carries bytes, and knows
 //! nothing of frames. The tools of the command line use TCP.
 
-// The simulated network.
+// A read-ahead buffer for the socket under TLS.
 mod buffered;
 pub mod memory;
 mod secure;
@@ -66,13 +66,13 @@ pub type ReadHalf = Box<dyn AsyncRead + Send + Unpin>;
 /// The sending side of a connection. Dropping it ends the stream for the peer.
 pub type WriteHalf = Box<dyn AsyncWrite + Send + Unpin>;
 
-/// A further handle on the socket of a connection, beside its two sides.
+/// An extra handle on a connection's socket, besides its two halves.
 #[derive(Debug)]
 pub struct Handle(Option<Socket>);
 
 impl Handle {
-    /// Lets nothing more arrive once the connection is closed. Otherwise the system goes on sending for minutes what
-    /// the peer has not received, even if that comes after the bytes of a later connection.
+    /// Makes closing the connection discard unsent bytes. Otherwise the kernel retransmits them for minutes, and they
+    /// may arrive after the bytes of a later connection.
     pub fn discard_unsent(&self) {
         if let Some(socket) = &self.0 {
             // It fails if the peer has closed the connection.
@@ -82,7 +82,7 @@ impl Handle {
 }
 
 impl Stream {
-    /// A further handle on the socket. The connection is closed when this is dropped, too.
+    /// An extra handle on the socket. The connection stays open until this handle is dropped too.
     pub fn handle(&self) -> Handle {
         let socket = match self {
             Self::Tcp(stream) => stream,
@@ -129,7 +129,9 @@ impl Stream {
     pub fn detach(self) -> io::Result<Detached> {
         match self {
             Self::Tcp(stream) => stream.into_std().map(Detached::Tcp),
-            Self::Tls(_) => Err(io::Error::other("a TLS session stays on its thread")),
+            Self::Tls(_) => {
+                Err(io::Error::other("a TLS connection cannot be moved to another thread"))
+            }
             Self::Memory(stream) => Ok(Detached::Memory(stream)),
         }
     }
@@ -179,7 +181,7 @@ impl AsyncWrite for Stream {
     }
 }
 
-/// A connection between two threads.
+/// A connection that is being moved between threads.
 #[derive(Debug)]
 pub enum Detached {
     /// A socket of the system.
@@ -204,9 +206,9 @@ pub enum Admission {
     /// The port is closed: clients turn to another broker at once.
     #[default]
     Refuse,
-    /// They wait in the socket's queue.
+    /// New connections wait in the socket's backlog.
     Queue,
-    /// They are served.
+    /// New connections are served.
     Serve,
 }
 
@@ -220,7 +222,7 @@ pub enum Listener {
 }
 
 impl Listener {
-    /// Listens, and begins to accept in this thread's runtime. A socket that listens already goes on.
+    /// Starts listening, if the socket does not yet, and accepts in this thread's runtime.
     pub fn open(&self) -> io::Result<Acceptor> {
         match self {
             Self::Tcp(socket, backlog) => {
@@ -231,7 +233,7 @@ impl Listener {
         }
     }
 
-    /// Refuses connections until it is opened again, those too that wait to be accepted.
+    /// Refuses connections, including those in the backlog, until it is opened again.
     pub fn close(&self) {
         if let Self::Tcp(socket, _) = self {
             // It fails if the socket does not listen.
@@ -258,7 +260,7 @@ pub enum Acceptor {
 }
 
 impl Acceptor {
-    /// The next connection, and the address of its peer. May be given up and called again.
+    /// The next connection, and the address of its peer. Cancel-safe.
     pub async fn accept(&self) -> io::Result<(Stream, SocketAddr)> {
         match self {
             Self::Tcp(listener) => {

@@ -14,8 +14,8 @@ use super::buffered::Buffered;
 pub type TlsStream = tokio_rustls::TlsStream<Buffered>;
 
 impl Stream {
-    /// Makes the handshake of the side that has accepted the connection. Nothing is allocated for it before the first
-    /// byte arrives. After a refusal the stream is still there, so that the peer can be given time to read the reason.
+    /// Performs the server's side of the handshake. Nothing is allocated before the first byte arrives. A failure
+    /// returns the stream, so that the peer can be given time to read the alert.
     pub async fn accept_tls(self, config: Arc<ServerConfig>) -> Result<Self, (io::Error, Self)> {
         let Self::Tcp(stream) = self else { return Err((not_here(), self)) };
         if let Err(error) = stream.readable().await {
@@ -27,7 +27,7 @@ impl Stream {
         }
     }
 
-    /// Makes the handshake of the side that has connected, to a peer whose certificate must be for `name`.
+    /// Performs the client's side of the handshake, with a peer whose certificate must be valid for `name`.
     pub async fn connect_tls(
         self,
         config: Arc<ClientConfig>,

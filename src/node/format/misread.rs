@@ -1,5 +1,5 @@
-//! A log directory that Kafka has made under another name than the configuration shows, since Java reads the file as
-//! Latin-1 and its UTF-8 letters become others. Never renames anything.
+//! Detects a log directory that Kafka has created under a garbled name: Java reads the configuration file as Latin-1,
+//! which changes its UTF-8 characters. Never renames anything.
 
 use std::fmt::Write;
 use std::path::Path;

@@ -27,14 +27,14 @@ mod voters;
 
 pub use voters::{InitialVoter, parse as parse_voters, standalone};
 
-/// The reason why nothing was formatted, with the words and the class of Kafka's tool.
+/// The reason why nothing was formatted, with the message and the exception class of Kafka's tool.
 #[derive(Debug)]
 pub enum Failure {
-    /// A message without a class.
+    /// A message without an exception class.
     Terse(String),
     /// An uncaught exception of Kafka's tool: its class, its message.
     Exception(&'static str, String),
-    /// The system refused.
+    /// An error of the operating system.
     Other(Error),
 }
 
@@ -137,8 +137,8 @@ impl Request {
             }
         }
         let mut empty = self.empty_directories(files, out)?;
-        // If the process died when only others were formatted, a container would take the cluster for an old one at its
-        // next start, and format the metadata's directory without voters.
+        // The metadata directory comes first. If the process died after formatting only others, a container would take
+        // the cluster for an existing one at its next start, and format the metadata directory without voters.
         empty.sort_by_key(|directory| *directory != self.metadata_directory);
         if empty.is_empty() {
             say(out, "All of the log directories are already formatted.")?;
@@ -420,7 +420,7 @@ pub fn format_if_new(
     format_with_users(config, cluster_id, Vec::new(), now)
 }
 
-/// The same, where a new cluster begins with these users, as `--add-scram` has them.
+/// Like `format_if_new`; a new cluster begins with these users, in the format of `--add-scram`.
 pub fn format_with_users(
     config: &Config,
     cluster_id: Option<&str>,

@@ -29,7 +29,7 @@ fn run(request: &Request, files: &MemoryFiles) -> Result<String, String> {
 }
 
 #[test]
-fn a_quorum_that_is_written_down() {
+fn a_static_quorum_is_formatted() {
     let files = MemoryFiles::new();
     let mut request = Request::new(&fixed(), ID, 5);
     request.scram = vec!["SCRAM-SHA-512=[name=alice,password=secret,iterations=8192]".into()];
@@ -103,7 +103,7 @@ fn a_broken_disk_keeps_no_other_from_being_formatted() {
 }
 
 #[test]
-fn a_quorum_of_records() {
+fn a_dynamic_quorum_is_formatted() {
     let files = MemoryFiles::new();
     let mut request = Request::new(&dynamic(), ID, 5);
     request.initial_voters = Some(standalone(&dynamic()).unwrap());
@@ -250,7 +250,7 @@ fn data_that_kafka_keeps_under_a_misread_name_are_found() {
         assert!(refused.contains(part), "{part}: {refused}");
     }
     assert!(!wanted.join("meta.properties").exists());
-    // As the advice says.
+    // Renames the directory as the advice says.
     std::fs::rename(&kafkas, &wanted).unwrap();
     format_if_new(&config(&wanted), None, 6).unwrap();
 }

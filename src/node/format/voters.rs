@@ -15,9 +15,9 @@ pub struct InitialVoter {
     pub id: NodeId,
     /// The id of its metadata log's directory.
     pub directory_id: Uuid,
-    /// The address of its controller listener.
+    /// The host of its controller listener.
     pub host: String,
-    /// The address of its controller listener.
+    /// The port of its controller listener.
     pub port: u16,
 }
 

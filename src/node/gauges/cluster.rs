@@ -17,7 +17,7 @@ const PARTITIONS: &[Column] = &[
     ("kafka_topic_partition_replicas", "Replicas."),
     ("kafka_topic_partition_in_sync_replica", "Replicas in sync."),
     ("kafka_topic_partition_under_replicated_partition", "1 when not all replicas are in sync."),
-    ("kafka_topic_partition_current_offset", "The offset behind the last committed record."),
+    ("kafka_topic_partition_current_offset", "The offset after the last committed record."),
     ("kafka_topic_partition_oldest_offset", "The first offset."),
 ];
 
@@ -60,7 +60,7 @@ pub(super) fn controller(image: &Image, quorum: &Quorum, node_id: NodeId) -> Vec
         ),
         (
             "lastappliedrecordoffset",
-            "How far the metadata is applied.",
+            "The offset of the last applied metadata record.",
             image.provenance.offset as f64,
         ),
         (
@@ -70,7 +70,7 @@ pub(super) fn controller(image: &Image, quorum: &Quorum, node_id: NodeId) -> Vec
         ),
         (
             "newactivecontrollerscount",
-            "Active controllers that this node has seen begin.",
+            "Changes of the active controller that this node has seen.",
             quorum.metrics().leaders() as f64,
         ),
     ];
@@ -118,7 +118,8 @@ pub(super) fn elections(metrics: &Metrics) -> [Family; 2] {
     ]
 }
 
-/// Decides which series of the whole cluster are this node's. Each is one node's, so that sums over all are right.
+/// Decides which cluster-wide series this node reports. Each is reported by exactly one node, so that sums over all
+/// nodes are right.
 #[derive(Clone, Copy, Debug)]
 pub(super) struct Reporter {
     node_id: NodeId,
@@ -127,7 +128,8 @@ pub(super) struct Reporter {
 }
 
 impl Reporter {
-    /// The rest is for the serving broker with the lowest id; if there is none, for the active controller.
+    /// The series without an owner go to the serving broker with the lowest id; if there is none, to the active
+    /// controller.
     pub(super) fn new(image: &Image, quorum: &Quorum, node_id: NodeId) -> Self {
         let first = image.cluster.alive_brokers().map(|broker| broker.id).min();
         Self { node_id, has_rest: first.or(quorum.leader_and_epoch().leader_id) == Some(node_id) }
@@ -171,7 +173,7 @@ pub(super) fn topics(here: &Here<'_>, image: &Image, reporter: Reporter) -> Page
     families.extend(me.map(|at| {
         let address = format!("{}:{}", at.host, at.port);
         let labels = vec![("id", node_id.to_string()), ("address", address)];
-        let help = "1 for each broker, from itself.";
+        let help = "1 for each broker, reported by that broker.";
         super::family("kafka_broker_info", help, vec![Sample { labels, value: 1.0 }])
     }));
     Page { families, tables: vec![table] }

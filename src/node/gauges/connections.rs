@@ -1,4 +1,4 @@
-//! Connections by listener, the sessions of their fetches, and the certificates that they are shown.
+//! Series of connections by listener, of fetch sessions, and of the listeners' certificates.
 
 use std::collections::HashMap;
 
@@ -20,7 +20,7 @@ struct Listener {
     /// How long a limit has kept it from accepting connections, in ns.
     paused_ns: u64,
     rates: [f64; 2],
-    /// In seconds since 1970; none without TLS.
+    /// When the listener's certificate expires, in seconds since 1970; none without TLS.
     certificate_expires_at: Option<i64>,
 }
 
@@ -51,10 +51,10 @@ impl Rates {
             sockets("connection_close_total", "Connections closed.", true, |one| {
                 one.accepted.saturating_sub(one.count as u64) as f64
             }),
-            sockets("connection_creation_rate", "Connections accepted a second.", false, |one| {
+            sockets("connection_creation_rate", "Connections accepted per second.", false, |one| {
                 one.rates[0]
             }),
-            sockets("connection_close_rate", "Connections closed a second.", false, |one| {
+            sockets("connection_close_rate", "Connections closed per second.", false, |one| {
                 one.rates[1]
             }),
             Family {
@@ -121,7 +121,7 @@ fn sessions(parts: &NodeParts) -> [Family; 3] {
         ),
         Family::counter(
             &name("incrementalfetchsessionevictions_total"),
-            "Fetch sessions that had to give way to others.",
+            "Fetch sessions that were evicted for others.",
             counts.evictions as f64,
         ),
     ]

@@ -1,7 +1,7 @@
 //! Topics and brokers under the names of other exporters: KMinion, kafka-lag-exporter and Burrow. Their dashboards then
 //! work without them.
 //!
-//! An exporter tells of the whole cluster. Here each node tells of itself and of the partitions that it leads.
+//! An exporter reports the whole cluster. Here each node reports itself and the partitions that it leads.
 
 use super::cluster::Reporter;
 use super::family;
@@ -15,19 +15,25 @@ use vltava_protocol::types::TopicIdPartition;
 const KMINION_PARTITIONS: &[Column] = &[
     (
         "kminion_kafka_topic_partition_high_water_mark",
-        "The offset behind the last committed record.",
+        "The offset after the last committed record.",
     ),
     ("kminion_kafka_topic_partition_low_water_mark", "The first offset."),
 ];
 const KMINION_TOPICS: &[Column] = &[
-    ("kminion_kafka_topic_high_water_mark_sum", "The sum of the partitions led here."),
-    ("kminion_kafka_topic_low_water_mark_sum", "The sum of the partitions led here."),
+    (
+        "kminion_kafka_topic_high_water_mark_sum",
+        "The sum of the high watermarks of the topic's partitions led here.",
+    ),
+    (
+        "kminion_kafka_topic_low_water_mark_sum",
+        "The sum of the high watermarks of the topic's partitions led here.",
+    ),
     ("kminion_kafka_topic_log_dir_size_total_bytes", "Bytes of records of the replicas here."),
 ];
 const LAG_EXPORTER: &[Column] =
-    &[("kafka_partition_latest_offset", "The offset behind the last committed record.")];
+    &[("kafka_partition_latest_offset", "The offset after the last committed record.")];
 const BURROW: &[Column] =
-    &[("kafka_burrow_topic_partition_offset", "The offset behind the last committed record.")];
+    &[("kafka_burrow_topic_partition_offset", "The offset after the last committed record.")];
 
 pub(super) fn topics(
     here: &Here<'_>,
@@ -43,7 +49,7 @@ pub(super) fn topics(
     let (lag_exporter, burrow) = (of_cluster("cluster_name"), of_cluster("cluster"));
     for One { known, replica, view, size, end } in &here.all {
         let topic = &*replica.name.topic;
-        // A topic's partitions follow each other.
+        // A topic's partitions are adjacent in the list.
         if sums.last().is_none_or(|(last, _)| *last != topic) {
             sums.push((topic, [None; 3]));
         }
@@ -93,7 +99,7 @@ fn kminion(parts: &NodeParts, image: &Image, bytes: f64) -> Vec<Family> {
             ("is_controller", (active == Some(node_id)).to_string()),
         ];
         let info = vec![Sample { labels, value: 1.0 }];
-        families.push(named("broker_info", "1 for each broker, from itself.", info));
+        families.push(named("broker_info", "1 for each broker, reported by that broker.", info));
         let size = vec![Sample { labels: vec![id], value: bytes }];
         families.push(named("broker_log_dir_size_total_bytes", "Bytes of records.", size));
     }
@@ -108,7 +114,7 @@ fn kminion(parts: &NodeParts, image: &Image, bytes: f64) -> Vec<Family> {
         let info = vec![Sample { labels, value: brokers as f64 }];
         families.push(named(
             "cluster_info",
-            "Brokers that serve, from the active controller.",
+            "Brokers that serve, reported by the active controller.",
             info,
         ));
     }

@@ -33,7 +33,7 @@ const LAG: &str = "Committed records that the group has not read.";
 const OFFSET_SUM: &str = "The sum of a topic's next offsets.";
 const LAG_SUM: &str = "The sum of a topic's unread records.";
 
-/// By group, topic and partition.
+/// The series by group, topic and partition.
 const PARTITIONS: &[Column] = &[
     ("kafka_consumergroup_current_offset", OFFSET),
     ("kafka_consumergroup_lag", LAG),
@@ -42,7 +42,7 @@ const PARTITIONS: &[Column] = &[
         "The age of the first record that the group has not read, in ms.",
     ),
 ];
-/// The same in the words of kafka-lag-exporter.
+/// The series by partition, under the names of kafka-lag-exporter.
 const LAG_EXPORTER: &[Column] = &[
     ("kafka_consumergroup_group_offset", OFFSET),
     ("kafka_consumergroup_group_lag", LAG),
@@ -52,7 +52,7 @@ const LAG_EXPORTER: &[Column] = &[
     ),
 ];
 const BURROW: &[Column] = &[("kafka_burrow_partition_current_offset", OFFSET)];
-/// By group and topic.
+/// The series by group and topic.
 const TOPICS: &[Column] = &[
     ("kafka_consumergroup_current_offset_sum", OFFSET_SUM),
     ("kafka_consumergroup_lag_sum", LAG_SUM),
@@ -61,9 +61,9 @@ const KMINION: &[Column] = &[
     ("kminion_kafka_consumer_group_topic_offset_sum", OFFSET_SUM),
     ("kminion_kafka_consumer_group_topic_lag", LAG_SUM),
 ];
-/// By group.
+/// The series of each group's largest lag.
 const WORST: &[Column] = &[
-    ("kafka_consumergroup_group_max_lag", "Unread records of the partition that has most."),
+    ("kafka_consumergroup_group_max_lag", "The group's largest lag in any partition, in records."),
     (
         "kafka_consumergroup_group_max_lag_seconds",
         "The age of the oldest unread record, in seconds.",
@@ -132,7 +132,7 @@ pub(super) fn page(
     Page { families, tables: progress.tables.into() }
 }
 
-/// The progress of groups: by partition, summed up by topic, and at worst.
+/// The progress of groups: by partition, summed up by topic, and the largest lag.
 struct Progress<'a, F> {
     cluster: &'a str,
     lag_of: F,

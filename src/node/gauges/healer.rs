@@ -14,22 +14,22 @@ pub(super) fn families(parts: &NodeParts) -> Vec<Family> {
         Family::gauge("vltava_healer_moves", "Moves of the healer under way.", count(Kind::Moves)),
         Family::gauge(
             "vltava_healer_suggested_moves",
-            "Moves that the healer would make at the level on; at most 100.",
+            "Moves that the healer would make if it were set to on; at most 100.",
             count(Kind::Suggests),
         ),
         Family::gauge(
             "vltava_healer_waits",
-            "Reasons for which the healer begins no move.",
+            "Reasons for which the healer is holding back moves.",
             count(Kind::Waits),
         ),
         Family::gauge(
             "vltava_healer_stuck",
-            "Troubles that the healer cannot mend.",
+            "Problems that the healer cannot repair.",
             count(Kind::Stuck),
         ),
         Family::counter(
             "vltava_healer_moves_completed_total",
-            "Moves that the healer has completed since this controller is active.",
+            "Moves that the healer has completed since this controller became active.",
             status.done as f64,
         ),
         Family::counter(

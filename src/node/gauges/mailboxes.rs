@@ -72,7 +72,8 @@ pub(super) fn install(metrics: &Metrics, parts: &Arc<NodeParts>) {
                 samples
                     .extend(waited.await.map(|wait| Sample { labels, value: wait.as_secs_f64() }));
             }
-            let help = "How long a message has just waited for an actor, at most a second.";
+            let help =
+                "How long a probe message waited for an actor at this scrape, at most a second.";
             let family = super::family("vltava_actor_mailbox_wait_seconds", help, samples);
             Box::new(move || Page::from(vec![family])) as Found
         })

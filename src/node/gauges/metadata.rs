@@ -46,7 +46,7 @@ fn progress(parts: &NodeParts, image: &Image) -> Vec<Family> {
         (
             "last_applied_record_timestamp",
             "lastappliedrecordtimestamp",
-            "When the last applied metadata is written, in ms since 1970.",
+            "When the last applied metadata was written, in ms since 1970.",
             written as f64,
         ),
         (
@@ -117,7 +117,7 @@ fn levels(image: &Image) -> [Family; 4] {
     ]
 }
 
-/// `metadata.version` as `metadataVersion`: Kafka has it so in one of the labels.
+/// Turns `metadata.version` into `metadataVersion`, as Kafka writes it in one of the labels.
 fn camel_case(name: &str) -> String {
     let mut words = name.split('.');
     let mut text = words.next().unwrap_or_default().to_owned();

@@ -18,15 +18,17 @@ const COUNTERS: &[Column] = &[
     ("vltava_mirror_bytes_total", "Bytes that were copied from the source."),
     (
         "vltava_mirror_cut_records_total",
-        "Offsets that were cut with permission, and kept aside for a day.",
+        "Offsets that were truncated with permission, and backed up for a day.",
     ),
     (
         "vltava_mirror_missed_records_total",
         "Offsets that the source deleted before they were copied.",
     ),
 ];
-const COPIER: &[Column] =
-    &[("vltava_mirror_copier_failures_total", "Rounds in which a part of the copier has failed.")];
+const COPIER: &[Column] = &[(
+    "vltava_mirror_copier_failures_total",
+    "Sync rounds of a mirror link in which a part has failed.",
+)];
 
 /// The series of the mirrored partitions that this broker leads; none without mirrors.
 pub(super) fn page(context: &Context) -> Page {

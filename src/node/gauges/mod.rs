@@ -1,6 +1,6 @@
 //! Gauges of the present state, read at each scrape, under the names of Kafka's dashboards. Counts no events.
 //!
-//! Everything here runs on a thread that may wait, except for the questions to actors.
+//! Everything here runs on a thread that may block, except for the requests to actors.
 
 mod cluster;
 mod connections;
@@ -13,8 +13,8 @@ mod metadata;
 mod mirrors;
 mod process;
 mod quorum;
+mod replica_list;
 mod replicas;
-mod roster;
 mod share_partitions;
 mod threads;
 mod transactions;
@@ -46,9 +46,9 @@ pub(super) fn install(metrics: &Metrics, parts: &Arc<NodeParts>) {
     metrics.on_scrape(reading(parts, |parts| {
         parts.tiering.as_ref().map(|tiering| tiering.shared.page()).unwrap_or_default()
     }));
-    let (roster, connections) = (Mutex::default(), connections::Rates::default());
+    let (replica_list, connections) = (Mutex::default(), connections::Rates::default());
     let threads = threads::Threads::watch(&parts.threads, &parts.clock);
-    metrics.on_scrape(reading(parts, move |parts| partitions(parts, &roster)));
+    metrics.on_scrape(reading(parts, move |parts| partitions(parts, &replica_list)));
     metrics.on_scrape(reading(parts, move |parts| connections.families(parts)));
     metrics.on_scrape(reading(parts, move |parts| threads.families(parts.clock.monotonic())));
     metrics.on_scrape(reading(parts, node));
@@ -61,7 +61,7 @@ pub(super) fn install(metrics: &Metrics, parts: &Arc<NodeParts>) {
     mailboxes::install(metrics, parts);
 }
 
-/// A collector that reads the parts, which hold the metrics and must not be held by them.
+/// A collector that reads the node's parts through a weak reference, because the parts own the metrics.
 fn reading<P: Default, F: Fn(&NodeParts) -> P>(
     parts: &Arc<NodeParts>,
     read: F,
@@ -71,11 +71,11 @@ fn reading<P: Default, F: Fn(&NodeParts) -> P>(
 }
 
 /// Series of the partitions here, and of the cluster as its metadata has it.
-fn partitions(parts: &NodeParts, roster: &Mutex<roster::Roster>) -> Page {
+fn partitions(parts: &NodeParts, replica_list: &Mutex<replica_list::ReplicaList>) -> Page {
     let (node_id, image) = (parts.config.node_id(), parts.image.load_full());
-    let mut roster = roster.lock();
-    roster.update(&parts.table, &image.topics);
-    let here = replicas::Here::read(&roster, &parts.logs, &parts.clock);
+    let mut replica_list = replica_list.lock();
+    replica_list.update(&parts.table, &image.topics);
+    let here = replicas::Here::read(&replica_list, &parts.logs, &parts.clock);
     let timeout_ms = Millis::from(parts.config.transaction_max_timeout_ms());
     // Dashboards count brokers by the nodes that have these series.
     let mut page = match parts.config.is_broker() {
@@ -100,7 +100,7 @@ fn node(parts: &NodeParts) -> Vec<Family> {
     families.extend([
         Family::gauge(
             "kafka_server_brokermetadatametrics_last_applied_record_offset",
-            "How far the metadata is published.",
+            "The offset of the last published metadata record.",
             parts.image.load().provenance.offset as f64,
         ),
         restarts(&parts.status),
@@ -173,7 +173,7 @@ fn coordinators(metrics: &Metrics, parts: &Arc<NodeParts>) {
     });
 }
 
-/// The committed end of a replica, whether its log is open or at rest.
+/// The high watermark of a replica, whether its log is open or closed.
 fn committed_end(replica: &Replica, logs: &LogManager) -> Option<Offset> {
     let open = replica.open_view().map(|view| view.high_watermark());
     open.or_else(|| logs.high_watermark_at_rest(replica.log_dir(), &replica.name))

@@ -89,7 +89,7 @@ fn disk_traffic() -> Vec<Family> {
     rows.into_iter().filter_map(row).collect()
 }
 
-/// The state and the room of log directories. Kafka does not report the room, but dashboards want it.
+/// The state and the free space of log directories. Kafka does not report the space, but dashboards want it.
 fn disks(logs: &LogManager) -> Vec<Family> {
     let labelled = |label: &'static str, path: &std::path::Path, value: f64| Sample {
         labels: vec![(label, path.display().to_string())],
@@ -137,7 +137,7 @@ fn disks(logs: &LogManager) -> Vec<Family> {
             "Calls that may wait for a disk, made by a thread that serves sockets. It should stay at 0.",
             logs.devices().iter().map(|device| device.serving_calls()).sum::<u64>() as f64,
         ),
-        family("vltava_log_dir_free_bytes", "Room on the disk of a log directory.", free),
+        family("vltava_log_dir_free_bytes", "Free space on the disk of a log directory.", free),
         family("vltava_log_dir_total_bytes", "The size of the disk of a log directory.", total),
     ]
 }

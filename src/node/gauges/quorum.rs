@@ -33,8 +33,16 @@ pub(super) fn families(parts: &NodeParts) -> Vec<Family> {
             f64::from(end_epoch),
         ),
         ("number_of_voters", "Voters of the quorum.", quorum.voters().iter().count() as f64),
-        ("append_records_rate", "Records a second that this node appends as the leader.", appended),
-        ("fetch_records_rate", "Records a second that this node fetches from the leader.", fetched),
+        (
+            "append_records_rate",
+            "Records per second that this node appends as the leader.",
+            appended,
+        ),
+        (
+            "fetch_records_rate",
+            "Records per second that this node fetches from the leader.",
+            fetched,
+        ),
     ];
     rows.extend(of_leader(quorum.metrics()));
     rows.extend(latencies(quorum.metrics(), now));
@@ -58,18 +66,18 @@ pub(super) fn families(parts: &NodeParts) -> Vec<Family> {
     families
 }
 
-/// Kafka has these on the leader only, too.
+/// The series that only the leader reports, as in Kafka.
 fn of_leader(metrics: &QuorumMetrics) -> Vec<Row> {
     let Some(leading) = metrics.leading() else { return Vec::new() };
     vec![
         (
             "number_of_observers",
-            "Nodes that fetch the metadata log and are no voters, from the leader.",
+            "Nodes that fetch the metadata log and are not voters. Reported by the leader.",
             leading.observers as f64,
         ),
         (
             "uncommitted_voter_change",
-            "1 while a change of the voters is under way, from the leader.",
+            "1 while a change of the voters is under way. Reported by the leader.",
             flag(leading.is_changing),
         ),
     ]
@@ -84,9 +92,11 @@ fn latencies(metrics: &QuorumMetrics, now: Millis) -> Vec<Row> {
         rows.push(("commit_latency_max", help, max));
     }
     if let Some((average, max)) = metrics.election_ms(now) {
-        let help = "The average time of elections that this node stood for lately, in ms.";
+        let help =
+            "The average duration of recent elections in which this node was a candidate, in ms.";
         rows.push(("election_latency_avg", help, average));
-        let help = "The longest time of an election that this node stood for lately, in ms.";
+        let help =
+            "The longest duration of a recent election in which this node was a candidate, in ms.";
         rows.push(("election_latency_max", help, max));
     }
     rows

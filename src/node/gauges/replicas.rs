@@ -3,7 +3,7 @@
 use std::sync::Arc;
 
 use super::flag;
-use super::roster::{Known, Roster, Sizes};
+use super::replica_list::{Known, ReplicaList, Sizes};
 use vltava_log::manager::LogManager;
 use vltava_log::view::PartitionView;
 use vltava_metrics::{Column, Family, Page, Sample, Table};
@@ -15,10 +15,10 @@ const LOGS: &[Column] = &[
     ("kafka_log_log_size", "Bytes of records."),
     ("kafka_log_log_numlogsegments", "Segments."),
     ("kafka_log_log_logstartoffset", "The first offset."),
-    ("kafka_log_log_logendoffset", "The offset behind the last record."),
+    ("kafka_log_log_logendoffset", "The offset after the last record."),
     (
         "kafka_cluster_partition_laststableoffsetlag",
-        "Committed records that are of open transactions.",
+        "Committed records after the last stable offset, held back by open transactions.",
     ),
     ("kafka_log_log_retentionsizeinpercent", "The size in percent of retention.bytes."),
 ];
@@ -35,23 +35,23 @@ const SYNC: &[Column] = &[
 pub(super) struct One<'a> {
     pub(super) known: &'a Known,
     pub(super) replica: Arc<Replica>,
-    /// None for a log at rest.
+    /// The view of the log; none if the log is closed.
     pub(super) view: Option<Arc<PartitionView>>,
     /// Bytes of records; none if they are not known yet.
     pub(super) size: Option<u64>,
-    /// The offset behind the last committed record.
+    /// The offset after the last committed record.
     pub(super) end: Option<Offset>,
 }
 
 /// The node's replicas at the time of a scrape, by topic and partition.
 pub(super) struct Here<'a> {
     pub(super) all: Vec<One<'a>>,
-    /// Replicas that the metadata does not have, too.
+    /// The number of replicas, including those that the metadata does not have.
     count: usize,
 }
 
 impl<'a> Here<'a> {
-    pub(super) fn read(roster: &'a Roster, logs: &LogManager, clock: &Clock) -> Self {
+    pub(super) fn read(replica_list: &'a ReplicaList, logs: &LogManager, clock: &Clock) -> Self {
         let sizes = Sizes::new(logs, clock);
         let read = |known: &'a Known| {
             let replica = known.replica.upgrade()?;
@@ -68,7 +68,10 @@ impl<'a> Here<'a> {
             };
             Some(One { known, replica, view, size, end })
         };
-        Self { all: roster.known.iter().filter_map(read).collect(), count: roster.count }
+        Self {
+            all: replica_list.known.iter().filter_map(read).collect(),
+            count: replica_list.count,
+        }
     }
 
     /// The replicas that lead their partitions.
@@ -179,7 +182,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_log_without_a_limit_has_no_share_of_it() {
+    fn a_log_without_a_size_limit_has_no_retention_percentage() {
         assert_eq!((percent_of(-1, 500), percent_of(0, 500)), (None, None));
         assert_eq!((percent_of(1_000, 555), percent_of(100, 500)), (Some(55.0), Some(500.0)));
     }

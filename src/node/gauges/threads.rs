@@ -27,7 +27,7 @@ impl Threads {
     pub(super) fn watch(threads: &[ArbiterHandle], clock: &Clock) -> Self {
         let watched: Arc<[Thread]> = threads.iter().map(|_| Thread::default()).collect();
         for (at, thread) in threads.iter().enumerate() {
-            // The first scrape shows the time since now.
+            // Starts the measurement, so that the first scrape covers the time from now.
             watched[at].busy_ns.of(0, clock.monotonic());
             let watched = watched.clone();
             // False if the thread has ended, and then there is nothing to measure.

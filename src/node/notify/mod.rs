@@ -1,9 +1,9 @@
-//! Tells the service manager how the node is: whether it serves, stops or has failed, and that it is alive.
+//! Reports the node's state to the service manager: whether it serves, stops or has failed, and that it is alive.
 //!
 //! The protocol is systemd's: datagrams with lines of `KEY=VALUE`, sent to the socket that `NOTIFY_SOCKET` names.
-//! Without that variable nothing is sent. No message waits for the manager: each sign of life repeats what counts.
+//! Without that variable nothing is sent. Sending never blocks: each keep-alive repeats the important state.
 
-mod attendant;
+mod watchdog;
 
 use std::cell::Cell;
 use std::ffi::{OsStr, OsString};
@@ -13,16 +13,17 @@ use std::time::Duration;
 
 use socket2::{Domain, SockAddr, Socket, Type};
 
-pub(super) use attendant::attend;
+pub(super) use watchdog::attend;
 
-/// The longest pause between two signs of life.
+/// The longest interval between two keep-alives.
 const PAUSE_MAX: Duration = Duration::from_secs(10);
-/// The shortest: a watchdog that expects more is misconfigured.
+/// The shortest interval between two keep-alives. A watchdog that expects more is misconfigured.
 const PAUSE_MIN: Duration = Duration::from_millis(10);
-/// The time that each sign of life gives to a start or a stop: as long as the units' watchdog.
+/// How much each keep-alive extends the timeout of a start or a stop: as long as the watchdog timeout in the systemd
+/// units.
 const MORE_TIME: Duration = Duration::from_secs(180);
 
-/// The part of its life that a node is in.
+/// The phase of a node's run.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum Phase {
     Starting,
@@ -30,12 +31,12 @@ enum Phase {
     Stopping,
 }
 
-/// The way to the service manager.
+/// Sends notifications to the service manager.
 #[derive(Debug)]
 pub(super) struct Notifier {
     /// None for a node that was started without a service manager.
     manager: Option<(Socket, SockAddr)>,
-    /// The time after which the service manager restarts a node that gives no sign of life.
+    /// The time after which the service manager restarts a node that sends no keep-alive.
     watchdog: Option<Duration>,
     phase: Cell<Phase>,
 }
@@ -50,18 +51,18 @@ impl Notifier {
         let manager = variable("NOTIFY_SOCKET").and_then(|name| {
             let manager = open(&name);
             let manager = manager.inspect_err(|error| {
-                tracing::warn!(?name, %error, "the service manager cannot be told anything");
+                tracing::warn!(?name, %error, "cannot open the service manager's socket; no notifications are sent");
             });
             manager.ok()
         });
         let number = |name: &str| variable(name)?.to_str()?.parse::<u64>().ok();
-        // The watchdog may be one of a parent process.
+        // The watchdog may be meant for a parent process.
         let is_ours = number("WATCHDOG_PID").is_none_or(|id| id == u64::from(process_id));
         let watchdog = number("WATCHDOG_USEC").filter(|_| is_ours).map(Duration::from_micros);
         Self { manager, watchdog, phase: Cell::new(Phase::Starting) }
     }
 
-    /// The pause between two signs of life; none if nobody is interested.
+    /// The interval between two keep-alives; none without a service manager.
     fn pause(&self) -> Option<Duration> {
         let pause = self.watchdog.map_or(PAUSE_MAX, |watchdog| watchdog / 3);
         self.manager.is_some().then(|| pause.clamp(PAUSE_MIN, PAUSE_MAX))
@@ -102,12 +103,12 @@ impl Notifier {
     fn send(&self, message: &str) {
         let Some((socket, manager)) = &self.manager else { return };
         if let Err(error) = socket.send_to(message.as_bytes(), manager) {
-            tracing::warn!(%error, message, "the service manager could not be told");
+            tracing::warn!(%error, message, "cannot notify the service manager");
         }
     }
 }
 
-/// A socket for messages to the one of that name.
+/// Opens a socket for sending to the socket called `name`.
 fn open(name: &OsStr) -> io::Result<(Socket, SockAddr)> {
     let address = match name.as_bytes() {
         [b'/', ..] => SockAddr::unix(name)?,
@@ -142,7 +143,7 @@ mod tests {
     }
 
     #[test]
-    fn a_life_in_messages() {
+    fn a_whole_run_sends_the_expected_messages() {
         let dir = tempfile::tempdir().expect("a folder");
         let path = dir.path().join("notify").display().to_string();
         let address = "127.0.0.1:9092".parse().expect("an address");
@@ -167,14 +168,14 @@ mod tests {
 
     #[test]
     #[cfg(target_os = "linux")]
-    fn sockets_without_a_file() {
+    fn abstract_sockets_are_supported() {
         let name = format!("vltava-notify-{}", std::process::id());
         let told = messages(&format!("@{name}"), &format!("\0{name}"), |one| one.failed("x"));
         assert_eq!(told, ["STATUS=x"]);
     }
 
     #[test]
-    fn signs_of_life_follow_the_watchdog() {
+    fn keep_alives_follow_the_watchdog_timeout() {
         let pause = |socket: &'static str, watchdog: &'static str, id: &'static str| {
             let variable = move |name: &str| match name {
                 "NOTIFY_SOCKET" => Some(OsString::from(socket)),

@@ -1,5 +1,5 @@
-//! Unused logs and shards stay at rest: metrics and a stop do not open a log, and a shard of groups that was asked for
-//! nothing still learns all that it must know.
+//! Unused logs and shards stay closed: metrics and a stop do not open a log, and a group shard that has had no request
+//! still learns all that it must know.
 
 use std::path::Path;
 use std::sync::Arc;
@@ -30,8 +30,8 @@ async fn sizes(node: &Node) -> Vec<(i32, i64)> {
     partitions.iter().map(|one| (one.partition_index, one.partition_size)).collect()
 }
 
-/// The first offset of a partition at that time or later; with −1 the end of the partition. The first is looked for in
-/// its files.
+/// The first offset of a partition at or after `timestamp`, which is searched in its files; with −1 the end of the
+/// partition.
 async fn first_since(node: &Node, timestamp: i64, partition: i32) -> (i16, i64) {
     let wanted =
         ListOffsetsPartition { partition_index: partition, timestamp, ..Default::default() };
@@ -46,7 +46,7 @@ async fn first_since(node: &Node, timestamp: i64, partition: i32) -> (i16, i64) 
     (found.error_code, found.offset)
 }
 
-/// Where the topic's partitions end, as dashboards have it: what consumers' lag is reckoned from.
+/// The end offsets of the topic's partitions in the metrics, from which dashboards compute the lag of consumers.
 async fn end_offsets_in_metrics(node: &Node) -> Vec<i64> {
     let metrics = Metrics::new();
     gauges::install(&metrics, &node.parts);
@@ -63,7 +63,7 @@ fn open(node: &Node) -> Vec<bool> {
 }
 
 #[test]
-fn a_log_at_rest_stays_so_until_somebody_reads_or_writes() {
+fn a_closed_log_stays_closed_until_it_is_read_or_written() {
     actix_rt::System::new().block_on(async {
         let (config, files) = (config(&[]), MemoryFiles::new());
         format(&config, &files);
@@ -98,7 +98,7 @@ fn a_log_at_rest_stays_so_until_somebody_reads_or_writes() {
         assert_eq!(first_since(&node, 0, 1).await, (0, -1));
         assert_eq!(open(&node), [false, true, true]);
         node.stop().await;
-        // One that was opened by the stop would not have been closed.
+        // If the stop had opened a log, it would not have been closed cleanly, and this mark would be missing.
         assert!(files.read(&Path::new("/data").join(CLEAN_SHUTDOWN)).is_ok());
     });
 }
@@ -115,7 +115,7 @@ async fn committed_offset(node: &Node) -> i64 {
 }
 
 #[test]
-fn a_topic_that_is_made_anew_has_no_offsets_of_the_old_one() {
+fn a_recreated_topic_has_no_offsets_of_the_old_one() {
     actix_rt::System::new().block_on(async {
         let (config, files) =
             (config(&[("offsets.topic.num.partitions", "1")]), MemoryFiles::new());

@@ -20,7 +20,7 @@ fn run(test: impl AsyncFnOnce(&Node)) {
 }
 
 #[test]
-fn an_isolation_level_that_does_not_exist() {
+fn an_unknown_isolation_level_is_refused() {
     run(async |node| {
         node.ask(&create("topic", 1, &[]), CREATE).await.expect("answered");
         for (isolation_level, code) in [
@@ -56,7 +56,7 @@ fn an_isolation_level_that_does_not_exist() {
 }
 
 #[test]
-fn an_empty_group_id() {
+fn an_empty_group_id_is_refused() {
     run(async |node| {
         let request =
             ConsumerGroupDescribeRequest { group_ids: vec![String::new()], ..Default::default() };
@@ -68,7 +68,7 @@ fn an_empty_group_id() {
 
 /// The copy is made in a directory of its own, with a name that is 40 letters longer.
 #[test]
-fn a_move_of_a_topic_with_a_name_that_is_too_long_for_it() {
+fn a_move_is_refused_if_the_topic_name_is_too_long() {
     run(async |node| {
         for (length, code) in [(213, ErrorCode::None), (214, ErrorCode::InvalidTopicException)] {
             let name = "t".repeat(length);
@@ -94,7 +94,7 @@ async fn moved(node: &Node, topic: &str) -> i16 {
 }
 
 #[test]
-fn a_move_of_a_topic_that_does_not_exist() {
+fn a_move_of_an_unknown_topic_is_refused() {
     run(async |node| {
         assert_eq!(moved(node, "none").await, ErrorCode::UnknownTopicOrPartition.code());
     });

@@ -10,7 +10,7 @@ use vltava_protocol::wire::exchange;
 use vltava_protocol::wire::message::Request;
 use vltava_protocol::wire::messages::metadata::MetadataRequest;
 
-/// Three good requests, one behind the other.
+/// Three valid requests in a row.
 fn three<R: Request>(request: &R, version: i16) -> Vec<u8> {
     let frame = |id| exchange::frame(request, version, id, Some("client")).expect("encodes");
     [1, 2, 3].into_iter().flat_map(frame).collect()
@@ -48,7 +48,7 @@ fn responses_that_are_owed_are_sent_before_a_connection_is_closed() {
         let check = move || {
             for good in [produce, metadata] {
                 for bad in [unknown_api, negative_length] {
-                    // The bytes behind the bad request stay unread until the connection is closed.
+                    // The bytes after the bad request stay unread until the connection is closed.
                     let all = [&good, bad, &[0; 300_000]].concat();
                     assert_eq!(responses(&address, &all, false), [1, 2, 3], "{bad:?}");
                 }

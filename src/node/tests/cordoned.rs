@@ -20,7 +20,7 @@ async fn cordon(node: &Node, dirs: &str) {
     assert_eq!(node.configure("cordoned.log.dirs", dirs).await, None);
 }
 
-/// Creates a topic of four partitions, once the controller knows of so many cordoned directories.
+/// Creates a topic of four partitions, once the controller knows of `cordoned` cordoned directories.
 async fn created(node: &Node, topic: &str, cordoned: usize) -> i16 {
     let known = || {
         let image = node.parts.image.load();
@@ -56,7 +56,7 @@ async fn described(node: &Node) -> Vec<bool> {
     answer.results.iter().map(|dir| dir.is_cordoned).collect()
 }
 
-/// The cordoned directories as dashboards have them.
+/// The cordoned directories as the metrics report them.
 async fn told(node: &Node) -> Vec<String> {
     let metrics = Metrics::new();
     gauges::install(&metrics, &node.parts);
@@ -78,7 +78,7 @@ async fn moved(node: &Node, to: &str) -> i16 {
 }
 
 #[test]
-fn nothing_new_comes_into_a_cordoned_log_directory() {
+fn no_new_replica_is_placed_in_a_cordoned_log_directory() {
     actix_rt::System::new().block_on(async {
         let config = config(&[
             ("log.dirs", "/data,/more"),

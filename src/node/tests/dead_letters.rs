@@ -41,7 +41,7 @@ async fn name_queue(node: &Node) {
     assert_eq!(answer.responses[0].error_code, 0, "{answer:?}");
 }
 
-/// Begins the state of the group, as its coordinator does.
+/// Initializes the share state of the group, as its coordinator does.
 pub(super) async fn begin(node: &Node, id: TopicIdPartition) {
     let partition = PartitionData { partition: id.partition, state_epoch: 1, ..Default::default() };
     let topic = InitializeStateData {

@@ -1,5 +1,5 @@
-//! A node whose disk is full, or does not give what it has: writes are refused with what clients try again, reads go
-//! on, and all is well without a restart when there is room again. A device that breaks takes its directory offline.
+//! A node whose disk is full or has read errors: writes are refused with retriable errors, reads go on, and the node
+//! recovers without a restart when there is space again. A device that breaks takes its directory offline.
 
 use std::path::Path;
 use std::sync::Arc;
@@ -11,7 +11,7 @@ use crate::directories;
 use crate::health::{stuck, unready};
 use crate::parts::{Environment, NodeParts};
 use vltava_client::Connection;
-use vltava_client::troubles;
+use vltava_client::problems;
 use vltava_log::Log;
 use vltava_log::files::Files;
 use vltava_log::files::memory::{Call, MemoryFiles};
@@ -93,7 +93,7 @@ fn a_full_disk_refuses_writes_until_there_is_room() {
 }
 
 #[test]
-fn a_full_disk_is_named_and_deletions_free_its_room_at_once() {
+fn a_full_disk_is_reported_and_deletions_free_space_at_once() {
     run(async {
         let (config, files) = (config(&[]), MemoryFiles::new());
         format(&config, &files);
@@ -136,16 +136,16 @@ fn a_single_replica_whose_log_has_failed_is_reported_to_tools() {
     run(async {
         let (node, _, client) = start().await;
         node.parts.table.take_offline(|_| true);
-        let expected = "the logs of 1 partitions that it leads are offline: topic-0";
+        let expected = "the logs of 1 partitions that this node leads are offline: topic-0";
         assert_eq!(unready(&node.parts), [expected]);
         let described = client.send(&DescribeLogDirsRequest::default(), 4).await.expect("answered");
-        assert_eq!(troubles::reported(1, &described.unknown_tags)[0].text, expected);
+        assert_eq!(problems::reported(1, &described.unknown_tags)[0].text, expected);
         node.try_stop().await;
     });
 }
 
 #[test]
-fn a_sync_that_finds_no_room_keeps_the_answer_back_until_there_is_some() {
+fn a_sync_on_a_full_disk_delays_the_response_until_there_is_space() {
     run(async {
         let (node, files, client) = start().await;
         let request = create("synced", 1, &[("flush.messages", "1")]);
@@ -159,7 +159,7 @@ fn a_sync_that_finds_no_room_keeps_the_answer_back_until_there_is_some() {
         let answer = actix_rt::spawn(async move { try_append(&waiting, "synced", "second").await });
         let replica =
             node.parts.table.find(&TopicPartition::new("synced", 0)).expect("it is there");
-        // Longer than it takes a partition to go offline that fails again and again.
+        // Longer than a partition that keeps failing needs to go offline.
         tokio::time::sleep(Duration::from_millis(3_500)).await;
         assert!(!answer.is_finished() && !replica.is_offline());
         let read = client.send(&fetch("synced", 0, 0), FETCH).await.expect("answered");
@@ -199,7 +199,7 @@ fn a_node_that_starts_on_a_full_disk_waits_for_room() {
 fn records_that_cannot_be_read_are_an_error_of_their_partition() {
     run(async {
         let (node, files, client) = start().await;
-        // Somebody else may read first.
+        // Retries, because another reader may consume the injected error first.
         loop {
             files.fail_next(Call::Read, std::io::ErrorKind::Other);
             match values(&client).await {
@@ -213,7 +213,7 @@ fn records_that_cannot_be_read_are_an_error_of_their_partition() {
 }
 
 #[test]
-fn a_log_that_fails_while_nobody_writes_is_opened_anew() {
+fn a_log_that_fails_while_idle_is_reopened() {
     run(async {
         let (node, _, client) = start().await;
         let replica = node.parts.table.find(&TopicPartition::new("topic", 0)).expect("it is there");
@@ -239,7 +239,7 @@ async fn until_appended(connection: &Connection, partition: i32, value: &str) {
     }
 }
 
-/// Where the replicas of the four partitions are that the test has.
+/// The log directory of each of the test's four partitions.
 fn log_dirs(node: &Node) -> Vec<usize> {
     let name = |partition| TopicPartition::new("topic", partition);
     let found = (0..4).map(|partition| node.parts.table.find(&name(partition)));
@@ -253,7 +253,7 @@ fn has_leader_of(node: &Node, partition: i32) -> bool {
 }
 
 #[test]
-fn another_first_log_directory_begins_no_other_cluster() {
+fn reordered_log_directories_do_not_start_a_new_cluster() {
     run(async {
         let files = MemoryFiles::new();
         let dirs = |dirs| config(&[("log.dirs", dirs)]);
@@ -290,28 +290,29 @@ fn a_broken_device_takes_its_directory_offline_at_once_and_no_other() {
         files.break_under(Some(Path::new("/more")));
         let in_more = (0..4).filter(|at| dirs[*at] == 1).map(|at| at as i32).collect::<Vec<_>>();
         assert_eq!(append_to(&client, in_more[0], "lost").await, ErrorCode::KafkaStorageError);
-        // The other has not touched the disk, and knows.
+        // The other partition in that directory is offline too, although it has not touched the disk.
         let other = TopicPartition::new("topic", in_more[1]);
         assert!(node.parts.table.find(&other).is_some_and(|replica| replica.is_offline()));
         assert_eq!(append_to(&client, in_more[1], "lost").await, ErrorCode::KafkaStorageError);
         assert!(node.parts.logs.dirs()[1].is_offline() && !node.parts.logs.dirs()[0].is_offline());
-        assert!(unready(&node.parts).contains(&troubles::has_failed("/more")));
+        assert!(unready(&node.parts).contains(&problems::has_failed("/more")));
         let well = (0..4).find(|at| dirs[*at as usize] == 0).expect("there is one");
         assert_eq!(append_to(&client, well, "second").await, ErrorCode::None);
-        // The controller hears of it, and nobody leads what was there.
+        // The controller learns of the failure, and the directory's partitions have no leader.
         while has_leader_of(&node, in_more[1]) {
             tokio::time::sleep(Duration::from_millis(5)).await;
         }
         node.try_stop().await;
-        // Nor does the next life put anything in its place.
+        // After a restart, the node does not create empty logs in their place either.
         let node = Node::start(config.clone(), environment()).await;
         let client = node.connect("client").await;
         until_appended(&client, well, "third").await;
         assert_ne!(append_to(&client, in_more[0], "lost").await, ErrorCode::None);
-        let anew = format!("topic-{}", in_more[0]);
+        let restarted = format!("topic-{}", in_more[0]);
         let entries = files.list(Path::new("/data")).expect("it is there");
         assert!(
-            entries.iter().all(|entry| entry.name != anew) && !has_leader_of(&node, in_more[0])
+            entries.iter().all(|entry| entry.name != restarted)
+                && !has_leader_of(&node, in_more[0])
         );
         node.try_stop().await;
         files.break_under(None);

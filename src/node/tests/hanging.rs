@@ -7,7 +7,7 @@ use super::replication::{controller, leads, replica};
 use super::requests::{CREATE, FETCH, PRODUCE, batch, create, fetch, fetched, produce, produced};
 use super::split::start;
 use crate::health::unready;
-use vltava_client::troubles::does_not_answer;
+use vltava_client::problems::does_not_answer;
 use vltava_protocol::error::ErrorCode;
 use vltava_protocol::types::NodeId;
 use vltava_protocol::wire::messages::create_topics::CreatableReplicaAssignment;
@@ -68,10 +68,10 @@ fn in_sync(node: &Node, partition: i32) -> Vec<NodeId> {
 }
 
 #[test]
-fn the_replicas_of_a_hung_disk_step_aside_and_return() {
+fn the_replicas_of_a_hung_disk_give_up_leadership_and_return() {
     actix_rt::System::new().block_on(async {
         let [sick, other, controller] = cluster().await;
-        // They go to the two disks in turn: those with even numbers to the one that hangs.
+        // The replicas alternate between the two disks: the even partitions are on the one that hangs.
         create_on(&sick, "t", &[&[2, 3], &[2, 3], &[3, 2], &[3, 2]]).await;
         create_on(&sick, "alone", &[&[2]]).await;
         assert_eq!(write_to(&sick, "alone", 0).await, 0);
@@ -111,7 +111,7 @@ fn the_replicas_of_a_hung_disk_step_aside_and_return() {
     });
 }
 
-/// It would go on leading by old metadata, and never start the partitions that it is given.
+/// Otherwise the broker would keep leading by stale metadata, and never start the partitions that it is given.
 #[test]
 fn a_broker_whose_metadata_disk_hangs_is_fenced_until_it_answers() {
     actix_rt::System::new().block_on(async {

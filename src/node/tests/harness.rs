@@ -1,4 +1,4 @@
-//! A node over files in memory, and the ways to ask it. Never decides what a test expects.
+//! Test harness: a node on in-memory files, and helpers to send it requests. Never decides what a test expects.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -25,7 +25,7 @@ use vltava_runtime::supervision::Status;
 
 pub(super) use crate::embedded::Node;
 
-/// The settings of a combined node that no other is needed for.
+/// The settings of a standalone node that is both broker and controller.
 pub(super) fn config(extra: &[(&str, &str)]) -> Config {
     let settings = [
         ("log.dirs", "/data"),
@@ -113,31 +113,31 @@ impl Node {
         self.status.snapshot()
     }
 
-    /// Stops it in good order.
+    /// Stops the node gracefully.
     pub(super) async fn stop(self) {
         self.shut_down().await.expect("the node stops in good order");
     }
 
-    /// Stops it; a disk that fails may spoil the order.
+    /// Stops the node, and ignores errors: a failing disk may prevent a clean stop.
     pub(super) async fn try_stop(self) {
         // The test looks for the records that this may lose.
         let _ = self.shut_down().await;
     }
 
-    /// Sets something for this broker; what is wrong with it, if anything.
+    /// Sets a dynamic setting of this broker. Returns the error, if any.
     pub(super) async fn configure(&self, name: &str, value: &str) -> Option<String> {
         let answer = self.ask(&setting(name, value), 1).await.expect("answered");
         let one = &answer.responses[0];
         (one.error_code != 0).then(|| one.error_message.clone().unwrap_or_default())
     }
 
-    /// Asks without a socket; none where the answer is the end of the connection.
+    /// Sends a request without a socket; none if the node would close the connection.
     pub(super) async fn ask<R: Request>(&self, request: &R, version: i16) -> Option<R::Response> {
         let session = session(ListenerKind::Broker, "User:ANONYMOUS");
         self.ask_as(&session, request, version).await
     }
 
-    /// The same on behalf of somebody else, or on another listener.
+    /// Like `ask`, as another principal or on another listener.
     pub(super) async fn ask_as<R: Request>(
         &self,
         session: &Arc<Session>,

@@ -1,4 +1,4 @@
-//! The answers to those that watch a node from outside.
+//! The health and readiness endpoints.
 
 use std::sync::Arc;
 
@@ -18,6 +18,6 @@ fn a_node_is_ready_while_it_serves() {
         let image: Arc<Image> = parts.image.load_full();
         assert_eq!((lagging(&image, 1), lagging(&Image::default(), 1)), (None, None));
         node.stop().await;
-        assert_eq!(unready(&parts), ["the broker stops"]);
+        assert_eq!(unready(&parts), ["the broker is stopping"]);
     });
 }

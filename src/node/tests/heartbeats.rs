@@ -39,7 +39,7 @@ impl Member {
         let mut joined = JoinGroupResponse { error_code: -1, ..Default::default() };
         for _ in 0..12_000 {
             connection.send(&find, FIND_COORDINATOR).await.expect("an answer");
-            // The first time it is told its name.
+            // The first attempt only returns the member id.
             let request = join(group, &joined.member_id);
             joined = connection.send(&request, JOIN).await.expect("an answer");
             if joined.error_code == ErrorCode::None.code() {
@@ -103,7 +103,7 @@ fn heartbeats_are_answered_at_once_and_announce_a_rebalance() {
 }
 
 #[test]
-fn a_silent_member_is_missed_when_the_wall_clock_is_set_back() {
+fn a_silent_member_expires_even_if_the_wall_clock_is_set_back() {
     actix_rt::System::new().block_on(async {
         let (config, files) = (config(&[]), MemoryFiles::new());
         format(&config, &files);

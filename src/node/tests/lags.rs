@@ -24,7 +24,7 @@ const PARTITIONS: PartitionId = 6;
 const LOGIN: &str = "org.apache.kafka.common.security.plain.PlainLoginModule required \
                      username=\"node\" password=\"n\" user_node=\"n\";";
 
-/// A file of the certificates for tests.
+/// The path of a test certificate file.
 pub(super) fn certificate(name: &str) -> String {
     repository_file(&format!("src/network/tls/tests/stores/{name}"))
 }

@@ -24,7 +24,7 @@ use vltava_testing::{repository_file, until};
 const PAGE: &str = "docs/metrics.md";
 const HEAD: &str = "| series | labels | what |\n|---|---|---|\n";
 
-/// The headings of the tables, with the beginnings of their series' names. The longest one that fits counts.
+/// The headings of the tables, with the prefixes of their series' names. The longest matching prefix counts.
 #[rustfmt::skip]
 const SECTIONS: &[(&str, &[&str])] = &[
     ("Traffic, by topic and in all", &["kafka_server_brokertopicmetrics_"]),
@@ -201,7 +201,7 @@ async fn mirror(node: &Node) -> Node {
         partitions.any(|status| status.lag().is_some() && status.lag_ms.is_some())
     })
     .await;
-    // The copier's series comes with its first round.
+    // The series of the mirror sync appears with its first round.
     let has_copied = async {
         while mirrors::copier_status(&mut cluster, "other")
             .await
@@ -219,7 +219,7 @@ async fn mirror(node: &Node) -> Node {
 #[test]
 fn the_page_has_the_series_of_a_node() {
     let series = actix_rt::System::new().block_on(async {
-        // The room on a disk is asked of the system, whatever has the files.
+        // Free disk space is read from the operating system, even if the files are in memory.
         let (disk, keys) = (tempfile::tempdir().expect("a folder"), certificate("node.pem"));
         let bucket = disk.path().to_str().expect("a plain path");
         let settings = [

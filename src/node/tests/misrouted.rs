@@ -6,7 +6,7 @@ use vltava_protocol::wire::messages::api_versions::ApiVersionsRequest;
 use vltava_requests::api::context::ListenerKind;
 
 #[test]
-fn a_client_learns_that_it_is_elsewhere() {
+fn a_client_learns_that_it_has_reached_the_wrong_node() {
     actix_rt::System::new().block_on(async {
         let node = Node::fresh(&[]).await;
         let here = node.parts.context.cluster_id.as_str();

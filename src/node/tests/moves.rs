@@ -1,4 +1,4 @@
-//! A node that dies while a replica moves to another log directory: the next finds all records, in one place.
+//! A node that dies while a replica moves to another log directory: after a restart it finds all records, in one place.
 
 use std::path::Path;
 use std::sync::Arc;
@@ -18,8 +18,8 @@ use vltava_protocol::wire::messages::alter_replica_log_dirs::{
 use vltava_runtime::faults::hold;
 use vltava_testing::until;
 
-/// How many of the deaths are lived through: each takes a node.
-const LIVES: usize = 24;
+/// How many crash points are tested. Each needs a node start.
+const INCARNATIONS: usize = 24;
 const RECORDS: usize = 20;
 
 fn two_dirs() -> Config {
@@ -59,7 +59,7 @@ async fn append(node: &Node, value: String) {
     panic!("nothing is taken");
 }
 
-/// Waits until the replica is at rest in the log directory `wanted`, or in any.
+/// Waits until the replica is not moving, and is in the log directory `wanted`, or in any.
 async fn settled(node: &Node, wanted: Option<usize>) -> usize {
     for _ in 0..2_000 {
         let replica = node.parts.table.find(&TopicPartition::new("topic", 0));
@@ -114,7 +114,7 @@ async fn check(files: MemoryFiles, n: usize) {
 }
 
 #[test]
-fn a_death_at_any_time_of_a_move_leaves_one_whole_replica() {
+fn a_crash_at_any_time_of_a_move_leaves_one_whole_replica() {
     actix_rt::System::new().block_on(async {
         let (config, files) = (two_dirs(), MemoryFiles::new());
         format(&config, &files);
@@ -131,7 +131,7 @@ fn a_death_at_any_time_of_a_move_leaves_one_whole_replica() {
         let deaths = files.take_deaths();
         node.stop().await;
         assert!(deaths.len() > 10, "{} changes", deaths.len());
-        let step = deaths.len().div_ceil(LIVES);
+        let step = deaths.len().div_ceil(INCARNATIONS);
         for (n, death) in deaths.into_iter().enumerate().step_by(step) {
             check(death.after_kill(), n).await;
         }
@@ -176,7 +176,7 @@ fn no_log_begins_empty_if_one_disk_of_a_move_dies_with_the_node() {
 }
 
 #[test]
-fn a_move_that_is_called_off_too_late_and_asked_for_again_leaves_the_log_alone() {
+fn a_move_that_is_cancelled_too_late_and_requested_again_leaves_the_log_alone() {
     actix_rt::System::new().block_on(async {
         let (config, files) = (two_dirs(), MemoryFiles::new());
         format(&config, &files);
@@ -206,7 +206,7 @@ fn a_move_that_is_called_off_too_late_and_asked_for_again_leaves_the_log_alone()
 }
 
 #[test]
-fn a_move_that_waits_for_its_turn_goes_on_in_the_next_life() {
+fn a_queued_move_continues_after_a_restart() {
     actix_rt::System::new().block_on(async {
         let config = config(&[
             ("log.dirs", "/data,/more"),
@@ -245,7 +245,7 @@ fn a_move_that_waits_for_its_turn_goes_on_in_the_next_life() {
 }
 
 #[test]
-fn a_topic_whose_name_leaves_no_room_for_that_of_a_copy_is_not_moved() {
+fn a_topic_whose_name_is_too_long_for_the_future_directory_is_not_moved() {
     actix_rt::System::new().block_on(async {
         let (config, files) = (two_dirs(), MemoryFiles::new());
         format(&config, &files);

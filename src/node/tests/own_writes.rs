@@ -47,7 +47,7 @@ fn metadata_shows_a_change_as_soon_as_it_is_answered() {
     });
 }
 
-/// Both have the same name, and the first may not be done with it.
+/// Both topics have the same name, and the deletion of the first may not be finished.
 #[test]
 fn a_topic_recreated_at_once_is_empty_and_works() {
     actix_rt::System::new().block_on(async {
@@ -81,7 +81,7 @@ fn a_topic_recreated_at_once_is_empty_and_works() {
 }
 
 /// Waits for a topic to be shown, and looks at its last partition in that moment.
-async fn speak_as_soon_as_shown(context: &Context, topic: &str) -> Result<(), ErrorCode> {
+async fn probe_once_published(context: &Context, topic: &str) -> Result<(), ErrorCode> {
     let topic_id = loop {
         if let Some(topic) = context.image().topics.by_name(topic) {
             break topic.id;
@@ -101,8 +101,7 @@ fn a_partition_works_as_soon_as_metadata_shows_it() {
         let client = std::thread::spawn(move || {
             let runtime = tokio::runtime::Builder::new_current_thread().build().expect("a runtime");
             for round in 0..50 {
-                let found =
-                    runtime.block_on(speak_as_soon_as_shown(&context, &format!("s{round}")));
+                let found = runtime.block_on(probe_once_published(&context, &format!("s{round}")));
                 assert_eq!(found, Ok(()), "in round {round}");
             }
         });

@@ -1,5 +1,5 @@
-//! Panics, planted in one actor or connection: who asked is told, what was acknowledged stays, the child comes back,
-//! and the rest of the node goes on meanwhile. Real sockets, one whole node a test.
+//! Panics, planted in one actor or connection: the caller gets an error, acknowledged records stay, the child restarts,
+//! and the rest of the node goes on meanwhile. Real sockets, and one whole node per test.
 
 use std::time::Duration;
 
@@ -39,7 +39,7 @@ async fn try_append(connection: &Connection, topic: &str, value: &str) -> (i16, 
     (produced(&answer).error_code, produced(&answer).base_offset)
 }
 
-/// Appends as a client does, again and again until it is acknowledged. Its offset.
+/// Appends as a client does, retrying until the record is acknowledged. Returns its offset.
 async fn append(connection: &Connection, topic: &str, value: &str) -> i64 {
     for _ in 0..12_000 {
         match try_append(connection, topic, value).await {
@@ -62,7 +62,7 @@ async fn values(connection: &Connection, topic: &str) -> Vec<(i64, String)> {
 }
 
 #[test]
-fn of_a_partition() {
+fn a_node_survives_a_panic_of_a_partition() {
     run(async {
         let node = Node::fresh(&[]).await;
         let client = node.connect("client").await;
@@ -84,7 +84,7 @@ fn of_a_partition() {
 }
 
 #[test]
-fn of_a_partition_that_keeps_failing() {
+fn a_node_survives_a_partition_that_keeps_panicking() {
     run(async {
         let node = Node::fresh(&[]).await;
         let client = node.connect("client").await;
@@ -111,7 +111,7 @@ fn of_a_partition_that_keeps_failing() {
 }
 
 #[test]
-fn of_the_manager_of_partitions() {
+fn a_node_survives_a_panic_of_the_partition_manager() {
     run(async {
         let node = Node::fresh(&[]).await;
         let client = node.connect("client").await;
@@ -132,9 +132,10 @@ fn of_the_manager_of_partitions() {
     });
 }
 
-/// Its successor is given a state that is older than what is shown, and must not take away what was made since.
+/// The restarted publisher gets a state that is older than the published image, and must not remove what was created
+/// since.
 #[test]
-fn of_the_publisher_of_metadata() {
+fn a_node_survives_a_panic_of_the_metadata_publisher() {
     run(async {
         let node = Node::fresh(&[]).await;
         let client = node.connect("client").await;
@@ -151,9 +152,9 @@ fn of_the_publisher_of_metadata() {
     });
 }
 
-/// Its node goes on to lead the quorum, so no other controller takes over.
+/// The node keeps leading the quorum, so no other controller takes over.
 #[test]
-fn of_the_active_controller() {
+fn a_node_survives_a_panic_of_the_active_controller() {
     run(async {
         let node = Node::fresh(&[]).await;
         let client = node.connect("client").await;
@@ -168,7 +169,7 @@ fn of_the_active_controller() {
 }
 
 #[test]
-fn of_a_shard_of_groups() {
+fn a_node_survives_a_panic_of_a_group_shard() {
     run(async {
         let node = Node::fresh(&[("offsets.topic.num.partitions", "1")]).await;
         let client = node.connect("client").await;
@@ -219,7 +220,7 @@ async fn committed_offset(client: &Connection) -> i64 {
 }
 
 #[test]
-fn of_a_connection() {
+fn a_node_survives_a_panic_of_a_connection() {
     run(async {
         let node = Node::fresh(&[]).await;
         let client = node.connect("calm client").await;
@@ -236,7 +237,7 @@ fn of_a_connection() {
 }
 
 #[test]
-fn of_a_listener() {
+fn a_node_survives_a_panic_of_a_listener() {
     run(async {
         let listeners = "PANICKY://127.0.0.1:0,CALM://127.0.0.1:0,CONTROLLER://127.0.0.1:0";
         let map = "PANICKY:PLAINTEXT,CALM:PLAINTEXT,CONTROLLER:PLAINTEXT";

@@ -1,4 +1,5 @@
-//! Quotas on a node at work: the answer says for how long its client is silent, and until then nothing more is read.
+//! Quotas on a running node: the response has the throttle time, and nothing more is read from the client until it is
+//! over.
 
 use std::time::{Duration, Instant};
 
@@ -11,7 +12,7 @@ use vltava_protocol::wire::messages::create_topics::CreateTopicsRequest;
 use vltava_protocol::wire::messages::metadata::MetadataRequest;
 use vltava_quotas::keys;
 
-/// Bounds the client `c`; the bound holds when the answer comes.
+/// Sets a quota for the client `c`. It is in effect when the response arrives.
 async fn bound(node: &Node, key: &str, value: f64) {
     let entity = EntityData {
         entity_type: keys::CLIENT_ID.to_owned(),
@@ -33,7 +34,7 @@ async fn bound(node: &Node, key: &str, value: f64) {
 }
 
 #[test]
-fn a_producer_beyond_its_quota_is_not_listened_to() {
+fn a_producer_beyond_its_quota_is_muted() {
     actix_rt::System::new().block_on(async {
         let node = Node::fresh(&[]).await;
         let made: &CreateTopicsRequest = &create("t", 1, &[]);
@@ -43,7 +44,7 @@ fn a_producer_beyond_its_quota_is_not_listened_to() {
         let records = || batch(&["x".repeat(15_000)], None);
         let began = Instant::now();
         let told = bounded.send(&produce("t", 0, records()), PRODUCE).await.expect("an answer");
-        // 4,000 are free, and some 11,000 are waited for.
+        // 4,000 bytes are within the quota, and the throttle time covers about 11,000 more.
         assert!((2_600..2_900).contains(&told.throttle_time_ms), "{}", told.throttle_time_ms);
         let others = free.send(&produce("t", 0, records()), PRODUCE).await.expect("an answer");
         assert_eq!(others.throttle_time_ms, 0);

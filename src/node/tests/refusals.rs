@@ -19,11 +19,11 @@ fn refusal(extra: &[(&str, &str)], change: impl FnOnce(&MemoryFiles)) -> String 
 }
 
 #[test]
-fn two_ways_to_one_log_directory() {
+fn two_paths_to_one_log_directory_are_refused() {
     let why = refusal(&[("log.dirs", "/a,/b")], |files| {
         let properties = files.read(Path::new("/a/meta.properties")).expect("it is formatted");
         let copy = files.create(Path::new("/b/meta.properties")).expect("a file");
         copy.write_at(&properties, 0).expect("written");
     });
-    assert!(why.contains("/b has the directory id") && why.contains("a second way"), "{why}");
+    assert!(why.contains("/b has the same directory id") && why.contains("a second path"), "{why}");
 }

@@ -127,7 +127,7 @@ fn followers_get_the_records_of_their_leaders() {
         let (controller, voters, cluster_id) = controller().await;
         let homes = ["2", "3"].map(|id| Home::new(id, &voters, &cluster_id));
         let (one, other) = (homes[0].start(&voters).await, homes[1].start(&voters).await);
-        // The second topic comes when the fetchers are at work.
+        // The second topic is created while the fetchers are already running.
         for topic in ["a", "b"] {
             create_topic(&one, topic).await;
             write(&[&one, &other], topic, 10).await;
@@ -142,7 +142,7 @@ fn followers_get_the_records_of_their_leaders() {
             assert!(described.iter().all(|one| one.error_code == 0), "any replica knows them");
         }
 
-        // One broker stops in good order, and the other leads all partitions until it is back.
+        // One broker stops gracefully, and the other leads all partitions until it is back.
         one.stop().await;
         write(&[&other], "a", 5).await;
         let one = homes[0].start(&voters).await;
@@ -160,7 +160,7 @@ fn followers_get_the_records_of_their_leaders() {
 
 /// A follower that still had the records would serve them again if it was elected.
 #[test]
-fn followers_have_deleted_records_when_the_client_hears_of_it() {
+fn followers_have_deleted_records_before_the_client_gets_its_response() {
     actix_rt::System::new().block_on(async {
         let (controller, voters, cluster_id) = controller().await;
         let homes = ["2", "3"].map(|id| Home::new(id, &voters, &cluster_id));
@@ -226,7 +226,8 @@ fn a_broker_without_the_partition_names_its_leader() {
     });
 }
 
-/// A consumer names the epoch that it was told. With an old one it would be refused, ask again, and be told the same.
+/// A consumer sends the epoch that it got from the metadata. With an old one it would be refused, refresh, and get the
+/// same epoch again.
 #[test]
 fn metadata_has_the_leader_epoch_that_the_leader_expects() {
     actix_rt::System::new().block_on(async {
@@ -298,7 +299,7 @@ fn a_broker_that_stops_sends_its_clients_to_the_new_leaders() {
     });
 }
 
-/// Otherwise the controller would take the broker's replicas for incomplete, and might let one lead that is.
+/// Otherwise the controller would treat the broker's replicas as incomplete, and might elect one that really is.
 #[test]
 fn a_broker_that_has_not_registered_keeps_the_epoch_of_its_last_clean_stop() {
     actix_rt::System::new().block_on(async {

@@ -28,7 +28,7 @@ use vltava_requests::api::Refusal;
 use vltava_requests::api::context::ListenerKind;
 use vltava_security::vocabulary::{Operation, PatternType, PermissionType, ResourceType};
 
-/// The settings of a node that judges: what no entry is about, everybody may do.
+/// The settings of a node with an authorizer. A resource without ACLs is open to everybody.
 pub(super) const ACLS: [(&str, &str); 3] = [
     ("authorizer.class.name", "org.apache.kafka.metadata.authorizer.StandardAuthorizer"),
     ("super.users", "User:admin"),
@@ -67,7 +67,7 @@ pub(super) fn allow(
 pub(super) async fn entries(node: &Node, creations: &[AclCreation]) {
     let admin = session(ListenerKind::Controller, "User:admin");
     let request = CreateAclsRequest { creations: creations.to_vec(), ..Default::default() };
-    // It may not lead yet.
+    // The node may not be the active controller yet.
     for _ in 0..12_000 {
         let answer = node.ask_as(&admin, &request, 3).await.expect("an answer");
         let codes: Vec<_> = answer.results.iter().map(|one| one.error_code).collect();
@@ -91,7 +91,7 @@ fn deleting_a_topic_by_name_needs_the_right_to_describe_it() {
         entries(
             &node,
             &[
-                // Else everybody may delete whatever there is.
+                // Without any ACL, everybody may delete any topic.
                 allow(
                     ResourceType::Cluster,
                     "kafka-cluster",
@@ -147,7 +147,7 @@ fn the_right_to_describe_does_not_delete_a_topic_unknown_to_the_broker() {
             let topics = vec![topic];
             let request = DeleteTopicsRequest { topics, timeout_ms: 20_000, ..Default::default() };
             let mut told = ErrorCode::TopicAuthorizationFailed.code();
-            // So it is where the node comes to know the topic before it is asked.
+            // Retries: this error comes if the node learns of the topic again before the request is handled.
             while told == ErrorCode::TopicAuthorizationFailed.code() {
                 node.parts.context.image.store(old.clone());
                 let answer = node.ask_as(&who, &request, 6).await.expect("an answer");
@@ -204,7 +204,7 @@ fn a_key_named_twice_in_a_request_is_answered_once() {
 
         node.ask(&create("t", 1, &[]), CREATE).await.expect("an answer");
         let mut code = -1;
-        // Until the shard of the group has begun.
+        // Retries until the group's shard has loaded.
         while code != 0 {
             let answer = node.ask(&commit("g", "t", 7), COMMIT).await.expect("an answer");
             code = answer.topics[0].partitions[0].error_code;
@@ -235,7 +235,7 @@ fn a_key_named_twice_in_a_request_is_answered_once() {
 fn settings_of_brokers_are_validated_only_for_authorized_users() {
     actix_rt::System::new().block_on(async {
         let node = Node::fresh(&ACLS).await;
-        // Else everybody may change what is the cluster's.
+        // Without an ACL, everybody may change the cluster's settings.
         let cluster = ResourceType::Cluster;
         let nodes = allow(cluster, "kafka-cluster", "User:ANONYMOUS", Operation::ClusterAction);
         entries(&node, &[nodes]).await;
@@ -251,7 +251,7 @@ fn settings_of_brokers_are_validated_only_for_authorized_users() {
 }
 
 #[test]
-fn a_topic_is_described_once_whatever_names_stand_beside_its_id() {
+fn a_topic_is_described_once_whatever_names_accompany_its_id() {
     actix_rt::System::new().block_on(async {
         let node = Node::fresh(&[]).await;
         node.ask(&create("t", 1, &[]), CREATE).await.expect("an answer");
@@ -270,7 +270,7 @@ fn a_topic_is_described_once_whatever_names_stand_beside_its_id() {
     });
 }
 
-/// CVE-2018-17196: one look at the request is not enough, as each batch may belong to a transaction.
+/// CVE-2018-17196: checking the request once is not enough, as each batch may belong to a transaction.
 #[test]
 fn a_transactional_batch_without_a_transactional_id_fails_its_request() {
     actix_rt::System::new().block_on(async {
@@ -297,7 +297,7 @@ fn a_transactional_batch_without_a_transactional_id_fails_its_request() {
 }
 
 #[test]
-fn records_are_deleted_where_nothing_is_compacted() {
+fn records_are_deleted_unless_the_topic_is_only_compacted() {
     actix_rt::System::new().block_on(async {
         let node = Node::fresh(&[]).await;
         for (policy, code) in

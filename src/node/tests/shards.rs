@@ -1,5 +1,5 @@
-//! Shards of coordinators whose disk, manager or topic fails them: nothing is lost, and they come back by themselves.
-//! Whole nodes, in a time that passes by itself.
+//! Coordinator shards whose disk, manager or topic fails: nothing is lost, and they recover by themselves. Whole nodes,
+//! in simulated time.
 
 use std::path::Path;
 use std::sync::Arc;
@@ -30,7 +30,7 @@ use vltava_runtime::supervision::State;
 const TICK: Duration = Duration::from_millis(10);
 const SHARD: [&str; 3] = ["broker", "groups", "__consumer_offsets-0"];
 
-/// Has a node with the topics `topic` and `other`, and 7 committed for the group `group`.
+/// Runs `test` on a node with the topics `topic` and `other`, and the offset 7 committed for the group `group`.
 fn run<T: Future<Output = ()>>(test: impl FnOnce(Node, MemoryFiles) -> T) {
     let runtime = || {
         let mut builder = tokio::runtime::Builder::new_current_thread();
@@ -74,7 +74,7 @@ async fn find(node: &Node, key: &str, key_type: i8) {
     assert_eq!(node.ask(&find, 3).await.expect("answered").error_code, 0);
 }
 
-/// Tries again, as a client does, until it is told that all is well.
+/// Retries, as a client does, until the attempt returns no error.
 async fn until_done(what: &str, attempt: impl AsyncFn() -> i16) {
     for _ in 0..12_000 {
         match ErrorCode::from_code(attempt().await).expect("an error that Kafka has") {
@@ -214,9 +214,9 @@ fn shards_outlive_their_manager() {
     });
 }
 
-/// The metadata may tell of a topic that is gone and of its successor at once.
+/// One metadata update may both delete a topic and create its successor.
 #[test]
-fn a_topic_that_is_made_again_has_other_shards() {
+fn a_recreated_topic_has_new_shards() {
     run(async |node, _| {
         let mut image = node.parts.image.load().as_ref().clone();
         let other = image.topics.by_name("other").expect("it was made").clone();

@@ -71,7 +71,7 @@ async fn offsets(connection: &Connection) -> Vec<(i32, Offset)> {
     partitions.map(|partition| (partition.partition_index, partition.start_offset)).collect()
 }
 
-/// Leaves state of a former group of the same name.
+/// Leaves behind the state of an earlier group of the same name.
 async fn leave_state(node: &Node) {
     let context = &node.parts.context;
     let topic_id = context.image().topics.id("t").expect("it was created");

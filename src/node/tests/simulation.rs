@@ -1,10 +1,10 @@
-//! A whole node in one thread, over files in memory and a clock that only goes when nothing else does: random produces,
-//! fetches, commits, rebalances, restarts, crashes and errors of the disk, all from one seed.
+//! A whole node in one thread, on in-memory files and a clock that advances only when the node is idle: random
+//! produces, fetches, commits, rebalances, restarts, crashes and disk errors, all from one seed.
 //!
 //! Invariants: every acknowledged record is found at its offset; offsets have no holes; the values of an idempotent
 //! producer are there once; a committed offset never goes back by itself.
 //!
-//! `SEEDS=n` runs so many, `SEED=n` runs that one; a failure names its seed, and `RUST_LOG` shows what led to it.
+//! `SEEDS=n` runs n seeds, `SEED=n` runs seed n; a failure names its seed, and `RUST_LOG` shows what led to it.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::io;
@@ -33,18 +33,18 @@ const TOPICS: [&str; 2] = ["apples", "pears"];
 const PARTITIONS: i32 = 2;
 const GROUPS: [&str; 3] = ["red", "green", "blue"];
 const STEPS: usize = 100;
-/// How often the clock goes while the node has nothing to do.
+/// The interval at which the clock advances while the node is idle.
 const TICK_MS: u64 = 20;
 
 /// The steps so far, printed on a failure.
-type Diary = Arc<parking_lot::Mutex<Vec<String>>>;
+type EventLog = Arc<parking_lot::Mutex<Vec<String>>>;
 
 type Place = (&'static str, i32);
 
 /// The records of a partition that clients know of.
 #[derive(Default)]
 struct Known {
-    /// By offset, what was acknowledged.
+    /// The acknowledged values, by offset.
     acknowledged: BTreeMap<i64, String>,
     /// The producer's next sequence.
     sequence: i32,
@@ -63,13 +63,13 @@ struct World {
     files: MemoryFiles,
     clock: Clock,
     node: Option<Node>,
-    /// Whether what is acknowledged is synced, so that the power may go.
+    /// Whether acknowledged records are synced, so that power failures may be simulated.
     durable: bool,
     producer: i64,
     known: BTreeMap<Place, Known>,
     groups: BTreeMap<&'static str, Offsets>,
     next_value: u64,
-    diary: Diary,
+    event_log: EventLog,
 }
 
 impl World {
@@ -82,7 +82,7 @@ impl World {
             config(&[("log.flush.interval.messages", flush), ("log.segment.bytes", segment)]);
         let (files, clock) = (MemoryFiles::new(), Clock::manual(1_700_000_000_000));
         format(&config, &files);
-        // The operator's directory is older than the node.
+        // Syncs the directory, as if the operator had created it long before the node starts.
         files.fsync_dir(Path::new("/")).expect("memory can be synced");
         let ticking = clock.clone();
         actix_rt::spawn(async move {
@@ -102,7 +102,7 @@ impl World {
             known: BTreeMap::new(),
             groups: GROUPS.iter().map(|group| (*group, Offsets::default())).collect(),
             next_value: 0,
-            diary: Diary::default(),
+            event_log: EventLog::default(),
         };
         world.start().await;
         for topic in TOPICS {
@@ -122,7 +122,7 @@ impl World {
     }
 
     fn note(&self, what: String) {
-        self.diary.lock().push(what);
+        self.event_log.lock().push(what);
     }
 
     async fn start(&mut self) {
@@ -206,7 +206,7 @@ impl World {
                 self.note(format!("  refused: {}", told.error_code));
             }
             if attempt % 50 == 49 {
-                // Offline after too many errors of the disk: that takes a restart, as in life.
+                // The partition is offline after too many disk errors. That needs a restart, as in production.
                 self.restart().await;
             }
             tokio::time::sleep(Duration::from_millis(50)).await;
@@ -223,7 +223,7 @@ impl World {
         }
     }
 
-    /// Reads one partition whole, and holds it against what is known.
+    /// Reads a whole partition, and compares it with the known records.
     async fn fetch(&mut self) {
         let place = (*self.random.one(&TOPICS), self.random.below(PARTITIONS as usize) as i32);
         self.check(place).await;
@@ -248,7 +248,7 @@ impl World {
         for attempt in 0..2000 {
             let from = found.last().map_or(0, |(offset, _)| offset + 1);
             let answer = self.node().ask(&fetch(topic, partition, from), FETCH).await;
-            // A disk that cannot be read closes the connection, where the answer was begun.
+            // A read error closes the connection if the response was already begun.
             let Some(answer) = answer else { continue };
             match fetched(&answer) {
                 (0, more) if more.is_empty() => return found,
@@ -284,7 +284,7 @@ impl World {
             Some(ErrorCode::None) => {
                 self.groups.insert(group, Offsets { acknowledged: tried, tried });
             }
-            // The group has a member, whose alone it is to commit.
+            // The group has a member, and only that member may commit.
             Some(ErrorCode::UnknownMemberId) => {}
             Some(code) if code.is_retriable() => {}
             code => panic!("a commit is answered {code:?}"),
@@ -359,7 +359,7 @@ impl World {
         tokio::time::sleep(Duration::from_millis(wait_ms)).await;
     }
 
-    /// The disk fails once, at whatever comes next.
+    /// Makes the next disk operation fail, once.
     fn fault(&mut self) {
         let call =
             [Call::Write, Call::Sync, Call::Read, Call::Open, Call::Create][self.random.below(5)];
@@ -376,7 +376,7 @@ impl World {
         self.start().await;
     }
 
-    /// The process is killed, or the power goes where that may lose nothing.
+    /// Kills the process, or cuts the power if that cannot lose acknowledged records.
     async fn crash(&mut self) {
         let seed = self.random.seed();
         let left =
@@ -392,8 +392,8 @@ impl World {
 }
 
 fn simulate(seed: u64) -> Result<(), String> {
-    let diary = Diary::default();
-    let kept = diary.clone();
+    let event_log = EventLog::default();
+    let kept = event_log.clone();
     let run = move || {
         let runtime = || {
             let mut builder = tokio::runtime::Builder::new_current_thread();
@@ -402,7 +402,7 @@ fn simulate(seed: u64) -> Result<(), String> {
         };
         actix_rt::System::with_tokio_rt(runtime).block_on(async move {
             let mut world = World::new(seed).await;
-            world.diary = kept;
+            world.event_log = kept;
             for _ in 0..STEPS {
                 world.step().await;
             }
@@ -421,9 +421,9 @@ fn simulate(seed: u64) -> Result<(), String> {
     };
     let ended = std::thread::Builder::new().name(format!("seed {seed}")).spawn(run);
     ended.expect("a thread can be started").join().map_err(|_| {
-        let diary = diary.lock();
-        let last = diary.len().saturating_sub(25);
-        diary[last..].join("\n")
+        let event_log = event_log.lock();
+        let last = event_log.len().saturating_sub(25);
+        event_log[last..].join("\n")
     })
 }
 
@@ -442,8 +442,8 @@ fn nothing_acknowledged_is_lost() {
         None => 0..number("SEEDS").unwrap_or(15),
     };
     for seed in seeds {
-        if let Err(diary) = simulate(seed) {
-            panic!("SEED={seed} fails; the end of its diary:\n{diary}");
+        if let Err(event_log) = simulate(seed) {
+            panic!("SEED={seed} fails; the end of its diary:\n{event_log}");
         }
     }
 }

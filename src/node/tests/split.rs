@@ -1,4 +1,5 @@
-//! A controller and a broker that are two nodes: what a client of the broker is told where the controller is elsewhere.
+//! A controller and a broker as two separate nodes: the responses that the broker's clients get when the controller is
+//! remote.
 
 use std::net::TcpListener;
 use std::sync::Arc;
@@ -170,7 +171,8 @@ async fn the_controller_names_itself(controller: &Node) {
     }
 }
 
-/// The broker always has a fetch with the controller that waits half a second for news; these requests make none.
+/// The broker always has a fetch pending at the controller, which waits half a second for new metadata. These requests
+/// write none, and must not wait for that fetch.
 async fn nobody_waits_for_the_metadata_log(broker: &Node) {
     let began = Instant::now();
     let mut request = create("t", 1, &[]);
@@ -182,9 +184,9 @@ async fn nobody_waits_for_the_metadata_log(broker: &Node) {
     assert!(began.elapsed() < Duration::from_secs(6), "{:?}", began.elapsed());
 }
 
-/// The nodes are `User:ANONYMOUS`, and may do what nodes do and make the groups' topic.
+/// The nodes are `User:ANONYMOUS`, and may send inter-node requests and create the offsets topic.
 #[test]
-fn a_controller_judges_clients_and_not_the_broker_that_asks_for_them() {
+fn a_controller_authorizes_clients_and_not_the_broker_that_forwards_for_them() {
     use vocabulary::ResourceType::{Cluster, Topic};
     actix_rt::System::new().block_on(async {
         let (controller, broker) = controller(&ACLS).await;
@@ -209,14 +211,14 @@ fn a_controller_judges_clients_and_not_the_broker_that_asks_for_them() {
         let answer = broker.ask_as(&alice, &request, 12).await.expect("an answer");
         assert_eq!(answer.topics[0].error_code, 0, "{answer:?}");
 
-        // She may not make this one, but whoever has a group needs it.
+        // The client may not create the offsets topic, but every group needs it.
         let request =
             FindCoordinatorRequest { coordinator_keys: vec!["g".to_owned()], ..Default::default() };
         let bob = session(ListenerKind::Broker, "User:bob");
         let answer = broker.ask_as(&bob, &request, 4).await.expect("an answer");
         assert_eq!(answer.coordinators[0].error_code, 0, "{answer:?}");
 
-        // On a controller's listener log levels are for nodes.
+        // On a controller's listener, changing log levels needs the permission of a node.
         let mut request = set(ResourceType::BROKER_LOGGER, "1", "root", "INFO");
         request.validate_only = true;
         for (who, code) in

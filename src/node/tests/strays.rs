@@ -1,4 +1,4 @@
-//! Directories that are not this node's are set aside by their names, and a topic may get such a name meanwhile.
+//! Stray partition directories are set aside by name, and a new topic may get such a name meanwhile.
 
 use std::path::Path;
 use std::sync::Arc;
@@ -14,7 +14,7 @@ use vltava_runtime::faults;
 
 const OLD: &str = "version: 0\ntopic_id: AAAAAAAAAAAAAAAAAAAAZQ";
 
-/// The offset of a record that is acknowledged in the end.
+/// Writes a record until it is acknowledged, and returns its offset.
 async fn write(node: &Node) -> i64 {
     loop {
         let request = produce("stray", 0, batch(&["value".to_owned()], None));
@@ -31,7 +31,7 @@ fn a_topic_that_has_the_name_of_a_stray_keeps_its_records() {
     actix_rt::System::new().block_on(async {
         let (config, files) = (config(&[]), MemoryFiles::new());
         format(&config, &files);
-        // Of a topic that was deleted while the node was down.
+        // The directory of a topic that was deleted while the node was down.
         let dir = Path::new("/data/stray-0");
         files.create_dir(dir).expect("made");
         let metadata = files.create(&dir.join(PARTITION_METADATA)).expect("made");
@@ -44,7 +44,7 @@ fn a_topic_that_has_the_name_of_a_stray_keeps_its_records() {
         held.reached().await;
         let made = node.ask(&create("stray", 1, &[]), CREATE).await.expect("answered");
         assert_eq!(made.topics[0].error_code, 0, "{made:?}");
-        // Either it waits for the directory to go, or what it has written is safe.
+        // Either the write waits until the stray directory is gone, or its record is safe.
         let _ = tokio::time::timeout(Duration::from_millis(100), write(&node)).await;
         drop(held);
         let acknowledged = write(&node).await;

@@ -1,4 +1,4 @@
-//! The picture of the tree is the tree.
+//! The printed supervision tree matches the running one.
 
 use super::harness::Node;
 use vltava_runtime::supervision::Status;
@@ -12,7 +12,7 @@ fn names(status: &Status, depth: usize, into: &mut Vec<(usize, String)>) {
 
 /// `--print-tree` shows the running actors: the same names, in the same order, at the same depth.
 #[test]
-fn the_picture_is_true() {
+fn the_printed_tree_matches_the_running_one() {
     actix_rt::System::new().block_on(async {
         let node = Node::fresh(&[]).await;
         let mut running = Vec::new();

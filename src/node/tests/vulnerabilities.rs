@@ -1,5 +1,5 @@
-//! Faults that Kafka once had, by their CVE numbers, against a whole node. Others stand beside the code that could have
-//! them: `grep -r CVE- src` finds all.
+//! Known vulnerabilities of Kafka, by their CVE numbers, tested against a whole node. Other such tests are beside the
+//! code that could have them: `grep -r CVE- src` finds all.
 
 use std::time::Duration;
 
@@ -148,7 +148,7 @@ fn dynamic_settings_load_no_login_modules() {
             let key = "listener.name.login.plain.sasl.jaas.config";
             let why = node.configure(key, &jaas).await.expect("it is refused");
             assert!(why.contains("No LoginModule found"), "{why}");
-            // Kafka accepts settings of listeners that there are not. They do nothing.
+            // Kafka accepts settings for listeners that do not exist. They have no effect.
             let key = "listener.name.other.plain.sasl.jaas.config";
             assert_eq!(node.configure(key, &jaas).await, None);
         }

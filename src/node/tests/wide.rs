@@ -1,4 +1,4 @@
-//! The work of a fetch follows its records, not the partitions of its session.
+//! The cost of a fetch depends on its records, not on the number of partitions in its session.
 
 use std::sync::atomic::Ordering;
 

@@ -1,4 +1,4 @@
-//! A segment as chunks: each is compressed and sealed by itself, so that any range can be read. Pure.
+//! A segment as chunks: each is compressed and encrypted (sealed) by itself, so that any range can be read. Pure.
 //!
 //! A *piece* is a run of whole chunks: the unit of a download, and of the cache.
 
@@ -23,13 +23,13 @@ const LEVEL: i32 = 3;
 /// The sizes of the chunks in the object.
 #[derive(Debug, PartialEq, Eq)]
 enum Stored {
-    /// The size of the original, and this many bytes more.
+    /// Each chunk has the size of the original, plus this many bytes.
     Longer(u64),
-    /// The position of each, and the end of the last.
+    /// The position of each chunk, and the end of the last.
     At(Vec<u64>),
 }
 
-/// The places of a segment's bytes in its object.
+/// The positions of a segment's bytes in its object.
 #[derive(Debug)]
 pub(super) struct Chunks {
     /// The size of the segment.
@@ -107,7 +107,7 @@ impl Chunks {
         at(range.start)..at(range.end)
     }
 
-    /// The bytes of a piece, from all of those that the object has for it. This computes for milliseconds.
+    /// Decodes a piece from all the bytes that the object has for it. This takes milliseconds of CPU.
     pub(super) fn unpack(
         &self,
         number: u64,

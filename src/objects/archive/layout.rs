@@ -1,4 +1,4 @@
-//! The keys of a copy's objects, in both layouts, and the custom metadata that may name them. Pure.
+//! The keys of a remote segment's objects, in both layouts, and the custom metadata that may name them. Pure.
 //!
 //! ```text
 //! Aiven's    PREFIX + TOPIC-TOPICID/PARTITION/OFFSET-ID   .log .indexes .rsm-manifest
@@ -17,7 +17,7 @@ pub(super) const MANIFEST: &str = ".rsm-manifest";
 /// The endings in Kafka's layout: those of the indexes in their order, then that of the log.
 const FILES: [&str; 6] =
     [".index", ".timeindex", ".snapshot", ".leader_epoch_checkpoint", ".txnindex", LOG];
-/// The letters of an id.
+/// The length of an id in characters.
 const ID_LETTERS: usize = 22;
 
 /// The tagged fields of custom metadata, by their names in the settings. The index is the tag.
@@ -29,7 +29,7 @@ const MASTERS: u32 = 100;
 /// The arrangement of objects.
 #[derive(Clone, Debug)]
 pub(super) enum Layout {
-    /// Three objects for each copy, behind this prefix.
+    /// Three objects for each remote segment, under this prefix.
     Aiven(String),
     /// The files of the segment as they are.
     Kafka,
@@ -48,7 +48,7 @@ impl Layout {
         }
     }
 
-    /// The endings of all objects that a copy may have.
+    /// The endings of all objects that a remote segment may have.
     pub(super) const fn endings(&self) -> &'static [&'static str] {
         match self {
             Self::Aiven(_) => &[MANIFEST, INDEXES, LOG],
@@ -64,13 +64,14 @@ impl Layout {
         }
     }
 
-    /// The keys of a copy without prefix and ending. Errors name a copy by it.
+    /// The common part of a remote segment's keys, without prefix and ending. Errors name the segment by it.
     pub(super) fn name(&self, key: &SegmentKey) -> String {
         let folder = self.folder(&key.topic, key.topic_id, key.partition);
         format!("{folder}{:020}-{}", key.start_offset, key.id)
     }
 
-    /// The keys of a copy without their ending: where its custom metadata says, or else where the settings do.
+    /// The keys of a remote segment without their ending: where its custom metadata says, or else where the settings
+    /// do.
     pub(super) fn stem(&self, key: &SegmentKey) -> Result<String, Error> {
         let (prefix, name) = match (self, &key.custom_metadata) {
             (Self::Aiven(_), Some(bytes)) if !bytes.is_empty() => {
@@ -82,7 +83,7 @@ impl Layout {
             + &name.unwrap_or_else(|| self.name(key)))
     }
 
-    /// Whether a copy is found whatever prefix the settings have.
+    /// Whether a remote segment is found whatever prefix the settings have.
     pub(super) fn has_own_prefix(&self, key: &SegmentKey) -> bool {
         let place = key.custom_metadata.as_ref().and_then(place_in);
         matches!((self, place), (Self::Aiven(_), Some((Some(_), _))))
@@ -122,7 +123,7 @@ fn fields_in(bytes: &Bytes) -> Option<Vec<(u32, Bytes)>> {
     Some(fields)
 }
 
-/// The master keys that a copy may need, by its custom metadata.
+/// The master keys that a remote segment may need, by its custom metadata.
 pub fn masters_in(custom_metadata: Option<&Bytes>) -> Vec<String> {
     let fields = custom_metadata.and_then(fields_in).unwrap_or_default();
     let Some((_, names)) = fields.iter().find(|(tag, _)| *tag == MASTERS) else {

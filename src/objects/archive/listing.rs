@@ -1,4 +1,4 @@
-//! Finds the copies that a store has, and deletes them.
+//! Finds the remote segments that a store has, and deletes them.
 
 use std::collections::BTreeMap;
 
@@ -7,7 +7,7 @@ use super::{Archive, Error, IndexKind, Listed, SegmentKey, Shared};
 use vltava_protocol::types::{PartitionId, TopicId};
 
 impl Archive {
-    /// Deletes copies, and returns the outcome for each. One that is not there counts as deleted.
+    /// Deletes remote segments, and returns the outcome for each. One that is not there counts as deleted.
     pub async fn delete(&self, keys: &[SegmentKey]) -> Vec<Result<(), Error>> {
         for key in keys {
             self.forget(key, 0..u64::MAX);
@@ -20,7 +20,7 @@ impl Archive {
         outcomes.unwrap_or_else(|error| vec![Err(error); keys.len()])
     }
 
-    /// The copies of a partition, complete or not, in the order of their first offsets.
+    /// The remote segments of a partition, complete or not, in the order of their first offsets.
     pub async fn list(
         &self,
         topic: &str,

@@ -1,4 +1,4 @@
-//! The manifest of a copy in Aiven's format: JSON that says where chunks and indexes are. Pure.
+//! The manifest of a remote segment in Aiven's format: JSON that says where chunks and indexes are. Pure.
 
 use std::ops::Range;
 
@@ -6,13 +6,13 @@ use serde_json::{Map, Value, json};
 
 use super::chunks::{Chunks, decode_sizes, encode_sizes};
 use super::sealing::{DataKey, KeyRing, SEAL_BYTES, Wrapped};
-use super::{Error, NewCopy, damaged};
+use super::{Error, SegmentUpload, damaged};
 use vltava_log::encryption::MasterKeys;
 use vltava_protocol::types::Offset;
 
 /// The largest manifest. That of a segment with a million compressed chunks has some 3 MB.
 pub(super) const BYTES_MAX: usize = 16 << 20;
-/// The most bytes of a manifest that are not in a text. Parsed values take many times their size.
+/// The most bytes of a manifest outside of JSON strings. Parsed values take many times their size.
 const STRUCTURE_MAX: usize = 256 << 10;
 /// The largest index.
 pub(super) const INDEX_BYTES_MAX: usize = 128 << 20;
@@ -20,19 +20,19 @@ pub(super) const INDEX_BYTES_MAX: usize = 128 << 20;
 const INDEXES: [&str; 5] =
     ["offset", "timestamp", "producerSnapshot", "leaderEpoch", "transaction"];
 
-/// The facts for reading a copy.
+/// The data needed to read a remote segment.
 pub(super) struct Manifest {
     pub(super) chunks: Chunks,
-    /// The places of the indexes in their object, in their order.
+    /// The byte ranges of the indexes in their object, in their order.
     pub(super) indexes: [Option<Range<u64>>; 5],
     pub(super) key: Option<DataKey>,
     /// The last offset, if it is stated.
     pub(super) end_offset: Option<Offset>,
-    /// If the key needs a master key: the number of changes of these before it was unwrapped.
+    /// If the key needs a master key: the change counter of the master keys before it was unwrapped.
     pub(super) master_changes: Option<u64>,
 }
 
-/// The facts of a copy whose log and indexes are written.
+/// The sizes of a remote segment whose log and indexes are uploaded.
 pub(super) struct Written {
     pub(super) chunk_bytes: u64,
     /// The stored size of each chunk, if they are compressed.
@@ -43,7 +43,7 @@ pub(super) struct Written {
 }
 
 /// The manifest, with its fields in the plug-in's order.
-pub(super) fn encode(copy: &NewCopy, written: &Written) -> Vec<u8> {
+pub(super) fn encode(copy: &SegmentUpload, written: &Written) -> Vec<u8> {
     let (size, chunk_bytes) = (copy.size, written.chunk_bytes);
     let kind = if written.sizes.is_some() { "variable" } else { "fixed" };
     let mut chunks =
@@ -107,7 +107,7 @@ fn key_in<'a>(
     if encryption.is_null() {
         return Ok(None);
     }
-    let why = "it is encrypted, and the settings have no encryption.enabled=true with its key pair";
+    let why = "it is encrypted, but encryption.enabled=true and its key pair are not configured";
     let keys = keys.ok_or_else(|| Error::Refused(why.to_owned()))?;
     let master = encryption.get("masterKey").map(|key| (text(&key["name"]), text(&key["share"])));
     let (data_key, aad) = (text(&encryption["dataKey"]), text(&encryption["aad"]));
@@ -130,7 +130,7 @@ const fn last_chunk(size: u64, chunk_bytes: u64) -> u64 {
     if size == 0 { 0 } else { (size - 1) % chunk_bytes + 1 }
 }
 
-/// One of Java's `int` that is not negative.
+/// A field that must be a non-negative Java `int`.
 fn number(parent: &Value, name: &str) -> Result<u64, Error> {
     let number = parent[name].as_u64().filter(|number| i32::try_from(*number).is_ok());
     number.ok_or_else(|| damaged(format!("its manifest has no valid {name}")))
@@ -142,14 +142,14 @@ fn parse(bytes: &[u8]) -> Result<Value, Error> {
         return Err(damaged("its manifest has too many parts"));
     }
     let manifest: Value = serde_json::from_slice(bytes)
-        .map_err(|error| damaged(format!("its manifest is no JSON: {error}")))?;
+        .map_err(|error| damaged(format!("its manifest is not valid JSON: {error}")))?;
     if manifest["version"] != "1" {
         return Err(damaged("its manifest is not of version 1"));
     }
     Ok(manifest)
 }
 
-/// Reads a manifest. Opening its key computes for milliseconds.
+/// Reads a manifest. Decrypting its key takes milliseconds of CPU.
 pub(super) fn decode(
     bytes: &[u8],
     (keys, masters): (Option<&KeyRing>, &MasterKeys),

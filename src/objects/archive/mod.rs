@@ -1,12 +1,13 @@
-//! The copies of segments in a store (KIP-405), in the format of Aiven's plug-in or of Kafka's test plug-in.
+//! Remote segments in an object store (KIP-405), in the format of Aiven's plug-in or of Kafka's test plug-in.
 //!
 //! Read `settings` and `layout` (the names of objects), then `manifest` with `chunks`, `sealing` and `rsa` (their
 //! bytes), then `writing`, `reading` with `cache`, and `listing`. Transfers run on the thread of `worker`.
 //! `shared` has the objects of diskless topics, and `place` notices settings that lead to another store.
 //!
 //! Invariants:
-//! * The object that makes a copy count is written last. A copy succeeds only when the store shows all its objects.
-//! * Bytes from a store are hostile: they cause no panic, and no size in them is believed beyond a limit. Batches and
+//! * The object that marks a remote segment as complete is written last. An upload succeeds only when the store shows
+//!   all its objects.
+//! * Bytes from a store are untrusted: they cause no panic, and no size in them is accepted beyond a limit. Batches and
 //!   the content of indexes are not checked here: the reader does that.
 //! * One download serves all readers of its bytes, and goes on when they have left.
 //! * No error of the cache's disk fails a read.
@@ -51,7 +52,7 @@ use vltava_protocol::types::{LeaderEpoch, Millis, NodeId, Offset, PartitionId, T
 use worker::Worker;
 pub use writing::Feed;
 
-/// The name of one copy.
+/// The name of one remote segment.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct SegmentKey {
     /// The topic's name.
@@ -62,7 +63,7 @@ pub struct SegmentKey {
     pub partition: PartitionId,
     /// The segment's base offset.
     pub start_offset: Offset,
-    /// The id of the copy. Each attempt to copy a segment has another.
+    /// The id of the remote segment. Each attempt to upload a segment has a new one.
     pub id: Uuid,
     /// The bytes that [`Archive::copy`] has returned. They may name another place than the settings do.
     pub custom_metadata: Option<Bytes>,
@@ -88,22 +89,22 @@ impl IndexKind {
         [Self::Offset, Self::Time, Self::Producers, Self::LeaderEpochs, Self::Transactions];
 }
 
-/// A segment to copy.
+/// A segment to upload.
 #[derive(Clone, Debug)]
-pub struct NewCopy {
-    /// The name of the copy.
+pub struct SegmentUpload {
+    /// The name of the remote segment.
     pub key: SegmentKey,
     /// The last offset.
     pub end_offset: Offset,
     /// The newest timestamp.
     pub max_timestamp: Millis,
-    /// The node that copies it.
+    /// The node that uploads it.
     pub broker_id: NodeId,
-    /// The time at which the copy begins.
+    /// The time at which the upload begins.
     pub event_timestamp: Millis,
     /// The segment's epochs, with their first offsets in it.
     pub leader_epochs: Vec<(LeaderEpoch, Offset)>,
-    /// The batches, which are copied as they are.
+    /// The batches, which are uploaded as they are.
     pub log: Arc<dyn File>,
     /// Their size in bytes.
     pub size: u64,
@@ -119,16 +120,16 @@ pub struct NewCopy {
     pub transactions: Option<Bytes>,
 }
 
-/// A finished copy.
+/// A finished upload.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Copied {
-    /// The bytes to keep with the copy's metadata, if the settings ask for any.
+    /// The bytes to keep with the remote segment's metadata, if the settings ask for any.
     pub custom_metadata: Option<Bytes>,
     /// The size of all its objects.
     pub stored_bytes: u64,
 }
 
-/// A copy as the store shows it.
+/// A remote segment as the store shows it.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Listed {
     /// Its name.
@@ -150,7 +151,7 @@ pub struct Statistics {
     pub misses: u64,
     /// Downloads that run.
     pub downloads_running: u64,
-    /// Downloads that wait for their turn.
+    /// Downloads that wait for a permit.
     pub downloads_waiting: u64,
     /// The bytes in memory.
     pub memory_bytes: u64,
@@ -160,38 +161,38 @@ pub struct Statistics {
     pub disk_errors: u64,
     /// Attempts at requests to the store.
     pub requests: u64,
-    /// Those of them that were repetitions.
+    /// The attempts that were retries.
     pub retries: u64,
 }
 
-/// The things that an archive takes from its node.
+/// The dependencies that an archive gets from its node.
 #[derive(Clone, Debug)]
-pub struct Surroundings {
+pub struct Dependencies {
     /// The disk of the cache.
     pub files: Arc<dyn Files>,
     /// The directory of the cache, unless the settings name one. With none, the cache is in memory in any case.
     pub cache_dir: Option<PathBuf>,
-    /// Tells the age of the cache's entries.
+    /// The clock for the age of the cache's entries.
     pub clock: Clock,
     /// A store in the place of that of the settings. Transfers then run on the caller's runtime, as a simulation needs.
     pub store: Option<Store>,
 }
 
-/// See the module. Clones share everything, and work on any runtime.
+/// The remote segments in a store, with their cache. Clones share everything, and work on any runtime.
 #[derive(Clone)]
 pub struct Archive(Arc<Shared>);
 
 struct Shared {
     settings: Settings,
     store: Store,
-    /// The store's address, before any answer has corrected it.
+    /// The store's address as configured, before any response has corrected it.
     address: String,
     /// None unless the settings switch encryption on.
     keys: Option<KeyRing>,
     masters: Mutex<MasterKeys>,
     cache: Arc<Cache>,
     worker: Worker,
-    /// The time from which on the limit of the rate allows the next bytes of an upload.
+    /// The time from which the upload rate limit allows the next bytes.
     uploads_free_at: Mutex<Option<Instant>>,
 }
 
@@ -203,22 +204,22 @@ impl fmt::Debug for Archive {
 
 impl Archive {
     /// Reads the files that the settings name, and empties the cache's directory. It sends nothing.
-    pub fn open(settings: &Settings, surroundings: Surroundings) -> Result<Self, String> {
+    pub fn open(settings: &Settings, dependencies: Dependencies) -> Result<Self, String> {
         let keys = settings.key_pairs.as_ref().map(KeyRing::read).transpose()?;
-        let (store, worker) = match (&surroundings.store, &settings.place) {
+        let (store, worker) = match (&dependencies.store, &settings.place) {
             (Some(store), _) => (store.clone(), Worker::of_caller()),
             (None, Place::Bucket(bucket)) => {
                 let variables = Arc::new(|name: &str| std::env::var(name).ok());
-                (Store::s3(bucket, variables, settings.patience)?, Worker::start()?)
+                (Store::s3(bucket, variables, settings.retry_policy)?, Worker::start()?)
             }
             (None, Place::Directory { root, must_exist }) => {
                 if *must_exist && !root.is_dir() {
-                    return Err(format!("the store {} is no directory", root.display()));
+                    return Err(format!("the store {} is not a directory", root.display()));
                 }
-                (Store::directory(root.clone(), settings.patience), Worker::start()?)
+                (Store::directory(root.clone(), settings.retry_policy), Worker::start()?)
             }
         };
-        let cache = Cache::new(&settings.cache, surroundings, worker.clone());
+        let cache = Cache::new(&settings.cache, dependencies, worker.clone());
         let (settings, uploads_free_at) = (settings.clone(), Mutex::default());
         let address = store.address();
         Ok(Self(Arc::new(Shared {
@@ -233,7 +234,7 @@ impl Archive {
         })))
     }
 
-    /// Gives it the master keys, which the copies of encrypted topics need.
+    /// Gives it the master keys, which the remote segments of encrypted topics need.
     pub fn set_master_keys(&self, masters: MasterKeys) {
         *self.0.masters.lock() = masters;
     }
@@ -243,7 +244,7 @@ impl Archive {
         self.0.masters().wrap(name, "", &[0; 32]).is_ok()
     }
 
-    /// Whether new copies are encrypted.
+    /// Whether new remote segments are encrypted.
     pub fn is_encrypted(&self) -> bool {
         self.0.keys.is_some()
     }

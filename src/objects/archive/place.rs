@@ -1,4 +1,4 @@
-//! A note of where a node's objects are, and the check that other settings still lead to them.
+//! A stored note of where a node's objects are, and the check that changed settings still lead to them.
 //!
 //! A changed prefix, bucket or endpoint would hide the stored records, and split the new ones from them. But the same
 //! store may get another address, and objects may be moved. So the note names objects that must be found.
@@ -20,7 +20,8 @@ use crate::object_store::Found;
 const WAIT_MAX: Duration = Duration::from_secs(20);
 
 impl Archive {
-    /// The note of a node that needs the shared objects of a cluster, a copy, or both. Empty if it needs neither.
+    /// The note of a node that needs the shared objects of a cluster, a remote segment, or both. Empty if it needs
+    /// neither.
     pub fn place_note(&self, cluster_id: Option<&str>, copy: Option<&SegmentKey>) -> String {
         let layout = &self.0.settings.layout;
         let copy = copy.and_then(|key| match layout.has_own_prefix(key) {
@@ -47,9 +48,9 @@ impl Archive {
         let found = self.0.worker.block_on(WAIT_MAX, async move { archive.lacks(&note).await });
         match found {
             Some(Ok(None)) => Ok(()),
-            Some(Ok(Some(what))) => Err(format!("the new place lacks {what}")),
-            Some(Err(error)) => Err(format!("the new place cannot be read: {error}")),
-            None => Err("the new place does not answer".to_owned()),
+            Some(Ok(Some(what))) => Err(format!("the new location lacks {what}")),
+            Some(Err(error)) => Err(format!("the new location cannot be read: {error}")),
+            None => Err("the new location does not respond".to_owned()),
         }
     }
 
@@ -66,7 +67,7 @@ impl Archive {
             };
             let found = self.0.store.find(&key, Some(0..1), 1).await?;
             if matches!(found, Found::Missing | Found::Denied(_)) {
-                return Ok(Some("the copies of tiered topics"));
+                return Ok(Some("the remote segments of tiered topics"));
             }
         }
         Ok(None)

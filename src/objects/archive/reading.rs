@@ -1,4 +1,4 @@
-//! Reads records and indexes of a copy through the cache, and downloads ahead of a reader.
+//! Reads records and indexes of a remote segment through the cache, and downloads ahead of a reader.
 
 use std::ops::Range;
 use std::sync::Arc;
@@ -22,18 +22,18 @@ impl Archive {
         Ok(self.manifest(key).await?.chunks.size)
     }
 
-    /// The segment's last offset, if the copy states it. Those in Kafka's layout do not.
+    /// The segment's last offset, if the remote segment states it. Those in Kafka's layout do not.
     pub async fn stated_end(&self, key: &SegmentKey) -> Result<Option<Offset>, Error> {
         Ok(self.manifest(key).await?.end_offset)
     }
 
-    /// `len` bytes of the segment from `position` on; fewer only at its end. Nobody has checked their batches.
+    /// `len` bytes of the segment from `position` on; fewer only at its end. The batches are not verified.
     pub async fn read(&self, key: &SegmentKey, position: u64, len: usize) -> Result<Bytes, Error> {
         let mut parts = self.read_parts(key, position, len).await?;
         Ok(if parts.len() == 1 { parts.swap_remove(0) } else { parts.concat().into() })
     }
 
-    /// The same bytes as the cache has them, for a caller whose thread must not copy so many.
+    /// Like `read`, but in the parts that the cache has, for a caller whose thread must not copy that many bytes.
     pub async fn read_parts(
         &self,
         key: &SegmentKey,
@@ -52,7 +52,7 @@ impl Archive {
             let (piece, cached) = (chunks.piece(number), piece_key(key, chunks, number));
             let range = position.max(piece.start) - piece.start..end.min(piece.end) - piece.start;
             let before = piece_key(key, chunks, number.saturating_sub(1));
-            // One look at a segment, as for an offset by time, costs only one further piece.
+            // A single lookup in a segment, as for an offset by time, reads only one piece ahead.
             let is_sequential = self.0.cache.arrive(&cached, (number > 0).then_some(&before));
             let download = || self.0.download_piece(key, &manifest, number);
             let reading = self.0.cache.begin(cached, Some(range), &download);
@@ -62,7 +62,7 @@ impl Archive {
         Ok(parts)
     }
 
-    /// An index, whose content nobody has checked. None only if the copy has no index of transactions.
+    /// An index, whose content is not verified. None only if the remote segment has no index of transactions.
     pub async fn index(&self, key: &SegmentKey, kind: IndexKind) -> Result<Option<Bytes>, Error> {
         let manifest = self.manifest(key).await?;
         match (&self.0.settings.layout, &manifest.indexes[kind as usize]) {
@@ -76,21 +76,22 @@ impl Archive {
         }
     }
 
-    /// Begins to download the manifest, the offset index and the first records of a copy, and returns at once.
+    /// Begins to download the manifest, the offset index and the first records of a remote segment, and returns at
+    /// once.
     pub fn prefetch(&self, key: &SegmentKey) {
         let Some(turn) = self.0.cache.turn_to_prefetch(key) else { return };
         let (archive, key) = (self.clone(), key.clone());
         self.0.worker.spawn(async move {
             if let Ok(manifest) = archive.manifest(&key).await {
                 archive.read_ahead(&key, &manifest, 0, AHEAD_MAX);
-                // The reader gets the error, if it lasts.
+                // The reader gets the error later, if it persists.
                 let _ = archive.index(&key, IndexKind::Offset).await;
             }
             drop(turn);
         });
     }
 
-    /// Drops the cached records that overlap `range`, and the copy's indexes and manifest.
+    /// Drops the cached records that overlap `range`, and the remote segment's indexes and manifest.
     pub fn forget(&self, key: &SegmentKey, range: Range<u64>) {
         self.0.cache.forget(key, &range);
     }
@@ -126,7 +127,7 @@ fn piece_key(key: &SegmentKey, chunks: &Chunks, number: u64) -> Key {
 }
 
 impl Shared {
-    /// The download that `work` makes of the copy's objects, given their keys without the ending.
+    /// The download that `work` makes of the remote segment's objects, given their keys without the ending.
     fn download<F: Future<Output = Result<Value, Error>> + Send + 'static>(
         self: &Arc<Self>,
         key: &SegmentKey,

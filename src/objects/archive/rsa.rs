@@ -39,10 +39,12 @@ impl KeyPair {
     pub(super) fn new(public: &[u8], private: &[u8]) -> Result<Self, String> {
         let (public, private) = (numbers(public), numbers(private));
         let Some(&[modulus, exponent]) = public.as_deref() else {
-            return Err("the public key is none of RSA".to_owned());
+            return Err("the public key is not an RSA key".to_owned());
         };
         let Some(&[_, own_modulus, own_exponent, private, ..]) = private.as_deref() else {
-            return Err("the private key is none of RSA, or has a password".to_owned());
+            return Err(
+                "the private key is not an RSA key, or is protected by a password".to_owned()
+            );
         };
         if (modulus, exponent) != (own_modulus, own_exponent) {
             return Err("the public and the private key do not belong together".to_owned());

@@ -1,8 +1,9 @@
-//! The encryption of Aiven's format. Each copy has a key of its own for AES-256-GCM, which its manifest keeps under one
-//! of the operator's RSA keys. A sealed chunk is a nonce, the encrypted bytes, and a tag.
+//! The encryption of Aiven's format. Each remote segment has a key of its own for AES-256-GCM, which its manifest keeps
+//! under one of the operator's RSA keys. A sealed chunk is a nonce, the encrypted bytes, and a tag.
 //!
-//! The key of a copy of an encrypted topic is split in two: the RSA key wraps one share, and the topic's master key the
-//! other. So either can destroy the copy. Such a key names its pair as `ID+master`, which other programs refuse.
+//! The key of a remote segment of an encrypted topic is split in two: the RSA key wraps one share, and the topic's
+//! master key the other. So destroying either makes the segment unreadable. Such a key names its pair as `ID+master`,
+//! which other programs refuse.
 
 use std::collections::BTreeMap;
 use std::path::PathBuf;
@@ -26,7 +27,7 @@ const SPLIT: &str = "+master";
 /// The files of the operator's keys.
 #[derive(Clone, Debug)]
 pub(super) struct KeyFiles {
-    /// The id of the pair for new copies, which is among `pairs`.
+    /// The id of the pair for new remote segments, which is among `pairs`.
     pub(super) active: String,
     /// The public and the private key, by their id.
     pub(super) pairs: BTreeMap<String, [PathBuf; 2]>,
@@ -38,13 +39,13 @@ pub(super) struct KeyRing {
     pairs: BTreeMap<String, KeyPair>,
 }
 
-/// The key of one copy, and the additional data that its tags cover.
+/// The key of one remote segment, and the additional data that its tags cover.
 pub(super) struct DataKey {
     key: LessSafeKey,
     aad: Vec<u8>,
 }
 
-/// The same as a manifest has it.
+/// A [`DataKey`] in its wrapped form, as a manifest stores it.
 pub(super) struct Wrapped {
     /// `ID:BASE64`.
     pub(super) data_key: String,
@@ -70,7 +71,7 @@ fn pem(path: &PathBuf) -> Result<Vec<u8>, String> {
         let body = text.split_once("-----BEGIN ")?.1.split("-----").nth(1)?;
         STANDARD.decode(body.split_whitespace().collect::<String>()).ok()
     });
-    content.ok_or_else(|| format!("{name} is no key in PEM without a password"))
+    content.ok_or_else(|| format!("{name} is not a PEM key without a password"))
 }
 
 impl KeyRing {
@@ -83,7 +84,7 @@ impl KeyRing {
         Ok(Self { active: files.active.clone(), pairs })
     }
 
-    /// The key for a new copy, which needs the master key `master` too.
+    /// The key for a new remote segment, which needs the master key `master` too.
     pub(super) fn new_key(
         &self,
         masters: &MasterKeys,
@@ -133,7 +134,7 @@ impl KeyRing {
         self.open(wrapped, masters).map(|(key, aad)| DataKey::new(&key, aad))
     }
 
-    /// The key and the additional data. Without its master key a copy counts as damaged, as a segment does.
+    /// The key and the additional data. Without its master key a remote segment counts as damaged, as a segment does.
     fn open(&self, wrapped: &Wrapped, masters: &MasterKeys) -> Result<([u8; 32], Vec<u8>), Error> {
         let parts = wrapped.data_key.split_once(':').and_then(|(id, key)| {
             let id = if wrapped.master.is_some() { id.strip_suffix(SPLIT)? } else { id };
@@ -149,7 +150,7 @@ impl KeyRing {
         })?;
         let key = pair.unwrap_key(&key);
         let key =
-            key.ok_or_else(|| Error::Refused(format!("the key pair {id:?} does not open it")))?;
+            key.ok_or_else(|| Error::Refused(format!("the key pair {id:?} cannot decrypt it")))?;
         let Some((name, share)) = &wrapped.master else { return Ok((key, aad)) };
         let is_name = name.len() <= 1_024 && !name.contains(char::is_control);
         let share = STANDARD.decode(share).ok().filter(|_| is_name).ok_or_else(invalid)?;
@@ -175,12 +176,14 @@ impl DataKey {
         sealed
     }
 
-    /// Opens a chunk in place.
+    /// Decrypts a chunk in place.
     pub(super) fn open<'a>(&self, sealed: &'a mut [u8]) -> Result<&'a [u8], Error> {
         let opened = sealed.split_first_chunk_mut().and_then(|(nonce, rest)| {
             let nonce = Nonce::assume_unique_for_key(*nonce);
             self.key.open_in_place(nonce, Aad::from(&self.aad), rest).ok()
         });
-        opened.map(|plain| &*plain).ok_or_else(|| damaged("encrypted bytes of it were changed"))
+        opened
+            .map(|plain| &*plain)
+            .ok_or_else(|| damaged("its encrypted bytes fail authentication"))
     }
 }

@@ -1,4 +1,4 @@
-//! The settings of both plug-ins, from the keys behind `rsm.config.`. Pure.
+//! The settings of both plug-ins, from the keys under `rsm.config.`. Pure.
 
 use std::collections::BTreeMap;
 use std::ops::RangeInclusive;
@@ -9,7 +9,7 @@ use super::cache::Limits;
 use super::chunks::CHUNK_BYTES_MAX;
 use super::layout::{FIELDS, Layout};
 use super::sealing::KeyFiles;
-use crate::object_store::Patience;
+use crate::object_store::RetryPolicy;
 use crate::object_store::s3::{self, Keys, Origin, Source};
 use vltava_network::http::Url;
 
@@ -22,7 +22,7 @@ const PROVIDERS: &str = "software.amazon.awssdk.auth.credentials.";
 const INT_MAX: i64 = i32::MAX as i64;
 /// Longer times count as this one, so that no deadline overflows.
 const TIME_MAX_MS: i64 = 24 * 3_600_000;
-/// The keys that tune threads and metrics of the plug-ins, by their ends. They are accepted without a word.
+/// The suffixes of keys that tune threads and metrics of the plug-ins. They are ignored without a warning.
 const IDLE: [&str; 11] = [
     ".get.timeout.ms",
     ".thread.pool.size",
@@ -44,7 +44,7 @@ pub(super) enum Place {
     Directory { root: PathBuf, must_exist: bool },
 }
 
-/// The choice of copies to compress.
+/// Which remote segments are compressed.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Compression {
     Never,
@@ -58,7 +58,7 @@ pub(super) enum Compression {
 pub struct Settings {
     pub(super) place: Place,
     pub(super) layout: Layout,
-    pub(super) patience: Patience,
+    pub(super) retry_policy: RetryPolicy,
     pub(super) chunk_bytes: u64,
     /// The size of a download.
     pub(super) piece_bytes: u64,
@@ -68,9 +68,9 @@ pub struct Settings {
     pub(super) key_pairs: Option<KeyFiles>,
     /// The wanted ones of [`FIELDS`].
     pub(super) fields: [bool; 3],
-    /// In bytes a second.
+    /// The upload rate limit, in bytes per second.
     pub(super) upload_rate: Option<u64>,
-    /// Whether copies are really deleted.
+    /// Whether remote segments are really deleted.
     pub(super) deletes: bool,
     pub(super) cache: Limits,
     warnings: Vec<String>,
@@ -143,7 +143,8 @@ impl Settings {
         };
         read_cache(&mut keys, &mut settings.cache)?;
         if settings.key_pairs.is_some() {
-            // The cache has decrypted records, and they may be those of a topic that is encrypted at rest.
+            // The disk cache is switched off: it would hold decrypted records, perhaps of a topic that is encrypted at
+            // rest.
             settings.cache.disk = 0;
         }
         for key in std::mem::take(&mut keys.keys).into_keys() {
@@ -173,7 +174,7 @@ impl Settings {
         Self {
             place,
             layout,
-            patience: Patience::NODE,
+            retry_policy: RetryPolicy::NODE,
             chunk_bytes: 4 << 20,
             piece_bytes: 4 << 20,
             part_bytes: 25 << 20,
@@ -188,11 +189,15 @@ impl Settings {
     }
 
     fn of_kafka(keys: &mut Unread<'_>) -> Result<Self, String> {
-        let why = "is needed: copies in a temporary directory would be lost at the next start";
+        let why =
+            "is needed: remote segments in a temporary directory would be lost at the next start";
         let dir = keys.text("dir").ok_or_else(|| keys.wrong("dir", why))?;
         let root = PathBuf::from(dir).join("kafka-tiered-storage");
         if keys.flag("delete.on.close")? == Some(true) {
-            keys.warn("delete.on.close", "has no effect: the copies stay when the node stops");
+            keys.warn(
+                "delete.on.close",
+                "has no effect: the remote segments stay when the node stops",
+            );
         }
         let deletes = keys.flag("delete.enable")?.unwrap_or(true);
         Ok(Self {
@@ -204,7 +209,7 @@ impl Settings {
     fn of_aiven(keys: &mut Unread<'_>) -> Result<Self, String> {
         if keys.text("segment.format").is_some_and(|format| !format.eq_ignore_ascii_case("kafka")) {
             return Err(
-                keys.wrong("segment.format", "must be kafka: Vltava writes no tables of Iceberg")
+                keys.wrong("segment.format", "must be kafka: Vltava does not write Iceberg tables")
             );
         }
         let layout = Layout::Aiven(keys.text("key.prefix").unwrap_or_default());
@@ -228,7 +233,7 @@ impl Settings {
         }
         let include = "custom.metadata.fields.include";
         for name in keys.list(include) {
-            let why = format!("has {name}, which is none of {}", FIELDS.join(", "));
+            let why = format!("contains {name}, which is not one of {}", FIELDS.join(", "));
             let tag = FIELDS.iter().position(|field| *field == name);
             settings.fields[tag.ok_or_else(|| keys.wrong(include, &why))?] = true;
         }
@@ -239,17 +244,17 @@ impl Settings {
         {
             settings.part_bytes = bytes as usize;
         }
-        let patience = &mut settings.patience;
+        let retry_policy = &mut settings.retry_policy;
         let time = |ms: i64| Duration::from_millis(ms.min(TIME_MAX_MS).unsigned_abs());
         if let Some(ms) = keys.number("storage.s3.api.call.timeout", 1..=i64::MAX)? {
-            (patience.total, patience.attempt, patience.grows_with_size) =
+            (retry_policy.total, retry_policy.attempt, retry_policy.grows_with_size) =
                 (time(ms), time(ms), false);
         }
         if let Some(ms) = keys.number("storage.s3.api.call.attempt.timeout", 1..=i64::MAX)? {
-            if std::mem::take(&mut patience.grows_with_size) {
-                patience.total = patience.total.max(time(ms) * 3);
+            if std::mem::take(&mut retry_policy.grows_with_size) {
+                retry_policy.total = retry_policy.total.max(time(ms) * 3);
             }
-            patience.attempt = time(ms);
+            retry_policy.attempt = time(ms);
         }
         Ok(settings)
     }
@@ -291,7 +296,7 @@ fn read_bucket(keys: &mut Unread<'_>) -> Result<s3::Settings, String> {
     }
     match storage_class.as_deref() {
         Some("GLACIER" | "DEEP_ARCHIVE") => {
-            keys.warn(class, "names a class whose objects no consumer can read");
+            keys.warn(class, "names a storage class whose objects consumers cannot read");
         }
         Some(name) if !name.bytes().all(|byte| byte.is_ascii_uppercase() || byte == b'_') => {
             return Err(keys.wrong(class, "must be a name such as STANDARD or STANDARD_IA"));
@@ -302,7 +307,7 @@ fn read_bucket(keys: &mut Unread<'_>) -> Result<s3::Settings, String> {
     if keys.flag(check)? == Some(false) {
         keys.warn(
             check,
-            "has no effect: certificates are checked. AWS_CA_BUNDLE names other authorities",
+            "has no effect: certificates are always checked. Use AWS_CA_BUNDLE to trust other authorities",
         );
     }
     Ok(s3::Settings {

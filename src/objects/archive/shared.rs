@@ -1,4 +1,5 @@
-//! The objects of diskless topics, in the folder `diskless` beside the copies. Their bytes are stored as they are.
+//! The objects of diskless topics, in the folder `diskless` beside the remote segments. Their bytes are stored as they
+//! are.
 
 use std::ops::Range;
 

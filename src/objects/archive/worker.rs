@@ -16,7 +16,7 @@ const HELPERS_MAX: usize = 32;
 #[derive(Clone)]
 pub(super) struct Worker(Option<(Handle, Arc<oneshot::Sender<()>>)>);
 
-/// Ends its task when it is dropped.
+/// A task handle that aborts its task when it is dropped.
 struct Owned<T>(JoinHandle<T>);
 
 impl<T> Drop for Owned<T> {
@@ -26,7 +26,7 @@ impl<T> Drop for Owned<T> {
 }
 
 impl Worker {
-    /// One without a thread: tasks run on the runtime of their caller.
+    /// A worker without a thread: tasks run on the runtime of their caller.
     pub(super) const fn of_caller() -> Self {
         Self(None)
     }
@@ -81,13 +81,14 @@ impl Worker {
     ) -> Result<T, Error> {
         let mut task = Owned(self.spawn(task));
         let ended = (&mut task.0).await;
-        ended
-            .unwrap_or_else(|error| Err(Error::Unavailable(format!("the task has ended: {error}"))))
+        ended.unwrap_or_else(|error| {
+            Err(Error::Unavailable(format!("the transfer task was aborted: {error}")))
+        })
     }
 }
 
-/// Lets the threads that serve clients come first when cores are short. On Linux this concerns only the calling thread,
-/// and those that it starts.
+/// Lowers the thread's priority, so that threads that serve clients come first when cores are short. On Linux this
+/// concerns only the calling thread, and those that it starts.
 fn give_way() {
     #[cfg(target_os = "linux")]
     let _ = rustix::process::nice(5);

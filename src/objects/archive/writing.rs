@@ -1,4 +1,4 @@
-//! Writes a copy: the log, the indexes, and last the object that makes it count.
+//! Uploads a segment: the log, the indexes, and last the object that marks it as complete.
 
 use std::ops::Range;
 use std::pin::Pin;
@@ -13,27 +13,27 @@ use super::layout::{INDEXES, LOG, Layout, MANIFEST, ending_of};
 use super::manifest::{self, INDEX_BYTES_MAX, Written};
 use super::sealing::DataKey;
 use super::settings::Compression;
-use super::{Archive, Copied, Error, IndexKind, NewCopy, SegmentKey, Shared};
+use super::{Archive, Copied, Error, IndexKind, SegmentKey, SegmentUpload, Shared};
 use crate::object_store::{Upload, aside};
 use vltava_log::files::{File, read_exact_at};
 use vltava_protocol::wire::compression::Codec;
 use vltava_protocol::wire::records::BatchHeader;
 
-/// The time for removing the objects of a copy that has failed. The store is probably away.
+/// The timeout for removing the objects of a failed upload. The store is probably unavailable.
 const TIDYING_MAX: Duration = Duration::from_secs(5);
 
-/// Gives a range of a copy's batches, where no file has them.
+/// Gives a range of a remote segment's batches, where no file has them.
 pub type Feed = Arc<dyn Fn(Range<u64>) -> Fed + Send + Sync>;
 type Fed = Pin<Box<dyn Future<Output = Result<Vec<u8>, Error>> + Send>>;
 
-/// The changes to the bytes of a copy.
+/// The compression and encryption of a remote segment's bytes.
 #[derive(Clone, Default)]
 struct Packing {
     compresses: bool,
     key: Option<Arc<DataKey>>,
 }
 
-impl NewCopy {
+impl SegmentUpload {
     /// In the order of [`IndexKind`].
     fn indexes(&self) -> [Option<&Bytes>; 5] {
         let (offsets, times) = (Some(&self.offset_index), Some(&self.time_index));
@@ -43,17 +43,17 @@ impl NewCopy {
 }
 
 impl Archive {
-    /// Copies a segment. Each request has a deadline. After a failure it tries to remove what it has written; if the
+    /// Uploads a segment. Each request has a deadline. After a failure it tries to remove what it has written; if the
     /// future is dropped, whole objects may stay.
-    pub async fn copy(&self, copy: NewCopy) -> Result<Copied, Error> {
+    pub async fn copy(&self, copy: SegmentUpload) -> Result<Copied, Error> {
         self.copy_fed(copy, None, None).await
     }
 
-    /// The same with the batches of `feed`, if there is one, in the place of those in the file. An encrypted copy can
-    /// be read only with the master key `master`, if one is named.
+    /// Like `copy`, with the batches of `feed`, if there is one, in place of those in the file. An encrypted remote
+    /// segment can be read only with the master key `master`, if one is named.
     pub async fn copy_fed(
         &self,
-        copy: NewCopy,
+        copy: SegmentUpload,
         feed: Option<Feed>,
         master: Option<Arc<str>>,
     ) -> Result<Copied, Error> {
@@ -77,7 +77,8 @@ impl Archive {
         self.0.worker.run(task).await
     }
 
-    /// Puts the key of an encrypted copy under another master key, or under none. Only its manifest is written.
+    /// Rewraps the key of an encrypted remote segment with another master key, or with none. Only its manifest is
+    /// written.
     pub async fn rewrap(&self, key: &SegmentKey, master: Option<String>) -> Result<(), Error> {
         let (shared, layout) = (self.0.clone(), &self.0.settings.layout);
         let (store, object) = (shared.store.clone(), layout.stem(key)? + MANIFEST);
@@ -96,7 +97,7 @@ impl Shared {
     /// Returns the size of all objects.
     async fn write(
         self: &Arc<Self>,
-        copy: &NewCopy,
+        copy: &SegmentUpload,
         stem: &str,
         feed: Option<Feed>,
         master: Option<Arc<str>>,
@@ -125,7 +126,7 @@ impl Shared {
 
     async fn write_objects(
         self: &Arc<Self>,
-        copy: &NewCopy,
+        copy: &SegmentUpload,
         stem: &str,
         feed: Option<Feed>,
         master: Option<Arc<str>>,
@@ -160,7 +161,7 @@ impl Shared {
     /// Returns the size of the object, and those of its chunks if they are compressed.
     async fn write_log(
         &self,
-        copy: &NewCopy,
+        copy: &SegmentUpload,
         stem: &str,
         packing: &Packing,
         feed: Option<Feed>,
@@ -197,12 +198,13 @@ impl Shared {
         self.confirm(&key, size as u64).await
     }
 
-    /// Gives the size of an object once the store shows it. A receipt is not enough for what will be the only copy.
+    /// Returns the size of an object once the store shows it. A write receipt is not enough for data that will soon
+    /// exist nowhere else.
     async fn confirm(&self, key: &str, size: u64) -> Result<u64, Error> {
         self.store.confirm(key, size).await.map(|()| size)
     }
 
-    /// Waits until the limit of the rate allows `bytes` more.
+    /// Waits until the upload rate limit allows `bytes` more.
     async fn pace(&self, bytes: usize) {
         let Some(rate) = self.settings.upload_rate else { return };
         let turn = {

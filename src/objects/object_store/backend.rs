@@ -13,10 +13,10 @@ use vltava_protocol::types::Millis;
 /// One attempt at a request.
 pub(super) type Attempt<'a, T> = Pin<Box<dyn Future<Output = Result<T, Failure>> + Send + 'a>>;
 
-/// The end of an attempt that has failed. Only [`Error::Unavailable`] is tried again.
+/// A failed attempt. Only [`Error::Unavailable`] is retried.
 pub(super) struct Failure {
     pub(super) error: Error,
-    /// The pause that the store asks for.
+    /// The backoff that the store asks for.
     pub(super) pause: Option<Duration>,
 }
 
@@ -35,7 +35,7 @@ pub enum Found {
     Missing,
     /// This user may not read the object, or it is missing: S3 does not tell that to users who may not list the bucket.
     Denied(String),
-    /// The store has moved the object to where it cannot be read at once.
+    /// The store has moved the object to an archive class, from which it cannot be read at once.
     Archived(String),
 }
 
@@ -53,16 +53,16 @@ pub(crate) struct Page {
     pub(crate) objects: Vec<Object>,
     /// Whole prefixes, each with a slash at its end.
     pub(crate) folders: Vec<String>,
-    /// The mark at which the next page begins.
+    /// The continuation token for the next page.
     pub(super) next: Option<String>,
 }
 
-/// An upload in parts that has begun.
+/// A multipart upload that has begun.
 #[derive(Clone, Debug)]
 pub(super) struct Begun {
     pub(super) key: String,
     pub(super) id: String,
-    /// The store's name for each part that it has taken.
+    /// The ETag of each part that the store has accepted.
     pub(super) tags: Vec<String>,
     /// The bytes of these parts.
     pub(super) size: u64,

@@ -1,6 +1,7 @@
 //! A store in a directory: each object is a file, and each slash in a key a folder.
 //!
-//! A file is written as `KEY.ID.part`, synced and then renamed. Such a file that a crash has left goes with its key.
+//! A file is written as `KEY.ID.part`, synced and then renamed. If a crash leaves such a file, it is removed when its
+//! key is deleted.
 
 use std::collections::BTreeSet;
 use std::fs::{self, File};
@@ -157,7 +158,7 @@ fn delete(root: &Path, keys: Vec<String>) -> Vec<(String, Error)> {
             Err(error) => left.push((key, error)),
         }
     }
-    // The objects are gone, so errors from here on cost only room.
+    // The objects are gone, so errors from here on only waste space.
     for folder in gone.iter().map(|path| folder_of(path)).collect::<BTreeSet<_>>() {
         for path in fs::read_dir(folder).into_iter().flatten().flatten().map(|entry| entry.path()) {
             let is_unfinished = path.to_string_lossy().ends_with(UNFINISHED);

@@ -12,7 +12,7 @@ use parking_lot::Mutex;
 
 use super::backend::{Attempt, Backend, Begun, Found, Object, Page};
 use super::receipt::{Receipt, sha256};
-use super::{Error, Patience, Store};
+use super::{Error, RetryPolicy, Store};
 use vltava_protocol::clock::Clock;
 use vltava_protocol::random::{Random, entropy};
 use vltava_protocol::types::Millis;
@@ -29,13 +29,14 @@ pub struct Faults {
     pub busy_percent: u8,
     /// The share of requests that are carried out, and get no answer.
     pub lost_percent: u8,
-    /// The share of requests that something in the store's place answers with "200" and a page. Nothing is kept.
+    /// The share of requests that a proxy answers in the store's place, with status 200 and a web page. Nothing is
+    /// stored.
     pub forgetful_percent: u8,
-    /// Whether no request arrives.
+    /// Whether the store is unreachable.
     pub is_away: bool,
 }
 
-/// See the module. Clones share objects and faults.
+/// A store in memory. Clones share objects and faults.
 #[derive(Clone)]
 pub struct Memory {
     content: Arc<Mutex<Content>>,
@@ -69,14 +70,14 @@ impl Memory {
         Self { content: self.content.clone(), faults: Arc::default() }
     }
 
-    /// A handle that repeats requests as a node does.
+    /// A handle that retries requests as a node does.
     pub fn store(&self) -> Store {
-        Store::new(self.clone(), Patience::NODE)
+        Store::new(self.clone(), RetryPolicy::NODE)
     }
 
-    /// The same, but a request fails after `total`, so that a short simulation meets failures.
+    /// Like `store`, but a request fails after `total`, so that a short simulation meets failures.
     pub fn hasty_store(&self, total: Duration) -> Store {
-        Store::new(self.clone(), Patience { total, attempt: total, ..Patience::NODE })
+        Store::new(self.clone(), RetryPolicy { total, attempt: total, ..RetryPolicy::NODE })
     }
 
     /// Sets the faults of all later requests.
@@ -129,7 +130,8 @@ impl Memory {
         self.attempt_or(None, work)
     }
 
-    /// `misread` is the answer that a foreign "200" looks like, if it looks like one.
+    /// One attempt, with the injected faults. `misread` is the result that a proxy's status 200 would be mistaken for,
+    /// if any.
     fn attempt_or<'a, T: Send + 'a>(
         &'a self,
         misread: Option<T>,
@@ -145,18 +147,19 @@ impl Memory {
             }
             let unavailable = |why: &str| Err(Error::Unavailable(why.to_owned()).into());
             if faults.is_away {
-                return unavailable("the store is away");
+                return unavailable("the store is unreachable");
             }
             if random.below(100) < usize::from(faults.busy_percent) {
                 return unavailable("the store answers 503, SlowDown");
             }
             let forgetful = usize::from(faults.forgetful_percent);
             if forgetful > 0 && random.below(100) < forgetful {
-                return misread.map_or_else(|| unavailable("the answer is not the store's"), Ok);
+                return misread
+                    .map_or_else(|| unavailable("the response is not from the store"), Ok);
             }
             let outcome = work(&mut self.content.lock());
             if random.below(100) < usize::from(faults.lost_percent) {
-                return unavailable("the connection has ended before the answer");
+                return unavailable("the connection closed before the response");
             }
             Ok(outcome?)
         })

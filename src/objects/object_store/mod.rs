@@ -5,7 +5,8 @@
 //!
 //! Invariants:
 //! * An object is there as a whole, or not at all.
-//! * A write succeeds only with proof that the store has its bytes. An answer that is not the store's is no answer.
+//! * A write succeeds only with proof that the store has its bytes. A response that is not from the store counts as no
+//!   response.
 //! * Each request ends by a deadline, and is harmless to repeat: its answer may be lost.
 //! * An answer costs no more memory than the caller has allowed.
 //! * No error, log line or `Debug` text has a secret. Errors do not name the key either: the caller adds it.
@@ -25,7 +26,7 @@ use std::fmt;
 
 pub use backend::Found;
 pub use memory::{Faults, Memory};
-pub use retry::Patience;
+pub use retry::RetryPolicy;
 pub use s3::Variables;
 pub use store::Store;
 pub(crate) use upload::Upload;
@@ -39,11 +40,11 @@ pub enum Error {
     NotFound(String),
     /// A conditional write has met another object.
     Exists(String),
-    /// The store is busy or away. The same request may succeed later.
+    /// The store is busy or unreachable. The same request may succeed later.
     Unavailable(String),
     /// Keys, permissions or settings are wrong: an operator must act.
     Refused(String),
-    /// The object is not what it should be.
+    /// The object's size or content is wrong.
     Damaged(String),
 }
 
@@ -64,7 +65,7 @@ impl Error {
     }
 
     fn exists() -> Self {
-        Self::Exists("there is such an object already".to_owned())
+        Self::Exists("the object already exists".to_owned())
     }
 
     fn too_large(bytes_max: usize) -> Self {
@@ -90,5 +91,7 @@ pub(crate) async fn aside<T: Send + 'static>(
     work: impl FnOnce() -> Result<T, Error> + Send + 'static,
 ) -> Result<T, Error> {
     let ended = spawn_blocking(work).await;
-    ended.unwrap_or_else(|error| Err(Error::Unavailable(format!("the work has ended: {error}"))))
+    ended.unwrap_or_else(|error| {
+        Err(Error::Unavailable(format!("the background task was aborted: {error}")))
+    })
 }

@@ -52,7 +52,7 @@ impl Receipt {
         Self { tag: Some(String::new()), is_synced: true, ..Self::default() }
     }
 
-    /// Error: the store has received other bytes.
+    /// Compares the receipt with the bytes that were sent. Error: the store has received other bytes.
     pub(super) async fn compare(&self, body: &Bytes) -> Result<Proof, Error> {
         if self.is_synced || !is_demanded() {
             return Ok(Proof::Complete);
@@ -66,7 +66,7 @@ impl Receipt {
         if let Some(named) = &self.sha256 {
             return match *named == sha256(body) {
                 true => Ok(Proof::Complete),
-                false => Err(not_stored("it names the checksum of other bytes")),
+                false => Err(not_stored("its checksum differs from that of the bytes sent")),
             };
         }
         let md5: String = Md5::digest(body).iter().map(|byte| format!("{byte:02x}")).collect();
@@ -108,7 +108,9 @@ pub(super) fn put<'a>(
             Proof::Complete => Ok(()),
             Proof::NeedsSize => check_size(backend, key, size as u64).await,
             Proof::NeedsReading => match read_back(backend, key, 0..size as u64 + 1).await? {
-                Some(stored) if stored != *body => Err(not_stored("it has other bytes").into()),
+                Some(stored) if stored != *body => {
+                    Err(not_stored("the stored bytes differ from those sent").into())
+                }
                 _ => Ok(()),
             },
         }
@@ -123,7 +125,7 @@ pub(super) fn check_size<'a>(backend: &'a dyn Backend, key: &'a str, size: u64) 
         }
         match read_back(backend, key, size.saturating_sub(1)..size + 1).await? {
             Some(end) if end.len() as u64 != size.min(1) => {
-                Err(not_stored("the object has another size").into())
+                Err(not_stored("the stored object has a different size").into())
             }
             _ => Ok(()),
         }
@@ -141,7 +143,9 @@ pub(super) fn check_range<'a>(
         match hashing(&stored, sha256).await? == *hash {
             true => Ok(()),
             // The upload has ended, so another attempt would find the same.
-            false => Err(Error::Refused("the store has kept other bytes".to_owned()).into()),
+            false => {
+                Err(Error::Refused("the stored bytes differ from those uploaded".to_owned()).into())
+            }
         }
     })
 }

@@ -13,7 +13,7 @@ use super::Error;
 use super::backend::{Backend, Found, Page};
 use super::directory::Directory;
 use super::receipt;
-use super::retry::{Patience, Retrying};
+use super::retry::{RetryPolicy, Retrying};
 use super::s3::{self, S3, Variables};
 
 /// The most entries of one folder, and the most pages of its list.
@@ -21,7 +21,7 @@ const ENTRIES_MAX: usize = 3_000_000;
 const PAGES_MAX: usize = 100_000;
 /// How deep folders are searched for an object.
 const DEPTH_MAX: usize = 8;
-/// How often objects are deleted again that a busy store has left.
+/// How often the deletion is retried for objects that a busy store has left.
 const DELETION_ROUNDS: u32 = 6;
 
 /// A store. Clones share its connections.
@@ -35,30 +35,34 @@ impl fmt::Debug for Store {
 }
 
 impl Store {
-    pub(super) fn new(backend: impl Backend + 'static, patience: Patience) -> Self {
+    pub(super) fn new(backend: impl Backend + 'static, retry_policy: RetryPolicy) -> Self {
         let backend = Box::new(backend);
-        Self(Arc::new(Retrying { backend, patience, requests: 0.into(), retries: 0.into() }))
+        Self(Arc::new(Retrying { backend, retry_policy, requests: 0.into(), retries: 0.into() }))
     }
 
     /// The files below `root`, which is made when the first one is written.
-    pub fn directory(root: PathBuf, patience: Patience) -> Self {
-        Self::new(Directory::new(root), patience)
+    pub fn directory(root: PathBuf, retry_policy: RetryPolicy) -> Self {
+        Self::new(Directory::new(root), retry_policy)
     }
 
     /// The objects below `BUCKET/PREFIX`, found as other tools of S3 find them. It reads files, and sends nothing.
-    pub fn bucket(place: &str, variables: Variables, patience: Patience) -> Result<Self, String> {
-        Self::s3(&s3::Settings::of_tools(place)?, variables, patience)
+    pub fn bucket(
+        place: &str,
+        variables: Variables,
+        retry_policy: RetryPolicy,
+    ) -> Result<Self, String> {
+        Self::s3(&s3::Settings::of_tools(place)?, variables, retry_policy)
     }
 
     pub(crate) fn s3(
         settings: &s3::Settings,
         variables: Variables,
-        patience: Patience,
+        retry_policy: RetryPolicy,
     ) -> Result<Self, String> {
-        Ok(Self::new(S3::new(settings, variables)?, patience))
+        Ok(Self::new(S3::new(settings, variables)?, retry_policy))
     }
 
-    /// The numbers of all attempts, and of those that were repetitions.
+    /// The number of all attempts, and of the retries among them.
     pub(crate) fn attempts(&self) -> (u64, u64) {
         (self.0.requests.load(Ordering::Relaxed), self.0.retries.load(Ordering::Relaxed))
     }
@@ -170,7 +174,7 @@ impl Store {
             }
             all.next = page.next;
         }
-        Err(Error::Damaged("the list of objects has no end".to_owned()))
+        Err(Error::Damaged("the listing of objects does not end".to_owned()))
     }
 
     /// Deletes objects, and returns those that are left. A missing one counts as deleted.
@@ -203,7 +207,7 @@ impl Store {
                 break;
             }
             keys = again;
-            tokio::time::sleep(self.0.patience.pause(round)).await;
+            tokio::time::sleep(self.0.retry_policy.pause(round)).await;
         }
         left
     }

@@ -1,4 +1,4 @@
-//! The promises of every store, and requests to one with faults.
+//! The guarantees of every store, and requests to a store with faults.
 
 use std::time::Duration;
 
@@ -50,12 +50,12 @@ async fn keeps_the_promises(store: &Store) {
 #[tokio::test]
 async fn a_directory_is_a_store() {
     let folder = tempfile::tempdir().expect("a folder");
-    let store = Store::directory(folder.path().join("new"), Patience::NODE);
+    let store = Store::directory(folder.path().join("new"), RetryPolicy::NODE);
     keeps_the_promises(&store).await;
     for key in ["../a", "/a", "a/../../b"] {
         assert!(matches!(store.put(key, Bytes::new()).await, Err(Error::Refused(_))), "{key}");
     }
-    // The rest of a write that a crash has ended.
+    // The leftover of a write that a crash has interrupted.
     std::fs::write(folder.path().join("new/a.log.AAAA.part"), "a").expect("it is written");
     store.delete(vec!["a.log".to_owned()]).await;
     assert_eq!(std::fs::read_dir(folder.path().join("new")).expect("it stays").count(), 0);

@@ -8,8 +8,8 @@ use super::backend::{Attempt, Backend, Begun, Failure};
 use super::receipt::{self, Proof};
 use super::{Error, Store};
 
-/// An object that is being written. If it is dropped before its end, the store is told to forget the parts: they would
-/// cost money for ever.
+/// An object that is being written. If it is dropped before its end, the upload is aborted: its parts would cost money
+/// for ever.
 pub(crate) struct Upload {
     store: Store,
     key: String,
@@ -76,7 +76,8 @@ impl Upload {
             return self.store.put(&self.key, body).await.map(|()| size);
         };
         let (store, size) = (&self.store.0, begun.size);
-        // A store may copy the parts to join them, which is faster than a transfer.
+        // A store may copy the parts to join them. That is faster than a transfer, so the timeout counts a fraction of
+        // the size.
         store.repeat(&self.key, size / 64, &|| complete(&*store.backend, begun)).await?;
         self.begun = None;
         for part in &self.unproven {
@@ -96,11 +97,16 @@ fn part<'a>(
     Box::pin(async move {
         let receipt = backend.part(begun, body.clone()).await?;
         let proof = receipt.compare(body).await?;
-        Ok((receipt.tag.ok_or_else(|| receipt::not_stored("a part gets no ETag"))?, proof))
+        Ok((
+            receipt
+                .tag
+                .ok_or_else(|| receipt::not_stored("the store returned no ETag for a part"))?,
+            proof,
+        ))
     })
 }
 
-/// One attempt to make the object of the parts, and to see it.
+/// One attempt to complete the multipart upload, and to confirm the object.
 fn complete<'a>(backend: &'a dyn Backend, begun: &'a Begun) -> Attempt<'a, ()> {
     Box::pin(async move {
         match backend.complete(begun).await {
@@ -124,7 +130,9 @@ impl Drop for Upload {
             match store.repeat(&begun.key, 0, &|| store.backend.abort(&begun)).await {
                 Ok(()) | Err(Error::NotFound(_)) => {}
                 Err(error) => {
-                    tracing::warn!("the parts of a failed upload stay in the store: {error}")
+                    tracing::warn!(
+                        "cannot abort a failed upload, so its parts stay in the store: {error}"
+                    )
                 }
             }
         });

@@ -1,6 +1,6 @@
 //! Reads and writes DER (ITU-T X.690), the encoding of certificates, of keys, and of Kerberos. Reading is in place.
 //!
-//! A damaged element ends its reader. Nothing here recurses, or allocates by a length that bytes only claim.
+//! A damaged element ends its reader. Nothing here recurses, or allocates on the basis of an unchecked length.
 
 // Times, and the calendar behind them.
 pub mod time;
@@ -39,12 +39,12 @@ pub const SET: u8 = 0x31;
 /// The bit in the tag of an element that consists of others.
 const CONSTRUCTED: u8 = 0x20;
 
-/// The tag of a field that the schema numbers, with an element inside.
+/// The tag of the context-specific, constructed field with this number.
 pub const fn field(number: u8) -> u8 {
     0xa0 | number
 }
 
-/// The tag of a type that an application numbers.
+/// The tag of the `APPLICATION` type with this number.
 pub const fn application(number: u8) -> u8 {
     0x60 | number
 }
@@ -66,7 +66,7 @@ impl<'a> Element<'a> {
         Reader(self.content)
     }
 
-    /// The same as a list; none if one is damaged, which a reader would take for the end.
+    /// The elements within this one, as a list; none if one is damaged, which a reader would mistake for the end.
     pub fn parts(&self) -> Option<Vec<Self>> {
         let mut reader = self.inside();
         let parts = reader.by_ref().collect();
@@ -137,7 +137,7 @@ impl<'a> Iterator for Reader<'a> {
     }
 }
 
-/// Key stores are less deep.
+/// The nesting limit. Real key stores stay below it.
 const DEPTH_MAX: usize = 16;
 
 /// The first element of `bytes`, as DER. Some programs write key stores as BER: an element may then end by two zeros

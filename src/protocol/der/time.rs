@@ -97,7 +97,7 @@ mod tests {
     }
 
     #[test]
-    fn every_day_returns() {
+    fn every_day_round_trips() {
         for day in -800_000..800_000 {
             let [year, month, of_month, ..] = parts(day * DAY);
             assert_eq!(days(year, month, of_month), day);

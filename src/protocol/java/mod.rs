@@ -1,5 +1,5 @@
-//! Numbers, durations, lists and regular expressions as Java's standard library reads them: Kafka hands to it what its
-//! users type. And the hash of a string, and its place in a hash table.
+//! Numbers, durations, lists and regular expressions, parsed as by Java's standard library, which Kafka uses for user
+//! input. Also Java's string hash and `HashMap` order.
 
 mod key_partition;
 mod pattern;
@@ -86,7 +86,7 @@ pub fn parse_duration(text: &str) -> Option<Millis> {
     let found = PATTERN.captures(text)?;
     let part = |group: usize| found.get(group).map(|part| part.as_str());
     let parts = [part(2), part(4), part(5), part(6)];
-    // `P` and `P1DT` lack what should follow.
+    // `P` and `P1DT` are incomplete.
     if parts.iter().all(Option::is_none) || part(3).is_some_and(|time| time.len() == 1) {
         return None;
     }
@@ -115,7 +115,8 @@ pub fn split(text: &str, separator: char) -> Vec<&str> {
     elements
 }
 
-/// The elements of a list, as joptsimple's `withValuesSeparatedBy` gives them: all that are not empty, or one that is.
+/// The elements of a list, as joptsimple's `withValuesSeparatedBy` gives them: all non-empty ones, or else a single
+/// empty one.
 pub fn tokens(text: &str, separator: char) -> Vec<&str> {
     let tokens: Vec<&str> = text.split(separator).filter(|token| !token.is_empty()).collect();
     if tokens.is_empty() { vec![""] } else { tokens }

@@ -15,7 +15,7 @@ use std::ops::Range;
 
 use fancy_regex::{Regex, RegexBuilder};
 
-/// How many steps back the matching of one text may take: some milliseconds. Java has no such limit.
+/// The backtracking limit for matching one text: a few milliseconds. Java has no such limit.
 const BACKTRACKS_MAX: usize = 100_000;
 
 const HORIZONTAL_SPACE: &str = r" \t\xA0\u{1680}\u{180E}\u{2000}-\u{200A}\u{202F}\u{205F}\u{3000}";
@@ -111,7 +111,7 @@ fn translate(expression: &str) -> Option<String> {
     Some(out)
 }
 
-/// Writes what a backslash and the beginning of `rest` stand for. Returns the text behind it.
+/// Translates the escape sequence at the start of `rest`, which follows a backslash. Returns the remaining text.
 fn escape<'a>(rest: &'a str, out: &mut String) -> Option<&'a str> {
     if let Some(quoted) = rest.strip_prefix('Q') {
         let (literal, behind) = quoted.split_once("\\E").unwrap_or((quoted, ""));
@@ -147,7 +147,7 @@ fn escape<'a>(rest: &'a str, out: &mut String) -> Option<&'a str> {
             push(out, char::from_u32(u32::from_str_radix(digits, 8).ok()?)?);
             return Some(behind);
         }
-        // The same in both.
+        // These escapes mean the same in Java and in `fancy-regex`.
         'A'
         | 'B'
         | 'G'

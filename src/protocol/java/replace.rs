@@ -5,8 +5,7 @@ use fancy_regex::Captures;
 use super::Pattern;
 
 impl Pattern {
-    /// `text` with all matches replaced, or the first one alone. None where that takes too long, or where the
-    /// replacement is not one.
+    /// `text` with all matches replaced, or only the first. None if that takes too long, or the replacement is invalid.
     ///
     /// In the replacement, `$1` stands for a group, and a backslash makes the next character text. A number without a
     /// group is text too, as in Kafka's rules for names.

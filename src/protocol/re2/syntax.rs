@@ -27,7 +27,7 @@ const POSIX_CLASSES: [&str; 14] = [
     "alnum", "alpha", "ascii", "blank", "cntrl", "digit", "graph", "lower", "print", "punct",
     "space", "upper", "word", "xdigit",
 ];
-/// The one letter each, and the letters that may follow it.
+/// The Unicode general categories: each first letter, with the second letters that may follow it.
 const CATEGORIES: [(char, &str); 7] = [
     ('C', "cfos"),
     ('L', "lmotu"),
@@ -131,7 +131,7 @@ impl<'a> Translator<'a> {
         Ok(Some(self.take(inner.len() + 2).to_owned()))
     }
 
-    /// Translates what is no repetition and begins with `next`.
+    /// Translates an element that starts with `next` and is not a repetition.
     fn element(&mut self, next: char) -> Result<(), &'static str> {
         match next {
             '\\' => self.escape(),
@@ -254,7 +254,7 @@ impl<'a> Translator<'a> {
         Ok(true)
     }
 
-    /// Takes a backslash and what belongs to it: the character that it stands for.
+    /// Consumes an escape sequence, and returns the character that it stands for.
     fn escaped_letter(&mut self) -> Result<char, &'static str> {
         self.take(1);
         let letter = self.take_char().ok_or(TRAILING_BACKSLASH)?;
@@ -268,7 +268,7 @@ impl<'a> Translator<'a> {
             '0'..='7' => {
                 let is_octal = |byte: &u8| matches!(byte, b'0'..=b'7');
                 let more = self.rest.bytes().take(2).take_while(is_octal).count();
-                // One digit but 0 would refer to a group, which RE2 does not know.
+                // A single non-zero digit would be a back-reference, which RE2 does not support.
                 if more == 0 && letter != '0' {
                     return Err(BAD_ESCAPE);
                 }

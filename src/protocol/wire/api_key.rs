@@ -57,7 +57,7 @@ macro_rules! api_keys {
     };
 }
 
-// Numbers 4 to 7 ended with ZooKeeper (KIP-896): no listener serves them, and they have no versions.
+// Numbers 4 to 7 were removed with ZooKeeper (KIP-896): no listener serves them, and they have no versions.
 api_keys! {
     Produce = 0, 3..=13, flexible 9, offered 0..=13, [broker];
     Fetch = 1, 4..=18, flexible 12, [broker controller];
@@ -181,7 +181,7 @@ impl ApiKey {
         self.row().name
     }
 
-    /// The versions that can be read and written; empty for an API that has ended.
+    /// The versions that can be read and written; empty for an API that was removed.
     pub const fn versions(self) -> RangeInclusive<i16> {
         let (min, max) = self.row().versions;
         min..=max
@@ -244,7 +244,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn rows_stand_at_their_number() {
+    fn each_row_is_at_the_index_of_its_api_number() {
         for (number, row) in ROWS.iter().enumerate() {
             assert_eq!(row.key as usize, number);
             assert_eq!(ApiKey::from_code(number as i16), Some(row.key));

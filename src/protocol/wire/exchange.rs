@@ -87,7 +87,7 @@ mod tests {
     }
 
     #[test]
-    fn an_answer_stands_behind_its_header() {
+    fn a_response_is_decoded_after_its_header() {
         let answer = HeartbeatResponse { error_code: 27, ..Default::default() };
         let mut writer = Writer::new();
         ResponseHeader { correlation_id: 7, ..Default::default() }

@@ -1,5 +1,5 @@
-//! The voters of a running quorum change (KIP-853): the way in for requests and for the active controller, and the
-//! actor's own requests to the leader and to future voters. The machine decides.
+//! Changes the voters of a running quorum (KIP-853): the entry points for requests and for the active controller, and
+//! the actor's own requests to the leader and to future voters. The machine decides.
 
 use std::sync::Arc;
 
@@ -21,7 +21,7 @@ use vltava_protocol::wire::messages::remove_raft_voter::RemoveRaftVoterRequest;
 use vltava_protocol::wire::messages::update_raft_voter::{self as update, UpdateRaftVoterRequest};
 use vltava_runtime::supervision::Refused;
 
-/// How many addresses of leaders are remembered. Those that are needed are told again.
+/// The most leader addresses that are cached. Later responses supply a dropped one again.
 const ADDRESSES_MAX: usize = 64;
 
 /// Change the voters.
@@ -34,7 +34,7 @@ impl Message for ChangeVoters {
     type Result = ();
 }
 
-/// The active controller gives voters their place in the log.
+/// The active controller tells the quorum at which offset to write the voters.
 pub(crate) struct WriteVoters {
     epoch: LeaderEpoch,
     first: Option<Offset>,
@@ -50,7 +50,7 @@ impl Quorum {
     /// Changes the voters, and waits until that is committed, unless the change says otherwise.
     ///
     /// Errors: `NOT_LEADER_OR_FOLLOWER` unless this node leads; `REQUEST_TIMED_OUT` while another change is under way,
-    /// or if a majority does not answer; what is wrong with the voter.
+    /// or if a majority does not answer; other codes for an invalid voter.
     pub async fn change_voters(&self, change: VoterChange) -> Result<(), ApiError> {
         let outcome = self.ask(|answer| ChangeVoters { change, answer }).await;
         outcome.map_err(ApiError::from)?
@@ -82,7 +82,7 @@ impl Quorum {
         known.unwrap_or_else(|| self.voters()).check_upgrade(level)
     }
 
-    /// Another node has told where a leader is reached.
+    /// Caches a leader's address that another node has reported.
     pub fn hear_address(&self, id: NodeId, address: Address) {
         let mut known = self.0.addresses.lock();
         if known.len() >= ADDRESSES_MAX && !known.contains_key(&id) {
@@ -97,7 +97,7 @@ impl Handler<ChangeVoters> for QuorumActor {
 
     fn handle(&mut self, ChangeVoters { change, answer }: ChangeVoters, ctx: &mut Context<Self>) {
         let ticket = self.next_ticket();
-        // Without files the answer is dropped, which says that this node is not available.
+        // While the files are closed the reply channel is dropped, which means that this node is unavailable.
         let Some(core) = &mut self.core else { return };
         core.changes.insert(ticket, answer);
         self.step(Event::ChangeVoters { ticket, change }, ctx);
@@ -126,7 +126,7 @@ fn versions_of(response: &ApiVersionsResponse) -> Result<(i16, i16), ErrorCode> 
 }
 
 impl QuorumActor {
-    /// Asks a future voter at its own endpoint, so that no voter is added that nobody can reach.
+    /// Sends ApiVersions to a future voter at its own endpoint, so that no unreachable voter is added.
     pub(crate) fn ask_versions(&mut self, ticket: u64, voter: &Voter, ctx: &mut Context<Self>) {
         let Some(at) = voter.at(self.quorum.listener()) else { return };
         let request = ApiVersionsRequest {
@@ -175,8 +175,12 @@ impl QuorumActor {
         ctx.spawn(code.into_actor(self).map(move |answered, actor: &mut Self, ctx| {
             let code = answered
                 .map(|code| ErrorCode::from_code(code).unwrap_or(ErrorCode::UnknownServerError));
-            tracing::info!(?report, ?code, "told the leader of the metadata quorum");
-            // A leader that does not know the request will not know it later.
+            tracing::info!(
+                ?report,
+                ?code,
+                "sent this node's voter report to the leader of the metadata quorum"
+            );
+            // If the leader does not support the request, a retry is pointless.
             let is_known = matches!(
                 code,
                 Ok(ErrorCode::None | ErrorCode::UnsupportedVersion)
@@ -226,7 +230,7 @@ impl QuorumActor {
             voter_id: spec.me.id,
             voter_directory_id: spec.me.directory_id,
             listeners: listeners.collect(),
-            // The commit needs this node's fetches, and it learns of it with them.
+            // Do not wait for the commit: it needs this node's fetches, which also tell this node the result.
             ack_when_committed: false,
             ..Default::default()
         }

@@ -1,7 +1,7 @@
 //! The state of the quorum's actor while its files are open: the machine, the log, and the batches between the two. It
-//! begins anew with every life of the actor.
+//! is rebuilt at every restart of the actor.
 //!
-//! Never waits: the actor syncs what is written here, and tells the subscribers.
+//! Never blocks: the actor syncs the writes, and notifies the subscribers.
 //!
 //! ```text
 //!              first                          high watermark          written     end of the machine's log
@@ -28,25 +28,25 @@ use vltava_protocol::error::{ApiError, Error, ErrorCode};
 use vltava_protocol::types::{LeaderEpoch, Millis, NodeId, Offset};
 use vltava_protocol::wire::records::{Batch, split};
 
-/// How many batches are kept in memory for subscribers that have not been told yet; more are read from the log.
+/// The most batches kept in memory for subscribers that have not received them yet; older ones are read from the log.
 const TAIL_BATCHES_MAX: usize = 4_096;
 /// How many bytes of proposals may wait to be written. Beyond, proposals are refused.
 const UNWRITTEN_BYTES_MAX: usize = 256 << 20;
 /// How far the log may have moved on for a loaded state to be given to another subscriber too.
 const LOADED_LAG_MAX: Offset = 1_000;
 
-/// A proposal whose machine has not said yet what becomes of it.
+/// A proposal that the machine has not yet accepted or refused.
 pub(crate) struct Proposal {
     pub(crate) encoded: Vec<Vec<Bytes>>,
     pub(crate) batches: Vec<Vec<VersionedRecord>>,
 }
 
-/// Everything of a life that has opened its files.
+/// The actor's state while its files are open.
 pub(crate) struct Core {
     pub(crate) machine: Machine,
     pub(crate) store: Store,
-    /// Whether the log has caught up since it was opened. No subscriber begins sooner: the leader's snapshot, or what
-    /// damage has left here, may be older than the metadata that this node and its partitions had before the restart.
+    /// Whether the log has caught up since it was opened. No subscriber starts before that: the leader's snapshot, or a
+    /// damaged local log, may be older than the metadata that this node and its partitions had before the restart.
     pub(crate) is_current: bool,
     proposal: Option<Proposal>,
     /// The answers to proposals that wait for their commit, by ticket. Dropped with the core, which refuses them.
@@ -57,11 +57,11 @@ pub(crate) struct Core {
     pub(crate) durable: ElectionState,
     /// Batches that have their offsets and wait to be written together.
     unwritten: BytesMut,
-    /// The end of the log, and some of what is before it, in order and without gaps.
+    /// The most recent batches of the log, in order and without gaps.
     tail: VecDeque<Arc<CommittedBatch>>,
-    /// The state that the last subscriber began with, for the others that begin at the same time.
+    /// The image that the last subscriber started from, reused for others that start at the same time.
     loaded: Option<Arc<Image>>,
-    /// Bytes appended since the log was opened, and those that were there before and no snapshot covers.
+    /// The bytes of the log that no snapshot covered when it was opened, plus those appended since.
     pub(crate) uncovered_bytes: u64,
 }
 
@@ -82,7 +82,7 @@ impl Core {
         }
     }
 
-    /// Keeps a proposal for the step that tells the machine of it, and its answer until the commit.
+    /// Holds a proposal until the machine handles it, and its reply channel until the commit.
     pub(crate) fn propose(
         &mut self,
         ticket: u64,
@@ -102,7 +102,7 @@ impl Core {
         !self.unwritten.is_empty()
     }
 
-    /// Writes what waits for it. Where the disk was full in the middle, the rest goes on waiting.
+    /// Writes the pending batches. If the disk fills up midway, the rest stay pending.
     pub(crate) fn write(&mut self, now: Millis) -> Result<(), Error> {
         if self.unwritten.is_empty() {
             return Ok(());
@@ -113,8 +113,8 @@ impl Core {
         outcome
     }
 
-    /// Appends batches that have their offsets; and how many of their bytes the log has now, which may be some where
-    /// that fails.
+    /// Appends batches that have their offsets. Also returns how many bytes were written, which may be some even after
+    /// an error.
     pub(crate) fn append_whole(
         &mut self,
         batches: &Bytes,
@@ -180,7 +180,11 @@ impl Core {
             );
             first = last + 1;
         }
-        debug_assert_eq!(first, self.machine.shape().end, "the machine counts otherwise");
+        debug_assert_eq!(
+            first,
+            self.machine.shape().end,
+            "the log and the machine disagree about the end offset"
+        );
     }
 
     fn append(&mut self, bytes: Bytes, batch: CommittedBatch) {
@@ -206,7 +210,7 @@ impl Core {
         self.store.truncate(to, now)
     }
 
-    /// Another node leads: the log goes on without passing through the tail.
+    /// Clears the tail when another node leads, because fetched batches bypass it.
     pub(crate) fn forget_tail(&mut self) {
         self.tail.clear();
     }
@@ -218,7 +222,7 @@ impl Core {
         self.uncovered_bytes = 0;
     }
 
-    /// Keeps of the tail what some subscriber has not been told, within bounds.
+    /// Drops the batches of the tail that all subscribers have received, and committed ones beyond the limit.
     pub(crate) fn forget_told<'a>(&mut self, subscribers: impl Iterator<Item = &'a Subscriber>) {
         let committed = self.machine.high_watermark().unwrap_or(0);
         let told =
@@ -250,7 +254,8 @@ impl Source for Core {
     fn leader(&self) -> (LeaderAndEpoch, NodeId) {
         let mut leader = self.machine.leader();
         if matches!(self.machine.role(), Role::Leader(leader) if leader.high_watermark.is_none()) {
-            // Nothing of this epoch is committed yet: it cannot be led on from.
+            // Report no leader until a record of this epoch is committed: the controller cannot become active before
+            // that.
             leader.leader_id = None;
         }
         (leader, self.machine.me().id)

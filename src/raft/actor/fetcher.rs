@@ -3,7 +3,7 @@
 //!
 //! One fetch is always under way, to the leader or, while none is known, to the voters and the bootstrap servers in
 //! turn: every node names the leader in its response (KIP-595). A snapshot is fetched piece by piece into a `.part`
-//! file (KIP-630), renamed when it is whole and synced, and the log begins anew behind it.
+//! file (KIP-630), and renamed when it is complete and synced; the log then restarts at its end.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -35,10 +35,10 @@ const MAX_WAIT_MS: i32 = 500;
 /// `controller.quorum.fetch.max.bytes` and `controller.quorum.fetch.snapshot.max.bytes`.
 const MAX_BYTES: i32 = 1 << 20;
 
-/// How many reasons for failures are told, until something comes.
+/// The most distinct failure reasons that are logged until a fetch succeeds.
 const COMPLAINTS_MAX: usize = 16;
 
-/// A response that is of no use.
+/// The event for an unusable response.
 const FAILED: Event = Event::FetchFailed { disconnected: false };
 
 /// The requests to the leader and their responses.
@@ -46,9 +46,9 @@ const FAILED: Event = Event::FetchFailed { disconnected: false };
 pub(crate) struct Following {
     /// The one request under way.
     task: Option<SpawnHandle>,
-    /// The number of that request.
+    /// The sequence number of the request under way.
     number: u64,
-    /// The place of the next node to ask, among those that may know the leader.
+    /// The round-robin index of the next node to ask for the leader.
     round: usize,
     /// The records of the last fetch.
     fetched: Bytes,
@@ -90,7 +90,7 @@ impl QuorumActor {
             if let Some(known) = told.or_else(|| of_voter(id)) {
                 return Some(known);
             }
-            // Whoever is asked knows where the leader is.
+            // The leader's address is unknown: fall through, because any node's response names it.
         }
         let mut known = self.spec.bootstrap_servers.clone();
         known.extend(voters.iter().filter_map(|voter| of_voter(voter.key.id)));
@@ -118,7 +118,7 @@ impl QuorumActor {
         };
         FetchRequest {
             cluster_id: Some(self.spec.cluster_id.clone()),
-            // Every controller that there may be takes version 15 or later, where this replaces `replica_id`.
+            // Every supported controller accepts version 15 or later, where this field replaces `replica_id`.
             replica_state: ReplicaState { replica_id: me.id, ..Default::default() },
             max_wait_ms: MAX_WAIT_MS,
             min_bytes: 0,
@@ -148,7 +148,7 @@ impl QuorumActor {
         self.await_answer(answer, ctx, |actor, response, ctx| actor.fetch_answered(response, ctx));
     }
 
-    /// One request is under way at a time: another one means that the first is of no interest any more.
+    /// Waits for a response. Only one request is under way at a time: a new one cancels the previous one.
     fn await_answer<T: 'static>(
         &mut self,
         answer: Answer<T>,
@@ -183,7 +183,7 @@ impl QuorumActor {
     fn complain(&mut self, why: String) {
         let told = &mut self.following.complaints;
         if told.len() < COMPLAINTS_MAX && !told.contains(&why) {
-            tracing::warn!(why, "no metadata from the controllers");
+            tracing::warn!(why, "cannot fetch metadata from the controllers");
             told.insert(why);
         }
     }
@@ -198,9 +198,12 @@ impl QuorumActor {
         let Some(partition) = partition.filter(|_| response.error_code == 0) else {
             self.complain(match error_of(response.error_code) {
                 Some(ErrorCode::InconsistentClusterId) => {
-                    format!("they are not of this node's cluster, {}", self.spec.cluster_id)
+                    format!(
+                        "the controllers do not belong to this node's cluster, {}",
+                        self.spec.cluster_id
+                    )
                 }
-                code => code.map_or("an empty answer", ErrorCode::message).to_owned(),
+                code => code.map_or("the response is empty", ErrorCode::message).to_owned(),
             });
             return self.step(FAILED, ctx);
         };
@@ -248,10 +251,10 @@ impl QuorumActor {
         let Some(core) = self.core.as_ref().filter(|_| error.is_shortage()) else {
             return Err(error);
         };
-        tracing::warn!(%error, "what the leader of the metadata quorum sends waits for what is short");
+        tracing::warn!(%error, "cannot append the fetched metadata: out of disk space, file descriptors or memory; retrying");
         let end = core.store.log().log_end_offset();
         self.step(Event::Unwritten { end }, ctx);
-        // The batches before it may be written. The next fetch waits for their sync.
+        // Earlier batches of this fetch may have been written. The next fetch waits for their sync.
         self.write_and_sync(ctx)
     }
 
@@ -373,7 +376,7 @@ impl QuorumActor {
         let now = self.now();
         let Some(core) = self.core.as_mut() else { return Ok(()) };
         let control = match core.store.finish_snapshot(id, now) {
-            // It is fetched again. The leader may have another one by then.
+            // The snapshot is fetched again. The leader may have a newer one by then.
             Err(Error::Corrupt(why)) => {
                 let end = core.store.log().log_end_offset();
                 self.complain(format!("the leader has sent a damaged snapshot: {why}"));
@@ -425,7 +428,7 @@ mod tests {
     }
 
     #[test]
-    fn the_answer_to_a_replaced_request_is_not_taken() {
+    fn the_response_to_a_replaced_request_is_ignored() {
         actix_rt::System::new().block_on(async {
             let ((answer, answered), (taken, mut all)) = (oneshot::channel(), mpsc::channel(2));
             let replace = Replace(answer, taken.clone());

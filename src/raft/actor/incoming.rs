@@ -31,7 +31,7 @@ use vltava_protocol::clock::Clock;
 use vltava_protocol::error::{Error, ErrorCode};
 use vltava_protocol::types::Millis;
 
-/// The most of a snapshot that is sent at once, in bytes, whatever is asked.
+/// The most bytes of a snapshot in one response, whatever the request asks for.
 const SNAPSHOT_PART_MAX: usize = 8 << 20;
 
 impl Handler<Progressed> for QuorumActor {
@@ -51,7 +51,11 @@ impl Handler<Election> for QuorumActor {
     fn handle(&mut self, Election { request, answer }: Election, ctx: &mut Context<Self>) {
         // Without an answer the handle says that this node is not available.
         if let Some(elected) = self.query(ctx, |machine, now| machine.elect(&request, now)) {
-            tracing::debug!(?request, ?elected, "metadata quorum");
+            tracing::debug!(
+                ?request,
+                ?elected,
+                "handled an election request of the metadata quorum"
+            );
             // The sender may have gone.
             let _ = answer.send(elected);
         }
@@ -161,7 +165,7 @@ fn read_part(
     }
 }
 
-/// Makes a snapshot of an image and writes it. Gives its size in bytes, too.
+/// Writes a snapshot of an image, and also returns its size in bytes.
 fn write(
     files: &Arc<dyn Files>,
     dir: &Path,
@@ -195,7 +199,7 @@ impl Handler<OfferImage> for QuorumActor {
         let id = SnapshotId::of(image.provenance);
         let committed = core.machine.high_watermark().unwrap_or(0);
         let old = core.store.snapshots().last().is_some_and(|latest| id.offset <= latest.offset);
-        // The last cannot be: an image is made of committed batches; but one of an earlier life may come late.
+        // An image is ahead of the high watermark only if it arrives late, from before a restart of the actor.
         if self.snapshotting || old || id.offset > committed {
             return;
         }
@@ -224,7 +228,7 @@ impl Handler<OfferImage> for QuorumActor {
 }
 
 impl QuorumActor {
-    /// Takes note of a snapshot, and deletes of the past what it makes needless.
+    /// Registers a new snapshot, and deletes the older snapshots and segments that it makes unnecessary.
     fn snapshot_written(&mut self, id: SnapshotId, covered: u64, ctx: &mut Context<Self>) {
         let now = self.now();
         let Some(core) = self.core.as_mut() else { return };

@@ -40,7 +40,7 @@ impl QuorumActor {
         Some((voter.key, (at.host.clone(), at.port)))
     }
 
-    /// Waits for a response aside. What comes of it is for the machine to judge, however late it is.
+    /// Waits for a response in the background, and passes it to the machine, however late it is.
     fn pass_on<T: 'static>(
         &self,
         answer: Answer<T>,
@@ -73,12 +73,12 @@ impl QuorumActor {
             self.pass_on(answer, ctx, move |answered| {
                 event(match answered {
                     Ok(response) => Some(voted(&response)),
-                    // A voter from before KIP-996 cannot be asked beforehand.
+                    // A voter from before KIP-996 does not support pre-votes, so it counts as granting.
                     Err(ClientError::Unsupported(_)) if pre_vote => {
                         Some(Voted { granted: true, ..Voted::default() })
                     }
                     Err(error) => {
-                        tracing::debug!(voter = id, %error, "no vote");
+                        tracing::debug!(voter = id, %error, "the vote request has failed");
                         None
                     }
                 })
@@ -116,7 +116,7 @@ impl QuorumActor {
         }
     }
 
-    /// The addresses by which the voters know this node, and its own idea of its other listeners.
+    /// This node's endpoints: those in the voter set, and its configured ones for the other listeners.
     fn own_endpoints(&self) -> Vec<Endpoint> {
         let voters = self.core.as_ref().map(|core| core.machine.voters());
         let known = voters.and_then(|voters| voters.get(self.spec.me.id));
@@ -169,14 +169,14 @@ impl QuorumActor {
                     if error.is_refused_connection() {
                         quorum.presence().refused(id);
                     }
-                    tracing::debug!(voter = id, %error, "a voter does not hear of its leader");
+                    tracing::debug!(voter = id, %error, "cannot announce the new leader to a voter");
                     None
                 }
             });
         }
     }
 
-    /// Tells the voters once. A voter that misses it notices the silence.
+    /// Tells the voters once that this node has resigned. A voter that misses it notices when its fetches fail.
     pub(crate) fn end_epoch(&mut self, epoch: LeaderEpoch, to: &[NodeId], ctx: &mut Context<Self>) {
         let directory = |actor: &Self, id| {
             let voters = actor.core.as_ref().map(|core| core.machine.voters());
@@ -216,10 +216,10 @@ impl QuorumActor {
         for &id in to {
             let Some((_, address)) = self.voter(id) else { continue };
             let answer = self.spec.peers.end_epoch(&address, request.clone());
-            self.farewells += 1;
+            self.unacknowledged_resignations += 1;
             ctx.spawn(answer.into_actor(self).map(|answered, actor: &mut Self, ctx| {
-                actor.farewells -= 1;
-                if actor.is_stopping && actor.farewells == 0 {
+                actor.unacknowledged_resignations -= 1;
+                if actor.is_stopping && actor.unacknowledged_resignations == 0 {
                     return ctx.stop();
                 }
                 if let Ok(response) = answered {

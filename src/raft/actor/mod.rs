@@ -2,18 +2,18 @@
 //!
 //! Proposals that arrive while a sync is under way are appended and synced together after it. Syncing and the writing
 //! of snapshots happen on the blocking pool, so that a slow disk holds up no other actor of the thread. A failing disk
-//! ends the actor; its successor opens the files anew, and leads in a new epoch.
+//! ends the actor; its successor reopens the files, and leads in a new epoch.
 //!
-//! A full disk is waited for: nothing of the metadata log may be refused once it has an offset. A follower fetches
-//! again the records it had no room for, and goes on with the rest. A voter that cannot write its vote gives none:
-//! it opens its files anew, which brings back the last state that is on the disk.
+//! On a full disk the actor waits and retries: a metadata record may not be refused once it has an offset. A follower
+//! fetches again the records that it had no room for. A voter that cannot write its vote gives none: it reopens its
+//! files, which restores the last durable state.
 
 pub(super) mod changer;
 pub(super) mod core;
 pub(super) mod fetcher;
 pub(super) mod incoming;
 pub(super) mod messenger;
-pub(super) mod telling;
+pub(super) mod notify;
 pub(super) mod writer;
 
 use std::collections::BTreeMap;
@@ -45,11 +45,11 @@ use vltava_protocol::random::Random;
 use vltava_protocol::types::{Millis, Offset};
 use vltava_runtime::supervision::{Child, DeathWatch, Host, Stop};
 
-/// The pause before a write is repeated that found no room on the disk, or no file descriptor.
+/// The backoff before retrying a write that failed for lack of disk space or file descriptors.
 pub(super) const SHORTAGE_RETRY: Duration = Duration::from_millis(500);
 
 /// How long a node that stops waits until the other voters know that it leads no longer.
-const FAREWELL_MAX: Duration = Duration::from_secs(1);
+const RESIGNATION_TIMEOUT: Duration = Duration::from_secs(1);
 
 /// The settings of the actor and the services that it uses. Cheap to clone.
 #[derive(Clone)]
@@ -62,7 +62,7 @@ pub struct QuorumSpec {
     pub fixed_voters: Option<VoterSet>,
     /// The addresses of this node as a controller, if it is one.
     pub endpoints: Vec<Endpoint>,
-    /// Whether no operator has configured the name by which others reach it.
+    /// Whether the advertised host name is guessed, because none is configured.
     pub is_host_guessed: bool,
     /// `controller.quorum.bootstrap.servers`: nodes that may know the leader.
     pub bootstrap_servers: Vec<(String, u16)>,
@@ -92,7 +92,7 @@ pub struct QuorumSpec {
     pub backup: Option<SnapshotBackup>,
     /// The seed of election timeouts, another for each node.
     pub seed: u64,
-    /// The time.
+    /// The clock.
     pub clock: Clock,
 }
 
@@ -102,14 +102,14 @@ impl std::fmt::Debug for QuorumSpec {
     }
 }
 
-/// The actor.
+/// The quorum's actor.
 pub struct QuorumActor {
     pub(super) spec: QuorumSpec,
     pub(super) quorum: Quorum,
     pub(super) core: Option<Core>,
     pub(super) subscribers: BTreeMap<String, Subscriber>,
     next_ticket: u64,
-    /// Whether a `Flush` is on its way, or waits for room on the disk or a file descriptor.
+    /// Whether a `Flush` is queued, or waits for disk space or a file descriptor.
     pub(super) flush_due: bool,
     /// Since when the log waits for its disk: for room, for descriptors, or for a sync.
     pub(super) stalled_since: Option<Millis>,
@@ -121,7 +121,7 @@ pub struct QuorumActor {
     pub(super) state_due: Option<(ElectionState, SpawnHandle)>,
     pub(super) snapshotting: bool,
     /// The number of voters that have not yet acknowledged this node's resignation.
-    pub(super) farewells: usize,
+    pub(super) unacknowledged_resignations: usize,
     pub(super) is_stopping: bool,
     pub(super) following: Following,
     watch: DeathWatch,
@@ -149,7 +149,7 @@ impl QuorumActor {
             wake: None,
             state_due: None,
             snapshotting: false,
-            farewells: 0,
+            unacknowledged_resignations: 0,
             is_stopping: false,
             following: Following::default(),
             watch,
@@ -188,8 +188,8 @@ impl QuorumActor {
         }
         let leads = voters.is_only(spec.me) && lost.offset == 0;
         if !leads {
-            // The position of a voter's fetch promises the leader that the log before it is on the disk. And records
-            // that are not synced do not count as committed here: subscribers would wait for the next record.
+            // A voter's fetch position promises the leader that the log before it is on disk. Also, unsynced records do
+            // not count as committed here, so subscribers would wait until the next record.
             shape.synced = store.flush(now)?;
         }
         let settings = Settings {
@@ -213,9 +213,9 @@ impl QuorumActor {
         Ok(())
     }
 
-    /// After an error of the files the actor ends, and its successor opens them anew.
+    /// Stops the actor after an I/O error; its successor reopens the files.
     pub(super) fn fail(&mut self, error: &Error, ctx: &mut Context<Self>) {
-        tracing::error!(%error, "the metadata quorum cannot go on");
+        tracing::error!(%error, "the metadata quorum's actor stops after a storage error");
         let epoch = self.quorum.leader_and_epoch().epoch;
         self.quorum.0.leader.store(Arc::new(LeaderAndEpoch { leader_id: None, epoch }));
         self.core = None;
@@ -223,8 +223,8 @@ impl QuorumActor {
         ctx.stop();
     }
 
-    /// Opens the files and begins. A full disk is waited for: nothing is promised yet, and the next life would find it
-    /// as full.
+    /// Opens the files and starts the machine. Retries on a full disk: nothing is promised yet, and a restart would
+    /// find the disk just as full.
     pub(super) fn begin(&mut self, ctx: &mut Context<Self>) {
         let begun = self.open().and_then(|()| {
             self.resubscribe();
@@ -233,7 +233,7 @@ impl QuorumActor {
         match begun {
             Ok(()) => {}
             Err(error) if error.is_shortage() => {
-                tracing::warn!(%error, "the metadata quorum waits for what is short");
+                tracing::warn!(%error, "cannot open the metadata log: out of disk space, file descriptors or memory; retrying");
                 self.core = None;
                 ctx.run_later(SHORTAGE_RETRY, Self::begin);
             }
@@ -253,8 +253,8 @@ impl QuorumActor {
         changed.map(drop)
     }
 
-    /// Has the machine answer a query of another node. The answer comes after the effects that it rests on; there is
-    /// none while the files are not open, and when they fail.
+    /// Lets the machine answer another node's query. The answer follows the effects that it depends on; there is none
+    /// if the files are closed or fail.
     pub(super) fn query<T>(
         &mut self,
         ctx: &mut Context<Self>,
@@ -281,7 +281,7 @@ impl QuorumActor {
         for effect in effects {
             self.perform(effect, now, ctx)?;
         }
-        // The files are closed if a vote could not be written, or if a snapshot was given up.
+        // The files are closed if a vote could not be written, or if a snapshot was discarded.
         let Some(core) = &self.core else { return Ok(None) };
         self.quorum.note_role(&core.machine, self.spec.clock.monotonic());
         self.wake(ctx);
@@ -323,7 +323,7 @@ impl QuorumActor {
                     let _ = answer.send(outcome);
                 }
             }
-            Effect::VotersDue | Effect::Relieved => self.tell(ctx),
+            Effect::VotersDue | Effect::RemovedFromVoters => self.tell(ctx),
             Effect::AskVersions { ticket, voter } => self.ask_versions(ticket, &voter, ctx),
             Effect::Report { to, epoch, report } => self.report(to, epoch, report, ctx),
             Effect::Advance(high_watermark) => {
@@ -349,7 +349,7 @@ impl QuorumActor {
     }
 
     fn publish(&mut self, leader: LeaderAndEpoch, ctx: &mut Context<Self>) {
-        tracing::info!(leader = ?leader.leader_id, epoch = leader.epoch, "metadata quorum");
+        tracing::info!(leader = ?leader.leader_id, epoch = leader.epoch, "the metadata quorum's leader or epoch has changed");
         let name = leader.leader_id.map_or("no leader".to_owned(), |id| format!("leader {id}"));
         self.watch.detail(format!("{name} in epoch {}", leader.epoch));
         if leader.leader_id.is_some() {
@@ -366,7 +366,8 @@ impl QuorumActor {
         self.tell(ctx);
     }
 
-    /// Shares the voters if they have changed. A fetch that waits is looked at again: a voter's is answered sooner.
+    /// Publishes the voters if they have changed, and wakes waiting fetches: a voter's fetch is answered sooner than an
+    /// observer's.
     fn publish_voters(&self) {
         let (Some(core), shared) = (&self.core, &self.quorum.0) else { return };
         if !Arc::ptr_eq(&shared.voters.load(), core.machine.voters()) {
@@ -384,9 +385,9 @@ impl QuorumActor {
         if core.truncate(to, now)? {
             tracing::warn!(
                 to,
-                "the leader has lost metadata that is in a snapshot here; giving it up too"
+                "the leader has lost metadata that a local snapshot contains; discarding the snapshot"
             );
-            // The voters were known from that snapshot, so the files are read anew.
+            // The voters were known from that snapshot, so the files are read again.
             self.core = None;
             ctx.run_later(Duration::ZERO, Self::begin);
             return Ok(());
@@ -394,13 +395,13 @@ impl QuorumActor {
         self.sync(ctx)
     }
 
-    /// The number of another request.
+    /// Allocates the ticket that identifies a request.
     pub(super) const fn next_ticket(&mut self) -> u64 {
         self.next_ticket += 1;
         self.next_ticket
     }
 
-    /// Sets a timer for the machine's next deadline. A tick that comes too early only looks again.
+    /// Sets a timer for the machine's next deadline. An early tick is harmless.
     fn wake(&mut self, ctx: &mut Context<Self>) {
         let Some(at) = self.core.as_ref().and_then(|core| core.machine.next_wake()) else { return };
         if self.wake.as_ref().is_some_and(|(due, _)| *due <= at) {
@@ -450,7 +451,7 @@ impl Handler<Propose> for QuorumActor {
             (None, _) => ErrorCode::NotController,
             (Some(core), _) if core.is_congested() => ErrorCode::NotController,
             (Some(_), Err(error)) => {
-                tracing::error!(%error, "a record of metadata cannot be written");
+                tracing::error!(%error, "cannot encode a metadata record");
                 ErrorCode::UnknownServerError
             }
             (Some(core), Ok(encoded)) => {
@@ -494,13 +495,13 @@ impl Handler<Stop> for QuorumActor {
         if let Some(core) = self.core.as_mut()
             && let Err(error) = core.write(now).and_then(|()| core.store.close(now))
         {
-            tracing::warn!(%error, "the metadata log is not closed in order");
+            tracing::warn!(%error, "cannot close the metadata log cleanly");
         }
-        if self.farewells == 0 {
+        if self.unacknowledged_resignations == 0 {
             return ctx.stop();
         }
-        // The other voters elect a new leader at once if they hear of it.
+        // The other voters elect a new leader at once if they hear that this one stops.
         self.is_stopping = true;
-        ctx.run_later(FAREWELL_MAX, |_, ctx| ctx.stop());
+        ctx.run_later(RESIGNATION_TIMEOUT, |_, ctx| ctx.stop());
     }
 }

@@ -1,6 +1,6 @@
-//! The quorum's actor as the writer of its files: it appends what waits, syncs it on the blocking pool, and writes the
-//! election state. It waits for room while the disk is full. A leader that waits long resigns, so that another voter
-//! leads.
+//! The quorum's actor as the writer of its files: it appends pending batches, syncs them on the blocking pool, and
+//! writes the election state. It retries while the disk is full. A leader that is stalled for long resigns, so that
+//! another voter leads.
 
 use actix::{ActorFutureExt, AsyncContext, Context, WrapFuture};
 
@@ -12,8 +12,8 @@ use vltava_protocol::error::Error;
 use vltava_protocol::types::Millis;
 use vltava_runtime::faults;
 
-/// How many fetch timeouts a sync may take. An election costs syncs itself: where all disks are slow, one would follow
-/// the other without end.
+/// How many fetch timeouts a sync may take. An election needs syncs too: if all disks were slow, a short limit would
+/// cause endless elections.
 const SYNC_TIMEOUTS: Millis = 5;
 
 /// How long a leader waits for its disk before it resigns.
@@ -64,16 +64,16 @@ impl QuorumActor {
     /// Writes and syncs again after a while. Until then, new proposals wait too.
     fn flush_later(&mut self, error: &Error, ctx: &mut Context<Self>) {
         let now = self.spec.clock.monotonic();
-        // Once, and not with each attempt.
+        // Log once, not at each attempt.
         if now - *self.stalled_since.get_or_insert(now) < SHORTAGE_RETRY.as_millis() as Millis {
-            tracing::warn!(%error, "the metadata log waits for what is short");
+            tracing::warn!(%error, "cannot write the metadata log: out of disk space, file descriptors or memory; retrying");
         }
         self.flush_due = true;
         ctx.run_later(SHORTAGE_RETRY, Self::flush);
     }
 
-    /// Only a vote binds this node, its own included. Whatever else the state says is written later if there is no room
-    /// for it; with a vote that has no place on the disk the node begins again from the state that has.
+    /// Writes the election state. Only a vote, also one for itself, must be durable at once: if it cannot be written,
+    /// the node restarts from the last durable state. Any other change is retried later if the disk is full.
     pub(crate) fn write_state(
         &mut self,
         state: ElectionState,
@@ -93,7 +93,7 @@ impl QuorumActor {
         };
         match written {
             Err(error) if error.is_shortage() && !binds => {
-                tracing::warn!(%error, "the election state waits for what is short");
+                tracing::warn!(%error, "cannot write the election state: out of disk space, file descriptors or memory; retrying");
                 let retry = ctx.run_later(SHORTAGE_RETRY, move |actor, ctx| {
                     // Actix may still run a cancelled timer, and an old state must not replace a vote.
                     if actor.state_due.take_if(|(due, _)| *due == state).is_some()
@@ -106,7 +106,7 @@ impl QuorumActor {
                 Ok(())
             }
             Err(error) if error.is_shortage() && !machine.voters().is_only(machine.me()) => {
-                tracing::warn!(%error, "no vote in the metadata quorum: it cannot be written");
+                tracing::warn!(%error, "this node does not vote in the metadata quorum, because it cannot write its vote to disk");
                 self.core = None;
                 ctx.run_later(SHORTAGE_RETRY, Self::begin);
                 Ok(())
@@ -149,7 +149,8 @@ impl QuorumActor {
                 Ok(task) => {
                     actor.stalled_since = None;
                     core.store.flushed(&task, now);
-                    // A log that was cut meanwhile does not count what has grown since as synced.
+                    // Use the recovery point: if the log was truncated during the sync, records appended since are not
+                    // synced.
                     let end = core.store.log().recovery_point();
                     actor.step(Event::Synced { end }, ctx);
                     let has_more = |core: &Core| {

@@ -10,9 +10,9 @@
 //!   removals and updates ──────╯        ╰ in effect, and answered if the sender does not wait for the commit
 //! ```
 //!
-//! The active controller numbers the records of the log. So it is asked to write a change that is due
-//! ([`Event::WriteVoters`](super::step::Event::WriteVoters)): else its own next record would come at another offset
-//! than it believes.
+//! The active controller assigns the offsets of the log. So it is asked to write a change that is due
+//! ([`Event::WriteVoters`](super::step::Event::WriteVoters)): otherwise its own next record would land at an unexpected
+//! offset.
 
 use std::sync::Arc;
 
@@ -33,25 +33,25 @@ const DYNAMIC: i16 = 1;
 enum Stage {
     /// The new voter is asked for the versions that it supports.
     Asking(Voter),
-    /// It must have what the leader has.
+    /// The new voter must catch up with the leader's log.
     CatchingUp(Voter),
     /// The active controller is asked to write the new voters.
     Due(VoterSet),
-    /// They are at this offset of the log.
+    /// The new voters are written at this offset of the log.
     Written(Offset),
 }
 
 /// A change of the voters that is under way.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) struct Change {
-    /// Which one it is.
+    /// The number of this change.
     id: u64,
     /// The request, until it is answered.
     ticket: Option<u64>,
     /// Whether the answer waits for the commit.
     ack_when_committed: bool,
     stage: Stage,
-    /// When the request is answered at the latest, unless it is answered.
+    /// When the request times out; none if it cannot any more.
     pub(crate) expires_at: Option<Millis>,
 }
 
@@ -61,7 +61,7 @@ impl Change {
     }
 }
 
-/// The leadership ends, and with it the change.
+/// Aborts the change, because the leadership ends.
 pub(crate) fn abandon(change: Option<Change>) -> Option<Effect> {
     change.and_then(|mut change| change.answer(Err(ErrorCode::NotLeaderOrFollower.into())))
 }
@@ -135,7 +135,7 @@ impl Machine {
         Ok(vec![effect])
     }
 
-    /// Where a change begins; nowhere if there is nothing to change.
+    /// The first stage of a change; none if there is nothing to change.
     fn first_stage(&self, change: &VoterChange) -> Result<Option<Stage>, ApiError> {
         let voters = self.history.voters();
         match change {
@@ -162,7 +162,8 @@ impl Machine {
         }
     }
 
-    /// No other change may be under way, and something of this epoch must be committed; the high watermark.
+    /// Checks that no other change is under way, and that a record of this epoch is committed. Returns the high
+    /// watermark.
     fn check_idle(&self) -> Result<Offset, ApiError> {
         let Role::Leader(leader) = &self.role else {
             return Err(ErrorCode::NotLeaderOrFollower.into());
@@ -196,7 +197,8 @@ impl Machine {
         }
     }
 
-    /// A configured voter names its directory. That is not written, but allows a later upgrade.
+    /// Remembers the directory that a configured voter reports. It is not written to the log, but allows a later
+    /// upgrade.
     fn know_voter(&mut self, ticket: u64, voter: Voter) -> Result<Vec<Effect>, ApiError> {
         let Role::Leader(leader) = &mut self.role else { return Ok(Vec::new()) };
         let known = leader.known_voters.as_ref().unwrap_or_else(|| self.history.voters());
@@ -213,7 +215,7 @@ fn unsupported(what: &str, level: i16) -> ApiError {
     ApiError::new(ErrorCode::UnsupportedVersion, why)
 }
 
-/// The way of a change through its stages.
+/// Moving a change through its stages.
 impl Machine {
     /// The new voter has said which levels of `kraft.version` it supports, or has not answered.
     pub(crate) fn versions_known(
@@ -270,8 +272,8 @@ impl Machine {
         vec![Effect::VotersDue]
     }
 
-    /// The wishes of a leader to the active controller: the number of the change that is to be written, and whether
-    /// this node should give up leadership.
+    /// The leader's requests to the active controller: the number of the change to write, and whether this node should
+    /// resign.
     pub(crate) fn wishes(&self) -> (Option<u64>, bool) {
         let Role::Leader(leader) = &self.role else { return (None, false) };
         let due = leader.change.as_ref().filter(|change| matches!(change.stage, Stage::Due(_)));
@@ -327,7 +329,7 @@ impl Machine {
         effects
     }
 
-    /// Ends a change that is committed. A leader that is no voter any more leaves: it finishes its work, and resigns.
+    /// Completes a change that is committed. A leader that was removed from the voters finishes its work, and resigns.
     pub(crate) fn settle_change(&mut self, now: Millis) -> Vec<Effect> {
         let Role::Leader(leader) = &mut self.role else { return Vec::new() };
         let committed = leader.high_watermark.unwrap_or(0);
@@ -341,9 +343,9 @@ impl Machine {
         let (voters, me) = (self.history.voters(), self.settings.me);
         let is_settled = self.history.voters_at().is_some_and(|at| at < committed);
         if is_settled && !voters.contains(me) && leader.leaves_at.is_none() {
-            tracing::info!(%voters, "this node is no voter of the metadata quorum any more, and gives up leadership");
+            tracing::info!(%voters, "this node was removed from the voters of the metadata quorum, and gives up leadership");
             leader.leaves_at = Some(now + self.settings.fetch_timeout_ms);
-            effects.push(Effect::Relieved);
+            effects.push(Effect::RemovedFromVoters);
         }
         effects
     }
@@ -363,9 +365,9 @@ impl Machine {
         };
         let answer = change.answer(Err(why));
         match &change.stage {
-            // The controller may be about to write them.
+            // The controller may be about to write the new voters.
             Stage::Due(_) => change.expires_at = None,
-            // The next change waits for their commit.
+            // The next change waits until the written voters are committed.
             _ => leader.change = None,
         }
         Some(answer.into_iter().collect())

@@ -1,13 +1,14 @@
-//! The machine's way to leadership and out of it: requests of the election protocol, the node's own candidacy,
+//! How the machine gains and loses leadership: requests of the election protocol, the node's own candidacy,
 //! resignation. Pure, as all of [`machine`](crate::machine).
 //!
 //! An election has two rounds. First the node asks whether it would win (KIP-996): voters that hear their leader say
 //! no, so a node that was merely cut off disturbs nobody. Only then it raises the epoch and asks for binding votes.
 //!
 //! A candidate may be a voter that this node does not know of yet, and a node may be asked for its vote before it knows
-//! that it has one (KIP-853). Its log decides then, too; but while it hears a leader, no stranger is listened to.
+//! that it is a voter (KIP-853). The logs decide then, too; but while the node hears a leader, it ignores unknown
+//! candidates.
 //!
-//! Other than Apache Kafka: a follower whose connection to the leader is lost asks for pre-votes at once instead of
+//! Unlike in Apache Kafka, a follower whose connection to the leader is lost asks for pre-votes at once instead of
 //! after the fetch timeout, and a voter that cannot be reached counts as a refusal, so that the next try comes soon.
 
 use std::ops::RangeInclusive;
@@ -29,13 +30,13 @@ use vltava_protocol::types::{LeaderEpoch, Millis, NONE, NodeId, Offset};
 const BACKOFF_STEP_MS: Millis = 100;
 /// How often the backoff may double.
 const BACKOFF_DOUBLINGS_MAX: u32 = 20;
-/// The epochs that other nodes may claim. Each election adds one, so no real epoch is later, and there is room for the
-/// next.
+/// The epochs that other nodes may claim. Real epochs stay far below the limit, which leaves room for further
+/// elections.
 const EPOCHS: RangeInclusive<LeaderEpoch> = 0..=1 << 30;
 
 /// Requests of other nodes.
 impl Machine {
-    /// Answers a request of the election protocol. The answer may leave when the effects are carried out.
+    /// Answers a request of the election protocol. The answer may be sent only after the effects are carried out.
     pub fn elect(
         &mut self,
         request: &ElectionRequest,
@@ -45,7 +46,7 @@ impl Machine {
             let code = Some(ErrorCode::BrokerNotAvailable);
             return (ElectionAnswer { code, granted: false }, Vec::new());
         }
-        let outcome: Result<_, ErrorCode> = self.soundly(|machine| match *request {
+        let outcome: Result<_, ErrorCode> = self.with_invariant_checks(|machine| match *request {
             ElectionRequest::Vote { candidate, epoch, last, voter, pre_vote } => {
                 machine.check_vote(candidate, epoch, last, voter, pre_vote)?;
                 Ok(machine.vote(candidate, epoch, last, pre_vote, now))
@@ -63,7 +64,8 @@ impl Machine {
         }
     }
 
-    /// A candidate has raised its epoch before it asks, so its log ends in an earlier one. For a pre-vote it has not.
+    /// Validates a vote request. A candidate raises its epoch first, so its log must end in an earlier epoch, except in
+    /// a pre-vote.
     fn check_vote(
         &self,
         candidate: ReplicaKey,
@@ -94,8 +96,8 @@ impl Machine {
         if is_me { Ok(()) } else { Err(ErrorCode::InvalidVoterKey) }
     }
 
-    /// Whether the candidate gets this node's vote. With fixed voters a candidate that is none moves nothing, not even
-    /// the epoch, which in Apache Kafka it does. Nor does one that is unknown here while there is a leader, unless it
+    /// Whether the candidate gets this node's vote. With fixed voters, a candidate that is not a voter changes nothing,
+    /// not even the epoch (in Apache Kafka it does). Nor does an unknown candidate while there is a leader, unless it
     /// asks for a pre-vote in a later epoch.
     ///
     /// A controller that knows no voters at all may lack the record that moved them into the log, and the one that made
@@ -118,8 +120,8 @@ impl Machine {
             return (false, Vec::new());
         }
         if !is_known && !may_be_new {
-            // It was removed while it was cut off, in a later epoch than the present leader's, which it can never
-            // follow. A pre-vote raises no epoch, so this happens once.
+            // The candidate was removed while it was cut off, and its epoch is later than the leader's, so it could
+            // never follow that leader. Move to its epoch. A pre-vote raises no epoch, so this happens once.
             let votes = self.history.kraft_version() > 0 && voters.contains(me);
             let is_ahead = pre_vote && is_later && votes;
             let effects = if is_ahead { self.move_to(epoch, None, now) } else { Vec::new() };
@@ -141,7 +143,7 @@ impl Machine {
         (granted, self.move_to(epoch, vote, now))
     }
 
-    /// Follows nobody in this epoch until its leader is known.
+    /// Moves to `epoch`, without a leader until one is known.
     fn move_to(
         &mut self,
         epoch: LeaderEpoch,
@@ -181,8 +183,8 @@ impl Machine {
         }
     }
 
-    /// A second leader of one epoch cannot be; Kafka dies of it. Voters in the log may have changed since this node
-    /// read it.
+    /// Validates a claim to leadership. A second leader in one epoch is refused; Kafka would crash on it. Voters stored
+    /// in the log may have changed since this node read it.
     fn check_claim(&self, leader_id: NodeId, epoch: LeaderEpoch) -> Result<(), ErrorCode> {
         if epoch < self.epoch() {
             return Err(ErrorCode::FencedLeaderEpoch);
@@ -192,13 +194,13 @@ impl Machine {
         }
         let known = self.leader();
         let is_other = known.leader_id.is_some_and(|known| known != leader_id);
-        let is_stranger =
+        let is_unknown =
             self.history.kraft_version() == 0 && self.voters().get(leader_id).is_none();
-        // Nobody wins an election without the vote of the only voter. But its leader may just have left the voters.
+        // No candidate wins without the vote of a sole voter. But that voter's leader may just have left the voters.
         let is_followed = known == LeaderAndEpoch { leader_id: Some(leader_id), epoch };
         let me = self.settings.me;
         let is_impossible = self.voters().is_only(me) && leader_id != me.id && !is_followed;
-        if is_stranger || is_impossible || epoch == known.epoch && is_other {
+        if is_unknown || is_impossible || epoch == known.epoch && is_other {
             return Err(ErrorCode::InconsistentVoterSet);
         }
         Ok(())
@@ -220,7 +222,7 @@ impl Machine {
             return if leads { Ok(Vec::new()) } else { Err(ErrorCode::InconsistentVoterSet) };
         }
         match &self.role {
-            // The leader that counted as lost is there.
+            // The leader that was presumed lost is alive.
             Role::Prospective(role) if role.epoch == epoch && role.leader_id == Some(leader_id) => {
                 let deadline = now + self.settings.fetch_timeout_ms;
                 let follower = role.to_follower(leader_id, deadline);
@@ -258,7 +260,7 @@ impl Machine {
         Ok(effects)
     }
 
-    /// Kafka's: the delay doubles with the place among the preferred successors, up to the longest backoff.
+    /// As in Kafka, the delay doubles with the rank among the preferred successors, up to the longest backoff.
     fn succession_delay(&self, place: Option<usize>, successors: usize) -> Millis {
         let longest_ms = self.settings.election_backoff_max_ms;
         match place {
@@ -288,7 +290,7 @@ impl Machine {
         };
         let mut effects = self.enter(Role::Prospective(prospective));
         if is_won {
-            // The others are no voters any more.
+            // This node is the only voter left, so its own pre-vote wins.
             effects.extend(self.stand(now));
             return effects;
         }
@@ -343,7 +345,8 @@ impl Machine {
         }
     }
 
-    /// Kafka's, and never nothing: random, so that two candidates do not meet again, and longer with each retry.
+    /// Kafka's election backoff, but never zero: random, so that two candidates do not collide again, and longer with
+    /// each retry.
     fn backoff(&mut self, retries: u32) -> Millis {
         let doublings = retries.saturating_sub(1).min(BACKOFF_DOUBLINGS_MAX);
         let backoff_ms = BACKOFF_STEP_MS * self.below(2 << doublings);
@@ -413,8 +416,8 @@ impl Machine {
         effects
     }
 
-    /// The place of the epoch's first records, and whether the level of `kraft.version` and the voters are among them:
-    /// when they are in no log yet, and when this voter has moved.
+    /// Appends the epoch's first records. Returns their offset, and whether they include `kraft.version` and the
+    /// voters: they do if the voters are not in the log yet, or if this voter's endpoints have changed.
     fn begin_log(&mut self, epoch: LeaderEpoch) -> (Offset, bool) {
         let (voter, level) = (self.settings.voter(), self.history.kraft_version());
         let is_outdated = self.voters().is_outdated_by(&voter, self.settings.is_host_guessed);
@@ -458,8 +461,8 @@ impl Machine {
         effects
     }
 
-    /// Whatever the role was. A proposal that waits for its commit is refused: the record may be committed all the
-    /// same, as with every answer that is lost.
+    /// Stops the machine, in any role. Proposals that wait for their commit are refused, but may still be committed, as
+    /// after any lost response.
     pub(crate) fn stop(&mut self) -> Vec<Effect> {
         let epoch = self.epoch();
         let mut effects = Vec::new();

@@ -11,7 +11,7 @@ use crate::machine::shape::OffsetAndEpoch;
 use crate::machine::step::{Effect, FetchTarget, Fetched};
 use vltava_protocol::types::{Millis, Offset};
 
-/// How long a node waits for room on the disk, or for descriptors, before it fetches again what it could not write.
+/// The backoff before fetching again records that could not be written for lack of disk space or file descriptors.
 const SHORTAGE_RETRY_MS: Millis = 500;
 
 impl Machine {
@@ -42,7 +42,7 @@ impl Machine {
         self.fetch_now().into_iter().collect()
     }
 
-    /// Nothing came of a fetch: the next is after `controller.quorum.retry.backoff.ms`.
+    /// Schedules the next fetch after `controller.quorum.retry.backoff.ms`, because this one was useless.
     fn back_off(&mut self, now: Millis) -> Vec<Effect> {
         self.fetch_at(now + self.settings.retry_backoff_ms)
     }
@@ -73,8 +73,8 @@ impl Machine {
         }
     }
 
-    /// Part of a fetch is not here, and is fetched again. The leader is not lost for that, and may have a later
-    /// snapshot by then.
+    /// Part of a fetch could not be written, and is fetched again. The leader still counts as alive, and may have a
+    /// later snapshot by then.
     pub(crate) fn unwritten(&mut self, end: Offset, now: Millis) -> Vec<Effect> {
         let timeout_ms = self.settings.fetch_timeout_ms;
         let Some(leader) = self.role.known_leader_mut() else { return Vec::new() };
@@ -112,13 +112,13 @@ impl Machine {
             if self.committed.is_some_and(|committed| snapshot.offset < committed) {
                 tracing::error!(
                     snapshot = snapshot.offset,
-                    "the leader offers less than was committed; not taking it"
+                    "ignoring the leader's snapshot: it ends before this node's committed offset"
                 );
                 return self.back_off(now);
             }
             leader.snapshot = Some(snapshot);
         } else if fetched.diverging.is_none() {
-            // Only now this log is known to agree with the leader's as far as it goes.
+            // Only now is this log known to be a prefix of the leader's.
             leader.high_watermark = fetched.high_watermark.or(leader.high_watermark);
         }
         if let Role::Follower(follower) = &mut self.role {
@@ -146,7 +146,10 @@ impl Machine {
             to = to.min(start);
         }
         if to < self.committed.unwrap_or(self.shape.start) || to >= self.shape.end {
-            tracing::error!(to, "the leader's log lacks committed records; not cutting");
+            tracing::error!(
+                to,
+                "the leader's log lacks committed records; refusing to truncate the local log"
+            );
             return self.back_off(now);
         }
         self.shape.truncate(to);
@@ -156,8 +159,8 @@ impl Machine {
         effects
     }
 
-    /// Appends the batches of a fetch if they go on where the log ends. A leader that sends anything else is asked
-    /// again: its response may be to an older request.
+    /// Appends the batches of a fetch if they start at the log's end. Otherwise fetches again: the response may belong
+    /// to an older request.
     fn append(&mut self, fetched: &Fetched, end: Offset, now: Millis) -> Vec<Effect> {
         let (mut next, mut latest) = (end, self.shape.last_epoch());
         for &(epoch, first, last) in &fetched.batches {
@@ -165,7 +168,7 @@ impl Machine {
                 tracing::error!(
                     expected = next,
                     first,
-                    "the leader's response does not go on where this log ends"
+                    "the leader's response does not start at the end of the local log"
                 );
                 return self.back_off(now);
             }
@@ -187,7 +190,7 @@ impl Machine {
     pub(crate) fn follow_high_watermark(&mut self) -> Vec<Effect> {
         let Some(leader) = self.role.known_leader() else { return Vec::new() };
         let Some(high_watermark) = leader.high_watermark else { return Vec::new() };
-        // Only as far as it is on the disk here: after a power loss this node must not know less than it told its own
+        // Only up to the synced offset: after a power loss this node must not have less than it has delivered to its
         // subscribers.
         let held = high_watermark.min(self.shape.synced);
         if held <= 0 || self.committed.is_some_and(|old| old >= held) {

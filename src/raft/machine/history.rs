@@ -13,7 +13,7 @@ use crate::control::Control;
 use crate::voters::VoterSet;
 use vltava_protocol::types::Offset;
 
-/// The place of voters that are so far only in the snapshot of formatting.
+/// The pseudo-offset of voters that exist only in the bootstrap snapshot.
 pub(crate) const FORMATTED: Offset = -1;
 
 /// The voters by offset.
@@ -86,13 +86,13 @@ impl History {
         self.sets.retain(|(offset, _)| *offset < end);
     }
 
-    /// Nobody will ask for voters before `end` any more.
+    /// Drops the voter sets that were replaced before `end`.
     pub(crate) fn forget_before(&mut self, end: Offset) {
         forget(&mut self.versions, end);
         forget(&mut self.sets, end);
     }
 
-    /// The log begins anew behind a snapshot that ends at `end` and holds `control`.
+    /// Resets the history to a snapshot that ends at `end` and holds `control`.
     pub(crate) fn restart_at(&mut self, end: Offset, control: &[Control]) {
         self.versions.clear();
         self.sets.clear();

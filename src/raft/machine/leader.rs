@@ -2,9 +2,9 @@
 //! follows. Never talks to anyone.
 //!
 //! The high watermark is the largest offset that a majority of voters holds: with their ends sorted downwards, the one
-//! in the middle. A voter's end is the position of its last fetch, since a voter fetches only behind the part of its
-//! log that it has synced. The leader's own end is the part that it has synced itself, and nothing behind that is
-//! committed: a leader never tells its process more than its own disk holds.
+//! in the middle. A voter's end is the position of its last fetch, since a voter fetches only from the end of its
+//! synced log. The leader's own end is its synced offset, and nothing beyond that is committed: a leader never delivers
+//! more to its process than its own disk holds.
 
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::sync::Arc;
@@ -44,7 +44,7 @@ impl Progress {
         } else if end >= self.leader_end && self.leader_end >= 0 {
             self.last_caught_up_ms = self.last_caught_up_ms.max(self.last_fetch_ms);
         }
-        // A voter that has lost its disk begins anew, and no longer holds what it held.
+        // The end may go down: a voter that has lost its disk starts from an empty log.
         *self = Self { end, last_fetch_ms: now, leader_end, ..*self };
     }
 
@@ -67,7 +67,7 @@ pub struct Described {
 }
 
 impl Described {
-    /// The same with the times of a clock that is so far ahead of the leader's: other nodes know the wall clock alone.
+    /// Shifts the times by `ahead_ms`, from the leader's monotonic clock to the wall clock that other nodes use.
     pub(crate) fn ahead_by(mut self, ahead_ms: Millis) -> Self {
         let all = self.voters.iter_mut().chain(&mut self.observers);
         all.for_each(|(_, progress)| progress.ahead_by(ahead_ms));
@@ -95,13 +95,13 @@ pub struct Leader {
     pub high_watermark: Option<Offset>,
     /// Proposals in the order of the log.
     pub waiting: VecDeque<Waiting>,
-    /// The voters that have fetched, and the observers that have lately, by node *and* directory: a disk that was
-    /// exchanged begins anew.
+    /// The voters that have fetched, and the observers that have lately, by node *and* directory: a replaced disk
+    /// counts as a new replica.
     replicas: BTreeMap<ReplicaKey, Progress>,
-    /// The voters that have fetched since a majority last had.
+    /// The voters that have fetched since the last time that a majority was reached.
     heard: BTreeSet<NodeId>,
     /// When the leader resigns, unless a majority fetches before; none for the only voter.
-    deserted_at: Option<Millis>,
+    check_quorum_at: Option<Millis>,
     /// When the other voters are told again that this node leads; none for the only voter.
     announce_at: Option<Millis>,
     /// The change of the voters that is under way.
@@ -122,7 +122,7 @@ impl Leader {
             waiting: VecDeque::new(),
             replicas: BTreeMap::new(),
             heard: BTreeSet::new(),
-            deserted_at: None,
+            check_quorum_at: None,
             announce_at: None,
             change: None,
             known_voters: None,
@@ -133,8 +133,8 @@ impl Leader {
     /// There are other voters: a majority must fetch in time.
     pub(crate) fn expect_followers(&mut self, now: Millis, settings: &Settings) {
         self.heard.clear();
-        // Kafka's: half as long again as a follower's patience, for the time that requests are on their way.
-        self.deserted_at = Some(now + settings.fetch_timeout_ms * 3 / 2);
+        // As in Kafka: 1.5 times a follower's fetch timeout, to allow for requests in flight.
+        self.check_quorum_at = Some(now + settings.fetch_timeout_ms * 3 / 2);
         if self.announce_at.is_none() {
             self.announce_at = Some(now + settings.fetch_timeout_ms / 2);
         }
@@ -143,22 +143,22 @@ impl Leader {
     /// The voters have changed: from now on `others` must fetch, if there are any.
     pub(crate) fn follow_voters(&mut self, others: bool, now: Millis, settings: &Settings) {
         if !others {
-            (self.deserted_at, self.announce_at) = (None, None);
-        } else if self.deserted_at.is_none() {
+            (self.check_quorum_at, self.announce_at) = (None, None);
+        } else if self.check_quorum_at.is_none() {
             self.expect_followers(now, settings);
         }
     }
 
-    /// When something happens by itself.
+    /// The earliest of the leader's deadlines.
     pub(crate) fn next_wake(&self) -> Option<Millis> {
         let change = self.change.as_ref().and_then(|change| change.expires_at);
-        let times = [self.deserted_at, self.announce_at, self.leaves_at, change];
+        let times = [self.check_quorum_at, self.announce_at, self.leaves_at, change];
         times.into_iter().flatten().min()
     }
 
     /// Whether no majority has fetched for too long.
-    pub(crate) fn is_deserted(&self, now: Millis) -> bool {
-        self.deserted_at.is_some_and(|at| at <= now)
+    pub(crate) fn has_lost_majority(&self, now: Millis) -> bool {
+        self.check_quorum_at.is_some_and(|at| at <= now)
     }
 
     /// Whether `replica` has all that there is, or had it a moment ago.
@@ -173,7 +173,7 @@ impl Leader {
         last >= 0 && now - last <= settings.fetch_timeout_ms
     }
 
-    /// Whether it is time to tell the other voters that this node leads. Counts as done.
+    /// Whether it is time to tell the other voters that this node leads. If so, schedules the next time.
     pub(crate) fn announces(&mut self, now: Millis, settings: &Settings) -> bool {
         let is_due = self.announce_at.is_some_and(|at| at <= now);
         if is_due {
@@ -182,7 +182,8 @@ impl Leader {
         is_due
     }
 
-    /// `replica` follows this leader. With a majority, the leader itself included, the time begins anew.
+    /// Notes a fetch by `replica`. Once a majority has fetched, the leader included, the deadline for resigning is
+    /// reset.
     pub(crate) fn heard_from(
         &mut self,
         replica: ReplicaKey,
@@ -190,7 +191,8 @@ impl Leader {
         now: Millis,
         settings: &Settings,
     ) {
-        // A voter that is down stays known: an operator wants to see since when. Only its former directories go.
+        // A voter that is down stays listed, so that an operator sees since when. Only entries for its former
+        // directories are dropped.
         let stays = |known: ReplicaKey| known.id != replica.id && voters.contains(known);
         self.replicas.retain(|known, progress| {
             now - progress.last_fetch_ms <= OBSERVER_SESSION_MS || stays(*known)
@@ -233,29 +235,32 @@ impl Leader {
         Resigned { epoch: self.epoch, election_at }
     }
 
-    /// Holds what must be true of every leader whose log is of this `shape`.
-    pub(crate) fn assert_sound(&self, shape: &Shape) {
-        assert!(self.epoch_start <= shape.end, "an epoch begins behind the log's end");
+    /// Asserts the invariants of a leader whose log has this `shape`.
+    pub(crate) fn assert_invariants(&self, shape: &Shape) {
+        assert!(
+            self.epoch_start <= shape.end,
+            "the leader's epoch starts after the end of the log"
+        );
         assert!(
             self.high_watermark.is_none_or(|committed| committed > self.epoch_start),
-            "committed before a record of the leader's own epoch was"
+            "the high watermark is set before a record of the leader's epoch is committed"
         );
         let (first, last) = (self.waiting.front(), self.waiting.back());
         debug_assert!(
             self.waiting.iter().is_sorted_by(|one, next| one.last < next.last),
-            "proposals wait in another order than the log's"
+            "pending proposals are not in log order"
         );
         debug_assert!(
             self.replicas.values().all(|progress| progress.end <= shape.end),
-            "a replica has more than the leader"
+            "a replica's log is longer than the leader's"
         );
         assert!(
             last.is_none_or(|waiting| waiting.last < shape.end),
-            "a proposal waits for nothing"
+            "a pending proposal is beyond the end of the log"
         );
         assert!(
             first.is_none_or(|waiting| Some(waiting.last) >= self.high_watermark),
-            "a proposal waits and is committed"
+            "a committed proposal is still pending"
         );
     }
 
@@ -361,7 +366,7 @@ mod tests {
     }
 
     #[test]
-    fn an_observer_is_caught_up_as_of_when_it_knew_no_better() {
+    fn a_replica_is_caught_up_as_of_the_fetch_whose_end_it_has_reached() {
         let mut progress = Progress::UNKNOWN;
         progress.fetched(5, 10, 100);
         assert_eq!(progress.last_caught_up_ms, -1);

@@ -1,9 +1,9 @@
 //! The place of this node among the voters in effect: whether it votes, and its reports to the leader. Pure, as all
 //! of [`machine`](crate::machine).
 //!
-//! A controller that is no voter can become one at any moment. So it keeps a voter's rules: it fetches only behind what
-//! is on its disk, and gives its vote by its log when a candidate asks for it, which may know of new voters that it
-//! does not know of.
+//! A controller that is not a voter can become one at any moment. So it follows a voter's rules: it fetches only from
+//! the end of its synced log, and answers vote requests by comparing logs, because a candidate may know a newer voter
+//! set.
 
 use crate::machine::history::History;
 use crate::machine::role::{Follower, KnownLeader, Observer, Role, Unattached};
@@ -79,11 +79,11 @@ impl Machine {
         effects
     }
 
-    /// The news about this node that the leader should know, if there is any.
+    /// The report that this node owes the leader, if any.
     fn report(&self) -> Option<Report> {
         let settings = &self.settings;
         let leader = self.role.known_leader().filter(|_| settings.is_controller())?;
-        // Before that the leader can change nothing.
+        // The leader cannot change the voters before it has a high watermark.
         leader.high_watermark?;
         let (voters, is_dynamic) = (self.history.voters(), self.history.kraft_version() > 0);
         match &self.role {
@@ -104,7 +104,7 @@ impl Machine {
         self.report().and_then(|_| self.role.known_leader()).map(|leader| leader.report_at)
     }
 
-    /// Tells the leader what it should know of this node, once in a while until it does.
+    /// Sends this node's report to the leader, periodically until it takes effect.
     pub(crate) fn report_when_due(&mut self, now: Millis) -> Option<Effect> {
         let report = self.report()?;
         let (epoch, timeout_ms) = (self.epoch(), self.settings.fetch_timeout_ms);

@@ -1,13 +1,13 @@
 //! The decisions of the metadata quorum: an event and the time in, effects out. Never reads a clock, a file or a
-//! socket; chance follows from a seed.
+//! socket; randomness comes from a seed.
 //!
 //! The effects of one step are carried out in their order, and each is finished before the next begins: the election
-//! state is durable before a message that rests on it leaves. The one exception is syncing the log, which is reported
-//! by an event. Queries of other nodes (votes, fetches) are answered by the methods themselves; the answer leaves after
-//! the effects that come with it.
+//! state is durable before a message that depends on it is sent. The one exception is syncing the log, which is
+//! reported by an event. Queries of other nodes (votes, fetches) are answered by the methods themselves; the answer is
+//! sent after the effects that come with it.
 //!
-//! `elections` has the way to leadership and out of it, `following` the fetches of a node that does not lead, `changes`
-//! and `membership` the voters that come and go.
+//! `elections` handles gaining and losing leadership, `following` the fetches of a node that does not lead, `changes`
+//! and `membership` the changes of the voters.
 
 pub(super) mod changes;
 pub(super) mod elections;
@@ -52,7 +52,7 @@ pub struct Settings {
     pub me: ReplicaKey,
     /// Where this node is reached as a controller, if it is one.
     pub endpoints: Vec<Endpoint>,
-    /// Whether no operator has configured the name by which others reach it.
+    /// Whether the advertised host name is guessed, because none is configured.
     pub is_host_guessed: bool,
     /// `controller.quorum.auto.join.enable`.
     pub auto_join: bool,
@@ -75,11 +75,11 @@ pub struct Machine {
     pub(super) history: History,
     pub(super) shape: Shape,
     pub(super) role: Role,
-    /// Everything before this is committed and here.
+    /// Everything before this offset is committed, and in the local log.
     pub(super) committed: Option<Offset>,
     /// The end of the committed records that this log has lost by damage. A leader needs them.
     pub(super) lost: OffsetAndEpoch,
-    /// When to fetch again after a fetch that brought nothing, if that is waited for.
+    /// When to fetch again, during the backoff after a failed fetch.
     pub(super) retry_at: Option<Millis>,
     pub(super) random: Random,
 }
@@ -111,7 +111,7 @@ impl Machine {
 
     fn first_role(&mut self, epoch: LeaderEpoch, state: ElectionState, now: Millis) -> Role {
         let me = self.settings.me;
-        // The log knows of a later epoch than the file: nothing of the file counts in it.
+        // The log has a later epoch than the election state file, so the file's state is obsolete.
         let state = if state.epoch == epoch { state } else { ElectionState::default() };
         if !may_stand(&self.settings, &self.history, None) {
             let voted = state.voted;
@@ -119,7 +119,7 @@ impl Machine {
         }
         let election_at = now + self.election_timeout();
         match state.leader_id {
-            // It may have lost records of its epoch that it had not synced, so it must not go on in it.
+            // This node was the leader. It may have lost unsynced records, so it must not lead again in that epoch.
             Some(id) if id == me.id => {
                 Role::Resigned(Resigned { epoch, election_at: Some(election_at) })
             }
@@ -201,13 +201,13 @@ impl Machine {
         self.committed
     }
 
-    /// Whether all is here that was committed when the leader first answered.
+    /// Whether this node has all records that were committed when the leader first answered.
     pub fn has_caught_up(&self) -> bool {
         let leader = self.role.known_leader();
         leader.is_none_or(|leader| leader.goal.is_some() && self.committed >= leader.goal)
     }
 
-    /// When something happens by itself.
+    /// The machine's next deadline.
     pub(crate) fn next_wake(&self) -> Option<Millis> {
         let deadline = match &self.role {
             Role::Unattached(Unattached { election_at, .. })
@@ -227,28 +227,31 @@ impl Machine {
     /// # Panics
     /// When an invariant of the quorum is broken: then this node must not go on.
     pub fn step(&mut self, event: Event, now: Millis) -> Vec<Effect> {
-        self.soundly(|machine| machine.take_in(event, now))
+        self.with_invariant_checks(|machine| machine.take_in(event, now))
     }
 
-    /// Changes the machine, and holds what must be true between two changes.
-    pub(super) fn soundly<T>(&mut self, change: impl FnOnce(&mut Self) -> T) -> T {
+    /// Runs `change` on the machine, then asserts the invariants.
+    pub(super) fn with_invariant_checks<T>(&mut self, change: impl FnOnce(&mut Self) -> T) -> T {
         let led = matches!(self.role, Role::Leader(_));
         let (epoch, committed) = (self.epoch(), self.committed);
         let outcome = change(self);
         assert!(self.epoch() >= epoch, "the epoch went back from {epoch} to {}", self.epoch());
-        assert!(self.committed >= committed, "what was committed is not any more");
+        assert!(self.committed >= committed, "the committed offset went back");
         assert!(
             !led || self.epoch() > epoch
                 || matches!(self.role, Role::Leader(_) | Role::Resigned(_)),
-            "the leader of epoch {epoch} does not become anything else in it"
+            "the leader of epoch {epoch} took a role other than resigned in the same epoch"
         );
         if let Some(leader) = self.role.known_leader() {
-            assert!(leader.id != self.settings.me.id, "follows itself");
+            assert!(leader.id != self.settings.me.id, "the node follows itself");
         }
-        self.shape.assert_sound();
-        assert!(self.committed.is_none_or(|end| end <= self.shape.end), "committed and not here");
+        self.shape.assert_invariants();
+        assert!(
+            self.committed.is_none_or(|end| end <= self.shape.end),
+            "the committed offset is beyond the end of the local log"
+        );
         if let Role::Leader(leader) = &self.role {
-            leader.assert_sound(&self.shape);
+            leader.assert_invariants(&self.shape);
         }
         outcome
     }
@@ -281,7 +284,7 @@ impl Machine {
             }
             Event::SnapshotWritten(snapshot) => {
                 let (oldest, latest) = self.shape.snapshots.unwrap_or((snapshot, snapshot));
-                // A later one may have come from the leader while this one was written.
+                // A later snapshot may have come from the leader while this one was written.
                 let latest = if latest.offset > snapshot.offset { latest } else { snapshot };
                 self.shape.snapshots = Some((oldest, latest));
                 self.history.forget_before(latest.offset);
@@ -312,8 +315,8 @@ impl Machine {
         }
     }
 
-    /// The only voter leads at once, in a new epoch: it may have led the last one, and lost the end of its log. If it
-    /// has lost committed records, these name other voters.
+    /// Starts the machine. A sole voter leads at once, in a new epoch: it may have led the last one, and lost the end
+    /// of its log. It waits if it has lost committed records, which may name other voters.
     fn start(&mut self, now: Millis) -> Vec<Effect> {
         if self.voters().is_only(self.settings.me) && self.may_lead_from(self.shape.end()) {
             let candidate = Candidate::unopposed(self.epoch() + 1, self.ballot());
@@ -357,8 +360,10 @@ impl Machine {
                 effects.extend(self.fetch_now());
                 effects
             }
-            Role::Leader(leader) if leader.is_deserted(now) => {
-                tracing::warn!("no majority of the metadata quorum's voters fetches; resigning");
+            Role::Leader(leader) if leader.has_lost_majority(now) => {
+                tracing::warn!(
+                    "resigning as leader of the metadata quorum: no majority of the voters has fetched in time"
+                );
                 self.resign(now)
             }
             Role::Leader(leader) if leader.leaves_at.is_some_and(|at| at <= now) => {
@@ -448,8 +453,8 @@ impl Machine {
         if let Err(code) = self.check_leader(epoch) {
             return (Err(code), Vec::new());
         }
-        self.soundly(|machine| {
-            // A diverging log counts for nothing: its end is about to be cut.
+        self.with_invariant_checks(|machine| {
+            // A diverging log does not count towards a commit: its end is about to be truncated.
             let compared = machine.shape.compare(position);
             let mut effects = Vec::new();
             if let (Compared::Same, Some(replica), Role::Leader(leader)) =
@@ -491,7 +496,7 @@ impl Machine {
         }
     }
 
-    /// A majority that includes nobody else yet.
+    /// A new ballot that holds only this node's own vote.
     pub(super) fn ballot(&self) -> Ballot {
         Ballot::new(self.voters(), self.settings.me.id)
     }
@@ -502,13 +507,13 @@ impl Machine {
         ids.filter(|id| *id != self.settings.me.id).collect()
     }
 
-    /// Kafka's: between one and two times `controller.quorum.election.timeout.ms`.
+    /// A random timeout, as in Kafka: between one and two times `controller.quorum.election.timeout.ms`.
     pub(super) fn election_timeout(&mut self) -> Millis {
         let timeout_ms = self.settings.election_timeout_ms.max(1);
         timeout_ms + self.below(timeout_ms)
     }
 
-    /// A number below `bound`.
+    /// A random number below `bound`.
     pub(super) fn below(&mut self, bound: Millis) -> Millis {
         let bound = usize::try_from(bound).unwrap_or(1).max(1);
         Millis::try_from(self.random.below(bound)).unwrap_or(0)

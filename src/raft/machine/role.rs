@@ -37,7 +37,7 @@ impl Ballot {
         )
     }
 
-    /// Counts the vote of `voter`. A granted vote stays granted, and votes of strangers do not count.
+    /// Counts the vote of `voter`. A granted vote stays granted, and votes of non-voters do not count.
     pub fn record(&mut self, voter: NodeId, granted: bool) {
         if let Some(vote) = self.0.get_mut(&voter) {
             *vote = Some(granted || *vote == Some(true));
@@ -74,16 +74,16 @@ pub struct KnownLeader {
     pub deadline: Millis,
     /// The snapshot being fetched.
     pub snapshot: Option<OffsetAndEpoch>,
-    /// Whether a fetch from it has succeeded, and it has not resigned since: then nobody else is needed.
+    /// Whether a fetch from it has succeeded, and it has not resigned since: then no election is needed.
     pub is_live: bool,
-    /// When it is told next what it should know of this node.
+    /// When this node next sends its report to the leader.
     pub report_at: Millis,
     /// Whether it knows this node's directory and endpoints.
     pub knows_me: bool,
 }
 
 impl KnownLeader {
-    /// A leader that was only heard of.
+    /// A leader that this node has not fetched from yet.
     pub const fn new(id: NodeId, deadline: Millis) -> Self {
         Self {
             id,
@@ -112,7 +112,7 @@ pub struct Unattached {
 /// A voter that asks whether it would win an election, without raising its epoch (KIP-996).
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Prospective {
-    /// The epoch, which is not its own.
+    /// The current epoch, which a pre-vote does not raise.
     pub epoch: LeaderEpoch,
     /// The leader of the epoch, from which nothing is heard any more.
     pub leader_id: Option<NodeId>,
@@ -189,7 +189,7 @@ pub enum Role {
     Follower(Follower),
     /// Leads.
     Leader(Leader),
-    /// Led, or stops.
+    /// Has resigned as leader, or is stopping.
     Resigned(Resigned),
     /// Has no vote.
     Observer(Observer),

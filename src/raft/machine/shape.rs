@@ -55,20 +55,30 @@ pub struct Shape {
 
 impl Shape {
     /// Asserts the invariants of every log.
-    pub(crate) fn assert_sound(&self) {
-        assert!(self.start <= self.end, "a log ends at {} and begins at {}", self.end, self.start);
-        assert!(self.synced <= self.end, "synced to {} and ends at {}", self.synced, self.end);
+    pub(crate) fn assert_invariants(&self) {
+        assert!(
+            self.start <= self.end,
+            "the log's end {} is before its start {}",
+            self.end,
+            self.start
+        );
+        assert!(
+            self.synced <= self.end,
+            "the synced offset {} is beyond the log's end {}",
+            self.synced,
+            self.end
+        );
         let mut pairs = self.epochs.iter().zip(self.epochs.iter().skip(1));
         let ascend = pairs.all(|(before, after)| before.0 < after.0 && before.1 <= after.1);
         debug_assert!(
             self.epochs.last().is_none_or(|&(_, start)| start <= self.end),
-            "an epoch begins behind the end"
+            "an epoch starts after the end of the log"
         );
         debug_assert!(
             self.snapshots.is_none_or(|(oldest, latest)| oldest <= latest),
-            "the oldest snapshot is behind the latest"
+            "the oldest snapshot is newer than the latest"
         );
-        debug_assert!(ascend, "epochs in disorder: {:?}", self.epochs);
+        debug_assert!(ascend, "the epochs are not in ascending order: {:?}", self.epochs);
     }
 
     /// The epoch of the last record, or of the snapshot in its place; 0 for a log that never held any.
@@ -84,8 +94,12 @@ impl Shape {
 
     /// `count` records of `epoch` are appended; the offset of the first.
     pub fn append(&mut self, epoch: LeaderEpoch, count: Offset) -> Offset {
-        debug_assert!(count > 0, "nothing is appended");
-        debug_assert!(epoch >= self.last_epoch(), "epoch {epoch} after {}", self.last_epoch());
+        debug_assert!(count > 0, "an append must have at least one record");
+        debug_assert!(
+            epoch >= self.last_epoch(),
+            "cannot append epoch {epoch} after epoch {}",
+            self.last_epoch()
+        );
         let first = self.end;
         if self.epochs.last().is_none_or(|&(last, _)| last < epoch) {
             self.epochs.push((epoch, first));
@@ -111,7 +125,7 @@ impl Shape {
         }
     }
 
-    /// The log begins anew behind `snapshot`.
+    /// Empties the log, which restarts at the end of `snapshot`.
     pub(crate) fn restart_at(&mut self, snapshot: OffsetAndEpoch) {
         *self = Self {
             start: snapshot.offset,
@@ -137,7 +151,7 @@ impl Shape {
         }
     }
 
-    /// Compares a fetcher that goes on at `position` (KIP-595, KIP-630).
+    /// Compares this log with that of a fetcher at `position` (KIP-595, KIP-630).
     pub fn compare(&self, position: OffsetAndEpoch) -> Compared {
         let OffsetAndEpoch { offset, epoch } = position;
         // Below the log's start there are only snapshots. At the start a fetcher can go on only if it has the records
@@ -152,7 +166,7 @@ impl Shape {
             return Compared::Snapshot(latest);
         }
         let end = self.end_of(epoch);
-        // The fetcher has an epoch that is not here, or more of one than is here.
+        // The fetcher has an epoch that this log lacks, or more records of an epoch than this log has.
         if end.epoch != epoch && !(offset == self.start && offset != 0) || end.offset < offset {
             Compared::Diverging(end)
         } else {
@@ -173,7 +187,7 @@ mod tests {
     }
 
     #[test]
-    fn a_fetcher_goes_on_diverges_or_needs_a_snapshot() {
+    fn a_fetcher_continues_diverges_or_needs_a_snapshot() {
         let at = OffsetAndEpoch::new;
         let mut log = shape();
         assert_eq!(log.compare(at(0, 0)), Compared::Same);
@@ -212,7 +226,7 @@ mod tests {
     }
 
     #[test]
-    fn cutting_forgets_epochs() {
+    fn truncation_drops_later_epochs() {
         let mut log = shape();
         log.synced = 20;
         log.truncate(10);

@@ -95,32 +95,32 @@ pub enum VoterChange {
         /// Whether the answer waits for the commit (KIP-1186).
         ack_when_committed: bool,
     },
-    /// A voter less.
+    /// Removes a voter.
     Remove(ReplicaKey),
     /// A voter tells its endpoints and versions.
     Update {
         /// The voter.
         voter: Voter,
-        /// The epoch of the leader that it means.
+        /// The epoch of the leader that the request is addressed to.
         epoch: LeaderEpoch,
     },
 }
 
-/// Something that a node tells the leader of itself.
+/// A request about itself that a node sends to the leader.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Report {
-    /// Its endpoints and versions, with UpdateRaftVoter.
+    /// Reports its endpoints and versions, with UpdateRaftVoter.
     Update,
-    /// That it wants to vote (KIP-1186), with AddRaftVoter.
+    /// Asks to become a voter (KIP-1186), with AddRaftVoter.
     Join,
-    /// That its earlier directory votes no more, with RemoveRaftVoter. It joins afterwards.
+    /// Asks to remove the voter with its earlier directory, with RemoveRaftVoter. It joins afterwards.
     Replace(ReplicaKey),
 }
 
 /// An event that concerns a node.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Event {
-    /// The log and the election state are loaded. Once, first.
+    /// The log and the election state are loaded. Always the first event, and sent once.
     Start,
     /// Time has passed.
     Tick,
@@ -147,14 +147,14 @@ pub enum Event {
         /// Whether the connection is lost, or none can be made.
         disconnected: bool,
     },
-    /// There is no room for all of a fetch; the log ends at `end`.
+    /// The disk had no room for all fetched batches; the log ends at `end`.
     Unwritten {
         /// The log's end.
         end: Offset,
     },
     /// Another part of the snapshot is here.
     SnapshotProgress,
-    /// The snapshot is here and whole, with these records of the quorum's own; the log begins anew behind it.
+    /// The snapshot is complete, with these control records; the log restarts at its end.
     SnapshotFetched(OffsetAndEpoch, Vec<Control>),
     /// A snapshot of the committed state was written.
     SnapshotWritten(OffsetAndEpoch),
@@ -192,7 +192,7 @@ pub enum Event {
         /// The lowest and the highest level, or the reason why they are not known.
         versions: Result<(i16, i16), ErrorCode>,
     },
-    /// The active controller has a place in the log for the voters that are due.
+    /// The active controller has chosen the offset for the pending voter change.
     WriteVoters {
         /// Names the proposal in the effects.
         ticket: u64,
@@ -223,7 +223,7 @@ pub enum FetchTarget {
 /// An action that the actor carries out.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Effect {
-    /// Make the election state durable. Always the first effect of a step: the others rest on it.
+    /// Make the election state durable. Always the first effect of a step: the others depend on it.
     WriteState(ElectionState),
     /// Append the first record of an epoch, the change of leader; with `bootstrap` the voters too.
     AppendLeaderChange {
@@ -233,7 +233,7 @@ pub enum Effect {
         first: Offset,
         /// The voters that elected the leader.
         granting: Vec<NodeId>,
-        /// Whether the voters are so far only in a snapshot that was made by formatting.
+        /// Whether the voters exist only in the bootstrap snapshot so far.
         bootstrap: bool,
     },
     /// Append the voters in effect.
@@ -248,7 +248,7 @@ pub enum Effect {
     /// Tell the active controller that voters are to be written.
     VotersDue,
     /// Tell the active controller that this node should give up leadership.
-    Relieved,
+    RemovedFromVoters,
     /// Ask a future voter which levels of `kraft.version` it supports.
     AskVersions {
         /// The request to add it.
@@ -269,7 +269,7 @@ pub enum Effect {
         to: NodeId,
         /// Its epoch.
         epoch: LeaderEpoch,
-        /// The news.
+        /// The report to send.
         report: Report,
     },
     /// Append the proposal of `ticket`.
@@ -327,7 +327,7 @@ pub enum Effect {
         epoch: LeaderEpoch,
         /// The end of its log.
         last: OffsetAndEpoch,
-        /// Whether it only asks if it would get them.
+        /// Whether this is only a pre-vote.
         pre_vote: bool,
         /// The voters.
         to: Vec<NodeId>,

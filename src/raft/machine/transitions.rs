@@ -1,4 +1,4 @@
-//! How the machine changes its role: what it learns of leaders, and what ends with the old role. Pure, as all of
+//! How the machine changes its role: on learning of a leader, and the cleanup of the old role. Pure, as all of
 //! [`machine`](crate::machine).
 
 use crate::machine::changes::abandon;
@@ -11,7 +11,8 @@ use vltava_protocol::error::ErrorCode;
 use vltava_protocol::types::{LeaderEpoch, Millis, NodeId};
 
 impl Machine {
-    /// Takes in which node leads, as another says; effects if that changed anything, the next fetch included.
+    /// Handles another node's claim about the leader. Returns effects if that changed anything, the next fetch
+    /// included.
     pub(crate) fn learn(&mut self, named: LeaderAndEpoch, now: Millis) -> Vec<Effect> {
         let me = self.settings.me;
         let other = named.leader_id.filter(|id| *id != me.id);
@@ -27,7 +28,7 @@ impl Machine {
         let epoch = named.epoch;
         let role = match other {
             Some(leader_id) => self.follower(epoch, leader_id, now),
-            // An epoch that this node led and has forgotten: as if it had voted for itself.
+            // If this node is named as leader of an epoch that it has forgotten, assume that it voted for itself.
             None => self.unattached(epoch, named.leader_id.map(|_| me), now),
         };
         let mut effects = self.enter(role);
@@ -46,7 +47,8 @@ impl Machine {
         Role::Follower(Follower { epoch, leader, voted, retries: 0 })
     }
 
-    /// A voter that waited for an election goes on waiting, unless it votes: then the candidate gets its time.
+    /// The role without a leader. A voter keeps its election deadline, unless it grants a vote: then the timeout
+    /// restarts, to give the candidate time.
     pub(crate) fn unattached(
         &mut self,
         epoch: LeaderEpoch,
@@ -65,10 +67,10 @@ impl Machine {
         Role::Unattached(Unattached { epoch, voted, election_at })
     }
 
-    /// Changes the role: what rests on the old one ends, and the new one is written and published.
+    /// Changes the role: ends the pending work of the old role, then writes and publishes the new one.
     ///
-    /// A leader drops those of its own records that it has not synced: nobody counts on them, and some may not even be
-    /// written. Earlier ones stay. The only voter leads before its first sync, and they may be committed.
+    /// A leader drops the unsynced records of its own epoch: nothing depends on them, and some may not even be written.
+    /// Records of earlier epochs stay: a sole voter leads before its first sync, and they may be committed.
     pub(crate) fn enter(&mut self, role: Role) -> Vec<Effect> {
         let (known, written) = (self.leader(), self.election_state());
         let mut left = Vec::new();

@@ -18,7 +18,7 @@ use vltava_protocol::types::{LeaderEpoch, Millis, NodeId, Offset, Uuid};
 pub(super) struct Entry {
     /// The epoch that wrote it.
     pub(super) epoch: LeaderEpoch,
-    /// Something that no other record has.
+    /// A value that is unique to this record.
     pub(super) tag: u64,
     /// Its meaning for the quorum.
     pub(super) control: Control,
@@ -30,29 +30,29 @@ pub(super) struct Node {
     pub(super) machine: Option<Machine>,
     /// Which disk it is.
     pub(super) directory: u8,
-    /// The voters of formatting; none if the configuration names them, or for a node that joins later.
+    /// The voters in the bootstrap snapshot; none if the configuration names them, or for a node that joins later.
     pub(super) formatted: Option<VoterSet>,
     pub(super) state: ElectionState,
     pub(super) log: Vec<Entry>,
     /// Everything before this was deleted, and is in a snapshot.
     pub(super) start: Offset,
     pub(super) synced: Offset,
-    /// How often the log was cut: a sync that began before counts for nothing.
+    /// How often the log was truncated. A sync that began before a truncation is ignored.
     pub(super) cuts: u64,
-    /// The fetch that an answer is expected to.
+    /// The number of the fetch whose response is expected.
     pub(super) fetch: u64,
-    /// The records of the answer that is being taken in.
+    /// The records of the response that is being handled.
     pub(super) fetched: Vec<Entry>,
     /// When its machine is woken next.
     pub(super) wake: Option<Millis>,
 }
 
 pub(super) fn len(entries: &[Entry]) -> Offset {
-    Offset::try_from(entries.len()).expect("a short log")
+    Offset::try_from(entries.len()).expect("the log's length fits an offset")
 }
 
 pub(super) fn at(offset: Offset) -> usize {
-    usize::try_from(offset).expect("an offset of a log")
+    usize::try_from(offset).expect("a log offset is not negative")
 }
 
 /// The replica of a node on one of its disks; the first has no id, as with fixed voters.
@@ -112,7 +112,7 @@ impl Node {
         compared: Result<Compared, ErrorCode>,
         offset: Offset,
     ) -> (Fetched, Vec<Entry>) {
-        let machine = self.machine.as_ref().expect("it runs");
+        let machine = self.machine.as_ref().expect("the node is running");
         let (leader, high_watermark) = (machine.leader(), machine.high_watermark());
         let mut fetched = Fetched { leader, high_watermark, ..Fetched::default() };
         let mut entries = Vec::new();
@@ -131,7 +131,7 @@ impl Node {
     }
 }
 
-/// The invariants, over all that ever happened.
+/// Checks the invariants over the whole history of a run.
 #[derive(Default)]
 pub(super) struct Checker {
     leaders: BTreeMap<LeaderEpoch, NodeId>,
@@ -164,7 +164,7 @@ impl Checker {
         let known = self.committed.len().min(at(end));
         let recent = known.saturating_sub(20)..known;
         assert_eq!(node.log[recent.clone()], self.committed[recent], "a committed record changed");
-        assert!(node.synced >= end, "node {id} knows more than its disk");
+        assert!(node.synced >= end, "node {id} has committed more than its disk holds");
         let Some(machine) = &node.machine else { return };
         let Role::Leader(leader) = machine.role() else {
             assert!(self.committed.len() >= at(end), "a follower commits before its leader");
@@ -182,7 +182,10 @@ impl Checker {
         };
         let voters = machine.voters();
         let holding = voters.iter().filter(|voter| holds(&voter.key)).count();
-        assert!(holding > voters.len() / 2, "committed to {end}, on {holding} disks of {voters}");
+        assert!(
+            holding > voters.len() / 2,
+            "committed up to {end}, but only {holding} disks of the voters {voters} have it"
+        );
         self.committed.extend_from_slice(&node.log[known..at(end)]);
     }
 }

@@ -9,7 +9,7 @@ use crate::machine::step::Event;
 use vltava_protocol::types::{Millis, NodeId};
 
 impl World {
-    /// The machine is gone, and of the unsynced records some may be.
+    /// Crashes a node: its machine is lost, and perhaps some unsynced records.
     pub(super) fn crash(&mut self, id: NodeId) {
         let node = self.nodes.get_mut(&id).expect("a node");
         if node.machine.take().is_none() {

@@ -24,7 +24,7 @@ use vltava_protocol::error::ErrorCode;
 use vltava_protocol::random::Random;
 use vltava_protocol::types::{LeaderEpoch, Millis, NodeId, Offset};
 
-/// How long a quorum lives with faults, and how long it may take to recover.
+/// How long the faults last, and how long the quorum may take to recover.
 const FAULTS_MS: Millis = 40_000;
 const RECOVERY_MS: Millis = 20_000;
 const REQUEST_TIMEOUT_MS: Millis = 2_000;
@@ -67,7 +67,7 @@ enum Happening {
     Restart(NodeId),
     Fault,
     Propose,
-    /// Someone wants other voters.
+    /// A change of the voters is requested.
     Change,
     Versions {
         node: NodeId,
@@ -84,7 +84,7 @@ struct World {
     nodes: BTreeMap<NodeId, Node>,
     queue: BTreeMap<(Millis, u64), Happening>,
     sequence: u64,
-    /// Directions in which nothing arrives.
+    /// The links (from, to) on which all messages are dropped.
     cut: BTreeSet<(NodeId, NodeId)>,
     faulty: bool,
     /// Whether controllers become voters by themselves.
@@ -264,7 +264,7 @@ impl World {
             }
             Effect::Append { epoch, first, .. } => {
                 assert_eq!(first, len(&node.log), "a proposal has another offset");
-                let end = node.machine.as_ref().expect("it runs").shape().end;
+                let end = node.machine.as_ref().expect("the node is running").shape().end;
                 for offset in first..end {
                     let tag = tag ^ offset.cast_unsigned();
                     node.log.push(Entry { epoch, tag, control: Control::Other });
@@ -333,7 +333,7 @@ impl World {
                     ElectionRequest::EndEpoch { leader_id: id, epoch, successors }
                 });
             }
-            other => unreachable!("{other:?} concerns no other voter"),
+            other => unreachable!("{other:?} is not a message to another voter"),
         }
     }
 
@@ -431,7 +431,7 @@ impl World {
         self.send(to, from, Happening::Reply { from: to, to: from, reply });
     }
 
-    /// An answer reaches the request that it belongs to, or nobody.
+    /// Delivers a response to the request that it belongs to, or drops it.
     fn reply(&mut self, from: NodeId, to: NodeId, reply: Reply) {
         let node = self.nodes.get_mut(&to).expect("a node");
         let event = match reply {
@@ -486,7 +486,7 @@ impl World {
 }
 
 #[test]
-fn a_quorum_keeps_its_promises_through_all_faults() {
+fn a_quorum_keeps_its_invariants_through_all_faults() {
     let number = |name| std::env::var(name).ok().and_then(|text| text.parse::<u64>().ok());
     let seeds = match number("QUORUM_SEED") {
         Some(seed) => seed..seed + 1,

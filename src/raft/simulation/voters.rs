@@ -56,12 +56,13 @@ impl World {
             for leader in leaders {
                 let id = *self.random.one(&ids);
                 let own = key(id, self.nodes[&id].directory);
-                let voters = self.nodes[&leader].machine.as_ref().expect("it leads").voters();
+                let voters =
+                    self.nodes[&leader].machine.as_ref().expect("the leader is running").voters();
                 let is_whole = |voter: &Voter| {
                     voter.key == key(voter.key.id, self.nodes[&voter.key.id].directory)
                 };
                 if !voters.iter().all(is_whole) {
-                    // With one voter lost for good, another less may leave no majority.
+                    // With one voter lost for good, removing another may leave no majority.
                     continue;
                 }
                 let change = match voters.get(id) {
@@ -75,7 +76,7 @@ impl World {
         self.later(100, 1_500, Happening::Change);
     }
 
-    /// A voter gets another disk. Those that are left must be able to replace it.
+    /// Replaces a voter's disk, if the remaining voters are enough to add it again.
     pub(super) fn lose_disk(&mut self, id: NodeId) {
         let committed = &self.checker.committed;
         let voters = committed.iter().rev().find_map(|entry| match &entry.control {
@@ -108,10 +109,12 @@ impl World {
     pub(super) fn perform_change(&mut self, id: NodeId, effect: Effect) {
         match effect {
             Effect::AppendVoters { epoch, version, .. } => self.append_voters(id, epoch, version),
-            // The controller answers in its own time.
+            // The controller responds after a random delay.
             Effect::VotersDue => self.later(1, 50, Happening::WriteVoters(id)),
-            Effect::Relieved if self.below(10) > 0 => self.later(1, 50, Happening::Resign(id)),
-            Effect::Relieved | Effect::Changed { .. } => {}
+            Effect::RemovedFromVoters if self.below(10) > 0 => {
+                self.later(1, 50, Happening::Resign(id))
+            }
+            Effect::RemovedFromVoters | Effect::Changed { .. } => {}
             Effect::AskVersions { ticket, voter } => {
                 let other = &self.nodes[&voter.key.id];
                 let is_there = other.machine.is_some() && !self.cut.contains(&(id, voter.key.id));
@@ -137,7 +140,7 @@ impl World {
     pub(super) fn append_voters(&mut self, id: NodeId, epoch: LeaderEpoch, version: Option<i16>) {
         let tag = self.random.next_u64();
         let node = self.nodes.get_mut(&id).expect("a node");
-        let voters = node.machine.as_ref().expect("it runs").voters();
+        let voters = node.machine.as_ref().expect("the node is running").voters();
         let voters = Control::Voters((**voters).clone());
         let control = version.map(Control::KraftVersion).into_iter().chain([voters]);
         for (nth, control) in (0..).zip(control) {

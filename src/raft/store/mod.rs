@@ -10,7 +10,7 @@
 //! ```
 //!
 //! Formatting writes `00000000000000000000-0000000000.checkpoint`: the first records of a cluster, before it has a
-//! leader. It stands for no part of the log.
+//! leader. It covers no part of the log.
 
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
@@ -39,7 +39,7 @@ const READ_BYTES: usize = 1 << 20;
 /// How long a deleted segment's file stays (`internal.metadata.delete.delay.millis`).
 const DELETE_DELAY_MS: Millis = 60_000;
 
-/// How the files are kept.
+/// The segment and retention settings of the metadata log.
 #[derive(Clone, Debug)]
 pub struct StoreSettings {
     /// `metadata.log.segment.bytes`.
@@ -63,14 +63,14 @@ pub struct Opened {
     pub history: History,
 }
 
-/// The files of the metadata log, in the hands of their one writer.
+/// The files of the metadata log, owned by their only writer.
 #[derive(Debug)]
 pub struct Store {
     files: Arc<dyn Files>,
     dir: PathBuf,
     log: Log,
     settings: StoreSettings,
-    /// Oldest first.
+    /// The snapshots, oldest first.
     snapshots: Vec<SnapshotId>,
 }
 
@@ -86,7 +86,8 @@ pub const fn snapshot_id(at: OffsetAndEpoch) -> SnapshotId {
 impl Store {
     /// Opens the metadata log in `log_dir` (`metadata.log.dir`), or begins one there.
     ///
-    /// Errors: `Io`; `Corrupt` for an election state that cannot be read, or a log that lacks what no snapshot has.
+    /// Errors: `Io`; `Corrupt` for an election state that cannot be read, or a gap between the latest snapshot and the
+    /// log.
     pub fn open(
         files: Arc<dyn Files>,
         log_dir: &Path,
@@ -114,7 +115,7 @@ impl Store {
         let log_settings = LogSettings {
             segment_bytes: settings.segment_bytes,
             segment_ms: settings.segment_ms,
-            // Only what a snapshot covers may go, and that is decided here.
+            // Only records that a snapshot covers may be deleted, and the store decides that itself.
             retention_ms: -1,
             retention_bytes: -1,
             file_delete_delay_ms: DELETE_DELAY_MS,
@@ -124,8 +125,8 @@ impl Store {
         let options = OpenOptions {
             // The records that a snapshot covers were on the disk before it was written.
             recovery_point: latest.map_or(0, |id| id.offset),
-            // The rest is written again. A sync may have failed, also in an earlier process: then records can be read
-            // that the disk never got, and no later sync covers them.
+            // Rewrite the log after the recovery point. A sync may have failed, also in an earlier process: then
+            // records can be read that never reached the disk, and no later sync covers them.
             reopened: true,
             cache,
             now,
@@ -133,9 +134,9 @@ impl Store {
         };
         let log = Log::open(files.clone(), &dir, partition, Arc::new(log_settings), &options)?;
         let mut store = Self { files, dir, log, settings, snapshots };
-        // In a directory that is locked by this process, so nobody is writing one.
+        // This process has locked the directory, so no snapshot is being written.
         store.remove_leftovers()?;
-        // The process ended between the snapshot's rename and the new beginning of the log.
+        // The process died after renaming a fetched snapshot, but before resetting the log.
         if let Some(latest) = latest.filter(|latest| latest.offset > store.log.log_end_offset()) {
             store.restart_at(position(latest), now)?;
         }
@@ -205,9 +206,9 @@ impl Store {
     fn shape(&self) -> Shape {
         let (start, end) = (self.log.log_start_offset(), self.log.log_end_offset());
         let epochs = self.log.view().epochs();
-        // An empty log goes on from its snapshot. After a crash the file of epochs may be that of the log before.
+        // An empty log continues from its snapshot. After a crash the epoch file may still describe the previous log.
         let epochs = epochs.entries().iter().filter(|_| start < end);
-        // A log that has begun anew behind a snapshot does not go on from the older ones.
+        // A log that was reset to a snapshot does not continue the older snapshots.
         let oldest = self.snapshots.iter().find(|id| id.offset >= start);
         let ends = oldest.zip(self.snapshots.last());
         Shape {
@@ -225,7 +226,7 @@ impl Store {
         let (mut from, end) = (self.log.log_start_offset(), self.log.log_end_offset());
         if let Some(&latest) = self.snapshots.last() {
             let contents = match self.snapshot_contents(latest) {
-                // The first leader has written the same to the log.
+                // The first leader has written the same voters to the log.
                 Err(Error::Corrupt(_)) if latest == SnapshotId::BOOTSTRAP && end > 0 => {
                     snapshot::Contents::default()
                 }
@@ -286,25 +287,25 @@ impl Store {
         self.log.prepare_flush(self.log.log_end_offset())
     }
 
-    /// A task has run.
+    /// Records that a flush task has completed.
     pub fn flushed(&mut self, task: &FlushTask, now: Millis) {
         self.log.flushed(task, now);
     }
 
-    /// Syncs all of the log at once, here.
+    /// Syncs the whole log on the calling thread.
     pub fn flush(&mut self, now: Millis) -> Result<Offset, Error> {
         self.log.flush(self.log.log_end_offset(), now)?;
         Ok(self.log.log_end_offset())
     }
 
-    /// Cuts the log. Snapshots that reach further contain records that were lost for good. They are deleted first, or
-    /// the next start would begin the log behind them. True if there were any.
+    /// Truncates the log. Snapshots that reach further contain records that were lost for good. They are deleted first,
+    /// or the next start would continue from them. True if there were any.
     pub fn truncate(&mut self, to: Offset, now: Millis) -> Result<bool, Error> {
         let kept = self.snapshots.partition_point(|id| id.offset <= to);
         let covered = self.snapshots[..kept].last().map_or(0, |latest| latest.offset);
         if self.log.log_start_offset() > covered {
-            // The rest of the log would go on from no snapshot. It goes before the snapshots are deleted, because a log
-            // without them cannot be opened.
+            // No remaining snapshot reaches the log's start. The log is dropped before the snapshots are deleted,
+            // because it cannot be opened without them.
             self.log.truncate_fully_and_start_at(0, now)?;
         }
         let beyond = self.snapshots.split_off(kept);
@@ -316,7 +317,7 @@ impl Store {
         Ok(!beyond.is_empty())
     }
 
-    /// Drops the log, to begin anew behind a snapshot.
+    /// Drops the log, and restarts it at the end of a snapshot.
     pub(crate) fn restart_at(
         &mut self,
         snapshot: OffsetAndEpoch,
@@ -349,7 +350,7 @@ impl Store {
     }
 
     /// The metadata as committed up to `high_watermark`: the latest snapshot before it, and the log since. If a
-    /// transaction is open there, what was before it.
+    /// transaction is open there, the state before that transaction.
     ///
     /// Errors: `Io`, `Corrupt`.
     pub fn load(&self, high_watermark: Offset) -> Result<Image, Error> {
@@ -399,7 +400,7 @@ impl Store {
             if oldest.offset >= self.log.log_start_offset() && !self.is_excess(oldest, now)? {
                 break;
             }
-            // First the log, then the snapshot: in between there is a snapshot too many, which harms nobody.
+            // First the log, then the snapshot: a crash in between leaves only a harmless extra snapshot.
             self.log.delete_records(next.offset)?;
             snapshot::remove(&*self.files, &self.dir, oldest)?;
             self.snapshots.remove(0);
@@ -426,7 +427,7 @@ impl Store {
             Ok(contents) => {
                 Ok(now - contents.last_contained_log_timestamp > self.settings.retention_ms)
             }
-            // There is a later one, and this one is of no use.
+            // This snapshot is damaged, and there is a later one.
             Err(Error::Corrupt(_)) => Ok(true),
             Err(error) => Err(error),
         }
@@ -448,7 +449,7 @@ impl Store {
         self.dir.join(format!("{}.part", id.file_name()))
     }
 
-    /// All pieces are there: checks the snapshot, and begins the log anew behind it. Returns the quorum's own records.
+    /// Completes a fetched snapshot: checks it, and restarts the log at its end. Returns its control records.
     ///
     /// Errors: `Corrupt` if it is not whole, `Io`.
     pub(crate) fn finish_snapshot(
@@ -489,14 +490,14 @@ fn name_topic(files: &dyn Files, dir: &Path) -> Result<(), Error> {
     partition_metadata::write(files, dir, Uuid::ONE)
 }
 
-/// Up to where an image reaches that holds `batch`.
+/// The log position of an image whose last batch is `batch`.
 pub const fn provenance(batch: &CommittedBatch) -> Provenance {
     Provenance { offset: batch.last, epoch: batch.epoch, timestamp: batch.timestamp }
 }
 
 /// Replays a batch's records.
 ///
-/// Errors: `Corrupt` for a record that does not fit.
+/// Errors: `Corrupt` for a record that contradicts the image.
 pub fn replay(loader: &mut Loader, batch: &CommittedBatch) -> Result<(), Error> {
     batch.records.iter().try_for_each(|record| loader.replay(record))
 }

@@ -4,7 +4,7 @@ use super::*;
 use vltava_log::files::memory::{Call, MemoryFiles};
 use vltava_protocol::wire::records::BatchBuilder;
 
-/// An empty log that has begun anew behind the last of these snapshots.
+/// An empty log that was reset to the last of these snapshots.
 fn behind(ids: &[SnapshotId]) -> (Store, Opened) {
     let (files, dir) = (MemoryFiles::new(), Path::new("/data/__cluster_metadata-0"));
     files.create_dir(dir).unwrap();
@@ -21,13 +21,13 @@ fn behind(ids: &[SnapshotId]) -> (Store, Opened) {
 }
 
 #[test]
-fn an_empty_log_is_of_the_epoch_of_its_snapshot() {
+fn an_empty_log_has_the_epoch_of_its_snapshot() {
     let id = SnapshotId { offset: 100, epoch: 7 };
     assert_eq!(behind(&[id]).1.shape.end(), position(id));
 }
 
 #[test]
-fn the_log_does_not_go_on_from_snapshots_before_it() {
+fn snapshots_before_the_logs_start_are_not_used() {
     let ids = [(40, 3), (60, 4), (100, 7)].map(|(offset, epoch)| SnapshotId { offset, epoch });
     let (mut store, _) = behind(&ids);
     assert_eq!(store.clean(0).unwrap(), Some((100, position(ids[2]))));
@@ -45,7 +45,7 @@ fn snapshots_that_were_fetched_in_part_do_not_pile_up() {
 }
 
 #[test]
-fn a_log_that_loses_its_only_snapshot_begins_anew() {
+fn a_log_that_loses_its_only_snapshot_is_reset() {
     let (mut store, _) = behind(&[SnapshotId { offset: 100, epoch: 7 }]);
     let mut batch = BatchBuilder::new().base_offset(100).partition_leader_epoch(7);
     batch.append(0, None, Some(&[0; 50]));
@@ -78,7 +78,7 @@ fn records_whose_sync_has_failed_in_an_earlier_process_reach_the_disk() {
 #[test]
 fn no_record_is_deleted_that_no_snapshot_has() {
     let (files, log_dir) = (Arc::new(MemoryFiles::new()), Path::new("/data"));
-    // Everything is too much and too old.
+    // Limits so low that everything is due for deletion.
     let (segment_bytes, segment_ms, retention_bytes, retention_ms) = (100, 1_000, 1, 1);
     let settings = StoreSettings { segment_bytes, segment_ms, retention_bytes, retention_ms };
     let opened = Store::open(files.clone(), log_dir, Arc::default(), settings, 0);
@@ -122,7 +122,7 @@ fn a_vote_that_a_new_process_has_read_outlasts_a_power_failure() {
 }
 
 #[test]
-fn only_its_owner_and_a_group_that_writes_can_read_the_metadata_log() {
+fn only_the_owner_and_a_group_with_write_access_can_read_the_metadata_log() {
     use std::os::unix::fs::{MetadataExt, PermissionsExt};
     for (before, after) in [(0o755, 0o700), (0o2775, 0o2770)] {
         let log_dir = tempfile::tempdir().unwrap();

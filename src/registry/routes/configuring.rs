@@ -53,7 +53,8 @@ fn change_settings(call: &mut Call<'_>, owner: String) -> Result<Value, Fault> {
     }
     names::check(&owner, false)?;
     call.check_writable(&owner)?;
-    // The alias would take the subject's producers, and the validation of its topic, to the other subject.
+    // An alias redirects the subject's producers, and the validation of its topic, so it needs read permission on its
+    // target.
     if let Some(alias) = settings.text("alias") {
         call.need(Need::Read, &names::within(names::context_of(&owner), alias))?;
     }

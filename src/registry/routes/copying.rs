@@ -1,5 +1,5 @@
-//! Versions from another registry, for the copier of a cluster mirror: which are missing, and the route that stores
-//! one with its id and its number. It works in every mode, so that a read-only registry can follow its source.
+//! Versions from another registry, for the schema sync of a cluster mirror: which are missing, and the route that
+//! stores one with its id and its number. It works in every mode, so that a read-only registry can follow its source.
 
 use std::sync::Arc;
 
@@ -70,7 +70,7 @@ impl State {
         all.sort_by_key(|version| version.id);
         let versions =
             all.into_iter().map(move |version| (&*version.subject, self.copy_for(other, version)));
-        // Such an alias decides in which context the ids in a topic's records count.
+        // Such an alias decides in which context the ids in a topic's records are resolved.
         let aliases =
             self.aliases().filter(|(name, to)| names::context_of(name) != names::context_of(to));
         versions.chain(aliases.map(move |(name, to)| (name, copy_alias(other, name, &to))))

@@ -13,7 +13,7 @@ use crate::names;
 /// The most schemas in one answer, as in Confluent's registry, and their size together.
 const SCHEMAS_MAX: usize = 1_000;
 const SCHEMAS_BYTES_MAX: usize = 32 << 20;
-/// Lists of names and numbers are complete.
+/// No limit: lists of names and numbers are always complete.
 const ALL: usize = usize::MAX;
 
 /// Whether `deleted` and `deletedOnly` ask for something that is deleted, or is not.
@@ -71,7 +71,7 @@ pub(super) fn schemas(call: &Call<'_>) -> Result<String, Fault> {
         rule_type
             .is_none_or(|kind| version.content.rules.as_ref().is_some_and(|it| it.has_type(kind)))
     });
-    // As text: a tree of all of them would take many times as much.
+    // Built as text: a JSON tree of all schemas would take many times the memory.
     let mut shown = String::from("[");
     for (count, version) in call.target.page(found, SCHEMAS_MAX)?.enumerate() {
         call.scope.spend(0)?;

@@ -65,7 +65,7 @@ pub struct Setup<'a> {
     pub cluster_id: &'a str,
     /// The level of compatibility where nobody has set one.
     pub level: &'a str,
-    /// The memory of a state from which on nothing more is stored. Every broker keeps all of it.
+    /// The memory limit of the state, beyond which nothing more is stored. Every broker keeps the whole state.
     pub bytes_max: usize,
 }
 
@@ -78,11 +78,11 @@ pub struct Outcome {
     pub records: Vec<Record>,
     /// Whether the request has failed for lack of something that a newer state may have.
     pub is_miss: bool,
-    /// Whether it has failed because it might do no more work.
+    /// Whether the request failed because its work budget ran out.
     pub is_cut_short: bool,
-    /// The number of versions that they add.
+    /// The number of versions that the records add.
     pub registered: u64,
-    /// The number of versions that they delete.
+    /// The number of versions that the records delete.
     pub deleted: u64,
 }
 
@@ -186,7 +186,7 @@ fn no_tags() -> Fault {
     Fault::not_permitted("This registry does not change tags: register a schema that has them")
 }
 
-/// One request on its way.
+/// A request in progress.
 struct Call<'a> {
     state: &'a State,
     scope: Scope<'a>,
@@ -292,7 +292,7 @@ impl Call<'_> {
         }
     }
 
-    /// A version as an answer. `naming` are those of `subject`, `version` and `id` that it has.
+    /// A version as a response. `naming` lists which of `subject`, `version` and `id` it includes.
     fn show(&self, version: &Version, naming: &[&str]) -> Result<Object, Fault> {
         let is_modern = self.request.takes_new_fields;
         let mut object = Object::new();

@@ -28,8 +28,8 @@ fn asked_subject(call: &Call<'_>) -> String {
     call.state.unaliased(call.target.name(call.target.value("subject").unwrap_or_default()))
 }
 
-/// The version of `subject` among `holders`; for a subject without a context else that of its name in another one. The
-/// rights of the sender do not count here: they must not decide which schema an id means.
+/// The version of `subject` among `holders`; or, for a subject without a context, that of the same name in another
+/// context. The sender's rights are ignored here: they must not decide which schema an id means.
 fn of_subject<'a>(holders: &'a [Arc<Version>], subject: &str) -> Option<&'a Arc<Version>> {
     let is_open = !subject.is_empty() && names::context_of(subject) == names::DEFAULT;
     holders.iter().rfind(|version| *version.subject == *subject).or_else(|| {
@@ -39,7 +39,8 @@ fn of_subject<'a>(holders: &'a [Arc<Version>], subject: &str) -> Option<&'a Arc<
     })
 }
 
-/// `own`, and after it the holders that certainly have the same schema. References count by context too.
+/// `own`, followed by the holders that certainly have the same schema. Across contexts that requires a schema without
+/// references, which resolve by context.
 fn with_equals<'a>(
     own: &'a Arc<Version>,
     holders: &'a [Arc<Version>],
@@ -51,7 +52,7 @@ fn with_equals<'a>(
     [own].into_iter().chain(holders.iter().filter(is_equal))
 }
 
-/// A version with this id. Ids count by context, so the parameter `subject` decides between them.
+/// A version with this id. Ids are per context, so the parameter `subject` decides between them.
 pub(super) fn find_id<'a>(call: &Call<'a>, id: &str) -> Result<&'a Arc<Version>, Fault> {
     let holders =
         call.state.with_id(id.parse().map_err(|_| Fault::new(404, "HTTP 404 Not Found"))?);

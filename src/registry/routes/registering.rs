@@ -9,13 +9,13 @@ use crate::compatibility::objections;
 use crate::content::{Content, LATEST, Version};
 use crate::contract::{Metadata, Rules, VERSION_PROPERTY};
 use crate::fault::Fault;
-use crate::parsing::{Draft, Terms};
+use crate::parsing::{Draft, ParseOptions};
 use crate::records::{Key, version_value};
 use crate::settings::{Mode, Settings};
 use crate::{json, names};
 use vltava_schemas::Strictness;
 
-/// The highest id to which an import may raise the count of a context. New schemas need the ids above it.
+/// The highest id to which an import may raise a context's id counter. New schemas need the ids above it.
 pub(super) const IMPORTED_ID_MAX: i32 = 2_000_000_000;
 
 /// The body of these requests.
@@ -37,7 +37,7 @@ impl Sent {
             }
         }
         let content = Content::read(&body)?;
-        // The parsing checks the deeper ones.
+        // Deeper references are checked during parsing.
         for reference in &content.references {
             call.need(Need::Read, &reference.subject_from(subject))?;
         }
@@ -52,19 +52,19 @@ impl Sent {
 }
 
 /// The terms for a schema that is only looked for.
-fn lenient(call: &Call<'_>, settings: &Settings) -> Terms {
+fn lenient(call: &Call<'_>, settings: &Settings) -> ParseOptions {
     let normalizes = call.target.flag("normalize") || settings.flag("normalize") == Some(true);
-    Terms { strictness: Strictness::Lenient, is_new: false, normalizes }
+    ParseOptions { strictness: Strictness::Lenient, is_new: false, normalizes }
 }
 
 /// The terms for a schema that may become a version.
-fn strict(call: &Call<'_>, settings: &Settings) -> Terms {
+fn strict(call: &Call<'_>, settings: &Settings) -> ParseOptions {
     let strictness =
         if settings.validate_new_schemas() { Strictness::Strict } else { Strictness::Lenient };
-    Terms { strictness, is_new: true, ..lenient(call, settings) }
+    ParseOptions { strictness, is_new: true, ..lenient(call, settings) }
 }
 
-/// Gives a content its metadata and rules: the defaults, under its own or else the latest version's, under the
+/// Merges the metadata and rules of a content: first the defaults, then its own or else the latest version's, then the
 /// overrides.
 fn complete(
     content: &mut Content,
@@ -232,7 +232,7 @@ fn check_compatible(
     draft: &Draft,
 ) -> Result<(), Fault> {
     if call.target.flag("force") {
-        // It is the same as to set the level to NONE for a moment.
+        // Forcing is equivalent to setting the level to NONE for a moment, so it needs the same permission.
         return call.need(Need::Configure, subject);
     }
     let earlier: Vec<_> = call.state.live(subject).collect();
@@ -290,7 +290,7 @@ fn add(call: &mut Call<'_>, version: &Version) -> Result<(), Fault> {
         let value = json!({"tenant": "default", "context": context});
         call.write(&Key::Context(context.to_owned()), Some(value));
     }
-    // First, so that no reader of a part of the batch misses the id.
+    // Written first, so that a reader of a partial batch does not miss the id.
     call.write(&Key::Schema(subject.clone(), version.number), Some(version_value(version)));
     let older = state.versions(subject).iter().filter(|old| old.number < version.number);
     for old in

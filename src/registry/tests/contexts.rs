@@ -1,4 +1,4 @@
-//! An id counts only in its context.
+//! An id is valid only in its context.
 
 use serde_json::json;
 

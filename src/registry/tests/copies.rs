@@ -16,8 +16,8 @@ fn copies_keep_their_ids_and_replace_nothing() {
     assert!(steps.next().unwrap().unwrap_err().contains("the id 1"));
     for (step, id) in steps.zip([2, 3]) {
         let request = step.unwrap().unwrap();
-        let mut stranger = Registry { owns: "b", ..Registry::default() };
-        assert_eq!(stranger.send(&request)["error_code"], 40301);
+        let mut outsider = Registry { owns: "b", ..Registry::default() };
+        assert_eq!(outsider.send(&request)["error_code"], 40301);
         assert_eq!(here.send(&request)["id"], id);
     }
     here.compact_and_restart();

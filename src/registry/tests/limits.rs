@@ -47,7 +47,7 @@ fn stored(registry: &mut Registry, id: i32, name: &str, used: &str) {
 }
 
 #[test]
-fn a_circle_of_references_is_named() {
+fn a_cycle_of_references_is_named() {
     let mut registry = Registry::default();
     assert_refused(
         &registry.register("A", &referring("A", "A")),
@@ -56,9 +56,9 @@ fn a_circle_of_references_is_named() {
     );
     stored(&mut registry, 1, "A", "B");
     stored(&mut registry, 2, "B", "A");
-    let circle = "circle: A version 1 -> B version 1 -> A version 1";
+    let circle = "cycle: A version 1 -> B version 1 -> A version 1";
     assert_refused(&registry.register("C", &referring("C", "A")), 42201, circle);
-    assert_refused(&registry.ask("GET /schemas/ids/1?format=resolved"), 42201, "circle");
+    assert_refused(&registry.ask("GET /schemas/ids/1?format=resolved"), 42201, "cycle");
 }
 
 #[test]

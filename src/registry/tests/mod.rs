@@ -76,7 +76,7 @@ impl Registry {
         self.with(&format!("POST /subjects/{subject}/versions"), body)
     }
 
-    /// Keeps the last record of each key's bytes, drops the tombstones, and reads the topic anew.
+    /// Keeps the last record of each key's bytes, drops the tombstones, and reads the topic again.
     fn compact_and_restart(&mut self) {
         let topic = std::mem::take(&mut self.topic);
         let last: HashMap<_, _> =

@@ -96,7 +96,7 @@ fn a_search_that_is_cut_short_stores_no_second_version() {
     let key = json!({"keytype": "SCHEMA", "subject": "s", "version": 1, "magic": 1});
     let spaced = json!({"id": 1, "schema": r#"{ "type": "array",  "items": "int" }"#});
     registry.foreign(&key.to_string(), &spaced.to_string());
-    // The sent text is parsed, and the stored one is not any more.
+    // The budget suffices to parse the sent text, but not the stored one.
     let cut = within(
         &registry,
         (1, usize::MAX),

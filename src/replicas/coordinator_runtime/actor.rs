@@ -31,8 +31,8 @@ use vltava_protocol::types::{LeaderEpoch, Millis, Offset};
 use vltava_protocol::wire::records::BatchBuilder;
 use vltava_runtime::supervision::{DeathWatch, Stop};
 
-/// The pause before a shard fails after a refused write: fewer than ten of its lives may end in a minute, or the
-/// supervisor gives it up.
+/// The delay before a shard fails after a rejected write: the supervisor gives up on a shard that fails ten times in a
+/// minute.
 const STORAGE_PAUSE: Duration = Duration::from_secs(7);
 
 /// The capacity of a shard's mailbox.
@@ -111,7 +111,7 @@ struct Parked<M: Machine> {
     held: Deferred<M>,
 }
 
-/// Something for the shard to do.
+/// A unit of work for the shard.
 pub(super) enum Work<M: Machine> {
     /// Handle a request.
     Ask(Ask<M>),
@@ -119,13 +119,13 @@ pub(super) enum Work<M: Machine> {
     End(EndTransaction),
 }
 
-pub(super) enum Life<M: Machine> {
-    /// Idle, with nothing replayed. The first request starts the replay. The image is the metadata from which on the
-    /// shard has ignored changes.
+pub(super) enum ShardPhase<M: Machine> {
+    /// Idle, with nothing replayed. The first request starts the replay. The image is the last metadata that the shard
+    /// saw; it ignores later changes while idle.
     AtRest(Arc<Image>),
     /// Replaying the partition. Requests wait here, but not for long.
     Loading { waiting: Vec<Work<M>>, limit: Option<SpawnHandle> },
-    /// At work.
+    /// Loaded, and serving requests.
     Ready(M),
     /// Failed, or no longer the coordinator. The machine may be ahead of the log, so it must answer no more requests.
     Over,
@@ -134,8 +134,8 @@ pub(super) enum Life<M: Machine> {
 /// The actor of one shard.
 pub struct Shard<M: Machine> {
     pub(super) spec: ShardSpec<M>,
-    pub(super) life: Life<M>,
-    /// Counts the shard under its current state.
+    pub(super) phase: ShardPhase<M>,
+    /// Counts the shard in the metric for its current state.
     pub(super) standing: Option<Counted>,
     /// The reason why the last load has failed.
     pub(super) load_error: Option<ErrorCode>,
@@ -150,7 +150,7 @@ pub struct Shard<M: Machine> {
     parked: VecDeque<Parked<M>>,
     /// Open requests: their replies are held back or not decided yet.
     waiting: HashMap<Ticket, oneshot::Sender<M::Reply>>,
-    /// Numbers the requests of this life; no ticket is used twice.
+    /// The next ticket number of this incarnation; no ticket is used twice.
     next_ticket: u64,
     /// The timers of the machine.
     timers: Timers<M::Timer>,
@@ -163,7 +163,7 @@ impl<M: Machine> Shard<M> {
     /// An idle shard.
     pub fn new(spec: ShardSpec<M>, watch: DeathWatch) -> Self {
         Self {
-            life: Life::AtRest(spec.image.load_full()),
+            phase: ShardPhase::AtRest(spec.image.load_full()),
             spec,
             standing: None,
             load_error: None,
@@ -184,8 +184,8 @@ impl<M: Machine> Shard<M> {
         if !self.spec.leads() {
             return self.resign();
         }
-        tracing::warn!(partition = %self.spec.replica.name, why, "coordinator shard gives up its state");
-        self.life = Life::Over;
+        tracing::warn!(partition = %self.spec.replica.name, why, "coordinator shard failed: dropping its state, to reload it from the log");
+        self.phase = ShardPhase::Over;
         self.watch.fail();
         ctx.stop();
     }
@@ -196,24 +196,26 @@ impl<M: Machine> Shard<M> {
     fn resign(&mut self) {
         tracing::info!(partition = %self.spec.replica.name, self.spec.leader_epoch, "coordinator shard resigns");
         let refuse = |work: Work<M>| work.refuse(ErrorCode::NotCoordinator);
-        if let Life::Loading { waiting, .. } = std::mem::replace(&mut self.life, Life::Over) {
+        if let ShardPhase::Loading { waiting, .. } =
+            std::mem::replace(&mut self.phase, ShardPhase::Over)
+        {
             waiting.into_iter().for_each(refuse);
         }
         self.backlog.drain(..).for_each(refuse);
         self.standing = None;
         self.timers.clear();
         self.parked.clear();
-        // Callers take a dropped sender for NOT_COORDINATOR.
+        // Callers treat a dropped sender as NOT_COORDINATOR.
         self.waiting.clear();
     }
 
-    /// Fails after a pause, so that a disk that stays full does not make the supervisor give the shard up.
+    /// Fails after a delay, so that a disk that stays full does not make the supervisor give up on the shard.
     fn fail_slowly(&mut self, ctx: &mut Context<Self>, why: &'static str) {
         let pause = wrap_future::<_, Self>(tokio::time::sleep(STORAGE_PAUSE));
         ctx.wait(pause.map(move |(), shard, ctx| shard.fail(ctx, why)));
     }
 
-    /// Ends this life after an append that is missing from the log, or that landed at an unexpected offset.
+    /// Fails this incarnation after an append that is missing from the log, or that landed at an unexpected offset.
     pub(super) fn append_failed(
         &mut self,
         answer: &Result<AppendResult, RecvError>,
@@ -224,9 +226,9 @@ impl<M: Machine> Shard<M> {
         }
         match answer {
             // A full disk may refuse a large append and accept the small one after it.
-            Ok(Ok(_)) => self.fail_slowly(ctx, "an append has landed at an unforeseen offset"),
+            Ok(Ok(_)) => self.fail_slowly(ctx, "an append landed at an unexpected offset"),
             Ok(Err(error)) if error.code == ErrorCode::KafkaStorageError => {
-                self.fail_slowly(ctx, "the disk takes no append")
+                self.fail_slowly(ctx, "the disk rejected an append")
             }
             Ok(Err(_)) | Err(_) => self.fail(ctx, "an append failed"),
         }
@@ -234,7 +236,7 @@ impl<M: Machine> Shard<M> {
 
     pub(super) fn take_image(&mut self, image: &Arc<Image>, ctx: &mut Context<Self>) {
         let now = self.spec.clock.now();
-        if let Life::Ready(machine) = &mut self.life {
+        if let ShardPhase::Ready(machine) = &mut self.phase {
             let decision = machine.image_changed(image, now);
             self.carry_out(decision, ctx);
         }
@@ -243,7 +245,7 @@ impl<M: Machine> Shard<M> {
     /// Does the waiting work, up to the next transactional append.
     pub(super) fn go_on(&mut self, ctx: &mut Context<Self>) {
         while !self.is_waiting
-            && matches!(self.life, Life::Ready(_))
+            && matches!(self.phase, ShardPhase::Ready(_))
             && let Some(work) = self.backlog.pop_front()
         {
             match work {
@@ -253,10 +255,10 @@ impl<M: Machine> Shard<M> {
         }
     }
 
-    /// The machine, if the shard is at work.
+    /// The machine, if the shard is loaded.
     pub(super) const fn machine(&mut self) -> Option<&mut M> {
-        match &mut self.life {
-            Life::Ready(machine) => Some(machine),
+        match &mut self.phase {
+            ShardPhase::Ready(machine) => Some(machine),
             _ => None,
         }
     }
@@ -269,7 +271,7 @@ impl<M: Machine> Shard<M> {
         self.next_ticket += 1;
         self.waiting.insert(ticket, ask.reply);
         let now = self.spec.clock.now();
-        let Life::Ready(machine) = &mut self.life else { return };
+        let ShardPhase::Ready(machine) = &mut self.phase else { return };
         #[cfg(debug_assertions)]
         vltava_runtime::faults::pass("decide", &self.spec.replica.id.topic_id.to_string());
         let is_survey = M::surveys(&ask.request);
@@ -284,7 +286,7 @@ impl<M: Machine> Shard<M> {
         let Decision { records, replies, timers, transaction, redundant_before } = decision;
         debug_assert!(
             replies.iter().all(|(ticket, _)| self.waiting.contains_key(ticket)),
-            "{}: somebody is answered twice",
+            "{}: a request would get a second reply",
             self.spec.replica.name
         );
         // The machine uses the timestamps of its records, and the wall clock may jump before the timer is due.
@@ -316,7 +318,7 @@ impl<M: Machine> Shard<M> {
         }
         debug_assert!(
             self.parked.back().is_none_or(|last| last.after <= self.next_offset),
-            "answers wait in the order of the log"
+            "parked replies must be in log order"
         );
         self.parked.push_back(Parked { after: self.next_offset, held });
     }
@@ -324,7 +326,7 @@ impl<M: Machine> Shard<M> {
     pub(super) fn release(&mut self, held: Deferred<M>) {
         match held {
             Deferred::Replies(replies) => self.answer(replies),
-            // The caller may have given up; nobody needs to know.
+            // The caller may have given up; that is no error.
             Deferred::End(reply, result) => drop(reply.send(result)),
             Deferred::Prune(offset) => self.prune(offset),
         }
@@ -347,10 +349,10 @@ impl<M: Machine> Shard<M> {
         }
         let (reply, appended) = oneshot::channel();
         if self.send(Append::from_coordinator(batch.build(), reply)).is_err() {
-            self.fail(ctx, "the partition takes no append");
+            self.fail(ctx, "the partition does not accept appends");
             return false;
         }
-        let Life::Ready(machine) = &mut self.life else { return false };
+        let ShardPhase::Ready(machine) = &mut self.phase else { return false };
         for (record, offset) in records.iter().zip(base..) {
             machine.apply(offset, now, record);
         }
@@ -374,7 +376,11 @@ impl<M: Machine> Shard<M> {
     }
 
     fn committed(&mut self, end: Offset) {
-        debug_assert!(end <= self.next_offset, "committed to {end} of {}", self.next_offset);
+        debug_assert!(
+            end <= self.next_offset,
+            "offset {end} is committed, but the next offset is only {}",
+            self.next_offset
+        );
         self.committed = self.committed.max(end);
         while self.parked.front().is_some_and(|parked| parked.after <= self.committed) {
             if let Some(parked) = self.parked.pop_front() {
@@ -386,7 +392,7 @@ impl<M: Machine> Shard<M> {
     fn answer(&mut self, replies: Vec<(Ticket, M::Reply)>) {
         for (ticket, reply) in replies {
             if let Some(waiting) = self.waiting.remove(&ticket) {
-                // The caller may have given up; nobody needs to know.
+                // The caller may have given up; that is no error.
                 let _ = waiting.send(reply);
             }
         }
@@ -426,7 +432,7 @@ impl<M: Machine> Shard<M> {
         while !self.is_waiting
             && let Some(timer) = self.timers.take_due(due)
         {
-            let Life::Ready(machine) = &mut self.life else { return };
+            let ShardPhase::Ready(machine) = &mut self.phase else { return };
             let decision = machine.fire(timer, now);
             self.carry_out(decision, ctx);
         }
@@ -442,7 +448,7 @@ impl<M: Machine> Actor for Shard<M> {
 
 impl<M: Machine> Work<M> {
     pub(super) fn refuse(self, code: ErrorCode) {
-        // The caller may have given up; nobody needs to know.
+        // The caller may have given up; that is no error.
         match self {
             Self::Ask(ask) => drop(ask.reply.send(M::refused(&ask.request, code))),
             Self::End(end) => drop(end.reply.send(Err(code))),
@@ -452,20 +458,20 @@ impl<M: Machine> Work<M> {
 
 impl<M: Machine> Shard<M> {
     pub(super) fn take_on(&mut self, work: Work<M>, ctx: &mut Context<Self>) {
-        if !self.spec.leads() && !matches!(self.life, Life::Over) {
+        if !self.spec.leads() && !matches!(self.phase, ShardPhase::Over) {
             self.resign();
         }
-        match &mut self.life {
-            Life::AtRest(since) => {
+        match &mut self.phase {
+            ShardPhase::AtRest(since) => {
                 let since = since.clone();
                 self.load(work, since, ctx);
             }
-            Life::Loading { waiting, limit: Some(_) } if waiting.len() < MAILBOX => {
+            ShardPhase::Loading { waiting, limit: Some(_) } if waiting.len() < MAILBOX => {
                 waiting.push(work)
             }
-            Life::Loading { .. } => work.refuse(ErrorCode::CoordinatorLoadInProgress),
-            Life::Over => work.refuse(ErrorCode::NotCoordinator),
-            Life::Ready(_) => {
+            ShardPhase::Loading { .. } => work.refuse(ErrorCode::CoordinatorLoadInProgress),
+            ShardPhase::Over => work.refuse(ErrorCode::NotCoordinator),
+            ShardPhase::Ready(_) => {
                 self.backlog.push_back(work);
                 self.go_on(ctx);
             }

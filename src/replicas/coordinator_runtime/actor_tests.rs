@@ -56,7 +56,7 @@ fn a_shard_that_has_failed_does_nothing_more() {
         };
         Shard::create(|ctx| {
             let mut shard = Shard::new(spec, DeathWatch::nobody());
-            shard.life = Life::Ready(machine);
+            shard.phase = ShardPhase::Ready(machine);
             shard.timers.set((), Some(0));
             shard.ring(ctx);
             shard
@@ -74,12 +74,16 @@ impl Machine for Hasty {
     type Timer = ();
 
     fn decide(&mut self, ticket: Ticket, (): (), now: Millis) -> Decision<Self> {
-        let voucher = crate::partition::append::Voucher::Waived;
+        let verification_guard = crate::partition::append::VerificationGuard::Waived;
         Decision {
             records: vec![StoredRecord { key: "key".into(), value: None }],
             replies: vec![(ticket, Ok(()))],
             timers: vec![((), Some(now))],
-            transaction: Some(Transaction { producer_id: 7, producer_epoch: 0, voucher }),
+            transaction: Some(Transaction {
+                producer_id: 7,
+                producer_epoch: 0,
+                verification_guard,
+            }),
             redundant_before: None,
         }
     }
@@ -172,8 +176,9 @@ impl Machine for Counter {
             },
             Request::Write => self.write(ticket),
             Request::WriteIn(producer_id) => {
-                let voucher = crate::partition::append::Voucher::Waived;
-                let transaction = Transaction { producer_id, producer_epoch: 0, voucher };
+                let verification_guard = crate::partition::append::VerificationGuard::Waived;
+                let transaction =
+                    Transaction { producer_id, producer_epoch: 0, verification_guard };
                 Decision { transaction: Some(transaction), ..self.write(ticket) }
             }
             Request::WriteLate(replica) => {
@@ -231,7 +236,7 @@ impl Counting {
 }
 
 #[test]
-fn a_shard_ends_with_the_leadership_and_its_successor_goes_on() {
+fn a_shard_ends_with_the_leadership_and_its_successor_continues() {
     actix_rt::System::new().block_on(async {
         let (replica, _partition) = crate::partition::testing::running().await;
         let first = Counting::start(&replica, 0);
@@ -289,7 +294,7 @@ fn a_write_is_not_confirmed_by_the_record_that_has_taken_its_place() {
 }
 
 #[test]
-fn a_shard_that_waits_for_replicas_says_that_it_loads() {
+fn a_shard_that_waits_for_replicas_reports_load_in_progress() {
     actix_rt::System::new().block_on(async {
         let (replica, _partition) = crate::partition::testing::running().await;
         assert_eq!(Counting::start(&replica, 0).ask(Request::Write).await, Ok(1));
@@ -308,7 +313,7 @@ fn a_shard_that_waits_for_replicas_says_that_it_loads() {
 }
 
 #[test]
-fn clients_do_not_hear_of_a_log_that_cannot_be_read() {
+fn the_error_of_an_unreadable_log_is_not_passed_to_clients() {
     actix_rt::System::new().block_on(async {
         let (replica, _partition) = crate::partition::testing::running().await;
         let written = replica.with_log(|log| {
@@ -347,7 +352,7 @@ fn requests_do_not_wait_for_the_followers_of_earlier_ones() {
     });
 }
 
-/// The next leader may not have the record that takes their place.
+/// The next leader may not have the record that supersedes the redundant ones.
 #[test]
 fn redundant_records_stay_until_their_successor_is_committed() {
     actix_rt::System::new().block_on(async {

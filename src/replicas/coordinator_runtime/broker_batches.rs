@@ -1,4 +1,4 @@
-//! Sends what many callers have for other brokers in few requests.
+//! Combines the items that many callers send to other brokers into few requests.
 //!
 //! One request at a time goes to each broker. Items that arrive meanwhile go together in the next one. So batches grow
 //! under load, and a single item does not wait for others. Kafka sends transaction markers and verifications of
@@ -27,7 +27,7 @@ pub trait BatchItem: Sized + Send + 'static {
     /// The result of one item.
     type Result: Send + 'static;
 
-    /// Whether one response cannot hold a result for each of the two.
+    /// Whether the two items need separate requests, because one response cannot hold a result for each.
     fn conflicts(&self, other: &Self) -> bool;
 
     /// The request for all `items`.
@@ -55,7 +55,7 @@ pub struct BrokerBatches<T: BatchItem> {
 }
 
 impl<T: BatchItem> BrokerBatches<T> {
-    /// Nothing waits yet.
+    /// Creates empty queues.
     pub fn new(peers: Peers) -> Arc<Self> {
         Arc::new(Self { queues: Mutex::default(), peers })
     }
@@ -87,7 +87,7 @@ impl<T: BatchItem> BrokerBatches<T> {
         Ok(!std::mem::replace(&mut queue.is_served, true))
     }
 
-    /// Takes the items of the next request; none ends the service of the queue.
+    /// Takes the items of the next request; none ends the task that serves the queue.
     fn next(&self, node: NodeId) -> Option<Vec<Waiting<T>>> {
         let mut queues = self.queues.lock();
         let queue = queues.get_mut(&node)?;

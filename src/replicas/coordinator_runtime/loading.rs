@@ -11,7 +11,7 @@ use actix::fut::{ActorFutureExt, wrap_future};
 use actix::{AsyncContext, Context};
 use bytes::Bytes;
 
-use super::actor::{Life, Shard, ShardSpec, Work};
+use super::actor::{Shard, ShardPhase, ShardSpec, Work};
 use crate::partition::replica::Replica;
 use vltava_coordinator::{Machine, StoredRecord};
 use vltava_metadata::Image;
@@ -25,14 +25,14 @@ const CHUNK_BYTES: usize = 1 << 20;
 /// The largest size that one batch may have uncompressed.
 const UNPACKED_BYTES_MAX: usize = 256 << 20;
 
-/// The first pause between two checks of the high watermark, and the longest.
+/// The initial and the maximum backoff between two checks of the high watermark.
 const COMMIT_CHECK_MS: (u64, u64) = (1, 64);
 
 /// How long requests wait while a shard loads. Later ones get COORDINATOR_LOAD_IN_PROGRESS at once.
 const LOAD_WAIT: Duration = Duration::from_secs(1);
 
-/// The pause after a load that could not read a record. Clients try again at once, and would have the partition read
-/// all the time.
+/// The backoff after a load that could not read a record. Clients retry at once, and would otherwise make the shard
+/// reread the partition constantly.
 pub(super) const DAMAGE_PAUSE: Duration = Duration::from_millis(500);
 
 impl<M: Machine> Shard<M> {
@@ -40,7 +40,7 @@ impl<M: Machine> Shard<M> {
     /// can work meanwhile.
     pub(super) fn load(&mut self, first: Work<M>, since: Arc<Image>, ctx: &mut Context<Self>) {
         let limit = ctx.run_later(LOAD_WAIT, |shard, _| shard.end_load_wait());
-        self.life = Life::Loading { waiting: vec![first], limit: Some(limit) };
+        self.phase = ShardPhase::Loading { waiting: vec![first], limit: Some(limit) };
         // After a failure it counts as failed until a load succeeds.
         self.standing.get_or_insert_with(|| self.spec.metrics.count_shard(ShardState::Loading));
         let spec = self.spec.clone();
@@ -65,9 +65,9 @@ impl<M: Machine> Shard<M> {
         }));
     }
 
-    /// The load takes long: clients are told so, and try again.
+    /// The load is taking long: answers the waiting clients with an error, so that they retry.
     fn end_load_wait(&mut self) {
-        if let Life::Loading { waiting, limit } = &mut self.life {
+        if let ShardPhase::Loading { waiting, limit } = &mut self.phase {
             *limit = None;
             let all = std::mem::take(waiting);
             all.into_iter().for_each(|work| work.refuse(ErrorCode::CoordinatorLoadInProgress));
@@ -75,13 +75,13 @@ impl<M: Machine> Shard<M> {
     }
 
     /// Ends the load. Gives the waiting requests; none if the shard has resigned meanwhile.
-    fn end_load(&mut self, next: Life<M>, ctx: &mut Context<Self>) -> Option<Vec<Work<M>>> {
-        let Life::Loading { waiting, limit } = &mut self.life else { return None };
+    fn end_load(&mut self, next: ShardPhase<M>, ctx: &mut Context<Self>) -> Option<Vec<Work<M>>> {
+        let ShardPhase::Loading { waiting, limit } = &mut self.phase else { return None };
         let waiting = std::mem::take(waiting);
         if let Some(limit) = limit.take() {
             ctx.cancel_future(limit);
         }
-        self.life = next;
+        self.phase = next;
         Some(waiting)
     }
 
@@ -93,7 +93,7 @@ impl<M: Machine> Shard<M> {
         ctx: &mut Context<Self>,
     ) {
         let decision = machine.loaded(since, self.spec.clock.now());
-        let Some(waiting) = self.end_load(Life::Ready(machine), ctx) else { return };
+        let Some(waiting) = self.end_load(ShardPhase::Ready(machine), ctx) else { return };
         tracing::info!(partition = %self.spec.replica.name, end, "coordinator shard loaded");
         self.standing = Some(self.spec.metrics.count_shard(ShardState::Active));
         self.next_offset = end;
@@ -109,7 +109,7 @@ impl<M: Machine> Shard<M> {
     }
 
     fn not_loaded(&mut self, code: ErrorCode, since: Arc<Image>, ctx: &mut Context<Self>) {
-        let Some(all) = self.end_load(Life::AtRest(since), ctx) else { return };
+        let Some(all) = self.end_load(ShardPhase::AtRest(since), ctx) else { return };
         self.standing = Some(self.spec.metrics.count_shard(ShardState::Failed));
         let partition = &self.spec.replica.name;
         // Each request tries again, so one warning is enough for one cause.
@@ -118,7 +118,7 @@ impl<M: Machine> Shard<M> {
         } else {
             tracing::debug!(%partition, %code, "coordinator shard not loaded");
         }
-        // As in Kafka. Clients of a coordinator do not expect the errors of a log, and end.
+        // As in Kafka. Clients of a coordinator do not expect log errors, and would treat them as fatal.
         all.into_iter().for_each(|work| work.refuse(ErrorCode::NotCoordinator));
     }
 }
@@ -129,7 +129,7 @@ impl<M: Machine> Shard<M> {
 /// `NOT_COORDINATOR` once the leadership has moved; those of the log.
 async fn replay<M: Machine>(spec: &ShardSpec<M>, machine: &mut M) -> Result<Offset, ErrorCode> {
     let replica = &spec.replica;
-    // Appends of the shard's former life may still wait for the partition's actor, which writes them first.
+    // Appends of the shard's previous incarnation may still wait for the partition's actor, which writes them first.
     let (mut next, end) =
         replica.with_log(|log| (log.log_start_offset(), log.log_end_offset())).await?;
     while next < end {

@@ -27,7 +27,7 @@ use vltava_runtime::supervision::{
     AddChild, Child, DeathWatch, Handle, Intensity, NotAdded, RemoveChild, Stop,
 };
 
-/// The pause before a shard that kept failing is started again.
+/// The backoff before a shard that kept failing is started again.
 const GIVEN_UP_PAUSE: Duration = Duration::from_secs(60);
 
 /// The cluster's metadata has changed, and the node's replicas have applied it.
@@ -97,7 +97,7 @@ impl<M: Machine> Led<M> {
 /// The actor that starts and stops the shards of one coordinator.
 pub struct ShardManager<M: Machine> {
     spec: ManagerSpec<M>,
-    /// The shards at work.
+    /// The running shards.
     led: BTreeMap<PartitionId, Led<M>>,
     /// Shards that are stopping. A new shard of the same partition must wait for that.
     leaving: BTreeSet<PartitionId>,
@@ -137,7 +137,7 @@ impl<M: Machine> ShardManager<M> {
         self.spec.shards.image_changed(image);
     }
 
-    /// Whether the metadata has the registration of this process. Before that they may be old, and name this node as
+    /// Whether the metadata has the registration of this process. Before that it may be stale, and name this node as
     /// the leader of partitions that another node has led since.
     fn is_registered(&self, image: &Image) -> bool {
         let me = image.cluster.brokers.get(&self.spec.node_id);
@@ -168,7 +168,7 @@ impl<M: Machine> ShardManager<M> {
         ctx.spawn(gone.map(move |_, manager, ctx| manager.left(partition, ctx)));
     }
 
-    /// A shard has stopped. By now the metadata may want it back.
+    /// Handles a shard that has stopped. By now the metadata may require a new one.
     fn left(&mut self, partition: PartitionId, ctx: &mut Context<Self>) {
         self.leaving.remove(&partition);
         let image = self.spec.image.load_full();
@@ -208,7 +208,10 @@ impl<M: Machine> ShardManager<M> {
         })
         .intensity(Intensity::per_minute(10))
         .on_give_up(move |name| {
-            tracing::error!(shard = name, "the coordinator shard keeps failing and is left alone");
+            tracing::error!(
+                shard = name,
+                "the coordinator shard keeps failing: restarts are suspended for a minute"
+            );
             manager.do_send(GivenUp(partition));
         })
     }

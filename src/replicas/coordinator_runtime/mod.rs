@@ -8,17 +8,17 @@
 //! 3. [`shards`]: finds the shard of a request. [`manager_actor`]: starts and stops the shards of this node.
 //! 4. [`peers`] and [`broker_batches`]: requests to other brokers.
 //!
-//! # The life of a request
+//! # The lifecycle of a request
 //!
 //! ```text
 //! key ──hash──▶ shard ──▶ decide ──▶ records ──▶ append ──▶ committed ──▶ replies, in the order of the log
 //!                                        ╰──▶ apply, at once
 //! ```
 //!
-//! Kafka's `CoordinatorRuntime` keeps two versions of every state, the current and the committed one, to go back when
-//! an append fails. Here nothing goes back: records are applied at once, and replies wait. When an append fails, the
-//! shard stops and drops its state, and its successor replays the partition. So the log always holds everything that a
-//! client was told, and there is only one way to build a state.
+//! Kafka's `CoordinatorRuntime` keeps two versions of every state, the current and the committed one, to roll back when
+//! an append fails. Here nothing is rolled back: records are applied at once, and replies wait. When an append fails,
+//! the shard stops and drops its state, and its successor replays the partition. So the log always holds everything
+//! that a client was told, and there is only one way to build a state.
 //!
 //! # What must stay true
 //!

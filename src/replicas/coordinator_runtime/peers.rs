@@ -13,7 +13,7 @@ use vltava_protocol::error::ErrorCode;
 use vltava_protocol::types::{NodeId, host_port};
 use vltava_protocol::wire::message::Request;
 
-/// The pause between two checks that a broker without a response is still alive.
+/// The interval between two checks that a broker that has not responded is still alive.
 const ALIVE_CHECK: Duration = Duration::from_millis(250);
 
 /// Connections to other brokers. A broker answers one request of a connection at a time, so each kind of request has
@@ -44,7 +44,7 @@ impl Peers {
             match tokio::time::timeout(ALIVE_CHECK, &mut response).await {
                 Ok(response) => break response,
                 Err(_) if self.address(node).is_some() => {}
-                // A broker that hangs must not hold up what its successors can do. And the request must not reach it
+                // A hung broker must not block work that its successors can do. And the request must not reach it
                 // later, when it may lead again: a marker could end the producer's next transaction.
                 Err(_) => {
                     self.connections.give_up(&address);
@@ -53,7 +53,7 @@ impl Peers {
             }
         };
         response.map_err(|error| {
-            tracing::debug!(api = R::NAME, node, %error, "no answer of a broker");
+            tracing::debug!(api = R::NAME, node, %error, "no response from a broker");
             error.into()
         })
     }
@@ -111,7 +111,7 @@ mod tests {
     use vltava_protocol::wire::messages::write_txn_markers::WriteTxnMarkersRequest;
 
     #[test]
-    fn a_request_that_a_lost_broker_has_not_answered_is_taken_back() {
+    fn an_unanswered_request_to_a_lost_broker_is_cancelled() {
         actix_rt::System::new().block_on(async {
             let address = testing::serve(&[(ApiKey::WriteTxnMarkers, 1)], |_| None).await;
             let peers = Peers::with_second(&address);

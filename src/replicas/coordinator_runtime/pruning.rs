@@ -5,9 +5,10 @@ use vltava_coordinator::Machine;
 use vltava_protocol::types::Offset;
 
 impl<M: Machine> Shard<M> {
-    /// Moves the start of the partition to `offset`. If it fails, the machine's next attempt does it too.
+    /// Moves the partition's log start to `offset`. If that fails, the machine's next request to prune covers these
+    /// records too.
     ///
-    /// The records that take the place of the deleted ones must be committed: the next leader may not have others.
+    /// The records that supersede the deleted ones must be committed: the next leader may lack uncommitted ones.
     pub(super) fn prune(&self, offset: Offset) {
         let (replica, metrics) = (self.spec.replica.clone(), self.spec.metrics.clone());
         actix_rt::spawn(async move {
@@ -15,7 +16,7 @@ impl<M: Machine> Shard<M> {
             match deleted.and_then(|deleted| deleted.map_err(|error| error.code())) {
                 Ok(start) => metrics.pruned(&replica.name, start),
                 Err(code) => {
-                    tracing::warn!(partition = %replica.name, %code, "redundant records stay for now");
+                    tracing::warn!(partition = %replica.name, %code, "cannot delete a coordinator's redundant records; will retry later");
                 }
             }
         });

@@ -196,7 +196,9 @@ impl<M: Machine> Shards<M> {
     pub fn image_changed(&self, image: &Arc<Image>) {
         for shard in self.state.load().led.values() {
             if shard.handle.try_send(ImageChanged(image.clone())).is_err() {
-                tracing::debug!("a coordinator shard misses an image; it will see the next");
+                tracing::debug!(
+                    "a coordinator shard missed a metadata update; it will get the next one"
+                );
             }
         }
     }

@@ -28,7 +28,7 @@ impl<K: Ord + Clone> Timers<K> {
         debug_assert_eq!(
             self.by_time.len(),
             self.by_key.len(),
-            "a timer is known by time or by key alone"
+            "the timers by time and by key are out of sync"
         );
     }
 

@@ -14,7 +14,7 @@ use tokio::sync::oneshot;
 use tokio::sync::oneshot::error::RecvError;
 
 use super::actor::{Deferred, Shard, Work};
-use crate::partition::append::{Append, AppendResult, Appended, Voucher};
+use crate::partition::append::{Append, AppendResult, Appended, VerificationGuard};
 use crate::partition::replica::Replica;
 use vltava_config::TimestampType;
 use vltava_coordinator::{Machine, StoredRecord, Ticket, Transaction};
@@ -121,7 +121,7 @@ impl<M: Machine> Shard<M> {
         transaction: Transaction,
         ctx: &mut Context<Self>,
     ) {
-        let Transaction { producer_id, producer_epoch, voucher } = transaction;
+        let Transaction { producer_id, producer_epoch, verification_guard } = transaction;
         let now = self.spec.clock.now();
         let mut batch = BatchBuilder::new()
             .producer(producer_id, producer_epoch, NO_SEQUENCE)
@@ -130,7 +130,8 @@ impl<M: Machine> Shard<M> {
             batch.append(now, Some(&record.key), record.value.as_deref());
         }
         let (reply, answer) = oneshot::channel();
-        let append = Append { voucher, ..Append::from_coordinator(batch.build(), reply) };
+        let append =
+            Append { verification_guard, ..Append::from_coordinator(batch.build(), reply) };
         self.send_alone(append, answer, ctx, move |shard, outcome| {
             match (outcome, shard.machine()) {
                 (Ok(base), Some(machine)) => {
@@ -154,7 +155,7 @@ impl<M: Machine> Shard<M> {
             return self.release(Deferred::End(reply, Err(ErrorCode::NotEnoughReplicas)));
         }
         let (append, answer) = end.append(&self.spec.replica, self.spec.clock.now());
-        let append = Append { voucher: Voucher::Waived, ..append };
+        let append = Append { verification_guard: VerificationGuard::Waived, ..append };
         self.send_alone(append, answer, ctx, move |shard, outcome| {
             if let (Ok(_), Some(machine)) = (outcome, shard.machine()) {
                 machine.end_transaction(end.producer_id, end.is_committed);
@@ -175,7 +176,7 @@ impl<M: Machine> Shard<M> {
     ) {
         let (written, place) = oneshot::channel();
         if self.send(Append { written: Some(written), ..append }).is_err() {
-            return self.fail(ctx, "the partition takes no append");
+            return self.fail(ctx, "the partition does not accept appends");
         }
         self.is_waiting = true;
         let writing = wrap_future::<_, Self>(until_written(place, answer));

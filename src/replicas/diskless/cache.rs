@@ -1,7 +1,7 @@
 //! Whole shared objects in memory, and the downloads that bring them. The oldest entry leaves first. Time is passed in.
 //!
-//! A downloaded object stays for a moment whatever comes after it. Otherwise many readers could push each other's
-//! objects out before any has taken its records.
+//! A downloaded object stays for a minimum time, even under memory pressure. Otherwise many readers could evict each
+//! other's objects before any has taken its records.
 
 use std::collections::{BTreeMap, VecDeque};
 use std::time::Duration;
@@ -27,19 +27,19 @@ pub(super) enum Looked {
     Here(Bytes),
     /// The caller must download it, and call [`Cache::downloaded`].
     Download,
-    /// It is on its way, or there is no room for a download now.
+    /// The object is being downloaded, or there is no capacity for a download now.
     Later,
     Failed(Error),
 }
 
-/// See the module.
+/// The cache of shared objects, and their downloads.
 #[derive(Debug, Default)]
 pub(super) struct Cache {
     capacity: usize,
-    /// The memory of the objects that are here or on their way.
+    /// The memory of the objects that are cached or being downloaded.
     cost: usize,
     objects: BTreeMap<ObjectId, Bytes>,
-    /// Oldest first, each with the time from which it may leave.
+    /// The cached objects, oldest first, each with the time from which it may be evicted.
     order: VecDeque<(ObjectId, Instant)>,
     /// The cost of each download.
     loading: BTreeMap<ObjectId, usize>,
@@ -55,7 +55,7 @@ impl Cache {
         self.cost
     }
 
-    /// An object that is here.
+    /// An object, if it is cached.
     pub(super) fn peek(&self, object: ObjectId) -> Option<Bytes> {
         self.objects.get(&object).cloned()
     }
@@ -76,7 +76,7 @@ impl Cache {
         Looked::Download
     }
 
-    /// Takes the end of a download.
+    /// Handles the result of a download.
     pub(super) fn downloaded(
         &mut self,
         object: ObjectId,
@@ -112,7 +112,7 @@ impl Cache {
         self.failed.insert(object, (error, now + FAILED));
     }
 
-    /// Makes room, and takes it. An object that is larger than the cache gets it for itself.
+    /// Evicts objects until `cost` fits, and reserves it. An object that is larger than the cache gets the whole cache.
     fn reserve(&mut self, cost: usize, now: Instant) -> bool {
         while self.cost > 0 && self.cost + cost > self.capacity {
             let oldest = self.order.front().copied().filter(|(_, from)| *from <= now);

@@ -1,11 +1,11 @@
-//! Collects the batches of all partitions into objects, uploads these side by side, and appends the references.
+//! Collects the batches of all partitions into objects, uploads these concurrently, and appends the references.
 //!
 //! ```text
 //! open ── time or size ──▶ uploading ──▶ waits for the earlier objects ──▶ landing ──▶ settled
 //! ```
 //!
-//! A batch takes its place in an object while its request is started, and objects hand their batches to the partitions
-//! strictly by their numbers. So the order of each partition is that of arrival.
+//! A batch gets its position in an object when its request starts, and objects pass their batches to the partitions
+//! strictly in object order. So each partition keeps the order of arrival.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -24,15 +24,15 @@ use vltava_runtime::faults;
 
 /// The memory of a waiting batch besides its records, roughly.
 const BATCH_COST: usize = 512;
-/// How long a failed upload counts as a trouble if no other follows: producers may have given up.
-pub(super) const TROUBLE_LASTS: Duration = Duration::from_secs(60);
+/// How long a failed upload is reported as a problem if no other upload follows: producers may have given up.
+pub(super) const PROBLEM_LASTS: Duration = Duration::from_secs(60);
 
-/// Tells whether a log has neither written nor refused a reference yet.
+/// Tells whether a reference is still pending: neither written nor rejected by its log.
 pub(crate) type IsLanding = Box<dyn FnMut() -> bool + Send>;
 
-/// A batch whose producer waits for an answer, and the way to its log.
+/// A batch whose producer waits for a response, and the means to append it to its log.
 pub(crate) trait PendingBatch: Send {
-    /// Its partition, with the epoch in which its leader has taken over from another node.
+    /// Its partition, with the leader epoch in which this node took over the leadership from another node.
     fn partition(&self) -> (TopicIdPartition, LeaderEpoch);
     /// The bytes for the log: first the batch, then its reference.
     fn records(&mut self) -> &mut Bytes;
@@ -42,7 +42,7 @@ pub(crate) trait PendingBatch: Send {
     fn append(self: Box<Self>) -> Option<IsLanding>;
 }
 
-/// A batch on its way.
+/// A batch that waits for its upload.
 struct Waiting {
     header: BatchHeader,
     batch: Box<dyn PendingBatch>,
@@ -52,7 +52,7 @@ struct Waiting {
 #[derive(Default)]
 struct Load {
     batches: Vec<Waiting>,
-    /// Their memory.
+    /// The memory that the batches take.
     cost: usize,
 }
 
@@ -71,7 +71,7 @@ pub(super) struct Collected {
     /// The memory of all batches that are not handed over.
     cost: usize,
     gaps: Gaps,
-    /// When and why the last upload has failed, if it has. Only the first of a row is logged.
+    /// When and why the last upload has failed, if it has. Only the first of consecutive failures is logged.
     failure: Option<(Instant, String)>,
 }
 
@@ -89,7 +89,7 @@ impl Collected {
         self.landing.retain_mut(|(_, is_landing)| is_landing());
     }
 
-    /// Takes the end of an upload, and hands over the batches of all objects whose turn has come.
+    /// Handles the result of an upload, and hands over the batches of all objects that are next in order.
     fn end(&mut self, number: u64, load: Load, is_stored: bool) {
         self.forget_landed();
         self.ended.insert(number, (load, is_stored));
@@ -118,9 +118,8 @@ impl Collected {
 impl Diskless {
     /// Puts a batch with this header into the open object. Its log gets the reference after the upload.
     ///
-    /// # Errors
-    /// `REQUEST_TIMED_OUT` while the buffer is full, after which clients try again; `POLICY_VIOLATION` if the records
-    /// would be in the bucket in clear.
+    /// # Errors `REQUEST_TIMED_OUT` while the buffer is full, after which clients try again; `POLICY_VIOLATION` if the
+    /// records would be in the bucket unencrypted.
     pub(crate) fn collect(
         self: &Arc<Self>,
         header: BatchHeader,
@@ -158,11 +157,11 @@ impl Diskless {
         self.own_object(state.landing.first().map_or(state.next_out, |(number, _)| *number))
     }
 
-    /// A sentence about the last upload, if it has failed a short time ago.
-    pub(crate) fn trouble(&self) -> Option<String> {
+    /// A description of the problem, if the last upload failed recently.
+    pub(crate) fn problem(&self) -> Option<String> {
         let state = self.collected.lock();
-        let (_, why) = state.failure.as_ref().filter(|(at, _)| at.elapsed() < TROUBLE_LASTS)?;
-        Some(format!("diskless topics take no records: {}", why.replace('\n', " ")))
+        let (_, why) = state.failure.as_ref().filter(|(at, _)| at.elapsed() < PROBLEM_LASTS)?;
+        Some(format!("diskless topics cannot accept records: {}", why.replace('\n', " ")))
     }
 
     async fn linger(self: Arc<Self>, number: u64) {
@@ -182,7 +181,9 @@ impl Diskless {
         let putting = self.storage.put_shared(&path, bytes.clone());
         let failure = match timeout(self.limits.upload, putting).await {
             Ok(put) => put.err().map(|error| error.to_string()),
-            Err(_) => Some(format!("{path}: the upload has not ended in {:?}", self.limits.upload)),
+            Err(_) => {
+                Some(format!("{path}: the upload did not finish within {:?}", self.limits.upload))
+            }
         };
         if failure.is_none() {
             count(&self.counts.uploads, 1);
@@ -201,7 +202,7 @@ impl Diskless {
         if let Some(why) = failure.filter(|_| !was_failing) {
             tracing::warn!(
                 why,
-                "diskless topics take no records: a shared object cannot be written"
+                "diskless topics cannot accept records: writing a shared object failed"
             );
         }
     }

@@ -1,7 +1,8 @@
 //! The producers that have lost a batch to a failed upload or a full buffer. Time is passed in.
 //!
-//! A log takes any sequence number from a producer that it does not know. So it would take the second batch after the
-//! first has failed, and then refuse the first for ever. Here the later batches fail too, until the lost one is back.
+//! A log accepts any sequence number from a producer that it does not know. So it would accept the second batch after
+//! the first has failed, and then reject the first for ever. Here the later batches fail too, until the lost one is
+//! retried.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -13,15 +14,15 @@ use vltava_protocol::wire::records::BatchHeader;
 
 /// The most gaps that are remembered. The oldest is forgotten first.
 const GAPS_MAX: usize = 65_536;
-/// How long a gap lasts. The lost batch may be a late repetition, which its producer never sends again.
+/// How long a gap lasts. The lost batch may be a late retry, which its producer never sends again.
 const GAP_MAX: Duration = Duration::from_secs(30);
 
-/// A partition, with the epoch in which its leader has taken over from another node. A gap outlasts a new epoch of the
-/// same leader, but no other leader: that one may have taken the lost batch.
+/// A partition, with the leader epoch in which this node took over the leadership from another node. A gap outlasts a
+/// new epoch of the same leader, but not a change of leader: the other one may have accepted the lost batch.
 pub(super) type Led = (TopicIdPartition, LeaderEpoch);
 type Key = (Led, i64, i16);
 
-/// See the module.
+/// The sequence gaps of producers that have lost a batch.
 #[derive(Debug, Default)]
 pub(super) struct Gaps {
     /// The first lost sequence number of each producer, when it was last lost, and its place in `order`.
@@ -36,7 +37,7 @@ const fn is_after(sequence: i32, other: i32) -> bool {
 }
 
 impl Gaps {
-    /// Takes note that a batch has not reached its log.
+    /// Records that a batch has not reached its log.
     pub(super) fn lose(&mut self, led: Led, header: &BatchHeader, now: Instant) {
         if !header.has_producer_id() {
             return;

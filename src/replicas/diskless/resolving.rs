@@ -1,7 +1,7 @@
 //! Turns the references among stored batches into real batches. Other batches, such as markers, stay as they are.
 //!
-//! Consumers never wait here: they take the batches whose objects are in the cache, and whole objects are downloaded
-//! for their next look. All others read just their bytes, and leave the cache to the consumers.
+//! Consumers never wait here: they get the batches whose objects are cached, and whole objects are downloaded for their
+//! next attempt. All other readers fetch just their byte ranges, and leave the cache to the consumers.
 
 use std::ops::Range;
 use std::sync::Arc;
@@ -11,7 +11,7 @@ use tokio::sync::watch;
 use tokio::time::Instant;
 
 use super::cache::Looked;
-use super::collector::TROUBLE_LASTS;
+use super::collector::PROBLEM_LASTS;
 use super::{Diskless, count};
 use vltava_log::copy::first_since_in;
 use vltava_log::lookup::TimedOffset;
@@ -25,25 +25,25 @@ use vltava_protocol::wire::records::{Batch, split};
 use vltava_runtime::blocking::spawn_blocking;
 use vltava_runtime::together::together;
 
-/// So many objects are downloaded ahead of one partition's reader.
+/// The most objects that are downloaded ahead of one partition's reader.
 const AHEAD_MAX: usize = 8;
-/// So many ranges are read at once.
+/// The most ranges that are read concurrently.
 const RANGES_MAX: usize = 16;
-/// So many bytes of a log are read at once.
+/// The most bytes of a log that are read at once.
 const STORED_BYTES_MAX: usize = 256 << 10;
 
-/// The ways in which an object that a log refers to gets lost.
-const WHY_MISSING: &str = "If these disks are an old copy, the cluster has deleted the object since: such a copy is no \
-                           backup of diskless topics. Otherwise the store, or a lifecycle rule, has removed it";
+/// Explains to the operator how an object that a log refers to can get lost.
+const WHY_MISSING: &str = "If these disks are an old copy, the cluster has deleted the object since: a disk copy is not a backup of \
+     diskless topics. Otherwise the store, or a lifecycle rule, has removed it";
 
 /// The first batches of a read.
 #[derive(Debug, Default)]
 pub struct Resolved {
     /// The real batches.
     pub batches: Vec<u8>,
-    /// Whether there are more: they do not fit, or their objects are not here.
+    /// Whether there are more batches, which do not fit or whose objects are not cached.
     pub is_cut: bool,
-    /// Whether the object of the next batch is on its way.
+    /// Whether the object of the next batch is being downloaded.
     pub is_loading: bool,
 }
 
@@ -139,7 +139,8 @@ impl Diskless {
                 if !reference.restore(batch.header(), found, out) {
                     let error = not_the_batch(&reference);
                     tracing::error!(%error, "a shared object is damaged");
-                    // It is read again after a pause. Its other batches may be sound: their readers only wait.
+                    // The object is read again after a backoff. Its other batches may be intact, so their readers only
+                    // wait.
                     let pause = archive::Error::Unavailable(error.to_string());
                     self.cache.lock().fail(object, pause, Instant::now());
                     return Err(error);
@@ -180,10 +181,10 @@ impl Diskless {
         Err(archive::Error::NotFound(format!("{why}. {WHY_MISSING}")))
     }
 
-    /// A sentence about a missing object, if a read has met one a short time ago.
+    /// A description of the problem, if a read recently found an object missing.
     pub(crate) fn loss(&self) -> Option<String> {
         let missing = self.missing.lock();
-        let (_, path) = missing.as_ref().filter(|(at, _)| at.elapsed() < TROUBLE_LASTS)?;
+        let (_, path) = missing.as_ref().filter(|(at, _)| at.elapsed() < PROBLEM_LASTS)?;
         Some(format!("records of diskless topics cannot be read: {path} is missing. {WHY_MISSING}"))
     }
 
@@ -203,7 +204,7 @@ impl Diskless {
         Ok(out)
     }
 
-    /// The same for neighbours, or for one batch that is no reference.
+    /// Like `resolve`, for neighbours in one object, or for one batch that is not a reference.
     async fn resolve_run(&self, run: &[Stored<'_>]) -> Result<Vec<u8>, archive::Error> {
         let (first, last) = match (run.first(), run.last()) {
             (Some((_, Some(first))), Some((_, Some(last)))) => (*first, *last),
@@ -257,8 +258,8 @@ impl Diskless {
         }
     }
 
-    /// The first record that is not older than `timestamp`, from the batch on that a search of the log has `found` by
-    /// its header.
+    /// The first record that is not older than `timestamp`, starting at the batch that a search of the log has `found`
+    /// by its header.
     pub async fn find_record(
         &self,
         view: &Arc<PartitionView>,
@@ -266,10 +267,10 @@ impl Diskless {
         timestamp: Millis,
     ) -> Result<Option<TimedOffset>, ErrorCode> {
         let failed = |error: Error| {
-            tracing::warn!(partition = %view.topic_partition(), %error, "a search by time has failed");
+            tracing::warn!(partition = %view.topic_partition(), %error, "an offset lookup by timestamp failed");
             ErrorCode::KafkaStorageError
         };
-        // More than one batch is read only if the log starts behind the wanted records of the first.
+        // More than one batch is read only if the log starts after the wanted records of the first.
         let (mut from, end) = (found.offset.max(view.log_start_offset()), view.log_end_offset());
         let mut max_bytes = 1;
         while from < end {
@@ -286,7 +287,7 @@ impl Diskless {
         Ok(None)
     }
 
-    /// The real bytes of a closed segment, for its copy in remote storage.
+    /// The real bytes of a closed segment, for its upload to remote storage.
     pub fn feed(self: &Arc<Self>, references: References) -> Feed {
         let (diskless, references) = (self.clone(), Arc::new(references));
         Arc::new(move |range| Box::pin(diskless.clone().real_range(references.clone(), range)))

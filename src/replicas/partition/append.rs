@@ -11,7 +11,7 @@ use bytes::Bytes;
 use tokio::sync::oneshot;
 
 pub use vltava_log::append::Appended;
-pub use vltava_log::producers::{Beginning, Origin, Voucher};
+pub use vltava_log::producers::{Beginning, Origin, VerificationGuard};
 use vltava_protocol::error::{ApiError, ErrorCode};
 use vltava_protocol::types::{LeaderEpoch, NONE, Offset};
 use vltava_protocol::wire::records::split;
@@ -27,7 +27,7 @@ pub enum Acks {
     Leader,
     /// All replicas in sync, and at least `min.insync.replicas`.
     All,
-    /// The same, but with too few replicas in sync the append is written all the same, and waits until there are more.
+    /// Like `All`, but with too few replicas in sync the append is still written, and waits until there are more.
     AllWhenEnough,
 }
 
@@ -40,21 +40,21 @@ pub struct Append {
     pub origin: Origin,
     /// The leader epoch that the sender knows; −1 for none.
     pub leader_epoch: LeaderEpoch,
-    /// The permission to begin a transaction.
-    pub voucher: Voucher,
+    /// The verification guard that allows the append to begin a transaction.
+    pub verification_guard: VerificationGuard,
     /// The transaction version of a request with markers; otherwise 0.
     pub transaction_version: i16,
     /// The replicas that the answer waits for.
     pub acks: Acks,
-    /// The means to ask the coordinator, if a transaction may begin with it.
+    /// How to verify the transaction with its coordinator, if this append may begin one.
     pub transaction: Option<Box<Transactional>>,
-    /// Receives the place of the records as soon as they are in the log. The answer may follow much later.
+    /// Receives the offsets of the records as soon as they are in the log. The answer may follow much later.
     pub written: Option<oneshot::Sender<Appended>>,
     /// The channel for the answer. The receiver may be dropped.
     pub reply: oneshot::Sender<AppendResult>,
 }
 
-/// The place of the records in the log, or the error.
+/// The offsets of the records in the log, or the error.
 pub type AppendResult = Result<Appended, ApiError>;
 
 /// The future answer of a transaction coordinator.
@@ -85,7 +85,7 @@ impl Append {
             records,
             origin: Origin::Client,
             leader_epoch: NONE,
-            voucher: Voucher::None,
+            verification_guard: VerificationGuard::None,
             transaction_version: 0,
             acks: Acks::All,
             transaction: None,
@@ -100,7 +100,7 @@ impl Append {
     }
 
     /// Answers for a mirrored partition, whose log runs from `log_start_offset` to `end`. A marker counts as written:
-    /// the source decides about the transactions in this log, and a coordinator would repeat it for ever.
+    /// the source decides about the transactions in this log, and a coordinator would retry it for ever.
     pub(super) fn turn_away(self, end: Offset, log_start_offset: Offset) {
         let first = split(&self.records).next().and_then(Result::ok);
         if !first.is_some_and(|batch| batch.header().is_control()) {

@@ -8,9 +8,9 @@ use std::collections::{HashMap, HashSet};
 use vltava_log::cleaner::Candidate;
 use vltava_protocol::types::{Millis, TopicIdPartition};
 
-/// The time before the first repetition of a failed compaction. It doubles with each failure.
+/// The backoff before the first retry of a failed compaction. It doubles with each failure.
 const RETRY_MS: Millis = 60_000;
-/// The longest time before a repetition.
+/// The maximum backoff before a retry.
 const RETRY_MAX_MS: Millis = 60 * 60_000;
 /// The bytes that may be read and written at once, as ms of the allowed rate.
 const BURST_MS: f64 = 300.0;
@@ -31,9 +31,10 @@ pub(super) struct Uncleanable {
 /// The partitions that are being compacted, and those that could not be.
 #[derive(Debug, Default)]
 pub(super) struct Registry {
-    /// Each belongs to one thread, whose drop guard removes it.
+    /// The partitions that are being compacted. Each belongs to one thread, whose drop guard removes it.
     running: HashSet<TopicIdPartition>,
-    /// Kafka ignores such a partition until the next start; here the compaction is repeated, less and less often.
+    /// The partitions whose compaction failed. Kafka ignores them until the next start; here they are retried with a
+    /// growing backoff.
     uncleanable: HashMap<TopicIdPartition, Uncleanable>,
 }
 
@@ -54,7 +55,7 @@ impl Registry {
         self.running.insert(id)
     }
 
-    /// Ends what [`Registry::begin`] has begun.
+    /// Marks a partition as not being compacted any more: undoes [`Registry::begin`].
     pub(super) fn end(&mut self, id: &TopicIdPartition) {
         self.running.remove(id);
     }
@@ -98,7 +99,7 @@ pub(super) fn in_order<T>(mut found: Vec<(T, Candidate)>) -> Vec<(T, Candidate)>
 /// Limits all threads of the cleaner together to `log.cleaner.io.max.bytes.per.second`.
 #[derive(Debug, Default)]
 pub(super) struct Throttle {
-    /// The time in ms at which the rate has paid for all bytes so far.
+    /// The time in ms at which all bytes so far are within the allowed rate.
     paid_at: f64,
 }
 
@@ -109,7 +110,7 @@ impl Throttle {
             return 0;
         }
         let now = now as f64;
-        // A longer pause than a burst gives no more credit.
+        // Idle time beyond one burst earns no more credit.
         self.paid_at = self.paid_at.max(now - BURST_MS) + bytes as f64 * 1_000.0 / rate;
         // If the clock was set back, the cleaner must not wait for long.
         (self.paid_at - now).clamp(0.0, 10_000.0) as Millis
@@ -122,7 +123,7 @@ mod tests {
     use vltava_protocol::types::Uuid;
 
     #[test]
-    fn failed_compactions_are_retried_with_growing_pauses() {
+    fn failed_compactions_are_retried_with_a_growing_backoff() {
         let mut registry = Registry::default();
         let id = TopicIdPartition { topic_id: Uuid::ONE, partition: 0 };
         assert!(registry.begin(id) && !registry.begin(id) && !registry.is_free(&id, 0));
@@ -138,7 +139,7 @@ mod tests {
     }
 
     #[test]
-    fn the_rate_is_kept() {
+    fn the_throttle_keeps_to_its_rate() {
         let mut throttle = Throttle::default();
         let (mut now, mut bytes) = (1_000_000, 0u64);
         while now < 1_010_000 {

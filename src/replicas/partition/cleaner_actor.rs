@@ -37,10 +37,10 @@ use vltava_protocol::clock::Clock;
 use vltava_protocol::types::{Millis, TopicIdPartition};
 use vltava_runtime::supervision::{DeathWatch, Stop};
 
-/// The longest pause of the cleaner, in ms.
+/// The longest backoff of the cleaner, in ms.
 const BACKOFF_MAX_MS: Millis = 24 * 60 * 60_000;
 
-/// The parts of the cleaner.
+/// The dependencies of the cleaner.
 #[derive(Clone)]
 pub struct CleanerSpec {
     /// The node's configuration, dynamic values included.
@@ -49,9 +49,9 @@ pub struct CleanerSpec {
     pub logs: Arc<LogManager>,
     /// The node's replicas.
     pub table: Arc<PartitionTable>,
-    /// The time.
+    /// The clock.
     pub clock: Clock,
-    /// Counts.
+    /// The metrics.
     pub metrics: Arc<Metrics>,
     /// The state that outlives the actor.
     pub state: Arc<CleanerState>,
@@ -256,7 +256,7 @@ pub(super) fn give_up(spec: &CleanerSpec, replica: &Replica, bytes: u64, error: 
     let mut registry = spec.state.registry.lock();
     let retry_ms = registry.failed(replica.id, replica.log_dir(), bytes, spec.clock.now());
     drop(registry);
-    tracing::error!(partition = %replica.name, error, retry_ms, "the log cannot be compacted for now");
+    tracing::error!(partition = %replica.name, error, retry_ms, "cannot compact the log; will retry");
     tell_uncleanable(spec);
 }
 

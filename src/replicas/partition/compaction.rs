@@ -61,7 +61,7 @@ impl From<tokio::task::JoinError> for Early {
 }
 
 impl Compaction {
-    /// Compacts the log, and tells of the outcome.
+    /// Compacts the log, and reports the outcome.
     pub(super) async fn run(self) {
         let begun = self.spec.clock.now();
         let name = &self.replica.name;
@@ -101,7 +101,7 @@ impl Compaction {
         let damaged_at = basis.damaged_at();
         let done = self.compact(basis, truncations, now).await;
         // Consumers report damage too, but perhaps none reads these records, and the log would grow for ever. Where the
-        // records cannot be copied anew, a leader would resign after each attempt.
+        // records cannot be fetched again from another replica, a leader would resign after each attempt.
         if let (Err(Early::Failed(error)), Some(offset)) = (&done, damaged_at.get())
             && self.replica.may_recopy()
             // A truncation during the compaction looks like damage.
@@ -126,7 +126,8 @@ impl Compaction {
             while let Some(offsets) = inlining.rest() {
                 let real = match diskless.read_real(&view, offsets, INLINING_BYTES).await {
                     Ok(real) => real,
-                    // The store is away, or retention has deleted the segment. The next round tries again.
+                    // The object store is unavailable, or retention has deleted the segment. The next round tries
+                    // again.
                     Err(Error::Api(refusal)) => return Err(refusal.code.into()),
                     Err(error) => return Err(error.into()),
                 };

@@ -56,7 +56,7 @@ impl PartitionManager {
             own_settings::former_master_key(before, topic)
                 == own_settings::former_master_key(image, topic)
         };
-        // Those of deleted topics keep theirs to the end.
+        // Replicas of deleted topics keep their settings until they are removed.
         let stays = |replica: &Arc<Replica>| image.topics.by_id(replica.id.topic_id).is_some();
         for replica in self.spec.table.all().into_iter().filter(stays) {
             let topic = &replica.name.topic;
@@ -68,7 +68,7 @@ impl PartitionManager {
                 self.configure(&replica, settings.clone());
                 let id = &replica.id;
                 if let Some(partition) = image.topics.partition_by_id(id.topic_id, id.partition) {
-                    // `min.insync.replicas` decides whether a damaged replica may copy its records anew.
+                    // `min.insync.replicas` decides whether a damaged replica may fetch its records again.
                     replica.update_isr(self.spec.node_id, partition);
                 }
             }
@@ -79,7 +79,7 @@ impl PartitionManager {
         let log = settings.log.clone();
         replica.set_settings(settings);
         if !replica.is_alone() {
-            // `min.insync.replicas` may allow more now.
+            // A changed `min.insync.replicas` may let the high watermark advance now.
             replica.tell_commit();
         }
         if replica.open_view().is_some() {

@@ -1,18 +1,18 @@
-//! Repairs a replica with damaged records from other replicas, which have them whole.
+//! Repairs a replica with damaged records from other replicas, which have them intact.
 //!
 //! No reader gets a batch that does not match its checksum. The first reader that meets one makes the replica resign:
 //! the controller takes it out of the in-sync set, and lets another one lead. As a follower, it looks for more damage
-//! for a while, and writes the damaged segments anew, with the leader's batches in place of the damaged ones
+//! for a while, and rewrites the damaged segments, with the leader's batches in place of the damaged ones
 //! ([`Cure::Repair`]). It keeps the old files until then, so one other replica is enough: the leader.
 //!
 //! Where that is impossible, because the topic is compacted or the leader's records do not fit, it deletes the damaged
-//! segment and all later ones, and copies them anew ([`Cure::Recopy`]). That deletes whole records too, so
+//! segment and all later ones, and fetches them again ([`Cure::Recopy`]). That deletes intact records too, so
 //! [`OTHERS_MIN`] others must be in sync meanwhile: one of them may be damaged at another place, where this log has the
-//! last whole batch.
+//! last intact copy of a batch.
 //!
-//! Either way `min.insync.replicas` others must be in sync, or writers would wait until the end. With fewer, a repair
-//! ends, a leader only lets another one lead, and the log stays as it is. The log of a replica that is in sync or an
-//! eligible leader (KIP-966) is never cut: it may be elected, and consumers would lose committed records.
+//! Either way `min.insync.replicas` others must be in sync, or writers would wait until it is done. With fewer, a
+//! repair ends, a leader only lets another one lead, and the log stays as it is. The log of a replica that is in sync
+//! or an eligible leader (KIP-966) is never truncated: it may be elected, and consumers would lose committed records.
 
 use std::sync::atomic::Ordering;
 use std::time::Duration;
@@ -32,22 +32,22 @@ use vltava_protocol::types::{LeaderEpoch, Millis, NodeId, Offset};
 /// error: the controller knows no directories (before metadata version 3.7), or has refused.
 const RESIGNING_MAX: Duration = Duration::from_secs(10);
 
-/// How long ago another replica in sync may have fetched for the last time when a leader resigns.
+/// A leader resigns only if another in-sync replica has fetched within this time.
 const SILENCE_MAX_MS: Millis = 2_000;
 
-/// How long a leader leads on with damaged records after the only other replica in sync could not repair them. Two with
-/// the same damage would lead in turns, each of them alone in the in-sync set.
+/// How long a leader keeps leading with damaged records after the only other in-sync replica could not repair them.
+/// Otherwise two replicas with the same damage would lead alternately, each alone in the in-sync set.
 const UNREPAIRED: Duration = Duration::from_secs(300);
 
-/// How many other replicas must be in sync, at least, while one deletes records and copies them anew.
+/// How many other replicas must be in sync, at least, while one deletes records and fetches them again.
 const OTHERS_MIN: usize = 2;
 
-/// The way in which a follower with damaged records becomes whole again.
+/// How a follower with damaged records is restored.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Cure {
-    /// It writes its damaged segments anew. This is the first offset of one of them.
+    /// It rewrites its damaged segments. This is the base offset of one of them.
     Repair(Offset),
-    /// It deletes everything from this offset on, and copies it again.
+    /// It deletes everything from this offset on, and fetches it again.
     Recopy(Offset),
 }
 
@@ -65,12 +65,12 @@ pub(super) struct Damage {
 }
 
 impl Damage {
-    /// Whether the controller may still be about to act.
+    /// Whether the controller may still act on this replica's resignation.
     fn is_resigning(&self) -> bool {
         self.resigned_at.is_some_and(|at| at.elapsed() < RESIGNING_MAX)
     }
 
-    /// Whether another replica has lately been asked for the records in vain.
+    /// Whether a repair from another replica has failed recently.
     fn is_unrepaired(&self) -> bool {
         self.unrepaired.is_some_and(|(_, at)| at.elapsed() < UNREPAIRED)
     }
@@ -95,7 +95,7 @@ impl Replica {
         self.may_be_elected.load(Ordering::Acquire)
     }
 
-    /// Whether enough others are in sync that this replica may delete damaged records and copy them anew.
+    /// Whether enough others are in sync that this replica may delete damaged records and fetch them again.
     pub(super) fn may_recopy(&self) -> bool {
         self.may_recopy.load(Ordering::Acquire)
     }
@@ -111,21 +111,21 @@ impl Replica {
         }
     }
 
-    /// Whether damaged records could be mended now. Otherwise a leader that resigns because of them only lets another
+    /// Whether damaged records could be repaired now. Otherwise a leader that resigns because of them only lets another
     /// one lead.
     pub(super) fn is_curable(&self) -> bool {
         let (epoch, resigned_at, unrepaired) = (self.leader_epoch(), None, None);
         self.cure(&Damage { from: 0, epoch, resigned_at, unrepaired }).is_some()
     }
 
-    /// Whether the replica has damaged segments that it may write anew now.
+    /// Whether the replica has damaged segments that it may rewrite now.
     pub(crate) fn is_under_repair(&self) -> bool {
         let damage = *self.damage.lock();
         let cure = damage.and_then(|damage| self.cure(&damage));
         !self.may_be_elected() && matches!(cure, Some(Cure::Repair(_)))
     }
 
-    /// A repair has ended. If it has failed, it is not tried again with the same leader.
+    /// Records that a repair has ended. If it failed, it is not tried again with the same leader.
     pub fn repaired(&self, is_whole: bool) {
         let mut damage = self.damage.lock();
         if is_whole {
@@ -135,14 +135,14 @@ impl Replica {
         }
     }
 
-    /// Takes note of damage that a reader has met in the batch at `offset`, and gives the error for that reader.
+    /// Records damage that a reader has met in the batch at `offset`, and returns the error for that reader.
     pub fn report_damage(&self, offset: Offset, error: &Error) -> ErrorCode {
         let (leads, epoch) = self.shared_view().leadership();
         let segments = self.shared_view().segments();
         let segment = segments.iter().rfind(|segment| segment.base_offset() <= offset);
         if segment.is_some_and(|segment| segment.is_old()) {
-            // The other replicas have the same. One after the other would resign, and copy nothing.
-            tracing::error!(partition = %self.name, %error, "records of format 0 or 1 are not read");
+            // The other replicas have the same records. They would resign one after the other, and repair nothing.
+            tracing::error!(partition = %self.name, %error, "cannot read records of format 0 or 1");
             return error.code();
         }
         let from = segment.map_or(0, |segment| segment.base_offset());
@@ -167,14 +167,14 @@ impl Replica {
             known.resigned_at = Some(Instant::now());
         }
         *damage = Some(known);
-        // The client asks for the leader. The other error would end a consumer.
+        // The client then looks up the leader again. The other error would be fatal for a consumer.
         match known.is_resigning() || is_under_repair {
             true => ErrorCode::NotLeaderOrFollower,
             false => error.code(),
         }
     }
 
-    /// Has the next reader that meets the damage make the replica resign.
+    /// Postpones the resignation until the next reader meets the damage.
     fn resign_later(&self) {
         if let Some(damage) = &mut *self.damage.lock() {
             damage.resigned_at = None;
@@ -193,8 +193,8 @@ impl Replica {
         }
     }
 
-    /// The work that a follower must do because of damage. A repair is given until [`Replica::repaired`] is called, the
-    /// other cure once.
+    /// The work that a follower must do because of damage. A repair is returned until [`Replica::repaired`] is called,
+    /// a refetch only once.
     ///
     /// # Errors
     /// `KAFKA_STORAGE_ERROR` while the replica is about to leave the in-sync set for that. It must not fetch then: the
@@ -204,7 +204,7 @@ impl Replica {
         let Some(known) = &mut *damage else { return Ok(None) };
         let Some(cure) = self.cure(known) else {
             if !self.may_be_elected() {
-                // It returns as it is, and may leave again when enough others are in sync.
+                // The replica rejoins the in-sync set unrepaired, and may leave again when enough others are in sync.
                 known.resigned_at = None;
             }
             return Ok(None);
@@ -219,7 +219,7 @@ impl Replica {
     }
 }
 
-/// Has the controller take this replica out of the in-sync set, and elect another leader.
+/// Asks the controller to take this replica out of the in-sync set, and elect another leader.
 struct Resign;
 
 impl Message for Resign {
@@ -237,7 +237,7 @@ impl Handler<Resign> for PartitionActor {
             return replica.resign_later();
         }
         tracing::warn!(partition = %replica.name, "damaged records: the replica leaves the in-sync set");
-        // The fetcher must ask for the damage before it fetches again.
+        // Makes the fetcher check for damage before it fetches again.
         self.spec.table.count_log_failure();
         // The manager reports the true directory as soon as the metadata shows this one.
         if self.spec.placed.try_send(Placed { id: replica.id, directory: DIRECTORY_LOST }).is_err()
@@ -261,7 +261,7 @@ mod tests {
     use vltava_metadata::topics::DIRECTORY_UNASSIGNED;
     use vltava_protocol::clock::Clock;
 
-    /// Tells the replica of node 1 who leads, and which replicas are in sync.
+    /// Tells the replica of node 1 which node leads, and which replicas are in sync.
     fn lead(replica: &Replica, leader: NodeId, leader_epoch: LeaderEpoch, isr: &[NodeId]) {
         let partition = PartitionRegistration {
             replicas: vec![1, 2, 3],
@@ -275,7 +275,7 @@ mod tests {
     }
 
     #[test]
-    fn only_a_replica_that_nobody_needs_is_cut() {
+    fn only_a_replica_that_is_not_needed_is_truncated() {
         let replica = replica();
         let error = Error::Corrupt("a bit".into());
         lead(&replica, 1, 3, &[1, 2, 3]);
@@ -308,7 +308,7 @@ mod tests {
     }
 
     #[test]
-    fn a_compacted_log_is_copied_anew_because_its_leader_may_have_fewer_records() {
+    fn a_compacted_log_is_fetched_again_because_its_leader_may_have_fewer_records() {
         let replica = replica();
         let config = Config::combined([("log.cleanup.policy", "compact")]);
         let topic = Arc::new(LogConfig::lenient(&config, &Default::default()));
@@ -360,7 +360,7 @@ mod tests {
     }
 
     #[test]
-    fn two_replicas_with_the_same_damage_do_not_lead_in_turns() {
+    fn two_replicas_with_the_same_damage_do_not_lead_alternately() {
         System::new().block_on(async {
             let (replica, _top) = running().await;
             let error = Error::Corrupt("a bit".into());
@@ -389,7 +389,7 @@ mod tests {
             lead(&replica, 2, 4, &[2]);
             assert_eq!(replica.take_damage(), Ok(Some(Cure::Repair(0))));
             assert!(replica.is_under_repair());
-            // The others fail. It returns as it is, and leaves again later.
+            // The others fail. The replica rejoins unrepaired, and leaves again later.
             lead(&replica, 2, 4, &[]);
             assert!(!replica.is_under_repair());
             assert_eq!(replica.take_damage(), Ok(None));

@@ -13,7 +13,7 @@ use vltava_log::waiters::Watch;
 use vltava_protocol::error::ErrorCode;
 use vltava_protocol::types::{NONE, NodeId, Offset};
 
-/// The first pause between two looks at the followers, and the longest.
+/// The initial and the maximum backoff between two checks of the followers.
 const PAUSES: [Duration; 2] = [Duration::from_millis(1), Duration::from_millis(250)];
 
 impl Replica {

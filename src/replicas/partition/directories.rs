@@ -18,7 +18,7 @@ use vltava_protocol::error::{Error, ErrorCode};
 use vltava_protocol::types::{Millis, TopicPartition, Uuid};
 use vltava_runtime::supervision::{AddChild, Child, RemoveChild, Supervisor};
 
-/// How often files that wait for their removal look whether their room is needed.
+/// How often a delayed deletion checks whether the log directory is full and needs the space.
 const ROOM_CHECK: Duration = Duration::from_secs(1);
 
 /// Waits for `file.delete.delay.ms`, or until the log directory is full.
@@ -39,7 +39,7 @@ pub(super) async fn make_dirs(opening: Arc<Opening>, new: Vec<Arc<Replica>>) {
             // The replica was removed in the meantime, or its first request creates the directory.
             Ok(Ok(()) | Err(ErrorCode::NotLeaderOrFollower)) | Err(_) => {}
             Ok(Err(code)) => {
-                tracing::warn!(partition = %replica.name, %code, "a new partition's log cannot be made");
+                tracing::warn!(partition = %replica.name, %code, "cannot create the log of a new partition");
             }
         }
     }
@@ -50,14 +50,16 @@ pub(super) fn set_aside(logs: &LogManager, log_dir: usize, name: &TopicPartition
     logs.forget(log_dir, name);
     match logs.set_aside(log_dir, name, |name| names::stray(name, Uuid::random())) {
         Ok(path) => {
-            tracing::warn!(partition = %name, path = %path.display(), "not of this node by the metadata: set aside");
+            tracing::warn!(partition = %name, path = %path.display(), "the metadata does not assign the partition to this node: its directory was set aside");
         }
-        Err(error) => tracing::error!(partition = %name, %error, "a stray directory stays"),
+        Err(error) => {
+            tracing::error!(partition = %name, %error, "cannot rename a stray partition directory")
+        }
     }
 }
 
 /// Moves the folders of a partition's directory into a stray one, before the replica leaves that disk. They have
-/// records that a mirror or a recovery has cut, and no other replica has them.
+/// records that a mirror or a recovery has truncated, and no other replica has them.
 pub(super) fn spare_folders(
     logs: &LogManager,
     log_dir: usize,
@@ -79,7 +81,7 @@ pub(super) fn spare_folders(
     for folder in folders {
         files.rename(&dir.join(&folder.name), &stray.join(&folder.name))?;
     }
-    tracing::warn!(partition = %name, path = %stray.display(), "records that were cut from this replica stay here");
+    tracing::warn!(partition = %name, path = %stray.display(), "records that were truncated from this replica are kept in this directory");
     files.fsync_dir(&stray)
 }
 
@@ -94,7 +96,7 @@ pub(super) fn start_late(
         ticket.comes().await;
         // Any other error means that the supervisor has ended, and the manager with it.
         if let Ok(Err(error)) = supervisor.send(AddChild(child)).await {
-            tracing::error!(partition = %name, ?error, "a replica has no actor");
+            tracing::error!(partition = %name, ?error, "cannot start the actor of a replica");
         }
     })
 }
@@ -104,7 +106,7 @@ pub(super) fn start_late(
 pub(super) enum Fate {
     /// They are deleted after `file.delete.delay.ms`.
     Deleted,
-    /// The same, but the topic goes on elsewhere: see [`spare_folders`].
+    /// They are deleted too, but the topic continues on other nodes: see [`spare_folders`].
     Moved,
     /// They are [set aside](set_aside).
     Kept,
@@ -153,21 +155,22 @@ pub(super) async fn remove_replica(
     match renamed {
         Ok(path) if fate == Fate::Kept => {
             tracing::warn!(partition = %replica.name, path = %path.display(),
-                "missing in a snapshot of the metadata: set aside. Remove the directory if it was deleted or moved");
+                "the partition is missing from a metadata snapshot: its directory was set aside. Remove the \
+                 directory if the partition was deleted or moved");
         }
         Ok(path) => {
             let delay_ms = replica.settings().config.file_delete_delay_ms;
             until_removable(&logs, replica.log_dir(), delay_ms).await;
-            // Its view has the segments, and open files keep their room.
+            // The replica's view holds the segments, and open files would keep their disk space.
             let device = replica.device().clone();
             drop(replica);
             // An error means that the node is stopping.
             let _ = device.run_to_end(move || remove_deleted(&logs, &path)).await;
         }
-        // A replica whose disk was replaced has none.
+        // A replica whose disk was replaced has no directory.
         Err(Error::Io(error)) if error.kind() == ErrorKind::NotFound => {}
         Err(error) => {
-            tracing::error!(partition = %replica.name, %error, "a deleted partition cannot be renamed")
+            tracing::error!(partition = %replica.name, %error, "cannot rename the directory of a deleted partition")
         }
     }
 }
@@ -179,7 +182,7 @@ fn rename_closed(
     name: String,
 ) -> Option<Result<PathBuf, Error>> {
     if logs.is_of_another(replica.log_dir(), &replica.name, replica.id.topic_id) {
-        tracing::warn!(partition = %replica.name, "its directory belongs to another topic, and stays");
+        tracing::warn!(partition = %replica.name, "the partition's directory belongs to another topic: leaving it in place");
         return None;
     }
     logs.forget(replica.log_dir(), &replica.name);
@@ -189,6 +192,6 @@ fn rename_closed(
 /// Removes a directory that was renamed as deleted. Waits for the disk.
 pub(super) fn remove_deleted(logs: &LogManager, path: &Path) {
     if let Err(error) = logs.remove_dir(path) {
-        tracing::warn!(path = %path.display(), %error, "a deleted partition's directory stays");
+        tracing::warn!(path = %path.display(), %error, "cannot remove the directory of a deleted partition");
     }
 }

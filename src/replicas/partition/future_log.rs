@@ -52,11 +52,11 @@ pub struct Move {
     pub(super) resumed: bool,
     /// Checked between two steps, and once more while writers wait. Never reset.
     cancelled: AtomicBool,
-    /// Wakes its task.
+    /// Wakes the move's task when it is cancelled.
     cancellation: Notify,
-    /// Whether the controller is to have the replica in the new log directory, although the log is not there yet.
+    /// Whether the controller should record the replica in the new log directory, although the log is not there yet.
     is_announced: AtomicBool,
-    /// Whether that was ever so, perhaps in an earlier process. Never reset.
+    /// Whether the move was ever announced, perhaps by an earlier process. Never reset.
     was_announced: AtomicBool,
     /// Whether the copy was opened before. A sync of it may have failed then.
     is_reopened: AtomicBool,
@@ -201,12 +201,12 @@ pub(super) fn open(
     clear_away(logs, moving)?;
     let mut log = fresh()?;
     if let Some(gap) = log.gap() {
-        // A power loss has taken records of the copy. The log still has them.
+        // A power loss has lost records of the copy. The log still has them.
         log.truncate_to(gap, now)?;
     }
     let source = moving.replica.shared_view();
     if !is_part(&log, source)? {
-        tracing::warn!(partition = %moving.replica.name, "an unfinished copy differs from its log: copying again");
+        tracing::warn!(partition = %moving.replica.name, "an unfinished copy of a moving replica differs from its log: copying again");
         log.truncate_fully_and_start_at(source.log_start_offset(), now)?;
     }
     Ok(FutureLog { log, replica: moving.replica.clone(), unsynced: 0, truncations })
@@ -321,14 +321,14 @@ pub(super) fn swap(
     drop((source, future));
     let mut log = open_moved(logs, replica, now)?;
     log.resume_verifications(verifications);
-    // Otherwise appends that wait for other replicas would take their records for removed.
+    // Otherwise appends that wait for other replicas would assume that their records were truncated.
     log.resume_truncations(truncations);
     if log.log_end_offset() != end {
-        let text = format!("the copy of {} ends elsewhere", replica.name);
+        let text = format!("the copy of {} ends at a different offset than the log", replica.name);
         return Err(ApiError::new(ErrorCode::KafkaStorageError, text).into());
     }
     if let Err(error) = log.adopt_epochs(epochs) {
-        tracing::warn!(partition = %replica.name, %error, "a moved log takes its leader epochs from its batches");
+        tracing::warn!(partition = %replica.name, %error, "cannot copy the leader epochs to a moved log: using those of its batches");
     }
     log.set_high_watermark(committed);
     Ok((log, Swapped::Done))
@@ -348,7 +348,7 @@ fn finish(
         return Ok(false);
     }
     if let Some(gap) = source.gap().filter(|_| !source.view().is_leader()) {
-        // The copy would take the log for whole, and its leader would never send the records again.
+        // The copy would treat the log as complete, and its leader would never send the missing records again.
         let text =
             format!("records from offset {gap} on may be missing until a leader has answered");
         return Err(ApiError::new(ErrorCode::KafkaStorageError, text).into());
@@ -387,14 +387,14 @@ fn exchange_names(
     if !source.dir().ends_with(&own) {
         // The rename has worked, but may not be durable. If the log cannot get its name back, the copy replaces it.
         if let Err(error) = source.rename_dir(&own) {
-            tracing::error!(partition = %name, %error, "a moved replica's old directory may come back");
+            tracing::error!(partition = %name, %error, "the rename of a moved replica's old directory may not be durable: it may reappear after a power loss");
             return Ok(());
         }
         undone = sync_parent(logs, &source.dir());
     }
     if let Err(error) = undone.and_then(|()| rename(logs, copy, &moving.name)) {
         // The metadata names the directory of the copy, so the next start would use that one.
-        tracing::error!(partition = %name, %error, "an unfinished copy may have the partition's name: it is offline");
+        tracing::error!(partition = %name, %error, "an unfinished copy may have the partition's directory name: taking the replica offline");
         moving.replica.set_offline();
     }
     Err(error)

@@ -1,8 +1,8 @@
 //! Decides in which log directory a replica of this node starts, and whether it may start without its records because
 //! their directory is gone.
 //!
-//! A replica without its records must never lead: it would take them from all others. So it stays offline until the
-//! directory is back, unless others have the records.
+//! A replica without its records must never lead: all other replicas would truncate theirs. So it stays offline until
+//! the directory is back, unless others have the records.
 
 use super::manager_actor::PartitionManager;
 use super::replica::Replica;
@@ -18,17 +18,18 @@ use vltava_protocol::types::{TopicIdPartition, TopicPartition, Uuid};
 /// The log directory in which a replica starts.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Home {
-    /// The one that the metadata names, unless the log was found in another.
+    /// The log directory that the metadata names, unless the log was found in another.
     Named(usize),
-    /// The one in which the log was found; any one for a new log.
+    /// The log directory in which the log was found; any for a new log.
     Any,
-    /// None: the replica may have had records, and its log is not there.
+    /// No log directory: the replica may have had records, and its log is missing.
     Missing,
-    /// None for now: nothing shows that the replica ever had a log, but one may be in a directory that has failed.
+    /// No log directory for now: nothing shows that the replica ever had a log, but one may be in a directory that has
+    /// failed.
     Unknown,
 }
 
-/// The beginning of each [`unknown_directory`].
+/// The prefix of each [`unknown_directory`].
 const UNKNOWN: &[u8] = b"vltava";
 
 /// The id that the metadata gets for a replica whose home is [`Home::Unknown`]. No directory has it, so the replica
@@ -77,7 +78,7 @@ impl PartitionManager {
             return Home::Missing;
         }
         match is_old && self.misses_directories() {
-            // The replica is older than the directories in the metadata.
+            // The replica is from before the metadata recorded log directories.
             true if directory == Some(DIRECTORY_MIGRATING) => Home::Missing,
             true => Home::Unknown,
             false => usual,

@@ -12,10 +12,10 @@ use super::replica::Replica;
 use vltava_log::waiters::Watch;
 use vltava_protocol::types::NodeId;
 
-/// How long a leader waits for its followers. A client that is refused then looks for the leader, and comes back if it
-/// is still this one.
+/// How long a leader waits for its followers. A client that is then rejected looks up the leader, and retries here if
+/// it is still this node.
 const CHECK_MAX: Duration = Duration::from_secs(3);
-/// The first pause between two looks at the followers, and the longest.
+/// The initial and the maximum backoff between two checks of the followers.
 const PAUSES: [Duration; 2] = [Duration::from_millis(1), Duration::from_millis(16)];
 
 /// Counts a check as running until it is dropped.
@@ -73,7 +73,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_leader_waits_for_its_followers_and_a_former_one_in_vain() {
+    fn a_leader_confirms_its_leadership_and_a_former_one_times_out() {
         System::new().block_on(async {
             let replica = replica();
             lead_with_follower(&replica, 3);

@@ -41,13 +41,14 @@ impl Replica {
         self.is_alone.load(Ordering::SeqCst)
     }
 
-    /// Takes note of a follower's fetch. True if the controller should be told of a new in-sync set.
+    /// Records a follower's fetch. True if the controller should be told of a new in-sync set.
     ///
     /// # Errors
     /// `UNKNOWN_LEADER_EPOCH`, `NOT_LEADER_OR_FOLLOWER`: see `Machine::fetched`.
     pub fn follower_fetched(&self, progress: &Progress, now: Millis) -> Result<bool, ErrorCode> {
         let limits = self.settings().replication;
-        // No batch would lead it to the end of a log that ends in a gap, and it would never be in sync.
+        // Otherwise no batch would take the follower to the end of a log that ends in a gap, and it would never be in
+        // sync.
         let log_end = self.shared_view().behind_gap(progress.log_end);
         let progress = &Progress { log_end, ..*progress };
         let (proposes, can_commit) = {
@@ -66,14 +67,14 @@ impl Replica {
     pub fn is_settled(&self, follower: NodeId, log_end: Offset, now: Millis) -> bool {
         let (view, limits) = (self.shared_view(), self.settings().replication);
         let machine = self.machine.lock();
-        // If the actor was not told, the next report does that.
+        // If the actor could not be notified, the next report does that.
         machine.is_settled(follower, view.behind_gap(log_end))
             && (self.commit_due.load(Ordering::SeqCst)
                 || !machine.can_commit(view.log_end_offset(), now, limits))
     }
 
-    /// Whether another replica in sync has fetched since this time. The fetches that wait report again, so that a
-    /// later call knows more.
+    /// Whether another in-sync replica has fetched since this time. Also makes waiting fetches report again, so that a
+    /// later call has newer information.
     pub(super) fn hears_others(&self, since: Millis) -> bool {
         let hears = self.machine.lock().hears_others(since);
         self.shared_view().waiters().wake_tasks(Watch::LogEnd);
@@ -124,7 +125,7 @@ impl Replica {
     pub fn knows_committed(&self) -> bool {
         let (view, epoch) = (self.shared_view(), self.leader_epoch());
         if self.settings().is_mirrored && !self.is_alone() {
-            // Its epoch has no records, and so seems to begin at the log's end, wherever that is by now.
+            // A mirror leader's epoch has no records, so in the log it seems to begin at the current end.
             let start = self.machine.lock().epoch_start(epoch);
             return start.unwrap_or_else(|| view.log_end_offset()) <= view.high_watermark();
         }
@@ -132,8 +133,8 @@ impl Replica {
         own.is_none_or(|own| own.start_offset <= view.high_watermark())
     }
 
-    /// The followers that have not shown in `leader_epoch` that they have nothing but records of a log that ends at
-    /// `end`. None unless this node leads in that epoch.
+    /// The followers that have not shown in `leader_epoch` that their log is a prefix of the log that ends at `end`.
+    /// None unless this node leads in that epoch.
     pub fn unmatched_followers(
         &self,
         leader_epoch: LeaderEpoch,
@@ -175,13 +176,13 @@ impl Replica {
         let machine = self.machine.lock();
         match leads && !machine.needs_begin(epoch) {
             true => machine.has_lost(epoch, end, end_before),
-            // It has told a leader that it has them, and they may be committed. If it merely left the in-sync set, it
-            // could become an eligible leader (KIP-966).
+            // The follower has told a leader that it has these records, and they may be committed. If it merely left
+            // the in-sync set, it could become an eligible leader (KIP-966).
             false => self.may_be_elected() && end < end_before,
         }
     }
 
-    /// Has the actor move the high watermark. One message is enough for many reasons.
+    /// Tells the actor to move the high watermark. At most one such message is pending.
     pub(super) fn tell_commit(&self) {
         if !self.commit_due.swap(true, Ordering::SeqCst) {
             // It fails if the mailbox is full or the actor is starting. The next fetch of a follower tells it again.

@@ -90,7 +90,7 @@ impl Follower {
         if progress.log_end >= progress.leader_end {
             self.caught_up = self.caught_up.max(now);
         } else if progress.log_end >= last_end {
-            // It has everything that was there at its fetch before, so it had caught up then.
+            // The follower has everything that the leader had at its previous fetch, so it was caught up at that time.
             self.caught_up = self.caught_up.max(last_time);
         }
         self.last_fetch = (now, progress.leader_end);
@@ -138,7 +138,7 @@ pub struct Altered {
     pub isr: Vec<NodeId>,
 }
 
-/// See the module.
+/// The leader's state machine for the high watermark and the in-sync set.
 #[derive(Debug, Default)]
 pub struct Machine {
     leader_epoch: LeaderEpoch,
@@ -165,16 +165,16 @@ impl Machine {
     /// Takes over newer metadata. After a change of the leader, the followers are unknown until they fetch.
     pub fn update(&mut self, me: NodeId, now: Millis, partition: &PartitionRegistration) {
         let leads = partition.leader == me;
-        let is_same_life =
+        let is_same_incarnation =
             leads && self.leader_epoch == partition.leader_epoch && !self.isr.is_empty();
-        if is_same_life && partition.partition_epoch < self.partition_epoch {
+        if is_same_incarnation && partition.partition_epoch < self.partition_epoch {
             // The controller has already answered with a newer state.
             return;
         }
         if !leads {
             return *self = Self::default();
         }
-        if !is_same_life {
+        if !is_same_incarnation {
             *self = Self::default();
         }
         let others = partition.replicas.iter().copied().filter(|replica| *replica != me);
@@ -188,14 +188,15 @@ impl Machine {
         let has_left =
             |id: &NodeId| !partition.isr.contains(id) && (isr.contains(id) || leaving.contains(id));
         for follower in self.followers.iter_mut().filter(|follower| has_left(&follower.id)) {
-            // When it returns, it lacks what was written meanwhile. Producers do not wait until it has copied that.
+            // When the follower returns, it lacks the records written meanwhile. Producers do not wait until it has
+            // caught up.
             (follower.caught_up, follower.last_fetch) = (Millis::MIN, (Millis::MIN, Offset::MAX));
         }
         if self.followers.is_empty() {
             // Without followers the log moves its high watermark by itself.
             self.begun = None;
         }
-        if partition.partition_epoch > self.partition_epoch || !is_same_life {
+        if partition.partition_epoch > self.partition_epoch || !is_same_incarnation {
             self.proposed = None;
         }
         (self.leader_epoch, self.partition_epoch) =
@@ -230,7 +231,7 @@ impl Machine {
         self.begun = Some(Begun { high_watermark, epoch_start });
     }
 
-    /// Takes note of a follower's fetch. True if there is a new proposal.
+    /// Records a follower's fetch. True if there is a new proposal.
     ///
     /// # Errors
     /// `UNKNOWN_LEADER_EPOCH` for a node without a replica, which may know newer metadata; `NOT_LEADER_OR_FOLLOWER` for
@@ -252,10 +253,10 @@ impl Machine {
         let is_in_sync = self.isr.contains(&id);
         let joins = has_all && is_eligible && !is_in_sync;
         if joins {
-            // It may lack records that are not committed, and gets the usual time to copy them.
+            // The follower may lack uncommitted records, and gets the usual time to fetch them.
             follower.caught_up = now;
         }
-        // It has lost records that consumers have read, and must not be elected.
+        // The follower has lost records that consumers have read, and must not be elected.
         let leaves = is_in_sync && log_end < begun.high_watermark;
         if joins {
             self.propose(self.isr.iter().copied().chain([id]).collect());
@@ -284,7 +285,7 @@ impl Machine {
     }
 
     fn propose(&mut self, mut isr: Vec<NodeId>) {
-        // As Kafka's leaders send it, and so as tools show it.
+        // Sorted, as Kafka's leaders send it and tools show it.
         isr.sort_unstable();
         let epoch = |id: NodeId| {
             let follower = self.followers.iter().find(|follower| follower.id == id);
@@ -325,7 +326,7 @@ impl Machine {
                 | ErrorCode::InvalidUpdateVersion
                 | ErrorCode::InvalidRequest,
             ) => false,
-            // It did not take effect, and cannot any more. The next fetch of the follower may lead to another one.
+            // The proposal did not take effect, and cannot any more. The follower's next fetch may lead to another one.
             Err(ErrorCode::IneligibleReplica) => {
                 self.proposed = None;
                 self.forget_outsiders();
@@ -373,14 +374,14 @@ impl Machine {
         self.begun.is_some_and(|begun| end.is_some_and(|end| end > begun.high_watermark))
     }
 
-    /// The end of the records that all replicas have on which an election may fall.
+    /// The end offset of the records that every electable replica has.
     fn replicated(&self, written: Offset, now: Millis, limits: Limits) -> Option<Offset> {
         if !self.has_enough(limits.isr_min) {
             return None;
         }
         let counts = |follower: &&Follower| {
-            // One that is about to join is waited for. The high watermark would run ahead of it otherwise, and it could
-            // never join under load.
+            // A follower that is about to join is waited for. Otherwise the high watermark would run ahead of it, and
+            // it could never join under load.
             let joins =
                 follower.is_eligible && now.saturating_sub(follower.caught_up) <= limits.lag_max_ms;
             joins || self.electable().any(|id| id == follower.id)
@@ -392,7 +393,8 @@ impl Machine {
         Some(ends.min().map_or(written, |end| end.min(written)))
     }
 
-    /// The replicas in sync by all that the controller may have decided. One may be named more than once.
+    /// The replicas that are in sync under any decision that the controller may have made. One may be listed more than
+    /// once.
     fn electable(&self) -> impl Iterator<Item = NodeId> {
         let proposed = self.proposed.iter().flatten().map(|(id, _)| id);
         self.isr.iter().chain(&self.leaving).chain(proposed).copied()
@@ -448,7 +450,8 @@ impl Machine {
         self.begun.filter(|_| self.leader_epoch == epoch).map(|begun| begun.epoch_start)
     }
 
-    /// The followers without a fetch in `epoch` from within a log that ends at `end`; none in another epoch.
+    /// The followers that have not fetched in `epoch` from an offset within a log that ends at `end`; none in another
+    /// epoch.
     pub(super) fn unmatched(&self, epoch: LeaderEpoch, end: Offset) -> Option<Vec<NodeId>> {
         let others = self.followers.iter().filter(|it| !(0..=end).contains(&it.log_end));
         (self.leader_epoch == epoch).then(|| others.map(|follower| follower.id).collect())

@@ -11,14 +11,15 @@
 //! | in the image | here |
 //! |---|---|
 //! | a topic that is new, or has new partitions of this node | a replica, its actor, its directory |
-//! | a leader or its epoch | the replica's, at once; appends that wait are held against it |
+//! | a leader or its epoch | the replica's, at once; waiting appends are checked against it |
 //! | a topic that is gone, or a replica of it | out of the table, renamed, removed later |
-//! | the same, if the image comes from a snapshot | out of the table, set aside: nothing shows who wanted it |
+//! | the same, if the image comes from a snapshot | out of the table, set aside: the reason is unknown |
 //! | a configuration | the settings, then the open log's |
-//! | the first that knows this life of the node | all replicas start; unwanted directories are set aside |
+//! | the first with this process's registration | all replicas start; unwanted directories are set aside |
 //!
-//! Earlier images have no effect. A node that starts replays metadata that may be older than its disks. By those it
-//! would delete logs that were assigned to it again later, and make empty ones in directories that logs have left.
+//! Images from before this process's registration have no effect. A starting node replays metadata that may be older
+//! than its disks. Following it would delete logs that were later assigned to the node again, and create empty logs in
+//! directories that logs have moved from.
 
 use std::collections::{BTreeSet, HashSet};
 use std::path::{Path, PathBuf};
@@ -68,7 +69,7 @@ impl Message for ImageChanged {
     type Result = ();
 }
 
-/// The parts of the manager.
+/// The dependencies of the manager.
 #[derive(Clone)]
 pub struct ManagerSpec {
     /// This node.
@@ -83,13 +84,13 @@ pub struct ManagerSpec {
     pub table: Arc<PartitionTable>,
     /// The threads for the partitions' actors.
     pub writers: Writers,
-    /// The time.
+    /// The clock.
     pub clock: Clock,
-    /// Counts.
+    /// The metrics.
     pub metrics: Arc<Metrics>,
-    /// Continues copies of an earlier process.
+    /// The mover, which resumes the directory moves of an earlier process.
     pub mover: Handle<Mover>,
-    /// Receives the log directory of replicas that the metadata has elsewhere.
+    /// Receives the log directory of replicas for which the metadata names another one.
     pub placed: Port<Placed>,
     /// Orders the replicas of one name, if a topic is deleted and created again.
     pub names: Arc<Mutex<NameQueue>>,
@@ -117,7 +118,7 @@ pub struct PartitionManager {
     pub(super) replaced: HashSet<TopicIdPartition>,
     /// The replicas that have started with [`Home::Unknown`].
     pub(super) unknown: HashSet<TopicIdPartition>,
-    /// The number of failures of logs when the manager last looked.
+    /// The number of log failures at the manager's last check.
     log_failures: u64,
     pub(super) watch: DeathWatch,
 }
@@ -169,7 +170,8 @@ impl PartitionManager {
         }
         let before = std::mem::replace(&mut self.image, image.clone());
         self.spec.names.lock().forget_free();
-        // First: a smaller in-sync set may be enough for the old `min.insync.replicas`, and not for the new one.
+        // Settings first: a smaller in-sync set may be enough for the old `min.insync.replicas`, but not for the new
+        // one.
         self.apply_configs(&before, &image);
         if !image.topics.is_same(&before.topics) {
             self.apply_topics(&before, &image);
@@ -316,7 +318,7 @@ impl PartitionManager {
                 known.take_if(|replica| self.is_replaceable(replica, image, registration))
             {
                 if lost.is_log_unusable() {
-                    tracing::warn!(partition = %lost.name, "its log is of no use: the records are copied from other replicas");
+                    tracing::warn!(partition = %lost.name, "the replica's log is unusable: fetching its records from other replicas");
                     self.replaced.insert(id);
                 }
                 self.remove(&lost, Fate::Deleted);
@@ -349,8 +351,8 @@ impl PartitionManager {
             Home::Any => None,
             Home::Missing if gives_up || self.may_copy(image, registration) => None,
             Home::Missing | Home::Unknown => {
-                tracing::error!(partition = %replica.name, "its log directory is not there: it is offline until other \
-                    replicas have all records, or unclean.leader.election.enable is set");
+                tracing::error!(partition = %replica.name, "the replica's log directory is missing: it stays offline until other replicas have all records, \
+                     or unclean.leader.election.enable is set");
                 replica.set_homeless();
                 self.unknown.extend((home == Home::Unknown).then_some(replica.id));
                 Some(0)
@@ -388,8 +390,8 @@ impl PartitionManager {
         }
     }
 
-    /// Removes a replica that the metadata no longer gives to this node. Its records go only if this node has replayed
-    /// the decision.
+    /// Removes a replica that the metadata no longer gives to this node. Its records are deleted only if this node has
+    /// replayed the decision.
     fn remove_unassigned(&mut self, replica: &Arc<Replica>) {
         let fate = match self.image.topics.by_id(replica.id.topic_id) {
             _ if !self.spec.table.has_seen_all_changes() => Fate::Kept,
@@ -429,7 +431,7 @@ impl Actor for PartitionManager {
 
     fn started(&mut self, ctx: &mut Self::Context) {
         if let Err(error) = self.discover() {
-            // Logs that were not found would be made anew, empty.
+            // Otherwise logs that were not found would be recreated, empty.
             tracing::error!(%error, "the log directories cannot be listed");
             self.watch.fail();
             return ctx.stop();

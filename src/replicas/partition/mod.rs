@@ -10,9 +10,9 @@
 //! 2. `actor` is the writer. Its part `lifecycle` opens and closes the log, `syncing` waits for syncs, `committing` for
 //!    other replicas. [`append`] is the type of an append, `inbox` the queue in front of the actor, `verifying` holds
 //!    appends that wait for a transaction coordinator.
-//! 3. [`machine`] decides on the high watermark and the in-sync set of a leader, `leading` has the lock around it.
-//!    With `leadership_check`, a leader makes sure that it still leads. With `damage`, a replica whose records are
-//!    damaged lets another one lead, and mends them. `deletion` waits until the followers have deleted records.
+//! 3. [`machine`] decides on the high watermark and the in-sync set of a leader, `leading` has the lock around it. With
+//!    `leadership_check`, a leader makes sure that it still leads. With `damage`, a replica whose records are damaged
+//!    lets another one lead, and repairs them. `deletion` waits until the followers have deleted records.
 //! 4. [`manager_actor`] applies the metadata to the replicas; `starting` starts their actors, and `configs` changes
 //!    their settings. `places` chooses their log directories, `home` decides what happens if one is missing,
 //!    [`reports`] what the controller must know of them, and `directories` creates and removes the partitions' own.
@@ -22,7 +22,7 @@
 //! 6. [`writers`] are the threads of each log directory. [`disk_health`] has the replicas of a disk that hangs step
 //!    aside.
 //!
-//! # The life of a replica
+//! # The lifecycle of a replica
 //!
 //! ```text
 //!          image assigns it to this node              first message that needs it
@@ -57,17 +57,17 @@ pub mod append;
 mod collecting;
 pub mod writers;
 
-// Disks that do not answer.
+// Disks that do not respond.
 pub mod disk_health;
 
-// The replica among the others of its partition.
+// A replica's dealings with the other replicas of its partition.
 pub mod damage;
 mod deletion;
 mod leadership_check;
 mod leading;
 pub mod machine;
 
-// The effects of the metadata.
+// Applying the metadata.
 mod configs;
 mod directories;
 mod home;
@@ -83,7 +83,7 @@ mod cleaner;
 pub mod cleaner_actor;
 mod compaction;
 
-// Moves to other log directories, and the limit for all copies.
+// Moves to other log directories, and the throttle for all replica copying.
 pub mod future_log;
 pub mod mover_actor;
 pub mod throttle;

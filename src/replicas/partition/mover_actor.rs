@@ -37,14 +37,14 @@ use vltava_protocol::error::{Error, ErrorCode};
 use vltava_protocol::types::{Millis, TopicPartition, Uuid};
 use vltava_runtime::supervision::{DeathWatch, Port, Stop};
 
-/// The time before a failed move is repeated.
+/// The backoff before a failed move is retried.
 const BACKOFF: Duration = Duration::from_secs(10);
-/// The longest sleep for the rate: a cancelled move ends after that.
+/// The longest sleep for the throttle: a cancelled move ends after that.
 const SLEEP_MAX_MS: Millis = 500;
 /// The time before a report that the controller has not stored is repeated.
 const REPORT_AGAIN: Duration = Duration::from_secs(1);
 
-/// The parts of the mover.
+/// The dependencies of the mover.
 #[derive(Clone)]
 pub struct MoverSpec {
     /// The node's configuration, dynamic values included.
@@ -53,9 +53,9 @@ pub struct MoverSpec {
     pub logs: Arc<LogManager>,
     /// The node's replicas.
     pub table: Arc<PartitionTable>,
-    /// The time.
+    /// The clock.
     pub clock: Clock,
-    /// Has the controller store the log directory of a replica.
+    /// Asks the controller to store the log directory of a replica.
     pub placed: Port<Announce>,
 }
 
@@ -179,9 +179,9 @@ impl Mover {
 struct Copying {
     spec: MoverSpec,
     turns: Arc<Semaphore>,
-    /// The turns for the part after the controller's answer, which must not wait behind long copies.
+    /// The permits for the last phase, after the controller's response, which must not wait behind long copies.
     last_turns: Arc<Semaphore>,
-    /// Taken while the directory of a copy is created, before the move has its turn.
+    /// Held while the directory of a copy is created, before the move gets its permit.
     making: Arc<Semaphore>,
     throttle: Arc<Mutex<Throttle>>,
     moving: Arc<Move>,
@@ -191,14 +191,14 @@ impl Copying {
     async fn run(self) {
         let name = &self.moving.replica.name;
         if self.moving.replica.log_dir() == self.moving.to {
-            // A cancelled move may be about to complete. After this message it has, or never will.
+            // A cancelled move may be about to complete. Once this message is handled, it has completed or never will.
             let _ = self.moving.replica.with_log(|_| ()).await;
             if self.moving.replica.log_dir() == self.moving.to {
                 return self.spec.table.end_move(&self.moving);
             }
         }
         if !self.moving.resumed {
-            // It may wait long for its turn. The next start finds the copy, without records, and continues the move. An
+            // The move may wait long for its permit. The next start finds the empty copy, and continues the move. An
             // error is ignored: the first attempt meets it again, and handles it. One copy is created at a time:
             // thousands may begin at once, and would keep all other work from the disk.
             let _permit = self.making.acquire().await;
@@ -219,25 +219,25 @@ impl Copying {
                 Ok(false) => return self.called_off().await,
                 // The copy has replaced the log already.
                 Err(error) if self.moving.replica.log_dir() == self.moving.to => {
-                    tracing::warn!(partition = %name, %error, "the replica has moved, and is opened again");
+                    tracing::warn!(partition = %name, %error, "the replica has moved, but its log failed: reopening it");
                     return self.done(old);
                 }
                 // Its topic was deleted meanwhile.
                 Err(_) if self.is_over() => return self.called_off().await,
                 Err(error) if self.moving.replica.is_offline() => {
-                    tracing::error!(partition = %name, %error, "the log has failed, and does not move");
+                    tracing::error!(partition = %name, %error, "cannot move the replica: its log has failed");
                     // The copy stays, because it may be the only one left, and the next start finds it. It is removed
                     // when a new replica takes the place of this one, whose log may differ from it.
                     self.moving.until_cancelled().await;
                     return self.called_off().await;
                 }
                 Err(error) if self.is_hopeless(&error) => {
-                    tracing::error!(partition = %name, %error, "the replica does not move");
+                    tracing::error!(partition = %name, %error, "cannot move the replica");
                     return self.called_off().await;
                 }
                 Err(error) => {
                     tracing::warn!(partition = %name, %error, "moving the replica failed; trying again");
-                    // It may fail for long. The manager reports the old directory meanwhile.
+                    // The move may keep failing for a long time. The manager reports the old directory meanwhile.
                     self.moving.set_announced(false);
                     tokio::time::sleep(BACKOFF).await;
                 }
@@ -267,7 +267,7 @@ impl Copying {
     async fn attempt(&self, turn: SemaphorePermit<'_>) -> Result<bool, Error> {
         let Some((source, copy)) = self.open_copy().await? else { return Ok(true) };
         let Some(mut copy) = self.catch_up(&source, copy).await? else { return Ok(false) };
-        // Others copy while this one waits for the controller, and many share one request.
+        // Release the permit: other moves copy while this one waits for the controller, and many share one request.
         drop(turn);
         self.announce().await?;
         let _turn = self.last_turns.acquire().await;
@@ -359,8 +359,9 @@ impl Copying {
         is_stored
     }
 
-    /// Has damaged records repaired that the copy has met: perhaps nobody else reads them, and the replica would never
-    /// move. Reports nothing if they cannot be mended: a leader would resign after each attempt.
+    /// Reports damaged records that the move has met, so that they are repaired: perhaps nobody else reads them, and
+    /// the replica would never move. Reports nothing if they cannot be repaired: a leader would resign after each
+    /// attempt.
     async fn report_damage(&self, error: &Error, truncations: u64) {
         let replica = &self.moving.replica;
         if error.code() == ErrorCode::CorruptMessage
@@ -386,7 +387,7 @@ impl Copying {
         self.spec.config.load().replica_alter_log_dirs_io_max_bytes_per_second()
     }
 
-    /// Sleeps if the rate asks for it. True if more than one sleep is needed.
+    /// Sleeps if the throttle requires it. True if more than one sleep is needed.
     async fn waits(&self) -> bool {
         let wait_ms = self.throttle.lock().wait_ms(self.rate(), self.spec.clock.monotonic());
         if wait_ms > 0 {
@@ -445,7 +446,7 @@ async fn remove(logs: Arc<LogManager>, path: PathBuf) {
     match aside(move || logs.remove_dir(&path)).await {
         Err(Error::Io(error)) if error.kind() == std::io::ErrorKind::NotFound => {}
         Err(error) => {
-            tracing::warn!(path = shown, %error, "the directory of a moved replica stays")
+            tracing::warn!(path = shown, %error, "cannot remove the leftover directory of a replica move")
         }
         Ok(()) => {}
     }

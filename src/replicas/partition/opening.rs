@@ -10,7 +10,7 @@ use tokio::sync::{OwnedSemaphorePermit, Semaphore, SemaphorePermit};
 #[derive(Debug)]
 pub(super) struct Opening {
     dirs: Vec<Arc<Semaphore>>,
-    /// Permits of each directory.
+    /// The number of permits for each directory.
     each: Mutex<usize>,
     /// Taken while a new partition's directory is created that no request needs yet.
     making: Semaphore,

@@ -163,7 +163,7 @@ mod tests {
     }
 
     #[test]
-    fn of_two_the_metadata_choose_and_the_other_is_a_stray() {
+    fn of_two_directories_the_metadata_picks_one_and_the_other_is_a_stray() {
         let name = TopicPartition::new("t", 0);
         for wanted in 0..2 {
             let mut places = Places::new(2);
@@ -184,7 +184,7 @@ mod tests {
     }
 
     #[test]
-    fn a_second_copy_is_of_no_use() {
+    fn a_second_unfinished_copy_is_discarded() {
         let name = TopicPartition::new("t", 0);
         let mut places = Places::new(2);
         let twice = (0..2).map(|at| discovered(at, Directory::Future(name.clone())));

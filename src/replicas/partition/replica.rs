@@ -67,15 +67,17 @@ pub struct Replica {
     pub(super) damage: Mutex<Option<Damage>>,
     /// See [`Replica::may_be_elected`].
     pub(super) may_be_elected: AtomicBool,
-    /// Whether enough others are in sync that it may stay away while its damaged segments are written anew.
+    /// Whether enough other replicas are in sync for this one to stay out of the in-sync set while its damaged segments
+    /// are repaired.
     pub(super) may_repair: AtomicBool,
     /// See [`Replica::may_recopy`].
     pub(super) may_recopy: AtomicBool,
-    /// Whether the log has failed in a way that only a copy of another replica's log can mend.
+    /// Whether the log has failed so that only a copy of another replica's log can restore it.
     is_log_unusable: AtomicBool,
     /// Whether the node has started without the log, which may have had records.
     is_homeless: AtomicBool,
-    /// How many wait for the next fetches of followers ([`Replica::still_leads`], [`Replica::until_deleted`]).
+    /// The number of callers that wait for the next fetches of followers ([`Replica::still_leads`],
+    /// [`Replica::until_deleted`]).
     pub(super) leadership_checks: AtomicUsize,
 }
 
@@ -211,8 +213,8 @@ impl Replica {
         self.view.waiters().changed();
     }
 
-    /// Whether the published metadata has the partition: `look` is asked until it has. Between the creation of a
-    /// replica and the publication of its image, no permission and no transaction can refer to the topic.
+    /// Whether the published metadata has the partition: `look` is called until it returns true. Between the creation
+    /// of a replica and the publication of its image, no permission and no transaction can refer to the topic.
     pub fn is_published(&self, look: impl FnOnce() -> bool) -> bool {
         if self.is_published.load(Ordering::Relaxed) {
             return true;
@@ -262,10 +264,11 @@ impl Replica {
         self.view.leadership() == (false, epoch)
     }
 
-    /// The owner of the log according to the metadata.
+    /// The log's topic id, leader epoch and replication according to the metadata.
     pub fn owner(&self) -> Owner {
         let (leads, epoch) = self.view.leadership();
-        // The log notes this epoch. A mirror's source may use the same number, and hide where two replicas part.
+        // The log records this epoch. A mirror's source may use the same number, which would hide where two replicas
+        // diverge.
         let leader_epoch = (leads && !self.settings().is_mirrored).then_some(epoch);
         Owner { topic_id: Some(self.id.topic_id), leader_epoch, is_alone: self.is_alone() }
     }
@@ -305,7 +308,7 @@ impl Replica {
         from_any_replica: bool,
     ) -> Result<LeaderEpoch, ErrorCode> {
         let (leads, epoch) = self.view.leadership();
-        // The epoch is checked first: a client with older or newer metadata gets that error, whoever leads.
+        // The epoch is checked first: a client with older or newer metadata gets that error, whichever node leads.
         self.compare_epochs(believed, epoch)?;
         if leads || from_any_replica { Ok(epoch) } else { Err(ErrorCode::NotLeaderOrFollower) }
     }

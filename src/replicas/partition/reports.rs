@@ -34,7 +34,7 @@ impl Message for Placed {
 pub struct Announce {
     /// The report.
     pub placed: Placed,
-    /// Answered when the controller has committed the directory, behind all earlier reports. Dropped if it refuses, or
+    /// Answered when the controller has committed the directory, after all earlier reports. Dropped if it refuses, or
     /// if a report of another directory takes the place of this one.
     pub stored: oneshot::Sender<()>,
 }
@@ -81,7 +81,7 @@ impl PartitionManager {
     }
 
     /// The directory to report for an offline replica. `LOST` says that there was a log, and later starts wait for it.
-    /// But it may never have been made, and then the replica must go on when its disks are back.
+    /// But the log may never have been created, and then the replica must resume when its disks are back.
     fn lost_in(&self, replica: &Replica) -> Uuid {
         let (logs, at) = (&self.spec.logs, replica.log_dir());
         if self.unknown.contains(&replica.id) {
@@ -101,9 +101,10 @@ impl PartitionManager {
         let is_for_good =
             replica.is_log_unusable() || replica.is_homeless() && !self.misses_directories();
         let counts_as_working = is_reserved(&named) || self.working_dir(named).is_some();
-        // All disks work, and one of them is another than before.
+        // All disks work, and one of them has been replaced.
         let is_known_now = is_for_good && is_unknown_directory(named);
-        // The first report takes it out of the in-sync set, perhaps into the eligible one. It is not replaced there.
+        // The first report takes the replica out of the in-sync set, perhaps into the eligible leader set. It cannot be
+        // replaced while it is there.
         is_for_good && registration.is_eligible_beside_leader(me)
             || named != DIRECTORY_LOST
                 && (counts_as_working || is_known_now || replica.is_log_unusable())

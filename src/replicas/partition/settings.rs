@@ -41,8 +41,8 @@ impl ReplicaSettings {
         Self { config, log, replication, is_mirrored: false, mirrored_ends: None }
     }
 
-    /// The same with the master key that the topic had, if its setting is missing now; or with plain records, if
-    /// the setting was deleted by name.
+    /// These settings with the master key that the topic had, if its setting is missing now; or without encryption, if
+    /// the setting was explicitly deleted.
     pub(super) fn or_encrypted_with(self, former: Option<&str>) -> Self {
         if former.is_none() || self.log.encryption_key.is_some() || self.log.encryption_off {
             return self;
@@ -53,10 +53,10 @@ impl ReplicaSettings {
         Self { log: Arc::new(log), ..self }
     }
 
-    /// The same for the topic `topic`: internal ones are never tiered.
+    /// These settings, adjusted for the topic `topic`: internal topics are never tiered.
     pub(super) fn for_topic(self, topic: &str) -> Self {
         let log = match topic {
-            // Segments leave the disk because of these records. A power failure must not take them back.
+            // Local segments are deleted because of these records, so a power failure must not lose them.
             REMOTE_LOG_TOPIC => {
                 LogSettings { tier: None, flush_messages: 1, ..(*self.log).clone() }
             }
@@ -145,7 +145,7 @@ impl TopicSettings {
 }
 
 const LZ4_LEVEL: &str = "compression.lz4.level";
-/// The default of that key.
+/// The default of the lz4 level setting.
 const LZ4_LEVEL_DEFAULT: &str = "9";
 /// One warning is enough, however many topics have a level.
 static LZ4_WARNING: Once = Once::new();
@@ -159,7 +159,7 @@ fn ignored_lz4_level(overrides: &BTreeMap<String, String>) -> Option<&String> {
 /// How many times `max.message.bytes` a compressed batch may unpack to. A higher ratio saves a producer little, and
 /// would allow decompression bombs.
 const BATCH_RATIO_MAX: usize = 64;
-/// The same for one record, which every consumer must hold in memory.
+/// How many times `max.message.bytes` one record may unpack to; every consumer must hold it in memory.
 const RECORD_RATIO_MAX: usize = 8;
 
 fn times(bytes: i32, ratio: usize) -> usize {
@@ -181,7 +181,7 @@ fn target(compression: Compression) -> records::Target {
 fn log_settings(config: &LogConfig, broker: &Config) -> LogSettings {
     let unsigned = |value: i32| u32::try_from(value).unwrap_or(0);
     let (local_retention_ms, local_retention_bytes) = config.local_retention();
-    // A broker's default may make a tiered topic compacted. Its copies stay readable.
+    // A broker's default may make a tiered topic compacted. Its remote segments stay readable.
     let is_copying = !config.remote.copy_disable && !config.compact;
     let tier = TierSettings { is_copying, local_retention_ms, local_retention_bytes };
     LogSettings {

@@ -20,7 +20,7 @@ impl PartitionManager {
     /// Starts the actors of these replicas, and enters them in the table.
     pub(super) fn start_replicas(&mut self, replicas: Vec<Arc<Replica>>) {
         let Some(supervisor) = self.watch.supervisor() else { return };
-        // All replicas share them, because there are many.
+        // All replicas share these callbacks, because there are many replicas.
         let (open, closed) = (self.open(), self.closed());
         for replica in &replicas {
             let (ticket, name) =
@@ -63,7 +63,7 @@ impl PartitionManager {
                 Some(left) => {
                     let resume = Resume { replica: replica.clone(), to, left };
                     if self.spec.mover.try_send(resume).is_err() {
-                        tracing::warn!(partition = %replica.name, "an unfinished move is given up");
+                        tracing::warn!(partition = %replica.name, "abandoning an unfinished replica move");
                         over.push(path);
                     }
                 }
@@ -73,7 +73,7 @@ impl PartitionManager {
         self.remove_dirs(over);
     }
 
-    /// The way in which partitions open their logs.
+    /// The callback with which partitions open their logs.
     fn open(&self) -> OpenLog {
         let logs = self.spec.logs.clone();
         Arc::new(move |replica, now| {
@@ -83,7 +83,7 @@ impl PartitionManager {
             };
             let mut log = match open(view.clone(), settings.clone()) {
                 Err(Error::Api(error)) if error.code == ErrorCode::InconsistentTopicId => {
-                    // It belongs to a deleted topic of the same name.
+                    // The directory belongs to a deleted topic of the same name.
                     set_aside(&logs, replica.log_dir(), &replica.name);
                     open(view, settings)?
                 }
@@ -96,7 +96,7 @@ impl PartitionManager {
         })
     }
 
-    /// The way in which partitions report the offsets of a closed log.
+    /// The callback with which partitions report the offsets of a closed log.
     fn closed(&self) -> LogClosed {
         let logs = self.spec.logs.clone();
         Arc::new(move |replica, log| match log.gap() {

@@ -162,7 +162,7 @@ impl PartitionTable {
     pub fn take_offline(&self, has_failed: impl Fn(usize) -> bool) {
         for replica in self.replicas.load().by_id.values() {
             if !replica.is_offline() && has_failed(replica.log_dir()) {
-                tracing::error!(partition = %replica.name, "the replica is offline with its directory");
+                tracing::error!(partition = %replica.name, "the replica is offline because its log directory has failed");
                 replica.set_offline();
             }
         }

@@ -96,7 +96,7 @@ pub async fn running() -> (Arc<Replica>, actix::Addr<Supervisor>) {
     running_on(MemoryFiles::new(), replica_of(0)).await
 }
 
-/// The same for a given replica on given files.
+/// Like `running`, for a given replica on given files.
 pub(super) async fn running_on(
     files: MemoryFiles,
     replica: Arc<Replica>,

@@ -180,7 +180,7 @@ fn segments_compacted_before_a_move_are_refused_after_it() {
 }
 
 #[test]
-fn too_much_at_the_end_goes_on_copying_and_a_cancelled_move_stays() {
+fn a_large_final_lag_continues_the_copy_and_a_cancelled_move_does_not_complete() {
     let fixture = Fixture::new(MemoryFiles::new());
     let mut log = fixture.open();
     write(&mut log, 12_000, 0);
@@ -196,7 +196,7 @@ fn too_much_at_the_end_goes_on_copying_and_a_cancelled_move_stays() {
 }
 
 #[test]
-fn a_copy_that_was_left_goes_on_if_it_is_like_its_log() {
+fn a_leftover_copy_is_resumed_if_it_matches_its_log() {
     for alike in [true, false] {
         let files = MemoryFiles::new();
         let fixture = Fixture::new(files.clone());
@@ -225,7 +225,7 @@ fn a_copy_that_was_left_goes_on_if_it_is_like_its_log() {
 }
 
 #[test]
-fn a_copy_of_records_that_are_gone_begins_anew() {
+fn a_copy_with_truncated_records_starts_over() {
     let fixture = Fixture::new(MemoryFiles::new());
     let mut log = fixture.open();
     write(&mut log, 300, 0);
@@ -243,7 +243,7 @@ fn a_copy_of_records_that_are_gone_begins_anew() {
 }
 
 #[test]
-fn a_copy_that_is_tried_again_is_not_written_again() {
+fn a_retried_copy_is_not_rewritten() {
     let fixture = Fixture::new(MemoryFiles::new());
     let mut log = fixture.open();
     write(&mut log, 3_000, 0);
@@ -404,7 +404,7 @@ async fn overwrite(replica: &Replica, from: usize) {
 }
 
 #[test]
-fn a_log_on_its_way_is_not_compacted() {
+fn a_moving_log_is_not_compacted() {
     System::new().block_on(async {
         let config = Config::combined([
             ("log.dirs", "/one,/two"),

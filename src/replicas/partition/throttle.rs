@@ -9,7 +9,7 @@ use vltava_protocol::types::Millis;
 pub struct Throttle {
     /// The debt in thousandths of a byte: a rate in bytes per second pays a whole number of these in each ms.
     owed: i64,
-    /// The time of that debt.
+    /// The time at which `owed` was computed.
     since: Millis,
 }
 
@@ -41,7 +41,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_rate_is_kept_and_none_costs_nothing() {
+    fn a_rate_is_enforced_and_no_limit_means_no_wait() {
         let mut throttle = Throttle::default();
         throttle.spend(1_000_000, i64::MAX, 0);
         assert_eq!(throttle.wait_ms(100, 0), 0);

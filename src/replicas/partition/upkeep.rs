@@ -12,7 +12,7 @@ use vltava_protocol::types::Millis;
 /// How often closed segments are synced.
 const SEALED_INTERVAL_MS: Millis = 5_000;
 
-/// How often the master keys are looked at, if there are any.
+/// How often the master keys are checked for changes, if there are any.
 const MASTER_KEYS_INTERVAL_MS: Millis = 1_000;
 
 /// A kind of regular work.
@@ -32,7 +32,7 @@ pub(super) enum Task {
     StartOffsets,
     /// Write the checkpoint of high watermarks.
     HighWatermarks,
-    /// Look whether the master keys have changed.
+    /// Check whether the master keys have changed.
     MasterKeys,
     /// In full log directories: delete all that may be deleted, and remove the files at once. Not on the schedule.
     Room,
@@ -50,7 +50,7 @@ impl Task {
         Self::MasterKeys,
     ];
 
-    /// The words for the node's status.
+    /// The task's name in the node's status.
     pub(super) const fn name(self) -> &'static str {
         match self {
             Self::Retention => "retention",
@@ -132,7 +132,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn each_at_its_interval_and_not_while_a_node_starts() {
+    fn tasks_run_at_their_intervals_and_not_during_startup() {
         let config = Config::combined([("log.retention.check.interval.ms", "100000")]);
         let mut schedule = Schedule::new(&config, 0);
         let mut done: BTreeMap<Task, Vec<Millis>> = BTreeMap::new();

@@ -42,16 +42,16 @@ use vltava_protocol::types::{Millis, TopicIdPartition};
 use vltava_runtime::supervision::{DeathWatch, Stop};
 use vltava_runtime::together::together;
 
-/// How long a round waits for one partition.
-const PATIENCE: Duration = Duration::from_secs(30);
+/// The timeout for one partition in a round.
+const TIME_LIMIT: Duration = Duration::from_secs(30);
 /// The longest sleep, so that a clock that was set forward is noticed.
 const SLEEP_MAX_MS: Millis = 60_000;
 /// How often a full log directory gets a round.
 const ROOM_EVERY: Duration = Duration::from_secs(1);
-/// After this many partitions, other tasks on the thread may run.
+/// A round yields to other tasks on the thread after this many partitions.
 const TURN: usize = 256;
 
-/// The parts of the upkeep.
+/// The dependencies of the upkeep actor.
 #[derive(Clone)]
 pub struct UpkeepSpec {
     /// The node's configuration, dynamic values included.
@@ -60,9 +60,9 @@ pub struct UpkeepSpec {
     pub logs: Arc<LogManager>,
     /// The node's replicas.
     pub table: Arc<PartitionTable>,
-    /// The time.
+    /// The clock.
     pub clock: Clock,
-    /// Counts.
+    /// The metrics.
     pub metrics: Arc<Metrics>,
 }
 
@@ -83,7 +83,7 @@ pub struct Upkeep {
 }
 
 impl Upkeep {
-    /// An upkeep whose schedule begins now.
+    /// An upkeep actor whose schedule begins now.
     pub fn new(spec: UpkeepSpec, watch: DeathWatch) -> Self {
         let schedule = Schedule::new(&spec.config.load(), spec.clock.monotonic());
         Self {
@@ -159,7 +159,7 @@ impl Upkeep {
         for log_dir in 0..self.spec.logs.dirs().len() {
             self.in_background(log_dir, move |logs| {
                 logs.write_checkpoint(log_dir, name);
-                // If no log is compacted, deleted logs leave this file only here.
+                // If no log is compacted, this is the only place that removes deleted logs from this file.
                 logs.write_checkpoint(log_dir, CLEANER_OFFSETS);
             });
         }
@@ -202,7 +202,7 @@ impl Upkeep {
         }));
     }
 
-    /// Removes those that are still there after `file.delete.delay.ms`.
+    /// Removes the directories of deleted partitions that are still there after `file.delete.delay.ms`.
     fn remove_marked(&mut self, log_dir: usize, found: BTreeSet<PathBuf>) {
         self.marked.retain(|(at, path), _| *at != log_dir || found.contains(path));
         let now = self.spec.clock.now();
@@ -258,21 +258,21 @@ impl Round {
                 continue;
             }
             let (round, own) = (self.clone(), replica.clone());
-            // It runs to its end even if the round does not wait: the log hands out each file for removal once.
+            // This runs to its end even if the round stops waiting: the log hands out each file for removal only once.
             let keeping = replica.device().unless_stuck(async move {
                 let kept = actix_rt::spawn(async move { round.keep(&own).await }).await;
                 kept.unwrap_or(Err(ErrorCode::UnknownServerError))
             });
-            match tokio::time::timeout(PATIENCE, keeping).await {
-                // A disk that is stuck has said so.
+            match tokio::time::timeout(TIME_LIMIT, keeping).await {
+                // A stuck disk has already been reported.
                 Ok(Ok(Ok(())) | Err(_)) => {}
-                // These rounds come each second, and a log that does not open has said so.
+                // These rounds run every second, and a log that does not open has already been reported.
                 Ok(Ok(Err(_))) if self.full.contains(&replica.log_dir()) => {}
                 Ok(Ok(Err(code))) => {
-                    tracing::warn!(partition = %replica.name, %code, "the log is not kept in order");
+                    tracing::warn!(partition = %replica.name, %code, "log maintenance failed");
                 }
                 Err(_) => {
-                    tracing::warn!(partition = %replica.name, "the partition does not answer; going on without it");
+                    tracing::warn!(partition = %replica.name, "the partition does not respond: skipping its maintenance");
                 }
             }
         }
@@ -316,10 +316,10 @@ impl Round {
         let turn = replica.with_log(move |log| take_turn(log, &tasks, needs_room, now)).await?;
         match turn.retained {
             Ok(retained) => self.spec.metrics.logs.deleted(retained.segments, retained.bytes),
-            // The log directory has said so.
+            // The full log directory has already been reported.
             Err(error) if needs_room && error.is_disk_full() => {}
             Err(error) => {
-                tracing::error!(partition = %replica.name, %error, "retention fails");
+                tracing::error!(partition = %replica.name, %error, "cannot apply retention");
             }
         }
         if let Some(due) = turn.next_removal {
@@ -336,7 +336,7 @@ impl Round {
             let done =
                 vltava_runtime::blocking::spawn_blocking(move || task.and_then(|task| task.run()));
             if let Ok(Err(error)) = done.await {
-                tracing::warn!(partition = %replica.name, %error, "the data keys are kept in order later");
+                tracing::warn!(partition = %replica.name, %error, "cannot update the log's data keys; will retry");
             }
         }
         match turn.flush {
@@ -374,7 +374,7 @@ async fn flush(
             replica.with_log(move |log| log.flushed(&task, now)).await
         }
         Ok((Err(error), _)) if error.is_shortage() => {
-            tracing::warn!(partition = %replica.name, %error, "the next round syncs the log");
+            tracing::warn!(partition = %replica.name, %error, "cannot sync the log; retrying in the next round");
             Ok(())
         }
         // The kernel may have dropped the data that it could not write: the log is opened again.
@@ -386,8 +386,8 @@ async fn flush(
     }
 }
 
-/// Has the segments of a diskless log learn their real sizes, if retention wants them. After a start that reads them
-/// all, which must not hold up the partition's thread.
+/// Computes the real sizes of a diskless log's segments, if retention needs them. After a start that reads them all,
+/// which must not hold up the partition's thread.
 async fn measure_segments(replica: &Replica) -> Result<(), ErrorCode> {
     let settings = replica.settings().log.clone();
     if settings.retention_bytes < 0
@@ -408,7 +408,7 @@ async fn measure_segments(replica: &Replica) -> Result<(), ErrorCode> {
 fn take_turn(log: &mut Log, tasks: &BTreeSet<Task>, needs_room: bool, now: Millis) -> Turn {
     if needs_room && log.log_start_offset() == log.log_end_offset() {
         // All records are deleted, but the active segment is only removed when another one follows. After an error the
-        // earlier ones go, which makes room for the next attempt.
+        // earlier ones are deleted, which frees space for the next attempt.
         drop(log.roll(None, now));
     }
     let retained = match needs_room || tasks.contains(&Task::Retention) {
@@ -426,7 +426,7 @@ fn take_turn(log: &mut Log, tasks: &BTreeSet<Task>, needs_room: bool, now: Milli
     let flush = if tasks.contains(&Task::Flush) && log.is_flush_due(now) {
         log.prepare_flush(log.log_end_offset())
     } else if tasks.contains(&Task::Sealed) || log.view().is_tiered() {
-        // A copied segment leaves the disk only when it is synced.
+        // An uploaded segment is deleted locally only when it is synced.
         log.prepare_flush_sealed()
     } else {
         Ok(None)

@@ -13,7 +13,7 @@ use vltava_runtime::supervision::Host;
 pub struct Writers(Arc<[Vec<ArbiterHandle>]>);
 
 impl Writers {
-    /// Each list has at least one thread.
+    /// Takes the threads of each log directory; each list must have at least one.
     pub fn new(by_log_dir: Vec<Vec<ArbiterHandle>>) -> Self {
         Self(by_log_dir.into())
     }
@@ -23,7 +23,7 @@ impl Writers {
         Self::new(vec![vec![thread]])
     }
 
-    /// The place of a replica's actor.
+    /// The thread that hosts a replica's actor.
     pub(super) fn host(&self, replica: &Replica) -> Host {
         let threads = &self.0[replica.log_dir() % self.0.len()];
         let thread = threads[replica.thread(threads.len())].clone();

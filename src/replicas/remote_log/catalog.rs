@@ -1,20 +1,20 @@
-//! The copies that one partition of `__remote_log_metadata` tells of. Pure.
+//! The remote segments that one partition of `__remote_log_metadata` describes. Pure.
 //!
-//! It has those of all partitions that belong there, not only of this broker's replicas: a replica that comes later
-//! needs no second reading. Deleted copies leave nothing behind.
+//! It has those of all topic partitions that map to it, not only of this broker's replicas: a replica that is added
+//! later needs no second read. Deleted segments leave nothing behind.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
-use super::copies::Copies;
-use super::copy::{CopyState, SegmentCopy};
+use super::copies::RemoteSegments;
+use super::copy::{RemoteSegment, RemoteSegmentState};
 use vltava_client::partitioner::partition_of;
 use vltava_protocol::types::{Offset, PartitionId, TopicIdPartition};
 use vltava_protocol::wire::stored::remote_log::{
     RemoteLogRecord, RemoteLogSegmentMetadataRecord, TopicIdPartitionEntry,
 };
 
-/// Kafka's number for a partition whose copies are all deleted.
+/// Kafka's number for a partition whose remote segments are all deleted.
 const PARTITION_DELETED: i8 = 2;
 
 /// The partition of `__remote_log_metadata`, out of `partitions`, with the records about the partition `id`.
@@ -27,14 +27,14 @@ pub(super) fn metadata_partition(id: &TopicIdPartition, partitions: u32) -> Part
     partition_of(&hash.to_be_bytes(), partitions) as PartitionId
 }
 
-/// The state that the records of one partition lead to.
+/// The state that results from the records of one metadata partition.
 #[derive(Clone, Debug, Default)]
 pub struct Catalog {
     /// The offset of the next record.
     pub next_offset: Offset,
-    /// The offset up to which it must be read before it is used; none until the leader has told.
+    /// The offset up to which it must be read before it is used; none until the leader has reported it.
     pub needed_offset: Option<Offset>,
-    partitions: BTreeMap<TopicIdPartition, Arc<Copies>>,
+    partitions: BTreeMap<TopicIdPartition, Arc<RemoteSegments>>,
 }
 
 impl Catalog {
@@ -43,17 +43,17 @@ impl Catalog {
         self.needed_offset.is_some_and(|needed| self.next_offset >= needed)
     }
 
-    /// The copies of a partition; none if it has none.
-    pub fn get(&self, id: &TopicIdPartition) -> Option<&Arc<Copies>> {
+    /// The remote segments of a partition; none if it has none.
+    pub fn get(&self, id: &TopicIdPartition) -> Option<&Arc<RemoteSegments>> {
         self.partitions.get(id)
     }
 
-    /// The copies of all partitions that have any.
-    pub fn iter(&self) -> impl Iterator<Item = &Arc<Copies>> {
+    /// The remote segments of all partitions that have any.
+    pub fn iter(&self) -> impl Iterator<Item = &Arc<RemoteSegments>> {
         self.partitions.values()
     }
 
-    /// Applies the record at `offset`, unless it was applied before. One that makes no sense changes nothing.
+    /// Applies the record at `offset`, unless it was applied before. An invalid record changes nothing.
     pub fn apply(&mut self, offset: Offset, record: &RemoteLogRecord) {
         if offset < self.next_offset {
             return;
@@ -61,13 +61,13 @@ impl Catalog {
         self.next_offset = offset + 1;
         match record {
             RemoteLogRecord::RemoteLogSegmentMetadata(record) => {
-                if record.remote_log_segment_state == CopyState::Started as i8 {
+                if record.remote_log_segment_state == RemoteSegmentState::Started as i8 {
                     self.restore(record);
                 }
             }
             RemoteLogRecord::RemoteLogSegmentMetadataUpdate(update) => {
                 let id = id_of(&update.remote_log_segment_id.topic_id_partition);
-                let state = CopyState::from_code(update.remote_log_segment_state);
+                let state = RemoteSegmentState::from_code(update.remote_log_segment_state);
                 let Some((copies, state)) = self.partitions.get_mut(&id).zip(state) else { return };
                 Arc::make_mut(copies).update(update.remote_log_segment_id.id, state, |copy| {
                     copy.changed_at = update.event_timestamp_ms;
@@ -82,18 +82,20 @@ impl Catalog {
                     self.partitions.remove(&id_of(&deleted.topic_id_partition));
                 }
             }
-            // It names no partition, and nobody writes it to the topic.
+            // This record type names no partition, and is never written to the topic.
             RemoteLogRecord::RemoteLogSegmentMetadataSnapshot(_) => {}
         }
     }
 
-    /// Adds a copy in whichever state its record has.
+    /// Adds a remote segment in whichever state its record has.
     pub fn restore(&mut self, record: &RemoteLogSegmentMetadataRecord) {
-        let Some(copy) = SegmentCopy::of(record) else { return };
+        let Some(copy) = RemoteSegment::of(record) else { return };
         let entry = &record.remote_log_segment_id.topic_id_partition;
         let id = id_of(entry);
-        let copies =
-            self.partitions.entry(id).or_insert_with(|| Arc::new(Copies::new(&entry.name, id)));
+        let copies = self
+            .partitions
+            .entry(id)
+            .or_insert_with(|| Arc::new(RemoteSegments::new(&entry.name, id)));
         Arc::make_mut(copies).insert(copy);
     }
 }

@@ -1,30 +1,30 @@
-//! The copies of one partition, and the ways to find them. Pure.
+//! The remote segments of one partition, and the ways to find them. Pure.
 //!
-//! Copies may overlap, because the segments of two leaders end at different offsets. So offsets are compared, never
-//! files.
+//! Remote segments may overlap, because the segments of two leaders end at different offsets. So offsets are compared,
+//! never files.
 
 use std::collections::VecDeque;
 use std::ops::Range;
 use std::sync::Arc;
 
-use super::copy::{CopyState, SegmentCopy};
+use super::copy::{RemoteSegment, RemoteSegmentState};
 use vltava_log::epochs::{EpochEntry, Epochs};
 use vltava_objects::archive::SegmentKey;
 use vltava_protocol::types::{LeaderEpoch, Offset, TopicIdPartition, Uuid};
 
-/// The copies of one partition, in every state but the last.
+/// The remote segments of one partition, except for those that are fully deleted.
 #[derive(Clone, Debug)]
-pub struct Copies {
+pub struct RemoteSegments {
     topic: Arc<str>,
     id: TopicIdPartition,
-    /// By their first offsets. New ones come at the back, and old ones go at the front.
-    all: VecDeque<SegmentCopy>,
-    /// No copy ends further than this behind its first offset. It bounds a search.
+    /// Sorted by first offset. New segments are added at the back, and old ones removed at the front.
+    all: VecDeque<RemoteSegment>,
+    /// The largest offset span of any remote segment. It bounds a search.
     span_max: Offset,
 }
 
-impl Copies {
-    /// A partition without copies.
+impl RemoteSegments {
+    /// A partition without remote segments.
     pub fn new(topic: &str, id: TopicIdPartition) -> Self {
         Self { topic: topic.into(), id, all: VecDeque::new(), span_max: 0 }
     }
@@ -34,13 +34,13 @@ impl Copies {
         (&self.topic, self.id)
     }
 
-    /// All copies, by their first offsets.
-    pub fn iter(&self) -> impl ExactSizeIterator<Item = &SegmentCopy> {
+    /// All remote segments, by their first offsets.
+    pub fn iter(&self) -> impl ExactSizeIterator<Item = &RemoteSegment> {
         self.all.iter()
     }
 
-    /// The copy with this id.
-    pub fn get(&self, id: Uuid) -> Option<&SegmentCopy> {
+    /// The remote segment with this id.
+    pub fn get(&self, id: Uuid) -> Option<&RemoteSegment> {
         self.all.get(self.position(id)?)
     }
 
@@ -50,8 +50,8 @@ impl Copies {
         (0..len.div_ceil(2)).flat_map(|at| [len - 1 - at, at]).find(|at| self.all[*at].id == id)
     }
 
-    /// Adds a copy, unless it is known.
-    pub fn insert(&mut self, copy: SegmentCopy) {
+    /// Adds a remote segment, unless it is known.
+    pub fn insert(&mut self, copy: RemoteSegment) {
         let at = self.all.partition_point(|known| known.start_offset <= copy.start_offset);
         let before = self.all.range(..at).rev();
         let mut alike = before.take_while(|known| known.start_offset == copy.start_offset);
@@ -61,17 +61,17 @@ impl Copies {
         }
     }
 
-    /// Gives a copy another state, if it may have it, and calls `change` with it.
+    /// Moves a remote segment to another state, if that transition is valid, and calls `change` with it.
     pub(super) fn update(
         &mut self,
         id: Uuid,
-        state: CopyState,
-        change: impl FnOnce(&mut SegmentCopy),
+        state: RemoteSegmentState,
+        change: impl FnOnce(&mut RemoteSegment),
     ) {
         let Some(at) = self.position(id).filter(|at| self.all[*at].state.may_become(state)) else {
             return;
         };
-        if state == CopyState::Gone {
+        if state == RemoteSegmentState::Gone {
             self.all.remove(at);
         } else {
             self.all[at].state = state;
@@ -79,8 +79,8 @@ impl Copies {
         }
     }
 
-    /// The name of a copy in the store.
-    pub fn key(&self, copy: &SegmentCopy) -> SegmentKey {
+    /// The name of a remote segment in the store.
+    pub fn key(&self, copy: &RemoteSegment) -> SegmentKey {
         SegmentKey {
             topic: self.topic.to_string(),
             topic_id: self.id.topic_id,
@@ -91,24 +91,25 @@ impl Copies {
         }
     }
 
-    /// The finished copies that end at `offset` or later, by their first offsets.
-    fn reaching(&self, offset: Offset) -> impl Iterator<Item = &SegmentCopy> {
+    /// The finished remote segments that end at `offset` or later, by their first offsets.
+    fn reaching(&self, offset: Offset) -> impl Iterator<Item = &RemoteSegment> {
         let lowest = offset.saturating_sub(self.span_max);
         let first = self.all.partition_point(|copy| copy.start_offset < lowest);
-        let reaches = move |copy: &&SegmentCopy| {
-            copy.state == CopyState::Finished && copy.end_offset >= offset
+        let reaches = move |copy: &&RemoteSegment| {
+            copy.state == RemoteSegmentState::Finished && copy.end_offset >= offset
         };
         self.all.range(first..).filter(reaches)
     }
 
-    /// The finished copies with a record at `offset`, of whichever leader.
-    fn around(&self, offset: Offset) -> impl Iterator<Item = &SegmentCopy> {
+    /// The finished remote segments with a record at `offset`, of whichever leader.
+    fn around(&self, offset: Offset) -> impl Iterator<Item = &RemoteSegment> {
         self.reaching(offset).take_while(move |copy| copy.start_offset <= offset)
     }
 
-    /// The finished copy that has `offset` in this leader epoch; of several, the one that has most of the epoch.
-    pub fn find(&self, offset: Offset, epoch: LeaderEpoch) -> Option<&SegmentCopy> {
-        let reach = |copy: &SegmentCopy| {
+    /// The finished remote segment that has `offset` in this leader epoch; of several, the one that has most of the
+    /// epoch.
+    pub fn find(&self, offset: Offset, epoch: LeaderEpoch) -> Option<&RemoteSegment> {
+        let reach = |copy: &RemoteSegment| {
             let run = copy.runs().find(|(own, offsets)| *own == epoch && offsets.contains(&offset));
             run.map(|(_, offsets)| (offsets.end, copy.last_epoch()))
         };
@@ -116,27 +117,27 @@ impl Copies {
         found.max_by_key(|(reach, _)| *reach).map(|(_, copy)| copy)
     }
 
-    /// The finished copy behind which a follower begins, if it wants the leader's records from `at` on. The record
-    /// before has the leader epoch `epoch_before`. The epoch of `at` ends at `epoch_end` in the leader's log.
+    /// The finished remote segment after which a follower begins, if it wants the leader's records from `at` on. The
+    /// record before has the leader epoch `epoch_before`. The epoch of `at` ends at `epoch_end` in the leader's log.
     ///
-    /// After an unclean election a copy may go on with records that the leader lacks. A follower that begins behind it
-    /// is cut, and must begin again. A copy that ends right before `at` has no such records, so it comes first. Of the
-    /// others, one in which that epoch ends elsewhere comes last.
+    /// After an unclean election a remote segment may continue with records that the leader lacks. A follower that
+    /// begins after it is truncated, and must begin again. A segment that ends right before `at` has no such records,
+    /// so it is preferred. Of the others, one in which that epoch ends elsewhere comes last.
     pub(crate) fn for_follower(
         &self,
         at: EpochEntry,
         epoch_before: LeaderEpoch,
         epoch_end: Option<Offset>,
-    ) -> Option<&SegmentCopy> {
+    ) -> Option<&RemoteSegment> {
         let last = at.start_offset - 1;
-        let ends_there = |copy: &&SegmentCopy| {
+        let ends_there = |copy: &&RemoteSegment| {
             copy.end_offset == last
                 && copy.runs().last().is_some_and(|(epoch, _)| epoch == epoch_before)
         };
-        let may_agree = |copy: &&SegmentCopy| {
+        let may_agree = |copy: &&RemoteSegment| {
             epoch_before == at.epoch || copy.epochs().any(|entry| entry == at)
         };
-        let fits = |copy: &&SegmentCopy| {
+        let fits = |copy: &&RemoteSegment| {
             let run = copy.runs().find(|(epoch, _)| *epoch == at.epoch);
             run.zip(epoch_end).is_some_and(|((_, offsets), end)| {
                 let is_last_run = offsets.end > copy.end_offset;
@@ -155,9 +156,9 @@ impl Copies {
             .or(furthest)
     }
 
-    /// The finished copy with the record at `offset` of a log with these epochs. Of several, one that has no other
-    /// records behind it is preferred, and then the one that reaches furthest.
-    pub fn at(&self, offset: Offset, epochs: &Epochs) -> Option<&SegmentCopy> {
+    /// The finished remote segment with the record at `offset` of a log with these epochs. Of several, one without
+    /// diverging records after that offset is preferred, and then the one that reaches furthest.
+    pub fn at(&self, offset: Offset, epochs: &Epochs) -> Option<&RemoteSegment> {
         let found = self.around(offset).map(|copy| (copy.agrees_until(offset, epochs), copy));
         let agreeing = found.filter(|(until, _)| *until > offset);
         agreeing
@@ -165,13 +166,13 @@ impl Copies {
             .map(|(_, copy)| copy)
     }
 
-    /// The copies that have the records of a log from `from` on, in order, each with the offsets that it stands for.
-    /// Offsets that no copy has are left out.
+    /// The remote segments that have the records of a log from `from` on, in order, each with the offsets that it
+    /// stands for. Offsets that no remote segment has are left out.
     pub fn chain<'a>(
         &'a self,
         from: Offset,
         epochs: &'a Epochs,
-    ) -> impl Iterator<Item = (&'a SegmentCopy, Range<Offset>)> {
+    ) -> impl Iterator<Item = (&'a RemoteSegment, Range<Offset>)> {
         let mut next = from;
         std::iter::from_fn(move || {
             let start = self.first_copied(next, epochs)?;
@@ -181,7 +182,7 @@ impl Copies {
         })
     }
 
-    /// The first offset from `from` on whose record a copy has.
+    /// The first offset from `from` on whose record a remote segment has.
     fn first_copied(&self, from: Offset, epochs: &Epochs) -> Option<Offset> {
         let mut first: Option<Offset> = None;
         for copy in self.reaching(from) {
@@ -195,13 +196,13 @@ impl Copies {
         first
     }
 
-    /// The offset up to which copies have every record of a log from `offsets.start` on. The log ends at
-    /// `offsets.end`. A copy that goes on with records that the log lacks does not count: its aborted transactions and
-    /// its producers are those of another history.
+    /// The offset up to which remote segments have every record of a log from `offsets.start` on. The log ends at
+    /// `offsets.end`. A remote segment that goes on with records that the log lacks does not count: its aborted
+    /// transactions and its producers are those of another history.
     pub fn copied_until(&self, offsets: Range<Offset>, epochs: &Epochs) -> Offset {
         let mut until = offsets.start;
         loop {
-            let is_whole = |copy: &&SegmentCopy| {
+            let is_whole = |copy: &&RemoteSegment| {
                 copy.end_offset < offsets.end && copy.agrees_until(until, epochs) > copy.end_offset
             };
             match self.around(until).filter(is_whole).map(|copy| copy.end_offset).max() {
@@ -211,18 +212,18 @@ impl Copies {
         }
     }
 
-    /// Whether a copy lies further on within `offsets`. Leaders copy in order, so a log that is copied only up to
-    /// `offsets.start` then waits in vain.
+    /// Whether a remote segment begins later within `offsets`. Leaders upload in order, so the hole after
+    /// `offsets.start` will then never be filled.
     pub fn skips(&self, offsets: Range<Offset>, epochs: &Epochs) -> bool {
         self.chain(offsets.start, epochs)
             .take_while(|(copy, _)| copy.end_offset < offsets.end)
             .any(|(copy, _)| copy.start_offset > offsets.start)
     }
 
-    /// The copy that most likely has the record before `offset` of a log that has lost its older epochs. The record at
-    /// `offset` has the leader epoch `epoch`.
-    pub fn before(&self, offset: Offset, epoch: LeaderEpoch) -> Option<&SegmentCopy> {
-        let likelihood = |copy: &SegmentCopy| {
+    /// The remote segment that most likely has the record before `offset` of a log that has lost its older epochs. The
+    /// record at `offset` has the leader epoch `epoch`.
+    pub fn before(&self, offset: Offset, epoch: LeaderEpoch) -> Option<&RemoteSegment> {
+        let likelihood = |copy: &RemoteSegment| {
             let (own, _) = copy.runs().find(|(_, offsets)| offsets.contains(&(offset - 1)))?;
             let goes_on =
                 copy.runs().any(|(next, offsets)| next == epoch && offsets.contains(&offset));
@@ -232,7 +233,7 @@ impl Copies {
         found.max_by_key(|(likelihood, _)| *likelihood).map(|(_, copy)| copy)
     }
 
-    /// The epochs of the records before `first`, back to `log_start` or to the first offset that no copy has.
+    /// The epochs of the records before `first`, back to `log_start` or to the first offset that no remote segment has.
     pub fn epochs_before(&self, mut first: EpochEntry, log_start: Offset) -> Epochs {
         let mut newest_first = Vec::new();
         while first.start_offset > log_start

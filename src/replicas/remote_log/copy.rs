@@ -1,7 +1,7 @@
-//! One copy of a segment, and the records that tell of it. Pure.
+//! One remote segment, and the metadata records that describe it. Pure.
 //!
-//! A broker may know a million copies, so the usual one, with one leader epoch and no custom metadata, has no memory
-//! beside its own.
+//! A broker may know a million remote segments, so the usual one, with one leader epoch and no custom metadata, needs
+//! no heap allocation.
 
 use std::ops::Range;
 use std::sync::Arc;
@@ -15,20 +15,20 @@ use vltava_protocol::wire::stored::remote_log::{
     SegmentLeaderEpochEntry, TopicIdPartitionEntry,
 };
 
-/// The states of a copy, with Kafka's numbers.
+/// The states of a remote segment, with Kafka's numbers.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum CopyState {
+pub enum RemoteSegmentState {
     /// Its objects are being written, or that has failed.
     Started = 0,
-    /// It is whole.
+    /// The upload is complete.
     Finished = 1,
     /// Its objects are being deleted.
     Deleting = 2,
-    /// They are deleted.
+    /// Its objects are deleted.
     Gone = 3,
 }
 
-impl CopyState {
+impl RemoteSegmentState {
     pub(super) fn from_code(code: i8) -> Option<Self> {
         [Self::Started, Self::Finished, Self::Deleting, Self::Gone]
             .into_iter()
@@ -46,7 +46,7 @@ impl CopyState {
     }
 }
 
-/// The parts that few copies have.
+/// The fields that few remote segments have.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 struct Rare {
     /// Empty for one epoch that begins with the segment.
@@ -54,10 +54,10 @@ struct Rare {
     custom_metadata: Option<Bytes>,
 }
 
-/// The copy of a segment.
+/// A segment in remote storage.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct SegmentCopy {
-    /// Its id, which no other attempt to copy the segment has.
+pub struct RemoteSegment {
+    /// Its id, which no other attempt to upload the segment has.
     pub id: Uuid,
     /// The offset in the segment's name.
     pub start_offset: Offset,
@@ -72,14 +72,14 @@ pub struct SegmentCopy {
     /// Whether no transaction was aborted in it.
     pub txn_index_empty: bool,
     /// Its state.
-    pub state: CopyState,
+    pub state: RemoteSegmentState,
     first_epoch: LeaderEpoch,
     rare: Option<Arc<Rare>>,
 }
 
-impl SegmentCopy {
-    /// A started copy of the records at `offsets`, which have these epochs. None if Kafka would not accept it: a broker
-    /// of Kafka stops reading the topic at such a record.
+impl RemoteSegment {
+    /// A remote segment in the state `Started`, with the records at `offsets`, which have these epochs. None if Kafka
+    /// would not accept it: a Kafka broker stops reading the topic at such a record.
     pub fn new(id: Uuid, offsets: Range<Offset>, epochs: Vec<EpochEntry>) -> Option<Self> {
         let first = *epochs.first().filter(|_| offsets.start >= 0 && !offsets.is_empty())?;
         let is_usual = epochs.len() == 1 && first.start_offset == offsets.start;
@@ -91,13 +91,13 @@ impl SegmentCopy {
             changed_at: 0,
             size: 0,
             txn_index_empty: true,
-            state: CopyState::Started,
+            state: RemoteSegmentState::Started,
             first_epoch: first.epoch,
             rare: (!is_usual).then(|| Arc::new(Rare { epochs, custom_metadata: None })),
         })
     }
 
-    /// The copy of a record; none if the record makes no sense.
+    /// The remote segment that a record describes; none if the record is invalid.
     pub(super) fn of(record: &RemoteLogSegmentMetadataRecord) -> Option<Self> {
         let entries = record.segment_leader_epochs.iter();
         let mut epochs: Vec<_> = entries
@@ -110,19 +110,19 @@ impl SegmentCopy {
             changed_at: record.event_timestamp_ms,
             size: u32::try_from(record.segment_size_in_bytes).ok()?,
             txn_index_empty: record.txn_index_empty,
-            state: CopyState::from_code(record.remote_log_segment_state)?,
+            state: RemoteSegmentState::from_code(record.remote_log_segment_state)?,
             ..Self::new(record.remote_log_segment_id.id, offsets, epochs)?
         };
         copy.set_custom_metadata(record.custom_metadata.as_deref());
         Some(copy)
     }
 
-    /// The note that the store has made about it.
+    /// The custom metadata that the store has returned for it.
     pub fn custom_metadata(&self) -> Option<&Bytes> {
         self.rare.as_ref()?.custom_metadata.as_ref()
     }
 
-    /// Sets that note. It is copied, so that it keeps no larger buffer alive.
+    /// Sets the custom metadata. The bytes are copied, so that they keep no larger buffer alive.
     pub fn set_custom_metadata(&mut self, note: Option<&[u8]>) {
         if note.is_some() || self.rare.is_some() {
             let rare = Arc::make_mut(self.rare.get_or_insert_default());
@@ -181,7 +181,7 @@ impl SegmentCopy {
         RemoteLogSegmentIdEntry { topic_id_partition, id: self.id, ..Default::default() }
     }
 
-    /// The record with all of it. Only that of a started copy may be written to the topic.
+    /// The metadata record that describes it fully. Only that of a started segment may be written to the topic.
     pub fn record(
         &self,
         (topic, id): (&str, TopicIdPartition),
@@ -208,15 +208,18 @@ impl SegmentCopy {
         }
     }
 
-    /// The record that gives it a later state.
+    /// The metadata record that moves it to a later state.
     pub fn update(
         &self,
         (topic, id): (&str, TopicIdPartition),
-        state: CopyState,
+        state: RemoteSegmentState,
         broker_id: NodeId,
         now: Millis,
     ) -> RemoteLogSegmentMetadataUpdateRecord {
-        assert!(state != CopyState::Started, "a broker of Kafka would stop reading the topic");
+        assert!(
+            state != RemoteSegmentState::Started,
+            "an update to the state Started would make a Kafka broker stop reading the topic"
+        );
         RemoteLogSegmentMetadataUpdateRecord {
             remote_log_segment_id: self.segment_id(topic, id),
             broker_id,

@@ -20,21 +20,21 @@ fn epochs(entries: &[(LeaderEpoch, Offset)]) -> Epochs {
     epochs
 }
 
-fn started(name: u8, offsets: Range<Offset>, entries: &[(LeaderEpoch, Offset)]) -> SegmentCopy {
+fn started(name: u8, offsets: Range<Offset>, entries: &[(LeaderEpoch, Offset)]) -> RemoteSegment {
     let entries = entries.iter().map(|&(epoch, start_offset)| EpochEntry { epoch, start_offset });
-    SegmentCopy::new(Uuid::from_bytes([name; 16]), offsets, entries.collect()).expect("a copy")
+    RemoteSegment::new(Uuid::from_bytes([name; 16]), offsets, entries.collect()).expect("a copy")
 }
 
-fn finished(all: impl IntoIterator<Item = SegmentCopy>) -> Copies {
-    let mut copies = Copies::new("t", id(0));
+fn finished(all: impl IntoIterator<Item = RemoteSegment>) -> RemoteSegments {
+    let mut copies = RemoteSegments::new("t", id(0));
     for mut copy in all {
-        copy.state = CopyState::Finished;
+        copy.state = RemoteSegmentState::Finished;
         copies.insert(copy);
     }
     copies
 }
 
-fn name(copy: Option<&SegmentCopy>) -> Option<u8> {
+fn name(copy: Option<&RemoteSegment>) -> Option<u8> {
     copy.map(|copy| copy.id.as_bytes()[0])
 }
 
@@ -45,20 +45,20 @@ fn partitions_of_the_topic_are_those_of_kafka() {
 }
 
 #[test]
-fn the_usual_copy_is_small() {
-    assert!(size_of::<SegmentCopy>() <= 72, "{}", size_of::<SegmentCopy>());
+fn the_usual_remote_segment_is_small() {
+    assert!(size_of::<RemoteSegment>() <= 72, "{}", size_of::<RemoteSegment>());
 }
 
 #[test]
-fn a_copy_that_kafka_would_die_of_cannot_be_made() {
+fn a_remote_segment_that_kafka_would_reject_cannot_be_created() {
     let one = vec![EpochEntry { epoch: 0, start_offset: 0 }];
-    assert!(SegmentCopy::new(Uuid::ZERO, 0..5, Vec::new()).is_none());
-    assert!(SegmentCopy::new(Uuid::ZERO, 5..5, one.clone()).is_none());
-    assert!(SegmentCopy::new(Uuid::ZERO, -1..5, one).is_none());
+    assert!(RemoteSegment::new(Uuid::ZERO, 0..5, Vec::new()).is_none());
+    assert!(RemoteSegment::new(Uuid::ZERO, 5..5, one.clone()).is_none());
+    assert!(RemoteSegment::new(Uuid::ZERO, -1..5, one).is_none());
 }
 
 #[test]
-fn records_lead_through_the_states_in_order_only() {
+fn state_updates_apply_only_in_order() {
     let (mut catalog, mut copy) = (Catalog::default(), started(1, 0..10, &[(0, 0), (2, 4)]));
     let begin = RemoteLogRecord::RemoteLogSegmentMetadata(copy.record(("t", id(0)), 1));
     copy.set_custom_metadata(Some(b"note"));
@@ -69,22 +69,25 @@ fn records_lead_through_the_states_in_order_only() {
         catalog.apply(catalog.next_offset, record);
         catalog.get(&id(0)).map(|copies| copies.get(copy.id).expect("it is the only one").clone())
     };
-    assert_eq!(apply(&update(CopyState::Finished)), None, "it was never started");
-    assert_eq!(apply(&begin).map(|copy| copy.state), Some(CopyState::Started));
-    assert_eq!(apply(&update(CopyState::Gone)).map(|copy| copy.state), Some(CopyState::Started));
-    let whole = apply(&update(CopyState::Finished)).expect("it is there");
+    assert_eq!(apply(&update(RemoteSegmentState::Finished)), None, "it was never started");
+    assert_eq!(apply(&begin).map(|copy| copy.state), Some(RemoteSegmentState::Started));
+    assert_eq!(
+        apply(&update(RemoteSegmentState::Gone)).map(|copy| copy.state),
+        Some(RemoteSegmentState::Started)
+    );
+    let whole = apply(&update(RemoteSegmentState::Finished)).expect("it is there");
     assert_eq!((whole.custom_metadata(), whole.epochs().count()), (copy.custom_metadata(), 2));
     assert_eq!(apply(&begin), Some(whole), "a repeated record has arrived late");
-    apply(&update(CopyState::Deleting));
-    let late = apply(&update(CopyState::Finished));
-    assert_eq!(late.map(|copy| copy.state), Some(CopyState::Deleting));
-    assert_eq!(apply(&update(CopyState::Gone)), None);
+    apply(&update(RemoteSegmentState::Deleting));
+    let late = apply(&update(RemoteSegmentState::Finished));
+    assert_eq!(late.map(|copy| copy.state), Some(RemoteSegmentState::Deleting));
+    assert_eq!(apply(&update(RemoteSegmentState::Gone)), None);
     catalog.apply(1, &begin);
     assert!(catalog.get(&id(0)).is_none(), "a record was applied twice");
 }
 
 #[test]
-fn only_finished_copies_are_found() {
+fn only_finished_remote_segments_are_found() {
     let (mut copies, log) = (finished([started(1, 0..10, &[(0, 0)])]), epochs(&[(0, 0)]));
     copies.insert(started(2, 10..20, &[(0, 10)]));
     assert_eq!([9, 10].map(|offset| name(copies.find(offset, 0))), [Some(1), None]);
@@ -93,7 +96,7 @@ fn only_finished_copies_are_found() {
 }
 
 #[test]
-fn overlapping_copies_of_two_leaders_form_one_chain() {
+fn overlapping_remote_segments_of_two_leaders_form_one_chain() {
     let copies = finished([
         started(1, 0..10, &[(0, 0)]),
         started(2, 10..20, &[(0, 10)]),
@@ -109,7 +112,7 @@ fn overlapping_copies_of_two_leaders_form_one_chain() {
 }
 
 #[test]
-fn after_an_unclean_election_a_copy_counts_as_far_as_it_agrees() {
+fn after_an_unclean_election_a_remote_segment_counts_as_far_as_it_agrees() {
     let former = [started(1, 0..100, &[(0, 0), (1, 50)]), started(2, 100..200, &[(1, 100)])];
     let (copies, log) = (finished(former.clone()), epochs(&[(0, 0), (2, 40)]));
     assert_eq!(
@@ -123,25 +126,25 @@ fn after_an_unclean_election_a_copy_counts_as_far_as_it_agrees() {
 }
 
 #[test]
-fn a_follower_does_not_begin_behind_records_that_its_leader_lacks() {
-    // The leader of epoch 2 had the records of epoch 1 only up to 80, and has copied its own segments.
+fn a_follower_does_not_begin_after_records_that_its_leader_lacks() {
+    // The leader of epoch 2 had the records of epoch 1 only up to 80, and has uploaded its own segments.
     let copies = finished([
         started(1, 0..100, &[(1, 0)]),
         started(2, 0..50, &[(1, 0)]),
         started(3, 50..80, &[(1, 50)]),
     ]);
-    let chosen = |copies: &Copies, epoch, start_offset| {
+    let chosen = |copies: &RemoteSegments, epoch, start_offset| {
         name(copies.for_follower(EpochEntry { epoch, start_offset }, 1, None))
     };
     assert_eq!([chosen(&copies, 1, 50), chosen(&copies, 2, 80)], [Some(2), Some(3)]);
-    // No copy ends where the leader's segments do.
+    // No remote segment ends where the leader's segments do.
     let copies = finished([started(1, 0..70, &[(1, 0)]), started(2, 70..120, &[(1, 70), (2, 80)])]);
     assert_eq!([chosen(&copies, 1, 50), chosen(&copies, 2, 80)], [Some(1), Some(2)]);
 }
 
 #[test]
-fn a_follower_begins_behind_a_copy_whose_epoch_ends_as_in_its_leader() {
-    // No copy ends at 50, where the leader's local log begins.
+fn a_follower_begins_after_a_remote_segment_whose_epoch_ends_as_in_its_leader() {
+    // No remote segment ends at 50, where the leader's local log begins.
     let copies = finished([
         started(1, 0..100, &[(1, 0)]),
         started(2, 0..90, &[(1, 0), (2, 60)]),
@@ -154,7 +157,7 @@ fn a_follower_begins_behind_a_copy_whose_epoch_ends_as_in_its_leader() {
 }
 
 #[test]
-fn the_copy_before_a_log_without_older_epochs_is_of_its_history() {
+fn the_remote_segment_before_a_log_without_older_epochs_shares_its_history() {
     let copies = finished([
         started(1, 0..100, &[(0, 0), (1, 50)]),
         started(2, 0..80, &[(0, 0)]),
@@ -167,7 +170,7 @@ fn the_copy_before_a_log_without_older_epochs_is_of_its_history() {
 }
 
 #[test]
-fn the_records_of_copies_tell_the_epochs_that_a_log_has_lost() {
+fn remote_log_metadata_restores_the_epochs_that_a_log_has_lost() {
     let copies = finished([
         started(1, 0..10, &[(0, 0)]),
         started(2, 10..20, &[(0, 10), (1, 15)]),
@@ -182,7 +185,7 @@ fn the_records_of_copies_tell_the_epochs_that_a_log_has_lost() {
 #[test]
 fn a_follower_whose_epochs_begin_elsewhere_sees_that_it_is_skipped() {
     let copies = finished([started(1, 0..20, &[(0, 0), (1, 10)]), started(2, 20..30, &[(1, 20)])]);
-    // Compaction had taken the first records of epoch 1 when it fetched them.
+    // Compaction had removed the first records of epoch 1 when the follower fetched them.
     let log = epochs(&[(0, 0), (1, 12)]);
     assert_eq!(copies.copied_until(0..35, &log), 0);
     assert!(copies.skips(0..35, &log) && !copies.skips(0..25, &log));

@@ -1,6 +1,6 @@
 //! The tiered storage of a node, as all its parts share it: the store, and the remote log metadata that was read.
 //!
-//! Any thread may look copies up, without a message. Only the reader in `tiering` changes the catalogs.
+//! Any thread may look up remote segments, without a message. Only the reader in `tiering` changes the catalogs.
 
 use std::collections::BTreeMap;
 use std::fmt;
@@ -11,7 +11,7 @@ use parking_lot::{Mutex, RwLock};
 use tokio::sync::watch;
 
 use super::catalog::{Catalog, metadata_partition};
-use super::copies::Copies;
+use super::copies::RemoteSegments;
 use crate::diskless::Diskless;
 use vltava_config::Config;
 use vltava_metrics::Metrics;
@@ -21,23 +21,23 @@ use vltava_protocol::types::{Offset, PartitionId, TopicIdPartition};
 
 /// The tiered storage of a node.
 pub struct Tier {
-    /// The store with the copies.
+    /// The store with the remote segments.
     pub storage: Archive,
     /// The shared objects of diskless topics, in the same store.
     pub diskless: Arc<Diskless>,
     /// The node's configuration, dynamic values included.
     pub config: Arc<ArcSwap<Config>>,
-    /// The time.
+    /// The clock.
     pub clock: Clock,
-    /// Counts.
+    /// The metrics.
     pub metrics: Arc<Metrics>,
     /// The number of partitions of `__remote_log_metadata`.
     partitions: u32,
-    /// Those of them that this broker reads.
+    /// The catalogs of the metadata partitions that this broker reads.
     catalogs: RwLock<BTreeMap<PartitionId, Catalog>>,
     changed: watch::Sender<()>,
-    /// A sentence for each kind of trouble that there is.
-    troubles: Mutex<BTreeMap<&'static str, String>>,
+    /// A description of each kind of current problem.
+    problems: Mutex<BTreeMap<&'static str, String>>,
 }
 
 impl fmt::Debug for Tier {
@@ -66,7 +66,7 @@ impl Tier {
             partitions: partitions.max(1),
             catalogs: RwLock::default(),
             changed: watch::Sender::new(()),
-            troubles: Mutex::default(),
+            problems: Mutex::default(),
         }
     }
 
@@ -75,11 +75,11 @@ impl Tier {
         metadata_partition(id, self.partitions)
     }
 
-    /// The copies of a partition; none while its metadata is not read to the end.
-    pub fn copies(&self, id: &TopicIdPartition) -> Option<Arc<Copies>> {
+    /// The remote segments of a partition; none while its metadata is not read to the end.
+    pub fn copies(&self, id: &TopicIdPartition) -> Option<Arc<RemoteSegments>> {
         let catalogs = self.catalogs.read();
         let catalog = catalogs.get(&self.catalog_of(id)).filter(|one| one.is_complete())?;
-        Some(catalog.get(id).cloned().unwrap_or_else(|| Arc::new(Copies::new("", *id))))
+        Some(catalog.get(id).cloned().unwrap_or_else(|| Arc::new(RemoteSegments::new("", *id))))
     }
 
     /// Calls `look` with a catalog; none if it is not being read.
@@ -109,18 +109,18 @@ impl Tier {
         while !is_read() && changed.changed().await.is_ok() {}
     }
 
-    /// The sentences about all that is wrong with it.
-    pub fn troubles(&self) -> Vec<String> {
-        let uploads = self.diskless.trouble();
-        self.troubles.lock().values().cloned().chain(uploads).chain(self.diskless.loss()).collect()
+    /// Descriptions of all current problems of tiered storage.
+    pub fn problems(&self) -> Vec<String> {
+        let uploads = self.diskless.problem();
+        self.problems.lock().values().cloned().chain(uploads).chain(self.diskless.loss()).collect()
     }
 
-    /// Sets the sentence about one kind of trouble; none if all is well.
-    pub fn set_trouble(&self, kind: &'static str, text: Option<String>) {
-        let mut troubles = self.troubles.lock();
+    /// Sets the description of one kind of problem; none clears it.
+    pub fn set_node_problem(&self, kind: &'static str, text: Option<String>) {
+        let mut problems = self.problems.lock();
         match text {
-            Some(text) => drop(troubles.insert(kind, text.replace('\n', " "))),
-            None => drop(troubles.remove(kind)),
+            Some(text) => drop(problems.insert(kind, text.replace('\n', " "))),
+            None => drop(problems.remove(kind)),
         }
     }
 }

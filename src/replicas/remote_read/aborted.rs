@@ -1,8 +1,8 @@
-//! Lists the aborted transactions among the batches of a copy, which `read_committed` consumers skip.
+//! Lists the aborted transactions among the batches of a remote segment, which `read_committed` consumers skip.
 //!
-//! A transaction is listed in the segment of its marker, which may be a later copy or a local segment. The search ends
-//! as in `log::txn_index`. Batches without transactions need no index at all. An index has no checksum, so the
-//! markers among the batches count for more than its entries.
+//! A transaction is listed in the segment of its marker, which may be a later remote segment or a local segment. The
+//! search ends as in `log::txn_index`. Batches without transactions need no index at all. An index has no checksum, so
+//! the markers among the batches take precedence over its entries.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -20,7 +20,7 @@ use vltava_protocol::wire::records::split;
 struct Wanted {
     from: Offset,
     to: Offset,
-    /// Whether all their transactions end among them.
+    /// Whether all their transactions end within these batches.
     are_ended: bool,
 }
 
@@ -44,7 +44,7 @@ impl Wanted {
     }
 }
 
-/// The entries of the indexes, put right by the markers in `batches`.
+/// The entries of the indexes, corrected by the markers in `batches`.
 fn corrected(listed: Vec<AbortedTxn>, batches: &[u8]) -> Vec<AbortedTxn> {
     let mut all: BTreeMap<Offset, AbortedTxn> =
         listed.into_iter().map(|entry| (entry.last_offset, entry)).collect();
@@ -88,7 +88,7 @@ impl Remote {
         Ok(corrected(self.listed(wanted, from).await?, batches))
     }
 
-    /// The same according to the indexes.
+    /// The aborted transactions among the `wanted` batches, according to the indexes.
     async fn listed(&self, wanted: Wanted, from: Offset) -> Result<Vec<AbortedTxn>, Error> {
         // All markers below this offset are known. The first batch may begin before the log does.
         let (mut aborted, mut next) = (Vec::new(), wanted.from.max(from));
@@ -128,13 +128,13 @@ impl Remote {
         Ok(aborted)
     }
 
-    /// The first copy from `from` on that may have aborted transactions, with the first offset that it stands for. If
-    /// there is none before the local segments, the offset behind the searched copies.
+    /// The first remote segment from `from` on that may have aborted transactions, with the first offset that it stands
+    /// for. If there is none before the local segments, the offset after the searched remote segments.
     fn next_with_aborted(&self, from: Offset) -> Result<Result<(Piece, Offset), Offset>, Error> {
         let local_start = self.view.local_start_offset();
         let (copies, epochs, mut next) = (self.copies()?, self.view.epochs(), from);
         for (copy, offsets) in copies.chain(from, &epochs) {
-            // Behind a missing copy nobody can tell whether a transaction was aborted.
+            // After a missing remote segment, it is unknown whether a transaction was aborted.
             if next >= local_start || offsets.start > next {
                 break;
             }
@@ -185,7 +185,7 @@ mod tests {
     }
 
     #[test]
-    fn only_open_transactions_need_later_copies() {
+    fn only_open_transactions_need_later_remote_segments() {
         let of = |from, to, are_ended| Some(Wanted { from, to, are_ended });
         assert_eq!(wanted(&[(-1, false), (-1, false)]), None);
         assert_eq!(wanted(&[(-1, false), (1, false), (1, true), (-1, false)]), of(11, 13, true));
@@ -194,7 +194,7 @@ mod tests {
     }
 
     #[test]
-    fn markers_put_a_damaged_index_right() {
+    fn markers_correct_a_damaged_index() {
         let batch = |offset: Offset, ends: Option<ControlType>| {
             let builder = BatchBuilder::new().base_offset(offset).producer(1, 0, NO_SEQUENCE);
             let mut builder = builder.transactional(true).control(ends.is_some());

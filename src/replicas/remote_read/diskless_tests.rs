@@ -16,26 +16,26 @@ use crate::partition::replica::Replica;
 use crate::partition::settings::ReplicaSettings;
 use crate::partition::table::PartitionTable;
 use crate::partition::testing::{config, elect, running};
-use crate::remote_log::{Copies, CopyState, SegmentCopy, Tier};
+use crate::remote_log::{RemoteSegment, RemoteSegmentState, RemoteSegments, Tier};
 use crate::remote_read::Remote;
 use vltava_config::{Config, LogConfig};
 use vltava_log::epochs::EpochEntry;
 use vltava_log::files::Files as _;
 use vltava_log::files::memory::MemoryFiles;
 use vltava_metrics::Metrics;
-use vltava_objects::archive::{Archive, NewCopy, Settings, Surroundings};
+use vltava_objects::archive::{Archive, Dependencies, SegmentUpload, Settings};
 use vltava_protocol::clock::Clock;
 use vltava_protocol::error::ErrorCode;
 use vltava_protocol::types::{NONE, Uuid};
 use vltava_protocol::wire::records::{BatchBuilder, BatchHeader, split};
 
-/// A broker that closes an object after each batch, and gives a request to the store up after `patience`.
-fn broker(memory: &Memory, patience: Duration) -> Arc<Diskless> {
-    tier(memory, patience).diskless
+/// A broker that closes an object after each batch, and times out a request to the store after `time_limit`.
+fn broker(memory: &Memory, time_limit: Duration) -> Arc<Diskless> {
+    tier(memory, time_limit).diskless
 }
 
 /// The tiered storage of such a broker.
-fn tier(memory: &Memory, patience: Duration) -> Tier {
+fn tier(memory: &Memory, time_limit: Duration) -> Tier {
     let keys = [
         ("chunk.size", "1000"),
         ("storage.root", "/nowhere"),
@@ -47,14 +47,14 @@ fn tier(memory: &Memory, patience: Duration) -> Tier {
     let keys = BTreeMap::from(keys.map(|(key, value)| (key.to_owned(), value.to_owned())));
     let class = "io.aiven.kafka.tieredstorage.RemoteStorageManager";
     let settings = Settings::parse(class, "rsm.config.", &keys).unwrap();
-    let surroundings = Surroundings {
+    let dependencies = Dependencies {
         files: Arc::new(MemoryFiles::new()),
         cache_dir: None,
         clock: Clock::manual(0),
-        store: Some(memory.hasty_store(patience)),
+        store: Some(memory.hasty_store(time_limit)),
     };
     let config = Config::combined([("log.dirs", "/data"), ("diskless.object.bytes", "1")]);
-    let storage = Archive::open(&settings, surroundings).unwrap();
+    let storage = Archive::open(&settings, dependencies).unwrap();
     let config = Arc::new(ArcSwap::from_pointee(config));
     Tier::new(storage, "cluster", 1, config, Clock::manual(0), Metrics::new())
 }
@@ -80,8 +80,8 @@ fn send(
 fn batches_keep_their_order_and_another_broker_reads_them() {
     actix_rt::System::new().block_on(async {
         let ((replica, _partition), memory) = (running().await, Memory::new(Clock::manual(0)));
-        let patience = Duration::from_secs(60);
-        let (writer, reader) = (broker(&memory, patience), broker(&memory, patience));
+        let time_limit = Duration::from_secs(60);
+        let (writer, reader) = (broker(&memory, time_limit), broker(&memory, time_limit));
         memory.set_faults(Faults { delay_max: Duration::from_millis(20), ..Faults::default() });
         let answers: Vec<_> = (0..12).map(|sequence| send(&writer, &replica, sequence)).collect();
         assert_eq!(writer.first_unsettled().number, 0);
@@ -118,11 +118,11 @@ fn a_failed_upload_leaves_no_gap_in_a_sequence() {
         };
         memory.set_faults(Faults { is_away: true, ..Faults::default() });
         assert_eq!(outcome(0).await, Err(ErrorCode::KafkaStorageError));
-        assert!(diskless.trouble().is_some_and(|said| said.contains("take no records")));
+        assert!(diskless.problem().is_some_and(|said| said.contains("cannot accept records")));
         memory.set_faults(Faults::default());
         assert_eq!(outcome(1).await, Err(ErrorCode::KafkaStorageError));
         assert_eq!((outcome(0).await, outcome(1).await), (Ok(0), Ok(1)));
-        assert_eq!(diskless.trouble(), None);
+        assert_eq!(diskless.problem(), None);
     });
 }
 
@@ -149,17 +149,17 @@ fn a_gap_in_a_sequence_lasts_until_another_node_has_led() {
     });
 }
 
-/// Adds a finished copy of the offsets 0 and 1, which has a record only at the first.
+/// Adds a finished remote segment of the offsets 0 and 1, which has a record only at the first.
 async fn copy_with_a_gap(tier: &Tier, replica: &Replica) {
     let (files, bytes) = (MemoryFiles::new(), batch(0).1);
     files.create_dir(Path::new("/logs")).unwrap();
     let log = files.create(Path::new("/logs/log")).unwrap();
     log.write_at(&bytes, 0).unwrap();
     let epochs = vec![EpochEntry { epoch: 0, start_offset: 0 }];
-    let mut copy = SegmentCopy::new(Uuid::from_bytes([9; 16]), 0..2, epochs).unwrap();
-    (copy.size, copy.state) = (u32::try_from(bytes.len()).unwrap(), CopyState::Finished);
-    let new = NewCopy {
-        key: Copies::new("t", replica.id).key(&copy),
+    let mut copy = RemoteSegment::new(Uuid::from_bytes([9; 16]), 0..2, epochs).unwrap();
+    (copy.size, copy.state) = (u32::try_from(bytes.len()).unwrap(), RemoteSegmentState::Finished);
+    let new = SegmentUpload {
+        key: RemoteSegments::new("t", replica.id).key(&copy),
         end_offset: 1,
         max_timestamp: 5,
         broker_id: 1,
@@ -182,7 +182,7 @@ async fn copy_with_a_gap(tier: &Tier, replica: &Replica) {
 }
 
 #[test]
-fn a_reader_gets_real_batches_behind_a_last_copy_that_ends_in_a_gap() {
+fn a_reader_gets_real_batches_after_a_last_remote_segment_that_ends_in_a_gap() {
     actix_rt::System::new().block_on(async {
         let ((replica, _partition), memory) = (running().await, Memory::new(Clock::manual(0)));
         let overrides = BTreeMap::from([("diskless.enable".to_owned(), "true".to_owned())]);

@@ -1,28 +1,28 @@
-//! Reads the records of a partition from its copies in remote storage: for consumers, for searches by time, for new
-//! replicas, and to repair damaged segments.
+//! Reads the records of a partition from its remote segments: for consumers, for searches by time, for new replicas,
+//! and to repair damaged segments.
 //!
 //! # In which order to read
 //!
-//! 1. [`Remote`] is one partition with its copies. It finds the copy for an offset, and turns failures into error
-//!    codes.
-//! 2. `records` finds and checks batches in a copy, `aborted` lists the aborted transactions among them, and `search`
-//!    finds a record by its time.
+//! 1. [`Remote`] is one partition with its remote segments. It finds the remote segment for an offset, and turns
+//!    failures into error codes.
+//! 2. `records` finds and checks batches in a remote segment, `aborted` lists the aborted transactions among them, and
+//!    `search` finds a record by its time.
 //! 3. [`readers`] has the reads of a whole node: it limits them, and keeps each until a request takes its result.
-//! 4. `mending` writes a damaged local segment anew from its copies.
+//! 4. `repairing` repairs a damaged local segment from remote segments.
 //!
 //! # What must stay true
 //!
 //! * No batch leaves this module unchecked (`log::copy`). Indexes only say where to look.
-//! * A copy is used only as far as its leader epochs are those of the log: after an unclean election it may have
-//!   records that the log has not.
-//! * `OFFSET_OUT_OF_RANGE` means that the records are gone, with all before them. A store that is away, a missing copy,
-//!   and metadata that is not read yet give errors after which clients try again at the same offset.
+//! * A remote segment is used only as far as its leader epochs are those of the log: after an unclean election it may
+//!   have records that the log has not.
+//! * `OFFSET_OUT_OF_RANGE` means that the records are gone, with all before them. An unavailable store, a missing
+//!   remote segment, and metadata that is not read yet give errors after which clients try again at the same offset.
 //! * Nothing waits on a thread that serves requests, and nothing asks the partition's actor but a repair.
 
 mod aborted;
-mod mending;
 pub mod readers;
 mod records;
+mod repairing;
 mod search;
 
 #[cfg(test)]
@@ -38,13 +38,13 @@ pub use search::first_since;
 
 use crate::partition::replica::Replica;
 use crate::partition::table::PartitionTable;
-use crate::remote_log::{Copies, SegmentCopy, Tier};
+use crate::remote_log::{RemoteSegment, RemoteSegments, Tier};
 use vltava_log::view::PartitionView;
 use vltava_objects::archive::{self, IndexKind, SegmentKey};
 use vltava_protocol::error::{ApiError, Error, ErrorCode};
 use vltava_protocol::types::Offset;
 
-/// One partition with its copies.
+/// One partition with its remote segments.
 #[derive(Clone)]
 pub struct Remote {
     tier: Arc<Tier>,
@@ -52,11 +52,11 @@ pub struct Remote {
     view: Arc<PartitionView>,
 }
 
-/// A copy, as far as it has the log's records.
+/// A remote segment, as far as it has the log's records.
 #[derive(Clone, Debug)]
 struct Piece {
     key: SegmentKey,
-    /// All offsets of the copy.
+    /// All offsets of the remote segment.
     offsets: Range<Offset>,
     /// From this offset on it may differ from the log.
     until: Offset,
@@ -65,19 +65,21 @@ struct Piece {
 }
 
 impl Piece {
-    fn new(copies: &Copies, copy: &SegmentCopy, until: Offset) -> Self {
+    fn new(copies: &RemoteSegments, copy: &RemoteSegment, until: Offset) -> Self {
         let offsets = copy.start_offset..copy.end_offset.saturating_add(1);
         Self { key: copies.key(copy), offsets, until, size: copy.size.into() }
     }
 
     fn damaged(&self, why: impl std::fmt::Display) -> Error {
         let SegmentKey { start_offset, id, .. } = &self.key;
-        Error::Corrupt(format!("the copy {id} from offset {start_offset} on is damaged: {why}"))
+        Error::Corrupt(format!(
+            "the remote segment {id} from offset {start_offset} on is damaged: {why}"
+        ))
     }
 }
 
 impl Remote {
-    /// The copies of `replica`, whose log is open. Error: this node has no remote storage.
+    /// The remote segments of `replica`, whose log is open. Error: this node has no remote storage.
     pub fn new(
         table: &PartitionTable,
         replica: &Arc<Replica>,
@@ -87,13 +89,13 @@ impl Remote {
         Ok(Self { tier, replica: replica.clone(), view: view.clone() })
     }
 
-    fn copies(&self) -> Result<Arc<Copies>, Error> {
+    fn copies(&self) -> Result<Arc<RemoteSegments>, Error> {
         self.tier.copies(&self.replica.id).ok_or_else(not_ready)
     }
 
-    /// The copy with the log's record at `offset`.
+    /// The remote segment with the log's record at `offset`.
     fn piece(&self, offset: Offset) -> Result<Piece, Error> {
-        // Before the epochs: they are complete once it is known.
+        // Read before the epochs: they are complete once the highest remote offset is known.
         let is_known = self.view.highest_remote_offset().is_some();
         let (copies, epochs) = (self.copies()?, self.view.epochs());
         match copies.at(offset, &epochs) {
@@ -103,19 +105,19 @@ impl Remote {
             None if !is_known => Err(not_ready()),
             None => {
                 let first = copies.chain(self.view.log_start_offset(), &epochs).next();
-                // At a hole among the copies, a consumer that resets would skip all later records, or read the earlier
-                // ones again and again.
+                // At a hole among the remote segments, a consumer that resets would skip all later records, or read the
+                // earlier ones again and again.
                 let code = match first.is_some_and(|(_, offsets)| offsets.start < offset) {
                     true => ErrorCode::KafkaStorageError,
                     false => ErrorCode::OffsetOutOfRange,
                 };
-                let text = format!("no copy in remote storage has the offset {offset}");
+                let text = format!("no remote segment has the offset {offset}");
                 Err(ApiError::new(code, text).into())
             }
         }
     }
 
-    /// An index of a copy; empty if it has none.
+    /// An index of a remote segment; empty if it has none.
     async fn index(&self, piece: &Piece, kind: IndexKind) -> Result<Bytes, Error> {
         let index = self.tier.storage.index(&piece.key, kind).await;
         Ok(index.map_err(store_error)?.unwrap_or_default())
@@ -123,7 +125,7 @@ impl Remote {
 
     /// The error code for a reader at `offset`. Logs the errors that need an operator.
     fn code_of(&self, offset: Offset, error: &Error) -> ErrorCode {
-        // Retention may have deleted the copy during the read.
+        // Retention may have deleted the remote segment during the read.
         if offset < self.view.log_start_offset() {
             return ErrorCode::OffsetOutOfRange;
         }
@@ -136,7 +138,7 @@ impl Remote {
 }
 
 fn not_ready() -> Error {
-    ApiError::new(ErrorCode::ReplicaNotAvailable, "the metadata of the copies is not read yet")
+    ApiError::new(ErrorCode::ReplicaNotAvailable, "the remote log metadata is not loaded yet")
         .into()
 }
 
@@ -156,9 +158,10 @@ async fn aside<T: Send + 'static>(
     done.unwrap_or_else(|_| Err(ErrorCode::UnknownServerError.into()))
 }
 
-/// The error for a reader that needs the copy with `offset`, although it reads other records.
+/// The error for a reader that needs the remote segment with `offset`, although it reads other records.
 fn missing_copy(offset: Offset) -> Error {
-    let text =
-        format!("the copy with the offset {offset} is missing, which may abort transactions");
+    let text = format!(
+        "the remote segment with offset {offset} is missing, and it may have markers of aborted transactions"
+    );
     ApiError::new(ErrorCode::KafkaStorageError, text).into()
 }

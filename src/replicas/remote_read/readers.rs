@@ -13,7 +13,7 @@ use parking_lot::Mutex;
 use tokio::sync::{Semaphore, watch};
 use tokio::time::{Instant, timeout};
 
-use super::mending::Repairs;
+use super::repairing::Repairs;
 use super::{Records, Remote};
 use crate::partition::throttle::Throttle;
 use crate::remote_log::Tier;
@@ -23,13 +23,13 @@ use vltava_protocol::types::{LeaderEpoch, Millis, Offset, TopicIdPartition};
 
 /// How long a result waits for a request.
 const KEPT: Duration = Duration::from_secs(5);
-/// The longest read, so that a store that never answers does not take all turns for ever.
+/// The timeout of a read, so that a store that never responds does not hold all permits for ever.
 const READ_MAX: Duration = Duration::from_secs(60);
 /// The limit for the results of all reads, in bytes.
 const RESERVED_BYTES_MAX: usize = 256 << 20;
 /// Each read counts as so many bytes at least, which limits their number.
 const RESERVED_BYTES_MIN: usize = 64 << 10;
-/// The pause of a reader that finds no room.
+/// The backoff of a reader that finds the limits reached.
 const FULL_MS: Millis = 20;
 
 /// The result of a read; none while it runs.
@@ -51,7 +51,7 @@ pub struct Order {
     pub from: Offset,
     /// The end of the records that the reader may see.
     pub up_to: Offset,
-    /// The limit for the batches behind the first.
+    /// The limit for the batches after the first.
     pub max_bytes: usize,
     /// Whether the reader needs the aborted transactions.
     pub read_committed: bool,
@@ -64,7 +64,7 @@ impl Order {
     }
 }
 
-/// See the module.
+/// The remote reads of a node, with their limits and results.
 #[derive(Debug)]
 pub struct Readers {
     state: Mutex<State>,
@@ -81,7 +81,7 @@ struct State {
     reserved_bytes: usize,
     /// The reads and searches that run or wait.
     admitted: usize,
-    /// The permits that exist.
+    /// The number of permits that exist.
     turns: usize,
     quota: Throttle,
 }
@@ -130,7 +130,7 @@ impl State {
     }
 }
 
-/// A place among the reads and searches that run or wait.
+/// A slot among the reads and searches that run or wait.
 pub struct Admitted {
     readers: Arc<Readers>,
     tier: Arc<Tier>,
@@ -138,7 +138,7 @@ pub struct Admitted {
 }
 
 impl Admitted {
-    /// Runs `work` when it is its turn.
+    /// Runs `work` when it gets a permit.
     pub async fn run<T>(mut self, work: impl Future<Output = T>) -> T {
         let readers = self.readers.clone();
         // The semaphore is never closed.
@@ -162,7 +162,7 @@ impl Drop for Admitted {
     }
 }
 
-/// The task of one read. Frees its room however it ends.
+/// The task of one read. Frees its reserved bytes however it ends.
 struct Task {
     readers: Arc<Readers>,
     key: Key,
@@ -179,7 +179,7 @@ impl Drop for Task {
 }
 
 impl Readers {
-    /// A place for a read or a search; none if `remote.log.reader.max.pending.tasks` wait already.
+    /// A slot for a read or a search; none if `remote.log.reader.max.pending.tasks` wait already.
     pub fn admit(self: &Arc<Self>, tier: &Arc<Tier>) -> Option<Admitted> {
         let config = tier.config.load();
         let turns = usize::try_from(config.remote_log_reader_threads()).unwrap_or(0).max(1);
@@ -264,12 +264,12 @@ impl Task {
         if let Some(result) = outcome {
             self.reserve_for(result.as_ref().map_or(0, |records| records.bytes.len()));
             sender.send_replace(Some(result));
-            // The end of the time frees the result too.
+            // The timeout frees the result too.
             let _ = timeout(KEPT, sender.closed()).await;
         }
     }
 
-    /// Counts the result with its real size: a first batch may be far larger than the order.
+    /// Counts the result with its real size: a first batch may be far larger than requested.
     fn reserve_for(&mut self, bytes: usize) {
         let bytes = bytes.max(RESERVED_BYTES_MIN);
         let mut state = self.readers.state.lock();
@@ -284,7 +284,7 @@ impl Task {
         counts.count(topic, RemoteEvent::FetchRequest, 1);
         let reading = remote.read((order.from, order.up_to), order.max_bytes, order.read_committed);
         let result = timeout(READ_MAX, reading).await.unwrap_or_else(|_| {
-            tracing::warn!(partition = %remote.replica.name, "remote storage does not answer a read");
+            tracing::warn!(partition = %remote.replica.name, "a read from remote storage timed out");
             Err(ErrorCode::KafkaStorageError)
         });
         let now = tier.clock.monotonic();

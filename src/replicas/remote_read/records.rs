@@ -1,7 +1,7 @@
-//! Reads whole, checked batches from a copy.
+//! Reads whole, checked batches from a remote segment.
 //!
 //! The offset index leads to a batch before the wanted one, and the headers lead on from there. Then the batches are
-//! read in one piece and checked. Damage may be in the cache alone, so a read that meets some is made once more.
+//! read in one piece and checked. Damage may be in the cache alone, so a read that meets damage is retried once.
 
 use bytes::Bytes;
 
@@ -15,14 +15,14 @@ use vltava_protocol::wire::records::{BatchHeader, split};
 
 /// Bytes that are read at once in search of a header: an index has an entry for every 4 KiB.
 const HEADERS_BYTES: usize = 16 << 10;
-/// Fewer bytes are checked on the caller's thread.
+/// Reads of fewer bytes than this are checked on the caller's thread.
 const CHECKED_HERE_MAX: usize = 32 << 10;
 /// A header that claims a larger batch is damaged, unless the topic allows such batches.
 const BATCH_BYTES_MAX: usize = 128 << 20;
-/// So many bytes before the end of a copy, the download of the next one begins.
+/// The download of the next remote segment begins this many bytes before the end of the current one.
 const NEXT_COPY_BYTES: u64 = 16 << 20;
 
-/// Sound batches.
+/// Verified batches.
 #[derive(Clone, Debug, Default)]
 pub struct Records {
     /// The batches.
@@ -41,7 +41,7 @@ struct Place {
 }
 
 impl Place {
-    /// The batch that follows `before` in a copy that begins at `start`.
+    /// The batch that follows `before` in a remote segment that begins at `start`.
     fn behind(before: Option<Self>, start: Offset, position: u64, header: BatchHeader) -> Self {
         Self {
             position,
@@ -63,7 +63,7 @@ struct Span {
 
 impl Remote {
     /// The batches from the one with `from` on that are below `up_to`: at least one if there is any, otherwise at most
-    /// `max_bytes`, and all of one copy.
+    /// `max_bytes`, and all of one remote segment.
     pub async fn read(
         &self,
         (from, up_to): (Offset, Offset),
@@ -91,7 +91,7 @@ impl Remote {
             if !bytes.is_empty() {
                 return Ok(bytes);
             }
-            // The copy ends in offsets without records: the topic was compacted once.
+            // The remote segment ends in offsets without records: the topic was compacted at some time.
             from = piece.until.max(from + 1);
             if from >= up_to || from < self.view.local_start_offset() {
                 continue;
@@ -103,7 +103,7 @@ impl Remote {
                 })
                 .await;
             }
-            // A copy comes first: the shared objects of its records may be gone.
+            // A remote segment takes precedence: the shared objects of its records may be gone.
             if self.piece(from).is_err() {
                 return self.tier.diskless.read_real(&self.view, (from, up_to), max_bytes).await;
             }
@@ -111,7 +111,7 @@ impl Remote {
         Ok(Bytes::new())
     }
 
-    /// The same within one copy. Empty if it has no such batches.
+    /// Like `batches`, within one remote segment. Empty if it has no such batches.
     pub(super) async fn batches_in(
         &self,
         piece: &Piece,
@@ -159,11 +159,11 @@ impl Remote {
             if checked.len < skipped + first_size {
                 return Err(piece.damaged(checked.damage.unwrap_or_else(|| "cut short".into())));
             }
-            // Damage behind the first batch is for the next read.
+            // Damage after the first batch is left to the next read.
             let sound = bytes.slice(skipped..checked.len);
             let len = fitting(&sound, up_to, max_bytes, true);
             if parts.len() > 1 && len >= bytes.len() / 8 * 7 {
-                // The joined parts are a copy already.
+                // Joining the parts has already copied the bytes.
                 return Ok(sound.slice(..len));
             }
             // A slice would keep a whole chunk of the cache in memory, which no limit counts.
@@ -172,7 +172,7 @@ impl Remote {
         if is_small { check() } else { aside(check).await }
     }
 
-    /// Begins to download the copy with `offset`, unless this node has that record.
+    /// Begins to download the remote segment with `offset`, unless this node has that record.
     fn prefetch(&self, offset: Offset) {
         if offset < self.view.local_start_offset()
             && let Ok(next) = self.piece(offset)
@@ -181,7 +181,7 @@ impl Remote {
         }
     }
 
-    /// `len` bytes of a copy, or all up to its end.
+    /// `len` bytes of a remote segment, or all up to its end.
     async fn bytes(&self, piece: &Piece, position: u64, len: usize) -> Result<Bytes, Error> {
         let left = usize::try_from(piece.size.saturating_sub(position)).unwrap_or(usize::MAX);
         let len = len.min(left);
@@ -198,7 +198,8 @@ impl Remote {
             if let Some(entry) = entry.filter(|entry| u64::from(entry.position) < piece.size) {
                 let front = self.bytes(piece, entry.position.into(), BatchHeader::SIZE).await?;
                 let indexed = base..=base.saturating_add(entry.offset.into());
-                // Damage behind a batch that fits is not in the index: a walk from the beginning would meet it too.
+                // The index entry is valid if its batch matches. Later damage is not the index's fault: a walk from the
+                // beginning would meet it too.
                 if let Ok(Some(header)) = BatchHeader::parse(&front)
                     && indexed.contains(&header.last_offset())
                 {
@@ -224,7 +225,9 @@ impl Remote {
                     Place::behind(before, piece.offsets.start, position + at as u64, header);
                 let last = header.base_offset.saturating_add(header.last_offset_delta.into());
                 if !piece.offsets.contains(&last) || header.size_in_bytes() > size_max {
-                    return Err(piece.damaged(format!("the header at byte {}", place.position)));
+                    return Err(
+                        piece.damaged(format!("invalid batch header at byte {}", place.position))
+                    );
                 }
                 if last >= from {
                     return Ok(span(piece.offsets.start, before, (place.position, Some(header))));
@@ -284,7 +287,7 @@ mod tests {
     use super::*;
     use vltava_protocol::wire::records::BatchBuilder;
 
-    /// Whether a reader gets past batches of one record at these offsets, to the end of a copy from 0 to 9.
+    /// Whether a reader gets past batches of one record at these offsets, to the end of a remote segment from 0 to 9.
     fn is_passed(bases: &[Offset]) -> bool {
         let (mut bytes, mut before) = (Vec::new(), None);
         for base in bases {

@@ -1,6 +1,7 @@
-//! Finds the first record that is not older than a time: in the copies, then in the local segments.
+//! Finds the first record that is not older than a time: in the remote segments, then in the local segments.
 //!
-//! The metadata has the newest timestamp of each copy, so most searches read one copy, from where its time index says.
+//! The metadata has the newest timestamp of each remote segment, so most searches read one remote segment, from where
+//! its time index says.
 
 use std::sync::Arc;
 
@@ -18,8 +19,8 @@ use vltava_protocol::wire::records::split;
 /// Bytes of batches that are searched at once.
 const STEP_BYTES: usize = 1 << 20;
 
-/// The first record of a partition that is not older than `timestamp`, whether the partition has copies or not. It may
-/// be above the high watermark. `failed` gives the code for an error in a local segment.
+/// The first record of a partition that is not older than `timestamp`, whether the partition has remote segments or
+/// not. It may be above the high watermark. `failed` gives the code for an error in a local segment.
 pub async fn first_since(
     table: &PartitionTable,
     (replica, view): (&Arc<Replica>, &Arc<PartitionView>),
@@ -35,7 +36,7 @@ pub async fn first_since(
             match remote.search(timestamp, &mut next).await {
                 Ok(None) => {}
                 Ok(found) => return Ok(found),
-                // The copy was deleted during the search.
+                // The remote segment was deleted during the search.
                 Err(_) if next < view.log_start_offset() => {}
                 Err(error) => return Err(remote.code_of(next, &error)),
             }
@@ -57,14 +58,14 @@ pub async fn first_since(
 }
 
 impl Remote {
-    /// Searches the first copy from `next` on that is new enough, and moves `next` behind the older records.
+    /// Searches the first remote segment from `next` on that is new enough, and moves `next` past the older records.
     async fn search(
         &self,
         timestamp: Millis,
         next: &mut Offset,
     ) -> Result<Option<TimedOffset>, Error> {
         let local_start = self.view.local_start_offset();
-        // Until then the log may lack the epochs of old copies, and a search would pass over them.
+        // Until then the log may lack the epochs of old remote segments, and a search would pass over them.
         if self.view.highest_remote_offset().is_none() && self.piece(*next).is_err() {
             return Err(not_ready());
         }
@@ -98,7 +99,7 @@ impl Remote {
         Ok(None)
     }
 
-    /// The newest timestamp in the copy with `offset`, by the metadata alone.
+    /// The newest timestamp in the remote segment with `offset`, by the metadata alone.
     pub fn newest_timestamp_at(&self, offset: Offset) -> Option<Millis> {
         let copies = self.copies().ok()?;
         copies.at(offset, &self.view.epochs()).map(|copy| copy.max_timestamp)

@@ -1,4 +1,4 @@
-//! A follower's steps against damage in its log: it looks for all of it, and has it repaired, copied again or cut off.
+//! A follower's handling of damage in its log: it finds all of it, and has it repaired, fetched again or truncated.
 //! `partition::damage` decides which of these the replica may do.
 
 use std::sync::Arc;
@@ -12,23 +12,23 @@ use vltava_protocol::clock::Clock;
 use vltava_protocol::error::{Error, ErrorCode};
 use vltava_protocol::types::{LeaderEpoch, Millis, Offset};
 
-/// How long a replica looks for more damage, at most. Meanwhile it copies no new records, and others may fail.
+/// How long a replica looks for more damage, at most. Meanwhile it fetches no new records, and others may fail.
 const SEARCH_MAX_MS: Millis = 60_000;
 
-/// The first offsets of the damaged segments. Reads what nobody has read since the node's start, beside the partition's
-/// actor: the replica should not leave the in-sync set again for the next damage. What it does not come to, a reader
-/// finds, or the next search.
+/// The base offsets of the damaged segments. Scans, outside the partition's actor, the records that nobody has read
+/// since the node started: the replica should not have to leave the in-sync set again for the next damage. Damage that
+/// the scan does not reach in time is found by a reader or the next scan.
 pub(super) async fn find_damage(
     clock: &Clock,
     replica: &Arc<Replica>,
     leader_epoch: LeaderEpoch,
 ) -> Vec<Offset> {
     let asked = replica.with_log(|log| (log.view().clone(), log.repair_offset().is_some())).await;
-    // A repair that has begun knows its segments.
+    // A repair that has begun already knows its damaged segments.
     let Ok((view, false)) = asked else { return Vec::new() };
     let (mut damaged, end) = (Vec::new(), clock.monotonic() + SEARCH_MAX_MS);
     for segment in view.segments().iter() {
-        // Another task looks for the next leader, and without enough others in sync there is no repair.
+        // A new leader gets a scan by another task, and without enough other replicas in sync there is no repair.
         let is_wanted = replica.follows(leader_epoch) && replica.is_under_repair();
         if !is_wanted || clock.monotonic() >= end {
             break;
@@ -40,8 +40,8 @@ pub(super) async fn find_damage(
     damaged
 }
 
-/// If readers have met damage in the log, has the damaged segments repaired, or everything from there on copied again.
-/// `damaged` has the first offsets of these segments, if somebody has looked for them.
+/// If readers have met damage in the log, has the damaged segments repaired, or everything from there on fetched again.
+/// `damaged` has the base offsets of these segments, if a scan has run.
 pub(super) fn take_damage(
     replica: &Replica,
     log: &mut Log,
@@ -51,7 +51,8 @@ pub(super) fn take_damage(
 ) -> Result<(), Failure> {
     let mut cure = replica.take_damage().map_err(Failure::Refused)?;
     if let Some(Cure::Repair(offset)) = cure {
-        // The replica has left the in-sync set a moment ago. The next attempt looks, and may wait for the disk.
+        // No scan has run: the replica left the in-sync set only a moment ago. The next attempt scans, and may wait for
+        // the disk.
         let damaged = damaged.ok_or(Failure::Refused(ErrorCode::KafkaStorageError))?;
         let repaired = log.repair(damaged.iter().copied().chain([offset]), errors, now);
         if matches!(repaired, Ok(true)) {
@@ -75,8 +76,8 @@ pub(super) fn take_damage(
     Ok(())
 }
 
-/// Cuts more of a log, because a damaged batch prevents a truncation. While the replica may be elected, it keeps its
-/// records, and only asks to leave the in-sync set.
+/// Truncates a log further, because a damaged batch prevents a truncation. While the replica may be elected, it keeps
+/// its records, and only asks to leave the in-sync set.
 pub(super) fn truncate_damaged(
     replica: &Replica,
     log: &mut Log,

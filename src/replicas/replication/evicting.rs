@@ -1,4 +1,4 @@
-//! Has a follower's older records leave the page cache, beside the partition's actor. No append waits for it.
+//! Evicts a follower's older records from the page cache, outside the partition's actor. No append waits for it.
 
 use tokio::sync::Semaphore;
 
@@ -6,7 +6,7 @@ use crate::partition::replica::Replica;
 use vltava_config::Config;
 use vltava_log::Log;
 
-/// The evictions that may run at once. One that finds no room is left out: the next one of its log covers its bytes.
+/// Limits the concurrent evictions. One that gets no permit is skipped: the next one of its log covers its bytes.
 static RUNNING: Semaphore = Semaphore::const_new(16);
 
 /// The newest bytes of all followers together that stay in the page cache; none if all stay, as they do for consumers

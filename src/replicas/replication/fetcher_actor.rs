@@ -1,4 +1,4 @@
-//! The actor that copies partitions from one leader: asks it for records, and has each partition's own actor append
+//! The actor that replicates partitions from one leader: fetches records, and has each partition's own actor append
 //! them.
 //!
 //! One request is under way at a time. As soon as the logs have its records, the next one leaves: it tells the leader
@@ -45,13 +45,13 @@ use vltava_runtime::supervision::{DeathWatch, Stop};
 /// How often the metrics of the partitions are updated, at most.
 const REPORT_MS: Millis = 1_000;
 
-/// The longest pause of a throttled replica before it looks at the quota again: the rate may have been raised.
+/// The longest pause of a throttled replica before it checks the quota again: the rate may have been raised.
 const PAUSE_MAX_MS: Millis = 1_000;
 
 /// How often a fetcher that waits for its logs checks whether their disk is stuck.
 const RECOUNT_MS: Millis = 100;
 
-/// The links of a fetcher to other parts of the node.
+/// The dependencies of a fetcher.
 #[derive(Clone)]
 pub struct FetcherSpec {
     /// The leader and the number of the fetcher.
@@ -68,15 +68,15 @@ pub struct FetcherSpec {
     pub broker_epoch: Arc<dyn Fn() -> i64 + Send + Sync>,
     /// How to reach the leader.
     pub route: Route,
-    /// The time.
+    /// The clock.
     pub clock: Clock,
     /// The budget of all throttled replicas.
     pub quota: Arc<ReplicationQuota>,
-    /// Counts.
+    /// The metrics.
     pub metrics: Arc<Metrics>,
 }
 
-/// See the module.
+/// The actor that fetches from one leader.
 pub struct Fetcher {
     spec: FetcherSpec,
     counts: Arc<FetcherCounts>,
@@ -115,7 +115,7 @@ impl Handler<Stop> for Fetcher {
     }
 }
 
-/// The end of work that is done beside the requests for records.
+/// The result of work that runs alongside the fetch requests.
 enum Done {
     Job {
         id: TopicIdPartition,
@@ -124,9 +124,9 @@ enum Done {
         pause: Millis,
     },
     Ranges(Vec<(TopicIdPartition, LeaderEpoch, Result<LeaderRange, ErrorCode>)>),
-    /// The leader has said where partitions go on whose next records are in remote storage.
+    /// The leader has reported where to continue for partitions whose next records are in remote storage.
     Targets(Vec<(Moved, Result<tiered::Target, ErrorCode>)>),
-    /// Remote storage has answered for one of them.
+    /// Remote storage has responded for one such partition.
     Resumed(Moved, Result<Task, ErrorCode>),
 }
 
@@ -138,7 +138,7 @@ struct Fetching {
     link: Link,
     working: JoinSet<Done>,
     reported: Millis,
-    /// The number of failures of logs when the machine last heard of it.
+    /// The number of log failures when the machine was last told.
     log_failures: u64,
 }
 
@@ -172,13 +172,13 @@ impl Fetching {
         // A timer for each request would cost a system call. This one only moves forwards when it has fired.
         let (mut timer, mut timer_at) = (pin!(tokio::time::sleep(Duration::ZERO)), None);
         loop {
-            // The sender is in the specification, so the channel is open.
+            // The sender is in `spec`, so the channel is open.
             if target.has_changed().unwrap_or(false) {
                 let target = target.borrow_and_update().clone();
                 self.link.turn_to(&target.address, &mut self.machine);
                 self.machine.assign(&target.partitions, self.now());
             }
-            // Before each request, which tells the leader how far the logs are.
+            // Checked before each request, because a request tells the leader how far the logs are.
             let failures = self.spec.table.log_failures();
             if std::mem::replace(&mut self.log_failures, failures) != failures {
                 self.machine.locate_all(self.now());
@@ -199,7 +199,7 @@ impl Fetching {
             tokio::select! {
                 // The order is fixed, so that a simulation can repeat a run.
                 biased;
-                // The next turn of the loop reads it.
+                // The next iteration of the loop reads the new target.
                 _ = target.changed() => target.mark_changed(),
                 Some(done) = self.working.join_next(), if !self.working.is_empty() => {
                     self.done(done);
@@ -293,7 +293,7 @@ impl Fetching {
                 }
             }
             Ok(Done::Resumed(moved, task)) => self.machine.resume(&moved, task, now),
-            // A panic in one of them is one of this actor. Nothing else ends them early.
+            // A panic in one of these tasks is a panic of this actor. Nothing else ends them early.
             Err(error) => {
                 if let Ok(panic) = error.try_into_panic() {
                     std::panic::resume_unwind(panic);
@@ -328,11 +328,11 @@ async fn work(spec: Rc<FetcherSpec>, counts: Arc<FetcherCounts>, job: Job) -> Do
         let result = Err(Failure::Refused(ErrorCode::KafkaStorageError));
         return Done::Job { id, epoch, result, pause: 0 };
     }
-    // Records would stay in memory until the disk answers. They are fetched again then.
+    // Otherwise the records would stay in memory until the disk responds. They are fetched again then.
     let task = if replica.device().is_stalled() { Task::Locate } else { task };
     let bytes = match &task {
         Task::Append { records, .. } if !records.is_empty() => Some(records.len()),
-        // It may come after a pause, and the debt may not be paid yet.
+        // This task may follow a throttle pause, and the quota may still be exceeded.
         Task::Locate => Some(0),
         _ => None,
     };
@@ -340,8 +340,8 @@ async fn work(spec: Rc<FetcherSpec>, counts: Arc<FetcherCounts>, job: Job) -> Do
     let pause = match (bytes, &result) {
         (Some(bytes), Ok(position)) => {
             counts.appended(bytes);
-            // The leader's high watermark is beyond the log of a replica that catches up, and within that of one in
-            // sync, which nothing holds back.
+            // The leader's high watermark is beyond the log of a replica that is catching up, and within that of an
+            // in-sync replica, which is never throttled.
             let is_behind = bytes == 0 || position.high_watermark >= position.end;
             if is_behind { pause_after(&spec, &replica, bytes) } else { 0 }
         }
@@ -363,7 +363,7 @@ fn pause_after(spec: &FetcherSpec, replica: &Replica, bytes: usize) -> Millis {
         _ if journal::moves_to(moves, &replica.name, config.node_id()) => {
             config.healer_bytes_per_second().min(named.unwrap_or(i64::MAX))
         }
-        // A list that has outlived its rate would clear the debt of the healer's moves.
+        // A throttle list that is left without a rate would otherwise clear the quota debt of the healer's moves.
         Some(rate) if rate < i64::MAX || moves.is_empty() => rate,
         _ => return 0,
     };
@@ -402,7 +402,7 @@ async fn change_log(
         _ => None,
     };
     let work = move |log: &mut Log| {
-        // Here, because the leadership may have changed while the message waited.
+        // Checked here, because the leadership may have changed while the message waited.
         if !owner.follows(leader_epoch) {
             return Err(Failure::Outdated(owner.leader_epoch()));
         }
@@ -423,8 +423,8 @@ async fn change_log(
         done.map_err(|error| {
             let partition = &owner.name;
             match errors {
-                0 => tracing::warn!(%partition, %error, "a follower's log cannot be continued"),
-                _ => tracing::debug!(%partition, %error, "a follower's log cannot be continued"),
+                0 => tracing::warn!(%partition, %error, "cannot apply the leader's response to a follower's log"),
+                _ => tracing::debug!(%partition, %error, "cannot apply the leader's response to a follower's log"),
             }
             Failure::Refused(error.code())
         })

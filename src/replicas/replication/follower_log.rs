@@ -43,8 +43,8 @@ fn last_epoch(log: &Log, end: Offset) -> LeaderEpoch {
     if log.log_start_offset() == end {
         return NONE;
     }
-    // Deleted records may be back after a crash, but not their epochs. If the log is then cut below the first known
-    // epoch, only the batches tell what the leader must compare.
+    // Deleted records may reappear after a crash, but not their epochs. If the log is then truncated below the first
+    // known epoch, only the batches show the epoch that the leader must compare.
     let last = view.read(end - 1, 0, true, end).ok().and_then(|found| found.to_vec().ok());
     let bytes = last.unwrap_or_default();
     let batch = split(&bytes).next().and_then(Result::ok);
@@ -81,11 +81,11 @@ pub fn carry_out(
             let is_expected = (before.end, before.epoch) == (after.end, after.epoch);
             if is_expected && before.is_doubtful {
                 tracing::warn!(partition = %log.topic_partition(), offset = before.end, end = log.log_end_offset(),
-                    "records are damaged or missing: everything from there is copied again");
+                    "records are damaged or missing: fetching everything from there again");
                 // Retention may have removed them all in the meantime.
                 if before.end < log.log_end_offset() {
                     match before.end == before.start {
-                        // Without a search for the start in a batch that may be damaged.
+                        // Avoids searching for the start offset in a batch that may be damaged.
                         true => log.truncate_fully_and_start_at(before.start, now)?,
                         false => cut(log, before.end, now)?,
                     }
@@ -97,11 +97,11 @@ pub fn carry_out(
                 return cut_unproven_tail(log, now);
             }
             if is_expected && !records.is_empty() {
-                // On a full disk, only deleted records make room for these.
+                // On a full disk, only deleting records makes space for these.
                 append(log, &records, leader_epoch, now)
                     .inspect_err(|_| drop(adopt_start(log, leader.start)))?;
                 if log.log_end_offset() == before.end {
-                    return Err(without_effect("the records"));
+                    return Err(without_effect("no record was appended"));
                 }
             }
             if !is_expected {
@@ -113,7 +113,7 @@ pub fn carry_out(
         Task::Truncate(diverging) => {
             let offset = truncation(&log.view().epochs(), before.end, diverging);
             tracing::info!(partition = %log.topic_partition(), offset, end = before.end, epoch = diverging.epoch,
-                "the log differs from its leader's and is truncated");
+                "the log diverges from its leader's: truncating it");
             truncate(log, offset, now)?;
         }
         Task::Realign(leader) => realign(log, before.end, leader, leader_epoch, now)?,
@@ -123,7 +123,8 @@ pub fn carry_out(
     Ok(position(log))
 }
 
-/// The position tells the leader that this replica has the records, but an earlier sync may have found no room.
+/// Syncs if that is due: the position tells the leader that this replica has the records, but an earlier sync may have
+/// failed on a full disk.
 fn sync_if_due(log: &mut Log, now: Millis) -> Result<(), Error> {
     match log.is_flush_due(now) {
         true => log.flush(log.log_end_offset(), now),
@@ -133,10 +134,10 @@ fn sync_if_due(log: &mut Log, now: Millis) -> Result<(), Error> {
 
 /// Whether the uncommitted records of this log may differ from the leader's, though the leader has found no difference.
 ///
-/// A leader that has copied a compacted log, or recovered one, takes the start of each epoch from the first batch that
-/// compaction has left. That is too late, and so the epoch before seems to include records that it never had.
+/// A leader that has replicated a compacted log, or recovered one, takes the start of each epoch from the first batch
+/// that compaction has left. That is too late, so the previous epoch seems to include records that it never had.
 /// Compaction removes only committed records. So this concerns only a follower that lacks some, and cannot be elected.
-/// A topic that is compacted no longer shows its past by the offsets that the leader's records skip.
+/// A topic whose compaction was switched off is recognized by the offsets that the leader's records skip.
 fn has_unproven_tail(
     log: &Log,
     records: &Bytes,
@@ -162,7 +163,7 @@ fn has_unproven_tail(
 fn cut_unproven_tail(log: &mut Log, now: Millis) -> Result<Position, Error> {
     let offset = log.view().high_watermark();
     tracing::info!(partition = %log.topic_partition(), offset, end = log.log_end_offset(),
-        "the uncommitted records of a compacted log are copied again");
+        "fetching the uncommitted records of a compacted log again");
     match cut(log, offset, now) {
         Err(Error::Corrupt(_)) if !log.is_failed() => cut_last_segment(log, now),
         done => done.map(|()| position(log)),
@@ -185,10 +186,12 @@ fn repair(log: &mut Log, task: Task, before: &Position, now: Millis) -> Result<(
             adopt_start(log, leader.start)?;
             match position(log).end > before.end {
                 true => Ok(()),
-                false => Err(without_effect("the range")),
+                false => Err(without_effect("its offset range changes nothing")),
             }
         }
-        Task::Truncate(_) | Task::Begin { .. } => Err(without_effect("the damaged records")),
+        Task::Truncate(_) | Task::Begin { .. } => {
+            Err(without_effect("the log cannot be truncated during a repair"))
+        }
         Task::Locate => Ok(()),
     }
 }
@@ -196,12 +199,12 @@ fn repair(log: &mut Log, task: Task, before: &Position, now: Millis) -> Result<(
 fn begin(log: &mut Log, beginning: Beginning, now: Millis) -> Result<(), Error> {
     let Beginning { log_start, offset, epochs, producers } = beginning;
     tracing::info!(partition = %log.topic_partition(), end = log.log_end_offset(), offset, log_start,
-        "the next records are in remote storage: the log begins anew behind a copy");
+        "the next records are only in remote storage: restarting the log after a remote segment");
     log.begin_from_copy(log_start, offset, epochs, &producers, now)
 }
 
 fn without_effect(what: &str) -> Error {
-    let text = format!("{what} of the leader would change nothing");
+    let text = format!("cannot make progress with the leader's response: {what}");
     ApiError::new(ErrorCode::UnknownServerError, text).into()
 }
 
@@ -227,7 +230,7 @@ fn append(
 fn adopt(log: &mut Log, leader: LeaderOffsets) -> Result<(), Error> {
     let known = log.view().high_watermark();
     let committed = leader.high_watermark.min(log.log_end_offset());
-    // A new leader may know a lower one for a while. Records that were committed stay committed.
+    // A new leader may report a lower high watermark for a while. Records that were committed stay committed.
     if committed > known {
         log.set_high_watermark(committed);
     }
@@ -248,7 +251,7 @@ pub(crate) fn truncation(epochs: &Epochs, end: Offset, diverging: EpochEnd) -> O
     let offset = match epochs.end_offset_for(diverging.epoch, end) {
         // Both logs have the epoch: they agree up to the end of the shorter one.
         Some((epoch, own)) if epoch == diverging.epoch => own.min(diverging.end),
-        // Only the leader has it. The next fetch names the epoch before, and the leader compares again.
+        // Only the leader has the epoch. The next fetch names the previous epoch, and the leader compares again.
         Some((_, own)) => own,
         None => diverging.end,
     };
@@ -259,7 +262,7 @@ fn truncate(log: &mut Log, offset: Offset, now: Millis) -> Result<(), Error> {
     let committed = log.view().high_watermark();
     if offset < committed {
         tracing::warn!(partition = %log.topic_partition(), offset, high_watermark = committed,
-            "committed records are truncated: the leader lacks them");
+            "truncating committed records, because the leader lacks them");
     }
     cut(log, offset, now)
 }
@@ -267,7 +270,7 @@ fn truncate(log: &mut Log, offset: Offset, now: Millis) -> Result<(), Error> {
 fn cut(log: &mut Log, offset: Offset, now: Millis) -> Result<(), Error> {
     match log.truncate_to(offset, now)? {
         true => Ok(()),
-        false => Err(without_effect("the truncation")),
+        false => Err(without_effect("the truncation removes nothing")),
     }
 }
 
@@ -278,9 +281,9 @@ pub(crate) fn cut_last_segment(log: &mut Log, now: Millis) -> Result<Position, E
     let bases = segments.iter().rev().map(|segment| segment.base_offset());
     for offset in bases.filter(|base| *base < end) {
         tracing::warn!(partition = %log.topic_partition(), offset, end,
-            "a damaged batch is in the way of a truncation: more is cut, and copied again");
+            "a damaged batch blocks a truncation: truncating further, and fetching those records again");
         match log.truncate_to(offset, now) {
-            // It is in an earlier segment.
+            // The damage is in an earlier segment.
             Err(Error::Corrupt(_)) if !log.is_failed() => {}
             cut => return cut.map(|_| position(log)),
         }
@@ -288,8 +291,8 @@ pub(crate) fn cut_last_segment(log: &mut Log, now: Millis) -> Result<Position, E
     Err(without_effect("a truncation"))
 }
 
-/// Moves the log, which has all records before `end`, into the leader's range. It may end behind the leader's log after
-/// an unclean election, or before that begins after a long absence. Or its last epoch is one that never was: the
+/// Moves the log, which has all records before `end`, into the leader's range. It may end beyond the leader's log after
+/// an unclean election, or before the leader's log start after a long absence. Or its last epoch never existed: the
 /// checksum of a batch does not cover the epoch, so a damaged disk may invent one.
 fn realign(
     log: &mut Log,
@@ -303,11 +306,13 @@ fn realign(
     }
     if end >= leader.start {
         let last = log.view().latest_epoch().filter(|last| last.epoch > leader_epoch);
-        let Some(invented) = last else { return Err(without_effect("the range")) };
+        let Some(invented) = last else {
+            return Err(without_effect("its offset range changes nothing"));
+        };
         return truncate(log, invented.start_offset, now);
     }
     tracing::info!(partition = %log.topic_partition(), end, start = leader.start,
-        "the leader has deleted the next records: the log begins anew where the leader's starts");
+        "the leader has deleted the next records: restarting the log at the leader's log start offset");
     log.truncate_fully_and_start_at(leader.start, now)
 }
 
@@ -345,7 +350,7 @@ mod tests {
     }
 
     #[test]
-    fn records_behind_missing_ones_stay_until_a_leader_has_answered() {
+    fn records_after_a_gap_stay_until_a_leader_has_answered() {
         let mut log = doubtful(&MemoryFiles::new());
         let found = carry_out(&mut log, Task::Locate, 5, 0).unwrap();
         assert_eq!((found.end, found.epoch, found.is_doubtful), (1, 4, true));
@@ -365,7 +370,7 @@ mod tests {
     }
 
     #[test]
-    fn a_segment_whose_first_header_is_damaged_is_copied_again() {
+    fn a_segment_whose_first_header_is_damaged_is_fetched_again() {
         // The second log begins within the damaged batch.
         for start in [0, 3] {
             let files = MemoryFiles::new();
@@ -433,7 +438,7 @@ mod tests {
     }
 
     #[test]
-    fn a_log_that_has_lost_its_doubtful_part_goes_on() {
+    fn a_log_whose_gap_is_below_its_start_continues() {
         let mut log = doubtful(&MemoryFiles::new());
         log.set_high_watermark(3);
         log.delete_records(2).unwrap();
@@ -475,7 +480,7 @@ mod tests {
     }
 
     #[test]
-    fn a_log_that_is_compacted_no_longer_gives_up_its_end_before_a_gap() {
+    fn a_log_with_compaction_switched_off_drops_its_tail_before_a_gap() {
         for (next, end) in [(2, 4), (3, 0)] {
             let mut log = open(&MemoryFiles::new());
             log.append_as_follower(&pair(0), 4, 0).unwrap();

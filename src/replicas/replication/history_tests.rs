@@ -1,5 +1,5 @@
-//! Random histories of one partition on three brokers: appends, elections of any replica, deletions, lost answers. The
-//! logs are real, on memory. When the brokers are left alone, all logs must be equal.
+//! Random histories of one partition on three brokers: appends, elections of any replica, deletions, lost responses.
+//! The logs are real, on memory. When the faults stop, all logs must be equal.
 
 use std::path::Path;
 use std::sync::Arc;
@@ -186,8 +186,8 @@ impl Cluster {
         }
     }
 
-    /// Nothing but fetches, until all logs end where the leader's does. They may do so by chance before they are
-    /// compared, so they must stay like that for longer than any pause.
+    /// Runs only fetches, until all logs end where the leader's does. They may do so by chance before they are
+    /// compared, so they must stay like that for longer than any backoff.
     fn settle(&mut self) {
         let (leader, end) = (self.leader, self.brokers[self.leader].log.log_end_offset());
         let mut equal_rounds = 0;
@@ -209,7 +209,7 @@ impl Cluster {
         panic!("leader {} of epoch {}: {positions:?}", self.leader, self.epoch);
     }
 
-    /// The offset and the epoch of each batch of a log, for a failure.
+    /// The offset and the epoch of each batch of a log, for a failure message.
     fn describe(&self, at: usize) -> String {
         let log = &self.brokers[at].log;
         let end = log.log_end_offset();
@@ -252,7 +252,7 @@ fn logs_become_equal_after_any_history() {
 }
 
 #[test]
-fn an_epoch_that_never_was_is_cut_off() {
+fn an_epoch_that_never_existed_is_truncated() {
     let mut cluster = Cluster::new();
     cluster.append();
     cluster.settle();
@@ -273,7 +273,7 @@ fn an_epoch_that_never_was_is_cut_off() {
 /// The leader has copied a compacted log, so its epoch 2 seems to begin at offset 4 and not at 2.
 #[test]
 fn uncommitted_records_do_not_stay_in_a_gap_that_compaction_has_left() {
-    // The follower's log ends in the gap, at its end, and behind it.
+    // The follower's log ends in the gap, at its end, and after it.
     for end in 3..6 {
         let mut cluster = Cluster::new();
         let tail = (0..end).map(|offset| (offset, 1)).collect();
@@ -296,7 +296,7 @@ fn uncommitted_records_do_not_stay_in_a_gap_that_compaction_has_left() {
 }
 
 #[test]
-fn records_that_a_power_loss_has_taken_are_copied_again() {
+fn records_lost_in_a_power_loss_are_fetched_again() {
     let mut cluster = Cluster::new();
     (0..40).for_each(|_| cluster.append());
     cluster.settle();

@@ -1,5 +1,5 @@
-//! A fetcher's connection to its leader: connects, sends one request at a time, and pauses after failures. Never looks
-//! into the records.
+//! A fetcher's connection to its leader: connects, sends one request at a time, and backs off after failures. Never
+//! looks into the records.
 
 use std::pin::Pin;
 use std::sync::Arc;
@@ -18,34 +18,34 @@ use vltava_protocol::wire::messages::fetch::{FetchRequest, FetchResponse};
 
 /// How long a leader may take to accept a connection, in ms.
 const CONNECT_MS: u64 = 2_000;
-/// The first pause after a lost connection. It doubles with each further failure, up to `replica.fetch.backoff.ms`.
+/// The initial backoff after a lost connection. It doubles with each further failure, up to `replica.fetch.backoff.ms`.
 const FIRST_PAUSE_MS: Millis = 10;
-/// The pause before the broker's registration is looked at again.
+/// The delay before the broker's registration is checked again.
 const REGISTRATION_MS: Millis = 20;
-/// The age at which a request is given up for a new partition that it does not include. It may wait for records of the
-/// others for `replica.fetch.wait.max.ms`, and so would producers to the new partition.
+/// The age at which a request is abandoned if a new partition is not in it. Otherwise it could wait
+/// `replica.fetch.wait.max.ms` for records of the other partitions, and so would producers to the new one.
 const OVERTAKEN_MS: Millis = 50;
 
-/// The end of the one thing that a link waits for.
+/// The result of the one operation that a link waits for.
 pub enum Step {
-    /// The leader has accepted a connection, or has not.
+    /// The result of connecting to the leader.
     Connected(Result<Arc<Connection>, ClientError>),
-    /// The leader has answered, or has not.
+    /// The result of a fetch request.
     Answered(Result<FetchResponse, ClientError>),
-    /// A pause is over.
+    /// A backoff has ended.
     Rested,
 }
 
 type Stepping = Pin<Box<dyn Future<Output = Step>>>;
 
-/// See the module.
+/// A fetcher's connection to its leader.
 pub struct Link {
     id: FetcherId,
     config: Arc<ArcSwap<Config>>,
     /// The epoch of this broker's registration; −1 before it is registered.
     broker_epoch: Arc<dyn Fn() -> i64 + Send + Sync>,
     route: Route,
-    /// The follower that this broker is.
+    /// This broker's identity and limits as a follower.
     pub follower: Follower,
     address: String,
     connection: Option<Arc<Connection>>,
@@ -81,7 +81,7 @@ impl Link {
         }
     }
 
-    /// Goes to `host:port`, unless it is there already.
+    /// Switches to `host:port`, unless that is the current address.
     pub(crate) fn turn_to(&mut self, address: &str, machine: &mut Machine) {
         if self.address != address {
             address.clone_into(&mut self.address);
@@ -135,15 +135,15 @@ impl Link {
         }
         let broker_epoch = (self.broker_epoch)();
         if broker_epoch < 0 {
-            // The leader could not tell this life of the broker from an earlier one.
+            // Without a broker epoch, the leader could not tell this incarnation of the broker from an earlier one.
             return self.rest(REGISTRATION_MS);
         }
         let version = match connection.version_up_to::<FetchRequest>(FETCH_VERSION_MAX) {
             Ok(version) => version,
             Err(error) => return self.failed(&error.to_string()),
         };
-        let patience_ms = machine.patience_ms(Millis::from(self.follower.max_wait_ms), now);
-        let request = self.follower.fetch(machine.request(), patience_ms, broker_epoch, version);
+        let time_limit_ms = machine.time_limit_ms(Millis::from(self.follower.max_wait_ms), now);
+        let request = self.follower.fetch(machine.request(), time_limit_ms, broker_epoch, version);
         self.asked_at = Some(now);
         self.stepping =
             Some(Box::pin(async move { Step::Answered(connection.send(&request, version).await) }));
@@ -176,12 +176,12 @@ impl Link {
         }));
     }
 
-    /// Pauses after a failure: the next attempt may fail at once for the same reason.
+    /// Backs off after a failure: the next attempt may fail at once for the same reason.
     fn failed(&mut self, why: &str) {
         let (leader, number) = self.id;
         match self.failures {
-            0 => tracing::info!(leader, number, why, "no records from a leader"),
-            _ => tracing::debug!(leader, number, why, "no records from a leader"),
+            0 => tracing::info!(leader, number, why, "cannot fetch from a leader; retrying"),
+            _ => tracing::debug!(leader, number, why, "cannot fetch from a leader; retrying"),
         }
         let pause_ms = FIRST_PAUSE_MS << self.failures.min(10);
         self.failures += 1;
@@ -189,7 +189,7 @@ impl Link {
         self.rest(pause_ms.min(backoff_ms));
     }
 
-    /// Waits for the end of the step under way; for ever without one. May be given up and called again.
+    /// Waits for the end of the step under way; for ever without one. Cancellation safe.
     pub async fn step(&mut self) -> Step {
         match &mut self.stepping {
             Some(step) => step.await,

@@ -8,7 +8,7 @@
 //!  assigned ─▶ Busy ── position known ──▶ Ready ── records, or logs differ ──▶ Busy (append, truncate) ─▶ Ready
 //!               ▲                          │ │
 //!               │                          │ ╰─ OFFSET_OUT_OF_RANGE ──▶ Busy (ask for the leader's range, realign)
-//!               │                          ├─ OFFSET_MOVED_TO_TIERED_STORAGE ──▶ Moved (find a copy) ─▶ Busy (begin)
+//!               │                          ├─ OFFSET_MOVED_TO_TIERED_STORAGE ──▶ Moved (find a remote segment) ─▶ Busy (begin)
 //!               ╰── Delayed ◀── any error ─┤
 //!                                          ╰─ FENCED_LEADER_EPOCH ──▶ Outdated, until the metadata is newer
 //! ```
@@ -44,13 +44,13 @@ pub(super) const GRACE_MS: Millis = 20;
 /// How many responses may have records on the way to logs when the next request leaves: each stays in memory whole.
 const WRITING_MAX: usize = 16;
 
-/// The first pause of a partition after an error. It doubles with each further one.
+/// The initial backoff of a partition after an error. It doubles with each further one.
 const FIRST_DELAY_MS: Millis = 20;
 
-/// After so many errors in a row, a partition no longer shortens the wait of a request.
+/// After this many errors in a row, a partition no longer shortens the wait of a request.
 const URGENT_ERRORS_MAX: u32 = 5;
 
-/// After so many errors in a row, about half a minute, a change of leaders no longer explains them.
+/// After this many errors in a row, about half a minute, a change of leader cannot explain them any more.
 const LASTING_ERRORS: u32 = 35;
 
 /// The number of requests that had left when a partition became busy.
@@ -59,11 +59,11 @@ type Round = u64;
 /// The state of a partition, as in the module's picture.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum Phase {
-    /// Its log, or the leader, is asked about it.
+    /// Its log, or the leader, is being queried about it.
     Busy(Round),
     /// Busy too: records are on their way to its log.
     Writing(Round),
-    /// The leader and remote storage are asked how it goes on. No request waits for that.
+    /// The leader and remote storage are being asked where it continues. No request waits for that.
     Moved,
     /// It is part of the next request.
     Ready,
@@ -84,13 +84,13 @@ struct Partition {
     errors: u32,
     /// Whether it was assigned after the last request, which therefore does not wait for its records.
     is_new: bool,
-    /// Its place among the partitions: those that have just received records come last.
+    /// Its position in the fetch order: partitions that have just received records come last.
     turn: u64,
     /// Whether its log must report its position again when the present job is done.
     locates_next: bool,
 }
 
-/// See the module.
+/// The state machine of one fetcher.
 #[derive(Debug)]
 pub struct Machine {
     partitions: BTreeMap<TopicIdPartition, Partition>,
@@ -112,10 +112,10 @@ pub struct Machine {
     ready: usize,
     /// The time of the last answer, or of the first job if there were none: the next fetch waits from then on.
     busy_since: Millis,
-    /// The same for the last round whose request has left without a busy partition.
+    /// The value of `busy_since` for the last round whose request was sent without one of the busy partitions.
     late_since: Millis,
     next_turn: u64,
-    /// `replica.fetch.backoff.ms`: the longest pause after an error.
+    /// `replica.fetch.backoff.ms`: the maximum backoff after an error.
     backoff_ms: Millis,
 }
 
@@ -142,7 +142,7 @@ impl Machine {
         }
     }
 
-    /// Follows exactly these partitions from now on. A partition with another leader epoch begins anew.
+    /// Follows exactly these partitions from now on. A partition with another leader epoch starts over.
     pub fn assign(&mut self, assignment: &Assignment, now: Millis) {
         let known = self.partitions.keys().copied();
         let gone: Vec<_> = known.filter(|id| !assignment.contains_key(id)).collect();
@@ -229,7 +229,7 @@ impl Machine {
         self.jobs.push(Job { id, leader_epoch, task, errors });
     }
 
-    /// Tries a partition again after a pause, which grows from error to error.
+    /// Retries a partition after a backoff, which grows with each error.
     fn delay(&mut self, id: TopicIdPartition, now: Millis) {
         let Some(partition) = self.partitions.get_mut(&id) else { return };
         let delay_ms = FIRST_DELAY_MS << partition.errors.min(10);
@@ -237,8 +237,8 @@ impl Machine {
         self.enter(id, Phase::Delayed(now + delay_ms.min(self.backoff_ms)));
     }
 
-    /// Has all logs report their positions again, because some may have failed. Otherwise a leader without new records
-    /// would still count a replica as in sync whose log is gone.
+    /// Makes all logs report their positions again, because some may have failed. Otherwise a leader without new
+    /// records would still count a replica as in sync whose log is gone.
     pub(crate) fn locate_all(&mut self, now: Millis) {
         let mut ready = Vec::new();
         for (id, partition) in &mut self.partitions {
@@ -275,7 +275,7 @@ impl Machine {
         (waits && !self.is_full()).then_some(self.busy_since + GRACE_MS)
     }
 
-    /// Whether so many responses wait for logs that no further one may be fetched.
+    /// Whether so many responses wait to be written that no further one may be fetched.
     pub(crate) fn is_full(&self) -> bool {
         self.writing.len() > WRITING_MAX
     }
@@ -292,16 +292,16 @@ impl Machine {
             .for_each(|(id, round)| self.enter(id, Phase::Busy(round)));
     }
 
-    /// Tries the partitions again whose pause is over.
+    /// Retries the partitions whose backoff has ended.
     pub fn wake(&mut self, now: Millis) {
         while let Some((_, id)) = self.delayed.first().copied().filter(|(until, _)| *until <= now) {
             self.hand_out(id, Task::Locate, now);
         }
     }
 
-    /// How long the next request may wait for records: a partition that is tried again soon is not part of it, and
-    /// neither is a busy one. The longer that has taken, the less likely it ends soon.
-    pub fn patience_ms(&self, mut wait_max_ms: Millis, now: Millis) -> Millis {
+    /// How long the next request may wait for records. It is shortened for partitions that are not in the request: one
+    /// that is retried soon, or a busy one. The longer a partition has been busy, the less likely that ends soon.
+    pub fn time_limit_ms(&self, mut wait_max_ms: Millis, now: Millis) -> Millis {
         if self.busy > 0 {
             let since = if self.awaited > 0 { self.busy_since } else { self.late_since };
             wait_max_ms = wait_max_ms.min((now - since).max(GRACE_MS));
@@ -469,7 +469,7 @@ impl Machine {
         }
     }
 
-    /// The leader has told its range for a partition that was out of it.
+    /// Handles the leader's offset range for a partition that was out of range.
     pub(crate) fn ranged(
         &mut self,
         id: TopicIdPartition,
@@ -484,7 +484,7 @@ impl Machine {
         self.go_on(id, range.map(Task::Realign), now);
     }
 
-    /// The task is known with which a partition goes on whose next records are in remote storage.
+    /// Handles the task with which a partition continues whose next records are in remote storage.
     pub(crate) fn resume(&mut self, moved: &Moved, task: Result<Task, ErrorCode>, now: Millis) {
         let is_waiting =
             |one: &Partition| one.phase == Phase::Moved && one.followed == moved.followed;
@@ -535,8 +535,8 @@ pub(super) fn adopts(position: &Position, leader: &LeaderOffsets) -> bool {
         || (leader.start > position.start && leader.start <= position.high_watermark)
 }
 
-/// Logs an error of the leader: the first of a row, unless it is a usual one after a change of leaders; and
-/// one that lasts.
+/// Logs an error of the leader: the first of a series, unless it is usual after a change of leader; and one that
+/// persists.
 fn report(partition: &Partition, id: TopicIdPartition, code: ErrorCode) {
     let is_usual = matches!(
         code,
@@ -547,9 +547,9 @@ fn report(partition: &Partition, id: TopicIdPartition, code: ErrorCode) {
     );
     let (topic, number) = (&*partition.followed.topic, id.partition);
     if (partition.errors == 0 && !is_usual) || partition.errors == LASTING_ERRORS {
-        tracing::warn!(topic, partition = number, error = %code, "the leader refuses a follower's fetch");
+        tracing::warn!(topic, partition = number, error = %code, "the leader rejected a follower's fetch");
     } else {
-        tracing::debug!(topic, partition = number, error = %code, "the leader refuses a follower's fetch");
+        tracing::debug!(topic, partition = number, error = %code, "the leader rejected a follower's fetch");
     }
 }
 

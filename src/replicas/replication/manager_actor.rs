@@ -1,8 +1,8 @@
 //! Gives each fetcher its partitions from the published metadata. Starts a fetcher for a leader when there is something
-//! to copy from it, and stops it when there is nothing left.
+//! to fetch from it, and stops it when there is nothing left.
 //!
 //! The manager reads no log and sends no request. It keeps nothing that a restart could lose: fetchers that an earlier
-//! life has left behind are replaced.
+//! incarnation has left behind are replaced.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -29,7 +29,7 @@ use vltava_runtime::supervision::{
     AddChild, Child, DeathWatch, Handle, Intensity, NotAdded, RemoveChild, Stop,
 };
 
-/// The pause before a fetcher that kept failing is started again.
+/// The backoff before a fetcher that kept failing is started again.
 const GIVEN_UP_PAUSE: Duration = Duration::from_secs(60);
 
 /// The cluster's metadata has changed, and the node's replicas have applied it.
@@ -46,7 +46,7 @@ impl Message for GivenUp {
     type Result = ();
 }
 
-/// The links of the manager to other parts of the node.
+/// The dependencies of the manager.
 #[derive(Clone)]
 pub struct ManagerSpec {
     /// This node.
@@ -65,9 +65,9 @@ pub struct ManagerSpec {
     pub route: Route,
     /// The threads that run the fetchers.
     pub threads: Arc<[ArbiterHandle]>,
-    /// The time.
+    /// The clock.
     pub clock: Clock,
-    /// Counts.
+    /// The metrics.
     pub metrics: Arc<Metrics>,
 }
 
@@ -77,7 +77,7 @@ pub struct FetcherManager {
     plan: Plan,
     /// The budget of all throttled replicas that are followed here.
     quota: Arc<ReplicationQuota>,
-    /// The fetchers at work, with the way to give them another target.
+    /// The running fetchers, with the channel that gives them another target.
     fetchers: BTreeMap<FetcherId, Arc<watch::Sender<Target>>>,
     /// Fetchers that are stopping. A new one of the same name must wait for that.
     leaving: BTreeSet<FetcherId>,
@@ -173,7 +173,7 @@ impl FetcherManager {
         .on_give_up(move |name| {
             tracing::error!(
                 fetcher = name,
-                "the fetcher keeps failing and is left alone for a while"
+                "the fetcher keeps failing: restarts are suspended for a minute"
             );
             manager.do_send(GivenUp(id));
         })

@@ -50,8 +50,8 @@ impl Follower {
         }
     }
 
-    /// The Fetch request in `version`. `broker_epoch` tells the lives of this broker apart (KIP-903).
-    /// The leader may wait for records as long as `max_wait_ms`.
+    /// The Fetch request in `version`. `broker_epoch` tells the incarnations of this broker apart (KIP-903). The leader
+    /// may wait for records as long as `max_wait_ms`.
     pub fn fetch(
         &self,
         outline: Outline,
@@ -161,7 +161,7 @@ pub(super) fn found_in(
     }
 }
 
-/// The range of one partition, from the responses to both questions.
+/// The offset range of one partition, from the responses for its earliest and latest offsets.
 pub fn range_of(
     (earliest, latest): (&ListOffsetsResponse, &ListOffsetsResponse),
     id: &TopicIdPartition,

@@ -1,4 +1,4 @@
-//! The follower's side of replication: copies the partitions that other brokers lead.
+//! The follower's side of replication: fetches the partitions that other brokers lead.
 //!
 //! The leader's side is in `api::handlers::fetch` and `partition`: it answers the fetches, and learns from them how far
 //! each follower is.
@@ -6,8 +6,8 @@
 //! # In which order to read
 //!
 //! 1. [`targets`]: from the metadata to the work of each fetcher.
-//! 2. [`machine`]: the partitions of one fetcher, their errors and pauses. [`session`] has what the leader remembers
-//!    of them, [`position`] the values, [`messages`] the requests.
+//! 2. [`machine`]: the partitions of one fetcher, their errors and backoffs. [`session`] tracks the leader's fetch
+//!    session, [`position`] the values, [`messages`] the requests.
 //! 3. [`follower_log`]: appends, truncations and offsets in a follower's log. [`quota`]: the rate of throttled
 //!    replicas. `tiered`: a follower whose next records are in remote storage.
 //! 4. [`fetcher_actor`] carries that out for one leader, over its [`link`], and [`manager_actor`] starts and stops the
@@ -19,9 +19,9 @@
 //!   of the fetch. So a late answer never reaches the log of a new leader.
 //! * Records are appended only at the position for which they were fetched. The leader has compared both logs up to
 //!   there, by the epoch of the last record (KIP-595).
-//! * A log is only cut because the leader's log differs, or because it is damaged, cannot be repaired, and others have
-//!   the records. The uncommitted end of a compacted log is also cut if others have committed more without it.
-//!   It begins anew only behind a leader's log start, or behind a copy in remote storage.
+//! * A log is only truncated because the leader's log differs, or because it is damaged, cannot be repaired, and others
+//!   have the records. The uncommitted end of a compacted log is also truncated if others have committed more without
+//!   it. A log restarts empty only at a leader's log start, or after a remote segment.
 //! * Each fetch tells the leader which records this node has, and brings the replica in sync. So after any failure of a
 //!   log or a log directory the logs are asked again where they end.
 //! * The high watermark of a follower never goes back, except with the log's end.
@@ -39,7 +39,7 @@ mod tiered;
 
 pub mod machine;
 
-// Copies partitions from one leader.
+// Fetches partitions from one leader.
 pub mod fetcher_actor;
 
 // Gives the fetchers their work.

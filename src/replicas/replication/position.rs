@@ -22,21 +22,21 @@ pub struct Followed {
 pub struct Position {
     /// The log start offset.
     pub start: Offset,
-    /// The offset behind the last record, which is fetched next.
+    /// The offset after the last record, which is fetched next.
     pub end: Offset,
     /// The leader epoch of the last record; −1 without records.
     pub epoch: LeaderEpoch,
     /// The high watermark that the follower knows.
     pub high_watermark: Offset,
-    /// Whether the log has more records behind `end`, of which some may be damaged, or missing since a crash. They are
+    /// Whether the log has more records after `end`, of which some may be damaged, or missing since a crash. They are
     /// kept until a leader has answered: this replica may be the only one that has them, and be elected. A repair keeps
     /// them for good.
     pub is_doubtful: bool,
 }
 
 impl Position {
-    /// Whether the log has no records, and begins behind records of the leader. A truncation has left it so, after an
-    /// election of a replica that lacked all of them. It must begin where the leader's does.
+    /// Whether the log has no records, and begins after records that the leader has. A truncation has left it so, after
+    /// the election of a replica that lacked all its records. It must restart where the leader's log begins.
     ///
     /// Retention may empty a log before the leader's. But then its last epoch is known, and it must keep its end: the
     /// replica may be in sync.
@@ -61,16 +61,16 @@ pub struct LeaderOffsets {
     pub high_watermark: Offset,
 }
 
-/// The end of an epoch in the leader's log: the logs differ behind it.
+/// The end of an epoch in the leader's log: the logs differ after it.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct EpochEnd {
     /// The epoch.
     pub epoch: LeaderEpoch,
-    /// The offset behind its last record.
+    /// The offset after its last record.
     pub end: Offset,
 }
 
-/// The first offset of a leader's log, and the one behind its last record.
+/// The first offset of a leader's log, and the one after its last record.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct LeaderRange {
     /// The log start offset.
@@ -92,12 +92,12 @@ pub struct Moved {
     pub errors: u32,
 }
 
-/// The state of a log at the end of a copy in remote storage.
+/// The state of a log at the end of a remote segment in remote storage.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Beginning {
     /// The leader's log start offset.
     pub log_start: Offset,
-    /// The offset behind the copy.
+    /// The offset after the remote segment.
     pub offset: Offset,
     /// The leader epochs of the records before it.
     pub epochs: Epochs,
@@ -123,11 +123,11 @@ pub enum Task {
     Truncate(EpochEnd),
     /// Moves a log into the leader's range, which does not include its end.
     Realign(LeaderRange),
-    /// Empties the log, and lets it go on behind a copy in remote storage.
+    /// Empties the log, and continues it after a remote segment.
     Begin {
         /// The position that the leader has answered for. At any other, nothing is done.
         after: Position,
-        /// The state behind the copy.
+        /// The state after the remote segment.
         beginning: Box<Beginning>,
     },
 }

@@ -42,7 +42,7 @@ pub struct Outline {
     pub forgotten: Vec<(TopicIdPartition, Arc<str>)>,
 }
 
-/// See the module.
+/// The follower's state of one fetch session.
 #[derive(Debug, Default)]
 pub struct Session {
     id: i32,

@@ -92,7 +92,7 @@ impl Plan {
             .collect()
     }
 
-    /// The fetcher of a partition; none if there is nothing to copy, or nowhere to copy it from.
+    /// The fetcher of a partition; none if there is nothing to fetch, or no leader to fetch it from.
     fn fetcher(
         &self,
         topic: &TopicImage,

@@ -145,9 +145,9 @@ impl Fetcher {
             let next = deadlines.into_iter().flatten().min();
             return writeln!(text, "nothing to fetch, next look at {:?}", next);
         }
-        let patience_ms = self.machine.patience_ms(500, self.now);
-        if patience_ms < 500 {
-            writeln!(text, "wait at most {patience_ms} ms")?;
+        let time_limit_ms = self.machine.time_limit_ms(500, self.now);
+        if time_limit_ms < 500 {
+            writeln!(text, "wait at most {time_limit_ms} ms")?;
         }
         let outline = self.machine.request();
         writeln!(text, "session {} request {}", outline.session_id, outline.session_epoch)?;
@@ -234,7 +234,7 @@ fn a_partition_that_waits_for_remote_storage_holds_up_no_other() {
 }
 
 #[test]
-fn a_log_that_has_failed_is_not_fetched_for() {
+fn a_failed_log_is_left_out_of_fetches() {
     let id = partition_of("a-0").unwrap();
     let mut machine = Machine::new(1_000);
     let followed = Followed { topic: "a".into(), leader_epoch: 5 };

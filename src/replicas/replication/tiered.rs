@@ -1,8 +1,9 @@
 //! A follower whose next records the leader has only in remote storage (`OFFSET_MOVED_TO_TIERED_STORAGE`).
 //!
-//! It asks the leader where its local log begins, and finds the copy with the record before that. Then its own log
-//! begins anew behind that copy, with the copy's leader epochs and producers. With KIP-1023 an empty log begins behind
-//! the last copy instead. A follower that repairs a segment keeps its log, and takes the batches from the copies.
+//! It asks the leader where its local log begins, and finds the remote segment with the record before that. Then its
+//! own log restarts after that segment, with the segment's leader epochs and producers. With KIP-1023 an empty log
+//! begins after the last remote segment instead. A follower that repairs a segment keeps its log, and takes the batches
+//! from remote segments.
 
 use std::sync::Arc;
 
@@ -26,13 +27,13 @@ use vltava_protocol::wire::messages::offset_for_leader_epoch::{
 
 /// The timestamp that stands for the start of the local log.
 const EARLIEST_LOCAL: i64 = -4;
-/// The timestamp that stands for the offset behind the last copy.
+/// The timestamp that stands for the offset after the last remote segment.
 const EARLIEST_PENDING_UPLOAD: i64 = -6;
 
-/// Bytes that a repair takes from a copy in one step.
+/// Bytes that a repair takes from a remote segment in one step.
 const REPAIR_BYTES: usize = 1 << 20;
 
-/// After so many errors in a row, metadata that is still being read no longer explains them.
+/// After this many errors in a row, metadata that is still loading cannot explain them any more.
 const LASTING_ERRORS: u32 = 35;
 
 /// The place in the leader's log from which a follower wants records.
@@ -62,7 +63,7 @@ pub(super) async fn ask_targets(
     };
     let pending =
         async { if skips_copied { Some(ask(EARLIEST_PENDING_UPLOAD).await) } else { None } };
-    // Together, because each answer may wait behind a fetch.
+    // Sent together, because each response may wait behind a fetch.
     let (start, local, pending) = tokio::join!(biased; ask(EARLIEST), ask(EARLIEST_LOCAL), pending);
     let target_of = |one: &Moved| {
         let found = |response: &Result<ListOffsetsResponse, ErrorCode>| {
@@ -149,7 +150,7 @@ fn end_in(
     }
 }
 
-/// The task with which a follower goes on. Waits for remote storage.
+/// The task with which a follower continues. Waits for remote storage.
 pub(super) async fn next_task(
     spec: &FetcherSpec,
     moved: &Moved,
@@ -161,9 +162,9 @@ pub(super) async fn next_task(
         let (topic, partition) = (&**topic, id.partition);
         let is_usual = error.code() == ErrorCode::ReplicaNotAvailable;
         if (*errors == 0 && !is_usual) || *errors == LASTING_ERRORS {
-            tracing::warn!(topic, partition, %error, "a follower cannot go on from remote storage");
+            tracing::warn!(topic, partition, %error, "a follower cannot resume from remote storage");
         } else {
-            tracing::debug!(topic, partition, %error, "a follower cannot go on from remote storage");
+            tracing::debug!(topic, partition, %error, "a follower cannot resume from remote storage");
         }
         error.code()
     })
@@ -177,7 +178,9 @@ async fn try_next_task(spec: &FetcherSpec, moved: &Moved, target: Target) -> Res
         return Err(ApiError::new(ErrorCode::InvalidConfig, text).into());
     };
     if !replica.is_tiered() {
-        return Err(not_yet("the topic has no remote storage by the metadata of this node"));
+        return Err(not_yet(
+            "this node's metadata does not show remote storage enabled for the topic",
+        ));
     }
     if after.is_doubtful && replica.with_log(|log| log.repair_offset().is_some()).await? {
         let remote = Remote::new(&spec.table, &replica, &replica.view().await?)?;
@@ -193,13 +196,16 @@ async fn try_next_task(spec: &FetcherSpec, moved: &Moved, target: Target) -> Res
     Ok(Task::Begin { after, beginning: Box::new(beginning(tier, id, target).await?) })
 }
 
-/// The state of the log at the end of the copy that has the record before the target.
+/// The state of the log at the end of the remote segment that has the record before the target.
 async fn beginning(tier: &Tier, id: &TopicIdPartition, target: Target) -> Result<Beginning, Error> {
     let Target { log_start, at, epoch_before, epoch_end } = target;
     let copies =
-        tier.copies(id).ok_or_else(|| not_yet("the metadata of the copies is not read yet"))?;
+        tier.copies(id).ok_or_else(|| not_yet("the remote log metadata is not loaded yet"))?;
     let copy = copies.for_follower(at, epoch_before, epoch_end).ok_or_else(|| {
-        not_yet(&format!("no copy has the offset {} of epoch {epoch_before}", at.start_offset - 1))
+        not_yet(&format!(
+            "no remote segment has the offset {} of epoch {epoch_before}",
+            at.start_offset - 1
+        ))
     })?;
     let (key, offset) = (copies.key(copy), copy.end_offset.saturating_add(1));
     let last_epoch = copy.epochs().filter(|entry| entry.start_offset < offset).last();
@@ -220,12 +226,12 @@ async fn beginning(tier: &Tier, id: &TopicIdPartition, target: Target) -> Result
     let epochs = checked.map_err(|why| {
         // The damage may be in the cache alone.
         tier.storage.forget(&key, 0..0);
-        Error::Corrupt(format!("the copy {} is damaged: {why}", key.id))
+        Error::Corrupt(format!("the remote segment {} is damaged: {why}", key.id))
     })?;
     Ok(Beginning { log_start, offset, epochs, producers })
 }
 
-/// The error for a state that usually passes by itself.
+/// The error for a state that is usually transient.
 fn not_yet(text: &str) -> Error {
     ApiError::new(ErrorCode::ReplicaNotAvailable, text.to_owned()).into()
 }

@@ -19,7 +19,7 @@ pub type Pending = Pin<Box<dyn Future<Output = Answer>>>;
 pub enum Answer {
     /// A whole frame, its length included.
     Frame(Outgoing),
-    /// A whole frame, after which the connection is closed: the refusal of a login.
+    /// A whole frame, after which the connection is closed. Used to refuse a login.
     Last(Outgoing),
     /// No response: a produce request with `acks=0`.
     Nothing,
@@ -29,11 +29,11 @@ pub enum Answer {
 
 /// A frame in pieces, so that records need not be copied into it.
 pub struct Outgoing {
-    /// The first bytes; for most answers all of them.
+    /// The first bytes of the frame; for most responses, the whole frame.
     pub head: BytesMut,
-    /// The pieces after it.
+    /// The pieces that follow `head`.
     pub tail: Vec<Part>,
-    /// The errors in it, for the metrics.
+    /// The error codes in the response, counted for the metrics.
     pub errors: ErrorCounts,
 }
 

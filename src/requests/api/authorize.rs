@@ -28,7 +28,7 @@ impl Call {
         self.may_all(permission, name, 1)
     }
 
-    /// The same for a resource that the request names `references` times.
+    /// Like `may`, for a resource that the request names `references` times.
     pub(crate) fn may_all(&self, permission: &Permission, name: &str, references: usize) -> bool {
         let Some(authorizer) = &self.context.authorizer else { return true };
         let action = Action {
@@ -47,17 +47,17 @@ impl Call {
         self.may(permission, CLUSTER_NAME)
     }
 
-    /// The error of the permission if the caller lacks the permission for `name`.
+    /// Fails with the permission's error code if the caller lacks the permission for `name`.
     pub(crate) fn check(&self, permission: &Permission, name: &str) -> Result<(), ErrorCode> {
         if self.may(permission, name) { Ok(()) } else { Err(permission.error) }
     }
 
-    /// The error of the permission if the caller lacks the permission for the cluster.
+    /// Fails with the permission's error code if the caller lacks the permission for the cluster.
     pub(crate) fn check_cluster(&self, permission: &Permission) -> Result<(), ErrorCode> {
         self.check(permission, CLUSTER_NAME)
     }
 
-    /// The same with a message.
+    /// Like `check_cluster`, but the error has a message.
     pub(crate) fn check_whole(&self, permission: &Permission) -> Result<(), ApiError> {
         self.check_cluster(permission).map_err(|code| ApiError::new(code, permission.refusal()))
     }
@@ -65,11 +65,11 @@ impl Call {
     /// Whether the caller may have the permission for any resource at all.
     pub(crate) fn may_any(&self, permission: &Permission) -> bool {
         // Kafka checks for a grant to all resources with a name that no rule is made for.
-        const NOBODYS: &str = "hardcode";
+        const UNMATCHED_NAME: &str = "hardcode";
         let Some(authorizer) = &self.context.authorizer else { return true };
         // Neither check is the final decision, so a denial is not logged as one.
         let probe = Permission { audit: AuditLevel::Probe, ..*permission };
-        self.may_all(&probe, NOBODYS, 0) || {
+        self.may_all(&probe, UNMATCHED_NAME, 0) || {
             let image = self.context.image.load();
             let (operation, kind) = (permission.operation, permission.resource_type);
             authorizer.decide_by_resource_type(&image, self.subject(), operation, kind)
@@ -96,11 +96,11 @@ impl Call {
         }
     }
 
-    /// Tells the audit log's topic of a decision.
+    /// Records an authorization decision in the audit topic.
     fn record(&self, permission: &Permission, action: Action<'_>, is_allowed: bool) {
         let Some(audit) = &self.context.audit else { return };
         let is_probe = !is_allowed && permission.audit == AuditLevel::Probe;
-        // Nodes ask each other all the time.
+        // Allowed requests between nodes are routine, and very frequent.
         let is_routine = is_allowed && permission.operation == Operation::ClusterAction;
         if is_probe || is_routine || !audit.wants(is_allowed, action.name) {
             return;
@@ -190,7 +190,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_name_makes_no_lines_of_its_own() {
+    fn a_name_cannot_inject_log_lines() {
         let line = |principal, name| {
             let permission = &crate::api::permissions::PRODUCE;
             let (operation, resource_type) = (permission.operation, permission.resource_type);
@@ -212,7 +212,7 @@ mod tests {
     }
 
     #[test]
-    fn addresses_read_as_javas() {
+    fn addresses_are_formatted_as_in_java() {
         let host = |text: &str| host_of(text.parse().expect("an address"));
         assert_eq!(host("127.0.0.1"), "127.0.0.1");
         assert_eq!(host("::ffff:10.0.0.1"), "10.0.0.1");

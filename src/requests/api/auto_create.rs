@@ -16,18 +16,18 @@ use vltava_controller::requests::RequestContext;
 use vltava_protocol::error::ErrorCode;
 use vltava_protocol::wire::messages::create_topics::{CreateTopicsRequest, CreateTopicsResponse};
 use vltava_quotas::Mutations;
-use vltava_runtime::logging::Seldom;
+use vltava_runtime::logging::LogRateLimit;
 
 /// The time limit for the controller, and for this node's metadata to include the topic.
 const CREATE_TIMEOUT_MS: i64 = 5_000;
 const CREATE_TIMEOUT: Duration = Duration::from_millis(CREATE_TIMEOUT_MS as u64);
 /// The version of the CreateTopics request.
 const CREATE_VERSION: i16 = 7;
-/// The longest pause between two checks.
+/// The longest backoff between two checks of the metadata.
 const PAUSE_MS_MAX: u64 = 16;
 
-/// Limits the log, because refused clients retry at once.
-static REFUSED: Seldom = Seldom::new();
+/// Rate-limits the log line, because refused clients retry at once.
+static REFUSED: LogRateLimit = LogRateLimit::new();
 
 /// Creates the topics in `names` for the client of a request, with its quota if it has one. Returns the errors of those
 /// that were not created.
@@ -89,7 +89,7 @@ async fn create_by(
                     _ => {
                         if REFUSED.passes() {
                             let why = topic.error_message.unwrap_or_default();
-                            tracing::warn!(topic = topic.name, %code, why, "a topic that is asked for cannot be made");
+                            tracing::warn!(topic = topic.name, %code, why, "cannot auto-create a topic");
                         }
                         errors.insert(topic.name, ErrorCode::InvalidReplicationFactor);
                     }

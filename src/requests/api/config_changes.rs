@@ -6,7 +6,7 @@
 //! controller. So the resources of a request are separated, and the results are put together in the request's order:
 //!
 //! ```text
-//! resources ─► judge_all ─► refused here    ─────────────────────────────►─┐
+//! resources ─► validate_all ► refused here    ─────────────────────────────►─┐
 //!                       ├─► done here (log levels)  ─────────────────────►─┤─► answers, in the request's order
 //!                       └─► nothing against it ─► controller, all at once ─┘
 //! ```
@@ -26,7 +26,7 @@ use vltava_protocol::types::NodeId;
 use vltava_runtime::logging;
 use vltava_security::changes;
 
-/// This node's configuration with all settings in the current metadata, even if they are not applied yet.
+/// This node's configuration with all dynamic settings of the current metadata, even those that are not applied yet.
 pub(super) fn current_config(context: &Context, image: &Image) -> Arc<Config> {
     let config = context.config.load_full();
     match settings::with_dynamic_settings(&config, &image.configs) {
@@ -42,11 +42,11 @@ pub(super) fn invalid_request(why: impl Into<String>) -> ApiError {
 /// The identity of a resource in both requests: its type and its name.
 type Id<'a> = (i8, &'a str);
 
-/// The same resource in all spellings: `01` is the broker 1.
-type Meant<'a> = (i8, Result<NodeId, &'a str>);
+/// A resource's identity in normalized form: `01` and `1` both name broker 1.
+type NormalizedId<'a> = (i8, Result<NodeId, &'a str>);
 
-/// The resource that an identity means.
-pub(super) fn meant((kind, name): Id<'_>) -> Meant<'_> {
+/// Normalizes a resource's identity.
+pub(super) fn meant((kind, name): Id<'_>) -> NormalizedId<'_> {
     let is_node = [ResourceType::BROKER, ResourceType::BROKER_LOGGER].contains(&ResourceType(kind));
     (kind, name.parse().ok().filter(|_| is_node).ok_or(name))
 }
@@ -54,7 +54,7 @@ pub(super) fn meant((kind, name): Id<'_>) -> Meant<'_> {
 /// Validates each resource. It must be named once, and the caller needs the permission. `rows` are the permissions for
 /// the cluster, topics and groups, in this order. `loggers` is the one for log levels, if the request has them, and is
 /// checked first.
-pub(super) fn judge_all<'a, R>(
+pub(super) fn validate_all<'a, R>(
     call: &Call,
     rows: [&Permission; 3],
     resources: &'a [R],
@@ -62,7 +62,7 @@ pub(super) fn judge_all<'a, R>(
     loggers: Option<&Permission>,
     judge: impl Fn(&R) -> Result<(), ApiError>,
 ) -> Vec<Result<(), ApiError>> {
-    let mut named: HashMap<Meant<'_>, usize> = HashMap::new();
+    let mut named: HashMap<NormalizedId<'_>, usize> = HashMap::new();
     for resource in resources {
         *named.entry(meant(id(resource))).or_default() += 1;
     }
@@ -73,8 +73,8 @@ pub(super) fn judge_all<'a, R>(
             return check_granted(call, [ask; 3], own).and(once).and_then(|()| judge(resource));
         }
         if kind == ResourceType::BROKER {
-            // The judgement compares new passwords with those in use. Its error would tell a stranger which guess is
-            // right.
+            // Validation compares new passwords with those in use. Its error would tell an unauthorized caller which
+            // guess is right.
             return once
                 .and_then(|()| check_granted(call, rows, own))
                 .and_then(|()| judge(resource));
@@ -98,7 +98,9 @@ pub(super) async fn pass_on<R: Clone, A>(
         resources.iter().zip(&judged).filter(waits).map(|(r, _)| r.clone()).collect();
     let answers = if passed_on.is_empty() { Ok(Vec::new()) } else { ask(passed_on).await };
     let (answers, refusal) = match answers {
-        Ok(answers) => (answers, invalid_request("the controller gave no answer")),
+        Ok(answers) => {
+            (answers, invalid_request("the controller returned no result for this resource"))
+        }
         Err(code) => (Vec::new(), ApiError::from(code)),
     };
     let mut answers = answers.into_iter();
@@ -133,7 +135,10 @@ pub(super) struct Change<'a> {
 }
 
 /// Refuses a resource that is named more than once.
-fn check_once(named: &HashMap<Meant<'_>, usize>, resource: Meant<'_>) -> Result<(), ApiError> {
+fn check_once(
+    named: &HashMap<NormalizedId<'_>, usize>,
+    resource: NormalizedId<'_>,
+) -> Result<(), ApiError> {
     match named.get(&resource) {
         None | Some(1) => Ok(()),
         Some(_) => Err(invalid_request("Each resource must appear at most once.")),
@@ -183,12 +188,12 @@ pub(super) fn check_node(config: &Config, name: &str) -> Result<(), ApiError> {
 
 /// Whether the request came to a broker, which validates its own settings. A controller accepts settings of brokers as
 /// they are: it does not have the broker's configuration file, and the broker has validated them.
-pub(super) fn judges_brokers(call: &Call) -> bool {
+pub(super) fn validates_broker_settings(call: &Call) -> bool {
     call.session.kind == ListenerKind::Broker
 }
 
 /// Validates changes of this broker's settings, or without a name, of the defaults for all brokers.
-pub(super) fn judge_broker(
+pub(super) fn validate_broker_changes(
     config: &Config,
     image: &Image,
     name: &str,
@@ -212,11 +217,11 @@ pub(super) fn judge_broker(
             None => drop(after.remove(key)),
         }
     }
-    judge_settings(config, &after, !name.is_empty())
+    validate_dynamic_settings(config, &after, !name.is_empty())
 }
 
 /// Validates the dynamic settings that this broker (`per_broker`), or all brokers, would have.
-pub(super) fn judge_settings(
+pub(super) fn validate_dynamic_settings(
     config: &Config,
     settings: &Settings,
     per_broker: bool,
@@ -242,7 +247,7 @@ fn check_list(key: &str, operation: Operation) -> Result<(), ApiError> {
 }
 
 /// Validates changes of this node's log levels.
-pub(super) fn judge_loggers(
+pub(super) fn validate_loggers(
     config: &Config,
     name: &str,
     changes: &[Change<'_>],

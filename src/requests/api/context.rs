@@ -1,4 +1,5 @@
-//! The parts that a handler can reach: of the node, the connection and the request. Only look-ups, no decisions.
+//! Everything that a handler can access: the state of the node, of the connection and of the request. Only look-ups, no
+//! decisions.
 //!
 //! There is one [`Context`] for the node, one [`Session`] for each connection, and one [`Call`] for each request.
 //! Configuration and metadata change while the node runs and are kept in an `ArcSwap`: a handler loads them where it
@@ -75,25 +76,26 @@ pub struct Session {
     pub authentication: Authentication,
     /// The client's software name and version, from its ApiVersions request.
     pub software: OnceLock<(String, String)>,
-    /// Lets the connection count among those of its client's software.
+    /// While held, the connection is counted in the metric of connections by client software.
     pub software_mark: OnceLock<Option<Arc<()>>>,
-    /// Whether the last fetch was a follower's: the metrics tell them from those of consumers.
+    /// Whether the last fetch came from a follower: the metrics count follower and consumer fetches separately.
     pub by_follower: AtomicBool,
     /// The client id of the first request. Nearly all later requests have the same.
     pub client_id: OnceLock<Arc<str>>,
     /// Set while the client is over a quota: nothing is read from the connection.
     pub mute: Mute,
-    /// Whether the last request was too large to be started within one time slice. The next request waits until all
-    /// its batches are with their partitions.
+    /// Whether the last request was too large to be started within one time slice. If so, the next request waits until
+    /// all batches of that one are handed to their partitions.
     pub is_long: AtomicBool,
-    /// The bytes of the last request that wait for a shared object. They count for `diskless.buffer.bytes`, and no
-    /// longer for the memory of requests.
+    /// The bytes of the last request that wait to be uploaded in a shared diskless object. They count towards
+    /// `diskless.buffer.bytes` instead of the request memory.
     pub collected: AtomicUsize,
     /// Dropped with the connection. Fetch sessions use it to tell which connection owns them.
     pub alive: Arc<()>,
     /// Set when an enveloped request has reached a node without the active controller.
     pub misdirected: Option<Arc<AtomicBool>>,
-    /// The session of the further requests, once a broker has said that they are those of one of its clients.
+    /// The session for all further requests, once a broker has declared that it sends them on behalf of one of its
+    /// clients.
     pub successor: OnceLock<Arc<Self>>,
 }
 
@@ -108,14 +110,14 @@ const CLIENT_ID_KEPT_MAX: usize = 256;
 pub struct Mute {
     /// Whether the connection is muted. Checked before every frame.
     on: AtomicBool,
-    /// The end. Where two quotas are exceeded, the later end counts.
+    /// When the mute ends. If two quotas are exceeded, the later time counts.
     until: Mutex<Option<Instant>>,
 }
 
 impl Mute {
     /// Whether the connection is muted. True until [`Mute::lift`].
     pub(crate) fn is_on(&self) -> bool {
-        // No look at the clock: the connection is woken at the end, and calls `lift`.
+        // No need to read the clock: the connection is woken when the mute ends, and calls `lift`.
         self.on.load(Ordering::Acquire)
     }
 
@@ -147,7 +149,7 @@ impl Session {
         self.authentication.principal()
     }
 
-    /// Whether it came through a controller's listener.
+    /// Whether the connection came through a controller listener.
     pub(crate) fn is_controllers(&self) -> bool {
         self.kind == ListenerKind::Controller
     }
@@ -214,7 +216,8 @@ impl Call {
         self.context.image().features.level(SHARE_VERSION) >= 1
     }
 
-    /// The same for the streams group protocol (KIP-1071).
+    /// Whether the streams group protocol (KIP-1071) is enabled, both in the cluster's features and in this node's
+    /// configuration.
     pub(crate) fn serves_streams_groups(&self) -> bool {
         let config = self.context.config.load();
         let protocols = config.group_coordinator_rebalance_protocols();
@@ -237,7 +240,7 @@ impl Call {
         }
     }
 
-    /// The host, port and rack of a broker, at the listener by which the caller has come.
+    /// The host, port and rack of a broker, on the listener that the caller connected to.
     pub(super) fn way_to(
         &self,
         image: &Image,
@@ -285,11 +288,11 @@ pub struct Context {
     pub quorum: Quorum,
     /// The active controller, in this process or in another.
     pub controller: ControllerClient,
-    /// The partitions that wait for a transaction coordinator on another broker.
+    /// The queued verifications of transaction partitions, batched by the broker that is their transaction coordinator.
     pub verifications: Arc<BrokerBatches<PartitionOfTransaction>>,
     /// The transaction markers that wait for partition leaders on other brokers.
     pub markers: Arc<BrokerBatches<WritableTxnMarker>>,
-    /// Other brokers, for questions about the partitions that they lead.
+    /// Connections to other brokers, for requests about the partitions that they lead.
     pub brokers: Peers,
     /// Blocks of producer ids.
     pub producer_ids: ProducerIds,
@@ -311,13 +314,13 @@ pub struct Context {
     pub audit: Option<Arc<Audit>>,
     /// Quotas of clients.
     pub quotas: Arc<Quotas>,
-    /// The reports of brokers for the healer, and its state.
+    /// The brokers' reports to the healer, and the healer's state.
     pub healer: Arc<Shared>,
     /// The quota on records that this node sends to followers.
     pub leader_quota: ReplicationQuota,
     /// Receives the metrics that clients push, if that is enabled.
     pub telemetry: Option<Arc<Telemetry>>,
-    /// This broker's copy of the schema registry.
+    /// This broker's in-memory state of the schema registry.
     pub schemas: Store,
     /// The progress of the mirrored partitions that this broker leads.
     pub mirrors: Mirrors,

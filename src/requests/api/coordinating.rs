@@ -1,9 +1,10 @@
-//! Lets a coordinator make sure that it still leads its partition, before it gives an answer that would be wrong from a
-//! former one.
+//! Lets a coordinator confirm that it still leads its partition, before it sends a response that would be wrong if it
+//! had been replaced.
 //!
-//! The replicas in sync show that by their fetches. An eligible replica (KIP-966) may be elected too, and need not
-//! fetch from here: it was down when this node last heard of it. So while there is one, the controller is asked as
-//! well, by a proposal of the in-sync set that there is. It accepts that from the leader alone, and writes nothing.
+//! Fetches from the in-sync replicas confirm the leadership. But an eligible leader replica (KIP-966) may be elected
+//! too, and need not fetch from here: it was down when this node last heard of it. So while such a replica exists, the
+//! controller is asked as well, by proposing the unchanged in-sync set. The controller accepts that only from the
+//! leader, and writes nothing.
 
 use std::time::Duration;
 
@@ -12,7 +13,7 @@ use crate::broker::in_sync_actor::{request, result_of};
 use vltava_protocol::types::{PartitionId, TopicIdPartition};
 use vltava_replicas::partition::machine::Proposal;
 
-/// How long the controller may take. A client that is refused then looks for the coordinator again.
+/// The timeout for the controller's response. After it the client is refused, and looks up the coordinator again.
 const ANSWER_MAX: Duration = Duration::from_secs(3);
 
 impl Context {
@@ -30,7 +31,8 @@ impl Context {
         replica.still_leads().await && self.is_confirmed(&id).await
     }
 
-    /// Whether the controller agrees, if another replica than those in sync may be elected.
+    /// Whether the controller confirms this node as the leader. It is asked only if a replica outside the in-sync set
+    /// could be elected.
     async fn is_confirmed(&self, id: &TopicIdPartition) -> bool {
         let image = self.image();
         let known = image.topics.partition_by_id(id.topic_id, id.partition);

@@ -4,7 +4,7 @@
 //! (`errors.deadletterqueue.group.enable`). A record of partition n goes to partition n of the queue, or to n modulo
 //! the number of its partitions.
 //!
-//! Keys and values of an encrypted topic never go to a queue that is not encrypted: its letters have headers alone.
+//! Keys and values of an encrypted topic never go to an unencrypted queue: the dead letters then have only headers.
 
 use std::collections::BTreeMap;
 use std::sync::{Arc, Weak};
@@ -30,7 +30,7 @@ use vltava_protocol::wire::records::{BatchHeader, split};
 use vltava_replicas::coordinator_runtime::peers::Peers;
 use vltava_replicas::partition::replica::Replica;
 use vltava_replicas::remote_read::Remote;
-use vltava_runtime::logging::Seldom;
+use vltava_runtime::logging::LogRateLimit;
 use vltava_share::partition::registry::{
     DEAD_LETTER_TOPIC, DeadLetters, GivenUp, Original, WriteLetters,
 };
@@ -42,29 +42,29 @@ const COPIES: &str = "errors.deadletterqueue.copy.record.enable";
 
 /// How often a batch of letters is sent at most.
 const ATTEMPTS: u32 = 5;
-/// The pause after the first attempt. Each further one is twice as long.
+/// The backoff after the first attempt. It doubles with each further one.
 const PAUSE: Duration = Duration::from_secs(1);
-/// The time limit of a leader for all replicas to have the letters.
+/// The produce timeout: how long the leader waits for all replicas to have the dead letters.
 const PRODUCE_TIMEOUT_MS: i32 = 30_000;
 /// The version of the CreateTopics request, and its time limit.
 const CREATE: (i16, i64) = (7, 5_000);
 /// The most bytes of original records that are read at once.
 const READ_BYTES: usize = 1 << 20;
 
-static UNREAD: Seldom = Seldom::new();
-static WITHHELD: Seldom = Seldom::new();
+static UNREAD: LogRateLimit = LogRateLimit::new();
+static WITHHELD: LogRateLimit = LogRateLimit::new();
 
 /// The keys and values of some records.
 #[derive(Default)]
 struct Originals {
     records: BTreeMap<Offset, Original>,
-    /// The last record that was looked for.
+    /// The offset of the last record that the read covered.
     last: Offset,
-    /// Whether they need an encrypted queue.
+    /// Whether the records were encrypted, and so need an encrypted queue.
     are_encrypted: bool,
 }
 
-/// The place of letters.
+/// The topic partition that dead letters are written to.
 struct Queue {
     topic: String,
     place: TopicIdPartition,
@@ -73,7 +73,8 @@ struct Queue {
     is_encrypted: bool,
 }
 
-/// The function by which share partitions write dead letters. It is a part of `context`.
+/// The function with which share partitions write dead letters. It is itself stored in `context`, hence the weak
+/// reference.
 pub fn writer(context: &Weak<Context>, peers: Peers) -> Box<WriteLetters> {
     let (context, peers) = (context.clone(), Arc::new(peers));
     Box::new(move |letters| Box::pin(write(context.clone(), peers.clone(), letters)))
@@ -86,7 +87,7 @@ async fn write(
 ) -> Result<(), ErrorCode> {
     let context = context.upgrade().ok_or(ErrorCode::UnknownServerError)?;
     let (mut from, mut result) = (0, Ok(()));
-    // For all of these letters together: a store that is away must not hold the group up for long.
+    // One retry budget for all these dead letters: an unavailable object store must not block the group for long.
     let mut pauses = (0..ATTEMPTS - 1).map(|attempt| PAUSE * (1 << attempt));
     while let Some(GivenUp { first: next, .. }) = letters.next(from) {
         let originals = originals(&context, &letters, next, &mut pauses).await;
@@ -98,7 +99,7 @@ async fn write(
                     break;
                 }
                 Err(code @ ErrorCode::MessageTooLarge) => {
-                    // The others may fit.
+                    // Skips the oversized record. The following ones may fit.
                     (from, result) = (next + 1, Err(code));
                     break;
                 }
@@ -111,7 +112,7 @@ async fn write(
     result
 }
 
-/// Sends one batch of letters, for records from `from` on. Returns the offset from which the next letters are.
+/// Sends one batch of dead letters, for the records from `from` on. Returns the offset at which the next batch starts.
 async fn send(
     context: &Context,
     peers: &Peers,
@@ -125,7 +126,8 @@ async fn send(
         if WITHHELD.passes() {
             tracing::warn!(
                 group = %letters.group, partition = %letters.name, queue = queue.topic,
-                "dead letters have no keys and values: the topic is encrypted, and the queue is not. Set its encryption.key"
+                "dead letters are written without keys and values: the topic is encrypted, and the queue is not. Set \
+                 encryption.key on the queue"
             );
         }
         copied = &none;
@@ -156,7 +158,7 @@ async fn send(
     written.map(|()| next)
 }
 
-/// Has the leader of a queue write letters.
+/// Sends a produce request with dead letters to the leader of the queue's partition.
 async fn ask(peers: &Peers, leader: NodeId, request: &ProduceRequest) -> Result<(), ErrorCode> {
     let response = peers.ask(leader, request).await?;
     let answer = response.responses.iter().flat_map(|topic| &topic.partition_responses).next();
@@ -205,7 +207,7 @@ fn group_setting<'a>(image: &'a Image, letters: &DeadLetters, name: &str) -> Opt
     image.configs.value(ResourceType::GROUP, &letters.group, name).map(str::trim)
 }
 
-/// The place of the letters in a topic that exists.
+/// Finds the partition for the dead letters in an existing queue topic.
 fn find(
     image: &Image,
     letters: &DeadLetters,
@@ -229,8 +231,8 @@ fn find(
     }))
 }
 
-/// The keys and values of records from `from` on, if the group asks for them. Records that cannot be read are left out:
-/// their letters have headers alone. A store gets another attempt after each of the `pauses`.
+/// The keys and values of the records from `from` on, if the group asks for them. Unreadable records are left out:
+/// their dead letters have only headers. A read from the object store is retried after each backoff in `pauses`.
 async fn originals(
     context: &Context,
     letters: &DeadLetters,
@@ -256,13 +258,13 @@ async fn originals(
     if UNREAD.passes() {
         tracing::warn!(
             group = %letters.group, partition = %letters.name, offset = from,
-            "dead letters have no keys and values: the records cannot be read"
+            "dead letters are written without keys and values: the original records cannot be read"
         );
     }
     none_up_to(letters.next(from).map(|some| some.last))
 }
 
-/// One attempt to read them.
+/// One attempt to read the original records.
 async fn read(
     context: &Context,
     replica: &Arc<Replica>,
@@ -288,7 +290,7 @@ async fn read(
             Some(batches) => batches,
             None => {
                 let found = view.read(from, READ_BYTES, true, end).ok()?;
-                // A log keeps its last master key if the setting is only lost.
+                // A log stays encrypted with its last master key if the setting is merely removed.
                 are_encrypted |=
                     !log.encryption_off && found.slices.iter().any(RecordsSlice::is_encrypted);
                 found.to_vec().ok()?.into()
@@ -300,8 +302,8 @@ async fn read(
     reading.await.ok().flatten()
 }
 
-/// The wanted records from `from` on in whole batches, up to about a mebibyte. Also returns the last record that was
-/// looked for.
+/// Collects the wanted records from `from` on, in whole batches, up to about a mebibyte. Also returns the last offset
+/// that was covered.
 fn collect(
     batches: &[u8],
     from: Offset,

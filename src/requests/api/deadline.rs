@@ -20,9 +20,9 @@ thread_local! {
 /// The deadlines of this thread, and the task that sleeps until the first.
 #[derive(Default)]
 struct Alarms {
-    /// By time. Tickets distinguish equal times.
+    /// The wakers, ordered by deadline. Ticket numbers distinguish equal deadlines.
     waiting: BTreeMap<(Instant, u64), Waker>,
-    /// Never reused, so that a dropped alarm cannot remove another.
+    /// The next ticket number. Never reused, so that a dropped alarm cannot remove another.
     next_ticket: u64,
     /// The sleeping task and its wake-up time: never later than the first deadline, earlier if an earlier one was
     /// dropped.
@@ -47,7 +47,7 @@ impl Alarms {
         self.sleeper = Some((first, sleeper));
     }
 
-    /// Wakes all whose deadline has passed.
+    /// Wakes all tasks whose deadline has passed.
     fn ring(&mut self) {
         self.sleeper = None;
         let now = Instant::now();
@@ -132,7 +132,7 @@ mod tests {
     }
 
     #[test]
-    fn giving_up_leaves_nothing_behind() {
+    fn a_dropped_wait_removes_its_deadline() {
         actix_rt::System::new().block_on(async {
             let far = Instant::now() + Duration::from_secs(3_600);
             let task = tokio::task::spawn_local(until(far, std::future::pending::<()>()));
@@ -146,7 +146,7 @@ mod tests {
     }
 
     #[test]
-    fn a_new_runtime_on_the_thread_sleeps_anew() {
+    fn deadlines_work_with_a_new_runtime_on_the_same_thread() {
         for _ in 0..2 {
             let local = tokio::task::LocalSet::new();
             let runtime =

@@ -14,8 +14,8 @@ pub(super) fn keep_first<T, K: Eq + Hash>(named: &mut Vec<T>, key: impl Fn(&T) -
     }
 }
 
-/// The same for partitions, which are listed by topic. `parts` returns a topic's key and its partitions. A repeated
-/// topic is removed if it has no other partitions.
+/// Like `keep_first`, for partitions that are listed by topic. `parts` returns a topic's key and its partitions. A
+/// repeated topic is removed if it has no other partitions.
 pub(super) fn keep_first_partitions<T, K: Eq + Hash>(
     topics: &mut Vec<T>,
     parts: impl Fn(&mut T) -> (K, &mut Vec<PartitionId>),
@@ -35,7 +35,7 @@ mod tests {
     use super::{keep_first, keep_first_partitions};
 
     #[test]
-    fn the_first_of_each_stays_in_its_place() {
+    fn first_occurrences_keep_their_order() {
         let mut named = vec![(3, 'a'), (1, 'b'), (3, 'c'), (2, 'd'), (1, 'e')];
         keep_first(&mut named, |one| one.0);
         assert_eq!(named, [(3, 'a'), (1, 'b'), (2, 'd')]);

@@ -1,4 +1,4 @@
-//! Answers a request by the active controller: turns a [`Call`] into a request of the
+//! Forwards a request to the active controller: turns a [`Call`] into a request of the
 //! [`ControllerClient`](vltava_controller::client::ControllerClient), which finds the controller.
 //!
 //! While this node is the active controller, its broker's clients get their response only when the broker's own
@@ -17,7 +17,7 @@ use vltava_protocol::types::Millis;
 use vltava_protocol::wire::message::Request;
 use vltava_quotas::Mutations;
 
-/// The time limit of a request that names none.
+/// The timeout for requests that have none of their own.
 const TIMEOUT_MS: i32 = 30_000;
 /// The longest wait for the metadata to show a committed change. The publisher may be restarting.
 const SHOWN_WITHIN: Duration = Duration::from_millis(500);
@@ -34,7 +34,7 @@ where
     ask_bounded(call, request, timeout_ms, None).await
 }
 
-/// The same for a request that creates or deletes partitions, which a quota may bound.
+/// Like `ask`, for a request that creates or deletes partitions, which a quota may limit.
 pub(crate) async fn ask_bounded<E>(
     call: &Call,
     request: E,
@@ -56,7 +56,7 @@ where
     by_controller(call, &request, timeout_ms, local).await
 }
 
-/// Has the active controller's node respond; `local` does so when that is this node.
+/// Gets the response from the active controller's node. If that is this node, `local` produces it.
 ///
 /// A broker's client knows nothing of controllers: its request waits while there is none. A client of a controller's
 /// own listener gets `NOT_CONTROLLER` at once, and looks for the active one itself.
@@ -109,6 +109,9 @@ async fn until_shown(call: &Call) {
     let mut shown = call.context.shown.subscribe();
     let shows = shown.wait_for(|offset| *offset >= committed);
     if tokio::time::timeout(SHOWN_WITHIN, shows).await.is_err() {
-        tracing::debug!(committed, "responded before the metadata shows it");
+        tracing::debug!(
+            committed,
+            "responded before this broker's metadata included the committed change"
+        );
     }
 }

@@ -40,7 +40,7 @@ pub struct Measured {
     slot: ApiSlot,
     /// When the request was dispatched. Decoding the body is included.
     began: Instant,
-    /// How long it could not be started, because the thread had others to serve.
+    /// How long the request waited to be started, because the thread was serving others.
     queued_us: u64,
     /// When the handler first had to wait.
     waited_from: Option<Instant>,
@@ -76,7 +76,7 @@ impl Measured {
         Self { asked, ..self }
     }
 
-    /// Notes since when the request could have been started.
+    /// Records when the request became ready to be started.
     pub(crate) fn set_ready_since(&mut self, since: Instant) {
         self.queued_us = us(self.began.saturating_duration_since(since));
     }
@@ -163,7 +163,7 @@ mod tests {
         tokio::time::advance(Duration::from_millis(3)).await;
         assert!(measured.poll(&mut cx, &metrics, &mut Moment::default()).is_pending());
         reply.send(()).unwrap();
-        // A reading from before, shared with other answers.
+        // An earlier clock reading, shared with other responses.
         assert!(measured.poll(&mut cx, &metrics, &mut Moment::from(Instant::now())).is_ready());
         let text = metrics.render(0).await;
         assert!(text.contains("localtimems_sum{request=\"Produce\"} 2"), "{text}");

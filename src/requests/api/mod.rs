@@ -50,8 +50,8 @@ pub mod authorize;
 pub mod context;
 mod handlers;
 pub mod measured;
+pub mod problems;
 pub mod table;
-pub mod troubles;
 
 pub mod auto_create;
 mod config_changes;
@@ -116,9 +116,9 @@ impl std::fmt::Display for Refusal {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
         match self {
             Self::Unsupported { api_key, version } => {
-                write!(f, "API {api_key} version {version} is not served here")
+                write!(f, "API {api_key} version {version} is not supported on this listener")
             }
-            Self::Malformed(error) => write!(f, "the bytes are no such request: {error}"),
+            Self::Malformed(error) => write!(f, "malformed request: {error}"),
             Self::Nonsense(why) => f.write_str(why),
         }
     }
@@ -170,7 +170,7 @@ pub fn dispatch(
     let Some(row) = row else { return Err(Refusal::Unsupported { api_key, version }) };
     if !session.authentication.admits(row.key, began) {
         return Err(Refusal::Nonsense(
-            "a request without a login, or after the end of its session",
+            "a request before authentication, or after the session has expired",
         ));
     }
     // ApiVersions is answered in any version, or a newer client could not connect. Its header may be newer than version
@@ -206,7 +206,7 @@ pub fn dispatch(
     let software = session.software.get().map(|(name, _)| name.as_str());
     let away = (row.key == ApiKey::Metadata).then(|| outdated::send_away(&call, software));
     let answer = away.flatten().map_or_else(|| (row.serve)(call, reader), Ok)?;
-    // A fetch says so itself, on a listener for brokers.
+    // On a broker listener, the fetch handler records whether the sender is a follower.
     let by_follower = session.is_controllers() || session.by_follower.load(Ordering::Relaxed);
     let slot = ApiSlot::new(api_key, row.key.name(), by_follower);
     context.metrics.requests.request(slot, version);

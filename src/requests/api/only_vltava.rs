@@ -36,7 +36,7 @@ pub(super) async fn refuse_diskless(
         name: topic.name,
         error_code: code.code(),
         error_message: Some(format!(
-            "A diskless topic needs Vltava with a store on all brokers, and {why}."
+            "A diskless topic needs Vltava with an object store on all brokers, and {why}."
         )),
         ..Default::default()
     };
@@ -46,11 +46,11 @@ pub(super) async fn refuse_diskless(
 /// The first broker that is not known to serve diskless topics. One that is down may come back as Kafka.
 async fn obstacle(call: &Call) -> Option<(ErrorCode, String)> {
     if call.session.kind == ListenerKind::Controller {
-        // A controller cannot reach the brokers. One of Vltava that forwards the request has asked them.
+        // A controller cannot reach the brokers. A Vltava broker that forwards the request has already checked them.
         let is_forwarded = call.session.misdirected.is_some();
         let is_asked = is_forwarded
             && call.session.software.get().is_none_or(|(name, _)| identity::is_own(name));
-        let why = "only such a broker can check that: send the request to one";
+        let why = "only a Vltava broker can check that: send the request to one";
         return (!is_asked).then(|| (ErrorCode::InvalidConfig, why.to_owned()));
     }
     let (context, image) = (&call.context, call.context.image());
@@ -64,7 +64,9 @@ async fn obstacle(call: &Call) -> Option<(ErrorCode, String)> {
             Ok(Ok(true)) => None,
             Ok(Ok(false)) => Some((
                 ErrorCode::InvalidConfig,
-                format!("broker {node} runs Apache Kafka or an older Vltava, or has no store"),
+                format!(
+                    "broker {node} runs Apache Kafka or an older Vltava, or has no object store"
+                ),
             )),
             _ => Some((ErrorCode::BrokerNotAvailable, format!("broker {node} does not answer"))),
         }

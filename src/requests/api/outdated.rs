@@ -1,15 +1,15 @@
-//! Sends clients away while the disk of the metadata log hangs.
+//! Disconnects clients while the disk of the metadata log hangs.
 //!
-//! The broker then learns of no decision, not even that others have taken over its partitions. A client that asked it
-//! for their leaders would be sent back to it for ever. So it closes the connection at ApiVersions and Metadata, and
-//! the client asks another broker. Vltava's own tools stay, because they must be able to name the disk.
+//! The broker then gets no metadata updates, not even that others have taken over its partitions. A client that asked
+//! it for their leaders would be sent back to it for ever. So it closes the connection on ApiVersions and Metadata, and
+//! the client asks another broker. Vltava's own tools stay connected, because they must be able to report the disk.
 
 use super::answer::{Answer, Pending};
 use super::context::{Call, ListenerKind};
 use vltava_client::identity;
 use vltava_runtime::device::Health;
 
-/// The end of the connection, if a client with this `software` must ask another broker.
+/// An answer that closes the connection, if a client with this `software` must ask another broker.
 pub(super) fn send_away(call: &Call, software: Option<&str>) -> Option<Pending> {
     let context = &call.context;
     let logs = context.logs.as_ref().filter(|_| call.session.kind == ListenerKind::Broker)?;

@@ -222,7 +222,7 @@ mod tests {
     use crate::api::table;
 
     #[test]
-    fn every_api_that_is_served_asks_something() {
+    fn every_served_api_requires_a_permission() {
         for kind in [ListenerKind::Broker, ListenerKind::Controller] {
             for key in table::served(kind) {
                 let asks = ALL.iter().any(|ask| ask.api == key);

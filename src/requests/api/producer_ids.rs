@@ -46,7 +46,7 @@ async fn allocate(context: &Context) -> Result<std::ops::Range<i64>, ErrorCode> 
             Ok(start..start + i64::from(response.producer_id_len))
         }
         code => {
-            tracing::warn!(?code, "the controller gives no producer ids");
+            tracing::warn!(?code, "cannot get producer ids from the controller");
             Err(ErrorCode::CoordinatorLoadInProgress)
         }
     }

@@ -20,8 +20,8 @@ const TIMEOUT_MS: i32 = 30_000;
 
 /// Whether the sender may take part in the quorum.
 ///
-/// While this node starts it has no ACLs and cannot tell, so the sender has to try again: a refusal ends the process of
-/// a node of Apache Kafka.
+/// While this node starts it has no ACLs and cannot decide, so the sender must retry: an authorization error would
+/// terminate an Apache Kafka node.
 pub(super) fn check_sender(call: &Call, permission: &Permission) -> Result<(), ErrorCode> {
     // Looked up before the permission is checked: the ACLs may be loaded between the two steps.
     let is_loaded = call.context.image.load().provenance.offset >= 0;
@@ -37,7 +37,7 @@ pub(super) fn check_cluster(context: &Context, cluster_id: Option<&str>) -> Resu
     }
 }
 
-/// The same with Kafka's message.
+/// Like `check_cluster`, with Kafka's error message.
 pub(super) fn check_cluster_id(context: &Context, id: Option<&str>) -> Result<(), ApiError> {
     check_cluster(context, id).map_err(|code| {
         let (given, own) = (id.unwrap_or_default(), &context.cluster_id);
@@ -117,7 +117,7 @@ macro_rules! verdict_response {
 }
 pub(super) use verdict_response;
 
-/// Puts an election's request to the quorum.
+/// Passes an election request to the quorum.
 pub(super) async fn elect(call: &Call, request: ElectionRequest) -> Verdict {
     let ElectionAnswer { code: error, granted } = call.context.quorum.elect(request).await;
     let (leader_id, leader_epoch) = leader(call);
@@ -140,8 +140,8 @@ pub(super) fn leader_endpoint(call: &Call) -> Option<(NodeId, String, u16)> {
         let (host, port) = call.context.quorum.leader_address()?;
         return Some((leader_id, host, port));
     };
-    // A listener has the same name on all controllers, so the peer can reach the leader through the one it used here.
-    // Another one may have another protocol.
+    // A listener has the same name on all controllers, so the peer can reach the leader through the listener that it
+    // used here. Another listener may have another protocol.
     let listener = &*call.session.listener;
     if let Some(at) = endpoints.iter().find(|endpoint| endpoint.name == listener) {
         return Some((leader_id, at.host.clone(), at.port));

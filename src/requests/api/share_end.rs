@@ -20,7 +20,8 @@ pub(crate) fn disconnected(context: &Context, session: &Session) {
     }
 }
 
-/// Releases what the member holds. That is done at once: if the member comes back, it keeps what it acquires then.
+/// Releases the member's records. That is done at once, so that a member that comes back keeps the records that it
+/// acquires then.
 fn release(context: &Context, member: &Member, partitions: &[TopicIdPartition]) {
     let shares =
         partitions.iter().filter_map(|id| context.share_partitions.get(&member.group, *id));

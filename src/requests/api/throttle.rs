@@ -37,7 +37,7 @@ pub(crate) struct Meter {
 }
 
 impl Default for Meter {
-    /// Starts at once.
+    /// A meter that is already running.
     fn default() -> Self {
         Self { spent_ns: AtomicU64::new(0), entered: Mutex::new(Some(Instant::now())) }
     }
@@ -104,7 +104,7 @@ impl Call {
     }
 
     /// Mutes the client for the partitions it has created and deleted, and sets `response_ms`, the throttle time of the
-    /// response. A remote controller has set its own there.
+    /// response. A remote controller may have put its own throttle time there already.
     pub(crate) fn charge_mutations(&self, mutations: Option<&Mutations>, response_ms: &mut i32) {
         // A remote controller counts the same client by itself: the longer time holds.
         let own =

@@ -4,8 +4,8 @@
 //! A shard never waits for another node, so it cannot fetch a producer id. It replies `NeedsProducerId`, and gets the
 //! same request again with an id. An unused id is lost, which does not matter: there are 2⁶³.
 //!
-//! Better than Kafka on purpose: before a coordinator turns a producer away, it makes sure that it still is one. If it
-//! is cut off from the cluster, the producer may have gone on with its successor.
+//! Better than Kafka on purpose: before a coordinator refuses a producer, it confirms that it is still the coordinator.
+//! If it is cut off from the cluster, the producer may have continued with the new coordinator.
 
 use super::context::{Call, Context};
 use super::handlers::write_txn_markers;
@@ -40,8 +40,8 @@ pub(crate) async fn ask(
 
 /// Sends a request to the shard of `transactional_id` on this node.
 ///
-/// # Errors
-/// Those of the shard, and `NOT_COORDINATOR` if it would turn a producer away and this node may lead no longer.
+/// # Errors Those of the shard, and `NOT_COORDINATOR` if the shard would refuse a producer and this node cannot confirm
+/// its leadership.
 pub(super) async fn ask_here(
     context: &Context,
     transactional_id: &str,
@@ -49,7 +49,9 @@ pub(super) async fn ask_here(
 ) -> Result<TransactionReply, ErrorCode> {
     let reply = context.transactions.ask(transactional_id, request).await?;
     let partition = context.transactions.partition_for(transactional_id);
-    if reply.turns_away() && !context.still_coordinates(TRANSACTION_TOPIC, partition).await {
+    if reply.is_fatal_for_producer()
+        && !context.still_coordinates(TRANSACTION_TOPIC, partition).await
+    {
         return Err(ErrorCode::NotCoordinator);
     }
     Ok(reply)

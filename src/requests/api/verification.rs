@@ -21,9 +21,9 @@
 //! Produce v12–          is added now               waits a little, then CONCURRENT_TRANSACTIONS
 //! ```
 //!
-//! If metadata arrive late, a former coordinator may be asked, and agree to a transaction that its successor has ended.
-//! With a raised epoch the partition refuses the batch. Before version 12 the epoch stays the same, and the last marker
-//! tells: it has the epoch of the coordinator that sent it.
+//! If metadata arrive late, a replaced coordinator may be asked, and confirm a transaction that the new coordinator has
+//! ended. If the producer epoch was raised, the partition refuses the batch. Before version 12 the epoch stays the
+//! same, and the last marker reveals the problem: it has the epoch of the coordinator that sent it.
 
 use std::time::Duration;
 
@@ -47,14 +47,14 @@ use vltava_transactions::request::{Producer, TransactionReply, TransactionReques
 pub(crate) enum Supports {
     /// Only the old errors.
     OldErrors,
-    /// TRANSACTION_ABORTABLE.
+    /// The client also understands TRANSACTION_ABORTABLE.
     Abortable,
     /// The broker adds partitions, and epochs rise with every transaction.
     AddPartition,
 }
 
 impl Supports {
-    /// Of a Produce request.
+    /// The features of a client that sends this version of Produce.
     pub(crate) const fn in_produce(version: i16) -> Self {
         match version {
             12.. => Self::AddPartition,
@@ -63,7 +63,7 @@ impl Supports {
         }
     }
 
-    /// Of a TxnOffsetCommit request.
+    /// The features of a client that sends this version of TxnOffsetCommit.
     pub(crate) const fn in_txn_offset_commit(version: i16) -> Self {
         match version {
             5.. => Self::AddPartition,
@@ -177,7 +177,7 @@ impl BatchItem for PartitionOfTransaction {
     type Request = AddPartitionsToTxnRequest;
     type Result = ErrorCode;
 
-    /// A request has one entry for each transactional id, with one producer.
+    /// Whether the two cannot share a request, which has one entry, with one producer, for each transactional id.
     fn conflicts(&self, other: &Self) -> bool {
         self.transactional_id == other.transactional_id
             && (self.producer != other.producer || self.verify_only != other.verify_only)
@@ -235,8 +235,8 @@ impl BatchItem for PartitionOfTransaction {
     }
 }
 
-/// The same for a Produce request. It waits a little for the end of the previous transaction, whose markers are usually
-/// written within a millisecond or two. So the first attempts follow faster than configured.
+/// Like `add_or_verify`, for a Produce request. It waits a little for the end of the previous transaction, whose
+/// markers are usually written within a millisecond or two. So the first retries come sooner than configured.
 pub(crate) async fn add_or_verify_with_retries(
     context: &Context,
     transactional_id: &str,
@@ -250,7 +250,7 @@ pub(crate) async fn add_or_verify_with_retries(
     let mut pause_ms = 1;
     let limit_ms = config.add_partitions_to_txn_retry_backoff_max_ms();
     let begun = context.clock.monotonic();
-    // The pauses start with 1 ms and double.
+    // The backoff starts at 1 ms and doubles.
     loop {
         let partition = partition.clone();
         let answer =
@@ -312,7 +312,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_producer_hears_nothing_of_the_rights_of_brokers() {
+    fn a_producer_is_not_told_about_authorization_errors_of_brokers() {
         let asked = PartitionOfTransaction {
             transactional_id: "t".to_owned(),
             producer: (1, 0),

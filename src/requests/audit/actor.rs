@@ -26,7 +26,7 @@ const EVERY: Duration = Duration::from_secs(1);
 /// The most events of one batch.
 const BATCH_MAX: usize = 500;
 /// How long one attempt may take.
-const PATIENCE: Duration = Duration::from_secs(10);
+const TIME_LIMIT: Duration = Duration::from_secs(10);
 
 /// The parts of the actor.
 #[derive(Clone)]
@@ -76,7 +76,7 @@ impl AuditWriter {
             Ok(()) => self.is_failing = false,
             Err(error) if !self.is_failing => {
                 self.is_failing = true;
-                tracing::warn!(%error, "the audit log cannot be written: its events wait");
+                tracing::warn!(%error, "cannot write the audit log; its events stay queued");
             }
             Err(_) => {}
         }
@@ -99,7 +99,7 @@ impl Handler<Stop> for AuditWriter {
     }
 }
 
-/// Writes everything that waits. Keeps the connections: each login would be an event again.
+/// Writes all queued events. Keeps the connections open, because each new login would be another event.
 async fn write(
     spec: AuditSpec,
     mut cluster: Option<Cluster>,
@@ -117,7 +117,7 @@ async fn write(
     }
 }
 
-/// The cluster behind this broker's own listener for brokers.
+/// A client of the cluster, through this broker's own inter-broker listener.
 fn connect(spec: &AuditSpec) -> Cluster {
     let config = spec.config.load();
     let image = spec.image.load();
@@ -128,7 +128,7 @@ fn connect(spec: &AuditSpec) -> Cluster {
         route: spec.route.clone(),
         ..Settings::default()
     };
-    Cluster::new(&address, settings, PATIENCE)
+    Cluster::new(&address, settings, TIME_LIMIT)
 }
 
 async fn produce(

@@ -1,8 +1,8 @@
-//! The audit log: refused requests and logins, and allowed ones if wished, as records of a topic.
+//! The audit log: refused requests and logins, and optionally allowed ones, as records of a topic.
 //!
-//! [`Audit`] takes events from the handlers of requests and never makes one wait. Its queue is bounded, and events that
-//! find no room are counted. [`actor`] writes them to the topic, through the brokers' own listener and with the node's
-//! own login. The topic is a usual one, so ACLs decide who may read it.
+//! [`Audit`] takes events from request handlers and never blocks them. Its queue is bounded, and dropped events are
+//! counted. [`actor`] writes them to the topic, through the inter-broker listener and with the node's own login. The
+//! topic is an ordinary one, so ACLs decide who may read it.
 
 pub mod actor;
 
@@ -22,7 +22,7 @@ const TEXT_BYTES_MAX: usize = 1_024;
 /// The most bytes of the events that are taken together. By default a topic takes a batch of 1,048,588.
 const TAKEN_BYTES_MAX: usize = 1_000_000;
 
-/// A decision about a peer.
+/// An authentication or authorization decision about a peer.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize)]
 #[serde(rename_all = "camelCase")]
 pub struct Event {
@@ -62,7 +62,7 @@ impl Event {
         if is_allowed { "allowed" } else { "denied" }
     }
 
-    /// At least as many bytes as its JSON has, where a control character becomes six letters.
+    /// An upper bound for the size of the event's JSON, in which a control character takes six bytes.
     fn json_bytes_max(&self) -> usize {
         let texts = [&self.principal, &self.client_id, &self.resource, &self.reason];
         1_000 + 6 * texts.map(String::len).iter().sum::<usize>()
@@ -90,13 +90,13 @@ impl Audit {
         })
     }
 
-    /// Whether an event with this result is kept. What concerns the audit log itself is not, or each record would lead
-    /// to another.
+    /// Whether an event with this result is recorded. Events about the audit topic itself are not, or each record would
+    /// cause another.
     pub fn wants(&self, is_allowed: bool, resource: &str) -> bool {
         !is_allowed || self.has_allowed && resource != self.topic
     }
 
-    /// Takes an event, unless too many wait.
+    /// Queues an event, unless the queue is full.
     pub fn record(&self, mut event: Event) {
         let texts =
             [&mut event.principal, &mut event.client_id, &mut event.resource, &mut event.reason];
@@ -169,7 +169,7 @@ mod tests {
     }
 
     #[test]
-    fn a_topic_takes_the_longest_events() {
+    fn a_batch_of_the_longest_events_fits_the_topic() {
         let audit = audit("denied");
         let text = "\u{1}".repeat(TEXT_BYTES_MAX);
         for _ in 0..500 {
@@ -182,7 +182,7 @@ mod tests {
     }
 
     #[test]
-    fn allowed_requests_are_kept_where_wished() {
+    fn allowed_requests_are_recorded_if_configured() {
         assert!(audit("denied").wants(false, "t") && !audit("denied").wants(true, "t"));
         assert!(audit("all").wants(true, "t") && !audit("all").wants(true, "audit"));
         assert!(Audit::of(&Config::combined([])).is_none());

@@ -1,8 +1,8 @@
 //! Reports to the controller which log directory holds each replica (KIP-858). It collects the replicas whose directory
 //! the metadata does not show yet, and sends them until the controller accepts them. It never chooses a directory.
 //!
-//! One request is under way at a time, so reports take effect in their order. A move waits for its report
-//! ([`Announce`]). Others may come late, or be lost with this actor: `partition::reports` repeats them.
+//! One request is under way at a time, so reports take effect in their order. A replica move waits for its report
+//! ([`Announce`]). Other reports may come late, or be lost with this actor: `partition::reports` repeats them.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -28,7 +28,7 @@ use vltava_runtime::supervision::{DeathWatch, Stop};
 
 /// The time to collect replicas for one request.
 const GATHER: Duration = Duration::from_millis(100);
-/// The pause after a failed request.
+/// The backoff after a failed request.
 const BACKOFF: Duration = Duration::from_secs(2);
 /// The most replicas in one request, as in Kafka.
 const REQUEST_MAX: usize = 2_000;
@@ -184,7 +184,10 @@ impl Assignments {
                 }
                 Ok(response) => {
                     let code = ErrorCode::from_code(response.error_code);
-                    tracing::warn!(?code, "the controller does not take the replicas' directories");
+                    tracing::warn!(
+                        ?code,
+                        "cannot report the replicas' log directories to the controller"
+                    );
                     BACKOFF
                 }
                 Err(_) => BACKOFF,
@@ -295,7 +298,7 @@ mod tests {
     }
 
     #[test]
-    fn a_move_goes_on_only_when_the_controller_has_stored_its_directory_last() {
+    fn a_move_continues_only_when_its_directory_is_the_last_one_the_controller_stored() {
         let (id, [old, new]) = (id(1, 0), [8, 9].map(|byte| Uuid::from_bytes([byte; 16])));
         let announce = |pending: &mut Pending| {
             let (stored, answer) = oneshot::channel();

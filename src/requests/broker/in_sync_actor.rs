@@ -1,6 +1,6 @@
 //! Tells the controller which replicas are in sync (AlterPartition). The leaders of this node's partitions make the
-//! proposals; this actor collects them, sends them, and returns the answers. It also lets the leaders look for
-//! followers that lag, twice in each `replica.lag.time.max.ms`.
+//! proposals; this actor collects them, sends them, and returns the answers. It also has the leaders check for lagging
+//! followers, twice in each `replica.lag.time.max.ms`.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -26,7 +26,7 @@ use vltava_replicas::partition::replica::Replica;
 use vltava_replicas::partition::table::PartitionTable;
 use vltava_runtime::supervision::{DeathWatch, Stop};
 
-/// The pause after a request that the controller has not answered.
+/// The backoff after a request that the controller has not answered.
 const BACKOFF: Duration = Duration::from_millis(50);
 /// The most partitions in one request.
 const REQUEST_MAX: usize = 2_000;
@@ -71,7 +71,7 @@ pub struct InSync {
 type Sent = Vec<(Arc<Replica>, Proposal)>;
 
 impl InSync {
-    /// An actor without proposals. Those that an earlier life has not sent are found by the first look for lags.
+    /// An actor without proposals. The first lag check finds those that an earlier incarnation did not send.
     pub fn new(spec: InSyncSpec, watch: DeathWatch) -> Self {
         Self { spec, pending: BTreeMap::new(), busy: false, watch }
     }
@@ -104,14 +104,14 @@ impl InSync {
         while sent.len() < REQUEST_MAX
             && let Some((_, replica)) = self.pending.pop_first()
         {
-            // The metadata may have settled it in the meantime.
+            // A metadata update may have resolved the proposal in the meantime.
             sent.extend(replica.proposal().map(|proposal| (replica, proposal)));
         }
         if sent.is_empty() {
             return;
         }
         self.busy = true;
-        self.watch.detail(format!("{} partitions change", sent.len()));
+        self.watch.detail(format!("{} partitions with in-sync changes", sent.len()));
         let proposals = sent.iter().map(|(replica, proposal)| (replica.id, proposal));
         let request = request(self.spec.node_id, broker_epoch, proposals);
         let asked = self.spec.controller.send(request);
@@ -136,7 +136,7 @@ impl InSync {
             };
             // As in Kafka, a request that has failed as a whole does not count: it is sent again.
             refusals += u64::from(answer.is_ok() && result.is_err());
-            tracing::debug!(partition = %replica.name, ?proposal, ?result, "a new in-sync set");
+            tracing::debug!(partition = %replica.name, ?proposal, ?result, "proposed a new in-sync set");
             if replica.altered(&proposal, result) {
                 self.pending.insert(replica.id, replica);
             }

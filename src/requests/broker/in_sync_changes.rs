@@ -11,7 +11,7 @@ use vltava_protocol::types::NodeId;
 pub(super) struct Counts {
     /// In-sync sets of this node's partitions that have lost a replica.
     pub(super) shrinks: u64,
-    /// Those that have gained one.
+    /// In-sync sets of this node's partitions that have gained a replica.
     pub(super) expansions: u64,
     /// Elections of eligible leader replicas (KIP-966), in all partitions.
     pub(super) eligible: u64,
@@ -36,7 +36,7 @@ pub(super) fn count(before: &Image, after: &Image, changes: &Changes, node_id: N
     counts
 }
 
-/// Whether a replica is no longer in sync. One that a reassignment has removed is no loss.
+/// Whether a replica has dropped out of sync. A replica that a reassignment has removed does not count.
 fn has_shrunk(old: &PartitionRegistration, new: &PartitionRegistration) -> bool {
     old.isr.iter().any(|id| new.replicas.contains(id) && !new.isr.contains(id))
 }
@@ -48,7 +48,7 @@ mod tests {
     use vltava_protocol::types::{NONE, Uuid};
 
     #[test]
-    fn a_removed_replica_is_no_loss() {
+    fn a_removed_replica_is_not_counted_as_a_shrink() {
         let partition = |replicas: &[NodeId], isr: &[NodeId]| PartitionRegistration {
             replicas: replicas.to_vec(),
             isr: isr.to_vec(),
@@ -61,7 +61,7 @@ mod tests {
     }
 
     #[test]
-    fn an_in_sync_set_counts_where_its_leader_is_and_an_election_everywhere() {
+    fn in_sync_changes_are_counted_on_the_leader_and_elections_everywhere() {
         let image = |isr: &[NodeId], elr: &[NodeId], leader| {
             let (replicas, isr, elr) = (vec![1, 2], isr.to_vec(), elr.to_vec());
             let partition =

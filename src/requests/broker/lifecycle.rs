@@ -1,6 +1,6 @@
-//! The life of a broker in the cluster (KIP-631): it registers, catches up with the metadata, is unfenced, and sends
-//! heartbeats; before it stops it asks the controller to move its leaderships. Pure: takes events and the time, returns
-//! effects.
+//! The lifecycle of a broker in the cluster (KIP-631): it registers, catches up with the metadata, is unfenced, and
+//! sends heartbeats; before it stops it asks the controller to move its leaderships. Pure: takes events and the time,
+//! returns effects.
 //!
 //! One request is under way at a time. A heartbeat leaves at the regular interval, and at once when it can change
 //! something: the metadata shows the registration, the partitions are ready, a directory has failed, or the broker
@@ -9,13 +9,14 @@
 use vltava_protocol::error::ErrorCode;
 use vltava_protocol::types::{Millis, Offset, Uuid};
 
-/// The pause after the first refusal. It doubles with every further failure, for heartbeats up to their interval.
+/// The backoff after the first refusal. It doubles with every further failure, for heartbeats up to their interval.
 const BACKOFF_MS: Millis = 100;
-/// The longest pause between registrations. After a crash of the whole cluster the controller refuses them for a while.
+/// The longest backoff between registrations. After a crash of the whole cluster the controller refuses them for a
+/// while.
 const REGISTRATION_BACKOFF_MAX_MS: Millis = 1_000;
-/// The pause after a request without a response: while a cluster starts, the controller appears a moment later.
+/// The backoff after a request without a response: while a cluster starts, the controller appears a moment later.
 const UNANSWERED_BACKOFF_MS: Millis = 5;
-/// The pause before the first check whether the leaderships have moved. It doubles up to the heartbeats' interval.
+/// The delay before the first check whether the leaderships have moved. It doubles up to the heartbeat interval.
 const SHUTDOWN_RETRY_MS: Millis = 20;
 
 /// The state of a broker. Kafka's `BrokerState`.
@@ -54,7 +55,7 @@ impl State {
 pub struct Standing {
     /// Whether the broker's metadata includes its own registration.
     pub caught_up: bool,
-    /// Whether clients are kept away.
+    /// Whether the broker is fenced, so that no client is sent to it.
     pub fenced: bool,
     /// Whether the broker may stop.
     pub should_shut_down: bool,
@@ -73,7 +74,7 @@ pub enum Event {
     Unanswered,
     /// The metadata up to this offset is published.
     Published(Offset),
-    /// Whether another broker cannot stop until this one has told how far it has read the metadata.
+    /// Whether another broker cannot stop until this one has reported its metadata offset.
     Awaited(bool),
     /// The partitions of this broker are started, so it may be unfenced.
     Ready,
@@ -148,9 +149,9 @@ impl Settings {
 pub struct Lifecycle {
     settings: Settings,
     state: State,
-    /// The epoch of this registration, or of the previous one before it.
+    /// The broker epoch of this registration; until that is accepted, of the previous one.
     epoch: i64,
-    /// Whether the controller has accepted the registration of this life.
+    /// Whether the controller has accepted the registration of this incarnation.
     registered: bool,
     /// Whether the partitions are started. Until then heartbeats ask for fencing.
     ready: bool,
@@ -160,7 +161,7 @@ pub struct Lifecycle {
     cordoned_dirs: Option<Vec<Uuid>>,
     /// The time at which an unregistered broker gives up.
     deadline: Millis,
-    /// Failures in a row. Each doubles the pause.
+    /// The number of consecutive failures. Each doubles the backoff.
     failures: u32,
     /// Whether a request is under way. An event tells its outcome.
     in_flight: bool,
@@ -178,8 +179,7 @@ pub struct Lifecycle {
 }
 
 impl Lifecycle {
-    /// A broker that has not started. `previous_epoch` is the epoch of its last registration, if it stopped in good
-    /// order.
+    /// A broker that has not started. `previous_epoch` is the epoch of its last registration, if it shut down cleanly.
     pub const fn new(settings: Settings, previous_epoch: Option<i64>) -> Self {
         let epoch = match previous_epoch {
             Some(epoch) => epoch,
@@ -271,8 +271,8 @@ impl Lifecycle {
         self.registered && self.published >= self.epoch
     }
 
-    /// The first heartbeat after the metadata shows the registration changes something. Later ones do so only while
-    /// another broker waits for them.
+    /// Records the published metadata offset. A heartbeat is sent at once when the metadata first includes the
+    /// registration, and later only while another broker waits for it.
     fn publish(&mut self, offset: Offset) {
         let shows_me = self.published < self.epoch && offset >= self.epoch;
         let is_awaited = self.is_awaited && offset > self.published;
@@ -290,7 +290,7 @@ impl Lifecycle {
         if self.state == State::Recovery && !standing.fenced {
             self.enter(State::Running, effects);
         }
-        // This response belongs to a heartbeat from before the wish to stop, and says nothing about it.
+        // This response belongs to a heartbeat from before the shutdown request, and says nothing about it.
         if self.state == State::PendingControlledShutdown && !self.urgent {
             self.stops_alone_at = now + self.settings.heartbeat_timeout_ms();
             if standing.should_shut_down {
@@ -336,7 +336,7 @@ impl Lifecycle {
         if matches!(self.state, State::NotRunning | State::ShuttingDown) {
             return;
         }
-        // The operator must learn of it. Kafka ends the process as well.
+        // The operator must notice that the broker cannot register. Kafka ends the process as well.
         if !self.registered && now >= self.deadline {
             let error = self.last_error;
             self.enter(State::ShuttingDown, effects);
@@ -364,7 +364,7 @@ impl Lifecycle {
                 want_fence: !self.ready,
                 want_shut_down: self.state == State::PendingControlledShutdown,
                 offline_dirs: self.offline_dirs.clone(),
-                // Before that, the settings may be out of date.
+                // Until the metadata includes the registration, the settings may be out of date.
                 cordoned_dirs: self.cordoned_dirs.clone().filter(|_| self.is_read_back()),
             }
         } else {

@@ -2,8 +2,8 @@
 //! Decides nothing.
 //!
 //! If this actor dies, its successor registers again with the same incarnation id. The controller treats that as the
-//! same life of the broker, which stays unfenced. If the broker cannot register in time, the process ends, as Kafka's
-//! does.
+//! same incarnation of the broker, which stays unfenced. If the broker cannot register in time, the process ends, as
+//! Kafka's does.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -38,7 +38,7 @@ pub struct LifecycleSpec {
     pub node_id: NodeId,
     /// Intervals and time limits.
     pub settings: Settings,
-    /// The epoch of the last registration, if the broker stopped in good order.
+    /// The epoch of the last registration, if the broker shut down cleanly.
     pub previous_epoch: Option<i64>,
     /// The registration. The actor adds the listeners and the previous epoch.
     pub registration: BrokerRegistrationRequest,
@@ -48,19 +48,19 @@ pub struct LifecycleSpec {
     pub controller: ControllerClient,
     /// Receives the broker's state and epoch.
     pub standing: Arc<watch::Sender<(State, i64)>>,
-    /// Receives what the broker's listeners do with connections. They queue before the broker asks to be unfenced,
-    /// because others connect to it from then on. They are served when this broker's own image shows it as unfenced: a
-    /// client that read of no broker at all would forget the only one that it knows.
+    /// Tells the broker's listeners how to treat connections. Connections queue from before the broker asks to be
+    /// unfenced, because others connect to it from then on. They are served once this broker's own image shows it as
+    /// unfenced: a client that got metadata without any broker would forget the only one that it knows.
     pub admission: Arc<watch::Sender<Admission>>,
     /// Receives the reason why the process must end, when the broker cannot register.
     pub lost: watch::Sender<Option<String>>,
     /// The log directories that have failed so far.
     pub failed_dirs: Arc<dyn Fn() -> Vec<Uuid> + Send + Sync>,
-    /// Whether the disk of the metadata log hangs. Then the broker learns of no decision, and asks to be fenced.
+    /// Whether the disk of the metadata log hangs. The broker then gets no metadata updates, and asks to be fenced.
     pub metadata_disk_hangs: Arc<dyn Fn() -> bool + Send + Sync>,
     /// The log directories that take no new partitions.
     pub cordoned_dirs: CordonedDirs,
-    /// The report for the healer that the next heartbeat takes along.
+    /// The report for the healer, which is attached to the next heartbeat.
     pub healer: Arc<Shared>,
     /// The clock.
     pub clock: Clock,
@@ -114,7 +114,7 @@ impl LifecycleActor {
             && me.is_some_and(|me| me.epoch == self.machine.epoch() && me.log_dirs.is_empty())
     }
 
-    /// Whether another broker is about to stop. The controller lets it go when all others know its partitions' new
+    /// Whether another broker is about to stop. The controller lets it stop when all others know its partitions' new
     /// leaders.
     fn is_awaited(&self, image: &Image) -> bool {
         let mut others =
@@ -122,7 +122,7 @@ impl LifecycleActor {
         others.any(|broker| broker.in_controlled_shutdown && !broker.fenced)
     }
 
-    /// A listener that has opened stays open.
+    /// Raises the listeners' admission level. It never goes down: a listener that has opened stays open.
     fn admit(&self, admission: Admission) {
         self.spec.admission.send_if_modified(|current| {
             let is_more = admission > *current;
@@ -170,7 +170,7 @@ impl LifecycleActor {
                 self.spec.standing.send_replace((state, self.machine.epoch()));
             }
             Effect::Fail(code) => {
-                // The actor goes on: a new life would only wait for as long again.
+                // The actor is not restarted: a new incarnation would only wait as long again.
                 self.spec.lost.send_replace(Some(unregistered(code)));
             }
             Effect::WakeAt(at) => self.wake_at(at, ctx),
@@ -294,7 +294,7 @@ impl Actor for LifecycleActor {
 impl Handler<Published> for LifecycleActor {
     type Result = ();
 
-    /// The partitions have applied the image before. Logs that are still closed open with their first request.
+    /// The partitions have already applied the image. Logs that are still closed open with their first request.
     fn handle(&mut self, published: Published, ctx: &mut Self::Context) {
         // Dynamic settings take effect before the image that contains them is published.
         self.step(Event::DirsCordoned((self.spec.cordoned_dirs)(&published.image)), ctx);

@@ -1,6 +1,6 @@
 //! The broker's part in the cluster: its registration, its heartbeats, and the publishing of new metadata.
 //!
-//! # In which order to read
+//! # Reading order
 //!
 //! 1. [`lifecycle`], which is pure, and [`lifecycle_actor`], which runs it: from the first registration to the last
 //!    heartbeat.
@@ -31,7 +31,7 @@
 //! This is Kafka's `BrokerLifecycleManager`. Clients rely on the order: a broker that accepts connections has all its
 //! partitions, and no client is sent to a broker that is stopping.
 //!
-//! # What must stay true
+//! # Invariants
 //!
 //! * Settings take effect before the image that contains them is published.
 //! * The partitions apply an image before it is published. The coordinators learn of it afterwards, and the lifecycle

@@ -36,7 +36,7 @@ use vltava_runtime::supervision::{DeathWatch, Port, Refused, Stop};
 
 /// The capacity of the mailbox.
 pub const MAILBOX: usize = 4096;
-/// The pause before a subscriber with a full mailbox is tried again.
+/// The backoff before a subscriber with a full mailbox is tried again.
 const RETRY_AFTER: Duration = Duration::from_millis(5);
 /// The longest wait for the partitions to apply an image: their manager may have just died.
 const APPLY_TIMEOUT: Duration = Duration::from_secs(1);
@@ -131,7 +131,7 @@ impl Subscriber {
             }
             Err(Refused::Full(_)) => false,
             Err(Refused::Down(_)) => {
-                // The successor of a subscriber that died knows no image.
+                // A restarted subscriber knows no image.
                 self.told = None;
                 false
             }
@@ -282,13 +282,16 @@ impl Publisher {
             async move { tokio::time::timeout_at(end, table.until_applied(offset)).await.is_ok() };
         ctx.wait(wrap_future::<_, Self>(following).map(move |in_time, publisher, ctx| {
             if !in_time {
-                tracing::warn!(offset, "metadata are shown that the partitions do not follow yet");
+                tracing::warn!(
+                    offset,
+                    "publishing metadata that the partitions have not applied yet"
+                );
             }
             publisher.show(&change, ctx);
         }));
     }
 
-    /// From here on every request sees the image. The subscribers learn of it afterwards.
+    /// Publishes the image: from here on every request sees it. The subscribers are notified afterwards.
     fn show(&mut self, change: &Change, ctx: &mut Context<Self>) {
         self.spec.image.store(self.latest.clone());
         self.watch.detail(format!("offset {}", self.latest.provenance.offset));
@@ -350,7 +353,7 @@ impl Handler<QuorumEvent> for Publisher {
                     ctx.notify(Publish);
                 }
             }
-            // The rest is for the active controller.
+            // The other messages concern only the active controller.
             _ => {}
         }
     }

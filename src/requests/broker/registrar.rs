@@ -9,9 +9,9 @@
 use vltava_metadata::Image;
 use vltava_protocol::types::{Millis, NodeId, Uuid};
 
-/// The pause after the first failure. It doubles with every further one.
+/// The backoff after the first failure. It doubles with every further one.
 const BACKOFF_MS: Millis = 100;
-/// The longest pause.
+/// The longest backoff.
 const BACKOFF_MAX_MS: Millis = 60_000;
 
 /// An input of the state machine.
@@ -21,7 +21,7 @@ pub enum Event {
     Published {
         /// `metadata.version` is 3.7 or later.
         supported: bool,
-        /// Whether the metadata has the registration of this life.
+        /// Whether the metadata has the registration of this incarnation.
         registered: bool,
     },
     /// The registration was accepted. The metadata will show it.

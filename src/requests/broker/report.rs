@@ -44,7 +44,7 @@ mod tests {
     use super::named;
 
     #[test]
-    fn the_first_are_named() {
+    fn only_the_first_names_are_listed() {
         assert_eq!(named([""; 0].into_iter()), (0, String::new()));
         assert_eq!(named(["a", "b"].into_iter()), (2, "a, b".to_owned()));
         let (count, names) = named((0..12).map(|n| n.to_string()));

@@ -40,7 +40,7 @@ pub(super) fn put_into_effect(
     told.iter().for_each(|told| told(&config));
 }
 
-/// Only the names: values may be secret.
+/// The names of the dynamic settings, without their values, which may be secret.
 fn names(config: &Config) -> Vec<&str> {
     let overlay = config.overlay_given();
     let mut names: Vec<&str> =
@@ -57,7 +57,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn settings_of_the_cluster_and_of_the_broker_take_effect_and_are_taken_back() {
+    fn cluster_and_broker_settings_take_effect_and_can_be_removed() {
         let config = Config::combined([("max.connections.per.ip", "9")]);
         let current = ArcSwap::from_pointee(config);
         let seen: Arc<Mutex<Vec<i32>>> = Arc::default();

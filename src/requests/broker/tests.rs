@@ -1,4 +1,4 @@
-//! Tests the lifecycle by golden scripts, and its actor with a server of the test as the controller.
+//! Tests the lifecycle with golden scripts, and its actor against a mock controller.
 
 use std::fmt::Write as _;
 use std::sync::Arc;
@@ -192,7 +192,7 @@ fn heartbeats_go_on_when_their_answers_wait_for_the_metadata_log() {
 }
 
 #[test]
-fn a_broker_that_is_not_registered_in_time_has_the_process_end() {
+fn a_broker_that_cannot_register_in_time_ends_the_process() {
     actix_rt::System::new().block_on(async {
         let refusal = Some(ErrorCode::DuplicateBrokerRegistration);
         let controller = Arc::new(Controller { refusal, ..Default::default() });
@@ -212,7 +212,7 @@ fn a_broker_that_is_not_registered_in_time_has_the_process_end() {
     });
 }
 
-/// A client that read of no broker would forget the only one that it knows.
+/// A client that got metadata without any broker would forget the only one that it knows.
 #[test]
 fn connections_wait_until_the_image_shows_the_broker_as_unfenced() {
     actix_rt::System::new().block_on(async {

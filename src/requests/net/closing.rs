@@ -1,8 +1,8 @@
 //! The end of a connection, without a reset.
 //!
-//! A socket that is closed while it has unread bytes resets the connection, and a reset takes back responses that the
-//! peer has not received yet. So the sending side is closed first, and what the peer still sends is read and dropped:
-//! for a bounded time, and up to a bounded amount.
+//! Closing a socket with unread bytes resets the connection, and a reset discards responses that the peer has not
+//! received yet. So the sending side is closed first, and whatever the peer still sends is read and dropped: for a
+//! bounded time, and up to a bounded amount.
 
 use std::time::Duration;
 
@@ -13,14 +13,14 @@ use vltava_network::transport::Stream;
 /// How long the peer of a refused request has to close its side. Clients do so as soon as they see the end.
 pub(super) const DRAIN_MAX: Duration = Duration::from_secs(1);
 
-/// How much the peer may still send in that time.
+/// How many bytes the peer may still send during [`DRAIN_MAX`].
 const DRAIN_BYTES_MAX: u64 = 16 << 20;
 
 /// Closes `stream` after the peer has closed its side, or after `drain_max`. With a time of zero only the bytes that
 /// have arrived already are dropped.
 pub(super) async fn close(mut stream: Stream, drain_max: Duration) {
     let drained = async {
-        // With TLS this sends what the session still holds, which waits for the peer.
+        // With TLS this flushes the session's buffered bytes, which may wait for the peer.
         stream.shutdown().await?;
         let mut rest = stream.take(DRAIN_BYTES_MAX);
         tokio::io::copy(&mut rest, &mut tokio::io::sink()).await

@@ -28,7 +28,7 @@ use super::input::Input;
 use super::limits::ConnectionLimits;
 use super::memory::{RequestMemory, Share};
 use super::output::Output;
-use super::patience::{STALL_MAX, Unfinished};
+use super::time_limit::{STALL_MAX, Unfinished};
 use super::unsent::Unsent;
 use crate::api::answer::Answer;
 use crate::api::context::{Context as ApiContext, Session};
@@ -41,18 +41,17 @@ use vltava_network::transport::Stream;
 
 /// The most requests in flight on one connection. Kafka's clients have five.
 const IN_FLIGHT_MAX: usize = 64;
-/// Their largest size in bytes. The last one may exceed it.
+/// The most bytes of requests in flight on one connection. The last request may exceed it.
 const IN_FLIGHT_BYTES_MAX: usize = 16 << 20;
-/// No request is read while so many bytes of answers are not sent.
+/// No request is read while this many bytes of responses are unsent.
 const OUTPUT_BYTES_MAX: usize = 4 << 20;
-/// No request but Produce is started while so many bytes of answers are not sent, because its answer can be far larger
-/// than itself. A client that reads does not notice: the socket's own buffer stays full.
+/// Only Produce requests are started while this many bytes of responses are unsent, because other responses can be far
+/// larger than their requests. A client that keeps reading does not notice: the socket's own buffer stays full.
 const UNREAD_BYTES_MAX: usize = 64 << 10;
 
-/// The clock is read after so many requests in a row, and after each request of so many bytes: compressed ones can take
-/// long.
+/// The clock is read again after this many requests in a row, to check the time slice.
 const CLOCKLESS_REQUESTS_MAX: usize = 8;
-/// See above, in bytes.
+/// The clock is also read after each request of this many bytes: compressed ones can take long.
 const CLOCKLESS_BYTES_MAX: usize = 64 << 10;
 
 /// The settings that a listener gives its connections.
@@ -88,11 +87,13 @@ pub(crate) enum Closed {
 impl std::fmt::Display for Closed {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
         match self {
-            Self::ByPeer => f.write_str("the peer has closed"),
+            Self::ByPeer => f.write_str("the peer closed the connection"),
             Self::Idle => f.write_str("idle for too long"),
             Self::SlowFrame => f.write_str("a request took too long to arrive"),
-            Self::ShuttingDown => f.write_str("the listener shuts down"),
-            Self::Asked => f.write_str("an error that can only be told so"),
+            Self::ShuttingDown => f.write_str("the listener is shutting down"),
+            Self::Asked => {
+                f.write_str("a request failed, and only closing the connection can report that")
+            }
             Self::Frame(error) => error.fmt(f),
             Self::Refused(refusal) => refusal.fmt(f),
             Self::Io(error) => error.fmt(f),
@@ -110,7 +111,7 @@ struct InFlight {
     early: Option<Box<Answer>>,
     /// The size of the request.
     bytes: usize,
-    /// The part of it that counts for the memory of requests.
+    /// The part of `bytes` that counts towards the request memory limit.
     charged: usize,
 }
 
@@ -123,21 +124,22 @@ pub(crate) struct Connection {
     input: Input,
     /// Answers that are not sent yet.
     output: Output,
-    /// The same for the metrics.
+    /// Tracks the unsent responses for the metrics.
     unsent: Unsent,
     /// Requests without an answer, in the order of arrival.
     in_flight: VecDeque<InFlight>,
     /// The size of the requests in flight.
     in_flight_bytes: usize,
-    /// The part of it that counts for the memory of requests: not the batches of diskless topics.
+    /// The part of `in_flight_bytes` that counts towards the request memory limit: all but the batches of diskless
+    /// topics.
     charged_bytes: usize,
     /// This connection's share of the memory for requests.
     share: Share,
-    /// The memory from which the share comes after the login; none on other connections.
-    members_memory: Option<Arc<RequestMemory>>,
-    /// When something was last received or sent, or the node was last the one to be waited for.
+    /// The request memory to switch to after the login; none on connections that need no login.
+    authenticated_memory: Option<Arc<RequestMemory>>,
+    /// When something was last received or sent, or the client was last waiting for the node.
     last_active: Instant,
-    /// Since when the next request could be started, as far as the client goes.
+    /// Since when the next request has been ready to start, as far as the client is concerned.
     ready_since: Instant,
     /// When the first byte of the current frame arrived.
     frame_began: Option<Instant>,
@@ -157,7 +159,7 @@ impl Connection {
         let memory = if needs_login { limits.login_memory() } else { limits.memory() };
         let share = Share::new(memory.clone());
         let (unsent, now) = (Unsent::new(context.metrics.clone()), Instant::now());
-        let members_memory = needs_login.then(|| limits.memory().clone());
+        let authenticated_memory = needs_login.then(|| limits.memory().clone());
         Self {
             stream,
             context,
@@ -170,7 +172,7 @@ impl Connection {
             in_flight_bytes: 0,
             charged_bytes: 0,
             share,
-            members_memory,
+            authenticated_memory,
             last_active: now,
             ready_since: now,
             frame_began: None,
@@ -277,7 +279,7 @@ impl Connection {
     /// Reads nothing more, and closes when the requests in flight are answered. Always true, because that is progress.
     fn close_when_answered(&mut self, closed: Closed) -> bool {
         if matches!(closed, Closed::ByPeer) {
-            // Its waiting requests acquire no more records for share groups: nobody would get them.
+            // The connection's waiting requests must acquire no more records for share groups: nobody would get them.
             share_end::disconnected(&self.context, &self.session);
         }
         self.closing = Some(closed);
@@ -324,7 +326,8 @@ impl Connection {
         progress
     }
 
-    /// Lets the last request go on starting, even behind others. True if it has finished that.
+    /// Lets the last request keep handing its batches to partitions, even behind other requests. True once it has
+    /// finished that.
     fn poll_starting(&mut self, moment: &mut Moment, cx: &mut Context<'_>) -> bool {
         let Some(last) = self.in_flight.back_mut().filter(|last| last.is_starting) else {
             return false;
@@ -377,7 +380,7 @@ impl Connection {
             let before_login = self.session.authentication.frame_bytes_max();
             if before_login.is_none()
                 && !self.share.is_held()
-                && let Some(memory) = self.members_memory.take()
+                && let Some(memory) = self.authenticated_memory.take()
             {
                 self.share = Share::new(memory);
             }
@@ -456,7 +459,7 @@ impl Connection {
         }
         let room = self.input.room_wanted();
         if !self.share.may_hold(self.charged_bytes + self.input.len() + room, cx) {
-            // The node is the one to be waited for.
+            // The client is waiting for the node, so it does not count as idle.
             self.last_active = Instant::now();
             return Ok(false);
         }
@@ -494,7 +497,7 @@ impl Connection {
             bytes: self.input.len(),
             is_large,
             is_wanted: is_large && self.share.is_wanted(),
-            is_strangers: self.session.authentication.frame_bytes_max().is_some(),
+            is_unauthenticated: self.session.authentication.frame_bytes_max().is_some(),
         };
         unfinished.stalls_at()
     }

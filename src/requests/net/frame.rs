@@ -19,7 +19,7 @@ pub(crate) enum FrameError {
 impl std::fmt::Display for FrameError {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
         match self {
-            Self::Negative(size) => write!(f, "a request announces a size of {size}"),
+            Self::Negative(size) => write!(f, "a request announces the negative size {size}"),
             Self::TooLarge(size) => {
                 write!(f, "a request announces {size} bytes, more than socket.request.max.bytes")
             }
@@ -76,7 +76,7 @@ mod tests {
     }
 
     #[test]
-    fn an_announced_size_makes_no_room() {
+    fn an_announced_size_allocates_nothing() {
         let input = BytesMut::from(&b"\x05\xff\xff\xff\0"[..]);
         assert_eq!(room_wanted(&input, 4096, 0), 4096);
         // A connection that has sent as much before gets that much room.

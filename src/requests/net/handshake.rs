@@ -1,8 +1,8 @@
-//! The beginning of a connection, before its first request: TLS, and what the peer's certificate says about it.
+//! The setup of a connection before its first request: the TLS handshake, and the identity in the peer's certificate.
 //!
-//! A handshake costs a millisecond of computing, a thousand times the work of a small request. So each thread computes
-//! one at a time, and serves its other connections in between. A peer that is silent during its handshake takes no
-//! turn.
+//! A handshake costs a millisecond of CPU time, a thousand times the work of a small request. So each thread computes
+//! one at a time, and serves its other connections in between. A handshake that waits for its peer does not block the
+//! others.
 
 use std::cell::OnceCell;
 use std::future::poll_fn;
@@ -26,10 +26,10 @@ use vltava_security::listener::ListenerSecurity;
 /// How long a peer has for its handshake.
 const HANDSHAKE_MAX: Duration = Duration::from_secs(30);
 
-/// The protection of a listener, which changes with its settings.
+/// The security settings of a listener, which can change at run time.
 pub type CurrentSecurity = Arc<ArcSwap<ListenerSecurity>>;
 
-/// Makes the listener's handshake. Returns the protected stream and what is known of the peer.
+/// Performs the listener's handshake. Returns the secured stream and what is known about the peer.
 ///
 /// # Errors
 /// Why there is no connection, as a sentence for the log.
@@ -83,7 +83,7 @@ async fn in_turn<T>(work: impl Future<Output = T>) -> T {
     let mut turn: Option<Turn> = None;
     poll_fn(move |cx: &mut Context<'_>| {
         let waiting = turn.get_or_insert_with(|| Box::pin(turns.clone().acquire_owned()));
-        // It is never closed.
+        // The semaphore is never closed.
         let _permit = ready!(waiting.as_mut().poll(cx));
         turn = None;
         let polled: Poll<T> = work.as_mut().poll(cx);
@@ -97,7 +97,7 @@ mod tests {
     use super::*;
 
     #[tokio::test]
-    async fn a_waiting_handshake_takes_no_turn() {
+    async fn a_waiting_handshake_does_not_block_others() {
         let silent = in_turn(std::future::pending::<()>());
         let mut silent = pin!(silent);
         let mut cx = Context::from_waker(std::task::Waker::noop());

@@ -15,7 +15,7 @@ use super::frame::{self, FrameError};
 use super::memory::{Buffer, Share};
 use vltava_protocol::wire::exchange::LENGTH_BYTES;
 
-/// The size of the first read, and the least of all.
+/// The size of the first read, and the minimum size of any read.
 const READ_BYTES_MIN: usize = 16 * 1024;
 /// Larger frames get a buffer of their own. The length's bytes are included.
 const LARGE_FROM: usize = 128 * 1024;
@@ -34,7 +34,7 @@ struct Large {
 pub(super) struct Input {
     /// Whole frames, and the beginning of another.
     small: BytesMut,
-    /// One frame. `small` is empty then.
+    /// A large frame in its own buffer. `small` is empty then.
     large: Option<Large>,
     /// The size of the largest frame so far, in bytes.
     earned: usize,
@@ -186,7 +186,7 @@ mod tests {
         for seed in 0..50 {
             let (received, large) = received(&stream, seed);
             assert!(received == frames, "seed {seed}");
-            // The second of 200,000 bytes, and all after the first of 300,000, except for small ones.
+            // Only large frames get their own buffer, and only after an earlier one of at least their size.
             assert!(large <= 4, "seed {seed}: {large}");
             assert!(large >= 2, "seed {seed}: {large}");
         }

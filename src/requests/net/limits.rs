@@ -2,8 +2,8 @@
 //!
 //! A listener calls `wait` before it accepts, so that connections beyond the limit stay in the socket's queue. Then it
 //! calls `admit`, because the address is known only now, and closes refused connections. So the limits for the node and
-//! for a listener delay clients, and the limit for an address refuses them, as in Kafka. A listener for nodes alone
-//! does not wait for clients to go.
+//! for a listener delay clients, and the limit for an address refuses them, as in Kafka. A listener that only nodes use
+//! does not wait for clients to disconnect.
 
 use std::collections::HashMap;
 use std::net::IpAddr;
@@ -16,10 +16,10 @@ use parking_lot::Mutex;
 
 use super::memory::RequestMemory;
 
-/// The pause before the next check if there is no room.
+/// The backoff before the next check if the connection limit is reached.
 const PAUSE: Duration = Duration::from_millis(100);
 
-/// The memory for the messages of all logins beyond what is free, in bytes.
+/// The memory limit for the messages of all logins, beyond each connection's free allowance, in bytes.
 const LOGIN_BYTES_MAX: usize = 4 << 20;
 
 /// The limits for connections.
@@ -47,8 +47,9 @@ pub struct ListenerBounds {
     pub max: usize,
     /// New connections per second.
     pub creation_rate: usize,
-    /// Whether nodes connect here, and clients at another listener. Then no other connections count here, nor their
-    /// rate, so that no number of clients keeps the nodes from each other; nor does the rate here count for clients.
+    /// Whether only nodes connect here, and clients use another listener. Then the connections and the rate of other
+    /// listeners do not count here, so that clients cannot keep the nodes from reaching each other; nor does the rate
+    /// here count for clients.
     pub is_for_nodes: bool,
 }
 
@@ -65,7 +66,7 @@ pub struct ConnectionLimits {
     count: AtomicUsize,
     counts: Mutex<Counts>,
     memory: Arc<RequestMemory>,
-    /// For peers that have not logged in, so that they cannot take it from others.
+    /// Separate request memory for peers that have not logged in, so that they cannot use up that of the others.
     login_memory: Arc<RequestMemory>,
 }
 
@@ -97,7 +98,7 @@ pub struct Counted {
     ip: IpAddr,
 }
 
-/// A token bucket as large as one second's tokens: the time of the last look, and the tokens then.
+/// A token bucket that holds one second's tokens: the time of the last update, and the tokens then.
 #[derive(Debug, Default)]
 struct Arrivals(Option<(Instant, f64)>);
 
@@ -186,7 +187,7 @@ impl ConnectionLimits {
         self.memory.waiting()
     }
 
-    /// A listener has accepted nobody for `time`, because [`wait`](Self::wait) has said so.
+    /// Records that a listener has accepted no connection for `time`, as [`wait`](Self::wait) required.
     pub(crate) fn paused(&self, listener: &Arc<str>, time: Duration) {
         self.counts.lock().totals.entry(listener.clone()).or_default().paused += time;
     }
@@ -200,7 +201,8 @@ impl ConnectionLimits {
         let is_node = bounds.listeners.get(&**listener).is_some_and(|own| own.is_for_nodes);
         let mut counts = self.counts.lock();
         if !is_node {
-            // Nodes do not wait for the common rate, so clients would wait for all of them after a restart.
+            // Nodes are not counted in the node-wide rate: they do not wait for it, so after a restart clients would
+            // wait for all of them.
             counts.arrivals.take();
         }
         counts.arrivals_per_listener.entry(listener.clone()).or_default().take();
@@ -252,7 +254,7 @@ mod tests {
     const HOME: IpAddr = IpAddr::V4(std::net::Ipv4Addr::LOCALHOST);
 
     #[test]
-    fn an_address_is_bounded_and_its_places_come_back() {
+    fn connections_per_address_are_limited_and_freed_on_close() {
         let (limits, name) = (limits(|bounds| bounds.per_ip = 1), Arc::from("A"));
         let first = limits.admit(&name, HOME);
         assert!(first.is_some() && limits.admit(&name, HOME).is_none());
@@ -262,7 +264,7 @@ mod tests {
     }
 
     #[test]
-    fn an_address_is_the_same_in_both_families() {
+    fn an_ipv4_address_and_its_ipv6_mapping_count_as_one() {
         let limits = limits(|bounds| bounds.per_ip_overrides.extend([(HOME, 1)]));
         let (name, mapped) = (Arc::from("A"), "::ffff:127.0.0.1".parse().expect("an address"));
         let held = limits.admit(&name, mapped);
@@ -273,7 +275,7 @@ mod tests {
     }
 
     #[test]
-    fn a_listener_is_bounded_by_itself() {
+    fn a_listener_has_its_own_limit() {
         let narrow = ListenerBounds { max: 1, ..ListenerBounds::NONE };
         let limits = limits(|bounds| bounds.listeners.extend([("A".to_owned(), narrow)]));
         let now = Instant::now();
@@ -288,7 +290,7 @@ mod tests {
     }
 
     #[test]
-    fn clients_take_no_places_from_nodes() {
+    fn clients_do_not_use_up_the_connections_of_nodes() {
         let nodes = ListenerBounds { is_for_nodes: true, ..ListenerBounds::NONE };
         let limits = limits(|bounds| {
             (bounds.max, bounds.creation_rate) = (2, 2);
@@ -304,7 +306,7 @@ mod tests {
     }
 
     #[test]
-    fn clients_do_not_wait_for_nodes_that_come_fast() {
+    fn a_burst_of_node_connections_does_not_delay_clients() {
         let nodes = ListenerBounds { is_for_nodes: true, ..ListenerBounds::NONE };
         let limits = limits(|bounds| {
             bounds.creation_rate = 1;

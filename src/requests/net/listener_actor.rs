@@ -30,7 +30,7 @@ use vltava_network::transport::{Admission, Detached, Listener, Stream};
 use vltava_protocol::types::Millis;
 use vltava_runtime::supervision::{DeathWatch, Stop};
 
-/// The pause before accepting again if there is no free file descriptor.
+/// The backoff before accepting again if there is no free file descriptor.
 const PAUSE: Duration = Duration::from_millis(100);
 
 /// The largest number of held connections.
@@ -94,7 +94,7 @@ impl Actor for ListenerActor {
         let accepting = accept(self.spec.clone(), self.shutdown.subscribe(), alive);
         ctx.spawn(wrap_future::<_, Self>(accepting).map(|outcome, listener, ctx| {
             if let Err(error) = outcome {
-                tracing::error!(listener = %listener.spec.name, %error, "the listener fails");
+                tracing::error!(listener = %listener.spec.name, %error, "the listener has failed");
                 listener._watch.fail();
             }
             ctx.stop();
@@ -163,7 +163,7 @@ async fn accept(
             // The peer has gone before the accept, or there are no free file descriptors. The listener must survive
             // both.
             Err(error) => {
-                tracing::warn!(listener = %spec.name, %error, "cannot accept");
+                tracing::warn!(listener = %spec.name, %error, "cannot accept a connection");
                 tokio::time::sleep(PAUSE).await;
             }
         }
@@ -174,7 +174,7 @@ async fn accept(
 async fn may(spec: &ListenerSpec, wanted: Admission, stopping: &mut watch::Receiver<bool>) -> bool {
     let mut admission = spec.admission.clone();
     tokio::select! {
-        // An error means that it never comes to that, because the node stops.
+        // An error means that this level is never reached, because the node stops.
         admitted = admission.wait_for(|admission| *admission >= wanted) => admitted.is_ok(),
         _ = stopping.wait_for(|stopping| *stopping) => false,
     }
@@ -276,7 +276,8 @@ fn prepared(stream: Stream) -> std::io::Result<Detached> {
     if let Some(socket) = stream.as_tcp() {
         // Responses are gathered into one write already: Nagle's algorithm would only delay it.
         socket.set_nodelay(true)?;
-        // A peer that has lost its power says nothing, and would otherwise stay where `connections.max.idle.ms` is -1.
+        // A peer that has lost power sends nothing, and its connection would stay for ever if `connections.max.idle.ms`
+        // is -1.
         SockRef::from(socket).set_keepalive(true)?;
     }
     stream.detach()
@@ -297,7 +298,7 @@ mod tests {
     use super::*;
 
     #[tokio::test]
-    async fn accepted_sockets_find_out_about_peers_that_are_gone() {
+    async fn accepted_sockets_use_keepalive() {
         let listener = tokio::net::TcpListener::bind("127.0.0.1:0").await.expect("bound");
         let address = listener.local_addr().expect("an address");
         let _peer = tokio::net::TcpStream::connect(address).await.expect("connected");

@@ -21,9 +21,9 @@ use std::task::{Context, Waker};
 use bytes::Bytes;
 use parking_lot::Mutex;
 
-/// The limit without `queued.max.request.bytes`: enough for any network, and little for any machine.
+/// The default limit without `queued.max.request.bytes`: enough to saturate any network, and small for any machine.
 const BYTES_MAX: usize = 32 << 20;
-/// The size that is free for each connection.
+/// The bytes that each connection may use without counting towards the limit.
 const FREE_BYTES: usize = 64 << 10;
 /// Buffer sizes are multiples of this, so that a buffer fits slightly larger requests too.
 const BUFFER_STEP: usize = 128 << 10;
@@ -101,7 +101,7 @@ impl RequestMemory {
 #[derive(Debug)]
 pub(crate) struct Share {
     memory: Arc<RequestMemory>,
-    /// Its part of the sum, in bytes.
+    /// This connection's part of the memory in use, in bytes.
     held: usize,
     /// Whether it is the connection that may exceed the limit.
     overdrawn: bool,
@@ -156,7 +156,8 @@ impl Share {
         self.memory.buffer(bytes)
     }
 
-    /// The same frame with its part of the share, which is released when the last reference to the frame is dropped.
+    /// Attaches the frame's part of the share to the frame. It is released when the last reference to the frame is
+    /// dropped.
     pub(crate) fn hand_over(&mut self, frame: Bytes) -> Bytes {
         let held = self.held.min(frame.len());
         self.held -= held;
@@ -189,7 +190,7 @@ impl Share {
 /// A frame with its share of the memory.
 struct Paid {
     frame: Bytes,
-    /// After the frame, because fields are dropped in order.
+    /// Declared after the frame, so that it is dropped after it.
     _share: Share,
 }
 
@@ -249,7 +250,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn buffers_serve_again_while_there_are_connections_that_want_them() {
+    fn buffers_are_recycled_while_connections_use_them() {
         let memory = RequestMemory::new(Some(64 << 20));
         let mut share = Share::new(memory.clone());
         let spare = || memory.spare.lock().buffers.iter().map(Vec::len).collect::<Vec<_>>();
@@ -270,7 +271,7 @@ mod tests {
     }
 
     #[test]
-    fn a_frame_that_pays_for_itself_does_until_the_last_part_of_it_is_gone() {
+    fn a_frame_holds_its_memory_until_its_last_slice_is_dropped() {
         let memory = RequestMemory::new(Some(1 << 20));
         let mut cx = Context::from_waker(Waker::noop());
         let (mut share, mut other) = (Share::new(memory.clone()), Share::new(memory.clone()));

@@ -5,8 +5,8 @@
 //! One request a connection, bounded in size. A slow scraper is served as long as it makes progress. Never sees a
 //! secret.
 //!
-//! There is no authentication: the endpoint should listen where only scrapers are. A browser must ask by a name of this
-//! node, so that no foreign page can read the answers.
+//! There is no authentication: the endpoint should listen where only scrapers can reach it. A browser must use a known
+//! host name of this node, so that no foreign web page can read the responses.
 
 use std::pin::Pin;
 use std::rc::Rc;
@@ -20,11 +20,14 @@ use tokio::sync::Semaphore;
 use tokio::time::{Instant, timeout_at};
 
 use vltava_metrics::Metrics;
-use vltava_network::http::{Body, Head, Limits, Listener, Reply, Service, Upload, Visit};
+use vltava_network::http::{
+    AcceptedConnection, Body, Head, Limits, Listener, Reply, Service, Upload,
+};
 use vltava_protocol::clock::Clock;
 use vltava_runtime::supervision::{DeathWatch, StatusTree, Stop};
 
-/// A scraper may take nothing of the response for longer if it says that it waits longer.
+/// The HTTP limits. A scraper may pause its reading for longer than `piece_max` if it announces a longer scrape
+/// timeout.
 const LIMITS: Limits = Limits {
     head_bytes_max: 8 * 1024,
     idle_max: None,
@@ -33,15 +36,16 @@ const LIMITS: Limits = Limits {
 };
 /// The longest time limit that a scraper may claim.
 const SCRAPE_TIMEOUT_MAX: Duration = Duration::from_secs(60 * 60);
-/// How long a scraper may be here after its request, unless it says that it waits longer: a place must become free
-/// again.
+/// How long a scraper may stay connected after its request, unless it announces a longer timeout. Its slot must become
+/// free again.
 const SEND_TIMEOUT: Duration = Duration::from_secs(10 * 60);
-/// How many connections there are at once. Then silent ones give way, or more wait.
+/// The most connections at once. At the limit, silent connections are closed, or new ones wait.
 const CONNECTIONS_MAX: usize = 128;
-/// How many scrapers are served at once; more wait. Questions about the node's health never do: who gets no answer
-/// restarts the node.
+/// The most scrapers that are served at once; more wait. Health checks never wait, because an unanswered one gets the
+/// node restarted.
 const SCRAPERS_MAX: usize = 8;
-/// How many scrapers are served or wait; more are refused, so that there is always a connection for the questions.
+/// The most scrapers that are served or waiting. More are refused, so that a connection is always left for health
+/// checks.
 const SCRAPERS_HERE_MAX: usize = 100;
 /// Prometheus' text format.
 const SERIES_TYPE: &str = "text/plain; version=0.0.4; charset=utf-8";
@@ -56,9 +60,9 @@ pub struct MetricsSpec {
     pub metrics: Arc<Metrics>,
     /// The states of the node's actors.
     pub status: StatusTree,
-    /// Whether the node is well.
+    /// The health and readiness checks.
     pub checks: Checks,
-    /// The names by which browsers may ask, besides addresses.
+    /// The host names that browsers may use, besides IP addresses.
     pub host_names: Vec<String>,
     /// The time.
     pub clock: Clock,
@@ -69,20 +73,20 @@ type Causes = Pin<Box<dyn Future<Output = Vec<String>>>>;
 /// Finds out whether something is wrong.
 pub type Check = Arc<dyn Fn() -> Causes + Send + Sync>;
 
-/// The questions of those that restart nodes, or send clients to them.
+/// The health checks, for supervisors that restart nodes and load balancers that send clients to them.
 #[derive(Clone)]
 pub struct Checks {
-    /// Whether the process works. Another might, if it does not.
+    /// Liveness: whether the process works. If not, a restart might help.
     pub works: Check,
     /// Whether the node serves as it should.
     pub is_ready: Check,
 }
 
-/// The places for scrapers.
+/// The concurrency limits for scrapers.
 struct Scrapers {
-    /// For those that are served or wait.
+    /// Permits for scrapers that are served or waiting.
     here: Arc<Semaphore>,
-    /// For those that are served.
+    /// Permits for scrapers that are served.
     served: Arc<Semaphore>,
 }
 
@@ -109,7 +113,7 @@ impl Actor for MetricsActor {
         let accepting = accept(self.spec.clone());
         ctx.spawn(wrap_future::<_, Self>(accepting).map(|outcome, actor, ctx| {
             if let Err(error) = outcome {
-                tracing::error!(%error, "the metrics endpoint fails");
+                tracing::error!(%error, "the metrics endpoint has failed");
                 actor.watch.fail();
             }
             ctx.stop();
@@ -152,17 +156,17 @@ impl Service for Endpoint {
         &'a self,
         head: Head,
         _: Upload,
-        visit: &'a Visit,
+        visit: &'a AcceptedConnection,
     ) -> Pin<Box<dyn Future<Output = Reply> + 'a>> {
-        // Only connections that have asked nothing give way.
+        // Only connections that have sent no request are closed to make room.
         visit.has_user.set(true);
         Box::pin(reply(head, &self.spec, &self.scrapers))
     }
 }
 
 async fn reply(head: Head, spec: &MetricsSpec, scrapers: &Scrapers) -> Reply {
-    let patience = scrape_timeout(&head).unwrap_or_default();
-    let deadline = Instant::now() + patience.max(SEND_TIMEOUT);
+    let time_limit = scrape_timeout(&head).unwrap_or_default();
+    let deadline = Instant::now() + time_limit.max(SEND_TIMEOUT);
     let answering = async {
         if matches!(&*head.path, "/healthz" | "/readyz") {
             return Some(respond(&head, spec).await);
@@ -174,12 +178,12 @@ async fn reply(head: Head, spec: &MetricsSpec, scrapers: &Scrapers) -> Reply {
     };
     let answer = timeout_at(deadline, answering).await.ok().flatten();
     let Answer { status, content_type, body } =
-        answer.unwrap_or_else(|| Answer::text(503, "too many scrapers wait\n"));
+        answer.unwrap_or_else(|| Answer::text(503, "too many scrapers are waiting\n"));
     let mut headers = vec![("Content-Type", content_type.to_owned())];
     if status == 405 {
         headers.push(("Allow", "GET, HEAD".to_owned()));
     }
-    Reply { status, headers, body, deadline, patience }
+    Reply { status, headers, body, deadline, time_limit }
 }
 
 /// The time that Prometheus gives a scrape.
@@ -218,7 +222,8 @@ impl Answer {
 
 async fn respond(head: &Head, spec: &MetricsSpec) -> Answer {
     if head.is_by_foreign_name(&spec.host_names) {
-        let text = "this is no known name of the node: use its address, or add the name to console.host.names\n";
+        let text =
+            "unknown host name: use the node's address, or add the name to console.host.names\n";
         return Answer::text(403, text);
     }
     match (&*head.method, &*head.path) {
@@ -327,7 +332,7 @@ mod tests {
     }
 
     #[test]
-    fn health_checkers_ask_in_many_ways() {
+    fn health_checks_work_with_several_methods() {
         let spec = spec();
         for (path, status) in [("/healthz", 200), ("/readyz", 503), ("/metrics", 200)] {
             assert_eq!(ask(&spec, &format!("HEAD {path}"), ""), (status, String::new()));
@@ -340,7 +345,7 @@ mod tests {
     }
 
     #[test]
-    fn a_foreign_page_reads_nothing_by_a_name_of_its_own() {
+    fn a_request_with_an_unknown_host_name_is_refused() {
         let spec = spec();
         let status = |headers: &str| ask(&spec, "GET /status", headers).0;
         assert_eq!(status("Host: evil.example:9404\r\nAccept-Language: en\r\n"), 403);
@@ -362,7 +367,7 @@ mod tests {
     }
 
     #[test]
-    fn scrapers_do_not_keep_the_health_secret() {
+    fn stuck_scrapers_do_not_block_health_checks() {
         actix_rt::System::new().block_on(async {
             let spec = spec();
             // An actor that does not answer holds up each scrape.
@@ -407,7 +412,7 @@ mod tests {
                 scrapers.push(stream);
             }
             let mut answer = String::new();
-            // When the last one has its answer, the others wait.
+            // Once the last scraper has its response, the others are known to be waiting.
             let mut probe = scrapers.pop().expect("it is the last");
             probe.read_to_string(&mut answer).await.expect("an answer");
             gate.add_permits(1);
@@ -420,7 +425,7 @@ mod tests {
     }
 
     #[test]
-    fn a_scraper_says_how_long_it_waits() {
+    fn a_scraper_can_announce_its_timeout() {
         let timeout = |value: &str| {
             let header = ("x-prometheus-scrape-timeout-seconds", value);
             scrape_timeout(&Head::new("GET", "/metrics").with(&[header]))

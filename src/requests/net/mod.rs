@@ -2,7 +2,7 @@
 //!
 //! Knows no API: each frame goes to [`crate::api`], and the answers are sent in the order of the requests.
 //!
-//! # The life of a connection
+//! # The lifecycle of a connection
 //!
 //! ```text
 //! listener_actor   waits for room (limits) ─► accepts ─► counts by address ─► quota of new connections
@@ -18,7 +18,7 @@
 //! ```
 //!
 //! Read [`listener_actor`] first, then `connection`, which is one task with one `poll`. `input`, `frame`, `output`,
-//! `sendfile`, `memory`, `patience` and `closing` are its parts. [`limits`] counts the connections of all listeners.
+//! `sendfile`, `memory`, `time_limit` and `closing` are its parts. [`limits`] counts the connections of all listeners.
 //! [`metrics_actor`] is separate: HTTP for Prometheus, with limits of its own.
 //!
 //! # Invariants
@@ -42,6 +42,6 @@ pub mod listener_actor;
 mod memory;
 pub mod metrics_actor;
 mod output;
-mod patience;
 mod sendfile;
+mod time_limit;
 mod unsent;

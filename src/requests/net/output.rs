@@ -116,7 +116,7 @@ impl Output {
                     match step {
                         Sent::Bytes(sent) => sent,
                         Sent::Read(bytes) => {
-                            // The bytes go in front of the rest of the piece.
+                            // The bytes that were read are queued in front of the rest of the file piece.
                             self.sent(bytes.len());
                             self.chunks.push_front(Chunk::Bytes(bytes));
                             continue;
@@ -198,7 +198,7 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn pieces_of_files_that_touch_are_sent_whole() {
+    async fn adjacent_file_pieces_are_sent_whole() {
         assert_eq!(received(sendfile::system).await, "head234789");
     }
 

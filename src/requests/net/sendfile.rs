@@ -1,7 +1,7 @@
 //! Sends pieces of files to a socket: by `sendfile`, or by reading and writing on file systems without it.
 //!
 //! Some file systems refuse `sendfile` for every file (ZFS on some kernels), and so do some sandboxes. That depends on
-//! the kernel and not on the node, so the whole process remembers it by the file system's device, and says it once.
+//! the kernel and not on the node, so the whole process remembers it by the file system's device, and logs it once.
 
 use std::collections::BTreeSet;
 use std::fs::File;
@@ -26,10 +26,11 @@ use vltava_log::files::{self, page_cache};
 
 /// The most that one `sendfile` is asked to move, so that one connection does not hold the thread.
 const SENDFILE_BYTES_MAX: usize = 1 << 20;
-/// The most that is read at once instead: a TLS session takes so much, and it stays in the processor's cache.
+/// The most bytes that are read at once without `sendfile`: a TLS session takes that much, and it stays in the CPU
+/// cache.
 const READ_BYTES_MAX: usize = 64 << 10;
 
-/// For so long after a fetch has found records in the page cache, they count as being there.
+/// How long records are assumed to stay in the page cache after a fetch has found them there.
 const RESIDENT_FOR: Duration = Duration::from_secs(1);
 
 /// The system call, or what a test puts in its place: sends up to so many bytes of a file from a position.
@@ -37,12 +38,12 @@ pub(super) type SendFile = fn(&TcpStream, &File, u64, usize) -> io::Result<usize
 
 /// The device numbers of file systems that have refused `sendfile`.
 static WITHOUT_SENDFILE: Mutex<BTreeSet<u64>> = Mutex::new(BTreeSet::new());
-/// Whether there are any: no other system pays for the look.
+/// Whether any file system has refused `sendfile`. If none has, the look-up is skipped.
 static IS_EVER_REFUSED: AtomicBool = AtomicBool::new(false);
 
 /// The outcome of one step.
 pub(super) enum Sent {
-    /// So many bytes have left.
+    /// This many bytes were sent.
     Bytes(usize),
     /// These bytes were read and are to be written.
     Read(BytesMut),
@@ -58,7 +59,7 @@ pub(super) struct Residence {
 }
 
 impl Residence {
-    /// A piece of a file is queued.
+    /// Records that a piece of a file was queued.
     pub(super) fn queued(&mut self) {
         self.since.get_or_insert_with(Instant::now);
     }
@@ -105,7 +106,7 @@ pub(super) fn poll_send(
         }
         let count = left.min(SENDFILE_BYTES_MAX);
         match stream.try_io(Interest::WRITABLE, || sendfile(stream, file, position, count)) {
-            // The file has become shorter than the response has promised: the stream cannot be mended.
+            // The file is shorter than the response's length says, so the stream cannot be repaired.
             Ok(0) => return Poll::Ready(Err(io::ErrorKind::UnexpectedEof.into())),
             Ok(sent) => return Poll::Ready(Ok(Sent::Bytes(sent))),
             Err(error) if error.kind() == io::ErrorKind::WouldBlock => {}

@@ -1,7 +1,7 @@
 //! The responses that a connection has not sent yet, for the metrics of how long sending takes.
 //!
-//! Nearly always the system takes a response at once. That costs a place in a list and no look at the clock, and counts
-//! as no time at all. Only where a client reads slowly, responses are timed.
+//! Nearly always the socket accepts a response at once. That costs one list entry and no clock read, and counts as zero
+//! time. Responses are timed only if a client reads slowly.
 
 use std::sync::Arc;
 
@@ -14,20 +14,20 @@ use vltava_metrics::{ApiSlot, Metrics};
 struct Response {
     slot: ApiSlot,
     ready: Instant,
-    /// Where it ends, in bytes of the connection's responses so far.
+    /// Where the response ends, in bytes of all the connection's responses so far.
     end: u64,
 }
 
-/// See the module.
+/// The unsent responses of one connection.
 pub(super) struct Unsent {
     metrics: Arc<Metrics>,
-    /// The first is being sent.
+    /// The unsent responses, in order. The first is being sent.
     responses: SmallVec<[Response; 1]>,
     /// The bytes of all responses so far.
     bytes: u64,
-    /// When the first response became the first, if the system has not taken it at once.
+    /// When the first response reached the head of the queue, if the socket did not accept it at once.
     first_since: Option<Instant>,
-    /// How many of them the metrics count as waiting.
+    /// How many responses the metrics count as waiting.
     counted: usize,
 }
 
@@ -42,7 +42,7 @@ impl Unsent {
         self.responses.push(Response { slot, ready, end: self.bytes });
     }
 
-    /// The system has taken all but `left_bytes` of the queued bytes.
+    /// Records that the socket has accepted all but `left_bytes` of the queued bytes.
     pub(super) fn sent(&mut self, left_bytes: usize, moment: &mut Moment) {
         if left_bytes == 0 && self.first_since.is_none() {
             return self.responses.clear();
@@ -50,7 +50,7 @@ impl Unsent {
         let (now, taken) = (moment.now(), self.bytes - left_bytes as u64);
         let gone = self.responses.iter().take_while(|response| response.end <= taken).count();
         for response in self.responses.drain(..gone) {
-            // The first ones may have been taken at once.
+            // The first responses may have been accepted at once.
             let Some(since) = self.first_since else { continue };
             let us = |from: Instant, to: Instant| {
                 u64::try_from(to.saturating_duration_since(from).as_micros()).unwrap_or(u64::MAX)
@@ -99,7 +99,7 @@ mod tests {
         };
         unsent.push(slot, 10, Instant::now());
         unsent.sent(0, &mut Moment::default());
-        // The system takes the first, and half of the second.
+        // The socket accepts the first response, and half of the second.
         (0..3).for_each(|_| unsent.push(slot, 100, Instant::now()));
         unsent.sent(150, &mut Moment::default());
         assert_eq!(series("kafka_network_requestchannel_responsequeuesize").await, "2");

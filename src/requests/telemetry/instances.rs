@@ -75,7 +75,7 @@ impl Instance {
 pub(super) struct Instances(HashMap<Uuid, Instance>);
 
 impl Instances {
-    /// The state of a client. It starts anew if the subscriptions have changed.
+    /// The state of a client. It is reset if the subscriptions have changed.
     pub(super) fn get(
         &mut self,
         id: Uuid,

@@ -72,7 +72,7 @@ impl Resource {
     }
 
     fn matches(&self, client: &Client<'_>) -> bool {
-        // One that takes too long to match does not.
+        // A pattern that takes too long counts as not matching.
         let matches = |pattern: &Pattern, text: &str| pattern.matches(text).unwrap_or(false);
         self.patterns.iter().all(|(name, pattern)| matches(pattern, &client.attribute(name)))
     }

@@ -134,11 +134,11 @@ fn series_are_bounded() {
 }
 
 #[test]
-fn a_long_push_is_taken_in_part() {
+fn an_oversized_push_is_accepted_in_part() {
     let telemetry = Telemetry::new(10, 1 << 20);
     let configs = ConfigsImage::default();
     let told = telemetry.subscribe(&configs, &client(1), 0).expect("a subscription");
-    // Messages of protobuf add up when they stand side by side.
+    // Concatenated protobuf messages merge into one.
     let metrics = sum("a", 1.0).repeat(10_001).into();
     assert_eq!(telemetry.push(&configs, &client(1), &push(&told, metrics), 1), Ok(()));
     assert_eq!(telemetry.families(1)[0].samples[0].value, 10_000.0);

@@ -10,7 +10,7 @@ use super::Span;
 use vltava_protocol::random::Random;
 use vltava_protocol::types::Millis;
 
-/// OTLP's numbers for the side of a server, and for a part of its work.
+/// OTLP's span kinds: server, and internal for the stages of a request.
 const SERVER: u8 = 2;
 const INTERNAL: u8 = 1;
 /// OTLP's number for a failure.
@@ -59,7 +59,7 @@ fn hex(bytes: &[u8]) -> String {
 fn of_request(span: &Span, now: Now, random: &mut Random) -> Vec<Value> {
     let (asked, took) = (&span.asked, span.took);
     let (trace, own) = (hex(&random.bytes()), hex(&random.bytes()[..8]));
-    // The request could have begun before it did.
+    // The span starts when the request was ready, before it waited in the queue.
     let ready = span.began.checked_sub(std::time::Duration::from_micros(took.queued_us));
     let ready = ready.unwrap_or(span.began);
     let mut attributes = vec![

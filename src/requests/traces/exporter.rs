@@ -19,26 +19,26 @@ use vltava_network::http::{Endpoint, Request, Response};
 use vltava_protocol::clock::Clock;
 use vltava_protocol::random::{Random, entropy};
 
-/// The pauses before a batch is sent again.
+/// The backoffs before a batch is sent again.
 const PAUSES: [Duration; 2] = [Duration::from_secs(1), Duration::from_secs(4)];
-/// The longest pause that a collector may ask for.
+/// The longest backoff that a collector may ask for.
 const PAUSE_MAX: Duration = Duration::from_secs(60);
-/// The answers after which a batch is sent again.
+/// The HTTP statuses after which a batch is sent again.
 const BUSY: [u16; 4] = [429, 502, 503, 504];
-/// The answer to a body of another type than the collector takes.
+/// The HTTP status for a content type that the collector does not accept.
 const OTHER_TYPE: u16 = 415;
 /// How long the end of the process waits for the last spans.
 const FLUSH_MAX: Duration = Duration::from_secs(5);
-/// A wait for the first span of a batch.
+/// How long the thread waits for the first span of a batch.
 const LONG: Duration = Duration::from_secs(3600);
 
 enum Item {
     Span(Span),
-    /// Everything before it is to be sent at once. The channel closes when that is done.
+    /// Sends all earlier spans at once. The channel closes when that is done.
     Flush(SyncSender<()>),
 }
 
-/// See the module.
+/// The handle of the thread that sends spans to the collector.
 pub(super) struct Exporter {
     queue: SyncSender<Item>,
     requests: AtomicU64,
@@ -61,7 +61,7 @@ impl Exporter {
         Ok(Self { queue, requests: AtomicU64::new(0), share, lost })
     }
 
-    /// Whether the next request is traced. Those that are lie evenly among the others.
+    /// Whether the next request is traced. Traced requests are spread evenly.
     pub(super) fn samples(&self) -> bool {
         let number = self.requests.fetch_add(1, Ordering::Relaxed) as f64;
         (number * self.share).floor() < ((number + 1.0) * self.share).floor()
@@ -136,7 +136,7 @@ impl Sender {
                     return self.tell_lost();
                 }
                 Ok(answer) => {
-                    why = format!("it answers {}", answer.status);
+                    why = format!("the collector returned HTTP status {}", answer.status);
                     if answer.status == OTHER_TYPE {
                         self.settings.is_protobuf = !self.settings.is_protobuf;
                         continue;
@@ -153,7 +153,7 @@ impl Sender {
             }
         }
         self.lost.fetch_add(batch.len() as u64, Ordering::Relaxed);
-        tracing::warn!(collector = %self.settings.url, why, spans = batch.len(), "the collector does not take traces");
+        tracing::warn!(collector = %self.settings.url, why, spans = batch.len(), "cannot send traces to the collector");
     }
 
     fn post(&self, export: &Value) -> Result<Response, String> {
@@ -168,7 +168,7 @@ impl Sender {
         self.runtime.block_on(self.endpoint.send(&request, [self.settings.timeout; 2]))
     }
 
-    /// A collector may take an export without some of its spans, which must not be sent again.
+    /// Logs the spans that the collector has refused in a partial success. They must not be sent again.
     fn tell_refused(&self, answer: &Response) {
         let refused = match self.settings.is_protobuf {
             true => protobuf::refused(&answer.body),

@@ -23,10 +23,10 @@ use vltava_metrics::Took;
 use vltava_protocol::error::ErrorCode;
 use vltava_protocol::principal::Principal;
 
-/// That of the process, as its environment is.
+/// One exporter for the whole process, because it is configured by the process's environment.
 static EXPORTER: OnceLock<Exporter> = OnceLock::new();
 
-/// A request as it came.
+/// The attributes of a traced request.
 #[derive(Clone, Debug)]
 pub(crate) struct Asked {
     /// Kafka's name of the API.
@@ -53,12 +53,11 @@ struct Span {
 
 /// Begins to send traces if the variables of the environment ask for it, and gives the address of the collector.
 ///
-/// # Errors
-/// They name the variable that is wrong.
+/// # Errors The error names the invalid variable.
 pub fn start(variables: &BTreeMap<String, String>) -> Result<Option<String>, String> {
     let Some(settings) = Settings::read(variables)? else { return Ok(None) };
     let address = settings.url.to_string();
-    // A second start in one process (tests) keeps the first's.
+    // A second start in one process (in tests) keeps the first exporter.
     let _ = EXPORTER.set(Exporter::start(settings)?);
     Ok(Some(address))
 }
@@ -68,7 +67,7 @@ pub(crate) fn begin(asked: impl FnOnce() -> Asked) -> Option<Box<Asked>> {
     EXPORTER.get()?.samples().then(|| Box::new(asked()))
 }
 
-/// Sends the span of an answered request. `errors` are those in the response, with their numbers.
+/// Sends the span of an answered request. `errors` are the error codes in the response, with their counts.
 pub(crate) fn end(asked: Box<Asked>, began: Instant, took: Took, errors: &[(i16, u32)]) {
     let mut codes = errors.iter().filter_map(|(code, _)| ErrorCode::from_code(*code));
     let error = codes.find(|code| code.is_error());

@@ -39,7 +39,7 @@ fn field(outer: &str, name: &str) -> Option<(u64, Kind)> {
     })
 }
 
-/// The export that `encode` has made.
+/// Converts an export from the JSON that `encode` has made to protobuf.
 pub(super) fn export(json: &Value) -> Vec<u8> {
     message("", json)
 }

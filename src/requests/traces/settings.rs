@@ -20,7 +20,7 @@ pub(super) struct Settings {
     pub(super) is_protobuf: bool,
     /// How long an export may take.
     pub(super) timeout: Duration,
-    /// How long a span may wait for others.
+    /// How long a span may wait for others to fill a batch.
     pub(super) delay: Duration,
     /// The most spans in one export, and in the queue.
     pub(super) batch_max: usize,
@@ -36,7 +36,7 @@ impl Settings {
     pub(super) fn read(variables: &Map) -> Result<Option<Self>, String> {
         let value =
             |name: &str| variables.get(name).map(|it| it.trim()).filter(|it| !it.is_empty());
-        // Those for traces alone win.
+        // The variables that are specific to traces take precedence.
         let otlp = |name: &str| {
             let of_traces = value(&format!("OTEL_EXPORTER_OTLP_TRACES_{name}"));
             of_traces.or_else(|| value(&format!("OTEL_EXPORTER_OTLP_{name}")))
@@ -55,7 +55,7 @@ impl Settings {
         }
         if otlp("PROTOCOL") == Some("grpc") {
             return Err(
-                "OTEL_EXPORTER_OTLP_PROTOCOL=grpc: traces go over HTTP, mostly to port 4318"
+                "OTEL_EXPORTER_OTLP_PROTOCOL=grpc is not supported: traces are sent over HTTP, usually to port 4318"
                     .to_owned(),
             );
         }
@@ -72,7 +72,7 @@ impl Settings {
             true => "OTEL_EXPORTER_OTLP_ENDPOINT cannot have a user: credentials go into \
                      OTEL_EXPORTER_OTLP_HEADERS"
                 .to_owned(),
-            false => format!("OTEL_EXPORTER_OTLP_ENDPOINT: {address} is no address for HTTP"),
+            false => format!("OTEL_EXPORTER_OTLP_ENDPOINT: {address} is not an HTTP address"),
         })?;
         let mut tls = Map::new();
         if let Some(file) = otlp("CERTIFICATE") {
@@ -104,10 +104,10 @@ const QUEUE_MAX: usize = 1 << 16;
 
 fn number<T: FromStr>(text: Option<&str>, name: &str, default: T) -> Result<T, String> {
     let Some(text) = text else { return Ok(default) };
-    text.parse().map_err(|_| format!("{name}={text} is no number"))
+    text.parse().map_err(|_| format!("{name}={text} is not a number"))
 }
 
-/// Requests have no parent, so samplers that ask one decide as they do without it.
+/// The sampling ratio. Requests have no parent span, so parent-based samplers decide as for a root span.
 fn share(sampler: Option<&str>, argument: Option<&str>) -> Result<f64, String> {
     let sampler = sampler.unwrap_or("always_on");
     match sampler.trim_start_matches("parentbased_") {
@@ -134,7 +134,7 @@ fn resource<'a>(value: &dyn Fn(&str) -> Option<&'a str>) -> Vec<(String, String)
     resource
 }
 
-/// `a=b,c=d%20e`. Whatever could end a line of HTTP is left out.
+/// Parses `a=b,c=d%20e`. Anything that could end an HTTP header line is left out.
 fn pairs(text: &str) -> Vec<(String, String)> {
     let all = list_items(text).filter_map(|pair| pair.split_once('='));
     let plain = |text: &str| unescaped(text.trim()).replace(|letter: char| letter.is_control(), "");

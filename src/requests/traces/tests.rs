@@ -1,4 +1,4 @@
-//! Sends spans to a collector of the test.
+//! Sends spans to a mock collector.
 
 use std::io::{Read as _, Write as _};
 use std::net::{Ipv4Addr, TcpListener};
@@ -8,7 +8,7 @@ use serde_json::Value;
 
 use super::*;
 
-/// Takes one export after the other, with these answers. The thread's result is what has come.
+/// A mock collector that answers successive exports with `answers`. The thread returns what it has received.
 fn collector(answers: &'static [&'static str]) -> (String, std::thread::JoinHandle<Vec<String>>) {
     let socket = TcpListener::bind("127.0.0.1:0").expect("a port");
     let address = format!("http://{}", socket.local_addr().expect("it is bound"));
@@ -122,7 +122,7 @@ fn a_share_of_the_requests_is_traced() {
 
 #[test]
 fn a_request_never_waits_for_the_collector() {
-    // It accepts, and answers nothing.
+    // This collector accepts connections, and never responds.
     let socket = TcpListener::bind("127.0.0.1:0").expect("a port");
     let address = format!("http://{}", socket.local_addr().expect("it is bound"));
     let bounds = [("OTEL_BSP_MAX_QUEUE_SIZE", "4"), ("OTEL_BSP_MAX_EXPORT_BATCH_SIZE", "1")];

@@ -12,12 +12,12 @@ struct Planted {
 
 static PLANTED: Mutex<Vec<Planted>> = Mutex::new(Vec::new());
 
-/// The next `times` passes of `point` by who is called `name` panic.
+/// Makes the actor `name` panic the next `times` times that it passes `point`.
 pub fn plant(point: &'static str, name: impl Into<String>, times: usize) {
     PLANTED.lock().push(Planted { point, name: name.into(), left: times });
 }
 
-/// A point that nobody passes while this lives.
+/// Blocks an actor at a point until this is dropped.
 pub struct Held {
     point: &'static str,
     name: &'static str,
@@ -27,14 +27,14 @@ pub struct Held {
 static HELD: Mutex<Vec<(&str, &str, bool)>> = Mutex::new(Vec::new());
 static RELEASED: Condvar = Condvar::new();
 
-/// Has `name` wait when it comes to `point`, with its whole thread: for work that is done aside.
+/// Blocks the whole thread of `name` when it reaches `point`. Meant for work on background threads.
 pub fn hold(point: &'static str, name: &'static str) -> Held {
     HELD.lock().push((point, name, false));
     Held { point, name }
 }
 
 impl Held {
-    /// Waits until it is there.
+    /// Waits until the actor has reached the point.
     pub async fn reached(&self) {
         while !HELD.lock().contains(&(self.point, self.name, true)) {
             tokio::time::sleep(Duration::from_millis(1)).await;
@@ -62,5 +62,5 @@ pub fn pass(point: &str, name: &str) {
         .iter_mut()
         .find(|planted| planted.point == point && planted.name == name && planted.left > 0)
         .map(|planted| planted.left -= 1);
-    assert!(found.is_none(), "planted at {point} of {name}");
+    assert!(found.is_none(), "panic planted at {point} of {name}");
 }

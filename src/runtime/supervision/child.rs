@@ -57,12 +57,12 @@ pub struct Host {
 }
 
 /// A running child, without its type.
-pub(super) struct Life {
-    /// The way to ask it to end.
+pub(super) struct Incarnation {
+    /// The address for asking it to stop.
     pub(super) stop: Recipient<Stop>,
 }
 
-pub(super) type Start = dyn Fn(DeathWatch) -> Life + Send + Sync;
+pub(super) type Start = dyn Fn(DeathWatch) -> Incarnation + Send + Sync;
 pub(super) type OnGiveUp = dyn Fn(&str) + Send + Sync;
 
 /// How to run one child: its name, its factory, and what to do when it dies.
@@ -71,7 +71,7 @@ pub struct Child {
     pub(super) name: Arc<str>,
     /// The reaction to its death.
     pub(super) restart: Restart,
-    /// The restarts that it may have by itself; none where they are counted together with its siblings'.
+    /// Its own restart limit; none if its restarts count together with its siblings'.
     pub(super) intensity: Option<Intensity>,
     /// Called with its name when it stays down; without this the supervisor gives up instead.
     pub(super) on_give_up: Option<Arc<OnGiveUp>>,
@@ -92,7 +92,7 @@ impl fmt::Debug for Child {
 }
 
 impl Child {
-    /// A child that `make` builds anew on every start, on the supervisor's own thread. `mailbox` is its capacity for
+    /// A child that `make` rebuilds on every start, on the supervisor's own thread. `mailbox` is its capacity for
     /// messages; `handle` will point to it. By default it is always restarted and has five seconds to stop.
     pub fn new<A>(
         name: impl Into<Arc<str>>,
@@ -106,7 +106,7 @@ impl Child {
         Self::on(name, Host::default, mailbox, handle, make)
     }
 
-    /// The same, on the thread of `arbiter`; the factory runs there too.
+    /// Like `new`, but on the thread of `arbiter`; the factory runs there too.
     pub fn on_arbiter<A>(
         name: impl Into<Arc<str>>,
         arbiter: ArbiterHandle,
@@ -121,7 +121,7 @@ impl Child {
         Self::on(name, host, mailbox, handle, make)
     }
 
-    /// The same, at the place that `host` gives for each start.
+    /// Like `new`, but wherever `host` says for each start.
     pub fn on<A>(
         name: impl Into<Arc<str>>,
         host: impl Fn() -> Host + Send + Sync + 'static,
@@ -138,7 +138,7 @@ impl Child {
             let make = Arc::clone(&make);
             let addr = launch(host(), mailbox, move || make(watch));
             starting.set(Some(addr.clone()));
-            Life { stop: addr.recipient() }
+            Incarnation { stop: addr.recipient() }
         };
         Self {
             name: name.into(),
@@ -152,7 +152,7 @@ impl Child {
         }
     }
 
-    /// Gives it this name instead.
+    /// Renames the child.
     pub fn named(mut self, name: impl Into<Arc<str>>) -> Self {
         self.name = name.into();
         self

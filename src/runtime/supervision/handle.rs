@@ -97,7 +97,7 @@ impl<A: Actor> Handle<A> {
         addr.send(message).await.map_err(|_| Down)
     }
 
-    /// The same address for one kind of message and without the actor's type.
+    /// This address as a [`Port`]: for one kind of message, without the actor's type.
     pub fn port<M>(&self) -> Port<M>
     where
         M: Message + Send + 'static,
@@ -160,14 +160,14 @@ impl<M> Port<M> {
 pub struct DeathWatch {
     /// The supervisor's number of the child.
     pub(super) child: u64,
-    /// The number of this life of the child.
-    pub(super) life: u64,
+    /// The child's incarnation number.
+    pub(super) incarnation: u64,
     /// The supervisor to notify; none without a supervisor, or once it was notified.
     pub(super) parent: Option<Addr<Supervisor>>,
     pub(super) status: StatusTree,
     /// Whether the actor has reported its end as a failure.
     pub(super) failed: bool,
-    /// Whether the actor ends only to go on elsewhere.
+    /// Whether the actor stops only to restart on another thread.
     pub(super) moves: bool,
 }
 
@@ -176,7 +176,7 @@ impl DeathWatch {
     pub fn nobody() -> Self {
         Self {
             child: 0,
-            life: 0,
+            incarnation: 0,
             parent: None,
             status: StatusTree::new("unsupervised", Clock::System),
             failed: false,
@@ -217,7 +217,12 @@ impl Drop for DeathWatch {
         if let Some(parent) = self.parent.take() {
             // The mailbox has room for it: there are at most as many death notices as children.
             let moves = self.moves && !failed;
-            parent.do_send(ChildDown { child: self.child, life: self.life, failed, moves });
+            parent.do_send(ChildDown {
+                child: self.child,
+                incarnation: self.incarnation,
+                failed,
+                moves,
+            });
         }
     }
 }

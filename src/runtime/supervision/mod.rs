@@ -10,7 +10,7 @@
 //! actix's own `Supervisor` restarts only after `ctx.stop()`, keeps the old (possibly corrupt) value, and does not
 //! survive a panic; this module replaces it. Never glob-import actix's prelude: it exports that name too.
 //!
-//! # The life of a child
+//! # The lifecycle of a child
 //!
 //! ```text
 //!             start                 Stop, or RemoveChild
@@ -22,19 +22,19 @@
 //!                              a quiet end: Stopped             the supervisor ends: GaveUp, a death in turn
 //! ```
 //!
-//! Each start is a new *life* with a number. The notice of a death names the life that ended. A late notice, for a
+//! Each start is a new, numbered *incarnation*. A death notice names the incarnation that ended. A late notice, for a
 //! child that was given up as overdue and perhaps started again, is ignored.
 //!
 //! # What must stay true
 //!
-//! - At most one life of a child runs, except for an overdue one: it was told to stop, and the supervisor no longer
-//!   waits for it.
+//! - At most one incarnation of a child runs, except for an overdue one: it was told to stop, and the supervisor has
+//!   stopped waiting for it.
 //! - Children stop one after the other, in the reverse order of their start, so that no child outlives another that it
 //!   needs. Neighbours that are marked as independent stop together.
 //! - A [`Handle`] points to a dead actor only until its death is reported. A request in that time fails with [`Down`]
 //!   and never hangs.
 //! - The watch is an actor's last field: when the supervisor is notified, the actor has released everything else that
-//!   it held (files, locks, ports), and its next life can take that.
+//!   it held (files, locks, ports), and its next incarnation can take that.
 //! - A factory runs on the child's own task: a panic in it is a death like any other, and never the supervisor's.
 //!
 //! # What is deliberately missing

@@ -20,7 +20,7 @@ pub enum State {
     Running,
     /// Asked to stop, not yet gone.
     Stopping,
-    /// Gone as it should be.
+    /// Stopped normally.
     Stopped,
     /// Died too often: left down.
     Offline,
@@ -47,7 +47,7 @@ pub struct Status {
     pub state: State,
     /// How often it was started again.
     pub restarts: u64,
-    /// How long its present life lasts; none for an actor that is down.
+    /// How long its current incarnation has run; none for an actor that is down.
     pub uptime_ms: Option<Millis>,
     /// The actor's own line about itself.
     pub detail: String,
@@ -61,7 +61,7 @@ impl Status {
         self.children.iter().find(|child| child.name == name)
     }
 
-    /// The same for programs.
+    /// The status as JSON.
     pub fn to_json(&self) -> Value {
         json!({
             "name": self.name,
@@ -126,7 +126,7 @@ struct Node {
 #[derive(Debug)]
 struct Now {
     state: State,
-    /// When its present life began, in monotonic time.
+    /// When its current incarnation started, in monotonic time.
     started: Millis,
     restarts: u64,
     /// How often any of its children was started again, those that are gone included; none for an actor that
@@ -137,12 +137,12 @@ struct Now {
     children: BTreeMap<u64, StatusTree>,
 }
 
-/// The shared board on which supervisors note the states of their children.
+/// The shared tree in which supervisors record the states of their children.
 #[derive(Clone, Debug)]
 pub struct StatusTree(Arc<Node>);
 
 impl StatusTree {
-    /// The board of an actor that starts now.
+    /// The status tree of an actor that starts now.
     pub fn new(name: impl Into<Arc<str>>, clock: Clock) -> Self {
         let now = Now {
             state: State::Running,
@@ -160,7 +160,7 @@ impl StatusTree {
         &self.0.name
     }
 
-    /// A copy of the whole board.
+    /// A snapshot of the whole tree.
     pub fn snapshot(&self) -> Status {
         let now = self.0.now.lock();
         let is_alive = matches!(now.state, State::Running | State::Stopping);
@@ -205,12 +205,12 @@ impl StatusTree {
         self.0.now.lock().detail = detail;
     }
 
-    /// The actor turns out to be a supervisor.
+    /// Marks the actor as a supervisor.
     pub(super) fn supervises(&self) {
         self.0.now.lock().child_restarts.get_or_insert(0);
     }
 
-    /// A child begins a new life; the board of `child` belonged to the old one.
+    /// Records a child's restart; the tree `child` belonged to its previous incarnation.
     pub(super) fn child_restarted(&self, child: &Self) {
         *self.0.now.lock().child_restarts.get_or_insert(0) += 1;
         let mut now = child.0.now.lock();

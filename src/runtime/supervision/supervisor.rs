@@ -13,7 +13,7 @@ use actix::{
 };
 use tokio::sync::oneshot;
 
-use super::child::{Child, Intensity, Life, Restart, Stop};
+use super::child::{Child, Incarnation, Intensity, Restart, Stop};
 use super::handle::DeathWatch;
 use super::status::{State, StatusTree};
 use vltava_protocol::clock::Clock;
@@ -25,7 +25,7 @@ const TOGETHER_MAX: usize = 64;
 /// The reason why a supervisor ended.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum End {
-    /// It was asked to.
+    /// It was asked to stop.
     Stopped,
     /// This child died too often, or must not die at all.
     GaveUp(String),
@@ -68,7 +68,7 @@ impl Message for Settle {
 /// A child's watch was dropped.
 pub(super) struct ChildDown {
     pub(super) child: u64,
-    pub(super) life: u64,
+    pub(super) incarnation: u64,
     pub(super) failed: bool,
     pub(super) moves: bool,
 }
@@ -81,10 +81,10 @@ struct Slot {
     /// The description of the child.
     spec: Child,
     state: State,
-    /// The number of this start: notices about earlier lives are ignored.
-    life: u64,
+    /// The incarnation number: notices about earlier incarnations are ignored.
+    incarnation: u64,
     /// The running child; taken when it is asked to stop, so that it is asked once.
-    stop: Option<Life>,
+    stop: Option<Incarnation>,
     /// The timer that ends the wait for its stop.
     overdue: Option<SpawnHandle>,
     recent: VecDeque<Millis>,
@@ -148,7 +148,7 @@ impl Supervisor {
         self.noted_in(status)
     }
 
-    /// Notes the state of its children on a board that was made before it.
+    /// Records the state of its children in an existing status tree.
     pub fn noted_in(mut self, status: StatusTree) -> Self {
         status.supervises();
         self.status = status;
@@ -184,7 +184,7 @@ impl Supervisor {
             status: StatusTree::new(Arc::clone(&spec.name), self.clock.clone()),
             spec,
             state: State::Stopped,
-            life: 0,
+            incarnation: 0,
             stop: None,
             overdue: None,
             recent: VecDeque::new(),
@@ -196,16 +196,16 @@ impl Supervisor {
 
     fn start(&mut self, id: u64, ctx: &mut Context<Self>) {
         let Some(slot) = self.slots.get_mut(&id) else { return };
-        slot.life += 1;
+        slot.incarnation += 1;
         slot.state = State::Running;
-        match slot.life {
+        match slot.incarnation {
             1 => self.status.add(id, slot.status.clone()),
             _ => self.status.child_restarted(&slot.status),
         }
-        // The factory owns the watch from here: a panic in it drops the watch, which ends this life.
+        // The factory owns the watch from here: a panic in it drops the watch, which ends this incarnation.
         let watch = DeathWatch {
             child: id,
-            life: slot.life,
+            incarnation: slot.incarnation,
             parent: Some(ctx.address()),
             status: slot.status.clone(),
             failed: false,
@@ -219,19 +219,22 @@ impl Supervisor {
         let Some(slot) = self.slots.get_mut(&id) else { return };
         slot.state = State::Stopping;
         slot.status.set_state(State::Stopping);
-        if let Some(life) = slot.stop.take() {
-            // The mailbox has room for it: there is one stop for each life.
-            life.stop.do_send(Stop);
+        if let Some(incarnation) = slot.stop.take() {
+            // The mailbox has room for it: there is one stop for each incarnation.
+            incarnation.stop.do_send(Stop);
         }
-        let life = slot.life;
+        let incarnation = slot.incarnation;
         let overdue = ctx.run_later(slot.spec.stop_within, move |supervisor, ctx| {
-            supervisor.overdue(id, life, ctx)
+            supervisor.overdue(id, incarnation, ctx)
         });
         slot.overdue = Some(overdue);
     }
 
-    fn overdue(&mut self, id: u64, life: u64, ctx: &mut Context<Self>) {
-        let Some(slot) = self.slots.get_mut(&id).filter(|slot| slot.life == life) else { return };
+    fn overdue(&mut self, id: u64, incarnation: u64, ctx: &mut Context<Self>) {
+        let Some(slot) = self.slots.get_mut(&id).filter(|slot| slot.incarnation == incarnation)
+        else {
+            return;
+        };
         slot.overdue = None;
         if slot.state == State::Stopping {
             tracing::warn!(supervisor = %self.name, child = %slot.spec.name, "child does not stop in time");
@@ -249,7 +252,7 @@ impl Supervisor {
     }
 
     fn end_next(&mut self, ctx: &mut Context<Self>) {
-        // Children that are gone were removed, so this loop looks at few, however many there were.
+        // Children that are gone were removed, so this loop stays short however many there were.
         let (mut stopping, mut together, mut next) = (0, true, Vec::new());
         for (&id, slot) in self.slots.iter().rev() {
             match slot.state {
@@ -366,8 +369,8 @@ impl Actor for Supervisor {
 impl Drop for Supervisor {
     /// Notifies the parent last: the children are gone by now, unless the supervisor was torn down.
     fn drop(&mut self) {
-        for life in self.slots.values_mut().rev().filter_map(|slot| slot.stop.take()) {
-            life.stop.do_send(Stop);
+        for incarnation in self.slots.values_mut().rev().filter_map(|slot| slot.stop.take()) {
+            incarnation.stop.do_send(Stop);
         }
         let end = self.ending.take().unwrap_or(End::Stopped);
         self.status.set_state(State::Stopped);
@@ -384,7 +387,7 @@ impl Handler<ChildDown> for Supervisor {
     type Result = ();
 
     fn handle(&mut self, down: ChildDown, ctx: &mut Self::Context) {
-        let slot = self.slots.get(&down.child).filter(|slot| slot.life == down.life);
+        let slot = self.slots.get(&down.child).filter(|slot| slot.incarnation == down.incarnation);
         let Some(state) = slot.map(|slot| slot.state) else { return };
         match state {
             State::Stopping => self.gone(down.child, ctx),

@@ -1,4 +1,4 @@
-//! Supervision, seen from outside: lives, deaths, and the order of both.
+//! Supervision, seen from outside: starts, deaths, and their order.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};
@@ -19,11 +19,11 @@ struct Counter {
     name: &'static str,
     count: usize,
     stop_after: Duration,
-    diary: Diary,
+    event_log: EventLog,
     _watch: DeathWatch,
 }
 
-type Diary = Arc<Mutex<Vec<String>>>;
+type EventLog = Arc<Mutex<Vec<String>>>;
 
 struct Add(usize);
 struct Panic;
@@ -49,7 +49,7 @@ impl Actor for Counter {
 
 impl Drop for Counter {
     fn drop(&mut self) {
-        self.diary.lock().push(format!("{} gone", self.name));
+        self.event_log.lock().push(format!("{} gone", self.name));
     }
 }
 
@@ -85,7 +85,7 @@ impl Handler<Where> for Counter {
 impl Handler<Stop> for Counter {
     type Result = ();
     fn handle(&mut self, _: Stop, ctx: &mut Self::Context) {
-        self.diary.lock().push(format!("{} stopping", self.name));
+        self.event_log.lock().push(format!("{} stopping", self.name));
         if self.stop_after.is_zero() {
             ctx.stop();
         } else {
@@ -94,22 +94,22 @@ impl Handler<Stop> for Counter {
     }
 }
 
-fn counter(name: &'static str, handle: &Handle<Counter>, diary: &Diary) -> Child {
-    slow_counter(name, handle, diary, Duration::ZERO)
+fn counter(name: &'static str, handle: &Handle<Counter>, event_log: &EventLog) -> Child {
+    slow_counter(name, handle, event_log, Duration::ZERO)
 }
 
 fn slow_counter(
     name: &'static str,
     handle: &Handle<Counter>,
-    diary: &Diary,
+    event_log: &EventLog,
     stop_after: Duration,
 ) -> Child {
-    let diary = Arc::clone(diary);
+    let event_log = Arc::clone(event_log);
     Child::new(name, 16, handle, move |watch| Counter {
         name,
         count: 0,
         stop_after,
-        diary: Arc::clone(&diary),
+        event_log: Arc::clone(&event_log),
         _watch: watch,
     })
 }
@@ -128,8 +128,8 @@ fn watched(supervisor: Supervisor) -> (Addr<Supervisor>, StatusTree, oneshot::Re
 #[test]
 fn a_panic_restarts_with_fresh_state_behind_the_same_handle() {
     System::new().block_on(async {
-        let (handle, diary) = (Handle::default(), Diary::default());
-        let (_top, status, _) = watched(supervisor(3).child(counter("c", &handle, &diary)));
+        let (handle, event_log) = (Handle::default(), EventLog::default());
+        let (_top, status, _) = watched(supervisor(3).child(counter("c", &handle, &event_log)));
         until(|| handle.is_up()).await;
         assert_eq!(handle.ask(Add(5)).await, Ok(5));
         assert_eq!(handle.ask(Panic).await, Err(Down));
@@ -157,26 +157,27 @@ impl std::fmt::Debug for Add {
 #[test]
 fn too_many_deaths_end_the_supervisor_and_stop_the_siblings() {
     System::new().block_on(async {
-        let (a, b, diary) = (Handle::default(), Handle::default(), Diary::default());
-        let top = supervisor(1).child(counter("a", &a, &diary)).child(counter("b", &b, &diary));
+        let (a, b, event_log) = (Handle::default(), Handle::default(), EventLog::default());
+        let top =
+            supervisor(1).child(counter("a", &a, &event_log)).child(counter("b", &b, &event_log));
         let (_top, status, end) = watched(top);
         until(|| b.is_up()).await;
         assert_eq!(b.ask(Panic).await, Err(Down));
         until(|| status.snapshot().child("b").is_some_and(|b| b.restarts == 1)).await;
         let _ = b.ask(Quit).await;
         assert_eq!(end.await, Ok(End::GaveUp("b".into())));
-        assert_eq!(*diary.lock(), ["b gone", "b gone", "a stopping", "a gone"]);
+        assert_eq!(*event_log.lock(), ["b gone", "b gone", "a stopping", "a gone"]);
         assert_eq!(b.try_send(Add(1)), Err(Refused::Down(Add(1))));
         assert_eq!(status.snapshot().state, State::Stopped);
     });
 }
 
 #[test]
-fn old_deaths_are_forgiven() {
+fn deaths_outside_the_window_do_not_count() {
     System::new().block_on(async {
-        let (handle, diary, clock) = (Handle::default(), Diary::default(), Clock::manual(0));
+        let (handle, event_log, clock) = (Handle::default(), EventLog::default(), Clock::manual(0));
         let top = Supervisor::new("top", Intensity::per_minute(1), clock.clone())
-            .child(counter("c", &handle, &diary));
+            .child(counter("c", &handle, &event_log));
         let (_top, status, _) = watched(top);
         for n in 1..=4 {
             until(|| handle.is_up()).await;
@@ -191,10 +192,10 @@ fn old_deaths_are_forgiven() {
 #[test]
 fn the_restart_policy_decides_about_an_actor_that_stops_by_itself() {
     System::new().block_on(async {
-        let (once, vital, diary) = (Handle::default(), Handle::default(), Diary::default());
+        let (once, vital, event_log) = (Handle::default(), Handle::default(), EventLog::default());
         let top = supervisor(9)
-            .child(counter("once", &once, &diary).restart(Restart::OnPanic))
-            .child(counter("vital", &vital, &diary).restart(Restart::Never));
+            .child(counter("once", &once, &event_log).restart(Restart::OnPanic))
+            .child(counter("vital", &vital, &event_log).restart(Restart::Never));
         let (_top, status, end) = watched(top);
         until(|| vital.is_up()).await;
         let _ = once.ask(Quit).await;
@@ -208,22 +209,20 @@ fn the_restart_policy_decides_about_an_actor_that_stops_by_itself() {
 #[test]
 fn children_stop_last_to_first_and_a_late_one_is_left_behind() {
     System::new().block_on(async {
-        let (a, b, c, diary) =
-            (Handle::default(), Handle::default(), Handle::default(), Diary::default());
-        let late = slow_counter("b", &b, &diary, Duration::from_secs(600))
+        let (a, b, c, event_log) =
+            (Handle::default(), Handle::default(), Handle::default(), EventLog::default());
+        let late = slow_counter("b", &b, &event_log, Duration::from_secs(600))
             .stop_within(Duration::from_millis(20));
-        let top = supervisor(0).child(counter("a", &a, &diary)).child(late).child(slow_counter(
-            "c",
-            &c,
-            &diary,
-            Duration::from_millis(30),
-        ));
+        let top = supervisor(0)
+            .child(counter("a", &a, &event_log))
+            .child(late)
+            .child(slow_counter("c", &c, &event_log, Duration::from_millis(30)));
         let (top, _, end) = watched(top);
         until(|| c.is_up()).await;
         top.do_send(Stop);
         assert_eq!(end.await, Ok(End::Stopped));
         assert_eq!(
-            diary.lock()[..5],
+            event_log.lock()[..5],
             ["c stopping", "c gone", "b stopping", "a stopping", "a gone"]
         );
     });
@@ -232,15 +231,16 @@ fn children_stop_last_to_first_and_a_late_one_is_left_behind() {
 #[test]
 fn an_inner_supervisor_gives_up_and_its_parent_starts_the_subtree_again() {
     System::new().block_on(async {
-        let (leaf, sibling, diary) = (Handle::default(), Handle::default(), Diary::default());
+        let (leaf, sibling, event_log) =
+            (Handle::default(), Handle::default(), EventLog::default());
         let inner: Handle<Supervisor> = Handle::default();
-        let (inner_leaf, inner_sibling, inner_diary) =
-            (leaf.clone(), sibling.clone(), Arc::clone(&diary));
+        let (inner_leaf, inner_sibling, inner_log) =
+            (leaf.clone(), sibling.clone(), Arc::clone(&event_log));
         let subtree = Child::new("inner", 64, &inner, move |watch| {
             Supervisor::new("inner", Intensity::per_minute(1), Clock::manual(0))
                 .under(watch)
-                .child(counter("sibling", &inner_sibling, &inner_diary))
-                .child(counter("leaf", &inner_leaf, &inner_diary))
+                .child(counter("sibling", &inner_sibling, &inner_log))
+                .child(counter("leaf", &inner_leaf, &inner_log))
         });
         let (top, status, end) = watched(supervisor(1).child(subtree));
         for _ in 0..2 {
@@ -259,7 +259,7 @@ fn an_inner_supervisor_gives_up_and_its_parent_starts_the_subtree_again() {
         assert_eq!(status.snapshot().to_string().lines().collect::<Vec<_>>(), expected);
         top.do_send(Stop);
         assert_eq!(end.await, Ok(End::Stopped));
-        let tail = diary.lock().clone();
+        let tail = event_log.lock().clone();
         assert_eq!(
             tail[tail.len() - 4..],
             ["leaf stopping", "leaf gone", "sibling stopping", "sibling gone"]
@@ -270,18 +270,19 @@ fn an_inner_supervisor_gives_up_and_its_parent_starts_the_subtree_again() {
 #[test]
 fn children_come_and_go_and_one_goes_offline_alone() {
     System::new().block_on(async {
-        let (a, b, diary) = (Handle::default(), Handle::default(), Diary::default());
+        let (a, b, event_log) = (Handle::default(), Handle::default(), EventLog::default());
         let lost = Arc::new(AtomicUsize::new(0));
         let count = Arc::clone(&lost);
         let (top, status, _end) = watched(supervisor(0));
-        let fragile =
-            counter("a", &a, &diary).intensity(Intensity::per_minute(2)).on_give_up(move |name| {
+        let fragile = counter("a", &a, &event_log).intensity(Intensity::per_minute(2)).on_give_up(
+            move |name| {
                 assert_eq!(name, "a");
                 count.fetch_add(1, Ordering::SeqCst);
-            });
+            },
+        );
         assert_eq!(top.send(AddChild(fragile.clone())).await, Ok(Ok(())));
         assert_eq!(top.send(AddChild(fragile)).await, Ok(Err(NotAdded::Exists)));
-        assert_eq!(top.send(AddChild(counter("b", &b, &diary))).await, Ok(Ok(())));
+        assert_eq!(top.send(AddChild(counter("b", &b, &event_log))).await, Ok(Ok(())));
         for n in 1..=3 {
             until(|| a.is_up()).await;
             let _ = a.ask(Panic).await;
@@ -299,7 +300,7 @@ fn children_come_and_go_and_one_goes_offline_alone() {
         assert_eq!(top.send(RemoveChild("a".into())).await, Ok(false));
         assert!(status.snapshot().children.is_empty());
         assert_eq!(b.get().map(|_| ()), None);
-        assert_eq!(top.send(AddChild(counter("b", &b, &diary))).await, Ok(Ok(())));
+        assert_eq!(top.send(AddChild(counter("b", &b, &event_log))).await, Ok(Ok(())));
         until(|| b.is_up()).await;
     });
 }
@@ -307,14 +308,14 @@ fn children_come_and_go_and_one_goes_offline_alone() {
 #[test]
 fn a_child_lives_and_is_restarted_on_its_arbiter() {
     System::new().block_on(async {
-        let (handle, diary) = (Handle::default(), Diary::default());
+        let (handle, event_log) = (Handle::default(), EventLog::default());
         let arbiter = Arbiter::new();
-        let child_diary = Arc::clone(&diary);
+        let child_log = Arc::clone(&event_log);
         let child = Child::on_arbiter("far", arbiter.handle(), 4, &handle, move |watch| Counter {
             name: "far",
             count: 0,
             stop_after: Duration::ZERO,
-            diary: Arc::clone(&child_diary),
+            event_log: Arc::clone(&child_log),
             _watch: watch,
         });
         let (top, status, end) = watched(supervisor(3).child(child));
@@ -347,8 +348,8 @@ fn a_factory_that_panics_is_a_child_that_dies() {
 #[test]
 fn a_full_mailbox_refuses() {
     System::new().block_on(async {
-        let (handle, diary) = (Handle::default(), Diary::default());
-        let (_top, _, _end) = watched(supervisor(0).child(counter("c", &handle, &diary)));
+        let (handle, event_log) = (Handle::default(), EventLog::default());
+        let (_top, _, _end) = watched(supervisor(0).child(counter("c", &handle, &event_log)));
         until(|| handle.is_up()).await;
         let mut taken = 0;
         while handle.try_send(Add(1)).is_ok() {
@@ -360,10 +361,10 @@ fn a_full_mailbox_refuses() {
     });
 }
 
-/// Stops when as many as it waits for have been asked to.
+/// Stops only once all its peers have been asked to stop too.
 struct Sociable {
     all: Arc<Barrier>,
-    diary: Diary,
+    event_log: EventLog,
     _watch: DeathWatch,
 }
 
@@ -374,7 +375,7 @@ impl Actor for Sociable {
 impl Handler<Stop> for Sociable {
     type Result = ();
     fn handle(&mut self, _: Stop, ctx: &mut Self::Context) {
-        self.diary.lock().push("asked".into());
+        self.event_log.lock().push("asked".into());
         let all = Arc::clone(&self.all);
         let waiting = wrap_future::<_, Self>(async move { all.wait().await });
         ctx.wait(waiting.map(|_, _, ctx| ctx.stop()));
@@ -384,23 +385,23 @@ impl Handler<Stop> for Sociable {
 #[test]
 fn neighbours_that_stop_together_do_not_wait_for_each_other() {
     System::new().block_on(async {
-        let (first, last, diary) = (Handle::default(), Handle::default(), Diary::default());
+        let (first, last, event_log) = (Handle::default(), Handle::default(), EventLog::default());
         let all = Arc::new(Barrier::new(3));
         let sociable = |name: &'static str| {
-            let (all, diary) = (Arc::clone(&all), Arc::clone(&diary));
+            let (all, event_log) = (Arc::clone(&all), Arc::clone(&event_log));
             let make = move |watch| Sociable {
                 all: Arc::clone(&all),
-                diary: Arc::clone(&diary),
+                event_log: Arc::clone(&event_log),
                 _watch: watch,
             };
             Child::new(name, 4, &Handle::default(), make).together()
         };
         let top = supervisor(0)
-            .child(counter("first", &first, &diary))
+            .child(counter("first", &first, &event_log))
             .child(sociable("a"))
             .child(sociable("b"))
             .child(sociable("c"))
-            .child(counter("last", &last, &diary));
+            .child(counter("last", &last, &event_log));
         let (top, _, end) = watched(top);
         until(|| last.is_up()).await;
         top.do_send(Stop);
@@ -414,6 +415,6 @@ fn neighbours_that_stop_together_do_not_wait_for_each_other() {
             "first stopping",
             "first gone",
         ];
-        assert_eq!(*diary.lock(), order);
+        assert_eq!(*event_log.lock(), order);
     });
 }

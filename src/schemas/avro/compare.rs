@@ -4,7 +4,7 @@ use std::collections::HashMap;
 
 use super::{AvroSchema, Enum, Id, Kind, Primitive, Record, Type, split_name};
 use crate::comparison::{Comparison, Finding, Pair};
-use crate::misfit::short;
+use crate::mismatch::short;
 use crate::{ADVICE, Incompatibility, READER, WRITER};
 
 pub(super) fn compare(reader: &AvroSchema, writer: &AvroSchema) -> Vec<Incompatibility> {

@@ -9,7 +9,7 @@ use crate::SchemaError;
 use crate::document::{java_double, widen};
 use crate::framing::read_zigzag;
 use crate::limits::{Budget, VALUE_DEPTH_MAX};
-use crate::misfit::Misfit;
+use crate::mismatch::Mismatch;
 
 #[derive(Clone, Copy, PartialEq)]
 pub(super) enum Form {
@@ -39,8 +39,8 @@ struct Decoder<'a> {
     budget: Budget,
 }
 
-fn cut_off() -> Misfit {
-    Misfit::new("the record is cut off, or was not written with this schema")
+fn cut_off() -> Mismatch {
+    Mismatch::new("the record is cut off, or was not written with this schema")
 }
 
 /// JSON has no numbers for NaN and the infinities.
@@ -49,10 +49,10 @@ fn double(number: f64) -> Value {
 }
 
 impl<'a> Decoder<'a> {
-    fn value(&mut self, id: Id, depth: usize) -> Result<Value, Misfit> {
+    fn value(&mut self, id: Id, depth: usize) -> Result<Value, Mismatch> {
         self.budget.spend(64)?;
         if depth > VALUE_DEPTH_MAX {
-            return Err(Misfit::fatal(format!(
+            return Err(Mismatch::fatal(format!(
                 "the record is nested too deeply: more than {VALUE_DEPTH_MAX} levels"
             )));
         }
@@ -83,17 +83,17 @@ impl<'a> Decoder<'a> {
         &mut self,
         primitive: Primitive,
         logical: Option<Logical>,
-    ) -> Result<Value, Misfit> {
+    ) -> Result<Value, Mismatch> {
         Ok(match primitive {
             Primitive::Null => Value::Null,
             Primitive::Boolean => match self.chunk()? {
                 [byte @ (0 | 1)] => Value::Bool(byte == 1),
-                [byte] => return Err(Misfit::new(format!("the byte {byte} is not a boolean"))),
+                [byte] => return Err(Mismatch::new(format!("the byte {byte} is not a boolean"))),
             },
             Primitive::Int | Primitive::Long => {
                 let number = self.long()?;
                 if primitive == Primitive::Int && i32::try_from(number).is_err() {
-                    return Err(Misfit::new("the number is too large for an int"));
+                    return Err(Mismatch::new("the number is too large for an int"));
                 }
                 let logical = logical.filter(|_| self.form == Form::Readable);
                 let text = logical.and_then(|logical| logical.show_number(number));
@@ -109,7 +109,7 @@ impl<'a> Decoder<'a> {
         })
     }
 
-    fn record(&mut self, record: &Record, depth: usize) -> Result<Value, Misfit> {
+    fn record(&mut self, record: &Record, depth: usize) -> Result<Value, Mismatch> {
         let mut values = Map::new();
         for field in &record.fields {
             let value = self.value(field.id, depth).map_err(|error| error.within(&field.name))?;
@@ -118,7 +118,7 @@ impl<'a> Decoder<'a> {
         Ok(Value::Object(values))
     }
 
-    fn array(&mut self, id: Id, depth: usize) -> Result<Value, Misfit> {
+    fn array(&mut self, id: Id, depth: usize) -> Result<Value, Mismatch> {
         let (mut items, mut left) = (Vec::new(), 0);
         while self.has_next(&mut left)? {
             let item = self.value(id, depth);
@@ -127,7 +127,7 @@ impl<'a> Decoder<'a> {
         Ok(Value::Array(items))
     }
 
-    fn map(&mut self, id: Id, depth: usize) -> Result<Value, Misfit> {
+    fn map(&mut self, id: Id, depth: usize) -> Result<Value, Mismatch> {
         let (mut values, mut left) = (Map::new(), 0);
         while self.has_next(&mut left)? {
             self.budget.spend(64)?;
@@ -139,7 +139,7 @@ impl<'a> Decoder<'a> {
     }
 
     /// Elements come in blocks that begin with their count. A negative count is followed by the size in bytes.
-    fn has_next(&mut self, left: &mut u64) -> Result<bool, Misfit> {
+    fn has_next(&mut self, left: &mut u64) -> Result<bool, Mismatch> {
         if *left == 0 {
             let count = self.long()?;
             if count < 0 {
@@ -150,14 +150,14 @@ impl<'a> Decoder<'a> {
         Ok(left.checked_sub(1).map(|fewer| *left = fewer).is_some())
     }
 
-    fn choose<'c, T>(&mut self, choices: &'c [T], noun: &str) -> Result<&'c T, Misfit> {
+    fn choose<'c, T>(&mut self, choices: &'c [T], noun: &str) -> Result<&'c T, Mismatch> {
         let index = self.long()?;
         let choice = usize::try_from(index).ok().and_then(|index| choices.get(index));
-        choice.ok_or_else(|| Misfit::new(format!("no {noun} has the index {index}")))
+        choice.ok_or_else(|| Mismatch::new(format!("no {noun} has the index {index}")))
     }
 
     /// Each byte becomes the character with its number.
-    fn bytes(&mut self, length: usize, logical: Option<Logical>) -> Result<Value, Misfit> {
+    fn bytes(&mut self, length: usize, logical: Option<Logical>) -> Result<Value, Mismatch> {
         let bytes = self.take(length)?;
         self.budget.spend(length)?;
         let logical = logical.filter(|_| self.form == Form::Readable);
@@ -166,36 +166,36 @@ impl<'a> Decoder<'a> {
             .unwrap_or_else(|| Value::String(bytes.iter().copied().map(char::from).collect())))
     }
 
-    fn string(&mut self) -> Result<String, Misfit> {
+    fn string(&mut self) -> Result<String, Mismatch> {
         let length = self.length()?;
         let text = String::from_utf8_lossy(self.take(length)?);
         self.budget.spend(text.len())?;
         Ok(text.into_owned())
     }
 
-    fn text(&mut self, text: &str) -> Result<String, Misfit> {
+    fn text(&mut self, text: &str) -> Result<String, Mismatch> {
         self.budget.spend(text.len())?;
         Ok(text.to_owned())
     }
 
-    fn key(&mut self, name: &str) -> Result<String, Misfit> {
+    fn key(&mut self, name: &str) -> Result<String, Mismatch> {
         self.budget.spend(64)?;
         self.text(name)
     }
 
-    fn long(&mut self) -> Result<i64, Misfit> {
+    fn long(&mut self) -> Result<i64, Mismatch> {
         read_zigzag(&mut self.rest).ok_or_else(cut_off)
     }
 
-    fn length(&mut self) -> Result<usize, Misfit> {
+    fn length(&mut self) -> Result<usize, Mismatch> {
         usize::try_from(self.long()?).map_err(|_| cut_off())
     }
 
-    fn take(&mut self, length: usize) -> Result<&'a [u8], Misfit> {
+    fn take(&mut self, length: usize) -> Result<&'a [u8], Mismatch> {
         self.rest.split_off(..length).ok_or_else(cut_off)
     }
 
-    fn chunk<const N: usize>(&mut self) -> Result<[u8; N], Misfit> {
+    fn chunk<const N: usize>(&mut self) -> Result<[u8; N], Mismatch> {
         self.take(N)?.try_into().map_err(|_| cut_off())
     }
 }

@@ -6,9 +6,10 @@ use super::{Id, Kind, Primitive, Type};
 use crate::SchemaError;
 use crate::document::{Fractions, Json};
 use crate::limits::VALUE_DEPTH_MAX;
-use crate::misfit::short;
+use crate::mismatch::short;
 
-/// The default of a record takes in the defaults of its fields, so a small schema can describe a huge value.
+/// The work limit for checking defaults. A record's default includes those of its fields, so a small schema can
+/// describe a huge value.
 const STEPS_MAX: usize = 2_000_000;
 
 pub(super) fn check(types: &[Type]) -> Result<(), SchemaError> {

@@ -9,7 +9,7 @@ use super::{AvroSchema, Field, Id, Kind, Primitive, Record, Type};
 use crate::SchemaError;
 use crate::framing::{read_zigzag, write_zigzag};
 use crate::limits::{Budget, VALUE_DEPTH_MAX};
-use crate::misfit::{Misfit, kind_of, short};
+use crate::mismatch::{Mismatch, kind_of, short};
 use crate::spelling::Rounded;
 
 pub(super) fn encode(
@@ -34,28 +34,28 @@ struct Encoder<'a> {
     types: &'a [Type],
     rounded: &'a Rounded,
     out: &'a mut Vec<u8>,
-    /// It pays for the branches that were tried in vain too.
+    /// The work budget, which also pays for union branches that were tried in vain.
     budget: Budget,
-    /// A default has no wrappers, and may have fields that its record lacks.
+    /// Whether the value is a default, which has no union wrappers and may have fields that its record lacks.
     is_default: bool,
 }
 
-fn expected(this: &Type, value: &Value) -> Misfit {
+fn expected(this: &Type, value: &Value) -> Mismatch {
     let readable = if this.logical.is_some() { " or a valid text of its logical type" } else { "" };
-    Misfit::new(format!("expected {}{readable}, found {}", short(this.label()), kind_of(value)))
+    Mismatch::new(format!("expected {}{readable}, found {}", short(this.label()), kind_of(value)))
 }
 
 impl Encoder<'_> {
-    fn spend(&mut self, bytes: usize) -> Result<(), Misfit> {
+    fn spend(&mut self, bytes: usize) -> Result<(), Mismatch> {
         let error =
-            |_| Misfit::fatal("the value is too large, or fits too many branches of unions");
+            |_| Mismatch::fatal("the value is too large, or fits too many branches of unions");
         self.budget.spend(bytes).map_err(error)
     }
 
-    fn value(&mut self, id: Id, value: &Value, depth: usize) -> Result<(), Misfit> {
+    fn value(&mut self, id: Id, value: &Value, depth: usize) -> Result<(), Mismatch> {
         self.spend(32 + value.as_str().map_or(0, str::len))?;
         if depth > VALUE_DEPTH_MAX {
-            return Err(Misfit::fatal(format!(
+            return Err(Mismatch::fatal(format!(
                 "the value is nested too deeply: more than {VALUE_DEPTH_MAX} levels"
             )));
         }
@@ -86,7 +86,7 @@ impl Encoder<'_> {
         }
     }
 
-    fn scalar(&mut self, this: &Type, value: &Value) -> Result<(), Misfit> {
+    fn scalar(&mut self, this: &Type, value: &Value) -> Result<(), Mismatch> {
         let wrong = || expected(this, value);
         match (&this.kind, value) {
             (Kind::Primitive(Primitive::Null), Value::Null) => {}
@@ -97,14 +97,14 @@ impl Encoder<'_> {
                 let readable = || this.logical?.read_number(value.as_str()?);
                 let number = integer(value).or_else(readable).ok_or_else(wrong)?;
                 if this.is(Primitive::Int) && i32::try_from(number).is_err() {
-                    return Err(Misfit::new("the number is too large for an int"));
+                    return Err(Mismatch::new("the number is too large for an int"));
                 }
                 write_zigzag(number, self.out);
             }
             (Kind::Primitive(Primitive::Float), _) => {
                 let number = double(value).ok_or_else(wrong)?;
                 if number.is_finite() && (number as f32).is_infinite() {
-                    return Err(Misfit::new("the number is too large for a float"));
+                    return Err(Mismatch::new("the number is too large for a float"));
                 }
                 self.out.extend((number as f32).to_le_bytes());
             }
@@ -119,7 +119,7 @@ impl Encoder<'_> {
                 self.spend(*size)?;
                 let bytes = self.bytes(this, value, Some(*size))?;
                 if bytes.len() != *size {
-                    return Err(Misfit::new(format!(
+                    return Err(Mismatch::new(format!(
                         "expected {size} bytes, found {}",
                         bytes.len()
                     )));
@@ -128,7 +128,7 @@ impl Encoder<'_> {
             }
             (Kind::Enum(symbols), Value::String(symbol)) => {
                 let position = symbols.positions.get(symbol).ok_or_else(|| {
-                    Misfit::new(format!(
+                    Mismatch::new(format!(
                         "\"{}\" is not a symbol of {}",
                         short(symbol),
                         short(this.label())
@@ -141,16 +141,16 @@ impl Encoder<'_> {
         Ok(())
     }
 
-    fn bytes(&self, this: &Type, value: &Value, size: Option<usize>) -> Result<Vec<u8>, Misfit> {
+    fn bytes(&self, this: &Type, value: &Value, size: Option<usize>) -> Result<Vec<u8>, Mismatch> {
         if let Some(logical) = this.logical.filter(|_| !self.is_default)
             && let Some(bytes) =
-                logical.read_bytes(value, size, self.rounded).map_err(Misfit::new)?
+                logical.read_bytes(value, size, self.rounded).map_err(Mismatch::new)?
         {
             return Ok(bytes);
         }
         let text = value.as_str().ok_or_else(|| expected(this, value))?;
         let bytes: Result<_, _> = text.chars().map(u8::try_from).collect();
-        bytes.map_err(|_| Misfit::new("bytes are written as characters from \\u0000 to \\u00ff"))
+        bytes.map_err(|_| Mismatch::new("bytes are written as characters from \\u0000 to \\u00ff"))
     }
 
     fn record(
@@ -158,11 +158,11 @@ impl Encoder<'_> {
         record: &Record,
         values: &Map<String, Value>,
         depth: usize,
-    ) -> Result<(), Misfit> {
+    ) -> Result<(), Mismatch> {
         for key in values.keys() {
             self.spend(8 + key.len())?;
             if !self.is_default && record.field(key).is_none() {
-                return Err(Misfit::new(format!("the schema has no field \"{}\"", short(key))));
+                return Err(Mismatch::new(format!("the schema has no field \"{}\"", short(key))));
             }
         }
         for field in &record.fields {
@@ -177,10 +177,12 @@ impl Encoder<'_> {
         Ok(())
     }
 
-    fn default(&mut self, field: &Field, depth: usize) -> Result<(), Misfit> {
+    fn default(&mut self, field: &Field, depth: usize) -> Result<(), Mismatch> {
         let Some(default) = &field.default else {
             let name = short(&field.name);
-            return Err(Misfit::new(format!("the field \"{name}\" is missing and has no default")));
+            return Err(Mismatch::new(format!(
+                "the field \"{name}\" is missing and has no default"
+            )));
         };
         self.spend(default.size())?;
         let outer = std::mem::replace(&mut self.is_default, true);
@@ -190,7 +192,7 @@ impl Encoder<'_> {
     }
 
     /// Takes the branch that a wrapper names, or else the first that fits.
-    fn union(&mut self, branches: &[Id], value: &Value, depth: usize) -> Result<(), Misfit> {
+    fn union(&mut self, branches: &[Id], value: &Value, depth: usize) -> Result<(), Mismatch> {
         let types = self.types;
         let wrapper = value.as_object().filter(|wrapper| wrapper.len() == 1 && !self.is_default);
         let wrapped = wrapper.and_then(|wrapper| wrapper.iter().next());
@@ -204,7 +206,7 @@ impl Encoder<'_> {
             |position: &usize| !self.is_default && types[branches[*position]].is(Primitive::Float);
         let (late, early): (Vec<_>, Vec<_>) = (0..branches.len()).partition(is_late);
         let bare = early.into_iter().chain(late).map(|position| (position, value));
-        let (start, mut best) = (self.out.len(), None::<Misfit>);
+        let (start, mut best) = (self.out.len(), None::<Mismatch>);
         for (attempt, (position, value)) in wrapped.into_iter().chain(bare).enumerate() {
             write_zigzag(position as i64, self.out);
             let Err(error) = self.value(branches[position], value, depth) else { return Ok(()) };
@@ -222,10 +224,10 @@ impl Encoder<'_> {
         Err(best.unwrap_or_else(|| self.no_branch(branches, value)))
     }
 
-    fn no_branch(&self, branches: &[Id], value: &Value) -> Misfit {
+    fn no_branch(&self, branches: &[Id], value: &Value) -> Mismatch {
         let labels: Vec<_> =
             branches.iter().take(10).map(|id| short(self.types[*id].label())).collect();
-        Misfit::new(format!(
+        Mismatch::new(format!(
             "{} fits no branch of the union: {}",
             kind_of(value),
             labels.join(", ")

@@ -13,7 +13,7 @@ const DAY_SECONDS: i64 = 86_400;
 /// A JSON number with more digits does not survive a reader that makes it a double.
 const NUMBER_DIGITS_MAX: usize = 15;
 
-/// `digits` is the number of digits behind the seconds.
+/// A logical type. `digits` is the number of fractional digits of the seconds.
 #[derive(Clone, Copy, Debug)]
 pub(super) enum Logical {
     Decimal {
@@ -160,7 +160,7 @@ impl Logical {
         }
         let number = decimal.unscaled(scale).filter(|number| has_room(*number, precision));
         let number = number.ok_or_else(|| {
-            format!("the decimal may have {precision} digits, {scale} of them behind the point")
+            format!("the decimal may have {precision} digits, {scale} of them after the point")
         })?;
         let repeated = if number < 0 { number.leading_ones() } else { number.leading_zeros() };
         let length = size.unwrap_or(16 - (repeated as usize - 1) / 8);

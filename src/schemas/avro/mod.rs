@@ -45,7 +45,7 @@ pub(super) struct AvroSchema {
 #[derive(Debug)]
 struct Type {
     kind: Kind,
-    /// Only a record, an enum and a fixed have one.
+    /// The name; only records, enums and fixed types have one.
     name: Option<Box<Name>>,
     properties: Properties,
     logical: Option<Logical>,

@@ -10,13 +10,13 @@ use super::{
 };
 use crate::document::{Comments, Json, read_schema};
 use crate::limits::{DEPTH_MAX, too_deep};
-use crate::misfit::short;
+use crate::mismatch::short;
 use crate::{Reference, SchemaError, Strictness};
 
 const TYPE_KEYS: [&str; 10] =
     ["type", "name", "namespace", "doc", "aliases", "fields", "symbols", "items", "values", "size"];
 const FIELD_KEYS: [&str; 6] = ["name", "type", "doc", "default", "order", "aliases"];
-/// All uses of names together. A long namespace is a part of every short name in it.
+/// The size limit of all uses of names together. A long namespace counts for every short name in it.
 const NAME_BYTES_MAX: usize = 16_000_000;
 
 type Parsed<T> = Result<T, SchemaError>;
@@ -156,7 +156,7 @@ impl Parser {
         let mut ids = Vec::new();
         for branch in branches {
             if branch.as_array().is_some() {
-                return Err(SchemaError::invalid("a union cannot hold a union: join the two"));
+                return Err(SchemaError::invalid("a union cannot contain a union: merge the two"));
             }
             ids.push(self.schema(branch, space, depth)?);
         }

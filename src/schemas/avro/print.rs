@@ -12,7 +12,7 @@ pub(super) enum Style {
     Canonical,
     /// The types of references are defined too.
     Resolved,
-    /// Attributes and aliases are sorted, and defaults are spelled in one way.
+    /// Attributes and aliases are sorted, and defaults have a canonical spelling.
     Normalized,
 }
 

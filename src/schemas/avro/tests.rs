@@ -124,7 +124,7 @@ fn wrong_schemas_are_refused_and_stored_ones_may_have_wrong_names_and_defaults()
         ),
         (r#"{"type":"fixed","name":"int","size":1}"#.into(), "cannot be named", false),
         (r#"["int",{"type":"int","logicalType":"date"}]"#.into(), "\"int\" twice", false),
-        (r#"["int",["long"]]"#.into(), "cannot hold a union", false),
+        (r#"["int",["long"]]"#.into(), "cannot contain a union", false),
         ("7".into(), "needs \"type\"", false),
     ];
     for (text, words, is_tolerated) in cases {

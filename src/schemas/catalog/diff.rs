@@ -9,7 +9,7 @@ const INDENTED_BYTES_MAX: usize = 256 << 10;
 /// The largest table of a comparison. Beyond it, all lines between the first and the last difference count as changed.
 const CELLS_MAX: usize = 4 << 20;
 
-/// The fate of a line.
+/// The status of a line in a diff.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Change {
     /// Both texts have it.
@@ -38,11 +38,11 @@ pub fn readable(described: &Value) -> String {
     lines.unwrap_or_else(|| text.trim_end().to_owned())
 }
 
-/// The lines of two described schemas, with their references, metadata and rules, and the fate of each.
+/// The lines of two described schemas, with their references, metadata and rules, and the diff status of each.
 pub fn between(old: &Value, new: &Value) -> Vec<(Change, String)> {
     let (old, new) = (with_extras(old), with_extras(new));
     let (old, new): (Vec<_>, Vec<_>) = (old.lines().collect(), new.lines().collect());
-    // A property that gets a successor gets a comma, which is no change of its own.
+    // A property gains a comma when another is added after it, which does not count as a change.
     let is_same = |(one, other): &(&&str, &&str)| bare(one) == bare(other);
     let head = old.iter().zip(&new).take_while(is_same).count();
     let tail = old[head..].iter().rev().zip(new[head..].iter().rev()).take_while(is_same).count();

@@ -5,8 +5,9 @@
 //!
 //! Invariants:
 //! * Every schema comes from the source with the rights of its user. [`Cache`] saves only the parsing.
-//! * The number and the size of references are bounded, and a circle of them ends.
-//! * No record is written with a schema whose rules would have to run: it could leave without its encryption.
+//! * The number and the size of references are bounded, and cycles terminate.
+//! * No record is written with a schema whose rules would have to run: the record might be sent without its field
+//!   encryption.
 
 pub mod diff;
 mod readers;
@@ -31,13 +32,13 @@ const REFERENCED_BYTES_MAX: usize = 16 << 20;
 /// How many parsed schemas a cache keeps, and their weight together.
 const CACHED_MAX: usize = 512;
 const CACHED_BYTES_MAX: usize = 48 << 20;
-/// The memory that they may take on top of that while they are used.
+/// The extra memory that cached schemas may grow by while they are used.
 const GROWN_BYTES_MAX: usize = 32 << 20;
-/// The memory of schemas at which a call uses those that it has, before it fetches more. A key and a value with
-/// patterns stay below it.
+/// The schema memory at which a call stops fetching, and first uses the schemas that it has. A key and a value schema
+/// with patterns stay below it.
 pub const HELD_BYTES_MAX: usize = 72 << 20;
 
-/// The way to a registry.
+/// A connection to a registry.
 pub trait Source {
     /// Calls a route. `target` is the escaped path with its query. [`answer`] reads the response.
     fn call(
@@ -52,7 +53,7 @@ pub trait Source {
         usize::MAX
     }
 
-    /// Does work that may take long, where it delays nobody.
+    /// Runs slow work where it blocks no other request.
     fn compute<T: Send + 'static>(
         &self,
         work: impl FnOnce() -> T + Send + 'static,
@@ -186,7 +187,8 @@ impl Texts {
     }
 }
 
-/// Parsed schemas by their texts, not by their ids: an id may be given anew after a hard deletion. Clones share them.
+/// Parsed schemas, keyed by text rather than id, because an id may be reused after a hard deletion. Clones share the
+/// cache.
 #[derive(Clone, Default)]
 pub struct Cache(Arc<Mutex<HashMap<Texts, Weighed>>>);
 
@@ -215,12 +217,12 @@ impl Cache {
 
 /// The schemas that one user sees.
 pub struct Catalog<S> {
-    /// The way to the registry.
+    /// The connection to the registry.
     pub source: S,
     cache: Cache,
 }
 
-/// A step of the walk through references, which puts each behind its own.
+/// A step of the walk through references, which orders each schema after its own references.
 enum Step {
     Fetch { name: String, subject: String, version: i64 },
     Keep { name: String, text: String },
@@ -287,7 +289,7 @@ impl<S: Source> Catalog<S> {
         Ok(schema)
     }
 
-    /// The names and texts of all references, each behind those that it uses.
+    /// The names and texts of all references, each after those that it uses.
     async fn references(
         &self,
         described: &Value,

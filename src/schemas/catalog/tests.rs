@@ -53,7 +53,7 @@ fn writer(catalog: &Catalog<Table>, choice: &Choice) -> Result<Writer, Refusal> 
 }
 
 #[test]
-fn references_follow_their_own_and_a_circle_ends() {
+fn references_come_in_dependency_order_and_cycles_end() {
     let catalog = catalog(&[
         ("GET /subjects/%3A.c%3Aa%2Fb/versions/1?deleted=true", refers("A", &["z"])),
         ("GET /subjects/%3A.c%3Az/versions/1?deleted=true", refers("Z", &["a/b"])),
@@ -109,7 +109,7 @@ fn foreign_ids_and_schemas_with_rules_write_nothing() {
     ]);
     let says = |choice| writer(&catalog, &choice).expect_err("it is refused").message;
     assert!(says(Choice::Version(1)).starts_with("the schema has the rule \"encrypt\""));
-    assert_eq!(says(Choice::Id(7)), "the schema 7 is no version of t-value");
+    assert_eq!(says(Choice::Id(7)), "the schema 7 is not a version of t-value");
 }
 
 #[test]

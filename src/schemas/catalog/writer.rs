@@ -64,7 +64,7 @@ impl Writer {
         self.schema.parsed_bytes() + self.schema.grown_bytes_max()
     }
 
-    /// The bytes of a key or a value that is given as JSON, behind the id of the schema.
+    /// Encodes a key or a value that is given as JSON, prefixed with the schema id.
     pub fn encode(&self, json: &[u8]) -> Result<Vec<u8>, Refusal> {
         let value = serde_json::from_slice(json);
         let value =
@@ -77,7 +77,7 @@ impl Writer {
 }
 
 impl Naming {
-    /// The subject. Only two ways need `record`, the full name of the record.
+    /// The subject. Only two strategies need `record`, the full name of the record.
     fn subject(&self, topic: &str, part: Part, record: Option<String>) -> Result<String, Refusal> {
         let record = record.ok_or_else(|| {
             Refusal::invalid("a subject by the record's name needs a schema with a name, or its id")
@@ -111,7 +111,7 @@ impl<S: Source> Catalog<S> {
                 self.source.call("GET", &target, None).await?
             }
             Choice::Given { described, .. } => {
-                // It is parsed before the registry has seen it, or the rights of its user.
+                // Limit the size here: the text is parsed before the registry has checked it, or the user's rights.
                 if described["schema"].as_str().is_some_and(|text| text.len() >= TEXT_BYTES_MAX) {
                     return Err(Refusal::invalid(format!(
                         "the text of a schema must have less than {TEXT_BYTES_MAX} bytes"
@@ -129,7 +129,8 @@ impl<S: Source> Catalog<S> {
             Choice::Given { registers, normalizes, .. } => {
                 let stored =
                     self.find_or_register(&described, &subject, *registers, *normalizes).await?;
-                // Readers get the stored one. It may have the references of another context, or other indexes.
+                // Readers will use the stored schema, which may have another context's references or other message
+                // indexes.
                 if stored["schema"].is_string() {
                     schema = self.parse(&stored, &subject).await?;
                     indexes = indexes_in(&schema, message)?;
@@ -156,13 +157,13 @@ impl<S: Source> Catalog<S> {
         let is_same = |holder: &&str| referred_subject(holder, subject) == *holder;
         let holder = described["subject"].as_str().filter(is_same).unwrap_or(subject);
         let found = users.as_array().into_iter().flatten().find(|user| user["subject"] == holder);
-        let foreign = || Refusal::invalid(format!("the schema {id} is no version of {subject}"));
+        let foreign = || Refusal::invalid(format!("the schema {id} is not a version of {subject}"));
         described["version"] = found.ok_or_else(foreign)?["version"].clone();
         described["id"] = id.into();
         Ok(described)
     }
 
-    /// Looks first, so that a user who may only read the subject can write records.
+    /// Looks the schema up first, so that a user who may only read the subject can still write records.
     async fn find_or_register(
         &self,
         described: &Value,

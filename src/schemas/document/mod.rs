@@ -16,7 +16,7 @@ pub(super) use read::{Comments, read_payload, read_schema};
 pub(super) enum Json {
     Null,
     Bool(bool),
-    /// As it was spelled.
+    /// A number, in its original spelling.
     Number(String),
     String(String),
     Array(Vec<Self>),
@@ -40,7 +40,7 @@ impl Json {
         Self::String(text.to_owned())
     }
 
-    /// Java writes the numbers that JSON lacks as strings.
+    /// A double as JSON. Like Java, writes NaN and the infinities as strings.
     pub(super) fn double(number: f64) -> Self {
         let text = java_double(number);
         if number.is_finite() { Self::Number(text) } else { Self::String(text) }
@@ -105,7 +105,7 @@ impl Json {
         }
     }
 
-    /// About the bytes that a copy takes.
+    /// The approximate size of a clone, in bytes.
     pub(super) fn size(&self) -> usize {
         32 + match self {
             Self::Null | Self::Bool(_) => 0,

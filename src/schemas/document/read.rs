@@ -7,9 +7,9 @@ use crate::SchemaError;
 use crate::decimal::Decimal;
 use crate::limits::{Budget, DEPTH_MAX, VALUE_DEPTH_MAX};
 
-/// A record of Avro in a union takes four levels of JSON.
+/// The depth limit of a schema's JSON. An Avro record in a union takes four levels.
 const SCHEMA_DEPTH_MAX: usize = 4 * DEPTH_MAX + 8;
-/// Of a number as it is printed. Jackson has the same limit.
+/// The length limit of a printed number. Jackson has the same limit.
 const NUMBER_BYTES_MAX: usize = 1000;
 
 #[derive(Clone, Copy, PartialEq)]

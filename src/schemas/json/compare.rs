@@ -228,7 +228,8 @@ impl Judge<'_> {
         }
         let (free, mut taken): (Vec<usize>, Vec<usize>) =
             (0..readers.len()).partition(|at| partners[*at].is_none());
-        // A writer's branch waits with the place that it would leave. `wanted` says which one would then take that.
+        // The queue holds a writer's branch with the reader's branch that it would give up. `wanted` says which
+        // writer's branch would then take that one.
         let mut waiting = VecDeque::from([(start, None)]);
         let mut wanted: HashMap<usize, (usize, Option<usize>)> = HashMap::new();
         while let Some((at, left)) =

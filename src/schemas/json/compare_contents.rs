@@ -7,7 +7,7 @@ use super::JsonSchema;
 use super::compare::Judge;
 use super::model::{Additional, Array, Id, Kind, Object, Rest};
 use crate::Policy;
-use crate::misfit::short;
+use crate::mismatch::short;
 
 enum Model {
     Open,
@@ -15,7 +15,8 @@ enum Model {
     Closed,
 }
 
-/// A keyword for the rest, with the kinds for a reader that forbids the rest, and for one that restricts it.
+/// A keyword for additional properties or items, with the error kinds for a reader that forbids them, and for one that
+/// restricts them.
 struct RestKinds(&'static str, &'static str, &'static str);
 
 const OF_OBJECTS: [RestKinds; 2] = [

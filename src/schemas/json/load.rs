@@ -12,7 +12,7 @@ use super::pattern::{PatternId, Patterns, check_syntax};
 use super::refs::{Draft, Index, Place, REF_KEYWORDS, address, hash, meta_schema};
 use crate::document::Json;
 use crate::limits::{DEPTH_MAX, too_deep};
-use crate::misfit::short;
+use crate::mismatch::short;
 use crate::{SchemaError, Strictness};
 
 /// Each type with the keywords that belong to it: in all drafts, and only in the modern ones.
@@ -43,7 +43,8 @@ const TYPES: [(&str, &[&str], &[&str]); 7] = [
     ("null", &[], &[]),
 ];
 
-/// The values of all `enum`s and `const`s. A `$ref` may lead into such a value, so that each level repeats the next.
+/// The size limit of the values of all `enum`s and `const`s. A `$ref` may lead into such a value, so that each level
+/// repeats the next.
 const KEY_BYTES_MAX: usize = 32 << 20;
 
 type Loaded<T> = Result<T, SchemaError>;
@@ -90,7 +91,7 @@ struct Loader<'a> {
     key_bytes: usize,
     nodes: Vec<Node>,
     patterns: Patterns,
-    /// By the address of their JSON.
+    /// The loaded nodes, by the memory address of their JSON.
     loaded: HashMap<usize, Id>,
     /// The `$ref`s that wait for their targets. Loading these later keeps a chain of them off the stack.
     targets: Vec<(Id, Place<'a>, &'a str)>,
@@ -454,7 +455,7 @@ impl<'a> Loader<'a> {
                 end = target;
                 if chain.contains(&end) {
                     self.complain(
-                        "a $ref leads in a circle of $refs, and never to a schema".to_owned(),
+                        "a $ref is part of a cycle of $refs that never reaches a schema".to_owned(),
                     )?;
                     end = self.add(Kind::Any);
                 }

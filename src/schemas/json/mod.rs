@@ -25,7 +25,7 @@ mod vector_tests;
 use serde_json::Value;
 
 use crate::document::{Comments, Fractions, Json, read_payload, read_schema};
-use crate::misfit::short;
+use crate::mismatch::short;
 use crate::{Incompatibility, Policy, Reference, SchemaError, Strictness};
 use model::{Id, Kind, Node};
 use pattern::Patterns;
@@ -107,7 +107,7 @@ impl JsonSchema {
         compare::compare(self, writer, policy)
     }
 
-    /// It does not validate: people must be able to see a record that is wrong.
+    /// Decodes without validating: people must be able to see an invalid record.
     pub(super) fn decode(&self, payload: &[u8]) -> Result<Value, SchemaError> {
         read_payload(payload).map(Json::into_value)
     }

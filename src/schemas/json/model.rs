@@ -16,7 +16,8 @@ pub(super) type Id = usize;
 pub(super) struct Node {
     pub(super) kind: Kind,
     pub(super) has_default: bool,
-    /// `"connect.type": "bytes"`. Kafka Connect changed the JSON type of its decimals once.
+    /// Whether it has `"connect.type": "bytes"`. The JSON type of Kafka Connect's decimals differs between its
+    /// releases.
     pub(super) is_connect_bytes: bool,
     /// `unevaluatedProperties` and `unevaluatedItems` see all the keywords beside them, so they are checked here.
     pub(super) unevaluated_properties: Option<Id>,
@@ -75,7 +76,7 @@ pub(super) struct Branch {
 /// The keywords for one type of values.
 #[derive(Debug)]
 pub(super) struct Typed {
-    /// Without `type`, values of other types pass.
+    /// Whether `type` names this type. If not, values of other types pass.
     pub(super) is_demanded: bool,
     pub(super) limits: Vec<Limit>,
     pub(super) rules: Rules,

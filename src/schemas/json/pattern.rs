@@ -6,15 +6,15 @@ use std::sync::atomic::{AtomicUsize, Ordering};
 
 use fancy_regex::{Assertion, Error, Expr, ParseError, Regex, RegexBuilder};
 
-use crate::misfit::short;
+use crate::mismatch::short;
 
-/// A pattern is compiled with the first of these sizes that is enough, and pays for that.
+/// The size limits to try in order. A pattern is charged for the first one at which it compiles.
 const SIZES: [usize; 3] = [32 << 10, 512 << 10, 8 << 20];
 const ALL_SIZES_MAX: usize = 32 << 20;
-/// The price of a wide class under `(?i)`. It takes little memory, but its compilation may visit all of Unicode.
+/// The cost of a wide class under `(?i)`. It takes little memory, but its compilation may visit all of Unicode.
 const FOLD_COST: usize = 256 << 10;
 const BACKTRACKS_MAX: usize = 20_000;
-/// The classes of a pattern take memory before its size is known.
+/// The length limit of a pattern, whose classes take memory before its compiled size is known.
 const SOURCE_BYTES_MAX: usize = 10_000;
 
 pub(super) type PatternId = usize;
@@ -33,7 +33,7 @@ struct Compiled {
     work: (usize, usize),
     /// Its states. At worst an automaton visits all of them for each byte, and 64 such visits count as 1.
     states: usize,
-    /// Whether it may read the text anew from each position.
+    /// Whether it may rescan the text from each position.
     rereads: bool,
 }
 
@@ -114,7 +114,7 @@ fn backtracking_parts(root: &Expr) -> Option<usize> {
             Expr::Empty | Expr::Literal { .. } | Expr::Assertion(_) => {}
             Expr::Any { .. } | Expr::Delegate { .. } => count += 1,
             Expr::Concat(_) | Expr::Alt(_) | Expr::Group(_) | Expr::Repeat { .. } => {}
-            // It is copied wherever it is called. JSON Schema has no such thing.
+            // A subroutine is copied wherever it is called, and JSON Schema has none.
             Expr::SubroutineCall(_) => return Some(usize::MAX),
             _ => is_plain = false,
         }

@@ -6,7 +6,7 @@ use std::rc::Rc;
 
 use crate::document::Json;
 
-/// A longer `$id` is ignored, because every `$id` below it would repeat it.
+/// The length limit of an `$id`. A longer one is ignored, because every `$id` below it would repeat it.
 const URI_BYTES_MAX: usize = 1024;
 pub(super) const REF_KEYWORDS: [&str; 3] = ["$ref", "$dynamicRef", "$recursiveRef"];
 
@@ -60,13 +60,13 @@ struct Scope<'a> {
 #[derive(Default)]
 pub(super) struct Index<'a> {
     by_uri: HashMap<Rc<str>, Place<'a>>,
-    /// By the address of their scope's top, and their name.
+    /// The anchors, by the memory address of their scope's root, and their name.
     anchors: HashMap<(usize, &'a str), &'a Json>,
     /// The scope of each object with a `$ref`.
     scopes: HashMap<usize, Scope<'a>>,
     /// The objects that pointers have led through, so that a large `definitions` is searched once.
     tables: HashMap<usize, HashMap<&'a str, &'a Json>>,
-    /// By address, so that a branch in a branch is hashed once.
+    /// The hashes by memory address, so that nested branches are hashed only once.
     digests: HashMap<usize, u64>,
 }
 
@@ -78,7 +78,7 @@ impl<'a> Index<'a> {
             let name = name.trim_end_matches('#');
             let top = (json, Draft::of(json, root.1));
             let uri: Rc<str> = join(&base, name).into();
-            // The registered name counts more than an `$id` of the same spelling.
+            // The registered name takes precedence over an `$id` of the same spelling.
             index.by_uri.insert(join("", name).into(), top);
             index.by_uri.insert(uri.clone(), top);
             let uri = if uri.len() <= URI_BYTES_MAX { uri } else { "".into() };

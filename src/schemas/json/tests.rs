@@ -60,7 +60,7 @@ fn wrong_keywords_are_refused_in_a_new_schema_and_ignored_in_a_stored_one() {
         (json!({"$ref": "https://schemas.invalid/a.json"}), "nothing is fetched"),
         (
             json!({"$ref": "#/$defs/a", "$defs": {"a": {"$ref": "#/$defs/b"}, "b": {"$ref": "#/$defs/a"}}}),
-            "circle",
+            "cycle",
         ),
     ];
     for (text, words) in cases {

@@ -1,4 +1,5 @@
-//! Checks a value against a JSON Schema, within limits of depth and work. `format` is a note, and is not checked.
+//! Checks a value against a JSON Schema, within limits of depth and work. `format` is an annotation, and is not
+//! checked.
 
 use std::cmp::Ordering;
 use std::collections::HashSet;
@@ -14,13 +15,13 @@ use super::model::{
 use super::pattern::PatternId;
 use crate::SchemaError;
 use crate::limits::VALUE_DEPTH_MAX;
-use crate::misfit::{Misfit, kind_of, short};
+use crate::mismatch::{Mismatch, kind_of, short};
 
 const WORK_MAX: usize = 4_000_000;
-/// A level of a value may pass a few `$ref`s and combinations.
+/// The recursion limit. Each level of a value may pass through a few `$ref`s and combinators.
 const DEPTH_MAX: usize = 4 * VALUE_DEPTH_MAX;
 
-type Checked = Result<(), Misfit>;
+type Checked = Result<(), Mismatch>;
 
 pub(super) fn validate(schema: &JsonSchema, value: &Value) -> Result<(), SchemaError> {
     let mut validator = Validator { schema, evaluated: Vec::new(), watchers: 0, depth: 0, work: 0 };
@@ -29,7 +30,8 @@ pub(super) fn validate(schema: &JsonSchema, value: &Value) -> Result<(), SchemaE
 
 struct Validator<'a> {
     schema: &'a JsonSchema,
-    /// The positions of the properties or items that a keyword has accepted. A check that fails takes its own back.
+    /// The positions of the properties or items that a keyword has accepted. A failing check removes the ones that it
+    /// added.
     evaluated: Vec<usize>,
     /// The number of `unevaluated…` keywords that wait for `evaluated`.
     watchers: usize,
@@ -38,11 +40,11 @@ struct Validator<'a> {
 }
 
 fn demand(is_met: bool, message: impl FnOnce() -> String) -> Checked {
-    if is_met { Ok(()) } else { Err(Misfit::new(message())) }
+    if is_met { Ok(()) } else { Err(Mismatch::new(message())) }
 }
 
 /// Whether a check passed. An error that ends all work is passed on.
-fn passed(result: Checked) -> Result<bool, Misfit> {
+fn passed(result: Checked) -> Result<bool, Mismatch> {
     match result {
         Err(error) if error.is_fatal() => Err(error),
         result => Ok(result.is_ok()),
@@ -63,7 +65,7 @@ impl Validator<'_> {
     fn spend(&mut self, work: usize) -> Checked {
         self.work = self.work.saturating_add(work);
         if self.work > WORK_MAX {
-            return Err(Misfit::fatal("the value takes too long to validate with this schema"));
+            return Err(Mismatch::fatal("the value takes too long to validate with this schema"));
         }
         Ok(())
     }
@@ -71,8 +73,8 @@ impl Validator<'_> {
     fn check(&mut self, id: Id, value: &Value) -> Checked {
         self.spend(1)?;
         if self.depth == DEPTH_MAX {
-            return Err(Misfit::fatal(
-                "the value is nested too deeply, or the schema's $refs lead in a circle",
+            return Err(Mismatch::fatal(
+                "the value is nested too deeply, or the schema's $refs form a cycle",
             ));
         }
         let node = &self.schema.nodes[id];
@@ -141,14 +143,14 @@ impl Validator<'_> {
 
     fn leaf(&mut self, kind: &Kind, value: &Value) -> Checked {
         match kind {
-            Kind::Never => Err(Misfit::new("the schema allows no value here")),
+            Kind::Never => Err(Mismatch::new("the schema allows no value here")),
             Kind::Enum(keys) => demand(keys.contains(&self.key(value)?), || {
                 "the value is not in \"enum\"".to_owned()
             }),
             Kind::Const(key) => {
                 demand(*key == self.key(value)?, || format!("expected {}", short(key)))
             }
-            Kind::Foreign { uri, is_meta_schema: false } => Err(Misfit::fatal(format!(
+            Kind::Foreign { uri, is_meta_schema: false } => Err(Mismatch::fatal(format!(
                 "the $ref \"{}\" is not among the schema's references",
                 short(uri)
             ))),
@@ -156,21 +158,21 @@ impl Validator<'_> {
         }
     }
 
-    fn key(&mut self, value: &Value) -> Result<String, Misfit> {
+    fn key(&mut self, value: &Value) -> Result<String, Mismatch> {
         let key = key_of(value);
         self.spend(key.len() / 8)?;
         Ok(key)
     }
 
     fn combined(&mut self, criterion: Criterion, branches: &[Branch], value: &Value) -> Checked {
-        let (mut matches, mut deepest) = (0, None::<Misfit>);
+        let (mut matches, mut deepest) = (0, None::<Mismatch>);
         for branch in branches {
             match self.check(branch.id, value) {
                 Ok(()) if criterion == Criterion::Any && self.watchers == 0 => return Ok(()),
                 Ok(()) => matches += 1,
                 Err(error) if criterion == Criterion::All || error.is_fatal() => return Err(error),
                 // The branch that came furthest was most likely meant.
-                Err(error) if error.depth() > deepest.as_ref().map_or(0, Misfit::depth) => {
+                Err(error) if error.depth() > deepest.as_ref().map_or(0, Mismatch::depth) => {
                     deepest = Some(error);
                 }
                 Err(_) => {}
@@ -179,9 +181,9 @@ impl Validator<'_> {
         match (criterion, matches) {
             (Criterion::All, _) | (Criterion::Any, 1..) | (Criterion::One, 1) => Ok(()),
             (_, 0) => Err(deepest.unwrap_or_else(|| {
-                Misfit::new(format!("{} matches none of the alternatives", kind_of(value)))
+                Mismatch::new(format!("{} matches none of the alternatives", kind_of(value)))
             })),
-            _ => Err(Misfit::new("the value matches more than one branch of \"oneOf\"")),
+            _ => Err(Mismatch::new("the value matches more than one branch of \"oneOf\"")),
         }
     }
 
@@ -217,9 +219,12 @@ impl Validator<'_> {
         demand(!typed.is_demanded, || format!("expected {expected}, found {}", kind_of(value)))
     }
 
-    fn finds(&mut self, pattern: PatternId, text: &str) -> Result<bool, Misfit> {
+    fn finds(&mut self, pattern: PatternId, text: &str) -> Result<bool, Mismatch> {
         let schema = self.schema;
-        schema.patterns.finds(pattern, text, |work| self.spend(work).is_ok()).map_err(Misfit::fatal)
+        schema
+            .patterns
+            .finds(pattern, text, |work| self.spend(work).is_ok())
+            .map_err(Mismatch::fatal)
     }
 
     fn additional(
@@ -234,10 +239,13 @@ impl Validator<'_> {
             (Additional::True, _) => self.evaluated.push(position),
             (Additional::Schema(id), _) => return self.check_member(id, position, name, value),
             (Additional::False, Some(name)) => {
-                return Err(Misfit::new(format!("the schema has no property \"{}\"", short(name))));
+                return Err(Mismatch::new(format!(
+                    "the schema has no property \"{}\"",
+                    short(name)
+                )));
             }
             (Additional::False, None) => {
-                return Err(Misfit::new(format!("the array may have only {position} items")));
+                return Err(Mismatch::new(format!("the array may have only {position} items")));
             }
         }
         Ok(())

@@ -22,7 +22,7 @@ pub(super) fn new_schema(schema: &ProtobufSchema) -> Result<()> {
     check_options::file(file, package)
 }
 
-/// Refuses a circle. Takes away the files that nothing imports, until none is left or all are imported.
+/// Refuses an import cycle. Removes the files that nothing imports, until none is left or all are imported.
 fn imports(files: &HashMap<String, Arc<File>>) -> Result<()> {
     let imported = |path: &str| {
         let file = &files[path];
@@ -49,7 +49,7 @@ fn imports(files: &HashMap<String, Arc<File>>) -> Result<()> {
     }
     left.sort_unstable();
     left.truncate(10);
-    invalid(format!("the imports form a circle, among these files: {}", left.join(", ")))
+    invalid(format!("the imports form a cycle, among these files: {}", left.join(", ")))
 }
 
 /// Checks the contents of a file or a message. `names` has the other names that are declared there.
@@ -101,7 +101,7 @@ fn field_type(scope: Scope<'_>, field: &Field, kind: Kind) -> Result<()> {
         (_, Some(body)) => message(scope.child(&body.name), body),
         (Kind::Unknown, _) => unknown(&field.kind.text(), &user()),
         (Kind::Message(id), _) if scope.at(id).map_entry().is_some() => {
-            invalid(format!("{} has the entry of a map as its type, but is no map", user()))
+            invalid(format!("{} has a map entry as its type, but is not a map", user()))
         }
         _ => Ok(()),
     }
@@ -144,7 +144,7 @@ pub(super) fn numbers(file: &File) -> Result<()> {
         let own = message.fields.iter().find(|field| (19_000..20_000).contains(&field.number));
         if let Some(Field { name, .. }) = own {
             return invalid(format!(
-                "the field '{name}' has a number from 19000 to 19999, which Protobuf keeps for itself"
+                "the field '{name}' has a number from 19000 to 19999, which Protobuf reserves"
             ));
         }
         let members = message.fields.iter().map(|field| (field.number, field.name.as_str()));

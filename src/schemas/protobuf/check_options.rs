@@ -79,7 +79,7 @@ impl Check {
                     "the field '{name}' cannot have a default: only single scalars and enums of proto2 can"
                 ));
             }
-            if let Some(wanted) = misfit(scope, kind, default) {
+            if let Some(wanted) = mismatch(scope, kind, default) {
                 return invalid(format!("the default of the field '{name}' must be {wanted}"));
             }
         }
@@ -107,7 +107,7 @@ fn options<'a>(
                 None if OF_OTHER_RELEASES.contains(&first) => continue,
                 None => {
                     return invalid(format!(
-                        "the option '{first:.100}' is unknown here: a custom option stands in parentheses"
+                        "the option '{first:.100}' is unknown here: put a custom option in parentheses"
                     ));
                 }
                 // The value is that of a field of the option.
@@ -117,7 +117,7 @@ fn options<'a>(
                 Some(column) => (column.kind, column.is_repeated),
             }
         };
-        if let Some(wanted) = value.elements().iter().find_map(|one| misfit(scope, kind, one)) {
+        if let Some(wanted) = value.elements().iter().find_map(|one| mismatch(scope, kind, one)) {
             return invalid(format!("the value of the option '{name}' must be {wanted}"));
         }
         let is_single = !is_repeated && !matches!(kind, Kind::Message(_) | Kind::Unknown);
@@ -129,7 +129,7 @@ fn options<'a>(
 }
 
 /// The kind of value that is needed, if `value` is not of that kind.
-fn misfit(scope: Scope<'_>, kind: Kind, value: &Literal) -> Option<&'static str> {
+fn mismatch(scope: Scope<'_>, kind: Kind, value: &Literal) -> Option<&'static str> {
     let word = if let Literal::Word(word) = value { word.as_str() } else { "" };
     let whole = |min: i128, max: i128| {
         let number = normalize::number(word).and_then(|digits| digits.parse::<i128>().ok());

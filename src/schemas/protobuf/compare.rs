@@ -52,7 +52,7 @@ fn incompatibility(kind: &'static str, path: &str, problem: &str) -> Incompatibi
     Incompatibility::new(kind, path, format!("{{errorType:\"{kind}\", description:\"{problem}\"}}"))
 }
 
-/// The same thing in both schemas.
+/// The corresponding elements of the two schemas.
 #[derive(Clone, Copy)]
 struct Pair<T> {
     writer: T,
@@ -202,7 +202,7 @@ impl<'a> Comparer<'a> {
         fields: &Pair<BTreeMap<i32, &Field>>,
         path: &str,
     ) {
-        // Fields that a record could have together must not come to exclude each other.
+        // Fields that a record could have together must not become mutually exclusive.
         for (oneof, members) in messages.reader.oneofs.iter().zip(messages.reader.oneof_members()) {
             let known = || members.iter().filter_map(|member| fields.writer.get(&member.number));
             let free = known().filter(|field| field.oneof.is_none()).count();
@@ -220,7 +220,7 @@ impl<'a> Comparer<'a> {
                 self.report(kind, &path, &problem);
             }
         }
-        // A oneof may go as a whole, but not lose a member.
+        // A oneof may be removed as a whole, but may not lose a member.
         let names: HashSet<&String> =
             messages.reader.oneofs.iter().map(|oneof| &oneof.name).collect();
         for (oneof, members) in messages.writer.oneofs.iter().zip(messages.writer.oneof_members()) {

@@ -6,7 +6,7 @@ use super::tree::{Literal, Setting};
 use super::{Reading, Result};
 use crate::SchemaError;
 
-/// The nesting of the value of an option.
+/// The nesting limit of an option's value.
 const OPTION_DEPTH_MAX: usize = 32;
 
 pub(super) struct Cursor<'a> {
@@ -22,7 +22,8 @@ pub(super) fn is_word_byte(byte: u8) -> bool {
     byte.is_ascii_alphanumeric() || matches!(byte, b'_' | b'.' | b'-' | b'+')
 }
 
-/// CR ends lines only in a text without LF between them. In other texts it ends no comment, as for `protoc`.
+/// The character that ends lines: CR only in a text without LF between its lines. In other texts CR ends no comment, as
+/// for `protoc`.
 fn line_end(text: &str) -> char {
     let inner = text.trim_end();
     if !inner.contains('\n') && inner.contains('\r') { '\r' } else { '\n' }
@@ -79,7 +80,7 @@ impl<'a> Cursor<'a> {
                 }
                 [b'/', b'*', ..] => match self.rest()[2..].find("*/") {
                     Some(length) => self.at += length + 4,
-                    None => return self.fail("the comment does not end"),
+                    None => return self.fail("the comment is not closed"),
                 },
                 rest => return Ok(rest.first().copied()),
             }
@@ -117,7 +118,7 @@ impl<'a> Cursor<'a> {
         Ok(self.string_and_bytes()?.0)
     }
 
-    /// The same as the value of an option. Its escapes stand for bytes, which need not be UTF-8.
+    /// Reads a string as the value of an option. Its escapes stand for bytes, which need not be UTF-8.
     pub(super) fn string_value(&mut self) -> Result<Literal> {
         let (letters, bytes) = self.string_and_bytes()?;
         Ok(match (self.reading, String::from_utf8(bytes)) {
@@ -136,7 +137,7 @@ impl<'a> Cursor<'a> {
             loop {
                 let is_byte = self.rest().starts_with('\\') && !self.rest().starts_with("\\u");
                 let letter = match self.letter() {
-                    None => return Err(error_at(self.text, start, "the string does not end")),
+                    None => return Err(error_at(self.text, start, "the string is not closed")),
                     Some(letter) if letter == char::from(quote) => break,
                     Some('\\') => self.escape()?,
                     Some(letter) => letter,
@@ -174,7 +175,7 @@ impl<'a> Cursor<'a> {
             Some('x' | 'X') => self.code(16, 2)?,
             Some('u') => self.digits(16, 4).unwrap_or('u'),
             Some(letter) => letter,
-            None => return self.fail("the string does not end"),
+            None => return self.fail("the string is not closed"),
         })
     }
 
@@ -183,7 +184,8 @@ impl<'a> Cursor<'a> {
         letter.map_or_else(|| self.unexpected("the digits of a character"), Ok)
     }
 
-    /// The same without an error, whose line is counted from the start of the text.
+    /// Reads the digits of an escape. It builds no error, because finding an error's line scans the text from its
+    /// start.
     fn digits(&mut self, radix: u32, digits_max: usize) -> Option<char> {
         let rest = self.rest();
         let length =

@@ -20,7 +20,7 @@ const VALUE_BYTES: usize = 64;
 pub(super) fn record(message: Scope<'_>, payload: &[u8]) -> Result<Value> {
     let mut decoder = Decoder { budget: Budget::for_payload(payload.len()) };
     decoder.message(message, &[Raw::Bytes(payload)], 1).map_err(|mut error| {
-        error.message = format!("the record is no valid '{}': {error}", message.full_name());
+        error.message = format!("the record is not a valid '{}': {error}", message.full_name());
         error
     })
 }
@@ -204,7 +204,7 @@ fn scalar(scalar: Scalar, raw: Raw<'_>) -> Result<Value> {
     let zigzag = |bits: u64| (bits >> 1) as i64 ^ -((bits & 1) as i64);
     Ok(match scalar {
         Scalar::Double => float(f64::from_bits(bits)),
-        // By way of its digits, so that 0.1 does not become 0.10000000149011612.
+        // Converts through the decimal digits, so that 0.1 does not become 0.10000000149011612.
         Scalar::Float => float(f32::from_bits(bits as u32).to_string().parse().unwrap_or(f64::NAN)),
         Scalar::Int32 | Scalar::Sfixed32 => (bits as i32).into(),
         Scalar::Uint32 | Scalar::Fixed32 => (bits as u32).into(),

@@ -16,7 +16,7 @@ use crate::limits::VALUE_DEPTH_MAX;
 
 pub(super) fn record(scope: Scope<'_>, value: &Value) -> Result<Vec<u8>> {
     message(scope, value, 1).map_err(|mut error| {
-        error.message = format!("the value is no valid '{}': {error}", scope.full_name());
+        error.message = format!("the value is not a valid '{}': {error}", scope.full_name());
         error
     })
 }

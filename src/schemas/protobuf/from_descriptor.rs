@@ -130,9 +130,9 @@ fn message(
     Ok(Arc::new(message))
 }
 
-/// Gives the fields that are groups their encoding back. A body that moves into its field is no longer counted by the
-/// indexes of records, so it moves only if no message that a record could name follows it. Other groups get the option
-/// that editions have for them.
+/// Restores the group encoding of fields that are groups. A body that moves into its field drops out of the message
+/// indexes, so it moves only if no message that a record could name follows it. Other groups get the option that
+/// editions have for them.
 fn restore_groups(message: &mut Message, scope: &str, is_group: &[bool]) {
     let groups = message.fields.iter_mut().zip(is_group).filter(|(_, is_group)| **is_group);
     let mut groups: Vec<&mut Field> = groups.map(|(field, _)| field).collect();
@@ -193,7 +193,7 @@ fn field(fields: &Fields<'_>, is_proto3: bool) -> Result<Field> {
     })
 }
 
-/// `beyond` is 1 in messages, where the end of a range is the number behind it, and 0 in enums.
+/// `beyond` is 1 in messages, where the end of a range is exclusive, and 0 in enums.
 fn range(fields: &Fields<'_>, beyond: i32) -> Result<Range> {
     let (Some(first), Some(end)) = (fields.int(1), fields.int(2)) else {
         return invalid("a range lacks its start or its end");

@@ -70,7 +70,7 @@ pub(super) struct ProtobufSchema {
     file: Arc<File>,
     /// The references, by the path of their import.
     references: HashMap<String, Arc<File>>,
-    /// The same in the order in which their types were added.
+    /// The references, in the order in which their types were added.
     ordered: Vec<Arc<File>>,
     names: Names,
     canonical: String,

@@ -9,9 +9,9 @@ use super::table::Table;
 use super::tree::{Enum, Extend, Field, File, Message, Scalar, Type};
 use super::{Result, bundled, invalid};
 
-/// The normalised text repeats a full name for each field of that type.
+/// The length limit of a full name, which the normalised text repeats for each field of that type.
 const FULL_NAME_BYTES_MAX: usize = 512;
-/// A name is looked for in every scope around it.
+/// The most parts of a package name, since a name is looked up in every enclosing scope.
 const PACKAGE_PARTS_MAX: usize = 20;
 const ROOT: usize = 0;
 

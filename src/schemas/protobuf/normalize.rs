@@ -1,6 +1,6 @@
 //! The normal form of a file: full names, sorted fields and options, and `map<>` for the entries of descriptors.
 //!
-//! It is Confluent's, with two differences. A `json_name` that says nothing is left out, because some clients'
+//! It is Confluent's normal form, with two differences. A redundant `json_name` is left out, because some clients'
 //! descriptors have one for every field. Numbers keep all their digits.
 
 use std::collections::{BTreeMap, HashMap, HashSet};

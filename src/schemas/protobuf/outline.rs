@@ -8,13 +8,13 @@ use super::tree::Setting;
 use super::{Reading, Result};
 use crate::Strictness;
 
-/// Messages in messages, as in `protoc`.
+/// The nesting limit of messages, as in `protoc`.
 pub(super) const NESTING_MAX: usize = 31;
-/// The declarations and values of a new schema. A stored one may have twice as many: normalising adds some.
+/// The most declarations and values of a new schema. A stored one may have twice as many: normalising adds some.
 const ELEMENTS_MAX: usize = 1 << 16;
-/// The bytes of a declaration, without options and strings.
+/// The size limit of a declaration, without options and strings.
 const DECLARATION_BYTES_MAX: usize = 2048;
-/// Each range of a statement `extensions` gets a copy of its options.
+/// The most ranges of an `extensions` statement with options, since each range gets a copy of them.
 const RANGES_WITH_OPTIONS_MAX: usize = 16;
 
 #[derive(Default)]

@@ -21,7 +21,7 @@ pub(super) enum Extensions {
 #[derive(Clone, Copy, PartialEq, Eq)]
 enum Spelling {
     Valid,
-    /// The same, and each enum begins with its constant 0.
+    /// Like `Valid`, and each enum begins with its constant 0.
     ZeroFirst,
     /// Exactly Confluent's.
     Former,

@@ -16,7 +16,7 @@ pub(super) struct Table {
     pub(super) special: Option<Special>,
     /// The place of a field or a constant. Of two aliases the first counts.
     pub(super) by_number: HashMap<i32, usize>,
-    /// The same by name. A field is there under its name in JSON too.
+    /// The index of a field or a constant by name. A field is also listed under its JSON name.
     pub(super) by_name: HashMap<String, usize>,
 }
 

@@ -232,7 +232,7 @@ impl Writer {
     }
 }
 
-/// `beyond` is 1 in messages, where the end of a range is the number behind it, and 0 in enums.
+/// `beyond` is 1 in messages, where the end of a range is exclusive, and 0 in enums.
 fn range(numbers: Range, beyond: i32) -> Out {
     let mut out = Out::default();
     out.int(1, numbers.first);

@@ -46,7 +46,7 @@ pub(super) struct Message {
     pub(super) options: Vec<Setting>,
     /// One list for each statement.
     pub(super) reserved: Vec<Vec<Reserved>>,
-    /// With those of the oneofs.
+    /// The fields, including those of the oneofs.
     pub(super) fields: Vec<Field>,
     pub(super) oneofs: Vec<Oneof>,
     pub(super) extension_ranges: Vec<ExtensionRanges>,

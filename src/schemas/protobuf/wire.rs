@@ -143,7 +143,9 @@ impl<'a> Input<'a> {
                 (number, GROUP_START) => open.push(number),
                 (number, GROUP_END) => {
                     if open.pop() != Some(number) {
-                        return invalid(format!("the group {number} ends, but has not begun"));
+                        return invalid(format!(
+                            "the group {number} has an end tag but no start tag"
+                        ));
                     }
                     if open.is_empty() {
                         return Ok(Raw::Group(&all[..length]));

@@ -18,20 +18,20 @@ pub struct Batch {
     pub count: i16,
 }
 
-/// The offset that stands for none, from which nothing is left out.
+/// The start offset that means "none": no range is clipped.
 const NO_START: Offset = NONE as Offset;
 
 /// The state of each record from `start` on, in as few ranges as possible.
 ///
-/// If two ranges have the same record, that with more deliveries counts, and else that with the higher state. So it
-/// does not matter which of them is newer, or whether one is written twice.
+/// If two ranges overlap, the one with more deliveries wins, and then the one with the higher state. So it does not
+/// matter which of them is newer, or whether one is written twice.
 pub(crate) fn combine(known: &[Batch], new: &[Batch], start: Offset) -> Vec<Batch> {
     let from = if start == NO_START { Offset::MIN } else { start };
     let clipped = |batch: &Batch| Batch { first: batch.first.max(from), ..*batch };
     let mut waiting: Vec<Batch> =
         known.iter().chain(new).map(clipped).filter(|batch| batch.first <= batch.last).collect();
     waiting.sort_unstable_by_key(|batch| std::cmp::Reverse(batch.first));
-    // The ranges that have begun, the one that counts first.
+    // The ranges that start at or before the current offset, the winning one on top.
     let mut begun: BinaryHeap<(i16, i8, Offset)> = BinaryHeap::new();
     let mut out: Vec<Batch> = Vec::new();
     let mut at = Offset::MIN;
@@ -80,7 +80,7 @@ mod tests {
         Batch { first, last, state, count }
     }
 
-    /// The same, record by record.
+    /// A reference implementation that works record by record.
     fn one_by_one(known: &[Batch], new: &[Batch], start: Offset) -> Vec<Batch> {
         let mut all = BTreeMap::new();
         for batch in known.iter().chain(new) {
@@ -97,7 +97,7 @@ mod tests {
     }
 
     #[test]
-    fn the_end_of_all_offsets_is_no_obstacle() {
+    fn ranges_up_to_the_highest_offset_are_combined() {
         let all = [(0, Offset::MAX, 0, 1), (Offset::MAX, Offset::MAX, 2, 1)].map(batch);
         let combined = combine(&all, &[], NO_START);
         assert_eq!(
@@ -108,7 +108,7 @@ mod tests {
     }
 
     #[test]
-    fn ranges_say_the_same_as_single_records() {
+    fn combined_ranges_match_the_record_by_record_result() {
         let mut random = Random::new(1);
         for _ in 0..20_000 {
             let mut some = || {

@@ -25,7 +25,7 @@ pub enum Timer {
     Prune,
     /// The next search for old snapshots.
     Cold,
-    /// The rest of the partitions of deleted topics.
+    /// The next batch of tombstones for partitions of deleted topics.
     DeletedTopics,
 }
 
@@ -36,7 +36,7 @@ pub struct ShareMachine {
     pub(super) image: Arc<Image>,
     pub(super) metrics: Arc<ShareStateMetrics>,
     pub(super) states: BTreeMap<SharePartition, ShareState>,
-    /// The offset of the last snapshot or end of a state.
+    /// The offset of the last snapshot or tombstone.
     pub(super) last_whole: Offset,
     /// The offset up to which redundant records were deleted.
     pub(super) pruned_to: Offset,
@@ -73,11 +73,11 @@ impl ShareMachine {
         out: &mut Decision<Self>,
     ) -> Result<(), Refusal> {
         let record = record.map_err(|cause| {
-            error!(%cause, "the state of a share partition cannot be written down");
+            error!(%cause, "cannot encode the state of a share partition");
             ErrorCode::UnknownServerError
         })?;
         if record.bytes() > self.settings.batch_bytes_max / 2 {
-            error!("the state of a share partition is too large to be written down");
+            error!("the state of a share partition does not fit into a record batch");
             return Err(ErrorCode::UnknownServerError.into());
         }
         out.records.push(record);
@@ -139,7 +139,7 @@ impl Machine for ShareMachine {
         match records::parse(record) {
             Ok(Entry::Snapshot(of, state)) => self.apply_snapshot(of, state, offset),
             Ok(Entry::Update(of, update)) => {
-                // There is a snapshot before every update. Without it, the update is all that is known.
+                // Every update should follow a snapshot. If none is there, the update is the whole state.
                 let unknown = || {
                     let (start_offset, complete_count) = (Offset::from(NONE), NONE);
                     let snapshot_epoch = update.snapshot_epoch;
@@ -154,7 +154,9 @@ impl Machine for ShareMachine {
                 self.states.entry(of).or_insert_with(unknown).update(&update);
             }
             Ok(Entry::Unknown) => {}
-            Err(cause) => warn!(offset, %cause, "a record of a share partition cannot be read"),
+            Err(cause) => {
+                warn!(offset, %cause, "cannot decode a record of the share group state topic")
+            }
         }
     }
 

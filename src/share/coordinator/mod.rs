@@ -1,8 +1,8 @@
 //! The share coordinator: keeps the state of share partitions in `__share_group_state` (KIP-932).
 //!
-//! A share partition is a partition of a topic as one share group reads it. Its leader decides who gets which records,
-//! and writes the outcome here, so that its successor goes on where it stopped. The group coordinator begins and ends
-//! the states.
+//! A share partition is a partition of a topic as one share group reads it. Its leader decides which member gets which
+//! records, and writes the outcome here, so that its successor continues where it stopped. The group coordinator
+//! initializes and deletes the states.
 //!
 //! ```text
 //! leader of a partition ──▶ persister ──▶ shard of `group:topic id:partition`, here or on another broker
@@ -11,16 +11,16 @@
 //! # In which order to read
 //!
 //! 1. [`state`]: the state of one share partition. [`batches`]: the records in flight, as ranges.
-//! 2. [`request`], then [`machine`]. `operations`: what can be asked. `upkeep`: how the topic stays small.
+//! 2. [`request`], then [`machine`]. `operations`: the five operations. `upkeep`: how the topic stays small.
 //! 3. [`service`]: requests to the shards of this node. [`by_partition`]: the shape that all requests have.
 //! 4. [`persister`], and `network` behind it: requests to all coordinators.
 //!
 //! # What must stay true
 //!
 //! * A leader that has read the state fences all earlier leaders: their writes are refused.
-//! * A group that begins a partition anew fences all earlier states of it, by the state epoch.
+//! * A group that initializes a partition again fences all earlier states of it, by the state epoch.
 //! * Writing the same change twice is the same as writing it once, so a leader may always try again.
-//! * The start offset of a partition goes back only when its state begins anew.
+//! * The start offset of a partition goes back only when its state is initialized again.
 
 // Ranges of records, and how they are combined.
 pub mod batches;

@@ -1,7 +1,7 @@
-//! Brings requests to the share coordinators, wherever they are, and tries again while that may help.
+//! Sends requests to the share coordinators, wherever they are, and retries while that may help.
 //!
-//! The metadata say who the coordinator of a partition is. The shards of this node are asked directly. Questions of
-//! many callers to another broker go there in few requests, each for the partitions of one group.
+//! The metadata names each partition's coordinator. The shards of this node are called directly. Requests of many
+//! callers to another broker are merged into few, each for the partitions of one group.
 
 use std::collections::BTreeMap;
 use std::pin::Pin;
@@ -30,7 +30,7 @@ use vltava_runtime::together::together;
 
 /// After this time a request is not sent again. A new coordinator is usually elected before.
 const TRIES_MAX: Duration = Duration::from_secs(15);
-/// The first pause between two tries, and the longest.
+/// The first and the longest backoff between two tries.
 const PAUSES: (Duration, Duration) = (Duration::from_millis(50), Duration::from_secs(2));
 
 /// Creates `__share_group_state`, and returns when this node knows it.
@@ -48,7 +48,8 @@ pub struct Network {
     create_topic: CreateTopic,
     initializing: Arc<BrokerBatches<Part<InitializeShareGroupStateRequest>>>,
     reading: Arc<BrokerBatches<Part<ReadShareGroupStateRequest>>>,
-    /// A broker answers one request of a connection at a time, and groups must not wait for each other for long.
+    /// Several connections for writes: a broker answers one request of a connection at a time, and groups must not wait
+    /// long for each other.
     writing: [Arc<BrokerBatches<Part<WriteShareGroupStateRequest>>>; 4],
     deleting: Arc<BrokerBatches<Part<DeleteShareGroupStateRequest>>>,
     summing_up: Arc<BrokerBatches<Part<ReadShareGroupStateSummaryRequest>>>,
@@ -56,7 +57,7 @@ pub struct Network {
 
 /// Where requests of one kind wait for other brokers.
 pub(super) trait Lanes<R: ByPartition> {
-    /// The place of a group's requests.
+    /// The queue for a group's requests.
     fn lane(&self, group_id: &str) -> &Arc<BrokerBatches<Part<R>>>;
 }
 
@@ -146,7 +147,7 @@ impl Network {
         }
     }
 
-    /// Asks the coordinator of each partition, again and again where that may help.
+    /// Sends the request to each partition's coordinator, and retries where that may help.
     pub(super) async fn ask<R: ByPartition>(&self, request: R) -> R::Response
     where
         Self: Lanes<R>,

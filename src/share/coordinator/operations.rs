@@ -1,4 +1,4 @@
-//! The operations on a state: begin, read, change and end it.
+//! The operations on a share partition's state: initialize, read, write and delete.
 //!
 //! The checks come in Kafka's order, because it decides which error the caller gets.
 
@@ -16,7 +16,7 @@ use vltava_protocol::wire::messages::{
     write_share_group_state as write,
 };
 
-const NEGATIVE_PARTITION: Refusal = Refusal::invalid("a partition has a negative number");
+const NEGATIVE_PARTITION: Refusal = Refusal::invalid("the partition number is negative");
 const NEGATIVE_LEADER_EPOCH: Refusal = Refusal::invalid("a leader epoch is negative");
 const NEGATIVE_STATE_EPOCH: Refusal = Refusal::invalid("a state epoch is negative");
 const UNKNOWN: Refusal =
@@ -31,7 +31,7 @@ struct Change {
 }
 
 impl ShareMachine {
-    /// Begins a partition's state, or begins it anew with a higher state epoch.
+    /// Initializes a partition's state, or replaces it with a higher state epoch.
     pub(super) fn initialize(
         &self,
         of: &SharePartition,
@@ -111,7 +111,7 @@ impl ShareMachine {
         require(known.state_epoch_max <= change.state_epoch, ErrorCode::FencedStateEpoch)?;
         self.require_topic(of)?;
         let now_known = &known.now;
-        // The start never goes back, and a count belongs to its start.
+        // The start offset never goes back, and a count is valid only with the start offset that it was sent with.
         let complete_count = match change.start_offset.cmp(&now_known.start_offset) {
             std::cmp::Ordering::Less => now_known.complete_count,
             std::cmp::Ordering::Equal => {
@@ -135,7 +135,7 @@ impl ShareMachine {
         Ok(write::PartitionResult { partition: of.partition, ..Default::default() })
     }
 
-    /// Ends a partition's state. It is no error if there is none.
+    /// Deletes a partition's state. It is no error if there is none.
     pub(super) fn delete(
         &self,
         of: &SharePartition,

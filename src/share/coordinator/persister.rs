@@ -25,12 +25,12 @@ use vltava_protocol::wire::messages::write_share_group_state::{
 /// Each call answers for every partition that the request names. A coordinator that cannot be reached, after some
 /// tries, is an error code of its partitions.
 #[derive(Clone)]
-pub struct Persister(Arc<Way>);
+pub struct Persister(Arc<PersisterBackend>);
 
-enum Way {
-    /// To the coordinators of the cluster.
+enum PersisterBackend {
+    /// The coordinators of the cluster, over the network.
     Network(Network),
-    /// To one shard in memory.
+    /// One shard in memory, for tests.
     #[cfg(test)]
     Memory(super::memory::Memory),
 }
@@ -38,16 +38,16 @@ enum Way {
 impl Persister {
     /// A persister that finds the coordinators in the metadata.
     pub fn new(network: Network) -> Self {
-        Self(Arc::new(Way::Network(network)))
+        Self(Arc::new(PersisterBackend::Network(network)))
     }
 
     /// One coordinator in memory, without a network. It knows every topic.
     #[cfg(test)]
     pub(crate) fn in_memory() -> Self {
-        Self(Arc::new(Way::Memory(super::memory::Memory::new())))
+        Self(Arc::new(PersisterBackend::Memory(super::memory::Memory::new())))
     }
 
-    /// Begins the state of share partitions.
+    /// Initializes the state of share partitions.
     pub async fn initialize(
         &self,
         request: InitializeShareGroupStateRequest,
@@ -89,9 +89,9 @@ impl Persister {
         Network: super::network::Lanes<R>,
     {
         match &*self.0 {
-            Way::Network(network) => network.ask(request).await,
+            PersisterBackend::Network(network) => network.ask(request).await,
             #[cfg(test)]
-            Way::Memory(memory) => memory.ask(request),
+            PersisterBackend::Memory(memory) => memory.ask(request),
         }
     }
 }

@@ -5,7 +5,7 @@
 //! value  i16 version │ epochs │ start offset │ batches │ tagged: how many records are done
 //! ```
 //!
-//! A snapshot without a value ends the partition's state.
+//! A snapshot without a value deletes the partition's state.
 
 use super::batches::Batch;
 use super::state::{SharePartition, Snapshot, Update};
@@ -24,7 +24,7 @@ const UPDATE: i16 = 1;
 /// The content of one record.
 #[derive(Debug, PartialEq, Eq)]
 pub(super) enum Entry {
-    /// The whole state; none at its end.
+    /// The whole state; none for a tombstone.
     Snapshot(SharePartition, Option<Snapshot>),
     /// A change of the state.
     Update(SharePartition, Update),
@@ -49,7 +49,7 @@ pub(super) fn snapshot(of: &SharePartition, state: &Snapshot) -> Result<StoredRe
     Ok(StoredRecord { key: snapshot_key(of)?, value: Some(value) })
 }
 
-/// The record that ends a partition's state.
+/// The record that deletes a partition's state.
 pub(super) fn tombstone(of: &SharePartition) -> Result<StoredRecord, EncodeError> {
     Ok(StoredRecord { key: snapshot_key(of)?, value: None })
 }

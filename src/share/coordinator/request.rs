@@ -20,13 +20,13 @@ pub struct ShareRequest {
 /// The operation of a request. The numbers of the partitions in it are not used.
 #[derive(Clone, Debug)]
 pub enum Operation {
-    /// Begins the state, or begins it anew.
+    /// Initializes the state, or replaces it.
     Initialize(initialize::PartitionData),
     /// Reads the state, and fences earlier leaders of the partition.
     Read(read::PartitionData),
     /// Changes the state.
     Write(write::PartitionData),
-    /// Ends the state.
+    /// Deletes the state.
     Delete(delete::PartitionData),
     /// Reads where the partition starts.
     Summary(summary::PartitionData),
@@ -45,7 +45,7 @@ pub enum ShareReply {
     Delete(delete::PartitionResult),
     /// To [`Operation::Summary`].
     Summary(summary::PartitionResult),
-    /// To each of them.
+    /// To any operation that fails.
     Refused(Refusal),
 }
 

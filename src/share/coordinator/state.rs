@@ -1,4 +1,4 @@
-//! The state of one share partition: what its records say, and what the coordinator counts beside them.
+//! The state of one share partition: the contents of its records, and the coordinator's own counters.
 
 use std::fmt;
 use std::str::FromStr;
@@ -25,7 +25,7 @@ impl fmt::Display for SharePartition {
     }
 }
 
-/// The text is no key of a share partition.
+/// The error for a text that is not the key of a share partition.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct NoSharePartition;
 
@@ -48,7 +48,7 @@ impl FromStr for SharePartition {
 pub struct Snapshot {
     /// Counts the snapshots.
     pub snapshot_epoch: i32,
-    /// Counts the times that the group began the partition anew.
+    /// Rises each time that the group initializes the partition again.
     pub state_epoch: i32,
     /// The leader epoch of the partition's leader that has read the state last.
     pub leader_epoch: LeaderEpoch,
@@ -84,7 +84,7 @@ pub struct Update {
 pub struct ShareState {
     /// The latest snapshot with the updates since.
     pub now: Snapshot,
-    /// The highest leader epoch that was ever written. A new beginning of the partition does not lower it.
+    /// The highest leader epoch that was ever written. Initializing the partition again does not lower it.
     pub leader_epoch_max: LeaderEpoch,
     /// The highest state epoch that was ever written.
     pub state_epoch_max: i32,
@@ -106,7 +106,7 @@ impl ShareState {
         }
     }
 
-    /// Takes over a later snapshot. `updates_max` is the number of updates after which a snapshot is due.
+    /// Applies a later snapshot. `updates_max` is the number of updates after which a snapshot is due.
     pub fn replace(&mut self, now: Snapshot, at: Offset, updates_max: i32) {
         self.leader_epoch_max = self.leader_epoch_max.max(now.leader_epoch);
         self.state_epoch_max = self.state_epoch_max.max(now.state_epoch);
@@ -117,7 +117,7 @@ impl ShareState {
         self.now = now;
     }
 
-    /// Takes over an update.
+    /// Applies an update.
     pub fn update(&mut self, update: &Update) {
         let now = &mut self.now;
         if update.start_offset != Offset::from(NONE) {

@@ -1,7 +1,7 @@
 //! Keeps the topic small: deletes redundant records, renews old snapshots, and forgets deleted topics.
 //!
-//! The topic is not compacted. Its records before the oldest current snapshot are redundant. So a partition that is
-//! seldom used would hold back the deletion for all others, and its snapshot is written again from time to time.
+//! The topic is not compacted. Its records before the oldest current snapshot are redundant. So a rarely used partition
+//! would hold back the deletion for all others, and its snapshot is written again from time to time.
 
 use tracing::info;
 
@@ -18,7 +18,7 @@ impl ShareMachine {
         oldest.unwrap_or(self.last_whole)
     }
 
-    /// Has the records deleted that are not needed.
+    /// Requests the deletion of the redundant records.
     pub(super) fn prune(&mut self, now: Millis) -> Decision<Self> {
         let first_needed = self.first_needed();
         let is_new = first_needed > self.pruned_to;
@@ -43,7 +43,7 @@ impl ShareMachine {
                     written_ms: now,
                     ..state.now.clone()
                 };
-                // One that cannot be written must not hold up the others.
+                // A snapshot that cannot be written must not hold up the others.
                 let _ = self.put(records::snapshot(of, &renewed), &mut out);
                 if self.is_full(&out) {
                     break;
@@ -55,7 +55,7 @@ impl ShareMachine {
         out
     }
 
-    /// Ends the states of partitions whose topic is gone.
+    /// Deletes the states of partitions whose topic is gone.
     pub(super) fn end_deleted_topics(&mut self, now: Millis) -> Decision<Self> {
         let mut out = Decision::default();
         let gone = self.states.keys().filter(|of| self.image.topics.by_id(of.topic_id).is_none());
@@ -67,7 +67,10 @@ impl ShareMachine {
             }
         }
         if !out.records.is_empty() {
-            info!(count = out.records.len(), "share partitions of deleted topics are forgotten");
+            info!(
+                count = out.records.len(),
+                "deleting the state of share partitions of deleted topics"
+            );
         }
         out
     }

@@ -8,9 +8,9 @@ use vltava_protocol::error::ErrorCode;
 use vltava_protocol::types::{Millis, Offset};
 use vltava_protocol::wire::messages::write_share_group_state::StateBatch;
 
-/// A member's word about a record.
+/// The type of a member's acknowledgement of a record.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-enum Word {
+enum AckType {
     /// There is no such record: the log is compacted, or it is a control record.
     Gap,
     Accept,
@@ -19,7 +19,7 @@ enum Word {
     Renew,
 }
 
-impl Word {
+impl AckType {
     const fn of(code: i8) -> Result<Self, ErrorCode> {
         match code {
             0 => Ok(Self::Gap),
@@ -65,8 +65,8 @@ impl Machine {
         settings: &DeliverySettings,
         changes: &mut Vec<StateBatch>,
     ) -> Result<(), ErrorCode> {
-        let words: Vec<Word> =
-            batch.types.iter().map(|code| Word::of(*code)).collect::<Result<_, _>>()?;
+        let words: Vec<AckType> =
+            batch.types.iter().map(|code| AckType::of(*code)).collect::<Result<_, _>>()?;
         let records = Span::new(batch.first, batch.last);
         let len = batch.last.checked_sub(batch.first).and_then(|len| usize::try_from(len).ok());
         let len = len.ok_or(ErrorCode::InvalidRequest)?;
@@ -97,26 +97,26 @@ impl Machine {
         self.runs.overlapping(records).map(|(part, run)| (part, run.clone())).collect()
     }
 
-    /// Applies one word to records of one run.
+    /// Applies one acknowledgement type to records of one run.
     fn apply(
         &mut self,
         member: &str,
         (records, run): (Span, &Run),
-        word: Word,
+        word: AckType,
         now: Millis,
         settings: &DeliverySettings,
         changes: &mut Vec<StateBatch>,
     ) -> Result<(), ErrorCode> {
         let State::Acquired(lock) = &run.state else { return Err(ErrorCode::InvalidRecordState) };
-        if *lock.member != *member || word == Word::Renew && !settings.may_renew {
+        if *lock.member != *member || word == AckType::Renew && !settings.may_renew {
             return Err(ErrorCode::InvalidRecordState);
         }
         let outcome = match word {
-            Word::Accept => Outcome::Acknowledged,
-            Word::Release => released(run, settings),
-            Word::Reject if settings.has_dead_letters => Outcome::Archiving(Cause::Rejected),
-            Word::Gap | Word::Reject => Outcome::Archived,
-            Word::Renew => {
+            AckType::Accept => Outcome::Acknowledged,
+            AckType::Release => released(run, settings),
+            AckType::Reject if settings.has_dead_letters => Outcome::Archiving(Cause::Rejected),
+            AckType::Gap | AckType::Reject => Outcome::Archived,
+            AckType::Renew => {
                 let lock = Lock { until: settings.lock_end(now), ..lock.clone() };
                 self.runs.set(records, State::Acquired(lock), run.deliveries);
                 return Ok(());
@@ -139,12 +139,13 @@ impl Machine {
     }
 }
 
-/// The parts of `records` with equal words. The first word is for the record at `from`; a single one is for all.
-fn alike(records: Span, words: &[Word], from: Offset) -> Vec<(Span, Word)> {
+/// Splits `records` into parts with the same acknowledgement type. The first type is for the record at `from`; a single
+/// one is for all.
+fn alike(records: Span, words: &[AckType], from: Offset) -> Vec<(Span, AckType)> {
     if let [word] = words {
         return vec![(records, *word)];
     }
-    let mut parts: Vec<(Span, Word)> = Vec::new();
+    let mut parts: Vec<(Span, AckType)> = Vec::new();
     // Both are within the request's range, so the difference is a valid index.
     let skipped = usize::try_from(records.first - from).unwrap_or(usize::MAX);
     for (offset, word) in (records.first..=records.last).zip(words.iter().skip(skipped)) {

@@ -4,7 +4,7 @@
 //! (KIP-932). With the strict limit the last batch is cut (KIP-1206).
 //!
 //! Records that were delivered often come in ever smaller portions, and alone at their last delivery: if one of them
-//! makes its members fail, the others of its batch are spared.
+//! makes consumers fail, the others of its batch are spared.
 
 use super::machine::{Machine, lock};
 use super::request::{AcquireOrder, FetchedBatch};
@@ -14,10 +14,10 @@ use super::settings::DeliverySettings;
 use vltava_protocol::types::{Millis, Offset};
 use vltava_protocol::wire::messages::share_fetch::AcquiredRecords;
 
-/// No batch.
+/// The empty span, which stands for no batch.
 const NOTHING: Span = Span::new(0, -1);
 
-/// One acquisition, as far as it has come.
+/// The state of one acquisition in progress.
 pub(super) struct Acquisition<'a> {
     settings: &'a DeliverySettings,
     rule: &'a dyn Rule,
@@ -35,7 +35,7 @@ pub(super) struct Acquisition<'a> {
 struct Portion {
     batch: Span,
     taken: i64,
-    /// The most records, if some were delivered often.
+    /// The limit of records from this batch, if some were delivered often.
     max: Option<i64>,
 }
 
@@ -83,7 +83,7 @@ impl Machine {
         if free > 0 {
             return Some((wanted.min(free), last));
         }
-        // Nothing new may be acquired, only what has become available again.
+        // No new records may be acquired, only those that have become available again.
         let known = self.next - order.from.max(self.start);
         (known > 0).then(|| (wanted.min(known), last.min(self.next - 1)))
     }
@@ -122,7 +122,7 @@ impl Machine {
             let holding = fetched.iter().find(|batch| batch.last >= enough);
             holding.filter(|batch| batch.base <= enough).map_or(enough, |batch| batch.last)
         };
-        // Ranges of about the size that the member likes begin with batches of the log.
+        // Split into ranges of about the member's batch size, at batch boundaries of the log.
         let batch_size = i64::try_from(order.batch_size).unwrap_or(i64::MAX);
         let mut begin = first;
         for batch in fetched.iter().filter(|_| !order.is_strict) {
@@ -153,7 +153,7 @@ impl Machine {
                 }
             }
             let (last, verdict) = acquisition.rule.judge(records, run.deliveries);
-            // A rule that says nothing about the first record would never end.
+            // Clamp the rule's answer: one that does not cover the first record would make this loop endless.
             let records = Span::new(records.first, last.clamp(records.first, records.last));
             from = records.last + 1;
             match verdict {
@@ -166,7 +166,7 @@ impl Machine {
                 }
                 Verdict::Archive => self.runs.set(records, State::Archived, run.deliveries),
                 Verdict::Later(time) => {
-                    self.runs.set(records, State::Resting(time), run.deliveries);
+                    self.runs.set(records, State::Delayed(time), run.deliveries);
                 }
                 Verdict::Wait => {}
             }

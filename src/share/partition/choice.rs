@@ -1,10 +1,10 @@
 //! Chooses among the available records of a share group whose [`Selection`](super::selection::Selection) holds some of
 //! them back. Pure.
 //!
-//! A record is left out for good if the filter says so. It rests until it is due. It waits as long as an earlier record
-//! with the same key is not done: one that rests, that a member holds, or that nobody has acquired. Of the others those
-//! with the highest priority are chosen, and the oldest of them first. A choice has records of one priority only:
-//! members read a response in the order of offsets.
+//! A record is left out for good if the filter says so. It is delayed until it is due. It waits as long as an earlier
+//! record with the same key is not done: delayed, held by a member, or not yet acquired. Of the others those with the
+//! highest priority are chosen, and the oldest of them first. A choice has records of one priority only: members read a
+//! response in the order of offsets.
 
 use std::cmp::Reverse;
 use std::collections::HashSet;
@@ -109,7 +109,7 @@ mod tests {
         runs
     }
 
-    /// One letter a record: delivered, archived, resting, waiting.
+    /// One letter a record: delivered, archived, delayed, waiting.
     fn verdicts(choice: &Choice) -> String {
         let mut all = String::new();
         let mut next = 0;
@@ -157,12 +157,12 @@ mod tests {
     }
 
     #[test]
-    fn records_rest_until_they_are_due() {
+    fn records_are_delayed_until_they_are_due() {
         assert_eq!(choose(None, 9, |fact| fact.due = fact.offset * 10), "ddadddrrrr");
     }
 
     #[test]
-    fn records_that_are_due_nearly_together_rest_as_one() {
+    fn records_that_are_due_nearly_together_are_delayed_as_one_run() {
         let facts = facts(|fact| fact.due = 91 + fact.offset);
         let choice = Choice::of(&runs(None), &facts, Span::new(0, 9), 9, 50);
         assert_eq!(choice.judge(Span::new(3, 9), 0), (9, Verdict::Later(100)));
@@ -173,7 +173,7 @@ mod tests {
         let by_parity = |fact: &mut Fact| fact.key = Some(fact.offset as u64 % 2);
         assert_eq!(choose(None, 9, by_parity), "dda.......");
         assert_eq!(choose(Some(0), 9, by_parity), ".da.......");
-        // A record that rests holds up those behind it.
+        // A delayed record holds up later ones with its key.
         assert_eq!(
             choose(None, 9, |fact| {
                 by_parity(fact);
@@ -181,7 +181,7 @@ mod tests {
             }),
             "dra......."
         );
-        // Those that the group does not get hold up nobody.
+        // Records that the filter leaves out hold up no others.
         assert_eq!(
             choose(None, 9, |fact| {
                 by_parity(fact);

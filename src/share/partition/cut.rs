@@ -1,9 +1,9 @@
 //! Brings the state of a share partition into line with a log that has lost its last records.
 //!
-//! That happens after a power failure, and after an unclean election. The group has had records that are gone, and
-//! others come in their place, which it has not seen.
+//! That happens after a power failure, and after an unclean election. The group has consumed records that are gone, and
+//! new ones, which it has not seen, reuse their offsets.
 
-use super::surroundings::Surroundings;
+use super::dependencies::Dependencies;
 use super::writes::result_for_members;
 use vltava_log::view::PartitionView;
 use vltava_log::waiters::Watch;
@@ -14,8 +14,8 @@ use vltava_protocol::wire::messages::read_share_group_state::PartitionResult;
 use vltava_protocol::wire::messages::write_share_group_state::StateBatch;
 use vltava_replicas::partition::replica::Replica;
 
-/// Where the log was cut before the leader of `leader_epoch` began, if `stored` has records that the log lacks. If it
-/// `is_older` than this leader, it can have none of this leader's records.
+/// The offset at which the log was truncated before the leader of `leader_epoch` began, if `stored` covers records that
+/// the log lacks. A state that `is_older` than this leader cannot cover any of this leader's records.
 pub(super) fn cut_at(
     view: &PartitionView,
     leader_epoch: LeaderEpoch,
@@ -35,22 +35,22 @@ pub(super) fn cut_at(
 /// Forgets the records from `end` on, also in the share coordinator. Returns the rest of the state, and the changes
 /// that the share coordinator must be told again. Fails with `NOT_LEADER_OR_FOLLOWER` if another broker may lead.
 pub(super) async fn cut(
-    node: &Surroundings,
+    node: &Dependencies,
     group: &str,
     replica: &Replica,
     (mut stored, end): (PartitionResult, Offset),
 ) -> Result<(PartitionResult, Vec<StateBatch>), ErrorCode> {
-    // The log of a replaced leader ends early too, and the share coordinator takes a new beginning from anybody.
+    // A replaced leader's log also ends early, and the share coordinator accepts an initialization from any broker.
     if !replica.still_leads().await {
         return Err(ErrorCode::NotLeaderOrFollower);
     }
-    tracing::warn!(%group, partition = %replica.name, end, "a share group goes back to where the log was cut");
+    tracing::warn!(%group, partition = %replica.name, end, "the log was truncated: rewinding a share group to the truncation point");
     stored.start_offset = stored.start_offset.min(end);
     stored.state_batches.retain(|batch| batch.first_offset < end);
     if let Some(last) = stored.state_batches.last_mut() {
         last.last_offset = last.last_offset.min(end - 1);
     }
-    // A state never goes back by a change, but it may begin anew.
+    // A write cannot move the start offset back, but an initialization can.
     let begun = initialize::PartitionData {
         partition: replica.id.partition,
         state_epoch: stored.state_epoch,

@@ -4,14 +4,14 @@ use std::collections::BTreeMap;
 
 use bytes::Bytes;
 
-use super::surroundings::{DeadLetters, GivenUp};
+use super::dependencies::{DeadLetters, GivenUp};
 use vltava_protocol::types::{Millis, Offset};
 use vltava_protocol::wire::records::{BatchBuilder, RecordHeader};
 
 /// An upper bound for the lengths, offsets and times of one record and its headers, in bytes.
 const OVERHEAD: usize = 100;
 
-/// The key and the value of a record that is given up.
+/// The key and the value of a record that goes to the dead-letter queue.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Original {
     /// The key.
@@ -39,8 +39,8 @@ impl DeadLetters {
         ]
     }
 
-    /// A batch with the letters of the records from `from` to `last`, of at most `bytes_max` if it has more than one.
-    /// Also returns the offset from which the next letters are. A letter has the key and the value of its record where
+    /// A batch with the dead letters of the records from `from` to `last`, of at most `bytes_max` if it has more than
+    /// one. Also returns the offset at which the next batch starts. A dead letter has its record's key and value if
     /// `originals` has them.
     pub fn batch(
         &self,
@@ -54,7 +54,7 @@ impl DeadLetters {
         while let Some(records) = self.next(next).filter(|records| records.first <= last) {
             let texts = self.headers(&records);
             let headers_len: usize = texts.iter().map(|(name, text)| name.len() + text.len()).sum();
-            // As in Kafka, a letter that the queue would refuse for its size has its headers alone.
+            // As in Kafka, a dead letter that would be too large for the queue has only its headers.
             let original = originals.get(&records.first);
             let original =
                 original.filter(|original| OVERHEAD + headers_len + original.len() <= bytes_max);
@@ -83,7 +83,7 @@ mod tests {
     use vltava_protocol::wire::records::split;
 
     #[test]
-    fn a_letter_says_where_its_record_was_and_why_it_is_given_up() {
+    fn a_dead_letter_names_its_records_origin_and_the_reason() {
         let why = "Offset rejected by client.";
         let some = |first, last, deliveries| GivenUp { first, last, deliveries, why };
         let letters = DeadLetters {

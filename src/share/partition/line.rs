@@ -18,25 +18,25 @@ use vltava_log::waiters::{Guard, Wake, Watch};
 #[derive(Default)]
 pub(super) struct WaitingRequests {
     queues: Arc<Queues>,
-    /// Wakes them when the log grows.
+    /// The registration that wakes the requests when the log grows.
     log: Mutex<Option<(Watch, Guard)>>,
 }
 
 #[derive(Default)]
 struct Queues {
-    /// Requests that are content with any record.
+    /// Requests that any single record satisfies.
     eager: Notify,
-    /// Requests that wait for more. Each event wakes all of them, because it is not known for whom there is enough.
+    /// Requests that wait for more data. Each event wakes all of them, because it is not known which has enough.
     patient: Notify,
-    /// The number of both.
+    /// The number of waiting requests of both kinds.
     waiting: AtomicUsize,
-    /// Whether new records are for nobody, because as many are in flight as may be.
+    /// Whether new records cannot be acquired, because the in-flight limit is reached.
     is_full: AtomicBool,
 }
 
 impl Queues {
     fn wake(&self) {
-        // A request counts itself before it looks for records, so it is counted, or finds them.
+        // A request counts itself before it looks for records, so either it is woken here or it finds them itself.
         if self.waiting.load(Ordering::SeqCst) > 0 {
             self.eager.notify_one();
             self.patient.notify_waiters();
@@ -74,7 +74,7 @@ impl WaitingRequests {
     /// Makes each growth of the log an event. `watch` is the end that the group sees.
     pub(super) fn follow(&self, view: &PartitionView, watch: Watch) {
         let mut log = self.log.lock();
-        // It is not parked after a change of the leader, which wakes all.
+        // The watch must be renewed after a leader change, which wakes and removes all watches.
         if log.as_ref().is_some_and(|(known, guard)| *known == watch && guard.is_parked()) {
             return;
         }
@@ -91,7 +91,7 @@ impl WaitingRequests {
         *log = Some((watch, view.waiters().park(watch, view.offset(watch), wake)));
     }
 
-    /// Sets whether the growth of the log is no event at present. The caller holds the lock of the share partition.
+    /// Sets whether growth of the log is ignored for now. The caller holds the lock of the share partition.
     pub(super) fn set_full(&self, is_full: bool) {
         self.queues.is_full.store(is_full, Ordering::SeqCst);
     }
@@ -101,12 +101,12 @@ impl WaitingRequests {
         self.queues.waiting.load(Ordering::SeqCst) == 0
     }
 
-    /// Tells of records that are available again.
+    /// Signals that records are available again.
     pub(super) fn wake(&self) {
         self.queues.wake();
     }
 
-    /// Lets all look, because the share partition is over.
+    /// Wakes all waiting requests, because the share partition has ended.
     pub(super) fn end(&self) {
         self.log.lock().take();
         self.queues.wake_all();
@@ -127,7 +127,7 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn an_event_wakes_one_request_and_one_that_is_gone_none() {
+    async fn an_event_wakes_one_request_and_skips_dropped_ones() {
         let line = WaitingRequests::default();
         line.wake();
         let mut second = pin!(line.wait(true));

@@ -1,8 +1,8 @@
 //! The state of one share partition, and every change of it. Pure: times are monotonic and passed in.
 //!
-//! A record is available until a member acquires it. The member gives it back, or its lock ends. Then the record is
-//! acknowledged, archived, or available again. What a member gives back is final only when the share coordinator has
-//! stored it: [`Machine::stored`] ends the change, or takes it back.
+//! A record is available until a member acquires it. The member acknowledges it, or its lock expires. Then the record
+//! is acknowledged, archived, or available again. An acknowledgement is final only when the share coordinator has
+//! stored it: [`Machine::stored`] completes the change, or rolls it back.
 //!
 //! `acquiring` and `acknowledging` have the requests of members.
 
@@ -21,12 +21,12 @@ pub(super) struct DeadLetter {
     pub(super) cause: Cause,
 }
 
-/// The consequences for records that members hold no longer, without an acknowledgement. They are final at once.
+/// The result of releasing records without an acknowledgement. It is final at once.
 #[derive(Clone, Debug, Default)]
 pub(super) struct Freed {
     /// The changes to store.
     pub(super) changes: Vec<StateBatch>,
-    /// The records that are given up.
+    /// The records for the dead-letter queue.
     pub(super) letters: Vec<DeadLetter>,
 }
 
@@ -35,9 +35,9 @@ pub(super) struct Freed {
 pub(super) struct Machine {
     /// The first record that is not done.
     pub(super) start: Offset,
-    /// The offset behind the last record that was ever acquired.
+    /// The offset after the last record that was ever acquired.
     pub(super) next: Offset,
-    /// The records between the two.
+    /// The records from `start` up to `next`.
     pub(super) runs: Runs,
 }
 
@@ -59,7 +59,7 @@ impl Machine {
             if records.first < machine.next || records.is_empty() || records.last == Offset::MAX {
                 return Err(ErrorCode::UnknownServerError);
             }
-            // Members of a former leader have acquired these, and it is not known what they made of them.
+            // Members acquired these under a former leader, and their outcome is not known.
             let unknown = Span::new(machine.next, records.first - 1);
             if !unknown.is_empty() {
                 machine.push(unknown, State::Available, 0);
@@ -77,7 +77,7 @@ impl Machine {
         Ok((machine, letters))
     }
 
-    /// Adds records behind the last one.
+    /// Adds records after the last one.
     pub(super) fn push(&mut self, records: Span, state: State, deliveries: i16) {
         self.runs.push(records, state, deliveries, records);
         self.next = records.last + 1;
@@ -89,7 +89,7 @@ impl Machine {
         self.next - self.start
     }
 
-    /// The offset at which to read for the next acquisition; none if as many records are in flight as may be.
+    /// The offset at which to read for the next acquisition; none if the in-flight limit is reached.
     pub(super) fn next_fetch_offset(&self, settings: &DeliverySettings) -> Option<Offset> {
         let available = self.runs.next_available(self.start).map(|(span, _)| span.first);
         available.or((self.in_flight() < settings.in_flight_max).then_some(self.next))
@@ -99,7 +99,7 @@ impl Machine {
         self.start == end && self.next == end
     }
 
-    /// How many of the records may be acquired, if there is room for those behind the last one.
+    /// How many of the records may be acquired, assuming that the in-flight limit allows new ones.
     pub(super) fn available(&self, records: Span) -> i64 {
         let mut count = records.and(Span::new(self.next, Offset::MAX - 1)).len().max(0);
         let mut from = records.first.max(self.start);
@@ -112,10 +112,10 @@ impl Machine {
         count
     }
 
-    /// Whether a stored state is done with a record that a member holds here, or may still get.
+    /// Whether the stored state has finished a record that a member holds here, or may still get.
     pub(super) fn is_behind(&self, start: Offset, stored: &[StoredBatch]) -> bool {
         let is_open = |(_, run): (Span, &Run)| {
-            matches!(run.state, State::Available | State::Resting(_) | State::Acquired(_))
+            matches!(run.state, State::Available | State::Delayed(_) | State::Acquired(_))
         };
         let done = stored
             .iter()
@@ -126,12 +126,12 @@ impl Machine {
             .any(|records| records.last >= self.next || self.runs.overlapping(records).any(is_open))
     }
 
-    /// How many records of the partition are done, before the start and behind it.
+    /// How many records of the partition are done, before and after the start offset.
     pub(super) const fn done(&self) -> i64 {
         self.start + self.runs.complete()
     }
 
-    /// Releases the records whose locks have ended until `now`, and ends the rest of others.
+    /// Releases the records whose locks have expired by `now`, and makes delayed records available when they are due.
     pub(super) fn expire(&mut self, now: Millis, settings: &DeliverySettings) -> Freed {
         let mut freed = Freed::default();
         while let Some((records, run)) = self.runs.ended(now) {
@@ -162,8 +162,8 @@ impl Machine {
         freed.letters.extend(letter(records, outcome, run.deliveries));
     }
 
-    /// Ends changes that members have made, after the share coordinator has stored them (`is_stored`) or has not.
-    /// Returns the records that are given up.
+    /// Completes members' changes after the share coordinator has stored them (`is_stored`), or rolls them back.
+    /// Returns the records for the dead-letter queue.
     ///
     /// After a failure the members hold the records as before; locks that have ended since then end with the next
     /// [`Machine::expire`].
@@ -208,7 +208,7 @@ impl Machine {
         }
     }
 
-    /// Moves the start behind the records that are done.
+    /// Moves the start offset past the records that are done.
     pub(super) fn advance(&mut self) {
         while let Some((records, run)) = self.runs.first()
             && run.state.is_final()
@@ -223,8 +223,8 @@ impl Machine {
 
     /// Panics if the state contradicts itself.
     #[cfg(test)]
-    pub(super) fn assert_sound(&self) {
-        self.runs.assert_sound(Span::new(self.start, self.next - 1));
+    pub(super) fn assert_invariants(&self) {
+        self.runs.assert_invariants(Span::new(self.start, self.next - 1));
         let first = self.runs.first().map(|(_, run)| run.state.is_final());
         assert_ne!(first, Some(true), "the start is the first record that is not done");
     }

@@ -4,10 +4,10 @@
 //! # Reading order
 //!
 //! 1. [`partition`] is a share partition as the handlers of requests see it, and [`registry`] finds it.
-//! 2. `timing`, `writes` and `giving_up` are its tasks, and `line` has the requests that wait for records.
+//! 2. `timing`, `writes` and `dead_lettering` are its tasks, and `line` has the requests that wait for records.
 //! 3. `machine` has the state and its changes, `acquiring` and `acknowledging` the requests of members. `runs` keeps
 //!    the records. `rule` holds records back.
-//! 4. `selection` has what groups may ask for beyond Kafka, `choice` decides by it, and `selecting` acquires.
+//! 4. `selection` has the group settings that go beyond Kafka, `choice` decides by them, and `selecting` acquires.
 //!
 //! # Invariants
 //!
@@ -15,7 +15,7 @@
 //! * An acknowledgement is answered when the share coordinator has stored it. From then on nobody gets an accepted
 //!   record, except from a leader that does not know yet that it was replaced.
 //! * In a new leader epoch members keep their records, unless another broker has had the state in between.
-//! * A leader gives no records before it has fenced all other brokers that have led before it.
+//! * A leader delivers no records before it has fenced all brokers that led before it.
 //! * An event wakes one waiting request, not all.
 //! * The cost of a request follows the number of ranges in different states, not the number of records.
 
@@ -30,7 +30,8 @@ mod acknowledging;
 mod acquiring;
 mod choice;
 mod cut;
-mod giving_up;
+mod dead_lettering;
+mod dependencies;
 mod letters;
 mod line;
 mod machine;
@@ -40,7 +41,6 @@ mod rule;
 mod runs;
 mod selecting;
 mod settings;
-mod surroundings;
 #[cfg(test)]
 mod tests;
 mod timing;

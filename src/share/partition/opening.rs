@@ -1,6 +1,6 @@
 //! Opens a share partition: reads its state from the share coordinator, which fences the partition's earlier leaders.
 //!
-//! In a new leader epoch of the same broker, the share partition of the last one goes on: members keep their records.
+//! In a new leader epoch of the same broker, the previous share partition continues: members keep their records.
 
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
@@ -9,10 +9,10 @@ use std::time::Duration;
 use tokio::time::Instant;
 
 use super::cut::{cut, cut_at};
+use super::dependencies::Dependencies;
 use super::machine::Machine;
 use super::partition::{SharePartition, SharedState};
 use super::settings::LiveSettings;
-use super::surroundings::Surroundings;
 use super::writes::{Stored, Write, Writes, result_for_members};
 use vltava_groups::share::settings::{OffsetReset, ShareSettings};
 use vltava_log::waiters::Watch;
@@ -27,16 +27,16 @@ use vltava_replicas::remote_read::first_since;
 
 /// The start offset of a group that has not begun to read the partition.
 const UNDECIDED: Offset = -1;
-/// How long a new group waits for a new leader that does not know yet how far its records are committed. It usually
-/// does after the next fetch of its followers.
+/// How long a new group waits for a new leader to learn its high watermark. That usually takes one fetch of its
+/// followers.
 const COMMIT_WAIT: Duration = Duration::from_secs(5);
-/// The pause between two looks at that.
+/// The interval between two checks of the high watermark.
 const COMMIT_CHECK: Duration = Duration::from_millis(20);
 
 /// Opens the share partition of `group` for the leader of `leader_epoch`. `former` is the one that this broker has had
 /// last.
 pub(super) async fn open(
-    node: &Arc<Surroundings>,
+    node: &Arc<Dependencies>,
     group: &str,
     replica: Arc<Replica>,
     leader_epoch: LeaderEpoch,
@@ -46,7 +46,7 @@ pub(super) async fn open(
         // After an unclean election the share coordinator must learn of this leader: see `older_state`.
         let must_read = former.read_in.load(Ordering::Acquire) != leader_epoch
             && replica.is_unclean(leader_epoch);
-        if !must_read && may_go_on(&former, leader_epoch).await? {
+        if !must_read && may_continue(&former, leader_epoch).await? {
             former.go_on(leader_epoch);
             return Ok(former);
         }
@@ -67,7 +67,7 @@ pub(super) async fn open(
     let settings = LiveSettings::default();
     let (mut machine, letters) =
         Machine::load(start, &stored.state_batches, &settings.now(node, group)).inspect_err(|_| {
-            tracing::error!(%group, partition = %replica.name, ?stored, "a state that contradicts itself");
+            tracing::error!(%group, partition = %replica.name, ?stored, "the stored state of a share partition is inconsistent");
         })?;
     let known = Stored { start: stored.start_offset, done: machine.done() };
     machine.forget_before(view.log_start_offset());
@@ -95,10 +95,13 @@ pub(super) async fn open(
     Ok(partition)
 }
 
-/// Whether nobody else has had the state of the share partition since this broker has read it, and no earlier leader
-/// can get it any more.
-async fn may_go_on(former: &SharePartition, leader_epoch: LeaderEpoch) -> Result<bool, ErrorCode> {
-    // A change of the leader begins a new epoch. So there was no other one between two that follow each other.
+/// Whether `former` may continue in this epoch: no other broker has had its state since this one read it, and no
+/// earlier leader can still get it.
+async fn may_continue(
+    former: &SharePartition,
+    leader_epoch: LeaderEpoch,
+) -> Result<bool, ErrorCode> {
+    // Each leader change begins a new epoch, so there was no other leader between two consecutive epochs.
     if former.valid_in.load(Ordering::Acquire).checked_add(1) == Some(leader_epoch) {
         return Ok(true);
     }
@@ -108,11 +111,11 @@ async fn may_go_on(former: &SharePartition, leader_epoch: LeaderEpoch) -> Result
     };
     let end = former.view.end_offset_for_epoch(former.last_epoch()).map(|(_, end)| end);
     if next > end.unwrap_or_else(|| former.view.offset(Watch::LogEnd)) {
-        // Another leader has cut the log, and may have written other records in the place of those.
+        // Another leader has truncated the log, and may have written other records at those offsets.
         return Ok(false);
     }
     let found = look(&former.node, &former.group, &former.replica, leader_epoch).await?;
-    // A change may be on its way. The state of a group that was deleted and created again begins elsewhere.
+    // A write may be in flight. The state of a group that was deleted and created again has another start offset.
     let now = former.state.lock().writes.stored;
     let is_same = (before.start..=now.start).contains(&found.start_offset)
         || former.is_busy() && found.start_offset >= before.start;
@@ -125,7 +128,7 @@ async fn may_go_on(former: &SharePartition, leader_epoch: LeaderEpoch) -> Result
 }
 
 /// Fences the leaders between `former` and this one. Such a leader may be cut off, and read the state much later. It
-/// would fence this one, and take the state back to the end of its own log. False if it has just done something.
+/// would fence this one, and rewind the state to the end of its own log. False if it has already changed the state.
 async fn fence_others(
     former: &SharePartition,
     leader_epoch: LeaderEpoch,
@@ -140,7 +143,7 @@ async fn fence_others(
 /// The epoch of the state in the share coordinator, if this leader began by an unclean election and has not read it
 /// yet. The log may have other records at its offsets by now.
 async fn older_state(
-    node: &Surroundings,
+    node: &Dependencies,
     group: &str,
     replica: &Replica,
     leader_epoch: LeaderEpoch,
@@ -149,15 +152,16 @@ async fn older_state(
         return Ok(None);
     }
     let found = look(node, group, replica, leader_epoch).await?;
-    // It is 0 if no leader has read the state since somebody set the group's offsets, perhaps to new records. The state
-    // that the first leader of a partition has left looks the same. It is cut only while the log ends before it.
+    // The leader epoch is 0 if no leader has read the state since the group's offsets were set, perhaps to new records.
+    // The state left by a partition's first leader looks the same. Such a state is rewound only if it is beyond the
+    // log's end.
     let is_older = (1..leader_epoch).contains(&found.leader_epoch);
     Ok(is_older.then_some(found.state_epoch))
 }
 
 /// Asks the share coordinator about the state, without fencing anybody.
 async fn look(
-    node: &Surroundings,
+    node: &Dependencies,
     group: &str,
     replica: &Replica,
     leader_epoch: LeaderEpoch,
@@ -186,7 +190,7 @@ async fn look(
 
 /// Where the group begins to read the partition (`share.auto.offset.reset`).
 async fn first_start(
-    node: &Surroundings,
+    node: &Dependencies,
     group: &str,
     replica: &Arc<Replica>,
     leader_epoch: LeaderEpoch,
@@ -205,7 +209,7 @@ async fn first_start(
     let search =
         first_since(&node.table, (replica, &view), since, |one| replica.search_failed(one));
     let found = Box::pin(search).await.map_err(|code| match code {
-        // Members wait on until remote storage can be searched.
+        // Members keep waiting until remote storage can be searched.
         ErrorCode::ReplicaNotAvailable | ErrorCode::KafkaStorageError if replica.is_tiered() => {
             ErrorCode::OffsetNotAvailable
         }
@@ -236,7 +240,7 @@ async fn until_committed_is_known(
 
 /// The state in the share coordinator.
 async fn read(
-    node: &Surroundings,
+    node: &Dependencies,
     group: &str,
     replica: &Replica,
     leader_epoch: LeaderEpoch,

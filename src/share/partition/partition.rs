@@ -1,8 +1,8 @@
 //! One share partition, as the handlers of requests see it: a state machine behind a lock.
 //!
 //! Requests of all connections use it at once, so a fetch needs no other thread. No method keeps the lock while it
-//! waits. Tasks of their own end the locks of silent members (`timing`), write changes to the share coordinator
-//! (`writes`), and write dead letters (`giving_up`).
+//! waits. Separate tasks expire the locks of silent members (`timing`), write changes to the share coordinator
+//! (`writes`), and write dead letters (`dead_lettering`).
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicI32, AtomicU64, Ordering};
@@ -10,6 +10,7 @@ use std::sync::atomic::{AtomicBool, AtomicI32, AtomicU64, Ordering};
 use parking_lot::{Mutex, MutexGuard};
 use tokio::sync::Notify;
 
+use super::dependencies::Dependencies;
 use super::line::WaitingRequests;
 use super::machine::{DeadLetter, Machine};
 pub use super::request::{AcknowledgementBatch, AcquireOrder, FetchedBatch};
@@ -17,7 +18,6 @@ use super::rule::Committed;
 use super::runs::Span;
 use super::selection::{BatchFacts, Facts, Selection};
 use super::settings::{DeliverySettings, LiveSettings};
-use super::surroundings::Surroundings;
 use super::writes::Writes;
 use vltava_log::view::PartitionView;
 use vltava_log::waiters::Watch;
@@ -33,24 +33,24 @@ pub struct SharePartition {
     pub(super) replica: Arc<Replica>,
     /// The view of its log, which is the same object even if the log is opened again.
     pub(super) view: Arc<PartitionView>,
-    /// The leader epoch in which the state was last read from the share coordinator. Whoever reads it in a later one
-    /// fences this share partition.
+    /// The leader epoch in which the state was last read from the share coordinator. A read in a later epoch fences
+    /// this share partition.
     pub(super) read_in: AtomicI32,
-    /// The epoch of the state in the share coordinator. Whoever sets the group's offsets begins a new one.
+    /// The epoch of the state in the share coordinator. Setting the group's offsets begins a new one.
     pub(super) state_epoch: i32,
-    pub(super) node: Arc<Surroundings>,
+    pub(super) node: Arc<Dependencies>,
     pub(super) settings: LiveSettings,
     pub(super) state: Mutex<SharedState>,
     /// The requests that wait for records.
     pub(super) line: WaitingRequests,
-    /// Wakes the task that ends locks, because one ends earlier than those before.
+    /// Wakes the task that expires locks, when a new lock expires earlier than all others.
     pub(super) sooner: Notify,
-    /// The leader epoch in which it gives records. The sign bit is set while it gives none, because its state is in
-    /// doubt.
+    /// The leader epoch in which it delivers records. The sign bit is set while it delivers none, because its state may
+    /// be stale.
     pub(super) valid_in: AtomicI32,
     /// Whether another leader, or another state, has taken its place.
     pub(super) has_ended: AtomicBool,
-    /// The number of records whose locks have ended by themselves.
+    /// The number of records whose locks have expired.
     pub(super) lock_timeouts: AtomicU64,
 }
 
@@ -60,11 +60,11 @@ pub(super) struct SharedState {
     pub(super) writes: Writes,
     /// The facts about the records in flight, if the group has a selection.
     facts: Facts,
-    /// The time until which a task waits to end locks and pauses; none without such a task.
+    /// The time until which the task that expires locks and delays sleeps; none without such a task.
     pub(super) timed: Option<Millis>,
     /// The records whose dead letters must be written.
     pub(super) letters: Vec<DeadLetter>,
-    /// Whether a task writes them.
+    /// Whether a task is writing the dead letters.
     pub(super) has_writer_of_letters: bool,
 }
 
@@ -80,14 +80,14 @@ impl SharedState {
         })
     }
 
-    /// Whether something goes on that a new share partition would not know.
+    /// Whether there is unfinished work that a newly opened share partition would not know of.
     fn is_busy(&self) -> bool {
         let has_timer = self.machine.runs.next_end().is_some();
         has_timer || self.has_writer_of_letters || self.writes.is_busy()
     }
 }
 
-/// Ends the share partition if a task of it is dropped before its end.
+/// A guard that ends the share partition if one of its tasks is dropped unfinished.
 struct Running(Option<Arc<SharePartition>>);
 
 impl Drop for Running {
@@ -98,14 +98,14 @@ impl Drop for Running {
     }
 }
 
-/// The present numbers of a share partition, for its metrics.
+/// The current counts of a share partition, for its metrics.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct Counts {
     /// The records from the first to the last one in flight.
     pub records: u64,
     /// The batches in flight.
     pub batches: u64,
-    /// The records whose locks have ended by themselves, since this broker leads the partition.
+    /// The records whose locks have expired since this broker became the partition's leader.
     pub lock_timeouts: u64,
 }
 
@@ -120,7 +120,7 @@ impl SharePartition {
         &self.replica.name
     }
 
-    /// The present numbers.
+    /// The current counts, for the metrics.
     pub fn counts(&self) -> Counts {
         let state = self.state.lock();
         Counts {
@@ -130,8 +130,7 @@ impl SharePartition {
         }
     }
 
-    /// The offset at which to read for the next acquisition. None while nothing can be acquired, because as many
-    /// records are in flight as may be.
+    /// The offset at which to read for the next acquisition. None while the in-flight limit is reached.
     pub fn next_fetch_offset(self: &Arc<Self>) -> Option<Offset> {
         let (state, _, settings) = self.begin();
         let next = state.machine.next_fetch_offset(&settings);
@@ -139,20 +138,20 @@ impl SharePartition {
         next.filter(|_| !self.is_over())
     }
 
-    /// Whether the group is done with all records below `end`, and has had no others. Then only new records, or another
-    /// leader, can give it anything to do.
+    /// Whether the group is done with all records below `end`, and has acquired no later ones. Then only new records,
+    /// or another leader, can give it anything to do.
     pub fn is_done_up_to(self: &Arc<Self>, end: Offset) -> bool {
         let (state, ..) = self.begin();
         state.machine.is_done_up_to(end) && !self.is_over()
     }
 
-    /// How many records from `first` to `last` nobody has, if the log has all of them.
+    /// How many records from `first` to `last` are available, if the log has all of them.
     pub fn available(&self, first: Offset, last: Offset) -> usize {
         let count = self.state.lock().machine.available(Span::new(first, last));
         usize::try_from(count).unwrap_or(0)
     }
 
-    /// The offset from which on no member has had a record.
+    /// The first offset from which no record was ever acquired.
     pub fn untouched(&self) -> Offset {
         self.state.lock().machine.next
     }
@@ -179,7 +178,7 @@ impl SharePartition {
         acquired
     }
 
-    /// The group's wishes beyond Kafka. With some, [`SharePartition::select`] acquires its records.
+    /// The group's settings beyond Kafka. If it has any, [`SharePartition::select`] acquires its records.
     pub fn selection(&self) -> Option<Arc<Selection>> {
         self.settings.selection(&self.node, &self.group)
     }
@@ -195,7 +194,7 @@ impl SharePartition {
         &self.node.clock
     }
 
-    /// Which of the batches must be looked at before [`SharePartition::select`].
+    /// For each batch, whether it must be inspected before [`SharePartition::select`].
     pub fn unknown(&self, fetched: &[FetchedBatch]) -> Vec<bool> {
         let state = self.state.lock();
         fetched.iter().map(|batch| !batch.is_aborted && !state.facts.have(batch.base)).collect()
@@ -253,8 +252,8 @@ impl SharePartition {
     }
 
     /// Resolves when there may be records for the caller: new ones up to the end that `watch` names, or others that are
-    /// available again. The caller must poll it once before it looks for records. With `is_eager` any record contents
-    /// it, and an event wakes one such caller alone: it must [pass on](Self::pass_on) what it leaves.
+    /// available again. The caller must poll it once before it looks for records. With `is_eager` any record is enough,
+    /// and an event wakes only one such caller, which must [wake the next](Self::pass_on) if it leaves records.
     pub fn wait(&self, watch: Watch, is_eager: bool) -> impl Future<Output = ()> + '_ {
         self.line.follow(&self.view, watch);
         self.line.wait(is_eager)
@@ -275,33 +274,33 @@ impl SharePartition {
         self.has_ended.load(Ordering::Acquire)
     }
 
-    /// Whether this broker leads the partition, and has the present state. Another one may have led in between.
+    /// Whether this broker leads the partition, and has the current state. Another one may have led in between.
     pub(super) fn leads(&self) -> bool {
         !self.has_ended() && self.replica.check_reader(NONE, false).is_ok()
     }
 
-    /// Whether it gives no records: another leader, or another state, may have taken its place.
+    /// Whether it delivers no records: another leader, or another state, may have replaced it.
     pub fn is_over(&self) -> bool {
         let valid_in = self.valid_in.load(Ordering::Acquire);
         self.has_ended() || self.replica.check_reader(NONE, false) != Ok(valid_in)
     }
 
-    /// Gives no records until it is known that the state is still the present one.
+    /// Stops delivering records until the state is confirmed to be current.
     pub(super) fn doubt(&self) {
         self.valid_in.fetch_or(LeaderEpoch::MIN, Ordering::AcqRel);
     }
 
-    /// Whether it is not known that the state is still the present one.
+    /// Whether the state may be stale.
     pub(super) fn is_in_doubt(&self) -> bool {
         self.valid_in.load(Ordering::Acquire) < 0
     }
 
-    /// The last leader epoch in which it has given records.
+    /// The last leader epoch in which it has delivered records.
     pub(super) fn last_epoch(&self) -> LeaderEpoch {
         self.valid_in.load(Ordering::Acquire) & LeaderEpoch::MAX
     }
 
-    /// Gives records in another leader epoch.
+    /// Resumes delivery in a new leader epoch.
     pub(super) fn go_on(self: &Arc<Self>, leader_epoch: LeaderEpoch) {
         self.valid_in.store(leader_epoch, Ordering::Release);
         let (mut state, ..) = self.begin();
@@ -309,12 +308,12 @@ impl SharePartition {
         self.write_missed_later(&mut state);
     }
 
-    /// Whether something goes on that a new share partition would not know.
+    /// Whether there is unfinished work that a newly opened share partition would not know of.
     pub(super) fn is_busy(&self) -> bool {
         self.state.lock().is_busy()
     }
 
-    /// Ends this share partition. The next request opens it anew.
+    /// Ends this share partition. The next request reopens it.
     pub(super) fn end(&self) {
         self.has_ended.store(true, Ordering::Release);
         self.state.lock().writes.clear();
@@ -322,8 +321,8 @@ impl SharePartition {
         self.line.end();
     }
 
-    /// Runs a task of this share partition. If it does not come to its end, after a panic, nobody knows which of its
-    /// changes were made. Then the next request reads the state anew.
+    /// Runs a task of this share partition. If the task panics, it is unknown which of its changes were made, so the
+    /// next request reads the state again.
     pub(super) fn run(self: &Arc<Self>, task: impl Future<Output = ()> + 'static) {
         let mut running = Running(Some(self.clone()));
         actix_rt::spawn(async move {
@@ -332,7 +331,7 @@ impl SharePartition {
         });
     }
 
-    /// The locked state at the present time, after the locks that have ended and the records that the log has deleted.
+    /// Locks the state, after expiring due locks and dropping the records that the log has deleted.
     pub(super) fn begin(
         self: &Arc<Self>,
     ) -> (MutexGuard<'_, SharedState>, Millis, DeliverySettings) {
@@ -354,7 +353,7 @@ impl SharePartition {
         let now = state.machine.next_fetch_offset(settings);
         self.line.set_full(now.is_none());
         let is_earlier = now.is_some_and(|now| before.is_none_or(|before| now < before));
-        // A selection may have held back records behind those that are done.
+        // A selection may have held back records until earlier ones were done.
         if is_earlier || settings.has_selection {
             self.line.wake();
         }

@@ -1,7 +1,7 @@
 //! The share partitions of this broker, by group and partition.
 //!
-//! A share partition is opened by the first request of a leader epoch. It goes on in the next one if no other broker
-//! has had its state in between.
+//! A share partition is opened by the first request of a leader epoch. It continues in the next epoch if no other
+//! broker has had its state in between.
 
 use std::collections::HashMap;
 use std::sync::Arc;
@@ -9,27 +9,28 @@ use std::sync::Arc;
 use parking_lot::RwLock;
 use tokio::sync::OnceCell;
 
+pub use super::dependencies::{DeadLetters, Dependencies, GivenUp, WriteLetters};
 pub use super::letters::Original;
 use super::opening;
 use super::partition::SharePartition;
 pub use super::settings::DEAD_LETTER_TOPIC;
-pub use super::surroundings::{DeadLetters, GivenUp, Surroundings, WriteLetters};
 use vltava_protocol::error::ErrorCode;
 use vltava_protocol::types::{LeaderEpoch, NONE, TopicIdPartition};
 use vltava_replicas::partition::replica::Replica;
 
 /// A share partition that is open, being opened, or could not be opened.
 #[derive(Clone)]
-struct Place {
+struct RegistryEntry {
     replica: Arc<Replica>,
     leader_epoch: LeaderEpoch,
-    /// All requests that have waited get the same error. The next request gets another place.
+    /// The result of opening, shared by all requests that wait for it. After an error the next request gets a new
+    /// entry.
     cell: Arc<OnceCell<Result<Arc<SharePartition>, ErrorCode>>>,
-    /// The share partition before it, which may go on.
+    /// The previous share partition, which may be continued.
     former: Option<Arc<SharePartition>>,
 }
 
-impl Place {
+impl RegistryEntry {
     /// The share partition, if it is open.
     fn opened(&self) -> Option<&Arc<SharePartition>> {
         self.cell.get()?.as_ref().ok()
@@ -47,7 +48,7 @@ impl Place {
         self.opened().or(self.former.as_ref()).filter(|partition| partition.leads())
     }
 
-    /// Whether somebody uses it, or would miss it.
+    /// Whether it is in use, is being opened, or has unfinished work.
     fn is_needed(&self) -> bool {
         let is_being_opened = self.cell.get().is_none() && Arc::strong_count(&self.cell) > 1;
         let is_open = self.opened().is_some_and(|partition| partition.leads());
@@ -65,15 +66,15 @@ impl Place {
 }
 
 #[derive(Default)]
-struct Places {
-    places: HashMap<Arc<str>, HashMap<TopicIdPartition, Place>>,
+struct RegistryEntries {
+    places: HashMap<Arc<str>, HashMap<TopicIdPartition, RegistryEntry>>,
     count: usize,
-    /// The number of places at which those that nobody needs are removed.
+    /// The number of entries at which unneeded ones are removed.
     crowded_at: usize,
 }
 
-impl Places {
-    fn get(&self, group: &str, id: &TopicIdPartition) -> Option<&Place> {
+impl RegistryEntries {
+    fn get(&self, group: &str, id: &TopicIdPartition) -> Option<&RegistryEntry> {
         self.places.get(group)?.get(id)
     }
 
@@ -90,13 +91,13 @@ impl Places {
 /// The share partitions whose topic partitions this broker leads. Cheap to clone.
 #[derive(Clone)]
 pub struct SharePartitions {
-    node: Arc<Surroundings>,
-    places: Arc<RwLock<Places>>,
+    node: Arc<Dependencies>,
+    places: Arc<RwLock<RegistryEntries>>,
 }
 
 impl SharePartitions {
     /// No share partition is open yet.
-    pub fn new(node: Surroundings) -> Self {
+    pub fn new(node: Dependencies) -> Self {
         Self { node: Arc::new(node), places: Arc::default() }
     }
 
@@ -116,29 +117,29 @@ impl SharePartitions {
         let place = self.current_place(group, id)?;
         let (node, group) = (self.node.clone(), group.to_owned());
         let opening = actix_rt::spawn(async move {
-            let Place { replica, leader_epoch, cell, former } = place;
+            let RegistryEntry { replica, leader_epoch, cell, former } = place;
             let open = || opening::open(&node, &group, replica, leader_epoch, former);
-            // Requests that come together wait for one answer of the share coordinator. If each asked anew after an
-            // error, the requests of members that try again would pile up here while it is away.
+            // Concurrent requests share one answer of the share coordinator. If each asked again after an error,
+            // members' retries would pile up here while it is unavailable.
             cell.get_or_init(open).await.clone()
         });
         opening.await.unwrap_or(Err(ErrorCode::UnknownServerError))
     }
 
-    /// The share partition, if it is open and gives records.
+    /// The share partition, if it is open and delivers records.
     pub fn opened(&self, group: &str, id: TopicIdPartition) -> Option<Arc<SharePartition>> {
         let places = self.places.read();
         places.get(group, &id).filter(|place| place.is_current())?.opened().cloned()
     }
 
-    /// The share partition that acknowledgements are for. In a new leader epoch that is the one of the last epoch,
-    /// until the first fetch: the share coordinator refuses what another leader has overtaken.
+    /// The share partition that acknowledgements go to. In a new leader epoch that is the previous epoch's, until the
+    /// first fetch: the share coordinator refuses its writes if another leader has taken over.
     pub fn get(&self, group: &str, id: TopicIdPartition) -> Option<Arc<SharePartition>> {
         self.places.read().get(group, &id)?.latest().cloned()
     }
 
-    /// Closes the share partitions of a group of which no member is left on this broker. Records that rest, and changes
-    /// that are not stored yet, are kept for its next member.
+    /// Closes the share partitions of a group that has no member left on this broker. Delayed records, and changes that
+    /// are not stored yet, are kept for its next member.
     pub fn forget_group(&self, group: &str) {
         let mut places = self.places.write();
         places
@@ -146,7 +147,7 @@ impl SharePartitions {
             .get_mut(group)
             .into_iter()
             .flat_map(HashMap::values_mut)
-            .for_each(Place::retire);
+            .for_each(RegistryEntry::retire);
     }
 
     /// All open share partitions.
@@ -159,8 +160,8 @@ impl SharePartitions {
             .collect()
     }
 
-    /// The place of a share partition in the present leader epoch.
-    fn current_place(&self, group: &str, id: TopicIdPartition) -> Result<Place, ErrorCode> {
+    /// The entry of a share partition in the current leader epoch.
+    fn current_place(&self, group: &str, id: TopicIdPartition) -> Result<RegistryEntry, ErrorCode> {
         let replica = self.replica(&id)?;
         let leader_epoch = replica.check_reader(NONE, false)?;
         let mut places = self.places.write();
@@ -171,8 +172,8 @@ impl SharePartitions {
             places.tidy();
         }
         let before = places.get(group, &id).filter(|place| Arc::ptr_eq(&place.replica, &replica));
-        let former = before.and_then(Place::latest).cloned();
-        let place = Place { replica, leader_epoch, cell: Arc::default(), former };
+        let former = before.and_then(RegistryEntry::latest).cloned();
+        let place = RegistryEntry { replica, leader_epoch, cell: Arc::default(), former };
         let replaced = places.places.entry(group.into()).or_default().insert(id, place.clone());
         places.count += usize::from(replaced.is_none());
         Ok(place)
@@ -200,7 +201,7 @@ mod tests {
             let (replica, _partition) = running().await;
             let place = |result| {
                 let (replica, cell) = (replica.clone(), Arc::new(OnceCell::new_with(result)));
-                Place { replica, leader_epoch: 0, cell, former: None }
+                RegistryEntry { replica, leader_epoch: 0, cell, former: None }
             };
             assert!(place(None).is_current(), "it is being opened");
             assert!(!place(Some(Err(ErrorCode::CoordinatorNotAvailable))).is_current());

@@ -14,20 +14,20 @@ pub struct FetchedBatch {
     pub is_aborted: bool,
 }
 
-/// The place and the limits of one acquisition.
+/// The start offset and the limits of one acquisition.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct AcquireOrder {
     /// The offset at which the batches were read.
     pub from: Offset,
     /// The most records. Whole batches may exceed it, unless `is_strict` is set.
     pub records_max: usize,
-    /// The number of records in a range of the response that the member would like best.
+    /// The member's preferred number of records in one range of the response.
     pub batch_size: usize,
-    /// Whether `records_max` is kept to the record (KIP-1206).
+    /// Whether `records_max` is an exact limit (KIP-1206).
     pub is_strict: bool,
 }
 
-/// A member's word about a range of records.
+/// A member's acknowledgement of a range of records.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct AcknowledgementBatch {
     /// The first offset.

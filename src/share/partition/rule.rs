@@ -1,17 +1,17 @@
 //! Decides which of the fetched records a member may acquire, and when.
 //!
-//! The place for everything that holds records back for another reason than that somebody has them: aborted
-//! transactions, and features beyond Kafka such as delays and filters.
+//! Every reason to hold a record back, other than a member's lock, belongs here: aborted transactions, and features
+//! beyond Kafka such as delays and filters.
 
 use super::request::FetchedBatch;
 use super::runs::Span;
 use vltava_protocol::types::Millis;
 
-/// Pauses end in steps of so many milliseconds. So neighbours whose pauses end nearly together are one run, and wake a
-/// member once.
+/// Delays are rounded up to this many milliseconds. So neighbouring records that are due nearly together form one run,
+/// and wake a member once.
 const STEP_MS: Millis = 10;
 
-/// The end of a pause that lasts until `due`.
+/// `due`, rounded up to the next step.
 pub(super) fn pause_end(due: Millis) -> Millis {
     due.saturating_add(STEP_MS - 1) / STEP_MS * STEP_MS
 }

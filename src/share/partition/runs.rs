@@ -39,7 +39,7 @@ impl Span {
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(super) struct Lock {
     pub(super) member: Arc<str>,
-    /// The monotonic time of its end.
+    /// The monotonic time at which it expires.
     pub(super) until: Millis,
 }
 
@@ -48,11 +48,11 @@ pub(super) struct Lock {
 pub(super) enum Cause {
     /// A member has rejected it.
     Rejected,
-    /// It was delivered as often as it may be.
+    /// It has reached the delivery count limit.
     DeliveredTooOften,
 }
 
-/// The fate of records that a member gives back.
+/// The next state of records that a member has acknowledged or lost.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Outcome {
     Available,
@@ -68,10 +68,10 @@ pub(super) enum State {
     /// A member may acquire it.
     Available,
     /// A member may acquire it from this time on.
-    Resting(Millis),
+    Delayed(Millis),
     /// A member holds it.
     Acquired(Lock),
-    /// A member has given it back, and the outcome is being persisted.
+    /// A member has acknowledged it, and the outcome is being persisted.
     Settling(Lock, Outcome),
     /// Its dead letter is being written.
     Archiving,
@@ -105,16 +105,16 @@ impl State {
         }
     }
 
-    /// The time at which the state ends by itself.
+    /// The time at which the lock or delay expires.
     const fn ends(&self) -> Option<Millis> {
         match self {
-            Self::Resting(until) | Self::Acquired(Lock { until, .. }) => Some(*until),
+            Self::Delayed(until) | Self::Acquired(Lock { until, .. }) => Some(*until),
             _ => None,
         }
     }
 }
 
-/// Neighbours in the same state.
+/// Consecutive records in the same state.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(super) struct Run {
     pub(super) last: Offset,
@@ -126,7 +126,7 @@ pub(super) struct Run {
 }
 
 impl Run {
-    /// Whether the two may be one run, if they are neighbours. The past of records that are done does not matter.
+    /// Whether two adjacent runs may be merged. The history of records that are done does not matter.
     fn is_like(&self, other: &Self) -> bool {
         self.state == other.state
             && (self.state.is_final()
@@ -140,7 +140,7 @@ pub(super) struct Runs {
     runs: BTreeMap<Offset, Run>,
     /// The first offsets of the available runs.
     available: BTreeSet<Offset>,
-    /// The first offsets of the runs whose states end by themselves, by that time.
+    /// The first offsets of the runs with a lock or delay, by its expiry time.
     ending: BTreeSet<(Millis, Offset)>,
     /// The first offsets of the runs that each member holds.
     held: HashMap<Arc<str>, BTreeSet<Offset>>,
@@ -174,7 +174,7 @@ impl Runs {
         self.runs.iter().map(with_span)
     }
 
-    /// The first available record at `from` or behind it, with those behind it in its run.
+    /// The first available record at or after `from`, with the rest of its run.
     pub(super) fn next_available(&self, from: Offset) -> Option<(Span, &Run)> {
         if let Some((span, run)) = self.runs.range(..=from).next_back().map(with_span)
             && span.last >= from
@@ -186,12 +186,12 @@ impl Runs {
         self.runs.get_key_value(first).map(with_span)
     }
 
-    /// The first time at which a state ends by itself.
+    /// The earliest expiry of a lock or delay.
     pub(super) fn next_end(&self) -> Option<Millis> {
         self.ending.first().map(|(time, _)| *time)
     }
 
-    /// A run whose state has ended by itself until `now`.
+    /// A run whose lock or delay has expired by `now`.
     pub(super) fn ended(&self, now: Millis) -> Option<(Span, &Run)> {
         let (time, first) = self.ending.first()?;
         if *time > now {
@@ -214,7 +214,7 @@ impl Runs {
         runs.map(move |(span, run)| (span.and(within), run)).filter(|(span, _)| !span.is_empty())
     }
 
-    /// Adds records behind the last one.
+    /// Adds records after the last one.
     pub(super) fn push(&mut self, span: Span, state: State, deliveries: i16, batch: Span) {
         debug_assert!(self.runs.last_key_value().is_none_or(|(_, run)| run.last + 1 == span.first));
         self.put(span.first, Run { last: span.last, state, deliveries, batch });
@@ -306,7 +306,7 @@ impl Runs {
 
     /// Panics if the runs do not fill `span`, or if an index differs from them.
     #[cfg(test)]
-    pub(super) fn assert_sound(&self, span: Span) {
+    pub(super) fn assert_invariants(&self, span: Span) {
         let mut next = span.first;
         let (mut available, mut ending, mut complete) = (BTreeSet::new(), BTreeSet::new(), 0);
         let mut held: HashMap<Arc<str>, BTreeSet<Offset>> = HashMap::new();

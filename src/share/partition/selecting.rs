@@ -18,7 +18,7 @@ use vltava_protocol::wire::messages::write_share_group_state::StateBatch;
 const AVAILABLE: i8 = 0;
 
 impl Machine {
-    /// As [`Machine::acquire`], by what is known about the records.
+    /// As [`Machine::acquire`], but guided by the inspected facts about the records.
     pub(super) fn select(
         &mut self,
         member: &str,
@@ -39,7 +39,7 @@ impl Machine {
         acquisition.answer()
     }
 
-    /// Lets the records that `changes` have made available rest before their next delivery.
+    /// Applies the retry backoff to the records that `changes` have made available again.
     pub(super) fn rest(
         &mut self,
         changes: &[StateBatch],
@@ -54,12 +54,12 @@ impl Machine {
             let parts: Vec<_> = parts.map(|(part, run)| (part, run.deliveries)).collect();
             for (part, deliveries) in parts {
                 let until = pause_end(now.saturating_add(settings.pause(deliveries)));
-                self.runs.set(part, State::Resting(until), deliveries);
+                self.runs.set(part, State::Delayed(until), deliveries);
             }
         }
     }
 
-    /// Adds the records that were read, until as many are in flight as may be.
+    /// Adds the records that were read, up to the in-flight limit.
     fn look_ahead(&mut self, fetched: &[FetchedBatch], settings: &DeliverySettings) {
         for batch in fetched {
             if batch.last < self.next {

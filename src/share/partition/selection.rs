@@ -1,7 +1,7 @@
-//! Beyond Kafka: a share group may have its records later, in the order of their keys or priorities, or only some of
-//! them. The group's configuration says so, and any client that speaks share groups has it.
+//! Beyond Kafka: a share group may get its records with a delay, in the order of their keys or priorities, or filtered.
+//! The group's configuration says so, and it works with any share group client.
 //!
-//! A batch is unpacked when its records are first looked at. Then [`Facts`] keep what matters of each record that is in
+//! A batch is unpacked when its records are first inspected. [`Facts`] then keeps the relevant fields of each record in
 //! flight, so that later decisions read nothing again.
 
 use std::collections::BTreeMap;
@@ -34,9 +34,9 @@ pub(super) struct Fact {
     pub(super) offset: Offset,
     /// The monotonic time from which on the record is delivered.
     pub(super) due: Millis,
-    /// Stands for the key; none without one. Different keys rarely have the same.
+    /// A hash of the key; none without a key. Collisions are rare.
     pub(super) key: Option<u64>,
-    /// Records with a higher one come first.
+    /// The priority: records with a higher one come first.
     pub(super) priority: i32,
     /// Whether the group gets the record.
     pub(super) is_wanted: bool,
@@ -57,7 +57,7 @@ impl BatchFacts {
 }
 
 impl Selection {
-    /// The settings of a group; none if it has records as Kafka delivers them.
+    /// The selection of a group; none if it gets its records as in Kafka.
     pub(super) fn of(own: &ConfigMap) -> Option<Self> {
         let value = |name: &str| own.get(name).map(|value| value.trim());
         let header = value("share.priority.header").filter(|header| !header.is_empty());
@@ -78,11 +78,10 @@ impl Selection {
 
     /// Looks at the records of a batch.
     ///
-    /// # Errors
-    /// Those of a batch that cannot be unpacked.
+    /// Errors: the batch cannot be unpacked.
     pub fn look_at(&self, batch: &Batch<'_>, clock: &Clock) -> Result<BatchFacts, RecordsError> {
         let header = *batch.header();
-        // Timestamps are of the wall clock, and pauses are measured by the other one.
+        // Timestamps use the wall clock, and delays the monotonic clock.
         let shift = clock.monotonic() - clock.now();
         let mut facts = Vec::new();
         // Needs memory for one record only. The log accepts no batch that unpacks to much more than its own size.

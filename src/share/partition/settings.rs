@@ -4,8 +4,8 @@ use std::sync::Arc;
 
 use parking_lot::Mutex;
 
+use super::dependencies::Dependencies;
 use super::selection::Selection;
-use super::surroundings::Surroundings;
 use vltava_config::Config;
 use vltava_groups::share::settings::ShareSettings;
 use vltava_metadata::Image;
@@ -31,21 +31,21 @@ pub(super) struct DeliverySettings {
     pub(super) may_renew: bool,
     /// Whether the group has a dead-letter queue.
     pub(super) has_dead_letters: bool,
-    /// `share.retry.backoff.ms`: the first pause before a record is delivered again; 0 for none.
+    /// `share.retry.backoff.ms`: the first backoff before a record is delivered again; 0 for none.
     pub(super) retry_ms: Millis,
-    /// `share.retry.backoff.max.ms`: the longest such pause.
+    /// `share.retry.backoff.max.ms`: the longest backoff.
     pub(super) retry_max_ms: Millis,
     /// Whether the group has a [`Selection`].
     pub(super) has_selection: bool,
 }
 
 impl DeliverySettings {
-    /// The time at which a lock ends that begins now.
+    /// The expiry time of a lock that is taken now.
     pub(super) fn lock_end(&self, now: Millis) -> Millis {
         now.saturating_add(Millis::from(self.lock_ms))
     }
 
-    /// How long a record rests that was delivered so often. The pause doubles with each delivery.
+    /// The backoff of a record after `deliveries` deliveries. It doubles with each delivery.
     pub(super) fn pause(&self, deliveries: i16) -> Millis {
         let doublings = u32::try_from(deliveries - 1).unwrap_or(0).min(30);
         self.retry_ms.saturating_mul(1 << doublings).min(self.retry_max_ms.max(self.retry_ms))
@@ -87,13 +87,13 @@ struct CachedSettings {
     selection: Option<Arc<Selection>>,
 }
 
-/// The present settings of one group, made anew only when their sources have changed.
+/// The current settings of one group, recomputed only when their sources have changed.
 #[derive(Default)]
 pub(super) struct LiveSettings(Mutex<Option<CachedSettings>>);
 
 impl LiveSettings {
     /// The settings of `group` at this moment.
-    pub(super) fn now(&self, node: &Surroundings, group: &str) -> DeliverySettings {
+    pub(super) fn now(&self, node: &Dependencies, group: &str) -> DeliverySettings {
         let (config, image) = (node.config.load_full(), node.image.load());
         let own = image.configs.get(ResourceType::GROUP, group);
         let has_dead_letters = node.letters.is_some() && has_queue(&image, own);
@@ -117,8 +117,8 @@ impl LiveSettings {
         settings
     }
 
-    /// The wishes of `group` beyond Kafka; none if its records are delivered as Kafka does.
-    pub(super) fn selection(&self, node: &Surroundings, group: &str) -> Option<Arc<Selection>> {
+    /// The selection settings of `group`; none if its records are delivered as in Kafka.
+    pub(super) fn selection(&self, node: &Dependencies, group: &str) -> Option<Arc<Selection>> {
         self.now(node, group);
         self.0.lock().as_ref()?.selection.clone()
     }

@@ -1,4 +1,4 @@
-//! Ends the locks of silent members, and the pauses of records, when their time has come.
+//! Expires the locks of silent members, and the delays of records.
 
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
@@ -12,7 +12,7 @@ use vltava_protocol::types::Millis;
 use vltava_protocol::wire::messages::write_share_group_state::StateBatch;
 
 impl SharePartition {
-    /// Ends what has ended by `now`, and forgets the records that the log has deleted.
+    /// Expires the locks and delays that are due by `now`, and forgets the records that the log has deleted.
     pub(super) fn keep_time(
         self: &Arc<Self>,
         state: &mut SharedState,
@@ -21,7 +21,7 @@ impl SharePartition {
     ) {
         let log_start = self.replica.open_view().map_or(0, |view| view.log_start_offset());
         let is_due = state.machine.runs.next_end().is_some_and(|end| end <= now);
-        // Whoever has taken its place decides about the records.
+        // Once the share partition has ended, its successor decides about the records.
         if self.has_ended() || !is_due && log_start <= state.machine.start {
             return;
         }
@@ -35,7 +35,7 @@ impl SharePartition {
         self.announce(before, state, settings);
     }
 
-    /// Carries out what has become of records that their members have lost.
+    /// Handles records that their members have lost: applies the backoff, stores the changes, and queues dead letters.
     pub(super) fn settle(
         self: &Arc<Self>,
         state: &mut SharedState,
@@ -49,7 +49,7 @@ impl SharePartition {
         self.give_up(state, freed.letters);
     }
 
-    /// Makes sure that a task ends the next lock or pause in time.
+    /// Makes sure that a task expires the next lock or delay in time.
     pub(super) fn watch_locks(self: &Arc<Self>, state: &mut SharedState) {
         let Some(next) = state.machine.runs.next_end() else { return };
         match state.timed {
@@ -68,7 +68,7 @@ impl SharePartition {
         }
     }
 
-    /// The time until the next lock or pause ends. None if there is nothing to wait for.
+    /// The time until the next lock or delay expires. None if there is nothing to wait for.
     fn until_next_end(self: &Arc<Self>) -> Option<Millis> {
         let (mut state, now, _) = self.begin();
         state.timed = state.machine.runs.next_end().filter(|_| self.leads());

@@ -1,9 +1,9 @@
 //! Writes the changes of a share partition to the share coordinator, in their order: one request at a time, with all
 //! changes that have come together since the last one.
 //!
-//! Changes of members are taken back if they cannot be stored. Others have happened already, such as the end of a lock.
-//! If they cannot be stored, they go with a later request, or the next leader would deliver records more often than it
-//! may.
+//! Members' changes are rolled back if they cannot be stored. Other changes, such as an expired lock, have already
+//! happened. If they cannot be stored, they go with a later request, or the next leader would exceed the delivery
+//! limit.
 
 use std::future::Future;
 use std::sync::Arc;
@@ -21,7 +21,7 @@ use vltava_protocol::wire::messages::write_share_group_state::{
 };
 use vltava_runtime::faults;
 
-/// After this pause a request repeats what could not be stored, and tells of records that are done without a change.
+/// The delay before a request retries failed changes, or reports records that are done without an acknowledgement.
 const LATER: Duration = Duration::from_secs(5);
 
 /// Changes that are stored together.
@@ -32,7 +32,7 @@ pub(super) struct Write {
 }
 
 impl Write {
-    /// Changes that are final whether they are stored or not: locks that have ended, records that were given up.
+    /// Changes that are final whether they are stored or not: expired locks, and archived records.
     pub(super) fn of_past(changes: Vec<StateBatch>) -> Self {
         Self { changes, reply: None }
     }
@@ -42,7 +42,7 @@ impl Write {
 #[derive(Default)]
 pub(super) struct Writes {
     waiting: Vec<Write>,
-    /// Whether a task writes them.
+    /// Whether a task is writing the waiting changes.
     is_served: bool,
     /// Changes that have happened, but could not be stored.
     missed: Vec<StateBatch>,
@@ -72,7 +72,7 @@ impl Writes {
         self.is_served || !self.missed.is_empty()
     }
 
-    /// Drops what waits. The members get an error.
+    /// Drops the waiting changes. The members get an error.
     pub(super) fn clear(&mut self) {
         self.waiting.clear();
         self.missed.clear();
@@ -106,8 +106,8 @@ impl SharePartition {
         }
     }
 
-    /// Stores where the share partition starts. Otherwise the next leader would decide anew where a new group begins,
-    /// and skip what its members have not acknowledged yet.
+    /// Stores the share partition's start offset. Otherwise the next leader would choose a new group's start again, and
+    /// skip records that its members have not acknowledged yet.
     pub(super) fn write_start(self: &Arc<Self>) {
         self.queue(&mut self.state.lock(), Write::of_past(Vec::new()));
     }
@@ -120,7 +120,7 @@ impl SharePartition {
         }
     }
 
-    /// Stores soon what could not be stored before.
+    /// Schedules a retry of the changes that could not be stored.
     pub(super) fn write_missed_later(self: &Arc<Self>, state: &mut SharedState) {
         if !state.writes.missed.is_empty() {
             self.write_later(state);
@@ -148,7 +148,7 @@ impl SharePartition {
             return;
         }
         if self.is_in_doubt() {
-            // If the group was deleted, the state belongs to another one of the same name.
+            // Do not write: if the group was deleted, the stored state belongs to a new group of the same name.
             match write.reply {
                 Some(_) => drop(state.machine.stored(&write.changes, false)),
                 None => state.writes.missed.append(&mut write.changes),
@@ -168,7 +168,7 @@ impl SharePartition {
         }
     }
 
-    /// The next request with everything that waits; none ends the service.
+    /// The next request, with all waiting changes; none ends the writer task.
     pub(super) fn next_request(&self) -> Option<(WriteShareGroupStateRequest, Vec<Write>, Stored)> {
         let mut state = self.state.lock();
         let SharedState { machine, writes: all, .. } = &mut *state;
@@ -202,13 +202,13 @@ impl SharePartition {
         Some((request, writes, Stored { start: machine.start, done: machine.done() }))
     }
 
-    /// Ends the changes of members, or takes them back.
+    /// Completes the members' changes, or rolls them back.
     pub(super) fn written(self: &Arc<Self>, writes: Vec<Write>, code: i16, stored: Stored) {
         let result = result_for_members(code);
         if result.is_err() {
             let (group, name, error) =
                 (&self.group, &self.replica.name, ErrorCode::from_code(code));
-            tracing::warn!(%group, partition = %name, ?error, "the state of a share partition is not stored");
+            tracing::warn!(%group, partition = %name, ?error, "cannot store the state of a share partition");
         }
         let settings = self.settings.now(&self.node, &self.group);
         let mut state = self.state.lock();
@@ -288,7 +288,7 @@ pub(super) fn result_for_members(code: i16) -> Result<(), ErrorCode> {
     })
 }
 
-/// Whether the error says that the state belongs to another leader, was begun anew, or is gone.
+/// Whether the error says that the state belongs to another leader, was initialized again, or is gone.
 fn ends_share_partition(code: i16) -> bool {
     matches!(
         ErrorCode::from_code(code),

@@ -18,9 +18,9 @@ use vltava_protocol::wire::messages::describe_quorum::{self, DescribeQuorumReque
 use vltava_protocol::wire::messages::elect_leaders::ElectLeadersRequest;
 use vltava_protocol::wire::messages::remove_raft_voter::RemoveRaftVoterRequest;
 
-/// The topic that comes and goes.
+/// The topic that is created and deleted repeatedly.
 const SCRATCH: &str = "scratch";
-/// The most topics that stay.
+/// The most topics that are created to stay until the end.
 const KEPT_MAX: usize = 6;
 /// The pause between two changes, in milliseconds.
 const PAUSE_MS: usize = 4_000;
@@ -68,7 +68,7 @@ pub(crate) async fn insist(shared: Shared, node: NodeId, topic: String) {
     request.topics[0].replication_factor = 2;
     let answer = connection.send(&request, requests::CREATE).await;
     let code = answer.as_ref().map(|answer| answer.topics[0].error_code);
-    shared.diary.note(format!("node {node} is asked for {topic}, and says {code:?}"));
+    shared.event_log.note(format!("node {node} is asked for {topic}, and says {code:?}"));
     if matches!(code, Ok(0)) {
         shared.kept.borrow_mut().push(topic);
     }
@@ -89,7 +89,8 @@ async fn delete_scratch(client: &mut Client) -> Result<(), ClientError> {
     ClientError::check(answer.responses[0].error_code, None)
 }
 
-/// Moves a replica: the partition keeps one of its two nodes, or none. Now and then takes that back.
+/// Moves the replicas of the topic `pears`: the partition keeps one of its two nodes, or none. Sometimes cancels the
+/// move.
 async fn move_pears(client: &mut Client) -> Result<(), ClientError> {
     let mut nodes = [1, 2, 3];
     client.random.shuffle(&mut nodes);
@@ -107,19 +108,19 @@ async fn move_pears(client: &mut Client) -> Result<(), ClientError> {
         ..Default::default()
     };
     let answer = client.cluster.ask(&request).await?;
-    client.shared.diary.note(format!("{text}: {}", answer.error_code));
+    client.shared.event_log.note(format!("{text}: {}", answer.error_code));
     ClientError::check(answer.error_code, None)
 }
 
-/// Deletes some of the older half of the records, so that copies expire.
+/// Deletes some of the older half of the records, so that remote segments expire.
 async fn delete_pears(client: &mut Client) -> Result<(), ClientError> {
     let place = TopicPartition::new(PEARS, 0);
     let half = client.shared.known.borrow().end(&place) / 2;
     let offset = client.random.below(half as usize + 1) as Offset;
-    // A lost object stays in the way until the end of the run.
+    // Never deletes past a lost object, so that it stays in the log until the end of the run.
     let offset = offset.min(client.shared.known.borrow().first_excused(&place).unwrap_or(offset));
     client.shared.known.borrow_mut().delete(&place, offset);
-    client.shared.diary.note(format!("pears are deleted up to {offset}"));
+    client.shared.event_log.note(format!("pears are deleted up to {offset}"));
     let partitions = vec![DeleteRecordsPartition { offset, ..Default::default() }];
     let topics =
         vec![DeleteRecordsTopic { name: place.topic.clone(), partitions, ..Default::default() }];
@@ -127,7 +128,7 @@ async fn delete_pears(client: &mut Client) -> Result<(), ClientError> {
     let answer = client.ask_leader(&place, &request, 2).await?;
     let code = answer.topics[0].partitions[0].error_code;
     ClientError::check(code, None).inspect_err(|_| client.cluster.forget_leader(&place))?;
-    client.shared.diary.count(Event::Expiry, 1);
+    client.shared.event_log.count(Event::Expiry, 1);
     Ok(())
 }
 
@@ -165,6 +166,9 @@ async fn remove_voter(client: &mut Client) -> Result<(), ClientError> {
         ..Default::default()
     };
     let answer = client.cluster.ask(&request).await?;
-    client.shared.diary.note(format!("voter {} leaves: {}", voter.replica_id, answer.error_code));
+    client
+        .shared
+        .event_log
+        .note(format!("voter {} leaves: {}", voter.replica_id, answer.error_code));
     ClientError::check(answer.error_code, None)
 }

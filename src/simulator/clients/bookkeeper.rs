@@ -54,7 +54,7 @@ async fn book(
     if let Some(number) = number {
         client.shared.ledger.borrow_mut().confirm(number);
     }
-    client.shared.diary.count(if commits { Event::Commit } else { Event::Abort }, 1);
+    client.shared.event_log.count(if commits { Event::Commit } else { Event::Abort }, 1);
     Ok(next)
 }
 

@@ -1,7 +1,7 @@
 //! A consumer without partitions of its own, which commits growing offsets and reads them back.
 //!
-//! A request without a response may take effect at any later time. So after one the client goes on with another group.
-//! That is often when a coordinator dies, so at the end all groups are read once more.
+//! A request without a response may take effect at any later time, so the client then continues with another group.
+//! That often happens when a coordinator dies, so at the end all groups are read once more.
 
 use super::Client;
 use vltava_client::cluster::CoordinatorKind;
@@ -54,7 +54,10 @@ impl Group {
                         Some(ErrorCode::None) => self.acknowledged = self.tried,
                         Some(code) if code.is_retriable() => {}
                         code => {
-                            client.shared.diary.find(format!("{} is told {code:?}", self.name));
+                            client
+                                .shared
+                                .event_log
+                                .find(format!("{} got the error {code:?}", self.name));
                         }
                     }
                 }
@@ -71,8 +74,8 @@ impl Group {
         }
         let found = answer.topics[0].partitions[0].committed_offset.max(0);
         if !(self.acknowledged..=self.tried).contains(&found) {
-            client.shared.diary.find(format!(
-                "{} has committed {found}, was told {}, and has tried {}",
+            client.shared.event_log.find(format!(
+                "{} reads the committed offset {found}; {} was acknowledged, and {} was tried",
                 self.name, self.acknowledged, self.tried
             ));
         }

@@ -29,7 +29,7 @@ pub(super) async fn run(mut client: Client) {
         let Ok(mut position) = position(&mut client).await else { continue };
         if position < least {
             let text = format!("the offset of {ID} went back from {least} to {position}");
-            client.shared.diary.find(text);
+            client.shared.event_log.find(text);
         }
         loop {
             least = position;
@@ -39,13 +39,13 @@ pub(super) async fn run(mut client: Client) {
                     (position, producer) = (next, successor);
                     client.succeeded();
                 }
-                // A new leader may not know yet that its last records are committed, and gives none.
+                // A new leader may not know yet that its last records are committed, and returns none.
                 Ok(None) if is_drained && position >= client.shared.known.borrow().end(&input) => {
                     return;
                 }
                 Ok(None) => client.succeeded(),
                 Err(error) => {
-                    client.shared.diary.note(format!("the copier begins again: {error}"));
+                    client.shared.event_log.note(format!("the copier begins again: {error}"));
                     break;
                 }
             }
@@ -75,7 +75,7 @@ async fn copy(
     let partition = client.fetch(&input, from, true).await?;
     let read = records::read(&partition, from).map_err(ClientError::Protocol)?;
     let (mut found, _) = read;
-    // The rest at the end of a run meets no faults, and need not take long.
+    // At the end of a run there are no faults, so the rest is copied in large steps.
     found.truncate(if client.is_over() { 100 } else { 1 + client.random.below(5) });
     let Some((last, _)) = found.last() else { return Ok(None) };
     let next = last + 1;
@@ -85,7 +85,8 @@ async fn copy(
     if client.random.below(5) == 0
         && let Some(late) = last_end.take()
     {
-        // It must not touch this transaction, which shows at the end. So the answer does not matter.
+        // The late EndTxn must not affect this transaction, which the final check verifies. So its response does not
+        // matter.
         let _ = ask(client, CoordinatorKind::Transaction, &late, END).await;
     }
     commit_offset(client, producer, next).await?;

@@ -1,6 +1,6 @@
 //! The clients of a simulated cluster. Each is a task of its own, and retries as real clients do.
 //!
-//! A client tells [`Shared::progress`] of each success: after all faults have ended, every client must have some.
+//! A client records each success in [`Shared::progress`]: after all faults have ended, every client must have some.
 
 // Creates and deletes topics, and moves replicas.
 pub(super) mod administrator;
@@ -50,7 +50,7 @@ use tokio::task::JoinHandle;
 
 use crate::course::Features;
 use crate::deliveries::Deliveries;
-use crate::diary::Diary;
+use crate::event_log::EventLog;
 use crate::home::{BEGINNING, Site};
 use crate::known::Known;
 use crate::ledger::Ledger;
@@ -70,18 +70,18 @@ use vltava_protocol::wire::messages::offset_fetch::OffsetFetchResponseGroup;
 pub(super) use topics::{INPUT, LEDGER, OUTPUT, PEARS, PLUMS};
 
 /// How long a client waits for a response, and retries, in milliseconds.
-const PATIENCE_MS: u64 = 3_000;
-/// The patience of a hasty client with a response. It sends its request again while the first one is on its way, so
-/// that this arrives late, perhaps after others.
+const TIME_LIMIT_MS: u64 = 3_000;
+/// The response timeout of a hasty client. It sends its request again while the first one is on its way, so that the
+/// first arrives late, perhaps after others.
 const HASTE_MS: u64 = 300;
 
 /// The clients' host has the address that a node with this id would have.
 pub(super) const CLIENTS: NodeId = 100;
 
-/// The values that all clients of a run share. Clones are the same.
+/// The values that all clients of a run share. Clones refer to the same state.
 #[derive(Clone)]
 pub(super) struct Shared {
-    pub(super) diary: Diary,
+    pub(super) event_log: EventLog,
     pub(super) known: Rc<RefCell<Known>>,
     pub(super) ledger: Rc<RefCell<Ledger>>,
     pub(super) deliveries: Rc<RefCell<Deliveries>>,
@@ -92,7 +92,7 @@ pub(super) struct Shared {
     pub(super) kept: Rc<RefCell<Vec<String>>>,
     /// Set when the clients are to end.
     pub(super) is_over: Rc<Cell<bool>>,
-    /// Set when nothing more comes for the client that copies.
+    /// Set when no more input comes for the client that copies records.
     pub(super) is_fed: Rc<Cell<bool>>,
     /// Set when the share group is done with all records.
     pub(super) is_drained: Rc<Cell<bool>>,
@@ -101,12 +101,12 @@ pub(super) struct Shared {
 }
 
 impl Shared {
-    pub(super) fn new(diary: &Diary, network: &Network, site: &Site) -> Self {
+    pub(super) fn new(event_log: &EventLog, network: &Network, site: &Site) -> Self {
         Self {
-            diary: diary.clone(),
-            known: Rc::new(RefCell::new(Known::new(diary.clone()))),
-            ledger: Rc::new(RefCell::new(Ledger::new(diary.clone()))),
-            deliveries: Rc::new(RefCell::new(Deliveries::new(diary.clone()))),
+            event_log: event_log.clone(),
+            known: Rc::new(RefCell::new(Known::new(event_log.clone()))),
+            ledger: Rc::new(RefCell::new(Ledger::new(event_log.clone()))),
+            deliveries: Rc::new(RefCell::new(Deliveries::new(event_log.clone()))),
             host: network.host(site.ip_of(CLIENTS)),
             site: Rc::new(site.clone()),
             changes: Rc::default(),
@@ -127,14 +127,14 @@ impl Shared {
         }
     }
 
-    /// The cluster as a command sees it, which repeats its requests for `retries_max`.
+    /// A cluster client like that of a command-line tool, which retries its requests for `retries_max`.
     pub(super) fn tool(&self, retries_max: Duration) -> Cluster {
-        Cluster::new(&self.site.bootstrap(), self.settings(PATIENCE_MS), retries_max)
+        Cluster::new(&self.site.bootstrap(), self.settings(TIME_LIMIT_MS), retries_max)
     }
 
-    /// A connection of its own to one node, which waits so many milliseconds for a response.
-    async fn connect(&self, node: NodeId, patience_ms: u64) -> Result<Connection, ClientError> {
-        Connection::open(&format!("{}:9092", self.site.ip_of(node)), self.settings(patience_ms))
+    /// A new connection to one node, with the given response timeout in milliseconds.
+    async fn connect(&self, node: NodeId, time_limit_ms: u64) -> Result<Connection, ClientError> {
+        Connection::open(&format!("{}:9092", self.site.ip_of(node)), self.settings(time_limit_ms))
             .await
     }
 }
@@ -152,21 +152,21 @@ impl Client {
     pub(super) fn new(name: &'static str, seed: u64, shared: &Shared) -> Self {
         shared.progress.borrow_mut().insert(name, 0);
         let mut random = Random::new(seed);
-        let timeout_ms = if random.below(3) == 0 { HASTE_MS } else { PATIENCE_MS };
+        let timeout_ms = if random.below(3) == 0 { HASTE_MS } else { TIME_LIMIT_MS };
         let settings = Settings { client_id: name.to_owned(), ..shared.settings(timeout_ms) };
-        let patience = Duration::from_millis(PATIENCE_MS);
+        let time_limit = Duration::from_millis(TIME_LIMIT_MS);
         Self {
             name,
-            cluster: Cluster::new(&shared.site.bootstrap(), settings, patience),
+            cluster: Cluster::new(&shared.site.bootstrap(), settings, time_limit),
             clock: Clock::simulated(BEGINNING, 0),
             random,
             shared: shared.clone(),
         }
     }
 
-    /// A client for one task, which is not hasty. Nobody waits for its successes.
+    /// A client for a single task, with the normal timeout. Its successes are not required for the run to pass.
     pub(super) fn aside(name: &'static str, shared: &Shared) -> Self {
-        let cluster = shared.tool(Duration::from_millis(PATIENCE_MS));
+        let cluster = shared.tool(Duration::from_millis(TIME_LIMIT_MS));
         let client = Self { cluster, ..Self::new(name, 0, shared) };
         shared.progress.borrow_mut().remove(name);
         client
@@ -187,8 +187,8 @@ impl Client {
         tokio::time::sleep(pause).await;
     }
 
-    /// The pause of a client that every run has. It is twice as long beside the clients of a feature, so that all runs
-    /// have about the same traffic, and cost about the same.
+    /// The pause of a client that is in every run. It is twice as long if the clients of an optional feature run too,
+    /// so that all runs have about the same traffic and cost.
     async fn rest(&mut self, most: usize) {
         let Features { share_group, directories, compaction, tiering, racks, .. } =
             self.shared.site.features;
@@ -275,11 +275,11 @@ impl Client {
 
 /// The tasks of the clients, in the order in which they end.
 pub(super) struct Running {
-    /// Those that end when they are told that the run is over.
+    /// The clients that end when they are told that the run is over.
     pub(super) first: Vec<JoinHandle<()>>,
-    /// The one that copies what the first ones have written.
+    /// The client that copies the records that the first ones have written.
     pub(super) copier: JoinHandle<()>,
-    /// The members of the share group, who also read the copies.
+    /// The members of the share group, which also read the copied records.
     pub(super) workers: Vec<JoinHandle<()>>,
 }
 

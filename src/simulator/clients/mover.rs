@@ -1,6 +1,6 @@
 //! An operator who moves replicas between the log directories of their nodes.
 
-use super::{Client, PATIENCE_MS, Shared, topics};
+use super::{Client, Shared, TIME_LIMIT_MS, topics};
 use crate::home::{DISKS, NODES};
 use vltava_protocol::types::{NodeId, TopicPartition};
 use vltava_protocol::wire::messages::alter_replica_log_dirs::{
@@ -12,7 +12,8 @@ const PAUSE_MS: usize = 3_000;
 /// The topics of the coordinators, with one partition each.
 const INTERNAL: [&str; 3] = ["__consumer_offsets", "__transaction_state", "__share_group_state"];
 
-/// Moves one replica after the other until the run is over. Some are there already, or on their way elsewhere.
+/// Moves one replica after the other until the run is over. Some are in the target directory already, or are moving
+/// elsewhere.
 pub(super) async fn run(mut client: Client) {
     let mut places = topics::partitions(&client.shared.site);
     places.extend(INTERNAL.map(|topic| TopicPartition::new(topic, 0)));
@@ -21,7 +22,7 @@ pub(super) async fn run(mut client: Client) {
         let node = 1 + client.random.below(NODES as usize) as NodeId;
         let (disk, place) = (*client.random.one(&DISKS), client.random.one(&places).clone());
         if ask(client.shared.clone(), node, disk, vec![place.clone()]).await {
-            client.shared.diary.note(format!("node {node} moves {place} to {disk}"));
+            client.shared.event_log.note(format!("node {node} moves {place} to {disk}"));
             client.succeeded();
         }
     }
@@ -42,7 +43,7 @@ pub(crate) async fn ask(
     let topics = places.into_iter().map(topic).collect();
     let dir = AlterReplicaLogDir { path: disk.to_owned(), topics, ..Default::default() };
     let request = AlterReplicaLogDirsRequest { dirs: vec![dir], ..Default::default() };
-    let Ok(connection) = shared.connect(node, PATIENCE_MS).await else { return false };
+    let Ok(connection) = shared.connect(node, TIME_LIMIT_MS).await else { return false };
     let Ok(answer) = connection.send(&request, 2).await else { return false };
     answer.results.iter().flat_map(|topic| &topic.partitions).any(|one| one.error_code == 0)
 }

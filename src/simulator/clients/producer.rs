@@ -69,8 +69,8 @@ async fn send(
                 Some(ErrorCode::None) => return Some(told.base_offset),
                 Some(code) if code.is_retriable() => {}
                 code => {
-                    client.shared.diary.find(format!(
-                        "{} is told {code:?} for {place}, {values:?}, sequence {sequence}",
+                    client.shared.event_log.find(format!(
+                        "{} got {code:?} for {place}, {values:?}, sequence {sequence}",
                         client.name
                     ));
                     return None;

@@ -1,4 +1,4 @@
-//! A consumer that reads a partition, and now and then begins again.
+//! A consumer that reads a partition, and sometimes starts over.
 
 use super::topics::is_tiered;
 use super::{Client, LEDGER, records};
@@ -14,12 +14,12 @@ pub(super) async fn run(mut client: Client, place: TopicPartition, committed: bo
         client.rest(PAUSE_MS).await;
         position = position.max(client.shared.known.borrow().deleted(&place));
         let Ok(partition) = client.fetch(&place, position, committed).await else {
-            // Behind a lost object it must be served again.
+            // Skips the records of a lost object. Those after it must be readable again.
             position = client.shared.known.borrow().next_readable(&place, position);
             continue;
         };
         match records::read(&partition, position) {
-            Err(error) => client.shared.diary.find(format!("{place}@{position}: {error}")),
+            Err(error) => client.shared.event_log.find(format!("{place}@{position}: {error}")),
             Ok((found, next)) if place.topic == LEDGER => {
                 client.shared.ledger.borrow_mut().check(client.name, position..next, &found);
                 position = next;
@@ -36,7 +36,7 @@ pub(super) async fn run(mut client: Client, place: TopicPartition, committed: bo
             }
         }
         client.succeeded();
-        // Compaction changes what was read before, and old records of tiered topics come from copies.
+        // Compaction changes what was read before, and old records of tiered topics come from remote segments.
         let changes = place.topic == LEDGER || is_tiered(&client.shared.site, &place.topic);
         if client.random.below(if changes { 8 } else { 50 }) == 0 {
             position = 0;

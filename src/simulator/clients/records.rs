@@ -28,8 +28,7 @@ pub(super) fn write(
 
 /// The records from `from` on, and the offset to continue with.
 ///
-/// # Errors
-/// Bytes that are no records.
+/// # Errors The bytes are not valid records.
 pub(crate) fn read(
     partition: &PartitionData,
     from: Offset,
@@ -39,10 +38,9 @@ pub(crate) fn read(
     parse(partition.records.as_deref().unwrap_or_default(), aborted, from)
 }
 
-/// The same for bare batches. `begun` has the first offset and the producer of each aborted transaction.
+/// Like `read`, for bare batches. `begun` has the first offset and the producer of each aborted transaction.
 ///
-/// # Errors
-/// Bytes that are no records.
+/// # Errors The bytes are not valid records.
 pub(crate) fn parse(
     batches: &[u8],
     mut begun: Vec<(Offset, i64)>,

@@ -13,9 +13,9 @@ use vltava_protocol::wire::messages::incremental_alter_configs::{
     AlterConfigsResource, AlterableConfig, IncrementalAlterConfigsRequest,
 };
 
-/// The records that transactions copy.
+/// The topic whose records the transactional client copies.
 pub(crate) const INPUT: &str = "input";
-/// The copies.
+/// The topic that receives the copied records.
 pub(crate) const OUTPUT: &str = "output";
 /// The topic that an administrator moves between nodes. It has two replicas.
 pub(crate) const PEARS: &str = "pears";
@@ -77,7 +77,7 @@ pub(crate) async fn set_up(shared: &Shared, seed: u64) {
         set(&mut client, ResourceType::GROUP, worker::GROUP, &settings).await;
     }
     if shared.site.features.directories && client.random.below(2) == 0 {
-        // Moves of long logs take seconds then, and meet more faults.
+        // With this throttle, moves of long logs take seconds, and meet more faults.
         let settings = [("replica.alter.log.dirs.io.max.bytes.per.second", "500000")];
         set(&mut client, ResourceType::BROKER, "", &settings).await;
     }
@@ -99,7 +99,7 @@ fn creation(
     };
     let mut settings = settings.to_vec();
     if is_tiered(&client.shared.site, topic) {
-        // By time even the active segment is rolled, and the disk is often without records.
+        // With retention by time even the active segment is rolled, so the local log is often empty.
         let local =
             *client.random.one(&[("local.retention.bytes", "1"), ("local.retention.ms", "4000")]);
         settings.extend([("remote.storage.enable", "true"), ("segment.ms", "5000"), local]);
@@ -121,7 +121,7 @@ fn creation(
     request
 }
 
-/// Makes settings. Retries until the cluster agrees.
+/// Changes settings, and retries until the cluster accepts them.
 pub(crate) async fn set(
     client: &mut Client,
     kind: ResourceType,
@@ -134,7 +134,7 @@ pub(crate) async fn set(
     }
 }
 
-/// The request that makes settings, and removes those without a value.
+/// The request that sets these settings, and removes those without a value.
 pub(super) fn alteration<'a>(
     kind: ResourceType,
     name: &str,

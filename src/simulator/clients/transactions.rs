@@ -86,7 +86,7 @@ pub(super) async fn ask<R: Request>(
     client.ask_coordinator(kind, client.name, request, version).await
 }
 
-/// Makes an attempt again while its error may pass. Now and then the client has no patience.
+/// Retries an attempt while its error is transient. Sometimes the client gives up early.
 pub(super) async fn retry<T>(
     client: &mut Client,
     mut attempt: impl AsyncFnMut(&mut Client) -> Result<T, ClientError>,

@@ -1,9 +1,9 @@
-//! An operator who changes settings of topics and brokers. None of these allows a record to go, and each change that
-//! was acknowledged must be there at the end.
+//! An operator who changes settings of topics and brokers. None of the changes allows a record to be deleted, and each
+//! acknowledged change must be in effect at the end.
 
 use std::collections::BTreeMap;
 
-use super::{Client, INPUT, LEDGER, OUTPUT, PATIENCE_MS, PEARS, topics};
+use super::{Client, INPUT, LEDGER, OUTPUT, PEARS, TIME_LIMIT_MS, topics};
 use crate::counts::Event;
 use crate::home::NODES;
 use vltava_metadata::Image;
@@ -68,15 +68,15 @@ pub(super) async fn run(mut client: Client) {
         let (kind, name, (key, values)) = choose(&mut client, node);
         let value = (client.random.below(4) > 0).then(|| *client.random.one(values));
         let request = topics::alteration(kind, &name, [(key, value)]);
-        if let Ok(connection) = client.shared.connect(node, PATIENCE_MS).await {
+        if let Ok(connection) = client.shared.connect(node, TIME_LIMIT_MS).await {
             let answer = connection.send(&request, 1).await;
             let code = answer.map(|answer| answer.responses[0].error_code).ok();
-            client.shared.diary.note(format!("{key} of {name:?} becomes {value:?}: {code:?}"));
+            client.shared.event_log.note(format!("{key} of {name:?} becomes {value:?}: {code:?}"));
             let mut changes = client.shared.changes.borrow_mut();
             let known = changes.0.entry((kind, name, key)).or_default();
             if code == Some(0) {
                 known.acknowledged = Some(value);
-                client.shared.diary.count(Event::Setting, 1);
+                client.shared.event_log.count(Event::Setting, 1);
                 client.succeeded();
             } else {
                 known.unanswered.push(value);

@@ -1,5 +1,5 @@
-//! A member of the share group. It accepts most records, releases or rejects some, and never copes with a few. Now and
-//! then it answers after its lock has ended, or not at all.
+//! A member of the share group. It accepts most records, releases or rejects some, and always releases a few poison
+//! records. Sometimes it acknowledges after its lock has expired, or not at all.
 //!
 //! Once it has an assignment it fetches from all partitions of the group, so that the members compete for records.
 
@@ -29,7 +29,7 @@ use vltava_protocol::wire::messages::share_group_heartbeat::ShareGroupHeartbeatR
 pub(super) const GROUP: &str = "workers";
 /// `group.share.record.lock.duration.ms`.
 pub(crate) const LOCK_MS: u64 = 3_000;
-/// The pause between two fetches, in milliseconds; and the same when only the rest is left to do.
+/// The pause between two fetches, in milliseconds, and the pause while the remaining records are drained at the end.
 const PAUSE_MS: usize = 800;
 const LAST_PAUSE_MS: usize = 50;
 /// The time between two heartbeats.
@@ -206,7 +206,7 @@ impl Worker {
         let found = match records::parse(&partition.records, Vec::new(), 0) {
             Ok((found, _)) => BTreeMap::from_iter(found),
             Err(error) => {
-                shared.diary.find(format!("{name} gets damaged records of {place}: {error}"));
+                shared.event_log.find(format!("{name} gets damaged records of {place}: {error}"));
                 return Vec::new();
             }
         };

@@ -1,4 +1,5 @@
-//! The producers of a mirrored topic, in the cluster that is its primary. Each acknowledgement goes into the book.
+//! The producers of a mirrored topic, in the cluster that is its primary. Each acknowledgement is recorded in the
+//! `Book`.
 
 use std::cell::RefCell;
 use std::rc::Rc;
@@ -109,8 +110,8 @@ async fn send(
                 // The leader may not have heard yet that the mirror is stopped.
                 Some(code) if code.is_retriable() || code == ErrorCode::PolicyViolation => {}
                 code => {
-                    client.shared.diary.find(format!(
-                        "a producer is told {code:?} for {place}, epoch {epoch}, sequence {sequence}"
+                    client.shared.event_log.find(format!(
+                        "a producer got {code:?} for {place}, epoch {epoch}, sequence {sequence}"
                     ));
                     return None;
                 }

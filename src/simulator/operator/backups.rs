@@ -25,11 +25,11 @@ use vltava_tools::backups::{back_up, restore};
 
 /// How long the commands repeat a request.
 const RETRIES_MAX: Duration = Duration::from_secs(15);
-/// Most downloads from such a store take longer than a fetch waits for them.
+/// The delay of a slow store. Most downloads then take longer than a fetch waits for them.
 const SLOW: Duration = Duration::from_millis(2_500);
 const LOOK: Duration = Duration::from_millis(100);
 
-/// The place of all backups, and those that have reported success.
+/// The storage for all backups, and the backups that have reported success.
 pub(super) struct Backups {
     place: Memory,
     clock: Clock,
@@ -54,7 +54,7 @@ struct Partition {
 }
 
 impl Backups {
-    /// An empty place.
+    /// Starts with an empty backup storage.
     pub(super) fn new() -> Self {
         let clock = Clock::simulated(BEGINNING, 0);
         Self { place: Memory::new(clock.clone()), clock, saved: Rc::default(), running: None }
@@ -68,7 +68,7 @@ impl Backups {
         offsets.iter().filter(|offset| has(*offset)).count()
     }
 
-    /// One backup, with its check. Error: the message of the command.
+    /// Takes one backup, and checks it. The error is the message of the command.
     fn take(&self, shared: &Shared) -> impl Future<Output = Result<Saved, String>> + use<> {
         let (place, saved, shared) = (self.place.clone(), self.saved.clone(), shared.clone());
         let now = self.clock.now();
@@ -77,12 +77,12 @@ impl Backups {
             let name = back_up(&mut cluster, &place.store(), ".*", now).await?;
             let backup = Saved::read(&place, &name).ok_or_else(|| {
                 let text = format!("the backup {name} has reported success, and cannot be read");
-                shared.diary.find(&text);
+                shared.event_log.find(&text);
                 text
             })?;
-            shared.diary.note(format!("the backup {name} is done"));
-            shared.diary.count(Event::Backup, 1);
-            shared.diary.count(Event::IncrementalBackup, usize::from(backup.is_incremental));
+            shared.event_log.note(format!("the backup {name} is done"));
+            shared.event_log.count(Event::Backup, 1);
+            shared.event_log.count(Event::IncrementalBackup, usize::from(backup.is_incremental));
             backup.check(&shared);
             saved.borrow_mut().push(backup.clone());
             Ok(backup)
@@ -118,11 +118,11 @@ impl Saved {
         let reader = format!("the backup {}", self.name);
         for place in topics::partitions(&shared.site) {
             let Some(Partition { claimed, records }) = self.partitions.get(&place) else {
-                return shared.diary.find(format!("{reader} lacks {place}"));
+                return shared.event_log.find(format!("{reader} lacks {place}"));
             };
             if !records.is_sorted_by(|one, next| one.0 < next.0) {
                 shared
-                    .diary
+                    .event_log
                     .find(format!("{reader} has records of {place} twice, or out of order"));
             }
             // Records before its start must have been deleted by request.
@@ -141,7 +141,7 @@ impl Saved {
             };
             if let Some(offset) = known.kept(&place).find(is_missing) {
                 shared
-                    .diary
+                    .event_log
                     .find(format!("{reader} lacks {place}@{offset}, and claims {claimed:?}"));
             }
         }
@@ -149,14 +149,14 @@ impl Saved {
 }
 
 impl World {
-    /// Begins a backup, which goes on beside the next steps. Its place may have faults, and one that still runs may be
-    /// killed.
+    /// Begins a backup, which runs alongside the next steps. Its storage may have faults, and a backup that still runs
+    /// may be killed.
     pub(crate) fn back_up(&mut self) {
         let backups = &mut self.operator.backups;
         if let Some(running) = backups.running.as_ref().filter(|running| !running.is_finished()) {
             if self.random.below(4) == 0 {
-                self.diary.note("the backup is killed");
-                self.diary.count(Event::FailedBackup, 1);
+                self.event_log.note("the backup is killed");
+                self.event_log.count(Event::FailedBackup, 1);
                 running.abort();
             }
             return;
@@ -166,18 +166,18 @@ impl World {
             1 => Faults { forgetful_percent: 30, ..Faults::default() },
             _ => Faults::default(),
         };
-        self.diary.note(format!("a backup begins, in a place with {faults:?}"));
+        self.event_log.note(format!("a backup begins, to a storage with {faults:?}"));
         backups.place.set_faults(faults);
-        let (backup, diary) = (backups.take(&self.shared), self.diary.clone());
+        let (backup, event_log) = (backups.take(&self.shared), self.event_log.clone());
         backups.running = Some(actix_rt::spawn(async move {
             if let Err(why) = backup.await {
-                diary.note(format!("the backup fails: {why}"));
-                diary.count(Event::FailedBackup, 1);
+                event_log.note(format!("the backup fails: {why}"));
+                event_log.count(Event::FailedBackup, 1);
             }
         }));
     }
 
-    /// The same while downloads are slow, and the leader of a diskless topic has nothing in its cache.
+    /// Like `back_up`, while downloads are slow and the leader of a diskless topic has nothing in its cache.
     pub(crate) async fn back_up_slowly(&mut self) {
         if self.is_backing_up() || !self.gather().await {
             return;
@@ -187,11 +187,11 @@ impl World {
             self.stop_node(node).await;
             self.start(node);
         }
-        self.diary.note("the store is slow for all nodes");
+        self.event_log.note("the store is slow for all nodes");
         for home in &self.homes {
             home.set_store_faults(Faults { delay_max: SLOW, ..Faults::default() });
         }
-        self.diary.count(Event::SlowBackup, 1);
+        self.event_log.count(Event::SlowBackup, 1);
         self.back_up();
         self.pause(4_000).await;
     }
@@ -207,23 +207,26 @@ impl World {
         if let Some(running) = self.operator.backups.running.take()
             && timeout(END_MAX, running).await.is_err()
         {
-            return self.diary.find("a backup does not come to its end");
+            return self.event_log.find("a backup does not finish");
         }
         self.operator.backups.saved.borrow().iter().for_each(|saved| saved.check(&self.shared));
         if self.operator.loss.is_some() {
             return;
         }
-        // Two backups differ in their times.
+        // Lets time pass, so that two backups have different timestamps.
         self.pass(LOOK).await;
         let last = timeout(END_MAX, self.operator.backups.take(&self.shared)).await;
-        let last = match last.unwrap_or_else(|_| Err("it has no end".to_owned())) {
+        let last = match last.unwrap_or_else(|_| Err("it does not finish".to_owned())) {
             Ok(last) => last,
-            Err(why) => return self.diary.find(format!("a backup fails without faults: {why}")),
+            Err(why) => {
+                return self.event_log.find(format!("a backup fails without faults: {why}"));
+            }
         };
         for (place, Partition { claimed, .. }) in &last.partitions {
             let end = self.known_end(place);
             if claimed.end < end {
-                self.diary.find(format!("the last backup has {claimed:?} of {place}, not {end}"));
+                self.event_log
+                    .find(format!("the last backup has {claimed:?} of {place}, not {end}"));
             }
         }
     }
@@ -231,22 +234,23 @@ impl World {
     /// Switches the cluster off, and restores one of its backups into a new one.
     pub(crate) async fn restore_elsewhere(mut self) {
         let saved = self.operator.backups.saved.take();
-        if saved.is_empty() || self.diary.has_findings() {
+        if saved.is_empty() || self.event_log.has_findings() {
             return;
         }
         self.homes.iter_mut().for_each(|home| home.kill(&self.network));
         let features = Features { tiering: self.site.features.tiering, ..Features::default() };
-        let mut new = Self::new(self.random.next_u64(), features, self.diary.with_prefix("new: "));
+        let mut new =
+            Self::new(self.random.next_u64(), features, self.event_log.with_prefix("new: "));
         (0..new.homes.len()).for_each(|node| new.start(node));
         match new.gather().await {
             true => new.restore(&self.operator.backups, self.random.one(&saved)).await,
-            false => new.diary.find("a new cluster does not serve"),
+            false => new.event_log.find("a new cluster does not serve"),
         }
     }
 
     /// Restores a backup, and reads it back. The command may only fail if a node restarts meanwhile.
     async fn restore(&mut self, backups: &Backups, saved: &Saved) {
-        self.diary.note(format!("the backup {} is restored", saved.name));
+        self.event_log.note(format!("the backup {} is restored", saved.name));
         let (mut cluster, store) = (self.shared.tool(RETRIES_MAX), backups.place.store());
         let (name, now) = (saved.name.clone(), backups.clock.now());
         let restoring = actix_rt::spawn(async move {
@@ -259,9 +263,11 @@ impl World {
             self.gather().await;
         }
         match timeout(END_MAX, restoring).await {
-            Ok(Ok(Ok(()))) => self.diary.count(Event::Restore, 1),
-            Ok(Ok(Err(why))) if has_fault => return self.diary.note(format!("it fails: {why}")),
-            ended => return self.diary.find(format!("a restore ends with {ended:?}")),
+            Ok(Ok(Ok(()))) => self.event_log.count(Event::Restore, 1),
+            Ok(Ok(Err(why))) if has_fault => {
+                return self.event_log.note(format!("the restore fails: {why}"));
+            }
+            ended => return self.event_log.find(format!("a restore ends with {ended:?}")),
         }
         let mut client = Client::aside("judge", &self.shared);
         let filled = saved.partitions.iter().filter(|(_, one)| !one.records.is_empty());
@@ -270,9 +276,10 @@ impl World {
             let Some(found) = read else { return };
             if !found.values().eq(records.iter().map(|(_, value)| value)) {
                 let (found, saved) = (found.len(), records.len());
-                self.diary.find(format!("{place} has {found} records, not the {saved} saved ones"));
+                self.event_log
+                    .find(format!("{place} has {found} records, not the {saved} saved ones"));
             }
-            self.diary.count(Event::RestoredRecord, found.len());
+            self.event_log.count(Event::RestoredRecord, found.len());
         }
     }
 }

@@ -3,8 +3,8 @@
 //! The whole cluster may run from old copies for a while, without clients and against the same store. It knows nothing
 //! of later objects, and must leave them alone: afterwards the present disks return.
 //!
-//! A single node gets old copies as it gets new disks, when it may lose records. A controller keeps its metadata log,
-//! because it would forget its votes.
+//! A single node gets old copies of its disks under the same condition as new disks: only when it may lose records. A
+//! controller keeps its metadata log, because it would otherwise forget its votes.
 
 use std::collections::BTreeMap;
 use std::io;
@@ -26,7 +26,7 @@ use vltava_runtime::together::together;
 const AGE_MIN: Duration = Duration::from_secs(8);
 /// How long an old cluster may take until its brokers serve.
 const START_MAX: Duration = Duration::from_secs(20);
-/// How long it runs then: time for four sweeps.
+/// How long the old cluster runs once it serves: time for four sweeps of the store.
 const SWEEPS: Duration = Duration::from_secs(7);
 const LOOK: Duration = Duration::from_millis(500);
 
@@ -35,19 +35,19 @@ pub(super) struct Copies {
     disks: BTreeMap<NodeId, MemoryFiles>,
     taken: Instant,
     /// The node whose copy has a damaged segment.
-    rotten: Option<NodeId>,
+    node_with_damage: Option<NodeId>,
 }
 
 impl World {
     /// Takes snapshots of all file systems at once. Now and then the cluster is stopped for that.
     pub(crate) async fn copy_disks(&mut self) {
         let is_stopped = self.random.below(4) == 0 && self.stop_all().await;
-        self.diary.note("all disks are copied");
-        self.diary.count(Event::DiskCopy, 1);
+        self.event_log.note("all disks are copied");
+        self.event_log.count(Event::DiskCopy, 1);
         self.operator.copies = Some(Copies {
             disks: self.homes.iter().map(|home| (home.id, home.files().after_kill())).collect(),
             taken: Instant::now(),
-            rotten: self.rotten.map(|node| self.homes[node].id),
+            node_with_damage: self.node_with_damage.map(|node| self.homes[node].id),
         });
         if is_stopped {
             (0..self.homes.len()).for_each(|node| self.start(node));
@@ -59,7 +59,7 @@ impl World {
         if !self.is_whole() {
             return false;
         }
-        self.diary.note("all nodes stop");
+        self.event_log.note("all nodes stop");
         together(self.homes.iter_mut().map(|home| home.stop(&self.network))).await;
         true
     }
@@ -70,20 +70,21 @@ impl World {
             self.copy_disks().await;
         }
         let Some(taken) = self.operator.copies.as_ref().map(|copies| copies.taken) else { return };
-        self.homes.iter().for_each(Home::mend_store);
+        self.homes.iter().for_each(Home::repair_store);
         self.pass(AGE_MIN.saturating_sub(taken.elapsed())).await;
         if !self.gather().await || !self.stop_all().await {
             return;
         }
         let Some(copies) = &self.operator.copies else { return };
-        self.diary.note(format!("the cluster runs from copies of {:?} ago", taken.elapsed()));
+        self.event_log.note(format!("the cluster runs from copies of {:?} ago", taken.elapsed()));
         let (network, mut present) = (Network::new(self.random.next_u64()), Vec::new());
         for home in &mut self.homes {
             present.push(home.files().after_kill());
             let Some(copy) = copies.disks.get(&home.id) else { continue };
             home.put_back(&network, copy);
             if let Err(error) = home.start(&network) {
-                self.diary.note(format!("the copy of node {} does not start: {error}", home.id));
+                self.event_log
+                    .note(format!("the copy of node {} does not start: {error}", home.id));
             }
         }
         let began = Instant::now();
@@ -91,9 +92,9 @@ impl World {
         while began.elapsed() < START_MAX && !self.homes.iter().all(serves) {
             sleep(LOOK).await;
         }
-        self.diary.count(Event::OldCluster, usize::from(self.homes.iter().all(serves)));
+        self.event_log.count(Event::OldCluster, usize::from(self.homes.iter().all(serves)));
         sleep(SWEEPS).await;
-        self.diary.note("the present disks return");
+        self.event_log.note("the present disks return");
         for (home, files) in self.homes.iter_mut().zip(&present) {
             home.put_back(&network, files);
         }
@@ -106,21 +107,22 @@ impl World {
         if self.operator.copies.is_none() {
             return self.copy_disks().await;
         }
-        let node = self.rotten.unwrap_or_else(|| self.random.below(self.homes.len()));
+        let node = self.node_with_damage.unwrap_or_else(|| self.random.below(self.homes.len()));
         if !self.gather().await || !self.may_lose(node) || self.homes[node].is_sole_keeper() {
             return;
         }
         let (id, copies) = (self.homes[node].id, self.operator.copies.as_ref());
-        let Some((old, rotten)) = copies.and_then(|all| Some((all.disks.get(&id)?, all.rotten)))
+        let Some((old, node_with_damage)) =
+            copies.and_then(|all| Some((all.disks.get(&id)?, all.node_with_damage)))
         else {
             return;
         };
         let rest = if self.homes[node].is_controller() { self.homes[node].files() } else { old };
         let files = with_directories(rest, old, self.site.disks());
-        self.wound(node);
-        self.rotten = (rotten == Some(id)).then_some(node);
-        self.diary.note(format!("node {id} gets old copies of its disks"));
-        self.diary.count(Event::OldDisk, 1);
+        self.mark_losing_records(node);
+        self.node_with_damage = (node_with_damage == Some(id)).then_some(node);
+        self.event_log.note(format!("node {id} gets old copies of its disks"));
+        self.event_log.count(Event::OldDisk, 1);
         self.homes[node].put_back(&self.network, &files.expect("memory can be copied"));
         if !self.homes[node].is_controller() {
             self.metadata.forget(id);

@@ -1,5 +1,5 @@
-//! A store that loses one object of a topic. Only the records in that object are excused: all others must stay
-//! readable, and the topic's retention must pass the place of the loss.
+//! A store that loses one object of a topic. Only the records in that object may be missing: all others must stay
+//! readable, and the topic's retention must get past the loss.
 
 use std::ops::Range;
 use std::time::Duration;
@@ -24,7 +24,7 @@ const LOOK: Duration = Duration::from_millis(500);
 pub(super) struct Loss {
     key: String,
     offsets: Range<Offset>,
-    /// Whether it is a shared object. Its segment cannot be copied then, and keeps the later ones waiting.
+    /// Whether it is a shared object. Its segment cannot be uploaded then, and blocks the later ones.
     is_shared: bool,
 }
 
@@ -33,14 +33,15 @@ fn place() -> TopicPartition {
 }
 
 impl World {
-    /// The store loses a shared object or a part of a copy. Mostly the leader restarts, and loses its caches.
+    /// The store loses a shared object or a part of a remote segment. Usually the leader restarts, and loses its
+    /// caches.
     pub(crate) async fn lose_object(&mut self) {
         let leader = self.node_with(self.metadata.leader(&place()));
         let Some(leader) = leader.filter(|_| self.operator.loss.is_none()) else { return };
         let shared = self.shared_object(leader).filter(|_| self.random.below(3) > 0);
         let Some(loss) = shared.or_else(|| self.part_of_copy()) else { return };
-        self.diary.note(format!("the store loses {}, with {:?}", loss.key, loss.offsets));
-        self.diary.count(Event::LostObject, 1);
+        self.event_log.note(format!("the store loses {}, with {:?}", loss.key, loss.offsets));
+        self.event_log.count(Event::LostObject, 1);
         self.shared.known.borrow_mut().excuse(&place(), loss.offsets.clone());
         self.bucket.store.set_object(&loss.key, None);
         self.operator.loss = Some(loss);
@@ -64,8 +65,8 @@ impl World {
         alone.last()
     }
 
-    /// One of the objects of a copy. Those that reach up to a local log keep their indexes: as in Kafka, a new replica
-    /// begins with the producers in them, which nothing else has.
+    /// Chooses one object of a remote segment. Segments that reach up to a local log keep their indexes: as in Kafka, a
+    /// new replica starts from the producer state in them, which exists nowhere else.
     fn part_of_copy(&mut self) -> Option<Loss> {
         let keys = self.bucket.store.keys();
         let own = keys.iter().filter(|key| key.starts_with(PEARS));
@@ -86,7 +87,7 @@ impl World {
         Some(Loss { key: format!("{stem}{ending}"), offsets, is_shared: false })
     }
 
-    /// Whether a lost object keeps the leader of a partition from copying its segments.
+    /// Whether a lost object keeps the leader of a partition from uploading its segments.
     pub(crate) fn cannot_copy(&self, partition: &TopicPartition) -> bool {
         *partition == place() && self.operator.loss.as_ref().is_some_and(|loss| loss.is_shared)
     }
@@ -95,8 +96,8 @@ impl World {
     pub(crate) fn count_lost_records(&self) {
         let (place, known) = (place(), self.shared.known.borrow());
         let lost: Vec<_> = known.kept(&place).filter(|at| known.is_excused(&place, *at)).collect();
-        self.diary.count(Event::LostRecord, lost.len());
-        self.diary.count(Event::SavedRecord, self.operator.backups.count_saved(&place, &lost));
+        self.event_log.count(Event::LostRecord, lost.len());
+        self.event_log.count(Event::SavedRecord, self.operator.backups.count_saved(&place, &lost));
     }
 
     /// After the verdict, a short retention must remove all records of the topic, whether an object is lost or not.
@@ -104,27 +105,28 @@ impl World {
         if self.operator.loss.is_none() && !self.site.features.settings {
             return;
         }
-        // No record is old for a clock that is an hour behind.
+        // Resets the clocks: no record would expire on a clock that is an hour behind.
         self.homes.iter().for_each(|home| home.clock.set_by(-home.clock.ahead_ms()));
         let (place, began) = (place(), Instant::now());
         let end = self.known_end(&place);
         self.shared.known.borrow_mut().delete(&place, Offset::MAX);
-        self.diary.note(format!("{PEARS} get a retention of {RETENTION_MS} ms"));
+        self.event_log.note(format!("{PEARS} get a retention of {RETENTION_MS} ms"));
         let mut client = Client::aside("operator", &self.shared);
         let retention = [("retention.ms", RETENTION_MS)];
         if timeout(END_MAX, topics::set(&mut client, ResourceType::TOPIC, PEARS, &retention))
             .await
             .is_err()
         {
-            return self.diary.find("a retention cannot be set after all faults");
+            return self.event_log.find("a retention cannot be set after all faults");
         }
-        while !self.diary.has_findings() {
+        while !self.event_log.has_findings() {
             let start = self.leader_view(&place).map(|view| view.log_start_offset());
             if start >= Some(end) {
-                return self.diary.count(Event::Retention, 1);
+                return self.event_log.count(Event::Retention, 1);
             }
             if began.elapsed() > END_MAX {
-                self.diary.find(format!("the retention of {place} stays at {start:?} of {end}"));
+                self.event_log
+                    .find(format!("the retention of {place} stays at {start:?} of {end}"));
             }
             self.pass(LOOK).await;
         }

@@ -3,7 +3,7 @@
 //! * `backups` runs the code of `vltava backup` and `vltava restore`.
 //! * `disks` copies the nodes' disks, and starts the cluster or one node from these copies.
 //! * `racks` turns the healer on, adds brokers, and loses one for good.
-//! * `losses` has the store lose an object, and sets a retention that must pass it.
+//! * `losses` has the store lose an object, and sets a retention that must get past it.
 //!
 //! The changes of settings are the work of a client, `clients::tuner`.
 
@@ -14,7 +14,7 @@ mod racks;
 #[cfg(test)]
 mod tests;
 
-use crate::diary::Diary;
+use crate::event_log::EventLog;
 use backups::Backups;
 use disks::Copies;
 use losses::Loss;
@@ -31,8 +31,8 @@ pub(super) struct Operator {
 }
 
 impl Operator {
-    /// Nothing is done yet.
-    pub(super) fn new(diary: &Diary) -> Self {
-        Self { backups: Backups::new(), copies: None, racks: Racks::new(diary), loss: None }
+    /// An operator who has done nothing yet.
+    pub(super) fn new(event_log: &EventLog) -> Self {
+        Self { backups: Backups::new(), copies: None, racks: Racks::new(event_log), loss: None }
     }
 }

@@ -10,7 +10,7 @@ use tokio::time::Instant;
 
 use crate::clients::{Client, PEARS, PLUMS, topics};
 use crate::counts::Event;
-use crate::diary::Diary;
+use crate::event_log::EventLog;
 use crate::home::{HEALER_GONE, Home, NODES, RACKS, rack_of};
 use crate::world::World;
 use vltava_metadata::Image;
@@ -25,17 +25,17 @@ const MOVE_MAX: Duration = Duration::from_secs(12);
 /// The time after which the controller has fenced a broker that has died.
 const FENCED: Duration = Duration::from_secs(10);
 const LOOK: Duration = Duration::from_millis(100);
-/// As the node that has lost records: no node that is left may die.
+/// A placeholder for the node that has lost records, when that broker is gone: none of the remaining nodes may die.
 const GONE: usize = usize::MAX;
 
 /// The healer's moves so far.
 pub(super) struct Racks {
-    diary: Diary,
+    event_log: EventLog,
     /// The offset of the metadata that was last looked at.
     seen: Offset,
     /// The replicas of each partition when it last did not move.
     settled: BTreeMap<TopicIdPartition, Vec<NodeId>>,
-    /// How often a partition was seen on its way, or in a new place.
+    /// How often a partition was seen moving, or with new replicas.
     changes: usize,
     is_healer_on: bool,
     /// The highest id that a broker has had.
@@ -43,10 +43,10 @@ pub(super) struct Racks {
 }
 
 impl Racks {
-    /// Nothing has moved yet.
-    pub(super) fn new(diary: &Diary) -> Self {
-        let (diary, settled) = (diary.clone(), BTreeMap::new());
-        Self { diary, seen: -1, settled, changes: 0, is_healer_on: false, last_id: NODES + 1 }
+    /// Starts without any moves.
+    pub(super) fn new(event_log: &EventLog) -> Self {
+        let (event_log, settled) = (event_log.clone(), BTreeMap::new());
+        Self { event_log, seen: -1, settled, changes: 0, is_healer_on: false, last_id: NODES + 1 }
     }
 
     fn check(&mut self, image: &Image) {
@@ -66,13 +66,13 @@ impl Racks {
                 self.changes += 1;
                 let text = format!("{}-{number} moves from {before:?} to {target:?}", topic.name);
                 if most_in_one_rack(&target) > most_in_one_rack(before) {
-                    self.diary.find(format!("{text}, and has more replicas in one rack then"));
+                    self.event_log.find(format!("{text}, and has more replicas in one rack then"));
                 }
                 if &*topic.name == PLUMS {
-                    self.diary.find(format!("{text}, though the healer is to leave it alone"));
+                    self.event_log.find(format!("{text}, though the healer is to leave it alone"));
                 }
                 if !partition.is_reassigning() {
-                    self.diary.count(Event::HealerMove, 1);
+                    self.event_log.count(Event::HealerMove, 1);
                     *before = target;
                 }
             }
@@ -96,12 +96,12 @@ impl World {
         }
     }
 
-    /// Asks for the healer until the cluster agrees. It stays on.
+    /// Turns the healer on, retrying until the cluster accepts that. It stays on.
     pub(crate) fn turn_healer_on(&mut self) {
         if std::mem::replace(&mut self.operator.racks.is_healer_on, true) {
             return;
         }
-        self.diary.note("the healer is turned on");
+        self.event_log.note("the healer is turned on");
         let mut client = Client::aside("operator", &self.shared);
         drop(actix_rt::spawn(async move {
             topics::set(&mut client, ResourceType::BROKER, "", &[("healer.level", "on")]).await;
@@ -119,8 +119,8 @@ impl World {
         self.wait_for_move(MOVE_MAX).await;
     }
 
-    /// A broker that is no controller dies for good. If its rack has no other for its replicas, a new one comes when
-    /// the healer has had the time for a wrong move.
+    /// A broker that is not a controller dies for good. If its rack has no other broker for its replicas, a new one
+    /// joins after the healer has had time to make a wrong move.
     pub(crate) async fn lose_broker(&mut self) {
         let node = NODES as usize + self.random.below(self.homes.len() - NODES as usize);
         if !self.gather().await || !self.may_lose(node) {
@@ -128,29 +128,30 @@ impl World {
         }
         self.turn_healer_on();
         let id = self.homes[node].id;
-        self.diary.note(format!("node {id} is gone for good"));
-        self.diary.count(Event::BrokerLoss, 1);
-        self.wound(GONE);
-        self.rotten = None;
+        self.event_log.note(format!("node {id} is gone for good"));
+        self.event_log.count(Event::BrokerLoss, 1);
+        self.mark_losing_records(GONE);
+        self.node_with_damage = None;
         self.homes.remove(node).lose_power(&self.network, 0);
         self.wait_for_move(FENCED + HEALER_GONE + Duration::from_secs(2)).await;
         if in_rack(self.homes.iter().map(|home| home.id), rack_of(id)) < PER_RACK {
             self.join_rack(rack_of(id));
         }
         if self.gather().await {
-            // Another broker sweeps its shared objects then. Without an answer it stays registered, or not.
+            // Once it is unregistered, another broker sweeps its shared objects. Without a response it may or may not
+            // stay registered.
             let request = UnregisterBrokerRequest { broker_id: id, ..Default::default() };
             let answer = Client::aside("operator", &self.shared).cluster.ask(&request).await;
             let code = answer.map(|answer| answer.error_code);
-            self.diary.note(format!("node {id} is unregistered: {code:?}"));
+            self.event_log.note(format!("node {id} is unregistered: {code:?}"));
         }
     }
 
     fn join_rack(&mut self, rack: &str) {
         let last = &mut self.operator.racks.last_id;
         *last += if rack_of(*last + 1) == rack { 1 } else { 2 };
-        self.diary.note(format!("node {last} joins the rack {rack}"));
-        self.diary.count(Event::NewBroker, 1);
+        self.event_log.note(format!("node {last} joins the rack {rack}"));
+        self.event_log.count(Event::NewBroker, 1);
         self.homes.push(Home::new(*last, &self.site, 0, &self.bucket.store));
         self.start(self.homes.len() - 1);
     }
@@ -159,7 +160,7 @@ impl World {
         let (began, before) = (Instant::now(), self.operator.racks.changes);
         while began.elapsed() < most
             && self.operator.racks.changes == before
-            && !self.diary.has_findings()
+            && !self.event_log.has_findings()
         {
             self.pass(LOOK).await;
         }

@@ -6,7 +6,7 @@ use crate::run::follow;
 use crate::tests::{number, text};
 use crate::{Plan, find_planted};
 
-/// Nearly every seed finds the mistakes below. So many in a row do not all miss one.
+/// The most seeds to try. Nearly every seed finds the mistakes below, so this many in a row never all miss one.
 const SEEDS_MAX: u64 = 25;
 
 fn plan(seed: u64, planted: Option<&'static str>) -> Plan {
@@ -76,7 +76,7 @@ fn planted_backup_that_skips_records_is_found() {
 #[test]
 fn planted_upload_without_a_receipt_is_found() {
     let signs = &["which is missing", "nor in a whole copy"];
-    must_find("upload-without-receipt", with_store(), &[Step::UpsetStore; 100], signs);
+    must_find("upload-without-receipt", with_store(), &[Step::InjectStoreFault; 100], signs);
 }
 
 #[test]

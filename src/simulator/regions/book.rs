@@ -1,5 +1,5 @@
-//! The acknowledged batches of the mirrored topic, what each stop may do to them, and the records that have
-//! left the topic without anybody's order.
+//! The acknowledged batches of the mirrored topic, what each stop may do to them, and the records that have left the
+//! topic although nobody requested their deletion.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::ops::Range;
@@ -9,7 +9,7 @@ use tokio::time::Instant;
 
 use super::TOPIC;
 use crate::counts::Event;
-use crate::diary::Diary;
+use crate::event_log::EventLog;
 use crate::home::BEGINNING;
 use vltava_client::mirrors::state::Stop;
 use vltava_protocol::clock::Clock;
@@ -82,25 +82,25 @@ pub(super) struct Entry {
     acknowledged_at: Instant,
 }
 
-/// See the module.
+/// The expected content of the mirrored topic.
 pub(crate) struct Book {
-    diary: Diary,
+    event_log: EventLog,
     /// The clock of all producers.
     pub(super) clock: Clock,
     is_compacted: bool,
     /// The batches that the cluster of the producers must have.
     entries: Entries,
-    /// The committed records that it lacks, and that must be readable somewhere else.
+    /// The committed records that the producers' cluster lacks, and that must be readable somewhere else.
     owed: BTreeMap<String, Place>,
     /// The number of values so far. Each is sent in one batch only.
     values: usize,
 }
 
 impl Book {
-    pub(super) fn new(diary: Diary, is_compacted: bool) -> Self {
+    pub(super) fn new(event_log: EventLog, is_compacted: bool) -> Self {
         let (clock, entries, owed) =
             (Clock::simulated(BEGINNING, 0), Entries::new(), BTreeMap::new());
-        Self { diary, clock, is_compacted, entries, owed, values: 0 }
+        Self { event_log, clock, is_compacted, entries, owed, values: 0 }
     }
 
     /// A batch of `count` new values.
@@ -126,9 +126,9 @@ impl Book {
 
     /// A batch was acknowledged.
     pub(crate) fn enter(&mut self, place: Place, batch: Batch, fate: Fate, now: Instant) {
-        self.diary.count(Event::MirroredWrite, batch.values.len());
+        self.event_log.count(Event::MirroredWrite, batch.values.len());
         if let Some(old) = self.entries.get(&place) {
-            self.diary.find(format!(
+            self.event_log.find(format!(
                 "{TOPIC}-{}@{} is acknowledged for {:?}, and has {:?}",
                 place.0, place.1, batch.values, old.batch.values
             ));
@@ -136,36 +136,36 @@ impl Book {
         self.entries.insert(place, Entry { batch, fate, acknowledged_at: now });
     }
 
-    /// The transaction of these batches has come a step further.
+    /// Records the new state of the transaction of these batches.
     pub(crate) fn decide(&mut self, places: &[Place], fate: Fate) {
         for place in places {
             self.entries.entry(*place).and_modify(|entry| entry.fate = fate);
         }
     }
 
-    /// A stop in order was asked for at `asked_at`. The source has confirmed its ends later than that, and later than
-    /// any batch that has arrived was made. All that was acknowledged until then must have arrived too.
-    /// Without `is_in_order` the stop itself has told that producers went on, and only `asked_at` counts.
+    /// Checks a graceful stop that was requested at `asked_at`. The source confirmed its end offsets later than that,
+    /// and later than any mirrored batch was made. Everything that was acknowledged until then must have been mirrored
+    /// too. Without `is_in_order` the stop itself has reported that producers went on, and only `asked_at` counts.
     pub(super) fn check_order(&self, stops: &[Stop], asked_at: Instant, is_in_order: bool) {
         let has_arrived = |place: &Place| place.1 < stops[place.0 as usize].at.offset;
         let arrived = self.entries.iter().filter(|(place, _)| is_in_order && has_arrived(place));
         let until = arrived.map(|(_, entry)| entry.batch.made_at).fold(asked_at, Ord::max);
         let mut lost = self.entries.iter().filter(|(place, _)| !has_arrived(place));
         if let Some(((partition, offset), _)) = lost.find(|(_, it)| it.acknowledged_at < until) {
-            self.diary.find(format!(
-                "a stop in order loses {TOPIC}-{partition}@{offset}, which was acknowledged in time"
+            self.event_log.find(format!(
+                "a graceful stop loses {TOPIC}-{partition}@{offset}, which was acknowledged in time"
             ));
         }
         if stops.iter().any(|stop| stop.aborted_count > 0) {
-            self.diary.find(format!("a stop in order aborts transactions: {stops:?}"));
+            self.event_log.find(format!("a graceful stop aborts transactions: {stops:?}"));
         }
     }
 
-    /// Takes the losses that the stop of a partition names, and no others.
+    /// Applies the losses that the stop of a partition reports, and no others.
     pub(super) fn apply(&mut self, partition: PartitionId, stop: &Stop) {
         let lost = self.entries.range((partition, stop.at.offset)..(partition + 1, 0));
-        self.diary.count(Event::NamedLoss, lost.map(|(_, it)| it.batch.values.len()).sum());
-        self.diary.count(Event::NamedAbort, stop.aborted_count);
+        self.event_log.count(Event::NamedLoss, lost.map(|(_, it)| it.batch.values.len()).sum());
+        self.event_log.count(Event::NamedAbort, stop.aborted_count);
         self.owe(|place| place.0 == partition && place.1 >= stop.at.offset);
         self.entries.retain(|place, _| place.0 != partition || place.1 < stop.at.offset);
         for &(id, first) in &stop.aborted {
@@ -191,7 +191,7 @@ impl Book {
         std::mem::replace(&mut self.entries, entries)
     }
 
-    /// The same for good. The records from `starts` on that only the present history has must stay readable.
+    /// Like `swap`, but permanent. The records from `starts` on that only the current history has must stay readable.
     pub(super) fn replace(&mut self, entries: Entries, starts: &[Offset]) -> Entries {
         self.owe(|(partition, offset)| *offset >= starts[*partition as usize]);
         for value in entries.values().flat_map(|entry| &entry.batch.values) {
@@ -254,7 +254,7 @@ impl Book {
                     (None, Fate::Visible)
                         if required.contains(&offset) && !self.is_replaced(value, later()) =>
                     {
-                        format!("lacks {value}, which nobody has ordered away")
+                        format!("lacks {value}, whose deletion nobody has requested")
                     }
                     _ => continue,
                 };
@@ -280,8 +280,8 @@ mod tests {
     }
 
     #[test]
-    fn a_stop_at_once_loses_exactly_the_named_records() {
-        let mut book = Book::new(Diary::new(false), false);
+    fn a_failover_loses_exactly_the_reported_records() {
+        let mut book = Book::new(EventLog::new(false), false);
         for (offset, producer_id) in [(0, 7), (1, 8), (2, 7)] {
             let batch = book.draft(producer_id, 1);
             book.enter((0, offset), batch, Fate::Visible, Instant::now());
@@ -301,7 +301,7 @@ mod tests {
 
     #[test]
     fn compaction_may_remove_only_replaced_and_deleted_values() {
-        let mut book = Book::new(Diary::new(false), true);
+        let mut book = Book::new(EventLog::new(false), true);
         let (first, doomed) = (book.draft(7, 1), book.draft_with_own_key(7));
         book.enter((0, 0), first, Fate::Visible, Instant::now());
         book.enter((0, 1), doomed, Fate::Deleted, Instant::now());
@@ -316,18 +316,18 @@ mod tests {
     }
 
     #[tokio::test(start_paused = true)]
-    async fn a_stop_in_order_may_only_miss_the_last_writes() {
+    async fn a_graceful_stop_may_only_miss_the_last_writes() {
         for (ends, is_wrong) in [([1, 1], false), ([1, 0], false), ([0, 0], false), ([0, 1], true)]
         {
-            let (diary, asked_at) = (Diary::new(false), Instant::now());
-            let mut book = Book::new(diary.clone(), false);
+            let (event_log, asked_at) = (EventLog::new(false), Instant::now());
+            let mut book = Book::new(event_log.clone(), false);
             for partition in 0..2 {
                 tokio::time::sleep(Duration::from_millis(1)).await;
                 let batch = book.draft(7, 1);
                 book.enter((partition, 0), batch, Fate::Visible, Instant::now());
             }
             book.check_order(&ends.map(|end| stop(end, Vec::new())), asked_at, true);
-            assert_eq!(diary.has_findings(), is_wrong, "{ends:?}");
+            assert_eq!(event_log.has_findings(), is_wrong, "{ends:?}");
         }
     }
 }

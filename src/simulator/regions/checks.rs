@@ -1,4 +1,4 @@
-//! The looks into both clusters: the mirror's state in the metadata, and the logs of all replicas.
+//! The checks of both clusters: the mirror's state in the metadata, and the logs of all replicas.
 
 use std::collections::BTreeMap;
 use std::ops::Range;
@@ -34,15 +34,16 @@ pub(super) fn views(world: &World, partition: PartitionId) -> Vec<(NodeId, Arc<P
     found
 }
 
-/// Whether these clusters are whole, and all their replicas of a partition have the same end, and know it as committed.
-pub(super) fn are_level(worlds: &[&World]) -> bool {
-    let is_level = |partition: PartitionId| {
+/// Whether these clusters are healthy, and all their replicas of a partition have the same end offset, and know it as
+/// committed.
+pub(super) fn are_caught_up(worlds: &[&World]) -> bool {
+    let is_fully_caught_up = |partition: PartitionId| {
         let all: Vec<_> = worlds.iter().flat_map(|world| views(world, partition)).collect();
         let end = all.iter().map(|(_, view)| view.log_end_offset()).max();
         all.len() == worlds.len() * NODES as usize
             && all.iter().all(|(_, view)| Some(view.high_watermark()) == end)
     };
-    worlds.iter().all(|world| world.is_whole()) && (0..PARTITIONS).all(is_level)
+    worlds.iter().all(|world| world.is_whole()) && (0..PARTITIONS).all(is_fully_caught_up)
 }
 
 /// The highest offset that a replica knows as committed, by partition.
@@ -114,18 +115,18 @@ impl Regions {
         }
         for (partition, stored) in self.stored().into_iter().enumerate() {
             if let Some(why) = stored.failure.filter(|_| !self.may_fail) {
-                self.destination.diary.find(format!("{TOPIC}-{partition} has failed: {why}"));
+                self.destination.event_log.find(format!("{TOPIC}-{partition} has failed: {why}"));
             }
         }
         for (partition, end) in (0..).zip(&self.common_ends) {
             self.check_prefix(partition, *end);
         }
-        (!self.diary.has_findings()).then_some(())
+        (!self.event_log.has_findings()).then_some(())
     }
 
     /// Compares the batches below `end` that both clusters were seen to commit.
     fn check_prefix(&self, partition: PartitionId, end: Offset) {
-        // The old records may be gone before anybody has looked.
+        // The old records may be deleted before they were ever checked.
         let start = self.history_ends[partition as usize].min(end);
         let [theirs, ours] = [&self.source, &self.destination].map(|world| {
             let id = self.topic_id(world).map(|topic_id| TopicIdPartition { topic_id, partition });
@@ -138,7 +139,7 @@ impl Regions {
         };
         let mut pairs = shared(&theirs, &ours).into_iter().zip(shared(&ours, &theirs));
         if let Some((theirs, ours)) = pairs.find(|(one, other)| one != other) {
-            self.destination.diary.find(format!(
+            self.destination.event_log.find(format!(
                 "{TOPIC}-{partition} has the batch {ours:?}, and the other cluster has {theirs:?}"
             ));
         }
@@ -190,15 +191,15 @@ impl Regions {
             && self.topic_id(&self.destination).is_some() == self.story.standby_settings().is_some()
     }
 
-    /// Whether the mirror runs, and its replicas have cut all records of their own.
+    /// Whether the mirror runs, and its replicas have truncated all records of their own.
     pub(super) fn is_aligned(&self) -> bool {
         self.phase() == Some(Phase::Mirroring) && self.stored().iter().all(|it| it.keep.is_none())
     }
 
     /// Whether all replicas of both clusters have the same end, and the source has no open transaction.
-    pub(super) fn is_level(&self) -> bool {
+    pub(super) fn is_fully_caught_up(&self) -> bool {
         let mut all = (0..PARTITIONS).flat_map(|partition| views(&self.source, partition));
-        are_level(&[&self.source, &self.destination])
+        are_caught_up(&[&self.source, &self.destination])
             && all.all(|(_, it)| !it.is_leader() || it.last_stable_offset() == it.high_watermark())
     }
 
@@ -208,7 +209,7 @@ impl Regions {
             for (node, view) in (0..PARTITIONS).flat_map(|partition| views(world, partition)) {
                 let ends =
                     [view.last_stable_offset(), view.high_watermark(), view.log_end_offset()];
-                world.diary.note(format!(
+                world.event_log.note(format!(
                     "node {node}, {}: stable, committed and written up to {ends:?}, leadership {:?}",
                     view.topic_partition(),
                     view.leadership()
@@ -217,13 +218,14 @@ impl Regions {
         }
     }
 
-    /// A stop must name the transactions that were open at its place, and end them. The destination is level.
+    /// A stop must list the transactions that were open at its offset, and end them. The destination's replicas are
+    /// caught up.
     pub(super) fn check_transactions(&self, partition: PartitionId, stop: &Stop) {
-        let diary = &self.destination.diary;
+        let event_log = &self.destination.event_log;
         for (node, view) in views(&self.destination, partition) {
             let (name, end) = (view.topic_partition(), view.high_watermark());
             if end < stop.at.offset {
-                diary.find(format!("node {node} ends at {end} in {name}, before {stop:?}"));
+                event_log.find(format!("node {node} ends at {end} in {name}, before {stop:?}"));
             }
             let open = open_transactions(&bytes_of(&view, 0..stop.at.offset));
             // Compaction removes the records that the stop has aborted.
@@ -232,15 +234,15 @@ impl Regions {
                 false => open == stop.aborted && open.len() == stop.aborted_count,
             };
             if !is_named {
-                diary.find(format!("{name} had the open transactions {open:?} at {stop:?}"));
+                event_log.find(format!("{name} had the open transactions {open:?} at {stop:?}"));
             }
             if let Some((id, first)) = open_transactions(&bytes_of(&view, 0..end)).first() {
-                diary.find(format!("the transaction of producer {id} at {name}@{first} hangs"));
+                event_log.find(format!("the transaction of producer {id} at {name}@{first} hangs"));
             }
         }
     }
 
-    /// All replicas of both clusters must have the same bytes behind the old records. They are level.
+    /// All replicas of both clusters must have the same bytes after the old records. They are caught up.
     pub(super) fn compare_bytes(&self) {
         for (partition, start) in (0..).zip(&self.history_ends) {
             let mut first: Option<Vec<u8>> = None;
@@ -250,13 +252,14 @@ impl Regions {
                     let known = first.get_or_insert_with(|| bytes.clone());
                     if *known != bytes {
                         let at = known.iter().zip(&bytes).take_while(|(a, b)| a == b).count();
-                        world.diary.find(format!(
+                        world.event_log.find(format!(
                             "node {node} differs from the source in {TOPIC}-{partition}, at byte {at}"
                         ));
                     }
                 }
             }
-            self.diary.count(Event::EqualLogs, usize::from(first.is_some_and(|it| !it.is_empty())));
+            self.event_log
+                .count(Event::EqualLogs, usize::from(first.is_some_and(|it| !it.is_empty())));
         }
     }
 }

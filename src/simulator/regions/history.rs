@@ -18,12 +18,12 @@ const RETENTION_ROUND: Duration = Duration::from_secs(3);
 impl Regions {
     /// Writes the old records, and starts the mirror. No producer runs yet, so no segment has newer records too.
     pub(super) async fn migrate_history(&mut self, history: History) -> Option<()> {
-        self.diary.count(Event::OtherDefaults, 1);
-        self.diary.count(Event::OwnRetention, usize::from(self.story.excludes(1)));
+        self.event_log.count(Event::OtherDefaults, 1);
+        self.event_log.count(Event::OwnRetention, usize::from(self.story.excludes(1)));
         self.write_history().await?;
         self.keeps_history = [true, !self.story.excludes(1) || history.is_archive];
         self.start_mirror().await?;
-        self.reach("the old records in the mirror", None, 0, Self::is_level).await?;
+        self.reach("the old records in the mirror", None, 0, Self::is_fully_caught_up).await?;
         self.await_retention().await?;
         self.read_back(&self.destination).await?;
         match history.expiry {
@@ -43,13 +43,13 @@ impl Regions {
 
     async fn expire_history(&mut self, expiry: Expiry, is_missed: bool) -> Option<()> {
         if is_missed {
-            self.diary.count(Event::PauseBeyondRetention, 1);
+            self.event_log.count(Event::PauseBeyondRetention, 1);
             self.hold().await?;
             let copied = self.history_ends.clone();
             self.write_history().await?;
             self.book.borrow_mut().cut(&copied);
         }
-        self.source.diary.note(format!("the old records expire by {expiry:?}"));
+        self.source.event_log.note(format!("the old records expire by {expiry:?}"));
         self.keeps_history = [false, self.story.excludes(1) && self.keeps_history[1]];
         let order = match expiry {
             Expiry::Time => {
@@ -58,7 +58,7 @@ impl Regions {
             }
             Expiry::Setting => Some(Order::ShortenRetention),
         };
-        self.diary.count(Event::ChangedSetting, usize::from(order.is_some()));
+        self.event_log.count(Event::ChangedSetting, usize::from(order.is_some()));
         self.reach("retention at the source", order, 0, |it| it.has_dropped_history(&it.source))
             .await?;
         self.append_to_all().await?;
@@ -92,8 +92,8 @@ impl Regions {
         self.history_ends.iter().map(|end| if must_keep { 0 } else { *end }).collect()
     }
 
-    /// The way back has started. Unless its link leaves the retention alone, the old source gets that of the new one.
-    /// It may lose what the new source has deleted already only if the operator has allowed it to truncate.
+    /// The failback has started. Unless its link excludes the retention, the old source gets that of the new one. It
+    /// may lose records that the new source has already deleted only if the operator has allowed it to truncate.
     pub(super) fn inherit_retention(&mut self, has_more: bool) {
         let subnet = self.destination.site.subnet;
         let is_refused = has_more && !self.has_truncated.get();
@@ -104,7 +104,7 @@ impl Regions {
 
     /// Sets all clocks ahead: those of both clusters, and the producers'.
     pub(super) fn set_clocks(&self, by_ms: Millis) {
-        self.diary.note(format!("all clocks are set by {by_ms} ms"));
+        self.event_log.note(format!("all clocks are set by {by_ms} ms"));
         self.book.borrow().clock.set_by(by_ms);
         let homes = self.source.homes.iter().chain(&self.destination.homes);
         homes.for_each(|home| home.clock.set_by(by_ms));

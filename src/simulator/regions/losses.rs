@@ -1,10 +1,11 @@
 //! The source loses records that the mirror has, in each partition.
 //!
-//! The mirror must fail and keep them, whatever the source has written in their place, and no graceful stop may pass.
-//! Only the operator's permission, or the link's setting, lets it cut them. Even then they stay readable.
+//! The mirror must fail and keep these records, whatever the source has written in their place, and no graceful stop
+//! may succeed. Only the operator's permission, or the link's setting, lets it truncate them. Even then they stay
+//! readable.
 
 use super::book::Entries;
-use super::checks::{are_level, ends, last_batch, views};
+use super::checks::{are_caught_up, ends, last_batch, views};
 use super::orders::Order;
 use super::story::{Cause, Loss};
 use super::{PARTITIONS, Regions};
@@ -16,10 +17,11 @@ use vltava_client::mirrors::state::Phase;
 use vltava_protocol::types::Offset;
 
 impl Regions {
-    /// See the module. The producers run before it, and after it unless the clusters have diverged.
+    /// Makes the source lose mirrored records, and checks the mirror's reaction. The producers run before that, and
+    /// after it unless the clusters have diverged.
     pub(super) async fn lose_records(&mut self, loss: Loss) -> Option<()> {
         if loss.is_followed {
-            self.diary.count(Event::ChangedSetting, 1);
+            self.event_log.count(Event::ChangedSetting, 1);
             let is_known = |it: &Self| it.follows_losses() && it.destination.is_whole();
             self.reach("a link that follows losses", Some(Order::FollowLosses), 0, is_known)
                 .await?;
@@ -34,7 +36,7 @@ impl Regions {
             self.cover(&mirror_ends).await?;
         }
         if loss.is_followed {
-            self.diary.count(Event::FollowedLoss, 1);
+            self.event_log.count(Event::FollowedLoss, 1);
             self.release().await?;
         } else {
             self.await_failure(&mirror_ends).await?;
@@ -42,7 +44,7 @@ impl Regions {
             self.check_kept(&mirror_ends)?;
             let mirrored = self.book.borrow_mut().swap(restored);
             if loss.fails_over {
-                self.diary.count(Event::FailoverAfterLoss, 1);
+                self.event_log.count(Event::FailoverAfterLoss, 1);
                 self.append_to_all().await?;
                 let starts = self.required_starts(&self.source);
                 self.book.borrow_mut().replace(mirrored, &starts);
@@ -57,41 +59,42 @@ impl Regions {
 
     /// Returns the mirror's ends, and the batches that the source has left.
     async fn restore_old_disks(&mut self, loss: Loss) -> Option<(Vec<Offset>, Entries)> {
-        self.reach("a whole source", None, 0, |it| it.source.is_whole()).await?;
-        self.source.diary.note("the disks of all nodes are copied");
+        self.reach("a healthy source", None, 0, |it| it.source.is_whole()).await?;
+        self.source.event_log.note("the disks of all nodes are copied");
         let copies: Vec<_> = self.source.homes.iter().map(|it| it.files().after_kill()).collect();
         let left = self.book.borrow().entries();
         if loss.cause == Cause::Copy {
-            self.source.wounded = None;
+            self.source.node_with_loss = None;
             self.source.homes.iter_mut().for_each(|home| home.kill(&self.source.network));
         } else {
-            self.upset(self.stretch / 2).await?;
+            self.inject_faults(self.stretch / 2).await?;
         }
-        self.reach("a whole source", None, 0, |it| it.source.is_whole()).await?;
+        self.reach("a healthy source", None, 0, |it| it.source.is_whole()).await?;
         self.write_doomed_records(loss).await?;
         self.kill_source();
         let mirror_ends = self.await_loss(loss).await?;
-        self.source.diary.note("all nodes start from the old copies of their disks");
-        self.diary.count(Event::SourceRestore, 1);
+        self.source.event_log.note("all nodes start from the old copies of their disks");
+        self.event_log.count(Event::SourceRestore, 1);
         let source = &mut self.source;
         for (home, copy) in source.homes.iter_mut().zip(&copies) {
             home.put_back(&source.network, copy);
         }
-        // Its invariants hold from the copy on.
-        source.replicas = Replicas::new(source.diary.clone());
-        source.metadata = Metadata::new(source.diary.clone());
-        source.wounded = None;
+        // The source's invariants are checked afresh from the restored state on.
+        source.replicas = Replicas::new(source.event_log.clone());
+        source.metadata = Metadata::new(source.event_log.clone());
+        source.node_with_loss = None;
         self.images[usize::from(source.site.subnet)] = None;
         self.is_source_dead = false;
-        self.reach("a restored source", None, 0, |it| are_level(&[&it.source])).await?;
+        self.reach("a restored source", None, 0, |it| are_caught_up(&[&it.source])).await?;
         Some((mirror_ends, left))
     }
 
-    /// The same. One replica misses the last records, one gets a new disk, and one of these two is elected while the
-    /// third is away. No transaction is open: it would lose its marker, and hang as in Kafka.
+    /// Like `restore_old_disks`, by an unclean election. One replica misses the last records, one gets a new disk, and
+    /// one of these two is elected while the third is down. No transaction is open: it would lose its marker, and hang
+    /// as in Kafka.
     async fn elect_uncleanly(&mut self, loss: Loss) -> Option<(Vec<Offset>, Entries)> {
         self.end_writers().await?;
-        self.reach("a mirror that has caught up", None, 0, Self::is_level).await?;
+        self.reach("a mirror that has caught up", None, 0, Self::is_fully_caught_up).await?;
         let (mut nodes, mut left) = ([0, 1, 2], self.book.borrow().entries());
         self.random.shuffle(&mut nodes);
         let [behind, wiped, last] = nodes;
@@ -104,14 +107,15 @@ impl Regions {
         source.homes[wiped].wipe(&source.network, source.site.disks());
         source.replicas.ignore(id);
         let mirror_ends = self.await_loss(loss).await?;
-        self.diary.count(Event::UncleanElection, 1);
+        self.event_log.count(Event::UncleanElection, 1);
         [behind, wiped].into_iter().for_each(|node| self.source.start(node));
         let leads = |it: &Self| {
             (0..PARTITIONS).all(|at| views(&it.source, at).iter().any(|(_, it)| it.is_leader()))
         };
         self.reach("an unclean election", Some(Order::ElectUncleanly), 0, leads).await?;
         self.is_source_dead = false;
-        self.reach("a source that has recovered", None, 0, |it| are_level(&[&it.source])).await?;
+        self.reach("a source that has recovered", None, 0, |it| are_caught_up(&[&it.source]))
+            .await?;
         self.source.replicas.ignore(None);
         let ends = ends(&self.source);
         left.retain(|(partition, offset), _| *offset < ends[*partition as usize]);
@@ -131,10 +135,10 @@ impl Regions {
         Some(())
     }
 
-    /// Returns the ends of the mirror while the source is off. What lies behind them has no copy any more.
+    /// Returns the mirror's end offsets while the source is off. Records beyond them exist nowhere any more.
     async fn await_loss(&mut self, loss: Loss) -> Option<Vec<Offset>> {
         self.pass(super::LATE).await?;
-        self.reach("a mirror at rest", None, 0, |it| are_level(&[&it.destination])).await?;
+        self.reach("an idle mirror", None, 0, |it| are_caught_up(&[&it.destination])).await?;
         let ends = ends(&self.destination);
         self.book.borrow_mut().cut(&ends);
         self.common_ends.clear();
@@ -155,7 +159,7 @@ impl Regions {
         }
         let epoch = |world, at| last_batch(world, at).map(|it| it.partition_leader_epoch);
         let is_same = |at: &_| epoch(&self.source, *at) == epoch(&self.destination, *at);
-        self.diary.count(Event::ReusedEpoch, (0..PARTITIONS).filter(is_same).count());
+        self.event_log.count(Event::ReusedEpoch, (0..PARTITIONS).filter(is_same).count());
         if self.random.below(3) > 0 {
             self.append_to_all().await?;
         }
@@ -169,7 +173,7 @@ impl Regions {
             |it: &Self| ends(&it.destination).iter().zip(mirror_ends).any(|(now, then)| now > then);
         let has_ended = |it: &Self| has_failed(it) || has_grown(it);
         if self.random.below(2) == 0 {
-            self.destination.diary.note("the operator asks for a graceful stop");
+            self.destination.event_log.note("the operator asks for a graceful stop");
             self.is_link_cut = false;
             let has_stopped =
                 |it: &Self| matches!(it.phase(), Some(Phase::Sealing | Phase::Stopped));
@@ -179,7 +183,7 @@ impl Regions {
             self.settle().await?;
             if has_stopped(self) {
                 self.destination
-                    .diary
+                    .event_log
                     .find("a graceful stop passes, and the source has other records");
                 return None;
             }
@@ -187,18 +191,18 @@ impl Regions {
         self.release().await?;
         self.reach("the failure of a mirror that differs", None, self.stretch / 2, has_ended)
             .await?;
-        self.diary.count(Event::FailedMirror, 1);
-        self.reach("a mirror at rest", None, 0, |it| are_level(&[&it.destination])).await
+        self.event_log.count(Event::FailedMirror, 1);
+        self.reach("an idle mirror", None, 0, |it| are_caught_up(&[&it.destination])).await
     }
 
-    /// The failed mirror must have all that it had. The book is that of before the loss.
+    /// The failed mirror must still have all its records. The book is the one from before the loss.
     fn check_kept(&self, mirror_ends: &[Offset]) -> Option<()> {
         let ends = ends(&self.destination);
         if ends != mirror_ends {
             let text = format!(
                 "the mirror differs from its source, and has moved from {mirror_ends:?} to {ends:?}"
             );
-            self.destination.diary.find(text);
+            self.destination.event_log.find(text);
         }
         self.check_replicas(&self.destination)
     }

@@ -7,23 +7,24 @@ use std::time::Duration;
 
 use super::Regions;
 use super::book::Fate;
-use super::checks::{are_level, bytes_of, ends, views};
+use super::checks::{are_caught_up, bytes_of, ends, views};
 use super::story::HOUR_MS;
 use crate::clients::writers::Teller;
 use crate::counts::Event;
 use vltava_protocol::types::Offset;
 use vltava_protocol::wire::records::split;
 
-/// A marker needs three compactions to go: of its records, to get its time, and after that time.
+/// A marker is removed only by the third compaction: one removes its records, one sets its deletion time, and one comes
+/// after that time.
 const COMPACTIONS_MAX: usize = 6;
-/// Longer than the time between two looks of the cleaner.
+/// Longer than the interval between two rounds of the cleaner.
 const CLEANER_ROUND: Duration = Duration::from_millis(3_200);
 
 impl Regions {
-    /// See the module. The producers run before and after it.
+    /// Keeps the mirror paused until the source has compacted a marker away. The producers run before and after that.
     pub(super) async fn outlast_markers(&mut self) -> Option<()> {
         self.end_writers().await?;
-        self.reach("a mirror that has caught up", None, 0, Self::is_level).await?;
+        self.reach("a mirror that has caught up", None, 0, Self::is_fully_caught_up).await?;
         let (offset, doomed) = self.append(0, |book| book.draft_with_own_key(-1)).await?;
         let mut teller = Teller::new(self.random.next_u64(), &self.source.shared, &self.book);
         while teller.write().await.is_err() {
@@ -33,7 +34,7 @@ impl Regions {
         self.await_copy(&copied).await?;
         self.hold().await?;
         self.may_fail = true;
-        self.source.diary.note("a transaction is aborted, and a key is deleted");
+        self.source.event_log.note("a transaction is aborted, and a key is deleted");
         teller.end(false).await;
         let (tombstone, _) = self.append(0, |book| book.draft_tombstone(&doomed[0])).await?;
         let are_gone = |it: &Self| !it.has_batch_within(copied[0], tombstone);
@@ -48,14 +49,14 @@ impl Regions {
             }
             self.pass(CLEANER_ROUND).await?;
         }
-        self.diary.count(Event::MissedMarker, usize::from(are_gone(self)));
+        self.event_log.count(Event::MissedMarker, usize::from(are_gone(self)));
         self.append_to_all().await?;
-        // The mirror's next leader must know as well for how long it has stood still.
-        self.upset(self.stretch / 2).await?;
+        // Injects faults: the mirror's next leader must also know how long the mirror has been behind.
+        self.inject_faults(self.stretch / 2).await?;
         self.release().await?;
         let has_answered = |it: &Self| it.stored()[0].failure.is_some() || it.has_caught_up();
         self.reach("a mirror that fails or catches up", None, 0, has_answered).await?;
-        self.reach("a mirror at rest", None, 0, |it| are_level(&[&it.destination])).await?;
+        self.reach("an idle mirror", None, 0, |it| are_caught_up(&[&it.destination])).await?;
         self.check_replicas(&self.destination)?;
         self.book.borrow_mut().decide(&[(0, offset)], Fate::Deleted);
         self.catch_up().await?;

@@ -1,27 +1,29 @@
 //! A run with two clusters, east and west, that mirror one topic. Each is a [`World`], with its faults and invariants.
 //!
-//! Producers write in the east, and the west begins to mirror. The mirror is stopped, in order or at once, the
-//! producers move, and the east takes the way back. Some runs switch a second time. Faults come all along.
+//! Producers write in the east, and the west begins to mirror. The mirror is stopped, gracefully or by a failover, the
+//! producers move, and the east mirrors back (failback). Some runs switch a second time. Faults are injected
+//! throughout.
 //!
 //! In two thirds of the runs the operator does more, as `story` has drawn it: `history` has clusters with different
 //! retentions, `markers` a compacted topic that stands still, and `losses` a source that loses records.
 //!
-//! # What must stay true
+//! # Invariants
 //!
-//! * The destination's committed log is a prefix of the source's. It takes no write, and no partition fails
-//!   without such a cause. With one it fails rather than differ from its source, or have less than it had.
-//! * Each committed record that nobody has ordered away stays readable: in a cluster, or where a mirror set it aside.
-//! * A stop in order loses nothing that was acknowledged before the source confirmed its ends.
+//! * The destination's committed log is a prefix of the source's. It accepts no write, and no partition fails unless
+//!   the story gives it a cause. With a cause it fails rather than differ from its source, or have less than it had.
+//! * Each committed record whose deletion nobody has requested stays readable: in a cluster, or in the backup that a
+//!   mirror made before a truncation.
+//! * A graceful stop loses nothing that was acknowledged before the source confirmed its end offsets.
 //! * Any stop loses exactly the records and transactions that it names, and leaves no transaction open.
 //! * No producer of the new primary is taken for one of the old: it is neither fenced nor a duplicate.
-//! * Without faults, each start and stop comes to its end. At last all replicas of both clusters have the same bytes.
+//! * Without faults, each start and stop completes. In the end all replicas of both clusters have the same bytes.
 //!
 //! A function that returns none has met a finding, which ends the run.
 
 // The acknowledged batches.
 pub(super) mod book;
 
-// The looks into both clusters.
+// The checks of both clusters.
 mod checks;
 
 // Old records, and different retentions.
@@ -65,7 +67,7 @@ use self::story::Story;
 use crate::clients::writers;
 use crate::counts::Event;
 use crate::course::Features;
-use crate::diary::Diary;
+use crate::event_log::EventLog;
 use crate::home::Site;
 use crate::world::World;
 use vltava_client::mirrors::Action;
@@ -79,15 +81,15 @@ use vltava_protocol::types::{Offset, PartitionId};
 pub(super) const TOPIC: &str = "orders";
 /// The number of its partitions.
 pub(super) const PARTITIONS: PartitionId = 2;
-/// A run has about so many stretches with faults, which share its steps.
+/// A run has about this many periods with faults, which share its steps.
 const STRETCHES: usize = 8;
 const STRETCHES_WITH_STORY: usize = 12;
 /// Longer than a request takes on the slowest link.
 const LATE: Duration = Duration::from_secs(2);
 
-/// See the module.
+/// The state of a run with two clusters.
 pub(super) struct Regions {
-    diary: Diary,
+    event_log: EventLog,
     random: Random,
     story: Story,
     /// The cluster in which the producers write.
@@ -95,7 +97,7 @@ pub(super) struct Regions {
     destination: World,
     /// The newest metadata that each cluster has shown, by its subnet.
     images: [Option<Arc<Image>>; 2],
-    /// The steps of one stretch.
+    /// The number of steps in one period with faults.
     stretch: usize,
     book: Rc<RefCell<Book>>,
     writers: Vec<JoinHandle<()>>,
@@ -109,34 +111,34 @@ pub(super) struct Regions {
     is_link_cut: bool,
     /// Whether a partition of the mirror has a cause to fail.
     may_fail: bool,
-    /// Whether the clusters have other records at the same offsets, until the way back.
+    /// Whether the clusters have different records at the same offsets, until the failback.
     has_diverged: bool,
     /// Whether the operator has allowed the last start to truncate.
     has_truncated: Cell<bool>,
     /// Whether the operator has allowed a recovery to truncate, since the mirror last caught up.
     has_recovered: Cell<bool>,
-    /// The offsets behind the old records, by partition.
+    /// The offsets after the old records, by partition.
     history_ends: Vec<Offset>,
-    /// Whether each cluster must have them, by its subnet.
+    /// Whether each cluster must keep the old records, by its subnet.
     keeps_history: [bool; 2],
 }
 
 impl Regions {
     /// New machines, which are switched off.
-    pub(super) fn new(seed: u64, steps: usize, diary: Diary) -> Self {
+    pub(super) fn new(seed: u64, steps: usize, event_log: EventLog) -> Self {
         let mut random = Random::new(seed);
         let story = Story::draw(&mut random);
-        diary.note(format!("{story:?}"));
+        event_log.note(format!("{story:?}"));
         let network = Network::new(random.next_u64());
         let [source, destination] = [(0, "east: "), (1, "west: ")].map(|(subnet, prefix)| {
             let mut site = Site::new(&mut random, Features::default(), subnet);
             story.adjust(subnet, &mut site.defaults);
             let own = Random::new(random.next_u64());
-            World::at(site, network.clone(), own, diary.with_prefix(prefix))
+            World::at(site, network.clone(), own, event_log.with_prefix(prefix))
         });
         Self {
-            book: Rc::new(RefCell::new(Book::new(diary.clone(), story.is_compacted))),
-            diary,
+            book: Rc::new(RefCell::new(Book::new(event_log.clone(), story.is_compacted))),
+            event_log,
             random,
             story,
             source,
@@ -159,7 +161,7 @@ impl Regions {
 
     /// The whole run.
     pub(super) async fn live(mut self) -> Option<()> {
-        self.reach("whole clusters", None, 0, Self::is_whole).await?;
+        self.reach("healthy clusters", None, 0, Self::is_whole).await?;
         self.reach("a topic and links", Some(Order::SetUp), 0, Self::is_set_up).await?;
         if let Some(history) = self.story.history {
             self.migrate_history(history).await?;
@@ -190,7 +192,7 @@ impl Regions {
             }
         }
         self.end_writers().await?;
-        self.reach("the same ends on all replicas", None, 0, Self::is_level).await?;
+        self.reach("the same ends on all replicas", None, 0, Self::is_fully_caught_up).await?;
         if !self.story.is_compacted {
             self.compare_bytes();
         }
@@ -202,11 +204,11 @@ impl Regions {
 
     /// Lets producers write to the source, through some faults, until each one has been served.
     async fn start_writers(&mut self) -> Option<()> {
-        self.source.diary.note("the producers write here");
+        self.source.event_log.note("the producers write here");
         let (shared, earlier) = (&self.source.shared, self.writer_starts);
         self.writers = writers::start(&mut self.random, shared, &self.book, earlier);
         self.writer_starts += 1;
-        self.upset(self.stretch / 2).await?;
+        self.inject_faults(self.stretch / 2).await?;
         let are_served = |it: &Self| {
             let progress = it.source.shared.progress.borrow();
             writers::NAMES.iter().all(|name| progress.get(name).is_some_and(|count| *count >= 2))
@@ -220,22 +222,22 @@ impl Regions {
         self.reach("the end of the producers", None, 0, have_ended).await
     }
 
-    /// Notes that the destination's records may be cut from now on.
+    /// Notes that the destination's records may be truncated from now on.
     fn announce_start(&mut self) {
-        self.destination.diary.note("the mirror starts here");
-        let is_way_back = self.diary.counts().of(Event::MirrorStart) > 0;
-        self.diary.count(Event::MirrorStart, 1);
-        self.diary.count(Event::WayBack, usize::from(is_way_back));
+        self.destination.event_log.note("the mirror starts here");
+        let is_way_back = self.event_log.counts().of(Event::MirrorStart) > 0;
+        self.event_log.count(Event::MirrorStart, 1);
+        self.event_log.count(Event::Failback, usize::from(is_way_back));
         let existing = self.topic_id(&self.destination);
         self.destination.replicas.ignore(existing);
         self.common_ends.clear();
     }
 
     async fn start_mirror(&mut self) -> Option<()> {
-        self.reach("whole clusters", None, 0, Self::is_whole).await?;
+        self.reach("healthy clusters", None, 0, Self::is_whole).await?;
         self.announce_start();
-        // A start may find a replica away.
-        self.upset(self.stretch.min(1)).await?;
+        // Injects a fault, so that the start may find a replica down.
+        self.inject_faults(self.stretch.min(1)).await?;
         self.reach("the start of the mirror", Some(Order::Start), self.stretch, Self::is_aligned)
             .await?;
         self.destination.replicas.ignore(None);
@@ -247,15 +249,15 @@ impl Regions {
     /// Lets the mirror run through a stretch of faults, perhaps with a pause.
     async fn run_mirror(&mut self) -> Option<()> {
         self.intrude().await?;
-        self.upset(self.stretch).await?;
+        self.inject_faults(self.stretch).await?;
         // A story has pauses of its own.
         if self.story.is_plain() && self.random.below(3) == 0 {
-            self.diary.count(Event::Pause, 1);
+            self.event_log.count(Event::Pause, 1);
             self.change(Action::Pause, Phase::Paused, 0).await?;
-            // Nor may a request to pause come after the one to resume.
+            // Waits, so that no late request to pause arrives after the one to resume.
             self.pass(LATE).await?;
             self.intrude().await?;
-            self.upset(self.stretch / 2).await?;
+            self.inject_faults(self.stretch / 2).await?;
             self.change(Action::Resume, Phase::Mirroring, 0).await?;
         }
         Some(())
@@ -265,15 +267,15 @@ impl Regions {
     async fn switch(&mut self) -> Option<()> {
         self.common_ends.clear();
         let asked_at = match self.random.below(2) {
-            0 if !self.has_diverged => Some(self.stop_in_order().await?),
+            0 if !self.has_diverged => Some(self.stop_gracefully().await?),
             _ => {
-                self.stop_at_once().await?;
+                self.fail_over_now().await?;
                 None
             }
         };
         self.writers.drain(..).for_each(|writer| writer.abort());
         let stops = self.stops()?;
-        self.destination.diary.note(format!("the mirror has stopped: {stops:?}"));
+        self.destination.event_log.note(format!("the mirror has stopped: {stops:?}"));
         if !self.has_diverged {
             self.common_ends = stops.iter().map(|stop| stop.at.offset).collect();
         }
@@ -281,8 +283,8 @@ impl Regions {
             self.book.borrow().check_order(&stops, asked_at, self.is_in_order());
         }
         // The stop must outlast a failure just after it.
-        self.upset(self.stretch.min(2)).await?;
-        let is_quiet = |it: &Self| checks::are_level(&[&it.destination]);
+        self.inject_faults(self.stretch.min(2)).await?;
+        let is_quiet = |it: &Self| checks::are_caught_up(&[&it.destination]);
         self.reach("the same ends on the new primary's replicas", None, 0, is_quiet).await?;
         for (partition, stop) in (0..).zip(&stops) {
             self.check_transactions(partition, stop);
@@ -296,9 +298,10 @@ impl Regions {
         Some(())
     }
 
-    /// Returns the time before the first request. In most runs the producers end only after it.
-    async fn stop_in_order(&mut self) -> Option<Instant> {
-        self.diary.count(Event::StopInOrder, 1);
+    /// Stops the mirror gracefully, and returns the time before the first request. In most runs the producers end only
+    /// after that request.
+    async fn stop_gracefully(&mut self) -> Option<Instant> {
+        self.event_log.count(Event::GracefulStop, 1);
         let is_over = self.source.shared.is_over.clone();
         if self.random.below(3) == 0 {
             is_over.set(true);
@@ -315,10 +318,10 @@ impl Regions {
     }
 
     /// The source is cut off, and in most runs all its nodes die. Otherwise its producers go on.
-    async fn stop_at_once(&mut self) -> Option<()> {
-        self.diary.count(Event::StopAtOnce, 1);
+    async fn fail_over_now(&mut self) -> Option<()> {
+        self.event_log.count(Event::Failover, 1);
         // Only then may all nodes die at once.
-        self.reach("a whole source", None, 0, |it| it.source.is_whole()).await?;
+        self.reach("a healthy source", None, 0, |it| it.source.is_whole()).await?;
         self.cut_link();
         self.source.pause(3_000).await;
         if self.random.below(4) > 0 {
@@ -329,7 +332,7 @@ impl Regions {
 
     /// Asks for `action` until the mirror is in `phase`, with up to so many faults.
     async fn change(&mut self, action: Action, phase: Phase, faults: usize) -> Option<()> {
-        self.destination.diary.note(format!("the operator asks for {action:?}"));
+        self.destination.event_log.note(format!("the operator asks for {action:?}"));
         let goal = format!("the phase {} after {action:?}", phase.name());
         self.reach(&goal, Some(Order::Change(action)), faults, |it| it.phase() == Some(phase)).await
     }
@@ -338,7 +341,7 @@ impl Regions {
     fn stops(&self) -> Option<Vec<Stop>> {
         let stops: Option<Vec<_>> = self.stored().into_iter().map(|stored| stored.stop).collect();
         if stops.is_none() {
-            self.diary.find("the mirror is stopped, and a partition does not say where");
+            self.event_log.find("the mirror is stopped, and a partition does not say where");
         }
         stops
     }

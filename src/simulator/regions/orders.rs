@@ -16,14 +16,14 @@ pub(super) const LINK: &str = "other";
 /// The type of election that may choose a replica that is not in sync.
 const UNCLEAN: i8 = 1;
 
-/// Each may be repeated.
+/// A request of the operator. Each may safely be repeated.
 #[derive(Clone, Copy, Debug)]
 pub(super) enum Order {
     /// Creates the topic and both links.
     SetUp,
     /// Starts the mirror, which may truncate.
     Start,
-    /// The same, but it may only truncate if the preview counts records.
+    /// Like `Start`, but it may only truncate if the preview counts records.
     StartAfterPreview,
     Change(Action),
     /// Recovers with truncation, if a partition has failed.
@@ -36,7 +36,7 @@ pub(super) enum Order {
     ElectUncleanly,
 }
 
-/// A new client. With this seed it is not a hasty one.
+/// A new client for the operator. The seed 0 gives it the normal timeout.
 pub(super) fn operator(world: &World) -> Client {
     Client::new("operator", 0, &world.shared)
 }
@@ -66,7 +66,9 @@ impl Regions {
             Order::Change(action) => mirrors::change(&mut here.cluster, TOPIC, action).await,
             Order::Recover if self.stored().iter().all(|it| it.failure.is_none()) => Ok(()),
             Order::Recover => {
-                self.destination.diary.note("the operator recovers the mirror, with truncation");
+                self.destination
+                    .event_log
+                    .note("the operator recovers the mirror, with truncation");
                 self.has_recovered.set(true);
                 mirrors::change(&mut here.cluster, TOPIC, Action::RecoverAndTruncate).await
             }
@@ -101,7 +103,7 @@ impl Regions {
             settings.push(("mirror.topic.properties.exclude".into(), r"retention\..*".into()));
         }
         if self.story.history.is_some() {
-            // The copier must have its chances to change the retention.
+            // A short interval, so that the mirror sync gets chances to change the retention.
             settings.push(("mirror.sync.interval.ms".into(), "5000".into()));
         }
         Link { name: LINK.to_owned(), settings: settings.into_iter().collect() }

@@ -1,6 +1,6 @@
 //! A mirror that stands still, and the operator's ways to make it a copy of its source again.
 
-use super::checks::{are_level, ends, has_deleted, last_batch, views};
+use super::checks::{are_caught_up, ends, has_deleted, last_batch, views};
 use super::orders::Order;
 use super::{LATE, PARTITIONS, Regions};
 use crate::counts::Event;
@@ -16,7 +16,7 @@ impl Regions {
             self.cut_link();
             return Some(());
         }
-        self.diary.count(Event::Pause, 1);
+        self.event_log.count(Event::Pause, 1);
         self.change(Action::Pause, Phase::Paused, 0).await?;
         self.settle().await
     }
@@ -35,7 +35,7 @@ impl Regions {
     /// Waits until no request of the operator is on its way: it could undo the next one.
     pub(super) async fn settle(&mut self) -> Option<()> {
         self.heal();
-        self.reach("a whole destination", None, 0, |it| it.destination.is_whole()).await?;
+        self.reach("a healthy destination", None, 0, |it| it.destination.is_whole()).await?;
         self.pass(LATE).await
     }
 
@@ -54,7 +54,7 @@ impl Regions {
         };
         self.is_aligned()
             && self.stored().iter().all(|stored| stored.failure.is_none())
-            && self.is_level()
+            && self.is_fully_caught_up()
             && (0..PARTITIONS).all(|at| last(&self.source, at) == last(&self.destination, at))
     }
 
@@ -70,7 +70,7 @@ impl Regions {
         self.destination.replicas.ignore(None);
         self.common_ends = vec![Offset::MAX; PARTITIONS as usize];
         let has_recovered = self.has_recovered.take();
-        self.diary.count(Event::Recovery, usize::from(has_recovered));
+        self.event_log.count(Event::Recovery, usize::from(has_recovered));
         let was_allowed = has_recovered || self.follows_losses();
         if was_allowed && self.must_keep_history(&self.destination) && has_deleted(&self.source) {
             // It may have been copied again from the source's start.
@@ -80,22 +80,23 @@ impl Regions {
         self.read_back(&self.destination).await
     }
 
-    /// The way back as the manual has it: with `--truncate` only if the preview counts records. It ends the producers.
+    /// The failback as the manual describes it: with `--truncate` only if the preview counts records. It ends the
+    /// producers.
     pub(super) async fn return_carefully(&mut self) -> Option<()> {
         self.end_writers().await?;
-        self.reach("clusters at rest", None, 0, |it| {
-            are_level(&[&it.source]) && are_level(&[&it.destination])
+        self.reach("idle clusters", None, 0, |it| {
+            are_caught_up(&[&it.source]) && are_caught_up(&[&it.destination])
         })
         .await?;
         let start = |world, at| views(world, at).iter().map(|it| it.1.log_start_offset()).max();
         let has_more =
             (0..PARTITIONS).any(|at| start(&self.destination, at) < start(&self.source, at));
-        self.diary.count(Event::WayBackWithHistory, usize::from(has_more));
+        self.event_log.count(Event::FailbackWithHistory, usize::from(has_more));
         self.announce_start();
         self.may_fail = true;
         self.has_truncated.set(false);
         let is_started = |it: &Self| it.phase() == Some(Phase::Mirroring);
-        self.reach("the way back", Some(Order::StartAfterPreview), self.stretch / 2, is_started)
+        self.reach("the failback", Some(Order::StartAfterPreview), self.stretch / 2, is_started)
             .await?;
         self.inherit_retention(has_more);
         self.append_to_all().await?;

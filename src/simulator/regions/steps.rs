@@ -21,7 +21,7 @@ use vltava_protocol::types::{Offset, PartitionId};
 const GOAL_MAX: Duration = Duration::from_secs(180);
 /// How long the operator waits for one request.
 const ASKING_MAX: Duration = Duration::from_secs(10);
-/// The pause between two looks.
+/// The interval between two checks.
 const LOOK: Duration = Duration::from_millis(250);
 /// The steps within a cluster. [`World::step`] leaves out those that are not fair.
 const STEPS: [Step; 12] = [
@@ -36,7 +36,7 @@ const STEPS: [Step; 12] = [
     Step::Cut,
     Step::Cut,
     Step::SlowDown,
-    Step::Mend,
+    Step::Repair,
 ];
 
 impl Regions {
@@ -57,10 +57,10 @@ impl Regions {
             }
             if faults > 0 {
                 faults -= 1;
-                // A stop at once takes a fraction of a second.
+                // A failover takes a fraction of a second.
                 let pause_ms = self.random.below(150) as u64;
                 self.pass(Duration::from_millis(pause_ms)).await?;
-                self.diary.count(Event::FaultInChange, usize::from(!is_reached(self)));
+                self.event_log.count(Event::FaultInChange, usize::from(!is_reached(self)));
                 self.fault().await?;
                 if matches!(order, Some(Order::Change(_))) && self.random.below(3) == 0 {
                     self.intrude().await?;
@@ -82,11 +82,11 @@ impl Regions {
         let mut client = operator(&self.destination);
         let described =
             timeout(ASKING_MAX, mirrors::describe(&mut client.cluster, Some(TOPIC))).await;
-        self.destination.diary.note(format!("{described:?}"));
+        self.destination.event_log.note(format!("{described:?}"));
         self.note_ends();
         let refusal = refusal.map(|error| format!(": {error}")).unwrap_or_default();
         let seconds = GOAL_MAX.as_secs();
-        self.diary
+        self.event_log
             .find(format!("{seconds} s after all faults, the run still waits for {goal}{refusal}"));
     }
 
@@ -111,7 +111,7 @@ impl Regions {
         None
     }
 
-    /// Writes a record to each partition. Returns the offsets behind them.
+    /// Writes a record to each partition. Returns the offsets after them.
     pub(super) async fn append_to_all(&mut self) -> Option<Vec<Offset>> {
         let mut ends = Vec::new();
         for partition in 0..PARTITIONS {
@@ -126,16 +126,16 @@ impl Regions {
         let value = format!("intruder/{}", self.random.next_u64());
         let code = writers::intrude(&mut client, value).await;
         self.pass(LOOK).await?;
-        self.diary
+        self.event_log
             .count(Event::RefusedWrite, usize::from(code == Some(ErrorCode::PolicyViolation)));
         if code == Some(ErrorCode::None) && self.phase() != Some(Phase::Stopped) {
-            self.destination.diary.find(format!("{TOPIC} is mirrored, and takes a write"));
+            self.destination.event_log.find(format!("{TOPIC} is mirrored, and takes a write"));
         }
         self.look()
     }
 
-    /// So many faults, with some time after each.
-    pub(super) async fn upset(&mut self, faults: usize) -> Option<()> {
+    /// Injects this many faults, with some time after each.
+    pub(super) async fn inject_faults(&mut self, faults: usize) -> Option<()> {
         for _ in 0..faults {
             self.fault().await?;
             let wait_ms = *self.random.one(&[0, 100, 1_000, 3_000]);
@@ -154,10 +154,10 @@ impl Regions {
         self.look()
     }
 
-    /// Cuts all ways between the nodes of the two clusters, until the network is mended.
+    /// Cuts all links between the nodes of the two clusters, until the network is repaired.
     pub(super) fn cut_link(&self) {
-        self.diary.note("the link between the clusters is cut");
-        self.diary.count(Event::LinkCut, 1);
+        self.event_log.note("the link between the clusters is cut");
+        self.event_log.count(Event::LinkCut, 1);
         self.separate();
     }
 
@@ -171,14 +171,14 @@ impl Regions {
         }
     }
 
-    /// Ends all nodes of a whole source. They lose their power if each batch is synced.
+    /// Ends all nodes of a healthy source. They lose their power if each batch is synced.
     pub(super) fn kill_source(&mut self) {
-        self.diary.count(Event::SourceDeath, 1);
+        self.event_log.count(Event::SourceDeath, 1);
         self.is_source_dead = true;
         let source = &mut self.source;
-        source.diary.note("all nodes die");
-        // None may lose records until the cluster is whole again.
-        source.wounded = None;
+        source.event_log.note("all nodes die");
+        // No node may lose records until the cluster is healthy again.
+        source.node_with_loss = None;
         for node in 0..source.homes.len() {
             match source.site.is_durable {
                 true => source.take_power(node),
@@ -190,7 +190,7 @@ impl Regions {
 
     /// Repairs the network but for a link that must stay cut, and starts all nodes but those of a dead source.
     pub(super) fn heal(&mut self) {
-        self.source.network.mend();
+        self.source.network.repair();
         if self.is_link_cut {
             self.separate();
         }
@@ -204,7 +204,7 @@ impl Regions {
         }
     }
 
-    /// A log that nobody has used since a restart is closed, and shows nothing.
+    /// Opens all logs: one that nobody has used since a restart is closed, and cannot be checked.
     async fn open_logs(&self) {
         for world in [&self.source, &self.destination] {
             let nodes = world.homes.iter().filter_map(|home| home.node.as_ref());

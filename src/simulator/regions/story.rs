@@ -16,7 +16,7 @@ const MONTHS: [(&str, &str); 5] = [
 
 pub(super) type Settings = Vec<(&'static str, &'static str)>;
 
-/// See the module.
+/// The operator's additional work in one seed.
 #[derive(Clone, Copy, Debug)]
 pub(super) struct Story {
     pub(super) history: Option<History>,
@@ -62,7 +62,8 @@ pub(super) struct Loss {
 pub(super) enum Cause {
     /// All nodes start from a snapshot that was taken while they ran.
     Snapshot,
-    /// The same with a copy that was made while they were off. The leader epochs that followed it are used again.
+    /// All nodes start from a copy that was made while they were off. The leader epochs that followed it are used
+    /// again.
     Copy,
     UncleanElection,
 }

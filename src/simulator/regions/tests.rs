@@ -1,4 +1,4 @@
-//! Each kind of story happens and has no finding, and finds the mistake that it is about.
+//! Each kind of story runs without a finding, and detects the planted mistake that it is meant for.
 
 use super::story::{Cause, Story};
 use crate::counts::Event;
@@ -43,8 +43,8 @@ fn has_covered_loss(story: &Story) -> bool {
 }
 
 #[test]
-fn the_way_back_keeps_the_longer_history_of_the_old_source() {
-    must_happen(has_standby, &[Event::OwnRetention, Event::WayBackWithHistory, Event::EqualLogs]);
+fn a_failback_keeps_the_longer_history_of_the_old_source() {
+    must_happen(has_standby, &[Event::OwnRetention, Event::FailbackWithHistory, Event::EqualLogs]);
 }
 
 #[test]
@@ -60,12 +60,12 @@ fn a_mirror_keeps_the_records_that_its_source_has_lost() {
 #[test]
 fn planted_week_of_retention_is_found() {
     let fits = |story: &Story| story.history.is_some() && !story.excludes(1);
-    must_find("mirror-default-is-unset", fits, &["nobody has ordered away"]);
+    must_find("mirror-default-is-unset", fits, &["whose deletion nobody has requested"]);
 }
 
 #[test]
 fn planted_adoption_of_a_start_is_found() {
-    must_find("mirror-adopts-start", has_standby, &["nobody has ordered away"]);
+    must_find("mirror-adopts-start", has_standby, &["whose deletion nobody has requested"]);
 }
 
 #[test]

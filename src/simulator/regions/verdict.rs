@@ -14,7 +14,7 @@ use vltava_log::files::Files;
 use vltava_protocol::types::{Offset, PartitionId, TopicPartition};
 
 impl Regions {
-    /// Reads the committed records of a level cluster as a consumer does.
+    /// Reads the committed records of a caught-up cluster as a consumer does.
     pub(super) async fn read_back(&self, world: &World) -> Option<()> {
         let mut client = operator(world);
         for (partition, required) in (0..).zip(self.required_starts(world)) {
@@ -23,10 +23,10 @@ impl Regions {
             let found = world.read_from(&mut client, &place, starts.max().unwrap_or(0), 0).await?;
             let book = self.book.borrow();
             if let Some(difference) = book.difference(partition, &found, required..Offset::MAX) {
-                world.diary.find(difference);
+                world.event_log.find(difference);
             }
         }
-        (!self.diary.has_findings()).then_some(())
+        (!self.event_log.has_findings()).then_some(())
     }
 
     /// Reads what each replica would show to such a consumer. It may be behind, and within a transaction.
@@ -37,14 +37,15 @@ impl Regions {
                 let Some(found) = committed_records(&view, end) else { continue };
                 let found = found.into_iter().collect();
                 if let Some(difference) = book.difference(partition, &found, required..end) {
-                    world.diary.find(format!("on node {node}, {difference}"));
+                    world.event_log.find(format!("on node {node}, {difference}"));
                 }
             }
         }
-        (!self.diary.has_findings()).then_some(())
+        (!self.event_log.has_findings()).then_some(())
     }
 
-    /// Each record that has left the topic without anybody's order must still be readable: in a log, or set aside.
+    /// Each record that has left the topic although nobody requested its deletion must still be readable: in a log, or
+    /// set aside.
     pub(super) fn check_survivors(&self) {
         for partition in 0..PARTITIONS {
             let (mut found, mut aside) = (Vec::new(), Vec::new());
@@ -59,9 +60,9 @@ impl Regions {
             let elsewhere = book.missing(partition, &found).len();
             found.extend(aside);
             let missing = book.missing(partition, &found);
-            self.diary.count(Event::SetAside, elsewhere - missing.len());
+            self.event_log.count(Event::SetAside, elsewhere - missing.len());
             if let Some((offset, value)) = missing.first() {
-                self.diary.find(format!(
+                self.event_log.find(format!(
                     "{value} of {TOPIC}-{partition}@{offset} is in neither cluster, and not set aside"
                 ));
             }

@@ -1,8 +1,8 @@
-//! The segments that are due to be copied, and how long they have been due.
+//! The segments that are due for upload, and how long they have been due.
 
 use vltava_protocol::types::{Millis, Offset};
 
-/// A closed segment that no copy has yet.
+/// A closed segment that is not uploaded yet.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct Closed {
     /// The first offset of the next segment.
@@ -10,7 +10,7 @@ pub(crate) struct Closed {
     pub(crate) size: u64,
 }
 
-/// The state of a log that decides about its closed segments.
+/// The state of a log that decides which of its closed segments are due.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct Limits {
     pub(crate) last_stable_offset: Offset,
@@ -35,12 +35,13 @@ pub(crate) fn due(closed: &[Closed], limits: Limits, age_ms: impl Fn(usize) -> M
     closed.iter().enumerate().take_while(is_due).count()
 }
 
-/// The oldest wait for a copy. A busy partition always has a segment that is due, so one of them is timed.
+/// The longest wait for an upload. A busy partition always has a segment that is due, so one particular segment is
+/// timed.
 #[derive(Clone, Copy, Debug, Default)]
 pub(crate) struct Waiting(Option<(Offset, Millis)>);
 
 impl Waiting {
-    /// Copies have the records below `copied`, and those below `due` should have one.
+    /// Updates the wait: the records below `copied` are uploaded, and those below `due` should be.
     pub(crate) fn note(&mut self, copied: Offset, due: Offset, now: Millis) {
         let timed = self.0.filter(|(end, _)| *end > copied);
         self.0 = (due > copied).then(|| timed.unwrap_or((due, now)));

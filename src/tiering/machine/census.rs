@@ -1,10 +1,11 @@
 //! The reports in which brokers say which shared objects their replicas need, and the rules for trusting them.
 //!
-//! Within one leader epoch, references come only from the leader's log. One that another broker has made was there
-//! when the epoch began, if ever, and the leader's own ones are in its own fresh report. So reports that all replicas
-//! have made in the present epoch name every reference that can still be committed, with one exception: a follower has
-//! copied it after its report, and the leader has dropped it before its own. A leader drops only committed batches, so
-//! a second census settles that, if each replica has reported again from behind the high watermarks of the first.
+//! Within one leader epoch, references come only from the leader's log. A reference that another broker has made was
+//! already there when the epoch began, and the leader's own ones are in its own fresh report. So reports that all
+//! replicas have made in the present epoch name every reference that can still be committed, with one exception: a
+//! follower has replicated it after its report, and the leader has dropped it before its own. A leader drops only
+//! committed batches, so a second census settles that, if each replica has reported again after reaching the high
+//! watermarks of the first.
 
 use std::collections::BTreeMap;
 
@@ -18,7 +19,7 @@ const VERSION: u8 = 0;
 const HEAD_BYTES: usize = 45;
 const REPLICA_BYTES: usize = 32;
 
-/// The run of a broker, and the number of a round in it. No two reports have the same.
+/// The run of a broker, and the number of a round in it. It identifies a report.
 pub(crate) type Stamp = (Uuid, u64);
 
 /// The report of one broker.
@@ -101,7 +102,7 @@ pub(crate) struct Census {
 }
 
 impl Census {
-    /// Error: a replica without a report from the present epoch, which may need any object.
+    /// Combines the reports. The error is a replica without a report from the present epoch, which may need any object.
     pub(crate) fn of(
         assigned: &[Assigned],
         reports: &BTreeMap<NodeId, Report>,
@@ -123,8 +124,8 @@ impl Census {
         Ok(census)
     }
 
-    /// Whether an object may go that neither this census nor the one `before` needs. False if a leader has changed, so
-    /// that this one must count as the first. Error: a replica whose report is too old yet.
+    /// Whether objects that neither this census nor the one `before` needs may be deleted. False if a leader has
+    /// changed, so that this one must count as the first. The error is a replica whose report is still too old.
     pub(crate) fn confirms(&self, before: &Self) -> Result<bool, Assigned> {
         let both = || {
             self.partitions
@@ -185,7 +186,7 @@ mod tests {
     }
 
     #[test]
-    fn a_follower_must_report_from_behind_the_batches_that_its_leader_may_have_dropped() {
+    fn a_follower_must_report_after_the_batches_that_its_leader_may_have_dropped() {
         let at = |epoch, leader, follower| {
             census(epoch, [report(epoch, leader, 0), report(epoch, follower, 0)]).unwrap()
         };

@@ -1,4 +1,4 @@
-//! The ids of copies. They are random, as Kafka's are, but end in a checksum with the cluster's id.
+//! The ids of remote segments. They are random, as Kafka's are, but end in a checksum with the cluster's id.
 //!
 //! Records may get into `__remote_log_metadata` from another cluster with the same bucket, by a backup or a mirror.
 //! Their topics do not exist here, and their objects must not be deleted for that.
@@ -9,7 +9,7 @@ use vltava_protocol::wire::records::checksum;
 /// The random bytes at the beginning of an id.
 const RANDOM_BYTES: usize = 12;
 
-/// The id of a new copy in this cluster, made of a random one.
+/// The id of a new remote segment in this cluster, made of a random one.
 pub(crate) fn of_cluster(random: Uuid, cluster_id: &str) -> Uuid {
     let mut bytes = *random.as_bytes();
     let sum = checksum(&[&bytes[..RANDOM_BYTES], cluster_id.as_bytes()].concat());
@@ -17,7 +17,7 @@ pub(crate) fn of_cluster(random: Uuid, cluster_id: &str) -> Uuid {
     Uuid::from_bytes(bytes)
 }
 
-/// Whether a broker of Vltava in this cluster has made the copy.
+/// Whether a Vltava broker of this cluster has uploaded the segment.
 pub(crate) fn is_of_cluster(id: Uuid, cluster_id: &str) -> bool {
     of_cluster(id, cluster_id) == id
 }

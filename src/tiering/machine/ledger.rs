@@ -1,8 +1,9 @@
 //! A broker's record of the shared objects that belong to its cluster's history, and of its own reports.
 //!
-//! The ledger lies beside the logs, so an old copy of the disks has an old ledger. It covers an object only once the
-//! logs have all references to it that there will ever be. So for a covered object, no reference means no need. Of any
-//! other object the broker knows nothing: a later state of these disks, or another cluster with this id, may need it.
+//! The ledger lies beside the logs, so an old snapshot of the disks has an old ledger. It covers an object only once
+//! the logs have all references to it that there will ever be. So a covered object without a reference is not needed.
+//! Of any other object the broker knows nothing: a later state of these disks, or another cluster with this id, may
+//! need it.
 //!
 //! ```text
 //! 0 HAS-REPORTED
@@ -29,11 +30,12 @@ struct Run {
     round: u64,
 }
 
-/// See the module.
+/// A broker's ledger of shared objects and of its own reports.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub(crate) struct Ledger {
     runs: BTreeMap<(NodeId, Uuid), Run>,
-    /// False on a new disk, and after a release without a ledger, until the broker has looked for its report.
+    /// Whether the ledger has begun. False on a new disk, and after a release without a ledger, until the broker has
+    /// looked for its report.
     has_reported: bool,
 }
 
@@ -61,7 +63,7 @@ impl Ledger {
         self.has_reported
     }
 
-    /// Takes the report that was `found` in the store for the last one from before these disks, unless the ledger has
+    /// Accepts the report that was `found` in the store as the last one from before these disks, unless the ledger has
     /// begun already.
     pub(crate) fn begin(&mut self, node: NodeId, found: Option<Stamp>) {
         if !std::mem::replace(&mut self.has_reported, true)
@@ -71,8 +73,8 @@ impl Ledger {
         }
     }
 
-    /// The stamp for the next report of `run`, which will replace the one that was `found` in the store. Error: that
-    /// one was not written from these disks, and is not `adopted`. The ledger is unchanged then.
+    /// The stamp for the next report of `run`, which will replace the one that was `found` in the store. Fails, leaving
+    /// the ledger unchanged, if that one was not written from these disks and is not `adopted`.
     pub(crate) fn next_report(
         &mut self,
         (node, run): (NodeId, Uuid),
@@ -84,7 +86,7 @@ impl Ledger {
             if !is_own && self.has_reported && !adopted.contains(&writer) {
                 return Err(writer);
             }
-            // It stays in the store if the next write fails.
+            // Record the found report: it stays in the store if the next write fails.
             let known = self.runs.entry((node, writer)).or_default();
             known.round = known.round.max(round);
         }
@@ -121,7 +123,8 @@ impl Ledger {
     pub(crate) fn encode(&self) -> String {
         let mut text = format!("{VERSION} {}\n", self.has_reported);
         for ((node, run), Run { objects, round }) in &self.runs {
-            writeln!(text, "{node} {run} {objects} {round}").expect("a string takes everything");
+            writeln!(text, "{node} {run} {objects} {round}")
+                .expect("writing to a String cannot fail");
         }
         format!("{text}{:08x}\n", checksum(text.as_bytes()))
     }

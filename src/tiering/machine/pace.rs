@@ -1,8 +1,8 @@
-//! The quota of a broker's copies, and the pauses after failures.
+//! A broker's upload quota, and the backoff after failures.
 
 use vltava_protocol::types::Millis;
 
-/// The bytes that were copied beyond the quota. As in Kafka a segment is never slowed down: the next one waits.
+/// The bytes that were uploaded beyond the quota. As in Kafka a segment is never slowed down: the next one waits.
 #[derive(Debug, Default)]
 pub(crate) struct Pace {
     debt: f64,
@@ -10,7 +10,7 @@ pub(crate) struct Pace {
 }
 
 impl Pace {
-    /// Counts a copy of `bytes`, or says how long it must wait. The bytes of `window_ms` may go at once.
+    /// Counts an upload of `bytes`, or says how long it must wait. The quota of `window_ms` may be used in one burst.
     pub(crate) fn take(
         &mut self,
         bytes: u64,
@@ -29,8 +29,8 @@ impl Pace {
     }
 }
 
-/// The pause after so many `failures` in a row: it doubles from `first_ms` up to `max_ms`, and varies by the share
-/// `jitter`. `chance` is a number from 0 to 1.
+/// The backoff after `failures` failures in a row: it doubles from `first_ms` up to `max_ms`, and varies by the
+/// fraction `jitter`. `chance` is a random number from 0 to 1.
 pub(crate) fn backoff(
     failures: u32,
     (first_ms, max_ms): (Millis, Millis),
@@ -52,7 +52,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn copies_keep_to_the_quota_in_the_long_run() {
+    fn uploads_keep_to_the_quota_in_the_long_run() {
         let (mut pace, quota, mut now, mut copied) = (Pace::default(), (1_000, 10_000), 0, 0);
         while now < 1_000_000 {
             match pace.take(3_000, quota, now) {
@@ -65,7 +65,7 @@ mod tests {
     }
 
     #[test]
-    fn pauses_double_up_to_their_limit_and_never_end() {
+    fn backoffs_double_up_to_their_limit_and_never_end() {
         let pause = |failures| backoff(failures, (500, 30_000), 0.25, 0.5);
         assert_eq!([1, 2, 3, 7, u32::MAX].map(pause), [500, 1_000, 2_000, 30_000, 30_000]);
         assert_eq!([0.0, 1.0].map(|chance| backoff(1, (500, 500), 0.25, chance)), [375, 625]);

@@ -1,21 +1,21 @@
-//! The turns of partitions for one kind of work: the one that has been due for longest is next, and none runs twice at
-//! a time.
+//! Schedules one kind of work for partitions: the one that has been due for longest is next, and none runs twice at a
+//! time.
 
 use std::collections::{BTreeMap, BTreeSet};
 
 use vltava_protocol::types::{Millis, TopicIdPartition};
 
-/// The partitions that wait for their turn, and those that have it.
+/// The partitions that are scheduled, and those that are running.
 #[derive(Debug, Default)]
 pub(crate) struct Schedule {
     queue: BTreeSet<(Millis, TopicIdPartition)>,
     due: BTreeMap<TopicIdPartition, Millis>,
-    /// Each with whether it was hurried meanwhile.
+    /// The running partitions, each with whether it was hurried meanwhile.
     running: BTreeMap<TopicIdPartition, bool>,
 }
 
 impl Schedule {
-    /// Gives a partition a turn at `at`, unless it waits for one or has one: a pause after a failure holds.
+    /// Schedules a partition at `at`, unless it is scheduled or running: a backoff is not cut short.
     pub(crate) fn want(&mut self, id: TopicIdPartition, at: Millis) {
         if !self.running.contains_key(&id) && !self.due.contains_key(&id) {
             self.due.insert(id, at);
@@ -23,7 +23,7 @@ impl Schedule {
         }
     }
 
-    /// Gives a partition a turn now, or right after the one that it has.
+    /// Schedules a partition now, or right after its current run.
     pub(crate) fn hurry(&mut self, id: TopicIdPartition, now: Millis) {
         let due = self.due.get(&id).map_or(now, |due| now.min(*due));
         self.forget(&id);
@@ -31,14 +31,14 @@ impl Schedule {
         self.want(id, due);
     }
 
-    /// Removes the turn that a partition waits for.
+    /// Cancels the scheduled run of a partition.
     pub(crate) fn forget(&mut self, id: &TopicIdPartition) {
         if let Some(due) = self.due.remove(id) {
             self.queue.remove(&(due, *id));
         }
     }
 
-    /// Begins the next turn that is due, if fewer than `running_max` run.
+    /// Begins the next run that is due, if fewer than `running_max` are running.
     pub(crate) fn begin(&mut self, running_max: usize, now: Millis) -> Option<TopicIdPartition> {
         let (due, id) = *self.queue.first()?;
         if due > now || self.running.len() >= running_max {
@@ -49,7 +49,7 @@ impl Schedule {
         Some(id)
     }
 
-    /// Ends a turn. The next one comes after `pause_ms`, if there is one.
+    /// Ends a run. The next one is scheduled after `pause_ms`, if that is given.
     pub(crate) fn end(&mut self, id: TopicIdPartition, pause_ms: Option<Millis>, now: Millis) {
         let is_hurried = self.running.remove(&id) == Some(true);
         if let Some(pause_ms) = if is_hurried { Some(0) } else { pause_ms } {
@@ -57,7 +57,7 @@ impl Schedule {
         }
     }
 
-    /// The number of turns that run.
+    /// The number of runs in progress.
     pub(crate) fn running(&self) -> usize {
         self.running.len()
     }
@@ -73,7 +73,7 @@ mod tests {
     }
 
     #[test]
-    fn a_partition_with_much_work_lets_the_others_have_their_turns() {
+    fn a_partition_with_much_work_does_not_starve_the_others() {
         let mut schedule = Schedule::default();
         (0..3).for_each(|n| schedule.want(id(n), 0));
         let mut turn = |now| {
@@ -86,7 +86,7 @@ mod tests {
     }
 
     #[test]
-    fn a_pause_holds_unless_the_partition_is_hurried() {
+    fn a_backoff_holds_unless_the_partition_is_hurried() {
         let mut schedule = Schedule::default();
         schedule.want(id(0), 50);
         schedule.want(id(0), 0);

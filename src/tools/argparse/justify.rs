@@ -3,7 +3,7 @@
 
 const COLUMNS: usize = 75;
 
-/// `text` in lines. Spaces that do not divide evenly go to the middle of a line.
+/// Wraps and justifies `text`. Spaces that do not divide evenly go to the middle of a line.
 pub(super) fn justified(text: &str) -> String {
     let mut lines: Vec<Vec<String>> = vec![Vec::new()];
     let mut used = 0;
@@ -31,7 +31,7 @@ pub(super) fn justified(text: &str) -> String {
     stretched.collect::<Vec<_>>().join("\n")
 }
 
-/// The parts of a word between which a line may break: behind hyphens before a letter.
+/// The parts of a word between which a line may break: after a hyphen that a letter follows.
 fn parts(word: &str) -> Vec<&str> {
     let mut parts = Vec::new();
     let mut start = 0;
@@ -78,7 +78,7 @@ mod tests {
     }
 
     #[test]
-    fn words_are_broken_behind_hyphens() {
+    fn words_are_broken_after_hyphens() {
         let text = "kafka-cluster: error: one of the arguments --bootstrap-server/-b --bootstrap-controller/-C is required";
         assert!(justified(text).ends_with(" --\nbootstrap-controller/-C is required"));
     }

@@ -51,7 +51,7 @@ impl Parsed {
     }
 }
 
-/// The reason why a tool ends before its work.
+/// The reason why a tool exits before it does its work.
 #[derive(Debug, PartialEq, Eq)]
 pub enum Stop {
     /// `--help` was given: print this on standard output.
@@ -73,7 +73,7 @@ impl Complaint {
     /// The usage and the message, as most tools print them.
     pub fn text(&self) -> String {
         let message = format!("{}: error: {}", self.program, self.message);
-        // Only Kafka's tools must look like Kafka's.
+        // Only the ports of Kafka's tools must format errors as Kafka does.
         let message =
             if self.program.starts_with("vltava ") { message } else { justified(&message) };
         format!("{}\n{message}\n", self.usage)
@@ -317,7 +317,7 @@ mod tests {
     }
 
     #[test]
-    fn the_text_is_the_schema() {
+    fn the_help_text_defines_the_options() {
         let parsed =
             parse("-s x --conf=y go -i -5 --dir d --props a=b c=d --dry-run").expect("sense");
         assert_eq!(
@@ -331,7 +331,7 @@ mod tests {
     }
 
     #[test]
-    fn abbreviations_outlive_new_options() {
+    fn new_options_do_not_break_abbreviations() {
         let help = include_str!("../usage/producer-perf-test.txt");
         let schema = Schema::of(help, None);
         let name = |start| schema.abbreviated(start).map(Choice::name);
@@ -342,7 +342,7 @@ mod tests {
     }
 
     #[test]
-    fn complaints() {
+    fn invalid_command_lines_are_reported() {
         let says = |line: &str| match parse(line) {
             Err(Stop::Wrong(complaint)) => complaint.message,
             other => panic!("{other:?}"),
@@ -370,7 +370,7 @@ mod tests {
     }
 
     #[test]
-    fn our_own_commands_complain_in_one_line() {
+    fn our_own_commands_report_errors_in_one_line() {
         let message = "argument --wait: not allowed with argument --execute ".repeat(2);
         let complaint =
             Program { name: "vltava tool", ..TOOL }.complaint(TOOL.help, message.clone());

@@ -1,7 +1,7 @@
 //! The options described by a help text.
 
-/// Options that came later than another one with the same beginning. Abbreviations go on to mean the older one.
-const YOUNGER: [&str; 2] = ["--record-key-range", "--ack-pattern"];
+/// Options that were added after another one with the same prefix. An abbreviation still means the older option.
+const NEWER_OPTIONS: [&str; 2] = ["--record-key-range", "--ack-pattern"];
 
 /// The number of values of an option.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -41,7 +41,7 @@ impl Choice {
 /// The rules for a command line, read from its help text.
 #[derive(Debug)]
 pub(super) struct Schema {
-    /// In the order of the text.
+    /// The options, in the order of the help text.
     pub(super) options: Vec<Choice>,
     /// Whether there may be positional arguments.
     pub(super) takes_arguments: bool,
@@ -56,7 +56,7 @@ struct Group {
 }
 
 impl Schema {
-    /// The schema of `help`, or of its part behind the name of the sub-command.
+    /// The schema of `help`, or of its part after the name of the sub-command.
     pub(super) fn of(help: &'static str, command: Option<&str>) -> Self {
         let (usage, sections) = help.split_once("\n\n").unwrap_or((help, ""));
         let usage = match command.and_then(|command| usage.rfind(&format!(" {command} ["))) {
@@ -78,12 +78,12 @@ impl Schema {
         schema
     }
 
-    /// The option of a name without dashes.
+    /// Looks up an option by its name without dashes.
     pub(super) fn option(&self, name: &str) -> Option<&Choice> {
         self.options.iter().find(|option| option.name() == name)
     }
 
-    /// The option of a name with its dashes.
+    /// Looks up an option by its name with dashes.
     pub(super) fn flag(&self, flag: &str) -> Option<&'_ Choice> {
         self.options.iter().find(|option| option.flags.contains(&flag))
     }
@@ -95,7 +95,7 @@ impl Schema {
         };
         let mut found: Vec<&Choice> = self.options.iter().filter(begins).collect();
         if found.len() > 1 {
-            found.retain(|option| !option.flags.iter().any(|flag| YOUNGER.contains(flag)));
+            found.retain(|option| !option.flags.iter().any(|flag| NEWER_OPTIONS.contains(flag)));
         }
         found.pop().filter(|_| found.is_empty())
     }

@@ -1,5 +1,5 @@
-//! The producer, the consumers and the registry's client that the tools use, and their settings.
-//! They behave as Java's do.
+//! The producer, the consumers and the schema registry client that the tools use, and their settings. They behave as
+//! Java's do.
 
 pub mod client_config;
 pub(super) mod consumer;

@@ -24,22 +24,22 @@ const PREFIX: &str = "schema.registry.";
 const MEDIA_TYPE: &str = "application/vnd.schemaregistry.v1+json";
 const ANSWER_BYTES_MAX: usize = 256 << 20;
 const ANSWER_WAIT: Duration = Duration::from_secs(60);
-/// The pauses before further rounds through the addresses, in ms. A registry may be electing its writer.
+/// The backoffs between rounds through the addresses, in ms. A registry may be electing its writer.
 const PAUSES_MS: [u64; 3] = [200, 1_000, 3_000];
 
-/// See the module.
+/// A client of a schema registry with one or more servers.
 pub(crate) struct Registry {
     /// The servers in the order in which they are tried, each with its header `Authorization`.
     servers: Vec<(Endpoint, Option<String>)>,
 }
 
-/// The schemas of the registry that these properties name.
+/// A catalog of the schemas in the registry that these properties name.
 pub(crate) fn catalog(properties: &Properties) -> Result<Catalog<Registry>, Exception> {
     let registry = Registry::new(properties).map_err(config_exception)?;
     Ok(Catalog::new(registry, Cache::default()))
 }
 
-/// The beginning of the names of Confluent's classes for a format.
+/// The prefix of Confluent's class names for a format.
 pub(crate) const fn class_prefix(format: Format) -> &'static str {
     match format {
         Format::Avro => "Avro",
@@ -81,7 +81,7 @@ impl Registry {
         if servers.is_empty() { Err(wrong()) } else { Ok(Self { servers }) }
     }
 
-    /// Asks each server until one answers without an error of its own.
+    /// Tries each server in turn until one answers without a server error.
     async fn round(
         &self,
         method: &str,
@@ -123,7 +123,7 @@ impl Source for Registry {
         target: &str,
         body: Option<&Value>,
     ) -> Result<Value, Refusal> {
-        // A second deletion of the latest version would take another one.
+        // DELETE is not retried: repeating the deletion of the latest version would delete another one.
         let mut pauses = PAUSES_MS.into_iter().filter(|_| method != "DELETE");
         loop {
             let outcome = self.round(method, target, body).await;

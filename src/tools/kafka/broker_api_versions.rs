@@ -84,7 +84,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn lines() {
+    fn each_api_has_a_line_with_its_versions() {
         assert_eq!(line(ApiKey::Fetch, Some(&(4..=11))), "\tFetch(1): 4 to 11 [usable: 11]");
         assert_eq!(
             line(ApiKey::Fetch, Some(&(0..=3))),

@@ -34,7 +34,7 @@ const TOOL: Program = Program {
 const KAFKA_EXCEPTION: &str = "org.apache.kafka.common.KafkaException";
 const NEW_TOPIC: &str = "newtopic";
 /// The time limit for the records, from the start of the test until they are consumed.
-const PATIENCE: Duration = Duration::from_millis(10_000);
+const TIME_LIMIT: Duration = Duration::from_millis(10_000);
 const RETRY: Duration = Duration::from_millis(10);
 /// The sizes of the two records in bytes. The second is larger than the fetch limit.
 const SIZES: [usize; 2] = [8, 4096];
@@ -262,9 +262,9 @@ async fn consume(
     feature("offsetsForTimes", expected.offsets_for_times, times).await?;
     offsets(&mut cluster, at(EARLIEST)).await?;
     offsets(&mut cluster, at(LATEST)).await?;
-    let seen = read(expected, start.0 + PATIENCE).await?;
+    let seen = read(expected, start.0 + TIME_LIMIT).await?;
     let [first, second] = seen.as_slice() else {
-        return Err(runtime(format!("Timed out after {} ms.", PATIENCE.as_millis())));
+        return Err(runtime(format!("Timed out after {} ms.", TIME_LIMIT.as_millis())));
     };
     if records.first() != Some(first) {
         return Err(runtime(
@@ -332,7 +332,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn payloads_count_on() {
+    fn payloads_are_consecutive_numbers() {
         assert_eq!(payload(5, 8), [0, 0, 0, 0, 0, 0, 0, 5]);
         let long = payload(5, 4096);
         assert_eq!((long.len(), long.last()), (4096, Some(&0xfd)));

@@ -96,7 +96,7 @@ async fn unregister_controller(
     report(("Controller", "controller"), controller_id, outcome)
 }
 
-/// Tells whether the node is unregistered. A cluster that cannot do it is no failure.
+/// Prints whether the node was unregistered. A cluster without the API is not a failure.
 fn report(
     (name, kind): (&str, &str),
     id: NodeId,
@@ -161,7 +161,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn tables() {
+    fn nodes_are_printed_as_tables() {
         let node = DescribeClusterBroker {
             broker_id: 1,
             host: "127.0.0.1".to_owned(),

@@ -1,4 +1,5 @@
-//! `kafka-consumer-perf-test`: how fast records can be consumed, with Kafka's options, words and exit codes.
+//! `kafka-consumer-perf-test`: measures how fast records can be consumed, with Kafka's options, messages and exit
+//! codes.
 
 use std::ops::ControlFlow;
 use std::time::{Duration, Instant};
@@ -17,7 +18,7 @@ const USAGE: Usage = Usage::new(include_str!("../usage/consumer-perf-test.txt"))
 const HEADER: &str = "start.time, end.time, data.consumed.in.MB, MB.sec, data.consumed.in.nMsg, nMsg.sec, rebalance.time.ms, fetch.time.ms, fetch.MB.sec, fetch.nMsg.sec\n";
 const DETAILED_HEADER: &str = "time, threadId, data.consumed.in.MB, MB.sec, data.consumed.in.nMsg, nMsg.sec, rebalance.time.ms, fetch.time.ms, fetch.MB.sec, fetch.nMsg.sec\n";
 
-/// Runs the tool. The process's exit code.
+/// Runs the tool and returns the exit code.
 pub(crate) fn run(args: &[String]) -> i32 {
     let outcome = options(args).and_then(|options| Ok(tool::run(consume(options))?));
     tool::outcome(outcome, &USAGE)
@@ -190,7 +191,7 @@ fn count(consumer: &mut Consumer, chunk: &Chunk, all: &mut Consumed) -> Result<(
 /// spent on rebalances.
 fn figures(all: Consumed, before: Consumed, elapsed: Duration, rebalanced: Duration) -> String {
     let fetching = elapsed.saturating_sub(rebalanced);
-    // No time is left if a rebalance has taken all of it since the last line.
+    // The fetch time is zero if a rebalance has taken the whole interval since the last line.
     let per = |amount: f64, time: Duration| match time.is_zero() {
         true => 0.0,
         false => amount / time.as_secs_f64().max(0.001),
@@ -214,7 +215,7 @@ pub(crate) fn megabytes(bytes: u64) -> f64 {
     bytes as f64 / (1024.0 * 1024.0)
 }
 
-/// `2026-08-01 12:34:56:789`.
+/// Formats a time as `2026-08-01 12:34:56:789`.
 pub(crate) fn stamp(time: Millis) -> String {
     time::iso(time).replace('T', " ").replace(',', ":")
 }
@@ -224,7 +225,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn complaints() {
+    fn invalid_command_lines_are_reported() {
         let says = |line: &str| {
             let args: Vec<_> = line.split_whitespace().map(str::to_owned).collect();
             match options(&args) {
@@ -243,7 +244,7 @@ mod tests {
     }
 
     #[test]
-    fn lines() {
+    fn report_lines_show_totals_and_rates() {
         let all = Consumed { records: 1000, bytes: 1 << 20 };
         let text =
             figures(all, Consumed::default(), Duration::from_secs(2), Duration::from_secs(1));

@@ -82,7 +82,7 @@ fn parse(text: &str) -> Result<Vec<(TopicPartition, Offset)>, Exception> {
 
 type Marks = BTreeMap<TopicPartition, Result<Offset, Exception>>;
 
-/// Sends the requests to the leaders, and retries errors that may pass.
+/// Sends the requests to the leaders, and retries transient errors.
 async fn delete(cluster: &mut Cluster, mut left: BTreeMap<TopicPartition, Offset>) -> Marks {
     let mut marks = Marks::new();
     let mut pause = Pause::until(cluster.deadline());
@@ -191,7 +191,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn files() {
+    fn offset_files_are_parsed_and_checked() {
         let good = parse(r#"{"partitions":[{"topic":"t","partition":1,"offset":-1}]}"#);
         assert_eq!(good, Ok(vec![(TopicPartition::new("t", 1), -1)]));
         let says = |text| parse(text).expect_err("it is wrong").message;

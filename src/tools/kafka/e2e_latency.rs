@@ -1,4 +1,5 @@
-//! `kafka-e2e-latency`: how long a record takes from producer to consumer, with Kafka's options, words and exit codes.
+//! `kafka-e2e-latency`: measures how long a record takes from producer to consumer, with Kafka's options, messages and
+//! exit codes.
 
 use std::ops::ControlFlow;
 use std::time::{Duration, Instant};
@@ -16,7 +17,7 @@ use vltava_protocol::clock::Clock;
 
 const USAGE: Usage = Usage::new(include_str!("../usage/e2e-latency.txt"));
 const POLL_TIMEOUT: Duration = Duration::from_secs(60);
-/// The options that positions stand for.
+/// The options that the positional arguments stand for, in order.
 const POSITIONS: [&str; 6] = [
     "--bootstrap-server",
     "--topic",
@@ -26,7 +27,7 @@ const POSITIONS: [&str; 6] = [
     "--command-config",
 ];
 
-/// Runs the tool. The process's exit code.
+/// Runs the tool and returns the exit code.
 pub(crate) fn run(args: &[String]) -> i32 {
     let outcome = options(args).and_then(|options| Ok(tool::run(measure(options))?));
     tool::outcome(outcome, &USAGE)
@@ -74,7 +75,7 @@ fn options(args: &[String]) -> Result<Options, Stop> {
     })
 }
 
-/// The command line of before, by position, as the one of today.
+/// Converts the deprecated positional command line to named options.
 fn named(args: &[String]) -> Result<Vec<String>, Stop> {
     if args.is_empty() || args.iter().any(|arg| arg.starts_with("--") && arg != "--help") {
         return Ok(args.to_vec());
@@ -106,7 +107,7 @@ async fn measure(options: Options) -> Result<(), Exception> {
     let mut settings = ConsumerSettings::new(subject, &properties)?;
     settings.group = None;
     let mut consumer = Consumer::new(settings);
-    // The first round finds the ends of the partitions.
+    // The first poll finds the end offsets of the partitions.
     consumer.poll(Some(Instant::now() + Duration::from_millis(1))).await?;
     let mut settings = ProducerSettings::new(&properties)?;
     settings.send_now = true;
@@ -172,7 +173,7 @@ async fn next_chunk(consumer: &mut Consumer) -> Result<Option<Chunk>, Exception>
     consumer.poll(Some(Instant::now() + POLL_TIMEOUT)).await
 }
 
-/// The chunk holds the record that was sent, and nothing else.
+/// Checks that the chunk holds the record that was sent, and nothing else.
 fn check(chunk: &Chunk, sent: &Record<'_>) -> Result<(), Exception> {
     let (mut count, mut same) = (0, true);
     chunk.records(|_, record| {
@@ -216,7 +217,7 @@ mod tests {
     }
 
     #[test]
-    fn complaints() {
+    fn invalid_command_lines_are_reported() {
         assert_eq!(says("--bootstrap-server x"), "Missing required argument \"[topic]\"");
         assert!(says("localhost:1 t 1 all").starts_with("Invalid number of arguments."));
         let line = "--bootstrap-server x --topic t --num-records 5 --record-size 1 --producer-acks";

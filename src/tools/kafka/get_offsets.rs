@@ -184,7 +184,7 @@ mod tests {
     }
 
     #[test]
-    fn rules() {
+    fn partition_rules_are_parsed() {
         assert!(includes("a", "a", 7) && !includes("a", "ab", 7));
         assert!(includes("a:1", "a", 1) && !includes("a:1", "a", 2));
         assert!(includes("a.*:1-3", "ab", 2) && !includes("a.*:1-3", "ab", 3));
@@ -194,7 +194,7 @@ mod tests {
     }
 
     #[test]
-    fn times() {
+    fn times_are_parsed() {
         assert_eq!((time("earliest-local"), time("-3"), time("17")), (Ok(-4), Ok(-3), Ok(17)));
         assert!(time("noon").is_err());
     }

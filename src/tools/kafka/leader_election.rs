@@ -207,7 +207,7 @@ mod tests {
     }
 
     #[test]
-    fn complaints() {
+    fn invalid_command_lines_are_reported() {
         assert_eq!(
             complaint("--bootstrap-server x --election-type best"),
             "Cannot parse argument 'best' of option election-type"
@@ -228,7 +228,7 @@ mod tests {
     }
 
     #[test]
-    fn files() {
+    fn election_files_are_parsed_and_checked() {
         let topic_partitions = parse(r#"{"partitions":[{"topic":"t","partition":1}]}"#);
         assert_eq!(topic_partitions, Ok(BTreeSet::from([TopicPartition::new("t", 1)])));
         let twice = r#"{"partitions":[{"topic":"t","partition":1},{"topic":"t","partition":1}]}"#;

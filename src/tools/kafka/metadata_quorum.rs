@@ -322,7 +322,7 @@ fn metadata_directory_id(properties: &Properties) -> Result<Uuid, Exception> {
     found.directory_id.ok_or_else(|| terse(format!("No directory id found in {path}")))
 }
 
-/// The addresses of the controller's listeners: the advertised ones, or else their own.
+/// The addresses of the controller's listeners: the advertised ones, or else those that they bind to.
 fn controller_listeners(properties: &Properties) -> Result<Vec<Listener>, Exception> {
     let Some(names) = property(properties, "controller.listener.names") else {
         return Err(terse(format!("controller.listener.names was not found. {VALID}")));
@@ -381,7 +381,7 @@ mod tests {
     }
 
     #[test]
-    fn a_controllers_configuration() {
+    fn a_controllers_configuration_is_read() {
         let listed = |text: &str| tool::properties_in(&text.split(' ').collect::<Vec<_>>());
         let why = controller_id(&listed("process.roles=broker")).expect_err("no controller");
         assert!(why.message.starts_with("process.roles did not contain 'controller'"));

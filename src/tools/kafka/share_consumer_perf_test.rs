@@ -1,5 +1,5 @@
-//! `kafka-share-consumer-perf-test`: how fast the members of a share group consume, with Kafka's options, words and
-//! exit codes.
+//! `kafka-share-consumer-perf-test`: measures how fast the members of a share group consume, with Kafka's options,
+//! messages and exit codes.
 
 use std::cell::Cell;
 use std::ops::ControlFlow;
@@ -19,10 +19,10 @@ use vltava_protocol::types::Millis;
 
 const USAGE: Usage = Usage::new(include_str!("../usage/share-consumer-perf-test.txt"));
 const HEADER: &str = "start.time, end.time, data.consumed.in.MB, MB.sec, nMsg.sec, data.consumed.in.nMsg, fetch.time.ms\n";
-/// The longest wait for records before the other members' progress is looked at.
+/// The longest wait for records before the other members' progress is checked.
 const POLL: Duration = Duration::from_millis(100);
 
-/// Runs the tool. The process's exit code.
+/// Runs the tool and returns the exit code.
 pub(crate) fn run(args: &[String]) -> i32 {
     let outcome = options(args).and_then(|(given, options)| {
         if !options.hide_header {
@@ -39,7 +39,7 @@ struct Options {
     detailed: bool,
     by_consumer: bool,
     hide_header: bool,
-    /// A wrong one matters once there are records, as in Kafka.
+    /// The reporting interval. As in Kafka, an invalid one is an error only when records arrive.
     interval_ms: Result<i64, Exception>,
     timeout: Duration,
 }
@@ -222,7 +222,7 @@ mod tests {
     }
 
     #[test]
-    fn lines() {
+    fn report_lines_show_totals_and_rates() {
         let all = Consumed { records: 1000, bytes: 1 << 20 };
         let before = Consumed { records: 500, bytes: 0 };
         assert_eq!(

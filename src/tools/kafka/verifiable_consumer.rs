@@ -1,7 +1,7 @@
-//! `kafka-verifiable-consumer`: a member of a group, and a line of JSON about whatever happens to it, with Kafka's
-//! options, words and exit codes.
+//! `kafka-verifiable-consumer`: a group member that prints a line of JSON for each event, with Kafka's options,
+//! messages and exit codes.
 //!
-//! Caveat: of the strategies of classic groups it knows range and round robin.
+//! Caveat: of the assignors for classic groups it supports only range and round robin.
 
 use std::ops::ControlFlow;
 use std::time::Duration;
@@ -25,7 +25,7 @@ const TOOL: Program = Program {
 };
 const LOGGER: &str = "org.apache.kafka.tools.VerifiableConsumer";
 
-/// Runs the tool. The process's exit code.
+/// Runs the tool and returns the exit code.
 pub(crate) fn run(args: &[String]) -> i32 {
     if args.is_empty() {
         say(TOOL.help);
@@ -46,7 +46,8 @@ struct Options {
     close: Duration,
 }
 
-/// The inner error is one that Java would throw.
+/// Reads the options. The outer error is an invalid command line, the inner one an exception that Kafka's tool would
+/// throw.
 fn options(parsed: &Parsed) -> Result<Result<Options, Exception>, Stop> {
     let max = TOOL.number::<i32>(parsed, "max-messages", "Integer")?.unwrap_or(-1);
     let session = TOOL.number::<i32>(parsed, "session-timeout", "Integer")?;
@@ -109,7 +110,7 @@ fn settings(parsed: &Parsed, session: Option<i32>) -> Result<Settings, Exception
     Settings::new(Subject::Topic(value("topic").unwrap_or_default()), &properties)
 }
 
-/// Consumes until enough came, or the tool is to end. The exit code.
+/// Consumes until there are enough records or the tool is interrupted. Returns the exit code.
 async fn consume(options: Options) -> i32 {
     event("startup_complete", &json!({}));
     let auto_commit = options.consumer.auto_commit;
@@ -146,14 +147,14 @@ async fn consume(options: Options) -> i32 {
         }
     }
     let closing = async {
-        // The consumer tells itself when time is up.
+        // The consumer logs a timeout of its closing itself.
         let _ = tokio::time::timeout(options.close, consumer.close()).await;
     };
     tool::unless_interrupted(closing, &mut code).await;
     tell_events(&mut consumer);
     event("shutdown_complete", &json!({}));
     if code == 0 {
-        // Kafka's process asks itself at its end.
+        // Kafka's tool prints this event from its shutdown hook, also at a normal exit.
         event("shutdown_requested", &json!({}));
     }
     code
@@ -164,7 +165,7 @@ fn log_end(thrown: &Exception) {
     complain(&thrown.trace());
 }
 
-/// Tells of the records of a chunk, `left` of them at most.
+/// Prints the events for at most `left` records of a chunk.
 fn take(
     consumer: &mut Consumer,
     chunk: &Chunk,

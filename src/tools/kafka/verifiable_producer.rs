@@ -1,5 +1,5 @@
-//! `kafka-verifiable-producer`: growing numbers as records, and a line of JSON about each, with Kafka's options, words
-//! and exit codes.
+//! `kafka-verifiable-producer`: sends increasing numbers and prints a line of JSON for each, with Kafka's options,
+//! messages and exit codes.
 
 use std::time::Instant;
 
@@ -21,7 +21,7 @@ const TOOL: Program = Program {
     commands: &[],
 };
 
-/// Runs the tool. The process's exit code.
+/// Runs the tool and returns the exit code.
 pub(crate) fn run(args: &[String]) -> i32 {
     if args.is_empty() {
         say(TOOL.help);
@@ -47,7 +47,8 @@ struct Options {
     producer: Settings,
 }
 
-/// The inner error is one that Java would throw.
+/// Reads the options. The outer error is an invalid command line, the inner one an exception that Kafka's tool would
+/// throw.
 fn options(parsed: &Parsed) -> Result<Result<Options, Exception>, Stop> {
     let int = |name| TOOL.number::<i32>(parsed, name, "Integer");
     let long = |name| TOOL.number::<i64>(parsed, name, "Long");
@@ -96,7 +97,7 @@ struct Sent {
     value: String,
 }
 
-/// Produces until enough was sent, or the tool is to end. The exit code.
+/// Produces until enough records are sent or the tool is interrupted. Returns the exit code.
 async fn produce(options: Options) -> Result<i32, Exception> {
     let start = Instant::now();
     event("startup_complete", &json!({}));
@@ -160,7 +161,7 @@ async fn produce(options: Options) -> Result<i32, Exception> {
     Ok(code)
 }
 
-/// Tells what became of records. How many are acknowledged.
+/// Prints the outcomes of records. Returns how many were acknowledged.
 fn report(producer: &mut Producer<Sent>, topic: &str) -> u64 {
     let mut acked = 0;
     while let Some(Done { tags, partition, outcome }) = producer.done() {
@@ -197,7 +198,7 @@ fn failure(topic: &str, key: Option<&str>, value: &str, thrown: &Exception) {
     );
 }
 
-/// One line of JSON: when, what, and what more there is to tell.
+/// Prints an event as a line of JSON: its timestamp, its name and the fields of `more`.
 pub(crate) fn event(name: &str, more: &Value) {
     say(&event_line(name, more));
 }

@@ -1,5 +1,5 @@
-//! `kafka-verifiable-share-consumer`: a member of a share group, and a line of JSON about whatever happens to it, with
-//! Kafka's options, words and exit codes.
+//! `kafka-verifiable-share-consumer`: a share group member that prints a line of JSON for each event, with Kafka's
+//! options, messages and exit codes.
 
 use std::collections::BTreeMap;
 use std::ops::ControlFlow;
@@ -27,10 +27,10 @@ const TOOL: Program = Program {
     commands: &[],
 };
 const LOGGER: &str = "org.apache.kafka.tools.VerifiableShareConsumer";
-/// The number of groups among the resources with settings.
+/// The config resource type of groups.
 const GROUP: i8 = 32;
 
-/// Runs the tool. The process's exit code.
+/// Runs the tool and returns the exit code.
 pub(crate) fn run(args: &[String]) -> i32 {
     if args.is_empty() {
         say(TOOL.help);
@@ -58,13 +58,14 @@ struct Options {
     max: u64,
     verbose: bool,
     mode: Mode,
-    /// The acknowledgements that records get in turn, by their offsets; empty where all are accepted.
+    /// The cycle of acknowledgement types that records get by their offsets; empty if all are accepted.
     pattern: Vec<AcknowledgeType>,
     /// The value for `share.auto.offset.reset` of the group.
     reset: Option<String>,
 }
 
-/// The inner error is one that Java would throw.
+/// Reads the options. The outer error is an invalid command line, the inner one an exception that Kafka's tool would
+/// throw.
 fn options(parsed: &Parsed) -> Result<Result<(Settings, Options), Exception>, Stop> {
     let max = TOOL.number::<i32>(parsed, "max-messages", "Integer")?.unwrap_or(-1);
     let (mode, pattern) = match acknowledgements(parsed) {
@@ -124,7 +125,7 @@ fn acknowledgements(parsed: &Parsed) -> Result<(Mode, Vec<AcknowledgeType>), Exc
     Ok((mode, names.flat_map(|text| text.split(',')).map(kind).collect::<Result<_, _>>()?))
 }
 
-/// Consumes until enough records are acknowledged, or the tool is to end. The exit code.
+/// Consumes until enough records are acknowledged or the tool is interrupted. Returns the exit code.
 async fn consume(settings: Settings, options: Options) -> i32 {
     event("startup_complete", &json!({}));
     if let Some(reset) = &options.reset {
@@ -182,17 +183,17 @@ fn log_end(thrown: &Exception) {
     complain(&thrown.trace());
 }
 
-/// Tells of the end. The exit code is `code`.
+/// Prints the shutdown events, and returns `code`.
 fn end(code: i32) -> i32 {
     event("shutdown_complete", &json!({}));
     if code == 0 {
-        // Kafka's process asks itself at its end.
+        // Kafka's tool prints this event from its shutdown hook, also at a normal exit.
         event("shutdown_requested", &json!({}));
     }
     code
 }
 
-/// Sets where the group begins.
+/// Sets the group's `share.auto.offset.reset`.
 async fn set_reset(group: &str, reset: &str, options: &Options) -> Result<(), Exception> {
     if !["earliest", "latest"].contains(&reset) && !reset.starts_with("by_duration:") {
         return Err(Exception::illegal_argument(format!(
@@ -220,7 +221,8 @@ async fn set_reset(group: &str, reset: &str, options: &Options) -> Result<(), Ex
     Ok(())
 }
 
-/// Tells of records and then acknowledges them. `renewed` has the place in the pattern of those that were renewed.
+/// Prints the events for records, then acknowledges them. `renewed` holds each renewed record's position in the
+/// pattern.
 fn take(
     consumer: &mut ShareConsumer,
     all: &[Acquired],
@@ -268,7 +270,7 @@ fn take(
     }
     told += &event_line("records_consumed", &json!({"count": count, "partitions": partitions}));
     if !write(told.as_bytes()) {
-        return Err(Exception::new("java.io.IOException", "Nobody reads the output."));
+        return Err(Exception::new("java.io.IOException", "Standard output is closed."));
     }
     for (acquired, offset, kind) in answers {
         consumer.acknowledge(acquired, offset, kind);
@@ -280,7 +282,7 @@ fn of_partition(topic: &str, partition: PartitionId, offsets: &[Offset]) -> Valu
     json!({"topic": topic, "partition": partition, "count": offsets.len(), "offsets": offsets})
 }
 
-/// Tells what has become of acknowledgements. The number of those that count.
+/// Prints the outcomes of acknowledgements. Returns the number of records that count as acknowledged.
 fn tell_outcomes(consumer: &mut ShareConsumer, options: &Options) -> u64 {
     let mut acknowledged = 0;
     while let Some(outcome) = consumer.outcome() {

@@ -1,4 +1,4 @@
-//! The frame of this program's own commands for clusters: their options, errors and exit codes. Results go to standard
+//! The shared code of Vltava's own cluster commands: their options, errors and exit codes. Results go to standard
 //! output, progress and errors to standard error.
 
 use std::collections::BTreeSet;
@@ -16,8 +16,8 @@ pub(crate) const FAILED: i32 = 1;
 const MISREAD: i32 = 2;
 /// The exit code if no broker answers.
 pub(crate) const UNANSWERED: i32 = 3;
-/// The time for which requests are repeated.
-const PATIENCE: Duration = Duration::from_secs(30);
+/// How long requests are retried.
+const TIME_LIMIT: Duration = Duration::from_secs(30);
 
 /// The reason why a command ends early, and its exit code.
 #[derive(Debug)]
@@ -27,12 +27,12 @@ pub(crate) struct Failure {
 }
 
 impl Failure {
-    /// The goal is out of reach.
+    /// A failure of the command's work.
     pub(crate) fn new(why: impl Into<String>) -> Self {
         Self { code: FAILED, why: why.into() }
     }
 
-    /// The command line makes no sense.
+    /// A failure for an invalid command line.
     pub(crate) fn misread(why: impl Into<String>) -> Self {
         Self { code: MISREAD, why: why.into() }
     }
@@ -46,7 +46,7 @@ impl From<ClientError> for Failure {
 }
 
 impl From<Exception> for Failure {
-    /// Leaves out the classes of Java, which belong to the output of Kafka's tools.
+    /// Drops Java's class names, which belong only in the output of Kafka's tools.
     fn from(thrown: Exception) -> Self {
         let cause =
             thrown.message.split_once(": ").filter(|(class, _)| class.ends_with("Exception"));
@@ -63,11 +63,11 @@ pub(crate) fn run(
     execute(program, args, async |parsed| {
         let cluster = tool::cluster_of(parsed, parsed.value("command-config"));
         let cluster = cluster.map_err(|thrown| Failure { code: MISREAD, ..thrown.into() })?;
-        work(parsed, &mut cluster.within(PATIENCE)).await
+        work(parsed, &mut cluster.within(TIME_LIMIT)).await
     })
 }
 
-/// The same for a command that finds its cluster itself, or needs none.
+/// As `run`, for a command that finds its cluster itself, or needs none.
 pub(crate) fn execute(
     program: &Program,
     args: &[String],
@@ -111,12 +111,12 @@ pub(crate) fn number(parsed: &Parsed, option: &str) -> Result<Option<i64>, Failu
     number.map(Some).ok_or_else(wrong)
 }
 
-/// The noun behind a number: `partition`, or `partitions`.
+/// A count with its noun, such as `1 partition` or `2 partitions`.
 pub(crate) fn counted(count: usize, noun: &str) -> String {
     format!("{count} {noun}{}", if count == 1 { "" } else { "s" })
 }
 
-/// Elements with commas in between.
+/// Joins elements with commas.
 pub(crate) fn list<T: ToString>(parts: impl IntoIterator<Item = T>) -> String {
     parts.into_iter().map(|part| part.to_string()).collect::<Vec<_>>().join(", ")
 }
@@ -126,7 +126,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn errors_are_plain() {
+    fn errors_have_no_java_class_names() {
         let thrown = Exception::new("org.apache.kafka.common.errors.TimeoutException", "Too late.");
         assert_eq!(Failure::from(thrown.clone().in_execution()).why, "Too late.");
         assert_eq!(Failure::from(thrown).why, "Too late.");

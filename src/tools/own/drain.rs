@@ -1,4 +1,4 @@
-//! `vltava drain`: prepares a broker to be stopped, or gives it back its share.
+//! `vltava drain`: prepares a broker to be stopped, or gives it back its leaderships and replicas.
 
 use std::time::{Duration, Instant};
 
@@ -14,12 +14,12 @@ use crate::argparse::{Parsed, Program};
 use crate::{complain, say};
 use vltava_client::Cluster;
 use vltava_planner::layout::Layout;
-use vltava_planner::{Plan, Wish};
+use vltava_planner::{Goal, Plan};
 use vltava_protocol::types::NodeId;
 
 const TOOL: Program =
     Program { name: "vltava drain", help: include_str!("../usage/drain.txt"), commands: &[] };
-/// The time until all brokers know the new leaders.
+/// The longest wait until all brokers know the new leaders.
 const SPREAD_MAX: Duration = Duration::from_secs(10);
 const PAUSE: Duration = Duration::from_millis(200);
 /// The most lines about harm. `--json` has all.
@@ -53,10 +53,12 @@ async fn drain(parsed: &Parsed, cluster: &mut Cluster) -> Result<i32, Failure> {
         return Ok(0);
     }
     moving::check_idle(cluster).await?;
-    // A move may have ended since the first look.
+    // A move may have ended since the layout was first read.
     let layout = look::layout_with_sizes(cluster).await?;
     if !moving::cordon(cluster, id, !undo).await? && !undo {
-        complain(&format!("new topics may still come to broker {id}\n"));
+        complain(&format!(
+            "broker {id} could not be cordoned: new topics may still be placed on it\n"
+        ));
     }
     if !undo {
         moving::hand_over(cluster, &layout, &leading::take_from(&layout, id)).await?;
@@ -78,11 +80,11 @@ async fn drain(parsed: &Parsed, cluster: &mut Cluster) -> Result<i32, Failure> {
 /// The plan that moves replicas away from a broker, or back to it.
 fn replicas(layout: &Layout, id: NodeId, parsed: &Parsed) -> Plan {
     let (only, ignores_racks) = ([id].into(), parsed.has("ignore-racks"));
-    let wish = match parsed.has("undo") {
-        true => Wish { onto: only, ..Wish::default() },
-        false => Wish { off: only, ignores_racks, ..Wish::default() },
+    let goal = match parsed.has("undo") {
+        true => Goal { onto: only, ..Goal::default() },
+        false => Goal { off: only, ignores_racks, ..Goal::default() },
     };
-    vltava_planner::plan(layout, &wish)
+    vltava_planner::plan(layout, &goal)
 }
 
 fn preview(layout: &Layout, id: NodeId, parsed: &Parsed) -> String {
@@ -130,7 +132,7 @@ async fn conclude(
     let (leads, replicas) = (layout.led(id), layout.hosted(id).count());
     let harm = stopping::harm(&layout, id);
     let is_safe = harm.is_empty() && leads == 0;
-    // A topic may have been made in the meantime, and not every broker can be cordoned.
+    // A topic may have been created in the meantime, and not every broker can be cordoned.
     let is_emptied = !parsed.has("replicas") || replicas == 0;
     let code = if undo || is_safe && is_emptied { 0 } else { FAILED };
     if parsed.has("json") {

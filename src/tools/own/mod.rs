@@ -1,4 +1,4 @@
-//! The tools that Kafka does not have. `command` is their common frame.
+//! The tools that Kafka does not have. `command` has their shared code.
 
 pub(super) mod backup;
 pub(super) mod brokers;

@@ -6,7 +6,7 @@ use std::time::{Duration, Instant};
 use crate::complain;
 
 const INTERVAL: Duration = Duration::from_millis(200);
-/// The number of steps between two looks at the clock, if there are many steps.
+/// The number of steps between two readings of the clock, if there are many steps.
 const STEPS: u64 = 1024;
 const WIDTH: u64 = 30;
 
@@ -63,7 +63,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn bars() {
+    fn bars_show_the_progress() {
         assert_eq!(
             bar("records", 512, 1024),
             format!("[{}{}]  50 %  512 records", "=".repeat(15), " ".repeat(15))

@@ -10,7 +10,7 @@ use crate::argparse::{Parsed, Program};
 use crate::{say, tool};
 use vltava_client::Cluster;
 use vltava_planner::layout::Layout;
-use vltava_planner::{Plan, Wish};
+use vltava_planner::{Goal, Plan};
 use vltava_protocol::types::NodeId;
 
 const TOOL: Program = Program {
@@ -21,8 +21,8 @@ const TOOL: Program = Program {
 /// The most partitions that the text lists.
 const LISTED_MAX: usize = 20;
 /// The reason why a replica of a partition with a leader cannot leave its broker.
-pub(super) const NO_TAKER: &str = "every other broker that serves has a replica, lacks the room, or would put too many \
-    replicas into one rack (see --ignore-racks)";
+pub(super) const NO_TAKER: &str = "every other broker that serves has a replica, lacks the space, or would put too many replicas into one rack \
+     (see --ignore-racks)";
 
 /// Runs the command and returns the exit code.
 pub(crate) fn run(args: &[String]) -> i32 {
@@ -31,18 +31,19 @@ pub(crate) fn run(args: &[String]) -> i32 {
 
 async fn rebalance(parsed: &Parsed, cluster: &mut Cluster) -> Result<i32, Failure> {
     let (onto, off) = (command::ids(parsed, "add")?, command::ids(parsed, "remove")?);
-    let wish = Wish { onto, off, ignores_racks: parsed.has("ignore-racks") };
+    let goal = Goal { onto, off, ignores_racks: parsed.has("ignore-racks") };
     let rate = command::number(parsed, "throttle")?;
     if parsed.has("cancel") && (parsed.has("execute") || parsed.has("wait")) {
         return Err(Failure::misread("--cancel goes with neither --execute nor --wait"));
     }
-    // A wait for moves is patient with brokers that are gone. The first answer must come in the usual time.
+    // Waiting for moves tolerates unreachable brokers for long, so first check within the usual timeout that one
+    // answers.
     cluster.any().await?;
     if parsed.has("cancel") {
         let (count, kept) = moving::cancel(cluster).await?;
         say(&format!("cancelled the moves of {}\n", counted(count, "partition")));
         for place in &kept {
-            say(&format!("{place} goes on: too few of its former replicas are in sync\n"));
+            say(&format!("{place} keeps moving: too few of its former replicas are in sync\n"));
         }
         return Ok(if kept.is_empty() { 0 } else { FAILED });
     }
@@ -54,8 +55,8 @@ async fn rebalance(parsed: &Parsed, cluster: &mut Cluster) -> Result<i32, Failur
     }
     moving::check_idle(cluster).await?;
     let layout = look::layout_with_sizes(cluster).await?;
-    check(&layout, &wish)?;
-    let plan = vltava_planner::plan(&layout, &wish);
+    check(&layout, &goal)?;
+    let plan = vltava_planner::plan(&layout, &goal);
     say(&match parsed.has("json") {
         true => format!("{}\n", report::json(&layout, &plan, rate)),
         false => text(&layout, &plan, rate),
@@ -75,22 +76,22 @@ async fn rebalance(parsed: &Parsed, cluster: &mut Cluster) -> Result<i32, Failur
     Ok(code)
 }
 
-/// Refuses wishes that the planner cannot fulfil.
-fn check(layout: &Layout, wish: &Wish) -> Result<(), Failure> {
-    if let Some(id) = wish.onto.iter().find(|id| !layout.serves(**id)) {
+/// Refuses requests that the planner cannot fulfil.
+fn check(layout: &Layout, goal: &Goal) -> Result<(), Failure> {
+    if let Some(id) = goal.onto.iter().find(|id| !layout.serves(**id)) {
         return Err(Failure::new(format!("broker {id} does not serve: it cannot get replicas")));
     }
-    if let Some(id) = wish.onto.intersection(&wish.off).next() {
+    if let Some(id) = goal.onto.intersection(&goal.off).next() {
         return Err(Failure::misread(format!("broker {id} can be added or removed, not both")));
     }
     let is_known =
         |id: &NodeId| layout.brokers.contains_key(id) || layout.hosted(*id).next().is_some();
-    if let Some(id) = wish.off.iter().find(|id| !is_known(id)) {
+    if let Some(id) = goal.off.iter().find(|id| !is_known(id)) {
         return Err(Failure::new(format!("there is no broker {id}")));
     }
-    let lost = layout.brokers.iter().find(|(id, broker)| !broker.serves && !wish.off.contains(id));
+    let lost = layout.brokers.iter().find(|(id, broker)| !broker.serves && !goal.off.contains(id));
     match lost {
-        Some((id, _)) if wish.onto.is_empty() && wish.off.is_empty() => Err(Failure::new(format!(
+        Some((id, _)) if goal.onto.is_empty() && goal.off.is_empty() => Err(Failure::new(format!(
             "broker {id} does not serve: start it first, or move its replicas away with --remove {id}"
         ))),
         _ => Ok(()),
@@ -177,26 +178,26 @@ mod tests {
     #[test]
     fn plans_are_explained() {
         let mut layout = Layout::of(&["", "", ""], &[&[1, 2], &[1, 2], &[2, 1]]);
-        let wish = Wish { onto: [3].into(), ..Wish::default() };
-        assert!(check(&layout, &wish).is_ok());
-        let said = text(&layout, &vltava_planner::plan(&layout, &wish), Some(1_000_000));
+        let goal = Goal { onto: [3].into(), ..Goal::default() };
+        assert!(check(&layout, &goal).is_ok());
+        let said = text(&layout, &vltava_planner::plan(&layout, &goal), Some(1_000_000));
         assert!(
             said.starts_with("to change: 2 partitions; to move: 2 replicas, 2.0 GB, at least "),
             "{said}"
         );
         assert!(said.contains("0 -> 2"), "{said}");
         layout.brokers.get_mut(&3).expect("there are three").serves = false;
-        let why = |wish: &Wish| check(&layout, wish).expect_err("it cannot be").why;
-        assert_eq!(why(&wish), "broker 3 does not serve: it cannot get replicas");
-        assert!(why(&Wish::default()).ends_with("--remove 3"));
-        assert_eq!(why(&Wish { off: [9].into(), ..Wish::default() }), "there is no broker 9");
+        let why = |goal: &Goal| check(&layout, goal).expect_err("it cannot be").why;
+        assert_eq!(why(&goal), "broker 3 does not serve: it cannot get replicas");
+        assert!(why(&Goal::default()).ends_with("--remove 3"));
+        assert_eq!(why(&Goal { off: [9].into(), ..Goal::default() }), "there is no broker 9");
     }
 
     #[test]
     fn partitions_that_cannot_leave_a_broker_are_named() {
         let mut layout = Layout::of(&["", ""], &[&[1, 2]]);
         let said = |layout: &Layout| {
-            let plan = vltava_planner::plan(layout, &Wish { off: [2].into(), ..Wish::default() });
+            let plan = vltava_planner::plan(layout, &Goal { off: [2].into(), ..Goal::default() });
             text(layout, &plan, None)
         };
         assert!(said(&layout).contains("t-0 cannot leave: every other broker"));

@@ -1,4 +1,4 @@
-//! `vltava roll`: restarts the nodes of a cluster one after the other, and stops at the first surprise.
+//! `vltava roll`: restarts the nodes of a cluster one after the other, and stops at the first problem.
 
 use std::time::Instant;
 
@@ -25,7 +25,7 @@ pub(crate) fn run(args: &[String]) -> i32 {
 }
 
 async fn roll(parsed: &Parsed, cluster: &mut Cluster) -> Result<i32, Failure> {
-    let patience = rolling::patience(parsed)?;
+    let time_limit = rolling::time_limit(parsed)?;
     command::ids(parsed, "nodes")?;
     let template = parsed.value("restart").unwrap_or_default();
     if template.is_empty() && !parsed.has("dry-run") {
@@ -35,7 +35,7 @@ async fn roll(parsed: &Parsed, cluster: &mut Cluster) -> Result<i32, Failure> {
     }
     let seen = cluster_status::look(cluster).await?;
     if seen.active().is_none() {
-        // Only the active controller names the others, so they would be left out.
+        // Only the active controller can list the other controllers, so they would be left out.
         return Err(Failure::new("no controller is active, and nothing was restarted"));
     }
     let layout = Layout::from(&seen);
@@ -51,12 +51,12 @@ async fn roll(parsed: &Parsed, cluster: &mut Cluster) -> Result<i32, Failure> {
         return Ok(0);
     }
     harm.refuse_unless(parsed.has("accept-harm"))?;
-    let (mut watcher, mut done) = (Watcher { cluster, controllers: None, patience }, Vec::new());
+    let (mut watcher, mut done) = (Watcher { cluster, controllers: None, time_limit }, Vec::new());
     let surprise = restart_all(&mut watcher, template, &mut left, &mut done).await.err();
     Ok(Outcome { verb: "restarted", done: &done, left: &left, surprise }.print(parsed.has("json")))
 }
 
-/// Restarts the nodes that are `left`. The error is the surprise at which it stops.
+/// Restarts the nodes that are `left`. The error is the problem at which it stops.
 async fn restart_all(
     watcher: &mut Watcher<'_>,
     template: &str,
@@ -64,7 +64,7 @@ async fn restart_all(
     done: &mut Vec<NodeId>,
 ) -> Result<(), String> {
     loop {
-        let active = watcher.await_well().await?.active();
+        let active = watcher.await_healthy().await?.active();
         let Some(index) = order::next(left, active) else { return Ok(()) };
         let member = &left[index];
         let Member { id, host, .. } = member;
@@ -81,7 +81,7 @@ async fn restart_all(
 /// Runs the command, and waits until the node is back and everything is in sync.
 async fn restart(watcher: &mut Watcher<'_>, member: &Member, command: &str) -> Result<(), String> {
     let witness = watcher.witness(member).await;
-    let end = Instant::now() + watcher.patience;
+    let end = Instant::now() + watcher.time_limit;
     shell::run(command, end).await?;
     witness.await_gone(end).await?;
     watcher.await_listening(member, witness.is_connected(), end).await?;

@@ -29,7 +29,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn units() {
+    fn sizes_and_spans_are_formatted() {
         let sizes = [0, 999, 1_000, 1_949, 25_000_000, 3_250_000_000].map(size);
         assert_eq!(sizes, ["0 bytes", "999 bytes", "1.0 kB", "1.9 kB", "25 MB", "3.2 GB"]);
         let spans = [-5, 12, 1_000, 119_999, 120_000, 7_200_000, 172_800_000].map(span);

@@ -20,7 +20,7 @@ use vltava_protocol::types::TopicPartition;
 
 const IDS: [&str; 3] = ["red", "green", "blue"];
 
-/// The knowledge of the world outside the coordinator.
+/// The test's model of the world outside the coordinator.
 #[derive(Default)]
 struct World {
     /// All identities that producers were given.
@@ -388,7 +388,7 @@ fn history(seed: u64, steps: usize) {
 }
 
 #[test]
-fn random_histories_keep_the_promises() {
+fn random_histories_keep_the_invariants() {
     let rounds = std::env::var("TRANSACTION_FUZZ_SEEDS").ok().and_then(|text| text.parse().ok());
     for seed in 0..rounds.unwrap_or(300) {
         let outcome = std::panic::catch_unwind(|| history(seed, 150));

@@ -1,4 +1,4 @@
-//! Golden scripts: one for each part of the protocol, in `scripts/`. `UPDATE_GOLDENFILES=1` writes them anew.
+//! Golden scripts: one for each part of the protocol, in `scripts/`. `UPDATE_GOLDENFILES=1` rewrites them.
 //!
 //! Lines that begin with `>` are records. Lines that begin with `#` are replies, by the number of the request.
 

@@ -123,7 +123,7 @@ fn markers_have_the_epoch_of_the_coordinator_that_sends_them() {
         let _sender = send(&shards, sink);
         until(|| sent.lock().contains(&0)).await;
 
-        // Another coordinator was at work in between, and partitions refuse the epoch before it.
+        // Another coordinator was active in between, and partitions refuse the earlier epoch.
         elect(&replica, 2, 1);
         elect(&replica, 1, 2);
         let _second = lead(&shards, &replica, 2);
@@ -150,7 +150,7 @@ fn markers_under_way_are_not_sent_again_for_a_shard_that_comes_back() {
 
         first.send(Stop).await.expect("it runs");
         shards.lead(1, [].into());
-        // The sender runs on this thread, and takes notice.
+        // Yield, so that the sender on this thread notices the change.
         for _ in 0..10 {
             tokio::task::yield_now().await;
         }

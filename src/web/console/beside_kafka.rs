@@ -1,7 +1,7 @@
-//! The way to a cluster in which brokers still run Apache Kafka, which lets no node act for a user.
+//! Access to a cluster in which some brokers still run Apache Kafka, which lets no node act on behalf of a user.
 //!
 //! The console then logs in as its user, at the gate's listener. Brokers see this node's address and not the browser's,
-//! so a user whose ACLs name hosts never comes this way.
+//! so this is never used for a user whose ACLs name hosts.
 
 use std::cell::RefCell;
 use std::sync::Arc;
@@ -10,8 +10,8 @@ use std::time::Duration;
 use tokio::time::timeout;
 
 use super::service::Node;
-use crate::door::logins::Login;
-use crate::door::rights_differ_by_host;
+use crate::access::logins::Login;
+use crate::access::rights_differ_by_host;
 use vltava_client::{Cluster, Connection, Protection, Route, Security, Settings, identity};
 use vltava_network::sasl;
 use vltava_network::tls;
@@ -27,18 +27,18 @@ const ANSWER_MAX: Duration = Duration::from_secs(1);
 /// After this time, a broker that has not answered is asked again.
 const ASK_AGAIN_MS: Millis = 10_000;
 
-/// The brokers' answers to the question which program they are.
+/// Caches whether the brokers run Vltava or Kafka.
 #[derive(Default)]
 pub(super) struct Programs(RefCell<Option<Answers>>);
 
 struct Answers {
-    /// The brokers with their epochs. Another program registers with a new one.
+    /// The brokers with their epochs. A broker that switches its program registers with a new epoch.
     brokers: Vec<(NodeId, i64)>,
     has_kafka: bool,
     valid_until_ms: Millis,
 }
 
-/// The cluster with the user's own login; none if all brokers run Vltava, or this user cannot come this way.
+/// A client with the user's own login; none if all brokers run Vltava, or this user's login cannot be used.
 pub(super) async fn cluster(node: &Node, login: &Login, caller: &Caller) -> Option<Cluster> {
     let (image, now_ms) = (node.registry.context().image(), node.clock.monotonic());
     let others: Vec<_> = image.cluster.alive_brokers().filter(|one| one.id != node.id).collect();

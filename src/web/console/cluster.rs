@@ -7,7 +7,7 @@ use serde_json::{Value, json};
 use super::fault::{Fault, check};
 use super::service::Node;
 use vltava_client::healer::{self, Line};
-use vltava_client::{Cluster, troubles};
+use vltava_client::{Cluster, problems};
 use vltava_protocol::types::METADATA_TOPIC;
 use vltava_protocol::wire::codec::Wire;
 use vltava_protocol::wire::messages::describe_cluster::DescribeClusterRequest;
@@ -23,7 +23,7 @@ pub(super) async fn describe(cluster: &mut Cluster, node: &Node) -> Result<Value
     let described = cluster.describe(false, true).await?;
     let image = node.registry.context().image();
     let brokers = described.brokers.iter().map(|one| {
-        // The answer has the addresses between brokers, which the users of the pages do not use.
+        // The response has the inter-broker addresses. Show those of the console users' listener instead.
         let known = image.cluster.endpoint(one.broker_id, &node.gate.listener);
         json!({
             "id": one.broker_id,
@@ -34,7 +34,7 @@ pub(super) async fn describe(cluster: &mut Cluster, node: &Node) -> Result<Value
         })
     });
     let brokers: Vec<_> = brokers.collect();
-    // Not everybody may see it, and the rest is useful without it.
+    // Not every user may describe the quorum, and the rest is useful without it.
     let quorum = quorum(cluster).await.unwrap_or_else(|fault| fault.to_json());
     Ok(json!({
         "id": described.cluster_id,
@@ -91,9 +91,9 @@ pub(super) async fn disks(cluster: &mut Cluster) -> Result<Value, Fault> {
     }
 }
 
-/// The things that keep brokers from serving.
-pub(super) async fn troubles(cluster: &mut Cluster) -> Result<Value, Fault> {
-    let found = troubles::of_brokers(cluster, Vec::new()).await?;
+/// The problems that keep brokers from serving.
+pub(super) async fn problems(cluster: &mut Cluster) -> Result<Value, Fault> {
+    let found = problems::of_brokers(cluster, Vec::new()).await?;
     Ok(found.iter().map(|one| json!({"broker": one.node, "text": one.text})).collect())
 }
 
@@ -118,7 +118,7 @@ fn dir(dir: &DescribeLogDirsResult) -> Value {
     })
 }
 
-/// The actors are for those who may see the cluster.
+/// The actors of this node, for users who may describe the cluster.
 pub(super) async fn actors(cluster: &mut Cluster, node: &Node) -> Result<Value, Fault> {
     let request = DescribeClusterRequest {
         include_cluster_authorized_operations: true,

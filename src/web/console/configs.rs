@@ -49,11 +49,11 @@ pub(super) struct Owner {
 pub(super) struct Changes {
     r#type: Kind,
     name: String,
-    /// None removes a setting.
+    /// The new values by name; none removes a setting.
     configs: BTreeMap<String, Option<String>>,
 }
 
-/// A broker knows its own settings alone.
+/// A connection to the broker to ask. Only a broker itself knows its own settings.
 async fn node(cluster: &mut Cluster, kind: Kind, name: &str) -> Result<Arc<Connection>, Fault> {
     Ok(match name.parse() {
         Ok(id) if kind != Kind::Topic => cluster.node(id).await?,

@@ -28,7 +28,7 @@ async fn committed(cluster: &mut Cluster) -> Result<BTreeMap<String, Committed>,
         let node = cluster.node(coordinator).await?;
         let version = node.version_up_to::<OffsetFetchRequest>(VERSIONS.1)?;
         if version < VERSIONS.0 {
-            return Err(Fault::unknown("The brokers are too old to tell the lag of all groups."));
+            return Err(Fault::unknown("The brokers are too old to report the lag of all groups."));
         }
         for some in groups.chunks(GROUPS_AT_ONCE) {
             let all_of = |group_id: String| OffsetFetchRequestGroup {

@@ -2,11 +2,11 @@
 
 use serde_json::{Value, json};
 
-use crate::door::logins::Refusal;
+use crate::access::logins::Refusal;
 use vltava_client::ClientError;
 use vltava_protocol::error::ErrorCode;
 
-/// See the module.
+/// The error of a call.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(super) struct Fault {
     pub(super) status: u16,
@@ -18,12 +18,12 @@ impl Fault {
     /// The code of a call without a valid session.
     pub(super) const LOGIN: &'static str = "LOGIN";
 
-    /// The page has asked for something that makes no sense.
+    /// The call is invalid.
     pub(super) fn wrong(message: impl Into<String>) -> Self {
         Self { status: 400, code: "INVALID_REQUEST", message: message.into() }
     }
 
-    /// Nobody has logged in, or the session is over.
+    /// The user has not logged in, or the session has ended.
     pub(super) fn login(message: impl Into<String>) -> Self {
         Self { status: 401, code: Self::LOGIN, message: message.into() }
     }
@@ -33,7 +33,7 @@ impl Fault {
         Self { status: 403, code: "FOREIGN", message: message.into() }
     }
 
-    /// There is nothing of this name.
+    /// The named resource does not exist.
     pub(super) fn unknown(message: impl Into<String>) -> Self {
         Self { status: 404, code: "NOT_FOUND", message: message.into() }
     }
@@ -44,7 +44,7 @@ impl Fault {
         Self { status: 403, code, message: message.into() }
     }
 
-    /// Too much is asked at once.
+    /// There are too many calls at once.
     pub(super) fn busy() -> Self {
         let message = "The console is busy. Try again.".to_owned();
         Self { status: 503, code: "BUSY", message }

@@ -1,4 +1,4 @@
-//! The pages: files of the program, sent as they are.
+//! Serves the console's pages, which are compiled into the program.
 
 use std::sync::LazyLock;
 
@@ -108,7 +108,7 @@ mod tests {
         }
     }
 
-    /// The policy would stop what breaks these rules, and the page with it.
+    /// The Content-Security-Policy would block anything that breaks these rules, and so break the page.
     #[test]
     fn pages_need_nothing_from_elsewhere_and_make_no_markup_of_texts() {
         for file in FILES {

@@ -1,13 +1,13 @@
-//! The listener of this broker whose users the console has.
+//! Chooses the listener of this broker against which the console authenticates its users.
 //!
-//! Where any listener of the broker asks who its clients are, so does the console.
+//! If any listener of the broker authenticates its clients, so does the console.
 
-use crate::door::logins::{asks, is_secured, mechanisms};
+use crate::access::logins::{asks, is_secured, mechanisms};
 use vltava_config::{Config, Listener};
 use vltava_network::sasl::Mechanism;
 use vltava_requests::api::authentication::direct::WITH_PASSWORDS;
 
-/// See the module.
+/// The listener that authenticates the console's users.
 #[derive(Clone)]
 pub struct Gate {
     /// The name of the listener.
@@ -33,8 +33,8 @@ impl Gate {
     }
 }
 
-/// The listener whose users the pages have: the one of `console.broker.listener`, else the first on which users have
-/// passwords, else the first with tokens, else the first one, if none asks who its clients are.
+/// The listener that authenticates the console's users: that of `console.broker.listener`, else the first with
+/// passwords, else the first with tokens, else, if none authenticates, the first one.
 ///
 /// # Errors
 /// They say what to set.
@@ -45,7 +45,7 @@ pub fn listener(config: &Config) -> Result<&Listener, String> {
     if !named.is_empty() {
         let found = all.iter().find(|one| one.name.eq_ignore_ascii_case(named)).copied();
         let found = found.ok_or_else(|| {
-            format!("console.broker.listener={named} is no listener of this broker")
+            format!("console.broker.listener={named} is not a listener of this broker")
         })?;
         return match Gate::new(config, found).needs_login() || !asks(config, found) {
             true => Ok(found),

@@ -1,4 +1,4 @@
-//! Groups: the list, the members and offsets of one, and its end.
+//! Groups: the list, the members and offsets of one, and its deletion.
 
 use std::collections::BTreeSet;
 

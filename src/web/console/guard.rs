@@ -1,8 +1,8 @@
 //! Tells the requests of this console's pages from those that other pages make in the same browser. Pure.
 //!
-//! A page elsewhere can have a browser send requests here, and by a name of its own that leads to this address (DNS
-//! rebinding) even read the answers. So the name in `Host` must be one that no stranger controls, and a call needs the
-//! session's token in a header, which a foreign page can neither know nor set.
+//! A foreign page can make a browser send requests here and, by DNS rebinding, even read the responses. So the name in
+//! `Host` must be one that no third party controls, and a call needs the session's token in a header, which a foreign
+//! page can neither know nor set.
 
 use super::fault::Fault;
 use vltava_network::http::Head;
@@ -10,7 +10,7 @@ use vltava_network::http::Head;
 /// The header that has the session's token.
 pub(super) const TOKEN: &str = "X-Console-Token";
 
-/// Refuses a request that goes to a name which is not this console's. Addresses and `localhost` always are.
+/// Refuses a request whose `Host` is not a name of this console. IP addresses and `localhost` are always accepted.
 pub(super) fn check_host(request: &Head, names: &[String]) -> Result<(), Fault> {
     match request.has_own_host(names) {
         true => Ok(()),
@@ -23,7 +23,7 @@ pub(super) fn check_host(request: &Head, names: &[String]) -> Result<(), Fault> 
 
 /// Refuses a call that a page of another origin has made.
 pub(super) fn check_origin(request: &Head, names: &[String]) -> Result<(), Fault> {
-    // A browser asks before it sends a foreign page's request with this type, and never gets the permission.
+    // For a foreign page's request with this content type a browser sends a CORS preflight, which is never granted.
     let is_json =
         request.header("Content-Type").is_some_and(|it| it.starts_with("application/json"));
     let refusal = "Only the console's own pages may ask this.";

@@ -1,8 +1,8 @@
 //! Records of a topic: a search in either direction, one record as a whole, and a new one.
 //!
-//! A search reads stretches of all chosen partitions until it has enough records, and returns the edges of what it has
-//! seen, from which the page goes on. It reads at most `BYTES_MAX`, so that a search for a rare text ends soon. The
-//! page can continue it.
+//! A search reads stretches of all chosen partitions until it has enough records, and returns the edges of the range
+//! that it has read, from which the page can continue. It reads at most `BYTES_MAX`, so that a search for a rare text
+//! ends soon.
 
 use std::collections::BTreeMap;
 
@@ -30,13 +30,13 @@ const BYTES_MAX: usize = 64 << 20;
 /// How much of a key or a value a list shows, and the view of one record.
 const LISTED_BYTES: usize = 2 << 10;
 const WHOLE_BYTES: usize = 16 << 20;
-/// How many records a search for a text looks through before it counts its finds.
+/// How many records a text search reads before it counts its matches.
 const SEARCHED_AT_ONCE: i64 = 2_000;
 /// How many partitions are read together.
 const PARTITIONS_MAX: usize = 250;
 /// The last version of Produce that names topics.
 const NAMED_VERSION_MAX: i16 = 12;
-/// How long a new record may take, in ms.
+/// The timeout for producing a record, in ms.
 const SEND_MS: i32 = 10_000;
 
 #[derive(Clone, Copy, Deserialize)]
@@ -48,7 +48,7 @@ enum Origin {
     Offset,
     /// The time `at`, in ms since 1970.
     Time,
-    /// The `edges` of an earlier answer.
+    /// Before or after the `edges` of an earlier answer.
     Before,
     After,
 }

@@ -39,7 +39,7 @@ fn topic(one: &Described) -> Value {
     })
 }
 
-/// The last round of each part of a link's copier. The topics are shown even if its broker does not answer.
+/// The last round of each part of a link's sync. The topics are shown even if the syncing broker does not answer.
 async fn copier(cluster: &mut Cluster, link: &str) -> Value {
     let status = match mirrors::copier_status(cluster, link).await {
         Ok(status) => status,

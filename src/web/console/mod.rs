@@ -1,8 +1,8 @@
 //! The console: the cluster in a browser.
 //!
-//! A page has no way of its own to data. Each of its calls becomes requests of Kafka's protocol with the user and
-//! the address of the browser. So the handlers, the authorizer, the quotas and the audit log see them like those of any
-//! other client. The pages are part of the program and use nothing from elsewhere.
+//! A page has no private access to data. Each of its calls becomes requests of Kafka's protocol with the user and the
+//! address of the browser. So the handlers, the authorizer, the quotas and the audit log see them like those of any
+//! other client. The pages are part of the program and load nothing from elsewhere.
 //!
 //! ```text
 //! browser ─► door: the listener ─► service ──────► guard: is it a page of ours that asks?
@@ -60,7 +60,7 @@
 //! # Invariants
 //!
 //! - Texts from users are never markup: pages set `textContent`.
-//! - Each call asks whether the login of its session still counts.
+//! - Each call checks that the login of its session is still valid.
 //! - Calls, answers, sessions and connections are bounded.
 
 mod beside_kafka;

@@ -1,6 +1,6 @@
 //! Records for the pages: which of them a search wants, and how they look as JSON. Pure.
 //!
-//! Bytes go as base64, and the page decodes them as its reader chooses. Long ones are cut.
+//! Bytes are sent as base64, and the page decodes them as its reader chooses. Long ones are truncated.
 
 use base64::Engine;
 use base64::engine::general_purpose::STANDARD;
@@ -24,10 +24,10 @@ const HEADER_NAME_BYTES_MAX: usize = 200;
 /// The largest key or value that a list decodes by its schema.
 const DECODED_BYTES_MAX: usize = 64 << 10;
 
-/// The most bytes that all parts of a record show together: in a list, and at all.
+/// Limits for all parts of a record together: in a list as a multiple of the limit for one part, and in bytes.
 const LISTED_PARTS: usize = 16;
 const SHOWN_BYTES_MAX: usize = 17 << 20;
-/// The longest text to search for. Its pattern takes hundreds of times as much.
+/// The longest text to search for. Its compiled pattern takes hundreds of times as much memory.
 const TEXT_BYTES_MAX: usize = 10_000;
 
 /// The part of a record that must have the text.
@@ -89,7 +89,7 @@ pub(super) fn shown_framed(
     bytes_max: usize,
 ) -> Value {
     let mut shown = shown(topic, partition, record, bytes_max);
-    // The keys of the coordinators begin with a 0 too.
+    // Skip internal topics: the coordinators' keys also begin with a 0, and would look like the framing of a schema.
     for part in [Part::Key, Part::Value].into_iter().filter(|_| !topic.starts_with("__")) {
         if let Some((header, data)) = framed(record, part)
             && data.len() + header.map_or(0, <[u8]>::len) <= bytes_max.max(DECODED_BYTES_MAX)
@@ -136,7 +136,7 @@ fn header_name(bytes: &[u8]) -> String {
     parts.collect::<String>() + if rest.is_empty() { "" } else { "…" }
 }
 
-/// The record of a coordinator as it was meant.
+/// Decodes a record of a coordinator's internal topic.
 fn decoded(topic: &str, record: &Record<'_>) -> Option<Value> {
     let parts = || {
         let value = record.value.map(Bytes::copy_from_slice);

@@ -1,20 +1,20 @@
-//! The response to a browser, with the headers that keep a page to itself. Pure.
+//! The response to a browser, with its security headers. Pure.
 
 use serde_json::Value;
 
 use super::fault::Fault;
 
-/// Pages use nothing but this console, and no other page may show them.
+/// The Content-Security-Policy: pages load only from this console, and no other page may embed them.
 const POLICY: &str = "default-src 'none'; script-src 'self'; style-src 'self'; img-src 'self'; connect-src 'self'; \
                       form-action 'self'; base-uri 'none'; frame-ancestors 'none'";
 
-/// See the module.
+/// A response to a browser.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub(super) struct Reply {
     pub(super) status: u16,
     pub(super) content_type: &'static str,
     pub(super) body: Vec<u8>,
-    /// The tag by which a browser asks whether its copy is still good; none for what it must not keep.
+    /// The `ETag`; none for a response that must not be cached.
     pub(super) tag: Option<String>,
     /// The value of `Set-Cookie`.
     pub(super) cookie: Option<String>,
@@ -63,7 +63,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn every_response_is_guarded_and_only_pages_are_kept() {
+    fn every_response_has_security_headers_and_only_pages_are_cached() {
         let has =
             |reply: &Reply, name, value: &str| reply.headers().contains(&(name, value.to_owned()));
         let answer = Reply::from(Err(Fault::busy()));

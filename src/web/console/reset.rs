@@ -27,7 +27,7 @@ enum Target {
 #[derive(Deserialize)]
 pub(super) struct Asked {
     group: String,
-    /// None for all that the group has offsets for.
+    /// The topic to reset; none for all that the group has offsets for.
     topic: Option<String>,
     partition: Option<PartitionId>,
     to: Target,
@@ -50,7 +50,7 @@ fn target(
         Target::Latest => end,
         Target::Offset => at,
         Target::Shift => old.unwrap_or(begin).saturating_add(at),
-        // −1 where nothing has come since.
+        // The offset is −1 if there is no record since that time.
         Target::Time => since.filter(|offset| *offset >= 0).unwrap_or(end),
     };
     wanted.clamp(begin, end.max(begin))

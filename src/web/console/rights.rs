@@ -33,9 +33,9 @@ pub(super) struct Acl {
     permission: String,
 }
 
-/// The numbers of an ACL's words: resource, pattern, operation and permission.
+/// The protocol codes of an ACL's resource type, pattern type, operation and permission.
 fn codes(acl: &Acl) -> Result<(i8, i8, i8, i8), Fault> {
-    let unknown = |word: &str| Fault::wrong(format!("{word:?} is no word of an ACL"));
+    let unknown = |word: &str| Fault::wrong(format!("{word:?} is not a valid value in an ACL"));
     let resource = ResourceType::from_name(&acl.resource_type);
     let pattern = PatternType::from_name(&acl.pattern_type);
     let operation = Operation::from_name(&acl.operation);
@@ -60,7 +60,7 @@ pub(super) async fn acls(cluster: &mut Cluster) -> Result<Value, Fault> {
         ..Default::default()
     };
     let answer = cluster.ask(&request).await?;
-    // Without an authorizer there are none, and this is no mistake of the page.
+    // Without an authorizer there are no ACLs, which is not an error.
     if answer.error_code == ErrorCode::SecurityDisabled.code() {
         return Ok(json!({"acls": null}));
     }

@@ -25,7 +25,7 @@ pub(super) async fn answer(
     match name {
         "cluster" => brokers::describe(cluster, node).await,
         "disks" => brokers::disks(cluster).await,
-        "troubles" => brokers::troubles(cluster).await,
+        "troubles" => brokers::problems(cluster).await,
         "healer" => brokers::healer(cluster).await,
         "actors" => brokers::actors(cluster, node).await,
         "topics" => topics::list(cluster).await,

@@ -25,7 +25,7 @@ const VERSIONS_MAX: usize = 500;
 
 impl From<Refusal> for Fault {
     fn from(refusal: Refusal) -> Self {
-        // The status 401 would end the session.
+        // Map 401 to 403: the page would treat 401 as the end of its session.
         let status = if refusal.status == 401 { 403 } else { refusal.status };
         Self { status, code: "REGISTRY", message: refusal.message }
     }
@@ -86,7 +86,7 @@ pub(super) async fn subject(schemas: &Schemas, asked: Named) -> Result<Value, Fa
         let target = format!("/subjects/{name}/versions/{number}?deleted=true");
         versions.push(schemas.source.get_as(&target).await?);
     }
-    // Not everybody may see these, and the rest is useful without them.
+    // Not every user may read these settings, and the rest is useful without them.
     let config =
         get(schemas, &format!("/config/{name}?defaultToGlobal=true")).await.unwrap_or_default();
     let mode =
@@ -125,7 +125,7 @@ pub(super) async fn version(schemas: &Schemas, asked: Version) -> Result<Value, 
     Ok(schemas.source.compute(showing).await?)
 }
 
-/// Each line of two schemas, behind its mark in a unified diff.
+/// Each line of two schemas, with its mark in a unified diff.
 fn lines(old: &Value, new: &Value) -> Value {
     diff::between(old, new)
         .into_iter()
@@ -136,7 +136,7 @@ fn lines(old: &Value, new: &Value) -> Value {
 #[derive(Deserialize)]
 pub(super) struct Id {
     id: String,
-    /// It chooses the context of an id.
+    /// The subject, which chooses the context of the id.
     #[serde(default)]
     subject: String,
 }
@@ -181,7 +181,7 @@ pub(super) async fn check(schemas: &Schemas, asked: Draft) -> Result<Value, Faul
     let answer = schemas.source.call("POST", &target, Some(&draft)).await?;
     let lines = match schemas.version(&asked.subject, -1).await {
         Ok(latest) => {
-            // A new version keeps them unless it has its own.
+            // A new version inherits the metadata and rules unless it has its own.
             (draft["metadata"], draft["ruleSet"]) =
                 (latest["metadata"].clone(), latest["ruleSet"].clone());
             Some(schemas.source.compute(move || lines(&latest, &draft)).await?)
@@ -215,7 +215,7 @@ pub(super) async fn decode(
                 continue;
             };
             if let Ok(frame) = Frame::read(header.as_deref(), &data) {
-                // The decoding reports a schema that is missing.
+                // A missing schema is reported later, by the decoding.
                 let _ = readers.learn(schemas, (topic, part), frame.id).await;
                 work.push((at, part, header, data));
             }

@@ -16,11 +16,11 @@ use super::gate::Gate;
 use super::reply::Reply;
 use super::sessions::{Session, Sessions};
 use super::{files, guard, routes};
-use crate::door::logins::{Refusal, credentials_in, is_secured};
-use crate::door::ticket::{Ticket, cost};
-use crate::door::{Door, DoorSpec};
+use crate::access::logins::{Refusal, credentials_in, is_secured};
+use crate::access::ticket::{Ticket, cost};
+use crate::access::{Access, HttpListenerSpec};
 use crate::local_registry;
-use vltava_network::http::{self, Body, Head, Unread, Upload, Visit};
+use vltava_network::http::{self, AcceptedConnection, Body, Head, Unread, Upload};
 use vltava_protocol::clock::Clock;
 use vltava_protocol::types::NodeId;
 use vltava_requests::api::authentication::direct::Credentials;
@@ -34,11 +34,11 @@ const CONNECTIONS_MAX: usize = 256;
 const CALL_MAX: Duration = Duration::from_secs(60);
 /// How long the body of a request may take, and how long that of a response.
 const BODY_MAX: Duration = Duration::from_secs(10 * 60);
-/// The longest call of somebody who has not logged in: one with a token.
+/// The size limit of a call before the login. It must fit a token.
 const LOGIN_BYTES_MAX: usize = 32 * 1024;
 /// The most values in a call. Each takes hundreds of bytes when it is parsed.
 const VALUES_MAX: usize = 20_000;
-/// How often old sessions are looked for.
+/// How often expired sessions are removed.
 const FORGET_EVERY: Duration = Duration::from_secs(10);
 
 /// The facts about this node that pages show, besides those of the cluster.
@@ -53,11 +53,15 @@ pub(super) struct Node {
 }
 
 /// Serves until the socket fails.
-pub async fn serve_console(spec: DoorSpec, gate: Gate, status: StatusTree) -> io::Result<()> {
+pub async fn serve_console(
+    spec: HttpListenerSpec,
+    gate: Gate,
+    status: StatusTree,
+) -> io::Result<()> {
     let (registry, port) = (spec.registry.clone(), spec.socket.local_addr()?.port());
     let (id, clock) = (registry.context().node_id, registry.context().clock.clone());
     let service = Rc::new(Service {
-        door: Door::new("console", spec),
+        access: Access::new("console", spec),
         sessions: Sessions::new(gate.needs_login(), clock.monotonic()),
         cookie: format!("vltava-console-{port}"),
         node: Node { id, status, clock, registry, gate, programs: Programs::default() },
@@ -69,13 +73,13 @@ pub async fn serve_console(spec: DoorSpec, gate: Gate, status: StatusTree) -> io
         }
     };
     tokio::select! {
-        ended = service.door.listener(CONNECTIONS_MAX).run(service.clone()) => ended,
+        ended = service.access.listener(CONNECTIONS_MAX).run(service.clone()) => ended,
         ended = forgetting => ended,
     }
 }
 
 struct Service {
-    door: Rc<Door>,
+    access: Rc<Access>,
     node: Node,
     sessions: Sessions,
     /// The name of the session's cookie. Consoles of several nodes on one machine must not share one.
@@ -95,10 +99,10 @@ impl http::Service for Service {
         &'a self,
         head: Head,
         upload: Upload,
-        visit: &'a Visit,
+        visit: &'a AcceptedConnection,
     ) -> Pin<Box<dyn Future<Output = http::Reply> + 'a>> {
         Box::pin(async move {
-            if let Err(fault) = guard::check_host(&head, &self.door.spec.host_names) {
+            if let Err(fault) = guard::check_host(&head, &self.access.spec.host_names) {
                 return without_body(upload, Reply::text(fault.status, &fault.message)).await;
             }
             match (&*head.method, head.path.strip_prefix("/api/")) {
@@ -114,7 +118,13 @@ impl http::Service for Service {
 }
 
 impl Service {
-    async fn post(&self, name: &str, head: &Head, upload: Upload, visit: &Visit) -> http::Reply {
+    async fn post(
+        &self,
+        name: &str,
+        head: &Head,
+        upload: Upload,
+        visit: &AcceptedConnection,
+    ) -> http::Reply {
         let session = match self.session(name, head, visit.address).await {
             Ok(session) => session,
             Err(fault) => return without_body(upload, Err(fault).into()).await,
@@ -147,36 +157,36 @@ impl Service {
             };
             sent(reply, Some(ticket))
         };
-        self.door.in_turns(&caller, calling).await
+        self.access.in_turns(&caller, calling).await
     }
 
-    /// The session of a call, if it has the token of one whose login still counts.
+    /// The session of a call, if the call has its token and its login is still valid.
     async fn session(
         &self,
         name: &str,
         head: &Head,
         address: IpAddr,
     ) -> Result<Option<Rc<Session>>, Fault> {
-        guard::check_origin(head, &self.door.spec.host_names)?;
+        guard::check_origin(head, &self.access.spec.host_names)?;
         let (gate, config) = (&self.node.gate, self.node.registry.context().config.load_full());
         // Listeners may be added while the broker runs.
         if !gate.needs_login() && config.console_broker_listener().is_empty() && is_secured(&config)
         {
-            let why = "The broker has users now, and the console has none. Start the node again.";
+            let why = "The broker requires logins now, but the console started without them. Restart the node.";
             return Err(Fault::denied(why));
         }
-        if name != "session" && !self.door.is_served().await {
+        if name != "session" && !self.access.is_served().await {
             return Err(Fault::unavailable("This broker does not serve yet."));
         }
         let cookie = guard::cookie(head, &self.cookie);
-        // Servers at other ports of this host get the cookie too, so it tells the token to nobody.
+        // Servers at other ports of this host get the cookie too, so the cookie alone must never reveal the token.
         let has_token = |session: &Rc<Session>| {
             head.header(guard::TOKEN) == Some(&*session.token)
                 || name == "session" && !gate.needs_login()
         };
         let found = self.sessions.find(cookie, self.node.clock.monotonic()).filter(has_token);
         let Some(session) = found else { return Ok(None) };
-        match self.door.holds(&session.login, address).await {
+        match self.access.holds(&session.login, address).await {
             Ok(()) => Ok(Some(session)),
             Err(Refusal::Wrong) => {
                 self.sessions.log_out(cookie);
@@ -247,7 +257,7 @@ impl Service {
             (Ok(_), Some(header)) => credentials_in(header),
             _ => return Err(Fault::wrong("user and password are needed, or a token")).into(),
         };
-        match self.door.log_in(credentials, address).await {
+        match self.access.log_in(credentials, address).await {
             Ok(login) => {
                 let (cookie, session) = self.sessions.add(login, self.node.clock.monotonic());
                 let cookie = Some(self.set_cookie(&cookie, ""));
@@ -257,9 +267,10 @@ impl Service {
         }
     }
 
-    /// Without `Path` it is for the folder of the calls alone, wherever a proxy has put that.
+    /// The value of `Set-Cookie`. Without `Path` the cookie applies only to the folder of the calls, wherever a proxy
+    /// has put that.
     fn set_cookie(&self, value: &str, more: &str) -> String {
-        let secure = if self.door.spec.tls.is_some() { "; Secure" } else { "" };
+        let secure = if self.access.spec.tls.is_some() { "; Secure" } else { "" };
         format!("{}={value}; HttpOnly; SameSite=Strict{secure}{more}", self.cookie)
     }
 }
@@ -293,6 +304,6 @@ fn sent(reply: Reply, ticket: Option<Ticket>) -> http::Reply {
         headers,
         body,
         deadline: Instant::now() + BODY_MAX,
-        patience: Duration::ZERO,
+        time_limit: Duration::ZERO,
     }
 }

@@ -1,7 +1,7 @@
 //! The people who use the console: one session for each login, or one for all where nobody logs in.
 //!
-//! A session ends by a logout, with its login, after [`IDLE_MS`] without a call, or after [`LIFE_MS`]. Beyond
-//! [`SESSIONS_MAX`] the user with the most loses the one that was idle for longest.
+//! A session ends by a logout, when its login expires, after [`IDLE_MS`] without a call, or after [`LIFETIME_MS`].
+//! Beyond [`SESSIONS_MAX`] the user with the most sessions loses the one that was idle for longest.
 
 use std::cell::{Cell, RefCell};
 use std::cmp::Reverse;
@@ -15,7 +15,7 @@ use tokio::sync::{Mutex, Semaphore};
 use tokio::time::timeout;
 
 use super::fault::Fault;
-use crate::door::logins::Login;
+use crate::access::logins::Login;
 use vltava_client::Cluster;
 use vltava_metadata::acls::AclsImage;
 use vltava_protocol::clock::Clock;
@@ -25,13 +25,13 @@ use vltava_requests::api::schemas::{Caller, Registry};
 
 const SESSIONS_MAX: usize = 256;
 const IDLE_MS: Millis = 60 * 60 * 1000;
-const LIFE_MS: Millis = 12 * 60 * 60 * 1000;
+const LIFETIME_MS: Millis = 12 * 60 * 60 * 1000;
 /// How many calls of one session are answered at once; more wait for [`PLACE_WAIT`].
 const CALLS_MAX: usize = 8;
 const PLACE_WAIT: Duration = Duration::from_secs(10);
 /// How long a session keeps its connections and its counters after its last call.
 const KEPT_MS: Millis = 60_000;
-/// How long counters are good enough for further pages, which ask twice as seldom.
+/// How long counters are reused for other pages. Pages poll at twice this interval.
 const COUNTERS_MS: Millis = 5_000;
 
 /// All that decides the rights of a session's user: the address of a call, and the ACLs.
@@ -42,7 +42,7 @@ pub(super) struct Session {
     pub(super) login: Login,
     /// The secret that the pages send with each call.
     pub(super) token: String,
-    /// Connected clusters that no call uses, with the addresses for which they act. Each serves one call at a time.
+    /// Idle clients of the cluster, with the addresses for which they act. Each serves one call at a time.
     idle: RefCell<Vec<(IpAddr, Cluster)>>,
     places: Semaphore,
     /// The latest counters, and when and with which rights they were read.
@@ -65,10 +65,10 @@ impl Session {
     }
 
     fn is_over(&self, now_ms: Millis) -> bool {
-        now_ms - self.began_ms > LIFE_MS || now_ms - self.used_ms.get() > IDLE_MS
+        now_ms - self.began_ms > LIFETIME_MS || now_ms - self.used_ms.get() > IDLE_MS
     }
 
-    /// Does `work` with a cluster that acts for `caller`, and that nobody else uses meanwhile.
+    /// Runs `work` with an exclusive client of the cluster that acts for `caller`.
     pub(super) async fn with_cluster<T>(
         &self,
         registry: &Registry,
@@ -80,7 +80,7 @@ impl Session {
         let known = {
             let mut idle = self.idle.borrow_mut();
             let at = idle.iter().position(|(address, _)| *address == caller.address);
-            // One of another address makes room.
+            // Without an idle client for this address, one for another address is dropped.
             (!idle.is_empty()).then(|| idle.remove(at.unwrap_or(0)).1).filter(|_| at.is_some())
         };
         let client_id = match caller.principal == Principal::anonymous() {
@@ -93,8 +93,8 @@ impl Session {
         done
     }
 
-    /// The counters with their age in ms. `count` reads them, unless another page with the same rights has just had
-    /// them read: however many pages are open, the brokers count once.
+    /// The counters with their age in ms. `count` reads them, unless another page with the same rights has just done
+    /// so: however many pages are open, the brokers are asked once.
     pub(super) async fn counters(
         &self,
         clock: &Clock,
@@ -160,7 +160,7 @@ impl Sessions {
         (cookie, session)
     }
 
-    /// Forgets the sessions that are over with their passwords, and the connections of idle ones.
+    /// Removes expired sessions with their passwords, and closes the connections of idle ones.
     pub(super) fn forget_old(&self, now_ms: Millis) {
         let mut open = self.open.borrow_mut();
         open.retain(|_, session| !session.is_over(now_ms));
@@ -200,7 +200,7 @@ mod tests {
         for hour in 1..=12 {
             assert!(sessions.find(Some(&cookie), hour * IDLE_MS).is_some(), "{hour}");
         }
-        assert!(sessions.find(Some(&cookie), LIFE_MS + 1).is_none());
+        assert!(sessions.find(Some(&cookie), LIFETIME_MS + 1).is_none());
 
         sessions.add(user("a"), 0);
         sessions.forget_old(IDLE_MS + 1);
@@ -235,7 +235,7 @@ mod tests {
         let sessions = Sessions::new(false, 0);
         let token = |now_ms| sessions.find(None, now_ms).map(|one| one.token.clone());
         assert!(token(0).is_some());
-        assert_eq!(token(0), token(10 * LIFE_MS));
+        assert_eq!(token(0), token(10 * LIFETIME_MS));
     }
 
     #[tokio::test]

@@ -1,4 +1,4 @@
-//! Reads stretches of partitions, and keeps the records of each that its side of the search is to show.
+//! Reads ranges of offsets (stretches) from partitions, and keeps the records that the search will show.
 
 use std::collections::{BTreeMap, VecDeque};
 use std::ops::Range;
@@ -19,15 +19,16 @@ const NAMED_VERSION_MAX: i16 = 12;
 /// The size of a response, and of one partition in it. A larger batch comes alone.
 const RESPONSE_BYTES: i32 = 4 << 20;
 const PARTITION_BYTES: i32 = 1 << 20;
-/// The most that a batch may unpack to.
+/// The most that a batch may decompress to.
 const UNPACKED_BYTES: usize = 64 << 20;
-/// A few bytes may unpack for a long time, so others get the thread after so many. Each record counts for some more.
+/// The task yields after this many decompressed bytes, since a small batch can take long. Each record counts as
+/// `RECORD_BYTES` more.
 const STEP_BYTES: usize = 1 << 20;
 const RECORD_BYTES: usize = 1 << 10;
-/// So often a search asks again for records that a leader holds back, with this pause.
+/// How often a search retries for records that a leader holds back, and the backoff.
 const TRIES: (u32, Duration) = (20, Duration::from_millis(100));
 
-/// From where a search goes on.
+/// The direction in which a search continues.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Direction {
     /// To older records.
@@ -58,11 +59,11 @@ pub(super) struct Stretch {
     /// The offset of the next record to read.
     at: Offset,
     direction: Direction,
-    /// How many records are kept: the first ones, or on the way back the last ones.
+    /// How many records are kept: the first ones, or in a backward search the last ones.
     most: usize,
     kept: VecDeque<(Offset, Value)>,
     has_dropped: bool,
-    /// The bytes that were unpacked since others had the thread.
+    /// The bytes decompressed since the task last yielded.
     unyielded: usize,
 }
 
@@ -93,8 +94,7 @@ impl Stretch {
         }
     }
 
-    /// The edge of what has been seen, where the search goes on. A stretch on the way back that was not read to its end
-    /// counts for nothing.
+    /// The offset at which the search continues. A backward stretch that was not read to its end does not count.
     pub(super) fn edge(&self) -> Offset {
         match (self.direction, self.kept.front()) {
             (Direction::Forth, _) => self.at.max(self.range.start),
@@ -117,7 +117,7 @@ impl Stretch {
         {
             let (partition, offset) = (self.partition, batch.header().base_offset.max(self.at));
             self.keep(offset, json!({"partition": partition, "offset": offset, "error": error}));
-            // The search goes on behind the batch: within it there would only be the same error.
+            // Continue after the batch: reading within it would only repeat the error.
             self.at = self.at.max(next);
         }
         if !self.is_full() {
@@ -180,7 +180,7 @@ pub(super) async fn read(
         }
         if round.bytes == 0 && !round.has_passed_gap {
             if !round.is_held_back {
-                // The other stretches lie behind the ends of their partitions.
+                // The remaining stretches lie beyond the ends of their partitions.
                 break;
             }
             tries += 1;
@@ -205,7 +205,7 @@ struct Round {
     is_held_back: bool,
 }
 
-/// Reads on from one leader.
+/// Fetches the next records from one leader.
 async fn fetch(
     cluster: &mut Cluster,
     (leader, name): (NodeId, &str),
@@ -223,12 +223,12 @@ async fn fetch(
     let answer = node.send(&request, version).await?;
     check(answer.error_code, None)?;
     let partitions: Vec<_> = answer.responses.into_iter().flat_map(|it| it.partitions).collect();
-    // A client beyond its quota gets no partitions.
+    // A throttled client gets a response without partitions.
     round.is_held_back |= partitions.is_empty();
     let bytes: usize = partitions.iter().flat_map(|one| &one.records).map(|it| it.len()).sum();
     round.bytes += bytes;
     for partition in &partitions {
-        // A broker that has just started does not know its copies in remote storage yet.
+        // A broker that has just started does not know its remote segments yet.
         if partition.error_code == ErrorCode::ReplicaNotAvailable.code() {
             round.is_held_back = true;
             continue;
@@ -238,7 +238,7 @@ async fn fetch(
         let Some(stretch) = known.find(|one| one.partition == partition.partition_index) else {
             continue;
         };
-        // Beside the records of others, a partition may only have lacked room.
+        // Look for a gap only if the whole response is empty: otherwise this partition may just not have fitted.
         if bytes == 0 && stretch.at < partition.high_watermark {
             let at = TopicPartition::new(name, stretch.partition);
             let wanted = stretch.at..partition.high_watermark;
@@ -293,12 +293,12 @@ mod tests {
         assert_eq!(read(0..10, Back, 9).await, (values(&[0, 2, 4, 6, 8]), 0));
         assert_eq!(read(0..10, Back, 2).await, (values(&[6, 8]), 6));
         assert_eq!(read(3..7, Back, 2).await, (values(&[4, 6]), 3));
-        // It could not be read to its end.
+        // The stretch could not be read to its end.
         assert_eq!(read(3..20, Back, 2).await, (Vec::new(), 20));
     }
 
     #[tokio::test]
-    async fn a_search_goes_on_behind_a_damaged_batch() {
+    async fn a_search_continues_after_a_damaged_batch() {
         let mut batch = BatchBuilder::new();
         (0..5).for_each(|_| batch.append(0, None, Some(b"x")));
         let mut bytes = batch.build().to_vec();

@@ -20,7 +20,7 @@ use vltava_protocol::wire::messages::metadata::{MetadataResponsePartition, Metad
 
 /// How long a change may take, in ms.
 const CHANGE_MS: i32 = 10_000;
-/// Offsets of records whose transaction is open count too.
+/// The isolation level read_uncommitted: records of open transactions count too.
 pub(super) const UNCOMMITTED: i8 = 0;
 
 #[derive(Deserialize)]
@@ -37,7 +37,7 @@ pub(super) struct Extended {
 #[derive(Deserialize)]
 pub(super) struct Created {
     topic: String,
-    /// −1 for the cluster's default, as for `replicas`.
+    /// The number of partitions; −1 for the cluster's default, as for `replicas`.
     partitions: i32,
     replicas: i16,
     #[serde(default)]
@@ -63,7 +63,7 @@ fn summary(topic: &MetadataResponseTopic) -> Value {
     })
 }
 
-/// A topic in new metadata.
+/// Looks a topic up in fresh metadata.
 pub(super) async fn found(
     cluster: &mut Cluster,
     name: &str,
@@ -75,7 +75,7 @@ pub(super) async fn found(
     Ok(topic)
 }
 
-/// The offsets of partitions at the same time; those that cannot be told are left out.
+/// The offsets of partitions at one timestamp. Those that cannot be read are left out.
 pub(super) async fn offsets(
     cluster: &mut Cluster,
     places: impl Iterator<Item = TopicPartition>,

@@ -1,6 +1,6 @@
 //! Transactions that are open in partitions, and whether a coordinator will end them.
 //!
-//! One that no coordinator knows hangs: it holds back consumers of `read_committed` until somebody aborts it.
+//! A transaction that no coordinator knows hangs: it holds back `read_committed` consumers until somebody aborts it.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -35,7 +35,7 @@ pub(super) struct Open {
 }
 
 impl Open {
-    /// Whether it is the same transaction, at another time.
+    /// Whether `other` is the same transaction, seen at another time.
     fn is(&self, other: &Self) -> bool {
         let id = |one: &Self| (one.partition, one.producer_id, one.start_offset);
         self.topic == other.topic && id(self) == id(other)
@@ -56,7 +56,7 @@ pub(super) async fn list(cluster: &mut Cluster, now: Millis) -> Result<Value, Fa
         true => BTreeMap::new(),
         false => known(cluster, open.iter().map(|one| one.producer_id).collect()).await?,
     };
-    // One that has ended since the first look is unknown to its coordinator, and does not hang.
+    // Check again: a transaction that has ended meanwhile is unknown to its coordinator, but does not hang.
     let still = self::open(cluster).await?;
     let rows = open.iter().map(|one| {
         let owner = known.get(&one.producer_id);
@@ -141,7 +141,7 @@ pub(super) async fn abort(
     now: Millis,
 ) -> Result<Value, Fault> {
     found(cluster, &asked.topic).await?;
-    // The page may be old: a marker would end the producer's next transaction.
+    // Check again, since the page may be stale: a marker would end the producer's next transaction.
     let listed = list(cluster, now).await?;
     let is_it =
         |row: &Value| row["hangs"] == true && Open::deserialize(row).is_ok_and(|one| one.is(asked));

@@ -10,11 +10,11 @@ use tokio::sync::{mpsc, oneshot};
 use tokio::time::Instant;
 
 use super::Shared;
+use super::body_limits::BODY_MAX;
 use super::clients::Lease;
 use super::failure::Failure;
-use super::room::BODY_MAX;
-use crate::door::logins::Login;
-use crate::door::ticket::Ticket;
+use crate::access::logins::Login;
+use crate::access::ticket::Ticket;
 use vltava_network::http::{Body, Head, Reply, unescaped};
 use vltava_requests::api::schemas::Caller;
 
@@ -26,7 +26,7 @@ pub(super) const STREAM_MAX: Duration = Duration::from_secs(3_600);
 /// The byte order mark that some editors put before JSON.
 pub(super) const BOM: &[u8] = "\u{feff}".as_bytes();
 
-/// See the module.
+/// One HTTP request to the REST interface.
 pub(super) struct Call<'a> {
     pub(super) shared: &'a Rc<Shared>,
     pub(super) head: &'a Head,
@@ -132,7 +132,7 @@ pub(super) struct Answer {
     status: u16,
     content: Content,
     pub(super) media_type: Option<&'static str>,
-    /// Is told when the last byte has left, and dropped if it never does.
+    /// Signalled when the last byte is sent, and dropped if that never happens.
     pub(super) sent: Option<oneshot::Sender<()>>,
 }
 
@@ -154,7 +154,7 @@ impl Answer {
         Self { status: 200, content: Content::Pieces(pieces), media_type: None, sent: None }
     }
 
-    /// Only a short refusal has no ticket.
+    /// Converts the answer to an HTTP reply. Only a short refusal has no ticket.
     pub(super) fn into_reply(self, usual_type: &'static str, ticket: Option<Ticket>) -> Reply {
         let (body, time_max) = match (self.content, ticket) {
             (Content::Pieces(pieces), ticket) => {
@@ -179,7 +179,7 @@ impl Answer {
                 None => body,
             },
             deadline: Instant::now() + time_max,
-            patience: Duration::ZERO,
+            time_limit: Duration::ZERO,
         }
     }
 }

@@ -33,7 +33,7 @@ struct User {
     used: Cell<Instant>,
 }
 
-/// See the module.
+/// The connection pools of all users.
 pub(super) struct Clients {
     registry: Registry,
     users: RefCell<HashMap<(String, bool, IpAddr), Rc<User>>>,
@@ -94,7 +94,7 @@ impl Clients {
 impl Lease {
     /// The cluster, and the state of the producer that writes to it.
     pub(super) const fn parts(&mut self) -> &mut (Cluster, Producer) {
-        self.client.as_mut().expect("only the drop takes them")
+        self.client.as_mut().expect("the client is taken only when the lease is dropped")
     }
 
     pub(super) const fn cluster(&mut self) -> &mut Cluster {

@@ -2,7 +2,7 @@
 
 use serde_json::{Value, json};
 
-use crate::door::logins;
+use crate::access::logins;
 use vltava_client::ClientError;
 use vltava_client::consumer::ConsumerError;
 use vltava_protocol::error::ErrorCode;
@@ -11,7 +11,7 @@ use vltava_schemas::catalog::Refusal;
 /// Longer messages are cut: they may quote the request.
 const MESSAGE_BYTES_MAX: usize = 1_000;
 
-/// See the module.
+/// An error with its code and message.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(super) struct Failure {
     /// An HTTP status, perhaps with two more digits.
@@ -31,7 +31,7 @@ impl Failure {
         Self { code, message: format!("{}{dots}", &message[..end]) }
     }
 
-    /// The request makes no sense.
+    /// The request is invalid.
     pub(super) fn wrong(message: impl AsRef<str>) -> Self {
         Self::new(400, message)
     }
@@ -50,7 +50,7 @@ impl Failure {
         Self::new(50003, message)
     }
 
-    /// Too much is asked at once.
+    /// There are too many calls at once.
     pub(super) fn busy() -> Self {
         Self::new(429, "The broker has too many calls to answer. Try again.")
     }
@@ -68,7 +68,9 @@ impl Failure {
 impl From<logins::Refusal> for Failure {
     fn from(refusal: logins::Refusal) -> Self {
         match refusal {
-            logins::Refusal::Wrong => Self::new(40101, "The login counts no more. Log in again."),
+            logins::Refusal::Wrong => {
+                Self::new(40101, "The login is no longer valid. Log in again.")
+            }
             logins::Refusal::Unavailable => Self::passing("The login cannot be checked now."),
         }
     }
@@ -142,7 +144,7 @@ mod tests {
     }
 
     #[test]
-    fn a_long_message_is_cut_between_letters() {
+    fn a_long_message_is_cut_between_characters() {
         let message = Failure::wrong(format!("a{}", "ž".repeat(MESSAGE_BYTES_MAX))).message;
         assert!(message.ends_with("ž…") && message.len() < MESSAGE_BYTES_MAX + 4);
     }

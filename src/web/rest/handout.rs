@@ -1,4 +1,4 @@
-//! Fetched chunks as the JSON of one answer to a consumer, and how far that answer reaches in each.
+//! Turns fetched chunks into the JSON of one answer to a consumer, and records how much of each chunk it holds.
 //!
 //! A record that cannot be read ends the answer before it. It is the error of the next one, and is never skipped.
 
@@ -18,22 +18,22 @@ use vltava_protocol::wire::records::Record;
 use vltava_schemas::catalog::{Part, Readers, Refusal, Source as _, Style};
 use vltava_schemas::framing::{Frame, SchemaId};
 
-/// The most that a batch may unpack to: on a node of 512 MiB, and on any.
+/// The most that a batch may decompress to: on a node with 512 MiB of memory, and on any node.
 const UNPACKED_BYTES: usize = 16 << 20;
 const UNPACKED_BYTES_MAX: usize = 64 << 20;
-/// The most JSON of one record on a node of 512 MiB.
+/// The most JSON of one record on a node with 512 MiB of memory.
 const RECORD_BYTES: usize = 24 << 20;
 /// How many schemas the records of one answer may have.
 const SCHEMAS_MAX: usize = 64;
 
-/// See the module.
+/// The records of one answer to a consumer.
 #[derive(Debug, Default)]
 pub(super) struct Handout {
     /// The records with commas between them; empty without any.
     pub(super) records: Vec<u8>,
-    /// For the first chunks, the offset behind all that is used of each.
+    /// For each chunk that was used, the offset after its last used record.
     pub(super) ends: Vec<Offset>,
-    /// The error of the record behind these.
+    /// The error of the record that follows these.
     pub(super) stop: Option<Failure>,
 }
 
@@ -72,7 +72,7 @@ pub(super) async fn make(
 fn ids(chunks: &[Chunk], limits: Limits) -> Vec<(String, Part, SchemaId)> {
     let (mut ids, mut bytes): (Vec<(&str, Part, SchemaId)>, _) = (Vec::new(), 0);
     for chunk in chunks {
-        // The writing meets a damaged chunk too, and reports it.
+        // A damaged chunk is reported later, when the answer is written.
         let _ = chunk.records_within(limits.unpacked, |_, record| {
             for part in [Part::Key, Part::Value] {
                 let frame =
@@ -222,7 +222,7 @@ mod tests {
     }
 
     #[test]
-    fn a_record_that_grows_too_much_is_not_passed() {
+    fn a_record_that_grows_too_much_is_not_skipped() {
         let made =
             shown(&[chunk(0, &[&"a".repeat(900), &"\0".repeat(900)])], Embedded::Text, 1 << 20);
         assert_eq!(made.ends, [1]);
@@ -242,7 +242,7 @@ mod tests {
     }
 
     #[test]
-    fn a_record_that_cannot_be_read_is_not_passed() {
+    fn a_record_that_cannot_be_read_is_not_skipped() {
         let values = ["0", "1},{", "2"];
         assert_eq!(json(&[chunk(0, &values), chunk(0, &["3"])], 1 << 20).ends, [1]);
         let stuck = json(&[chunk(1, &values)], 1 << 20);

@@ -1,7 +1,7 @@
-//! One consumer instance: a task that owns a consumer, and carries out the orders of its user one after the other.
+//! One consumer instance: a task that owns a consumer, and carries out the commands of its user one after the other.
 //!
-//! Between orders it sends heartbeats and takes part in rebalances, but fetches nothing. Records count as consumed
-//! when the last byte of their answer has left. Otherwise the next answer has them again.
+//! Between commands it sends heartbeats and takes part in rebalances, but fetches nothing. Records count as consumed
+//! when the last byte of their answer is sent. Otherwise the next answer has them again.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -10,11 +10,11 @@ use serde_json::{Value, json};
 use tokio::sync::{OwnedSemaphorePermit, mpsc, oneshot};
 use tokio::time::{Instant, sleep_until, timeout};
 
+use super::body_limits::BODY_MAX;
 use super::call::Answer;
 use super::failure::Failure;
 use super::handout;
 use super::payload::Embedded;
-use super::room::BODY_MAX;
 use crate::local_registry::{Local, Schemas};
 use vltava_client::consumer::{Chunk, Consumer, ConsumerError, Settings, Start, Subject};
 use vltava_client::offsets::{Committer, commit_with_metadata, committed};
@@ -22,14 +22,14 @@ use vltava_client::{ClientError, Cluster};
 use vltava_protocol::error::ErrorCode;
 use vltava_protocol::types::{Offset, TopicPartition};
 
-/// How long an order waits for the consumer to join its group.
+/// How long a command waits for the consumer to join its group.
 const JOIN_MAX: Duration = Duration::from_secs(20);
-/// How often a wait for records looks whether it is still wanted.
+/// How often a wait for records checks whether its caller is still there.
 const LOOK_EVERY: Duration = Duration::from_millis(100);
-/// The pause after an error between orders. The next order meets it again, and reports it.
+/// The backoff after an error between commands. The next command meets the error again, and reports it.
 const ERROR_PAUSE: Duration = Duration::from_secs(3);
 
-/// The calls of an instance.
+/// The commands of an instance.
 pub(super) enum Order {
     /// Reads these topics or partitions from now on, or none.
     Choose(Option<Subject>),
@@ -40,7 +40,7 @@ pub(super) enum Order {
         end: Instant,
         bytes_max: usize,
     },
-    /// Commits these offsets with their metadata, or those behind all records that were handed out.
+    /// Commits these offsets with their metadata, or those after all records that were handed out.
     Commit(Option<Vec<(TopicPartition, Offset, String)>>),
     Committed(Vec<TopicPartition>),
     Seek(Vec<(TopicPartition, Start)>),
@@ -51,16 +51,16 @@ pub(super) enum Order {
 pub(super) type Reply = oneshot::Sender<Result<Answer, Failure>>;
 pub(super) type Mailbox = mpsc::Receiver<(Order, Reply)>;
 
-/// See the module.
+/// A consumer instance.
 pub(super) struct Instance {
     pub(super) group: String,
     pub(super) form: Embedded,
-    /// The settings of the next consumer. Their subject is that of the present one.
+    /// The settings for creating a consumer. Their subject is the current subscription or assignment.
     pub(super) settings: Settings,
     pub(super) schemas: Schemas,
-    /// Makes a cluster in the name of the user.
+    /// Creates a client of the cluster that acts for the user.
     pub(super) connect: Box<dyn Fn() -> Cluster>,
-    /// For commits of given offsets. It connects at the first of them.
+    /// The client for commits of explicit offsets. It connects at the first of them.
     pub(super) cluster: Cluster,
     pub(super) consumer: Option<Consumer>,
 }
@@ -81,14 +81,14 @@ pub(super) fn no_records(form: Embedded) -> Answer {
 }
 
 impl Instance {
-    /// Serves until the instance is closed, or has had no order for `life`. Then it gives up its `place`.
+    /// Serves until the instance is closed, or has had no command for `lifetime`. Then it gives up its `place`.
     pub(super) async fn run(
         mut self,
         mut mailbox: Mailbox,
-        life: Duration,
+        lifetime: Duration,
         place: OwnedSemaphorePermit,
     ) {
-        let mut expiry = Instant::now() + life;
+        let mut expiry = Instant::now() + lifetime;
         let closer = loop {
             let wake = self.maintain().await.map_or(expiry, |wake| wake.min(expiry));
             tokio::select! {
@@ -103,7 +103,7 @@ impl Instance {
                     false => break None,
                 },
             }
-            expiry = Instant::now() + life;
+            expiry = Instant::now() + lifetime;
         };
         drop(mailbox);
         self.leave().await;
@@ -113,11 +113,11 @@ impl Instance {
         }
     }
 
-    /// Does the duties of a member. Returns the time of the next ones.
+    /// Sends heartbeats and takes part in rebalances. Returns the time when that is due again.
     async fn maintain(&mut self) -> Option<Instant> {
         let consumer = self.consumer.as_mut()?;
         Some(maintain(consumer).await.unwrap_or_else(|error| {
-            tracing::debug!(group = self.group, %error, "a consumer instance cannot go on");
+            tracing::debug!(group = self.group, %error, "a consumer instance has failed");
             Instant::now() + ERROR_PAUSE
         }))
     }
@@ -131,7 +131,7 @@ impl Instance {
     async fn obey(&mut self, order: Order, reply: Reply, mailbox: &Mailbox) {
         let outcome = match order {
             Order::Choose(subject) => self.choose(subject).await,
-            // Its caller has been told that it failed.
+            // Skip the command: its caller has already been told that it failed.
             _ if reply.is_closed() => return,
             Order::Read { end, bytes_max } => {
                 return self.read(end, bytes_max, reply, mailbox).await;
@@ -218,7 +218,7 @@ impl Instance {
         for (place, start) in starts {
             consumer.seek_to(&place, start);
         }
-        // The end of a partition is that of now, not that of the next read.
+        // Resolve the position now, so that "end" means the current end and not that at the next read.
         assigned(consumer).await?;
         Ok(Answer::done())
     }
@@ -261,11 +261,11 @@ impl Instance {
         Ok(json!({"offsets": offsets.collect::<Vec<_>>()}).into())
     }
 
-    /// Answers with the first records that come. The next order ends the wait, since its user may have given it up.
+    /// Answers with the first records that arrive. The next command ends the wait, since the user may have given it up.
     async fn read(&mut self, end: Instant, bytes_max: usize, reply: Reply, mailbox: &Mailbox) {
         let Some(consumer) = &mut self.consumer else { return drop(reply.send(Err(idle()))) };
         loop {
-            // Even the shortest wait begins a fetch, and takes in an earlier one.
+            // Even the shortest wait starts a fetch, and collects the response to an earlier one.
             let look = end.clamp(Instant::now() + LOOK_EVERY / 10, Instant::now() + LOOK_EVERY);
             let polled = consumer.poll(Some(look)).await;
             while consumer.event().is_some() {}
@@ -274,7 +274,7 @@ impl Instance {
                 Err(error) => return drop(reply.send(Err(error.into()))),
             };
             chunks.extend(consumer.take_buffered());
-            // Some were fetched for an earlier call, with the rights of that time.
+            // Check the rights again: some chunks were fetched for an earlier call.
             let Local { registry, caller } = &self.schemas.source;
             if chunks.iter().any(|chunk| !registry.may_read(caller, &chunk.place.topic)) {
                 settle(consumer, chunks, &[]);
@@ -329,7 +329,7 @@ async fn assigned(consumer: &mut Consumer) -> Result<Option<Vec<TopicPartition>>
     }
 }
 
-/// Answers with records. Whether all of the answer has left.
+/// Answers with records. Returns whether the whole answer was sent.
 async fn deliver(mut records: Vec<u8>, form: Embedded, reply: Reply) -> bool {
     let (sent, has_left) = oneshot::channel();
     records.insert(0, b'[');

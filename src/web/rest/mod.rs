@@ -9,10 +9,11 @@
 //! # Invariants
 //!
 //! - A record is reported as written only when all replicas in sync have it. A retry never writes it twice.
-//! - A consumer instance moves on only behind records whose answer has left. Only its user can reach it.
+//! - A consumer instance advances only past records whose answer was sent. Only its user can reach it.
 //! - A stream and an instance end with the login of their user.
-//! - Bodies, answers, connections to brokers and instances are bounded. Schemas work on other threads.
+//! - Bodies, answers, connections to brokers and instances are bounded. Work with schemas runs on other threads.
 
+mod body_limits;
 mod call;
 mod clients;
 mod failure;
@@ -20,7 +21,6 @@ mod handout;
 mod instance_actor;
 mod payload;
 mod producer;
-mod room;
 mod time;
 mod v2;
 mod v3;
@@ -31,14 +31,14 @@ use std::time::Duration;
 
 use tokio::time::timeout;
 
-use crate::door::Door;
-use crate::door::logins::Login;
-use crate::door::ticket::{Ticket, cost};
+use crate::access::Access;
+use crate::access::logins::Login;
+use crate::access::ticket::{Ticket, cost};
 use crate::local_registry::{self, Schemas};
+use body_limits::{BODY_BYTES_MAX, BODY_MAX};
 use call::{Answer, Call};
 use clients::Clients;
 use failure::Failure;
-use room::{BODY_BYTES_MAX, BODY_MAX};
 use v2::consumers::Instances;
 use vltava_config::Config;
 use vltava_network::http::{Head, Reply, Upload};
@@ -50,7 +50,7 @@ use vltava_schemas::values_in;
 const CALL_MAX: Duration = Duration::from_secs(90);
 /// The most values in a call without records.
 const VALUES_MAX: usize = 100_000;
-/// The longest name with a port that there can be.
+/// The longest possible host name with a port.
 const HOST_BYTES_MAX: usize = 260;
 
 /// The interface of one broker. It lives on the thread of the listener.
@@ -58,7 +58,7 @@ pub(crate) struct Rest(Rc<Shared>);
 
 /// The parts that calls share with streams, which outlive them.
 struct Shared {
-    door: Rc<Door>,
+    access: Rc<Access>,
     registry: Registry,
     config: Arc<Config>,
     clock: Clock,
@@ -73,14 +73,14 @@ impl Shared {
 }
 
 impl Rest {
-    pub(crate) fn new(door: Rc<Door>) -> Self {
-        let registry = door.spec.registry.clone();
+    pub(crate) fn new(access: Rc<Access>) -> Self {
+        let registry = access.spec.registry.clone();
         let config = registry.context().config.load_full();
         Self(Rc::new(Shared {
             clients: Clients::start(registry.clone()),
             instances: Instances::new(&config, registry.budget().memory()),
             clock: registry.context().clock.clone(),
-            door,
+            access,
             registry,
             config,
         }))
@@ -99,7 +99,7 @@ impl Rest {
         caller: &Caller,
         login: Rc<Login>,
     ) -> Reply {
-        let protocol = if self.0.door.spec.tls.is_some() { "https" } else { "http" };
+        let protocol = if self.0.access.spec.tls.is_some() { "https" } else { "http" };
         // The addresses in answers are those by which the caller has come, perhaps through a proxy that adds TLS.
         let protocol =
             head.header("X-Forwarded-Proto").filter(|name| *name == "https").unwrap_or(protocol);

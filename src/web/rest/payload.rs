@@ -1,4 +1,4 @@
-//! Keys and values as they stand in JSON, and their bytes in a record.
+//! Keys and values as they appear in JSON, and their bytes in a record.
 
 use std::sync::Arc;
 
@@ -27,7 +27,7 @@ const HEADER_BYTES: usize = 128;
 /// The memory that the records of one call have taken.
 pub(super) struct Effort {
     bytes: usize,
-    /// The part of them that goes beyond their JSON, and the memory for it.
+    /// The bytes by which the records exceed their JSON, and the memory reserved for that.
     grown: usize,
     room: Held,
 }
@@ -37,7 +37,7 @@ impl Effort {
         Self { bytes: 0, grown: 0, room }
     }
 
-    /// Whether another record may follow. A schema bounds only the work for each.
+    /// Fails unless another record may be encoded. A schema's own limits apply only to single records.
     pub(super) fn check(&self, job: &Job) -> Result<(), Failure> {
         if self.bytes > ENCODED_BYTES_MAX {
             return Err(too_large());
@@ -101,7 +101,7 @@ impl Embedded {
         let names = || FORMS.map(|(_, name, _)| name).join(", ");
         found
             .map(|(form, ..)| *form)
-            .ok_or_else(|| Failure::wrong(format!("{name} is none of {}.", names())))
+            .ok_or_else(|| Failure::wrong(format!("{name} is not one of {}.", names())))
     }
 
     /// The forms whose media types stand in the value of a header.
@@ -119,7 +119,7 @@ impl Embedded {
     }
 }
 
-/// The way from JSON to the bytes of a key or a value.
+/// Encodes JSON as the bytes of a key or a value.
 #[derive(Clone)]
 pub(super) enum Encoder {
     /// Without a schema. A form that needs one takes only null.

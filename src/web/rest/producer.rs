@@ -1,7 +1,8 @@
 //! Writes the records of one call to a topic: with `acks=all`, in their order, and idempotently.
 //!
-//! Each partition has one batch under way. A batch whose fate is unknown is sent again with the same sequence number.
-//! If its fate stays unknown, the partition goes on with another producer id. A refused record fails alone.
+//! Each partition has one batch in flight. A batch whose outcome is unknown is sent again with the same sequence
+//! number. If the outcome stays unknown, the partition continues with another producer id. A refused record does not
+//! fail the others.
 
 use std::collections::{BTreeMap, HashMap, VecDeque};
 use std::time::Duration;
@@ -25,7 +26,7 @@ use vltava_protocol::wire::records::{BatchBuilder, RecordHeader};
 const NAMED_VERSION_MAX: i16 = 12;
 /// The last version of InitProducerId that every broker has without further settings.
 const INIT_VERSION_MAX: i16 = 4;
-/// The size from which on a batch takes no more records.
+/// The size at which a batch takes no more records.
 const BATCH_BYTES: usize = 256 << 10;
 /// How long a leader may wait for its followers, in ms, and how long batches are sent again.
 const REPLICATION_MS: i32 = 10_000;
@@ -109,16 +110,17 @@ struct Sequence {
 struct Lane {
     batches: VecDeque<Vec<usize>>,
     sequence: Option<Sequence>,
-    /// The error after which the first batch is sent again. It may have been written then.
+    /// The error after which the first batch is retried. The batch may have been written despite it.
     doubt: Option<Failure>,
 }
 
-/// The outcome of each record; none while it is open.
+/// The outcome of each record; none while it is pending.
 type Outcomes = Vec<Option<Result<Written, Failure>>>;
 /// The answer for one partition.
 type Response = Result<PartitionProduceResponse, ClientError>;
 
-/// See the module. A call that is dropped leaves it in order: the sequences of its partitions are gone with the call.
+/// An idempotent producer. A dropped call leaves it consistent: the sequences of that call's partitions are dropped
+/// with it.
 pub(super) struct Producer {
     /// The latest id, with the sequence number 0. Only partitions in `sequences` have used it.
     fresh: Option<Sequence>,
@@ -211,7 +213,7 @@ impl Producer {
     }
 }
 
-/// Sends rounds of batches until none is left. After an error some are.
+/// Sends rounds of batches until none is left. After an error some may remain.
 async fn write(
     cluster: &mut Cluster,
     topic: &str,
@@ -335,7 +337,7 @@ impl Lane {
         Some(batch.build())
     }
 
-    /// Takes in the response to the first batch. Returns the error if it must be sent again after a pause.
+    /// Handles the response to the first batch. Returns the error if the batch must be retried after a backoff.
     fn take(
         &mut self,
         partition: PartitionId,
@@ -365,7 +367,8 @@ impl Lane {
         };
         let (code, may_pass) = (error.code(), is_transient(&error));
         let failure = Failure::from(error);
-        // It may have been written. The next batch under its sequence number would be confirmed, and dropped.
+        // The batch may have been written. The next one with its sequence number would be acknowledged as a duplicate,
+        // and lost.
         let is_unclear = matches!(code, None | Some(ErrorCode::UnknownServerError));
         if may_pass || is_unclear || self.doubt.is_some() {
             self.batches.push_front(batch);
@@ -376,7 +379,7 @@ impl Lane {
             return may_pass.then_some(failure);
         }
         match code {
-            // The leader has another idea of this producer, as in a topic that was made anew.
+            // The leader's state of this producer differs, as in a topic that was recreated.
             Some(ErrorCode::OutOfOrderSequenceNumber | ErrorCode::UnknownProducerId) => {
                 self.batches.push_front(batch);
                 self.sequence = None;
@@ -393,7 +396,7 @@ impl Lane {
         None
     }
 
-    /// Fails the records that the leader names, and sends the others again. Without names all fail.
+    /// Fails the records that the leader names, and sends the others again. If it names none, all fail.
     fn refuse(
         &mut self,
         mut batch: Vec<usize>,

@@ -1,4 +1,4 @@
-//! A mirror keeps its records when its source loses, replaces or deletes some, and cuts only with permission.
+//! A mirror keeps its records when its source loses, replaces or deletes some, and truncates only with permission.
 
 use std::path::Path;
 use std::process::Command;
@@ -127,7 +127,7 @@ fn count(cluster: &Cluster, text: &str) -> usize {
     dump(&cluster.dir(1).join("data/t-0")).matches(text).count()
 }
 
-/// The folder of the last cut, and the number of its records with `value`.
+/// The folder with the records of the last truncation, and the number of them with `value`.
 fn aside(cluster: &Cluster, value: &str) -> (String, usize) {
     let described = await_state(cluster, "a cut", |it| it.partitions[0].stored.aside.is_some());
     let path = described.partitions[0].stored.aside.clone().expect("it was met").path;
@@ -155,7 +155,7 @@ fn a_restored_source_takes_no_record_without_permission() {
     until("the mirror starts", || start(&west, true).is_ok());
     await_end(&west, 10);
 
-    // The log is shorter. The permission of the start does not count.
+    // The source's log is now shorter. The permission to truncate that the start gave does not apply.
     copy_folder(&mut east, "copy", "data");
     await_failure(&west, "lost the records of the offsets 5 to 9");
     assert!(tool(&west, &["--recover"]).contains("t-0 would lose its last 5 records"));
@@ -203,7 +203,7 @@ fn the_start_of_the_source_is_followed_only_in_a_deletion() {
     delete_before(&east, 2);
     until("the deletion is followed", || span(&west) == [2, 6]);
 
-    // After a break it could be a loss. The mirror goes on behind the gap.
+    // After an interruption the new start could mean a loss. The mirror continues after the gap.
     pause(&west);
     write(&east, "missed", 3);
     delete_before(&east, 8);
@@ -219,7 +219,7 @@ fn the_start_of_the_source_is_followed_only_in_a_deletion() {
     write(&east, "later", 1);
     assert_eq!(await_end(&west, 12), 2);
 
-    // Nor does it need a record behind the gap.
+    // Nor does it need a record after the gap.
     pause(&west);
     write(&east, "missed", 2);
     delete_before(&east, 14);

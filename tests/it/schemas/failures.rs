@@ -24,7 +24,7 @@ impl Drop for Stopper<'_> {
     }
 }
 
-/// `SCHEMAS_KILLS` and `SCHEMAS_SECONDS`, the least time between two kills, make it longer.
+/// `SCHEMAS_KILLS` and `SCHEMAS_SECONDS`, the least time between two kills, make the test longer.
 #[test]
 fn no_accepted_schema_is_lost_and_no_id_is_given_twice_while_leaders_die() {
     let mut cluster = Cluster::combined(3, &[LISTENER, "min.insync.replicas=2"]);
@@ -50,7 +50,7 @@ fn no_accepted_schema_is_lost_and_no_id_is_given_twice_while_leaders_die() {
         until("schemas are accepted", || count() >= 10);
         for round in 0..setting("SCHEMAS_KILLS", 2) {
             let (began, leader) = (Instant::now(), cluster.leaders("_schemas")[0]);
-            // Every second leader is frozen first, and wakes up with changes in hand and a successor.
+            // Every second leader is frozen first, and wakes up with pending changes after a successor has taken over.
             if round % 2 == 1 {
                 cluster.pause(leader);
                 let before = count();
@@ -63,7 +63,7 @@ fn no_accepted_schema_is_lost_and_no_id_is_given_twice_while_leaders_die() {
             until("the others go on", || count() >= before + 10);
             cluster.start(leader);
             clients.lock().expect("no panic")[leader as usize - 1] = Client::of(&cluster, leader);
-            cluster.await_well();
+            cluster.await_healthy();
             std::thread::sleep(
                 Duration::from_secs(setting("SCHEMAS_SECONDS", 0)).saturating_sub(began.elapsed()),
             );

@@ -65,13 +65,13 @@ fn users_log_in_with_passwords_and_tokens_and_keep_their_rights_at_the_leader() 
         until("the ACLs are known", || {
             carol.ask("GET /subjects/shared/versions")["error_code"] != 40301
         });
-        for stranger in [
+        for outsider in [
             nobody.clone(),
             basic(&nobody, "alice:b"),
             basic(&nobody, "eve:"),
             bearer(&nobody, "bob", 2),
         ] {
-            assert_eq!(stranger.ask("GET /subjects")["error_code"], 40101, "{}", stranger.headers);
+            assert_eq!(outsider.ask("GET /subjects")["error_code"], 40101, "{}", outsider.headers);
         }
         assert_eq!(alice.register("orders-value", "Order")["id"], 1);
         assert_eq!(alice.register("shared", "Shared")["error_code"], 40301);

@@ -20,7 +20,7 @@ const LISTENER: &str = "schema.registry.listener=127.0.0.1:0";
 #[derive(Clone)]
 struct Client {
     address: String,
-    /// Further lines of the head, each with its end.
+    /// Further header lines, each with its line end.
     headers: String,
 }
 

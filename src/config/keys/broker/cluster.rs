@@ -32,7 +32,7 @@ pub(super) const CLUSTER: &[Key] = keys! {
     "controller.quorum.bootstrap.servers": List = "", Servers, High, ReadOnly,
         "host:port of controllers at which the quorum can be found.";
     "controller.quorum.election.backoff.max.ms": Int = "1000", AtLeast(0), High, ReadOnly,
-        "Longest random pause before a candidate stands for election again.";
+        "Longest random backoff before a candidate starts another election.";
     "controller.quorum.election.timeout.ms": Int = "1000", AtLeast(0), High, ReadOnly,
         "How long a candidate waits for votes before it gives up.";
     "controller.quorum.fetch.max.bytes": Int = "1048576", AtLeast(1), Low, ReadOnly,
@@ -40,17 +40,17 @@ pub(super) const CLUSTER: &[Key] = keys! {
     "controller.quorum.fetch.snapshot.max.bytes": Int = "1048576", AtLeast(1), Low, ReadOnly,
         "Most bytes of a metadata snapshot that are sent at once.";
     "controller.quorum.fetch.timeout.ms": Int = "2000", AtLeast(0), High, ReadOnly,
-        "Without a word from the leader for this long a new one is elected.";
+        "How long a voter may go without a response from the leader before a new leader is elected.";
     "controller.quorum.request.timeout.ms": Int = "2000", AtLeast(0), Medium, ReadOnly,
         "How long members of the quorum wait for an answer.";
     "controller.quorum.retry.backoff.ms": Int = "20", AtLeast(0), Low, ReadOnly,
-        "Pause before a member of the quorum asks again.";
+        "Backoff before a member of the quorum retries a request.";
     "controller.quorum.voters": List = "", Voters, High, ReadOnly,
         "id@host:port of each controller, for a quorum whose members never change.";
     "controller.quota.window.num": Int = "11", AtLeast(1), Low, ReadOnly,
-        "Samples kept to measure changes of topics.";
+        "Samples kept for the quota on topic and partition changes.";
     "controller.quota.window.size.seconds": Int = "1", AtLeast(1), Low, ReadOnly,
-        "Length of each sample that measures changes of topics.";
+        "Length of each sample for the quota on topic and partition changes.";
     "controller.socket.timeout.ms": Int = "30000", Any, Medium, ReadOnly,
         "How long a broker waits for the controller's answer.";
     "initial.broker.registration.timeout.ms": Int = "60000", Any, Medium, ReadOnly,
@@ -72,15 +72,15 @@ pub(super) const CLUSTER: &[Key] = keys! {
     "metadata.log.segment.ms": Long = "604800000", Any, High, ReadOnly,
         "Age at which a segment of the metadata log is closed.";
     "metadata.max.idle.interval.ms": Int = "500", AtLeast(0), Low, ReadOnly,
-        "How often the idle controller writes a record that says nothing. 0 means never.";
+        "How often the idle controller writes a no-op record. 0 means never.";
     "metadata.max.retention.bytes": Long = "104857600", Any, High, ReadOnly,
         "Bytes of metadata log and snapshots that are kept.";
     "metadata.max.retention.ms": Long = "604800000", Any, High, ReadOnly,
         "How long metadata log and snapshots are kept.";
     "node.id": Int = required, AtLeast(0), High, ReadOnly,
-        "Number of this node, unlike that of any other.";
+        "Id of this node, unique in the cluster.";
     "process.roles": List = required, FullListOf(&["broker", "controller"]), High, ReadOnly,
-        "What this node is: broker, controller, or both.";
+        "Roles of this node: broker, controller, or both.";
     "server.max.startup.time.ms": Long = "9223372036854775807", AtLeast(0), Internal, ReadOnly,
         "A node that has not started within this time gives up.";
     "unstable.api.versions.enable": Boolean = "false", Any, Internal, ReadOnly,

@@ -8,7 +8,7 @@ pub(super) const GROUPS: &[Key] = keys! {
     "errors.deadletterqueue.auto.create.topics.enable": Boolean = "false", Any, Medium, ClusterWide,
         "Whether the topic for dead letters of a share group is created when it does not exist.";
     "errors.deadletterqueue.topic.name.prefix": String = "dlq.", Any, Medium, ClusterWide,
-        "What the names of topics for dead letters must begin with. Empty allows every name.";
+        "Required prefix of the names of dead-letter topics. Empty allows every name.";
     "group.consumer.assignment.interval.ms": Int = "1000", AtLeast(0), Medium, ClusterWide,
         "Least time between two assignments of a consumer group.";
     "group.consumer.assignor.offload.enable": Boolean = "true", Any, Internal, ClusterWide,
@@ -26,7 +26,7 @@ pub(super) const GROUPS: &[Key] = keys! {
     "group.consumer.max.size": Int = "2147483647", AtLeast(1), Medium, ReadOnly,
         "Most members of a consumer group.";
     "group.consumer.migration.policy": String = "bidirectional", OneOfAnyCase(&["DISABLED", "DOWNGRADE", "UPGRADE", "BIDIRECTIONAL"]), Medium, ReadOnly,
-        "Whether groups turn from the classic to the consumer protocol or back while they live.";
+        "Whether a running group may migrate from the classic to the consumer protocol, or back.";
     "group.consumer.min.assignment.interval.ms": Int = "0", AtLeast(0), Medium, ReadOnly,
         "Lower bound of consumer.assignment.interval.ms.";
     "group.consumer.min.heartbeat.interval.ms": Int = "5000", AtLeast(1), Medium, ReadOnly,
@@ -62,13 +62,13 @@ pub(super) const GROUPS: &[Key] = keys! {
     "group.share.assignors": List = "simple", FullList, Medium, ReadOnly,
         "Server-side assignors of share groups.";
     "group.share.delivery.count.limit": Int = "5", Between(2, 10), Medium, ReadOnly,
-        "How often a record is delivered to a share group before it is given up.";
+        "Most delivery attempts of a record to a share group.";
     "group.share.dlq.manager.class.name": String = "org.apache.kafka.server.share.dlq.DefaultShareGroupDLQManager", Any, Internal, ReadOnly,
         "Plug-in that writes dead letters of share groups.";
     "group.share.heartbeat.interval.ms": Int = "5000", AtLeast(1), Medium, ReadOnly,
         "How often members of share groups are told to send heartbeats.";
     "group.share.initialize.retry.interval.ms": Int = "30000", AtLeast(1), Internal, ReadOnly,
-        "Pause before a partition's share state is initialised again.";
+        "Backoff before initialising a partition's share state is retried.";
     "group.share.max.assignment.interval.ms": Int = "15000", AtLeast(0), Medium, ReadOnly,
         "Upper bound of share.assignment.interval.ms.";
     "group.share.max.delivery.count.limit": Int = "10", Between(5, 25), Medium, ReadOnly,
@@ -106,7 +106,7 @@ pub(super) const GROUPS: &[Key] = keys! {
     "group.share.session.timeout.ms": Int = "45000", AtLeast(1), Medium, ReadOnly,
         "Without a heartbeat for this long a member leaves its share group.";
     "group.streams.acceptable.recovery.lag": Long = "10000", AtLeast(0), Internal, ReadOnly,
-        "How many offsets behind a copy of a task may be to become active.";
+        "Largest lag, in offsets, at which a replica of a task may become active.";
     "group.streams.assignment.interval.ms": Int = "1000", AtLeast(0), Medium, ClusterWide,
         "Least time between two assignments of a streams group.";
     "group.streams.assignor.offload.enable": Boolean = "true", Any, Internal, ClusterWide,
@@ -138,15 +138,15 @@ pub(super) const GROUPS: &[Key] = keys! {
     "group.streams.min.task.offset.interval.ms": Int = "15000", AtLeast(1), Internal, ReadOnly,
         "Lower bound of streams.task.offset.interval.ms.";
     "group.streams.num.standby.replicas": Int = "0", AtLeast(0), Medium, ReadOnly,
-        "Standby copies of each task of a streams group.";
+        "Standby replicas of each task of a streams group.";
     "group.streams.num.warmup.replicas": Int = "2", AtLeast(0), Internal, ReadOnly,
         "Most tasks of a streams group that warm up at once.";
     "group.streams.rack.aware.assignment.tags": List = "", List, Low, ReadOnly,
-        "Client tags over which standby copies are spread.";
+        "Client tags over which standby replicas are spread.";
     "group.streams.session.timeout.ms": Int = "45000", AtLeast(1), Medium, ReadOnly,
         "Without a heartbeat for this long a member leaves its streams group.";
     "group.streams.task.offset.interval.ms": Int = "60000", AtLeast(1), Internal, ReadOnly,
-        "How often members of streams groups tell the offsets of their tasks.";
+        "How often members of streams groups report the offsets of their tasks.";
     "group.streams.topology.description.plugin.class": Class = null, Any, Medium, ReadOnly,
         "Plug-in that stores descriptions of topologies.";
     "offset.metadata.max.bytes": Int = "4096", Any, High, ReadOnly,
@@ -164,7 +164,7 @@ pub(super) const GROUPS: &[Key] = keys! {
     "offsets.topic.num.partitions": Int = "50", AtLeast(1), High, ReadOnly,
         "Partitions of the offsets topic. Never to be changed after it exists.";
     "offsets.topic.replication.factor": Short = "3", AtLeast(1), High, ReadOnly,
-        "Copies of each partition of the offsets topic.";
+        "Replicas of each partition of the offsets topic.";
     "offsets.topic.segment.bytes": Int = "104857600", AtLeast(1), High, ReadOnly,
         "Size at which a segment of the offsets topic is closed.";
     "share.coordinator.append.linger.ms": Int = "-1", AtLeast(-1), Medium, ReadOnly,
@@ -172,11 +172,11 @@ pub(super) const GROUPS: &[Key] = keys! {
     "share.coordinator.cached.buffer.max.bytes": Int = "1048588", AtLeast(524_288), Medium, ClusterWide,
         "Largest write buffer that a share coordinator keeps for the next time.";
     "share.coordinator.cold.partition.snapshot.interval.ms": Int = "300000", AtLeast(1), Internal, ReadOnly,
-        "How often the state of idle share partitions is written anew.";
+        "How often the state of idle share partitions is snapshotted.";
     "share.coordinator.load.buffer.size": Int = "5242880", AtLeast(1), High, ReadOnly,
         "Bytes read at once when share state is loaded.";
     "share.coordinator.snapshot.update.records.per.snapshot": Int = "500", Between(0, 500), Medium, ReadOnly,
-        "Updates of a share partition's state before it is written anew.";
+        "Updates of a share partition's state between two snapshots.";
     "share.coordinator.state.topic.compression.codec": Int = "0", Any, High, ReadOnly,
         "Codec of the share state topic, by number. 0 is none.";
     "share.coordinator.state.topic.min.isr": Short = "2", AtLeast(1), High, ReadOnly,
@@ -184,9 +184,9 @@ pub(super) const GROUPS: &[Key] = keys! {
     "share.coordinator.state.topic.num.partitions": Int = "50", AtLeast(1), High, ReadOnly,
         "Partitions of the share state topic. Never to be changed after it exists.";
     "share.coordinator.state.topic.prune.interval.ms": Int = "300000", AtLeast(1), Internal, ReadOnly,
-        "How often what is no longer needed of the share state topic is deleted.";
+        "How often obsolete records are pruned from the share state topic.";
     "share.coordinator.state.topic.replication.factor": Short = "3", AtLeast(1), High, ReadOnly,
-        "Copies of each partition of the share state topic.";
+        "Replicas of each partition of the share state topic.";
     "share.coordinator.state.topic.segment.bytes": Int = "104857600", AtLeast(1), High, ReadOnly,
         "Size at which a segment of the share state topic is closed.";
     "share.coordinator.threads": Int = "1", AtLeast(1), Medium, ReadOnly,
@@ -194,5 +194,5 @@ pub(super) const GROUPS: &[Key] = keys! {
     "share.coordinator.write.timeout.ms": Int = "5000", AtLeast(1), High, ReadOnly,
         "How long a write of share state waits until all replicas have it.";
     "share.fetch.purgatory.purge.interval.requests": Int = "1000", Any, Medium, ReadOnly,
-        "Finished share fetches are swept up after so many.";
+        "Number of requests between purges of the share fetch purgatory.";
 };

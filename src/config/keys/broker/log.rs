@@ -20,7 +20,7 @@ pub(super) const LOG: &[Key] = keys! {
     "create.topic.policy.class.name": Class = null, Any, Low, ReadOnly,
         "Plug-in that may refuse new topics.";
     "delete.records.purgatory.purge.interval.requests": Int = "1", Any, Medium, ReadOnly,
-        "Finished requests to delete records are swept up after so many.";
+        "Number of requests between purges of the DeleteRecords purgatory.";
     "delete.topic.enable": Boolean = "true", Any, High, ReadOnly,
         "Whether topics can be deleted.";
     "log.cleaner.backoff.ms": Long = "15000", AtLeast(0), Medium, ClusterWide,
@@ -54,21 +54,21 @@ pub(super) const LOG: &[Key] = keys! {
     "log.dirs": List = null, FullList, High, ReadOnly,
         "Directories of the logs.";
     "log.flush.interval.messages": Long = "9223372036854775807", AtLeast(1), High, ClusterWide,
-        "Messages that may be lost with the machine's power: a log is synced after so many.";
+        "Number of messages after which a log is synced to disk. Unsynced messages may be lost in a power failure.";
     "log.flush.interval.ms": Long = null, Any, High, ClusterWide,
-        "Time within which messages may be lost with the machine's power: a log is synced after so long.";
+        "Time after which a log is synced to disk. Unsynced messages may be lost in a power failure.";
     "log.flush.offset.checkpoint.interval.ms": Int = "60000", AtLeast(0), High, ReadOnly,
-        "How often it is written down up to where logs are synced.";
+        "How often the recovery points of logs are checkpointed.";
     "log.flush.scheduler.interval.ms": Long = "9223372036854775807", Any, High, ReadOnly,
-        "How often it is looked which logs must be synced.";
+        "How often the broker checks which logs must be synced.";
     "log.flush.start.offset.checkpoint.interval.ms": Int = "60000", AtLeast(0), High, ReadOnly,
-        "How often it is written down where logs begin.";
+        "How often log start offsets are checkpointed.";
     "log.index.interval.bytes": Int = "4096", AtLeast(0), Medium, ClusterWide,
         "Bytes of a log between two entries of its index.";
     "log.index.size.max.bytes": Int = "10485760", AtLeast(4), Medium, ClusterWide,
         "Largest index of a segment.";
     "log.initial.task.delay.ms": Long = "30000", AtLeast(0), Internal, ReadOnly,
-        "Pause after the start before logs are first tended to.";
+        "Delay after startup before background tasks on logs first run.";
     "log.local.retention.bytes": Long = "-2", AtLeast(-2), Medium, ClusterWide,
         "Bytes of a partition that stay local with remote storage. -2 means log.retention.bytes.";
     "log.local.retention.ms": Long = "-2", AtLeast(-2), Medium, ClusterWide,
@@ -82,13 +82,13 @@ pub(super) const LOG: &[Key] = keys! {
     "log.preallocate": Boolean = "false", Any, Medium, ClusterWide,
         "Whether the file of a new segment gets its full size at once.";
     "log.remote.copy.lag.bytes": Long = "-1", AtLeast(-1), Medium, ClusterWide,
-        "Newer bytes of a partition before a segment goes to remote storage. -1 follows local retention.";
+        "Bytes of newer data that a partition must have before a segment is uploaded to remote storage. -1 follows local retention.";
     "log.remote.copy.lag.ms": Long = "0", AtLeast(-1), Medium, ClusterWide,
         "Age at which a segment goes to remote storage. -1 follows local retention.";
     "log.retention.bytes": Long = "-1", Any, High, ClusterWide,
         "Bytes of a partition that are kept. -1 means all.";
     "log.retention.check.interval.ms": Long = "300000", AtLeast(1), Medium, ReadOnly,
-        "How often old segments are looked for.";
+        "How often retention checks for segments to delete.";
     "log.retention.hours": Int = "168", Any, High, ReadOnly,
         "How long records are kept, in hours. log.retention.minutes and log.retention.ms win.";
     "log.retention.minutes": Int = null, Any, High, ReadOnly,
@@ -106,13 +106,13 @@ pub(super) const LOG: &[Key] = keys! {
     "log.segment.bytes": Int = "1073741824", AtLeast(1_048_576), High, ClusterWide,
         "Size at which a segment is closed.";
     "log.segment.delete.delay.ms": Long = "60000", AtLeast(0), High, ClusterWide,
-        "How long the file of a deleted segment stays for those who still read it.";
+        "How long the file of a deleted segment is kept for reads in progress.";
     "max.decompressed.message.bytes": Int = "2147483639", Between(1, 2_147_483_639), Medium, ClusterWide,
         "Largest record after decompression.";
     "message.max.bytes": Int = "1048588", AtLeast(0), High, ClusterWide,
         "Largest batch of records, after compression.";
     "num.partitions": Int = "1", AtLeast(1), Medium, ReadOnly,
-        "Partitions of a new topic where the client does not say.";
+        "Default number of partitions of a new topic.";
     "num.recovery.threads.per.data.dir": Int = "2", AtLeast(1), High, ClusterWide,
         "Threads for each log directory that check logs after a crash.";
 };

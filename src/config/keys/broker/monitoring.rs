@@ -6,9 +6,9 @@ use crate::keys::{Key, keys};
 /// The keys for metrics. By name.
 pub(super) const MONITORING: &[Key] = keys! {
     "kafka.metrics.polling.interval.secs": Int = "10", AtLeast(1), Low, ReadOnly,
-        "How often reporters of the old metrics poll.";
+        "How often the reporters in kafka.metrics.reporters poll.";
     "kafka.metrics.reporters": List = "", List, Low, ReadOnly,
-        "Reporters of the old metrics.";
+        "Reporters of Kafka's legacy (Yammer) metrics.";
     "metric.reporters": List = "org.apache.kafka.common.metrics.JmxReporter", List, Low, ClusterWide,
         "Plug-ins that report metrics.";
     "metrics.num.samples": Int = "2", AtLeast(1), Low, ReadOnly,

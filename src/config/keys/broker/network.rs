@@ -8,7 +8,7 @@ pub(super) const NETWORK: &[Key] = keys! {
     "advertised.listeners": List = null, FullList, High, ReadOnly,
         "Addresses that clients and other nodes are told to use, as NAME://host:port. Unset means listeners.";
     "background.threads": Int = "10", AtLeast(1), High, ClusterWide,
-        "Threads for odd jobs that nobody waits for.";
+        "Threads for background tasks.";
     "client.quota.callback.class": Class = null, Any, Low, ReadOnly,
         "Plug-in that decides which quota holds for a client.";
     "connection.failed.authentication.delay.ms": Int = "100", AtLeast(0), Low, ReadOnly,
@@ -20,11 +20,11 @@ pub(super) const NETWORK: &[Key] = keys! {
     "fetch.max.bytes": Int = "57671680", AtLeast(1_024), Medium, ReadOnly,
         "Most bytes in an answer to a fetch, except that one batch is always sent.";
     "fetch.purgatory.purge.interval.requests": Int = "1000", Any, Medium, ReadOnly,
-        "Finished fetches are swept up after so many.";
+        "Number of requests between purges of the fetch purgatory.";
     "inter.broker.listener.name": String = null, Any, Medium, ReadOnly,
         "Listener that brokers use among themselves.";
     "listener.security.protocol.map": String = "SASL_SSL:SASL_SSL,PLAINTEXT:PLAINTEXT,SSL:SSL,SASL_PLAINTEXT:SASL_PLAINTEXT", Any, Low, PerBroker,
-        "What each listener speaks, as NAME:PROTOCOL entries.";
+        "Security protocol of each listener, as NAME:PROTOCOL entries.";
     "listeners": List = "PLAINTEXT://:9092", FullList, High, PerBroker,
         "Addresses to listen on, as NAME://host:port. An empty host is every address; port 0 lets the system choose.";
     "max.connection.creation.rate": Int = "2147483647", AtLeast(0), Medium, ClusterWide,
@@ -48,15 +48,15 @@ pub(super) const NETWORK: &[Key] = keys! {
     "queued.max.requests": Int = "500", AtLeast(1), High, ReadOnly,
         "Waiting requests at which reading stops.";
     "quota.window.num": Int = "11", AtLeast(1), Low, ReadOnly,
-        "Samples kept to measure clients.";
+        "Samples kept for client quotas.";
     "quota.window.size.seconds": Int = "1", AtLeast(1), Low, ReadOnly,
-        "Length of each sample that measures clients.";
+        "Length of each sample for client quotas.";
     "request.timeout.ms": Int = "30000", Any, High, ReadOnly,
         "How long a node waits for another's answer.";
     "socket.connection.setup.timeout.max.ms": Long = "30000", Any, Medium, ReadOnly,
         "Longest wait for a connection to another node, after failures.";
     "socket.connection.setup.timeout.ms": Long = "10000", Any, Medium, ReadOnly,
-        "First wait for a connection to another node.";
+        "Initial timeout for connecting to another node.";
     "socket.listen.backlog.size": Int = "50", AtLeast(1), Medium, ReadOnly,
         "Connections that may wait to be accepted.";
     "socket.receive.buffer.bytes": Int = "102400", Any, High, ReadOnly,

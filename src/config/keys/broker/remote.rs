@@ -6,7 +6,7 @@ use crate::keys::{Key, keys};
 /// The keys for remote storage. By name.
 pub(super) const REMOTE: &[Key] = keys! {
     "follower.fetch.last.tiered.offset.enable": Boolean = "false", Any, Medium, ClusterWide,
-        "Whether a new follower begins after what lies in remote storage.";
+        "Whether a new follower starts after the last offset in remote storage.";
     "remote.fetch.max.wait.ms": Int = "500", AtLeast(1), Medium, ClusterWide,
         "Longest wait of a fetch for remote storage.";
     "remote.list.offsets.request.timeout.ms": Long = "30000", AtLeast(1), Medium, ClusterWide,
@@ -20,9 +20,9 @@ pub(super) const REMOTE: &[Key] = keys! {
     "remote.log.manager.copy.max.bytes.per.second": Long = "9223372036854775807", AtLeast(1), Medium, ClusterWide,
         "Most bytes per second that are copied to remote storage.";
     "remote.log.manager.copy.quota.window.num": Int = "11", AtLeast(1), Medium, ReadOnly,
-        "Samples kept to measure copies to remote storage.";
+        "Samples kept to measure uploads to remote storage.";
     "remote.log.manager.copy.quota.window.size.seconds": Int = "1", AtLeast(1), Medium, ReadOnly,
-        "Length of each sample that measures copies to remote storage.";
+        "Length of each sample that measures uploads to remote storage.";
     "remote.log.manager.expiration.thread.pool.size": Int = "10", AtLeast(1), Medium, ClusterWide,
         "Threads that delete old segments from remote storage.";
     "remote.log.manager.fetch.max.bytes.per.second": Long = "9223372036854775807", AtLeast(1), Medium, ClusterWide,
@@ -32,15 +32,15 @@ pub(super) const REMOTE: &[Key] = keys! {
     "remote.log.manager.fetch.quota.window.size.seconds": Int = "1", AtLeast(1), Medium, ReadOnly,
         "Length of each sample that measures fetches from remote storage.";
     "remote.log.manager.follower.thread.pool.size": Int = "2", AtLeast(1), Medium, ClusterWide,
-        "Threads that tend to followed partitions with remote storage.";
+        "Threads for the remote storage tasks of followed partitions.";
     "remote.log.manager.task.interval.ms": Long = "30000", AtLeast(1), Low, ReadOnly,
-        "How often partitions with remote storage are tended to.";
+        "How often the remote storage tasks of a partition run.";
     "remote.log.manager.task.retry.backoff.max.ms": Long = "30000", AtLeast(1), Internal, ReadOnly,
-        "Longest pause before work on remote storage is tried again.";
+        "Maximum backoff before a remote storage task is retried.";
     "remote.log.manager.task.retry.backoff.ms": Long = "500", AtLeast(1), Internal, ReadOnly,
-        "First pause before work on remote storage is tried again.";
+        "Initial backoff before a remote storage task is retried.";
     "remote.log.manager.task.retry.jitter": Double = "0.2", BetweenFloats(0.0, 0.5), Internal, ReadOnly,
-        "Share by which those pauses vary at random.";
+        "Fraction by which the backoff of remote storage tasks varies at random.";
     "remote.log.manager.thread.pool.size": Int = "2", AtLeast(1), Medium, ReadOnly,
         "Older name of remote.log.manager.follower.thread.pool.size.";
     "remote.log.metadata.custom.metadata.max.bytes": Int = "128", AtLeast(0), Low, ReadOnly,
@@ -48,11 +48,11 @@ pub(super) const REMOTE: &[Key] = keys! {
     "remote.log.metadata.manager.class.name": String = "org.apache.kafka.server.log.remote.metadata.storage.TopicBasedRemoteLogMetadataManager", NonEmpty, Medium, ReadOnly,
         "Plug-in that keeps the remote log metadata.";
     "remote.log.metadata.manager.class.path": String = null, Any, Medium, ReadOnly,
-        "Where that plug-in is found.";
+        "Class path of the plug-in.";
     "remote.log.metadata.manager.impl.prefix": String = "rlmm.config.", NonEmpty, Medium, ReadOnly,
-        "Prefix of that plug-in's own settings.";
+        "Prefix of the plug-in's own settings.";
     "remote.log.metadata.manager.listener.name": String = null, NonEmpty, Medium, ReadOnly,
-        "Listener through which that plug-in reaches brokers.";
+        "Listener through which the remote log metadata plug-in reaches brokers.";
     "remote.log.reader.max.pending.tasks": Int = "100", AtLeast(1), Medium, ReadOnly,
         "Most reads of remote storage that may wait.";
     "remote.log.reader.threads": Int = "10", AtLeast(1), Medium, ClusterWide,
@@ -60,9 +60,9 @@ pub(super) const REMOTE: &[Key] = keys! {
     "remote.log.storage.manager.class.name": String = null, NonEmpty, Medium, ReadOnly,
         "Plug-in that stores segments remotely.";
     "remote.log.storage.manager.class.path": String = null, Any, Medium, ReadOnly,
-        "Where that plug-in is found.";
+        "Class path of the plug-in.";
     "remote.log.storage.manager.impl.prefix": String = "rsm.config.", NonEmpty, Medium, ReadOnly,
-        "Prefix of that plug-in's own settings.";
+        "Prefix of the plug-in's own settings.";
     "remote.log.storage.system.enable": Boolean = "false", Any, Medium, ReadOnly,
         "Whether segments may go to remote storage at all.";
 };

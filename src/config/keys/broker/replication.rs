@@ -12,17 +12,17 @@ pub(super) const REPLICATION: &[Key] = keys! {
     "auto.leader.rebalance.enable": Boolean = "true", Any, High, ReadOnly,
         "Whether leadership is moved back to preferred replicas from time to time.";
     "default.replication.factor": Int = "1", Any, Medium, ReadOnly,
-        "Copies of each partition of a new topic where the client does not say.";
+        "Default number of replicas of each partition of a new topic.";
     "leader.imbalance.check.interval.seconds": Long = "300", AtLeast(1), High, ReadOnly,
-        "How often it is looked whether leadership should move back.";
+        "How often the controller checks whether leadership should move back to preferred replicas.";
     "min.insync.replicas": Int = "1", AtLeast(1), High, ClusterWide,
-        "Copies that must have a record before a producer with acks=all is answered.";
+        "Minimum number of in-sync replicas for a write with acks=all to succeed.";
     "num.replica.alter.log.dirs.threads": Int = null, Any, High, ReadOnly,
         "Threads that move replicas between log directories.";
     "num.replica.fetchers": Int = "1", AtLeast(1), High, ClusterWide,
         "Threads that copy records from each other broker.";
     "replica.fetch.backoff.ms": Int = "1000", AtLeast(0), Medium, ReadOnly,
-        "Pause of a follower after a failed fetch.";
+        "Backoff of a follower after a failed fetch.";
     "replica.fetch.max.bytes": Int = "1048576", AtLeast(0), Medium, ReadOnly,
         "Bytes of each partition that a follower fetches at once, except that one batch is always sent.";
     "replica.fetch.min.bytes": Int = "1", Any, High, ReadOnly,
@@ -32,7 +32,7 @@ pub(super) const REPLICATION: &[Key] = keys! {
     "replica.fetch.wait.max.ms": Int = "500", Any, High, ReadOnly,
         "Longest wait of a follower's fetch.";
     "replica.high.watermark.checkpoint.interval.ms": Long = "5000", Any, High, ReadOnly,
-        "How often high watermarks are written down.";
+        "How often high watermarks are checkpointed.";
     "replica.lag.time.max.ms": Long = "30000", Any, High, ReadOnly,
         "A follower that has not caught up for this long is no longer in sync.";
     "replica.selector.class": String = null, Any, Medium, ReadOnly,
@@ -48,5 +48,5 @@ pub(super) const REPLICATION: &[Key] = keys! {
     "unclean.leader.election.enable": Boolean = "false", Any, High, ClusterWide,
         "Whether a replica that is not in sync may lead when no other can. Records may be lost.";
     "unclean.leader.election.interval.ms": Long = "300000", AtLeast(1), Internal, ReadOnly,
-        "How often it is looked for partitions that need such a leader.";
+        "How often the controller checks for partitions that need an unclean leader election.";
 };

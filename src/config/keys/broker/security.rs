@@ -8,7 +8,7 @@ pub(super) const SECURITY: &[Key] = keys! {
     "authorizer.class.name": String = "", Any, Low, ReadOnly,
         "Plug-in that decides who may do what. Empty means that everyone may do everything.";
     "connections.max.reauth.ms": Long = "0", Any, Medium, ReadOnly,
-        "Longest life of a SASL login before the client must log in again. 0 means for ever.";
+        "Longest SASL session before the client must re-authenticate. 0 means no limit.";
     "delegation.token.expiry.check.interval.ms": Long = "3600000", AtLeast(1), Low, ReadOnly,
         "How often expired delegation tokens are looked for.";
     "delegation.token.expiry.time.ms": Long = "86400000", AtLeast(1), Medium, ReadOnly,
@@ -18,9 +18,9 @@ pub(super) const SECURITY: &[Key] = keys! {
     "delegation.token.secret.key": Password = null, Any, Medium, ReadOnly,
         "Secret that signs delegation tokens; the same on all nodes.";
     "principal.builder.class": Class = "org.apache.kafka.common.security.authenticator.DefaultKafkaPrincipalBuilder", Any, Medium, PerBroker,
-        "Plug-in that makes a principal of a login.";
+        "Plug-in that derives the principal from a login.";
     "sasl.client.callback.handler.class": Class = null, Any, Medium, ReadOnly,
-        "Plug-in that answers for this node when it logs in elsewhere.";
+        "Plug-in that handles SASL callbacks when this node logs in to another.";
     "sasl.enabled.mechanisms": List = "GSSAPI", List, Medium, PerBroker,
         "SASL mechanisms that clients may use.";
     "sasl.jaas.config": Password = null, Any, Medium, PerBroker,
@@ -30,13 +30,13 @@ pub(super) const SECURITY: &[Key] = keys! {
     "sasl.kerberos.min.time.before.relogin": Long = "60000", Any, Medium, PerBroker,
         "Least time between two Kerberos logins.";
     "sasl.kerberos.principal.to.local.rules": List = "DEFAULT", List, Medium, PerBroker,
-        "Rules that shorten Kerberos principals; the first that fits holds.";
+        "Rules that map Kerberos principals to user names; the first match applies.";
     "sasl.kerberos.service.name": String = null, Any, Medium, PerBroker,
         "Kerberos principal that the brokers run as.";
     "sasl.kerberos.ticket.renew.jitter": Double = "0.05", Any, Medium, PerBroker,
         "Share by which the time of renewal varies at random.";
     "sasl.kerberos.ticket.renew.window.factor": Double = "0.8", Any, Medium, PerBroker,
-        "Share of a ticket's life after which it is renewed.";
+        "Fraction of a ticket's lifetime after which it is renewed.";
     "sasl.login.callback.handler.class": Class = null, Any, Medium, ReadOnly,
         "Plug-in that provides a login's name and secret.";
     "sasl.login.class": Class = null, Any, Medium, ReadOnly,
@@ -50,13 +50,13 @@ pub(super) const SECURITY: &[Key] = keys! {
     "sasl.login.refresh.min.period.seconds": Short = "60", Any, Medium, PerBroker,
         "How long a token is kept at least before it is renewed.";
     "sasl.login.refresh.window.factor": Double = "0.8", Any, Medium, PerBroker,
-        "Share of a token's life after which it is renewed.";
+        "Fraction of a token's lifetime after which it is renewed.";
     "sasl.login.refresh.window.jitter": Double = "0.05", Any, Medium, PerBroker,
         "Share by which the time of renewal varies at random.";
     "sasl.login.retry.backoff.max.ms": Long = "10000", Any, Low, ReadOnly,
-        "Longest pause before the provider of tokens is asked again.";
+        "Maximum backoff before a request to the token provider is retried.";
     "sasl.login.retry.backoff.ms": Long = "100", Any, Low, ReadOnly,
-        "First pause before the provider of tokens is asked again.";
+        "Initial backoff before a request to the token provider is retried.";
     "sasl.mechanism.controller.protocol": String = "GSSAPI", Any, High, ReadOnly,
         "SASL mechanism of connections to controllers.";
     "sasl.mechanism.inter.broker.protocol": String = "GSSAPI", Any, Medium, PerBroker,
@@ -76,7 +76,7 @@ pub(super) const SECURITY: &[Key] = keys! {
     "sasl.oauthbearer.assertion.claim.jti.include": Boolean = "false", Any, Medium, ReadOnly,
         "Whether assertions have an id of their own.";
     "sasl.oauthbearer.assertion.claim.nbf.seconds": Int = "60", Between(0, 3_600), Low, ReadOnly,
-        "By how much assertions are valid before they are made.";
+        "How many seconds before its creation an assertion is valid.";
     "sasl.oauthbearer.assertion.claim.sub": String = null, Any, Medium, ReadOnly,
         "Subject claimed in assertions.";
     "sasl.oauthbearer.assertion.file": String = null, Any, Medium, ReadOnly,
@@ -84,13 +84,13 @@ pub(super) const SECURITY: &[Key] = keys! {
     "sasl.oauthbearer.assertion.private.key.file": String = null, Any, Medium, ReadOnly,
         "File with the key that signs assertions.";
     "sasl.oauthbearer.assertion.private.key.passphrase": Password = null, Any, Medium, ReadOnly,
-        "Passphrase of that key.";
+        "Passphrase of the key that signs assertions.";
     "sasl.oauthbearer.assertion.template.file": String = null, Any, Medium, ReadOnly,
         "File with more headers and claims of assertions.";
     "sasl.oauthbearer.client.credentials.client.id": String = null, Any, Medium, ReadOnly,
         "Client id at the provider of tokens.";
     "sasl.oauthbearer.client.credentials.client.secret": Password = null, Any, Medium, ReadOnly,
-        "Secret of that client id.";
+        "Client secret at the provider of tokens.";
     "sasl.oauthbearer.clock.skew.seconds": Int = "30", Any, Low, ReadOnly,
         "By how much the provider's clock may differ.";
     "sasl.oauthbearer.expected.audience": List = "", List, High, ReadOnly,
@@ -100,11 +100,11 @@ pub(super) const SECURITY: &[Key] = keys! {
     "sasl.oauthbearer.jwks.endpoint.refresh.ms": Long = "3600000", Any, Low, ReadOnly,
         "How often the provider's keys are fetched again.";
     "sasl.oauthbearer.jwks.endpoint.retry.backoff.max.ms": Long = "10000", Any, Low, ReadOnly,
-        "Longest pause before the provider's keys are asked for again.";
+        "Maximum backoff before a request for the provider's keys is retried.";
     "sasl.oauthbearer.jwks.endpoint.retry.backoff.ms": Long = "100", Any, Low, ReadOnly,
-        "First pause before the provider's keys are asked for again.";
+        "Initial backoff before a request for the provider's keys is retried.";
     "sasl.oauthbearer.jwks.endpoint.url": String = null, Any, Medium, ReadOnly,
-        "Where the provider's keys are.";
+        "URL of the provider's public keys (JWKS).";
     "sasl.oauthbearer.jwt.retriever.class": Class = "org.apache.kafka.common.security.oauthbearer.DefaultJwtRetriever", Any, Medium, ReadOnly,
         "Plug-in that fetches tokens.";
     "sasl.oauthbearer.jwt.validator.class": Class = "org.apache.kafka.common.security.oauthbearer.DefaultJwtValidator", Any, Medium, ReadOnly,
@@ -116,13 +116,13 @@ pub(super) const SECURITY: &[Key] = keys! {
     "sasl.oauthbearer.sub.claim.name": String = "sub", Any, Low, ReadOnly,
         "Claim of a token that holds its subject.";
     "sasl.oauthbearer.token.endpoint.url": String = null, Any, Medium, ReadOnly,
-        "Where tokens are asked for.";
+        "URL of the provider's token endpoint.";
     "sasl.server.callback.handler.class": Class = null, Any, Medium, ReadOnly,
         "Plug-in that checks clients' logins.";
     "sasl.server.max.receive.size": Int = "524288", Any, Medium, ReadOnly,
         "Largest message of a login.";
     "security.inter.broker.protocol": String = "PLAINTEXT", OneOf(&["PLAINTEXT", "SSL", "SASL_PLAINTEXT", "SASL_SSL"]), Medium, ReadOnly,
-        "What the brokers' listener speaks, where inter.broker.listener.name does not name it.";
+        "Security protocol between brokers, if inter.broker.listener.name is not set.";
     "security.providers": String = null, Any, Low, ReadOnly,
         "Plug-ins that provide security algorithms.";
     "ssl.allow.dn.changes": Boolean = "false", Any, Low, ReadOnly,
@@ -130,7 +130,7 @@ pub(super) const SECURITY: &[Key] = keys! {
     "ssl.allow.san.changes": Boolean = "false", Any, Low, ReadOnly,
         "Whether a renewed certificate may have other alternative names.";
     "ssl.cipher.suites": List = "", List, Medium, PerBroker,
-        "Cipher suites to use. Empty means the good ones.";
+        "Cipher suites to use. Empty means all that are safe.";
     "ssl.client.auth": String = "none", OneOf(&["required", "requested", "none"]), Medium, PerBroker,
         "Whether clients must show a certificate: required, requested, or none.";
     "ssl.enabled.protocols": List = "TLSv1.2,TLSv1.3", List, Medium, PerBroker,
@@ -150,13 +150,13 @@ pub(super) const SECURITY: &[Key] = keys! {
     "ssl.keystore.location": String = null, Any, Medium, PerBroker,
         "File with the private key and its certificates.";
     "ssl.keystore.password": Password = null, Any, Medium, PerBroker,
-        "Password of that file.";
+        "Password of the store.";
     "ssl.keystore.type": String = "JKS", Any, Medium, PerBroker,
-        "Format of that file: PEM, PKCS12 or JKS.";
+        "Format of the store: PEM, PKCS12 or JKS.";
     "ssl.principal.mapping.rules": String = "DEFAULT", Any, Low, ReadOnly,
-        "Rules that shorten the names of certificates; the first that fits holds.";
+        "Rules that map certificate subjects to user names; the first match applies.";
     "ssl.protocol": String = "TLSv1.3", Any, Medium, PerBroker,
-        "Version of TLS to begin with.";
+        "Highest version of TLS to use if ssl.enabled.protocols is empty.";
     "ssl.provider": String = null, Any, Medium, PerBroker,
         "Provider of TLS.";
     "ssl.secure.random.implementation": String = null, Any, Low, PerBroker,
@@ -168,7 +168,7 @@ pub(super) const SECURITY: &[Key] = keys! {
     "ssl.truststore.location": String = null, Any, Medium, PerBroker,
         "File with trusted certificates.";
     "ssl.truststore.password": Password = null, Any, Medium, PerBroker,
-        "Password of that file.";
+        "Password of the store.";
     "ssl.truststore.type": String = "JKS", Any, Medium, PerBroker,
-        "Format of that file: PEM, PKCS12 or JKS.";
+        "Format of the store: PEM, PKCS12 or JKS.";
 };

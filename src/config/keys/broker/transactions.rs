@@ -6,15 +6,15 @@ use crate::keys::{Key, keys};
 /// The keys for transactions and idempotent producers. By name.
 pub(super) const TRANSACTIONS: &[Key] = keys! {
     "add.partitions.to.txn.retry.backoff.max.ms": Int = "100", AtLeast(0), High, ReadOnly,
-        "Longest pause before the server tries again to add a partition to a transaction.";
+        "Maximum backoff before the server retries adding a partition to a transaction.";
     "add.partitions.to.txn.retry.backoff.ms": Int = "20", AtLeast(1), High, ReadOnly,
-        "First pause before the server tries again to add a partition to a transaction.";
+        "Initial backoff before the server retries adding a partition to a transaction.";
     "producer.id.expiration.check.interval.ms": Int = "600000", AtLeast(1), Internal, ReadOnly,
         "How often expired producer ids are looked for.";
     "producer.id.expiration.ms": Int = "86400000", AtLeast(1), Low, ClusterWide,
         "How long a partition remembers an idle producer.";
     "producer.purgatory.purge.interval.requests": Int = "1000", Any, Medium, ReadOnly,
-        "Finished produce requests are swept up after so many.";
+        "Number of requests between purges of the produce purgatory.";
     "transaction.abort.timed.out.transaction.cleanup.interval.ms": Int = "10000", AtLeast(1), Low, ReadOnly,
         "How often transactions that took too long are looked for.";
     "transaction.max.timeout.ms": Int = "900000", AtLeast(1), High, ReadOnly,
@@ -30,7 +30,7 @@ pub(super) const TRANSACTIONS: &[Key] = keys! {
     "transaction.state.log.num.partitions": Int = "50", AtLeast(1), High, ReadOnly,
         "Partitions of the transaction topic. Never to be changed after it exists.";
     "transaction.state.log.replication.factor": Short = "3", AtLeast(1), High, ReadOnly,
-        "Copies of each partition of the transaction topic.";
+        "Replicas of each partition of the transaction topic.";
     "transaction.state.log.segment.bytes": Int = "104857600", AtLeast(1), High, ReadOnly,
         "Size at which a segment of the transaction topic is closed.";
     "transaction.two.phase.commit.enable": Boolean = "false", Any, Low, ReadOnly,

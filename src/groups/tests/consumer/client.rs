@@ -96,7 +96,7 @@ impl Client {
 
     pub(super) fn hear(&mut self, response: &ConsumerGroupHeartbeatResponse) -> bool {
         if response.error_code != 0 {
-            // The member is fenced: it gives up its partitions and joins anew.
+            // The member is fenced: it gives up its partitions and rejoins.
             self.epoch = 0;
             self.owned.clear();
             self.assigned.clear();

@@ -11,7 +11,7 @@ use crate::settings::GroupSettings;
 use vltava_protocol::wire::messages::join_group::{JoinGroupRequest, JoinGroupRequestProtocol};
 
 #[test]
-fn a_classic_member_resolves_them_with_its_own_rights() {
+fn a_classic_member_resolves_regexes_with_its_own_permissions() {
     let mut shard = Shard::new(GroupSettings::default());
     change(&mut shard, cluster(&[("a", 1)]));
     let mut member = Client::new("m", &[]);

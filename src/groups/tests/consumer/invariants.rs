@@ -11,7 +11,7 @@ use crate::consumer::protocol::ConsumerGroup;
 use crate::machine::Group;
 use crate::modern::assign::Target;
 use crate::modern::group::State;
-use crate::modern::member::{LEFT_FOR_A_WHILE, MemberState};
+use crate::modern::member::{LEFT_TEMPORARILY, MemberState};
 use vltava_metadata::Image;
 use vltava_protocol::types::{PartitionId, TopicId};
 
@@ -79,7 +79,7 @@ fn epochs(group: &ConsumerGroup, seen: &Seen) {
         }
         // A static member that has left temporarily has revoked its partitions at once.
         match current.state {
-            MemberState::Unrevoked if current.epoch == LEFT_FOR_A_WHILE => {}
+            MemberState::Unrevoked if current.epoch == LEFT_TEMPORARILY => {}
             MemberState::Unrevoked => assert!(!current.revoking.is_empty(), "{id}"),
             _ => assert!(current.revoking.is_empty(), "{id} is to give up {:?}", current.revoking),
         }

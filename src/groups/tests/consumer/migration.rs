@@ -119,7 +119,7 @@ fn kind(shard: &Shard) -> &'static str {
 }
 
 #[test]
-fn a_group_goes_up_and_comes_down() {
+fn a_group_is_upgraded_and_downgraded() {
     let mut shard = Shard::new(GroupSettings::default());
     change(&mut shard, cluster(&[("a", 4)]));
     assert_eq!(join(&mut shard, ""), None, "it waits for others");
@@ -182,7 +182,7 @@ fn a_partition_that_two_classic_members_have_is_given_to_one() {
 }
 
 #[test]
-fn a_static_member_that_is_replaced_is_called_no_more() {
+fn a_replaced_static_member_is_no_longer_asked_to_rejoin() {
     let mut shard = Shard::new(GroupSettings::default());
     change(&mut shard, cluster(&[("a", 4)]));
     assert_eq!(join_as(&mut shard, "", Some("i")), None, "it waits for others");

@@ -57,8 +57,8 @@ fn offsets_stay_until_the_group_has_been_empty_for_long() {
     assert!(!has_offsets(&shard));
 }
 
-/// The first commit of a name makes a classic group of it. Compaction leaves the offsets in front of everything that
-/// makes it a consumer group, and the deletions of what was there before.
+/// The first commit under a name creates a classic group. After compaction the offsets precede the consumer group's
+/// records, and the tombstones of the earlier group.
 #[test]
 fn a_compacted_log_that_begins_with_the_offsets_of_a_group_can_be_loaded() {
     let mut shard = Shard::new(GroupSettings::default());

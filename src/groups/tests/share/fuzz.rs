@@ -7,7 +7,7 @@ use std::sync::Arc;
 use super::super::consumer::client::{change, cluster};
 use super::super::replies::recorded;
 use super::super::shard::Shard;
-use super::keeper::{Answer, Keeper, Partition};
+use super::fake_coordinator::{Answer, FakeShareCoordinator, Partition};
 use crate::machine::Group;
 use crate::request::{GroupReply, GroupRequest, RequestContext};
 use crate::settings::GroupSettings;
@@ -40,7 +40,7 @@ struct Client {
 struct World {
     shard: Shard,
     clients: Vec<Client>,
-    keeper: Keeper,
+    keeper: FakeShareCoordinator,
     epochs: (i32, i32),
 }
 
@@ -101,7 +101,7 @@ impl World {
                 if is_whole {
                     self.shard.ask(GroupRequest::Delete { group_ids });
                     if self.group().is_none() {
-                        // The epochs of the next group of this name begin anew.
+                        // The epochs of the next group of this name start from zero.
                         self.epochs = (0, 0);
                         return;
                     }
@@ -225,8 +225,8 @@ impl World {
         held
     }
 
-    /// The partitions that members have, and whose state the group takes for begun. A new topic may have the id of a
-    /// deleted one here, so members may have partitions that are gone.
+    /// The partitions that members have, and whose state the group considers initialized. A new topic may have the id
+    /// of a deleted one here, so members may have partitions that are gone.
     fn used(&self) -> BTreeSet<Partition> {
         let begun = self.group().map(|group| &group.own.states.initialized);
         let has_state = |(topic, id): &Partition| {
@@ -275,7 +275,7 @@ impl World {
 fn run(seed: u64) {
     let mut dice = Random::new(seed);
     let shard = Shard::new(GroupSettings::default());
-    let keeper = Keeper::default();
+    let keeper = FakeShareCoordinator::default();
     let mut world = World { shard, clients: Vec::new(), keeper, epochs: (0, 0) };
     change(&mut world.shard, cluster(&[("a", 3), ("b", 2)]));
     // A former group of this name has left state.

@@ -1,8 +1,8 @@
 //! Tests of share groups: random histories, and the assignor.
 
 mod assignor;
+mod fake_coordinator;
 mod fuzz;
-mod keeper;
 pub(super) mod scripting;
 
 use self::fuzz::ask;
@@ -38,7 +38,7 @@ fn topics_deleted_without_a_shard_are_forgotten() {
         _ => panic!("the group is lost"),
     };
 
-    // Metadata from before the group say nothing.
+    // An image that is older than the group proves no deletion.
     shard.reload();
     assert_eq!(topics(&shard), 2);
     shard.ground.image = cluster(&[("a", 1), (OFFSETS_TOPIC, 2)]);

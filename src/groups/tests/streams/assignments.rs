@@ -65,7 +65,7 @@ fn a_new_member_takes_only_its_share() {
 }
 
 #[test]
-fn a_copy_takes_over_when_its_task_loses_its_member() {
+fn a_standby_takes_over_when_its_task_loses_its_member() {
     let all = subtopologies(&[3]);
     let before: Vec<AssignedTasks> = run(&["p", "q", "r"], &[], &all, 1).iter().map(held).collect();
     let orphan = before[0].active.keys().next().unwrap();

@@ -77,7 +77,7 @@ impl Instance {
         let Some(answer) = ask(shard, self.heartbeat()) else { return false };
         let response = answer.response;
         if response.error_code != 0 {
-            // The member is fenced: it gives up its tasks and joins anew.
+            // The member is fenced: it gives up its tasks and rejoins.
             self.epoch = 0;
             self.tasks = Default::default();
             self.reported = None;

@@ -2,8 +2,8 @@
 
 mod assignments;
 mod client;
+mod failures;
 mod fuzz;
-mod mishaps;
 pub(super) mod scripting;
 mod steps;
 mod topics;

@@ -143,7 +143,7 @@ fn listed<'a>(groups: impl Iterator<Item = (&'a String, &'a Vec<i32>)>) -> Strin
     if all.is_empty() { "none".into() } else { all.join(",") }
 }
 
-/// Tasks in a role that is named unless there are none.
+/// Shows the tasks of one role, with its name; nothing if there are none.
 fn role<'a>(name: &str, groups: impl Iterator<Item = (&'a String, &'a Vec<i32>)>) -> String {
     match listed(groups) {
         none if none == "none" => String::new(),

@@ -68,7 +68,7 @@ fn a_member_waits_for_tasks_of_others() {
 }
 
 #[test]
-fn a_copy_becomes_active_in_one_step() {
+fn a_standby_becomes_active_in_one_step() {
     let next = step(&stable(&[], &[3]), &tasks(&[3], &[]), None, &[]);
     assert_eq!((next.state, next.assigned.standby.len()), (MemberState::Stable, 0));
     assert!(next.assigned.active.keys().eq(&set(&[3])));
@@ -78,7 +78,7 @@ fn a_copy_becomes_active_in_one_step() {
 }
 
 #[test]
-fn an_active_task_becomes_a_copy_while_it_is_given_up() {
+fn an_active_task_becomes_a_standby_while_it_is_revoked() {
     let next = step(&stable(&[3], &[]), &tasks(&[], &[3]), None, &[]);
     assert_eq!(next.state, MemberState::Unrevoked);
     assert_eq!((next.assigned, next.revoking), (assigned(&[], &[3]), assigned(&[3], &[])));

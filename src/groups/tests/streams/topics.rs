@@ -1,4 +1,4 @@
-//! Topologies meet the topics of a cluster.
+//! Fitting topologies to the topics of a cluster.
 
 use super::super::consumer::client::cluster;
 use super::scripting::topology;
@@ -90,7 +90,7 @@ fn topologies_that_cannot_run_are_refused() {
 }
 
 #[test]
-fn a_long_chain_of_topics_takes_no_long_time() {
+fn a_long_chain_of_topics_is_configured_quickly() {
     // Each subtopology reads what the next one writes, and the last one reads everything.
     const LEN: usize = 4_000;
     let link = |at: usize| match at {

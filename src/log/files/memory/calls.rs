@@ -1,4 +1,4 @@
-//! The calls of [`File`] and [`Files`] on memory, with their faults.
+//! The in-memory implementations of [`File`] and [`Files`], with fault injection.
 
 use std::io::{self, IoSlice};
 use std::path::Path;
@@ -83,7 +83,7 @@ impl File for MemoryFile {
         let occupied = state.node(self.node).occupied();
         let growth = end.saturating_sub(occupied);
         let room = state.room(self.node, growth);
-        // Like ext4, which keeps the part that there was room for.
+        // Like ext4, which keeps the part of an allocation that fitted.
         state.node(self.node).reserved = occupied + room;
         if room < growth { Err(io::ErrorKind::StorageFull.into()) } else { Ok(()) }
     }

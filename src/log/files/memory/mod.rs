@@ -57,7 +57,7 @@ enum Dirty {
 
 #[derive(Clone, Debug, Default)]
 struct Node {
-    /// The content that a living process reads.
+    /// The content that the running process reads.
     data: Vec<u8>,
     /// The content at the last sync.
     synced: Vec<u8>,
@@ -74,12 +74,12 @@ impl Node {
     }
 }
 
-/// A crash that waits for a call with a certain path.
+/// A planned crash that is triggered by a call with a certain path.
 #[derive(Clone, Copy, Debug)]
 struct Trap {
     call: Call,
     is_it: fn(&Path) -> bool,
-    /// The changes that succeed from that call on.
+    /// The number of changes that still succeed from that call on.
     changes: u64,
 }
 
@@ -90,7 +90,7 @@ struct State {
     durable_names: BTreeMap<PathBuf, Name>,
     renamings: Vec<Renaming>,
     next_node: u64,
-    /// The number of changing calls so far: a test lets the process die in each of them in turn.
+    /// The number of mutating calls so far: a test crashes the process in each of them in turn.
     changes: u64,
     /// The process dies in the call after so many changes: half of that call is done, and every later one fails.
     crash_at: Option<u64>,
@@ -103,10 +103,10 @@ struct State {
     capacity: Option<u64>,
     /// Files below this path cannot grow.
     full: Option<PathBuf>,
-    /// A sync below this path finds no room.
+    /// Syncs below this path fail with a full disk.
     full_at_sync: Option<PathBuf>,
     now: Millis,
-    /// The remains of a process that died in each of the changes, while they are wanted.
+    /// For each change, the file system as a crash during that change would leave it; none unless requested.
     deaths: Option<Vec<Self>>,
 }
 
@@ -145,7 +145,7 @@ impl State {
         Ok(self.crashed)
     }
 
-    /// Begins to count down to the crash, if the trap waits for this call.
+    /// Starts the countdown to the planned crash, if this call triggers it.
     fn spring(&mut self, call: Call, path: &Path) {
         if let Some(trap) = self.trap.take_if(|trap| trap.call == call && (trap.is_it)(path)) {
             self.crash_at = Some(self.changes + trap.changes);
@@ -206,7 +206,7 @@ impl State {
         }
     }
 
-    /// The same for an open file, by its present name.
+    /// Like `check_device`, for an open file, by its current name.
     fn check_node(&self, node: u64) -> io::Result<()> {
         if self.broken.is_none() {
             return Ok(());
@@ -270,12 +270,13 @@ impl MemoryFiles {
         self.0.lock().crash_at = Some(changes);
     }
 
-    /// The same after `changes` changes, counted from the next creation of a file or directory whose path `is_it`.
+    /// Crashes the process after `changes` changes, counted from the next creation of a file or directory whose path
+    /// matches `is_it`.
     pub fn crash_after_creating(&self, is_it: fn(&Path) -> bool, changes: u64) {
         self.0.lock().trap = Some(Trap { call: Call::Create, is_it, changes });
     }
 
-    /// The same, counted from the next renaming of such a path.
+    /// Crashes the process after `changes` changes, counted from the next rename of a path that matches `is_it`.
     pub fn crash_after_renaming(&self, is_it: fn(&Path) -> bool, changes: u64) {
         self.0.lock().trap = Some(Trap { call: Call::Rename, is_it, changes });
     }
@@ -296,7 +297,7 @@ impl MemoryFiles {
         self.fail_after(0, call, error);
     }
 
-    /// The same, after `passes` successful calls.
+    /// Like `fail_next`, after `passes` successful calls.
     pub fn fail_after(&self, passes: usize, call: Call, error: impl Into<io::Error>) {
         self.0.lock().fail_next.insert(call, (passes, Arc::new(error.into())));
     }
@@ -321,8 +322,8 @@ impl MemoryFiles {
         self.0.lock().full = path.map(Path::to_owned);
     }
 
-    /// Lets every sync of a file below `path` find no room; none ends that. As on a file system that allocates late,
-    /// the unsynced data can still be read, and later syncs do not cover it.
+    /// Makes every sync of a file below `path` fail with a full disk; none ends that. As with delayed allocation, the
+    /// unsynced data can still be read, and later syncs do not cover it.
     pub fn fill_at_sync_under(&self, path: Option<&Path>) {
         self.0.lock().full_at_sync = path.map(Path::to_owned);
     }
@@ -353,12 +354,12 @@ impl MemoryFiles {
         Self(Arc::new(Mutex::new(self.0.lock().remains())))
     }
 
-    /// From now on keeps, for each change, the remains of a process that died in the middle of it.
+    /// From now on keeps, for each change, the file system as a crash during that change would leave it.
     pub fn keep_deaths(&self) {
         self.0.lock().deaths = Some(Vec::new());
     }
 
-    /// The remains since the last call, in order.
+    /// The crash states collected since the last call, in order.
     pub fn take_deaths(&self) -> Vec<Self> {
         let mut state = self.0.lock();
         let deaths = state.deaths.as_mut().map(std::mem::take).unwrap_or_default();

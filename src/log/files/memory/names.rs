@@ -31,7 +31,8 @@ pub(super) fn sync(
             pending.push(renaming);
             continue;
         }
-        // It goes before each pending one, from the last to the first, and both get the names that they then see.
+        // Moves the synced change ahead of each pending one, from last to first, and adjusts the paths of both to the
+        // new order.
         let mut left = Vec::with_capacity(pending.len());
         for earlier in pending.into_iter().rev() {
             let before = renaming.before(&earlier);
@@ -77,7 +78,7 @@ impl Renaming {
         }
     }
 
-    /// The same change, if `earlier` has not happened yet.
+    /// This change, with its paths adjusted to run before `earlier`.
     fn before(&self, earlier: &Self) -> Self {
         match earlier {
             Self::Move(from, to) => self.with_paths(|path| moved(path, to, from)),
@@ -85,7 +86,7 @@ impl Renaming {
         }
     }
 
-    /// The same change, if `later` has happened already. None if nothing is left of it.
+    /// This change, with its paths adjusted to run after `later`. None if it then has no effect.
     fn behind(self, later: &Self) -> Option<Self> {
         let Self::Remove(gone) = later else {
             let Self::Move(from, to) = later else { return Some(self) };

@@ -38,7 +38,7 @@ async fn server(answers: &[&str]) -> (String, JoinHandle<Vec<String>>) {
         for answer in answers {
             let (mut stream, _) = socket.accept().await.expect("a client");
             heads.push(read_request(&mut stream).await);
-            // The client goes if the answer is too long.
+            // The client disconnects if the response is too long.
             let _ = stream.write_all(answer.as_bytes()).await;
         }
         heads
@@ -90,8 +90,8 @@ async fn answers_come_in_all_forms_and_are_bounded() {
     }
     for (answer, why) in [
         (&*format!("{chunked}200000\r\n{}", "x".repeat(2 << 20)), "too long"),
-        (&format!("{chunked}fffffffffffff\r\nx"), "is cut"),
-        ("HTTP/1.1 200 OK\r\nContent-Length: 99999999999\r\n\r\nx", "is cut"),
+        (&format!("{chunked}fffffffffffff\r\nx"), "is truncated"),
+        ("HTTP/1.1 200 OK\r\nContent-Length: 99999999999\r\n\r\nx", "is truncated"),
         ("SSH-2.0-OpenSSH\r\n", "not HTTP"),
     ] {
         let error = body_of(answer).await.expect_err(why);
@@ -124,7 +124,7 @@ async fn other_redirections_are_named_and_not_followed() {
     assert!(error.ends_with(&secure), "{error}");
     let (address, _serving) = server(&[&*moved(302, "/"); 21]).await;
     let circle = ask(&endpoint(&format!("http://{address}"), &[]), None).await;
-    assert_eq!(circle.err().as_deref(), Some("it redirects without end"));
+    assert_eq!(circle.err().as_deref(), Some("too many redirects"));
 }
 
 #[tokio::test]

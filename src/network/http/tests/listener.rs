@@ -1,4 +1,4 @@
-//! The listener over loopback: its places, and bodies in gzip.
+//! The listener over loopback: its connection limits, and gzip bodies.
 
 use std::io::Write as _;
 use std::net::SocketAddr;
@@ -15,7 +15,9 @@ use tokio::task::LocalSet;
 use tokio::time::Instant;
 
 use crate::http::server::serve_within;
-use crate::http::{Body, Budget, Head, Limits, Listener, Pool, Reply, Service, Upload, Visit};
+use crate::http::{
+    AcceptedConnection, Body, Budget, Head, Limits, Listener, Pool, Reply, Service, Upload,
+};
 
 const LONG: Duration = Duration::from_secs(600);
 const LIMITS: Limits =
@@ -27,7 +29,7 @@ async fn measure(upload: Upload) -> Reply {
     let mut room = Budget::new(0).share("a").bodies();
     let read = upload.read_json(&mut room, BODY_BYTES_MAX, LONG).await.map(|body| body.len());
     let (body, deadline) = (Body::whole(format!("{read:?}").into_bytes()), Instant::now() + LONG);
-    Reply { status: 200, headers: Vec::new(), body, deadline, patience: Duration::ZERO }
+    Reply { status: 200, headers: Vec::new(), body, deadline, time_limit: Duration::ZERO }
 }
 
 struct Measuring;
@@ -37,7 +39,7 @@ impl Service for Measuring {
         &'a self,
         _: Head,
         upload: Upload,
-        _: &'a Visit,
+        _: &'a AcceptedConnection,
     ) -> Pin<Box<dyn Future<Output = Reply> + 'a>> {
         Box::pin(measure(upload))
     }
@@ -51,7 +53,7 @@ async fn connect(from: [u8; 4], to: SocketAddr) -> TcpStream {
 }
 
 #[tokio::test]
-async fn an_address_leaves_places_to_others() {
+async fn one_address_cannot_take_all_connections() {
     let socket = std::net::TcpListener::bind("127.0.0.1:0").expect("a port");
     socket.set_nonblocking(true).expect("set");
     let (address, socket) = (socket.local_addr().expect("it is bound"), Arc::new(socket));
@@ -105,7 +107,7 @@ async fn a_body_in_gzip_is_unpacked_within_its_limit() {
     assert_eq!(read(b"").await, "Ok(0)");
     let whole = gzip(100_000);
     for broken in [&whole[..whole.len() - 1], b"{\"plain\": 1}"] {
-        assert!(read(broken).await.contains("not whole gzip"));
+        assert!(read(broken).await.contains("not valid and complete gzip"));
     }
     assert!(exchange("A: b", &whole, 0).await.contains("send Content-Encoding: gzip"));
     assert!(exchange("Content-Encoding: br", b"{}", 0).await.contains("must be gzip"));
@@ -113,7 +115,7 @@ async fn a_body_in_gzip_is_unpacked_within_its_limit() {
 }
 
 #[tokio::test]
-async fn a_long_head_needs_a_place() {
+async fn a_long_head_needs_a_slot() {
     let header = format!("Authorization: Bearer {}", "x".repeat(20_000));
     assert_eq!(exchange(&header, b"{}", 1).await, "Ok(2)");
     assert_eq!(exchange(&header, b"{}", 0).await, "");

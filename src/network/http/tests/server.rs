@@ -19,14 +19,14 @@ const SEND_MAX: Duration = Duration::from_secs(600);
 /// Answers each request with a body of `content`. Gives the outcome, and the seconds that the connection lasted.
 async fn answer(
     stream: DuplexStream,
-    patience: Duration,
+    time_limit: Duration,
     content: &dyn Fn() -> Body,
 ) -> (Result<(), String>, u64) {
     let began = Instant::now();
     let served = serve(Box::new(stream), LIMITS, &|_, _| {
         let (body, deadline) = (content(), Instant::now() + SEND_MAX);
         Box::pin(
-            async move { Reply { status: 200, headers: Vec::new(), body, deadline, patience } },
+            async move { Reply { status: 200, headers: Vec::new(), body, deadline, time_limit } },
         )
     })
     .await;
@@ -60,8 +60,8 @@ async fn pieces_come_in_chunks_for_clients_that_accept_them() {
     assert!(long.starts_with("HTTP/1.1 431 "), "{long}");
 }
 
-/// Takes 1,000 bytes of the response after each pause; whether the server got rid of all of it.
-async fn take_slowly(bytes: usize, pause_s: u64, patience_s: u64) -> bool {
+/// Reads 1,000 bytes of the response after each pause. Returns whether the server managed to send all of it.
+async fn take_slowly(bytes: usize, pause_s: u64, time_limit_s: u64) -> bool {
     let (mut peer, stream) = tokio::io::duplex(1_000);
     peer.write_all(b"GET / HTTP/1.1\r\nConnection: close\r\n\r\n").await.expect("there is room");
     let taking = async {
@@ -73,7 +73,7 @@ async fn take_slowly(bytes: usize, pause_s: u64, patience_s: u64) -> bool {
         }
     };
     let content = || Body::whole(vec![b'x'; bytes]);
-    let serving = answer(stream, Duration::from_secs(patience_s), &content);
+    let serving = answer(stream, Duration::from_secs(time_limit_s), &content);
     tokio::join!(serving, taking).0.0.is_ok()
 }
 

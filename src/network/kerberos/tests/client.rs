@@ -9,14 +9,14 @@ use tokio::net::{TcpListener, UdpSocket};
 
 use super::{acceptor, bytes, lines};
 use crate::kerberos::crypto::Encryption;
-use crate::kerberos::kdc_messages::Wish;
+use crate::kerberos::kdc_messages::TicketRequest;
 use crate::kerberos::principal::Principal;
 use crate::kerberos::{Login, Options, Step, credential, keytab};
 use vltava_protocol::random;
 
 use vltava_protocol::types::Millis;
 
-/// A recorded way to a ticket.
+/// A recorded exchange that gets a ticket.
 #[derive(Default)]
 struct Recording {
     client_keytab: Vec<u8>,
@@ -46,7 +46,7 @@ fn recording() -> Recording {
 fn login(folder: &tempfile::TempDir, recording: &Recording, port: u16) -> Arc<Login> {
     let path = |name: &str| folder.path().join(name).display().to_string();
     std::fs::write(path("keytab"), &recording.client_keytab).expect("there is room");
-    // A question to the resolver would draw from the seed of the recording.
+    // A DNS lookup would consume random numbers from the recording's seed.
     let conf = format!(
         "[libdefaults]\ndefault_realm = TEST.VLTAVA\ndns_canonicalize_hostname = false\n\
          [realms]\nTEST.VLTAVA = {{\nkdc = 127.0.0.1:{port}\n}}\n"
@@ -69,7 +69,7 @@ async fn a_client_gets_a_ticket_and_logs_in() {
     let kdc = UdpSocket::bind("127.0.0.1:0").await.expect("there is a free port");
     let login = login(&folder, &recording, kdc.local_addr().expect("it is bound").port());
     random::seed_thread(7);
-    // A connection that gives up leaves its ticket to the next.
+    // A connection that times out leaves its ticket request running for the next one.
     let mut given_up = Box::pin(login.begin("localhost", now_ms));
     let has_begun = |cx: &mut Context<'_>| Poll::Ready(given_up.as_mut().poll(cx).is_pending());
     assert!(poll_fn(has_begun).await);
@@ -109,14 +109,14 @@ async fn a_client_gets_a_ticket_and_logs_in() {
 }
 
 #[tokio::test]
-async fn a_reply_without_room_in_a_datagram_comes_by_tcp() {
+async fn a_reply_too_large_for_a_datagram_comes_by_tcp() {
     let recording = recording();
     let folder = tempfile::tempdir().expect("there is room");
     let tcp = TcpListener::bind("127.0.0.1:0").await.expect("there is a free port");
     let address = tcp.local_addr().expect("it is bound");
     let udp = UdpSocket::bind(address).await.expect("the port is free for datagrams, too");
     let login = login(&folder, &recording, address.port());
-    // The error that asks for a proof has the code 25; here it has 52.
+    // Turns the pre-authentication error (code 25) into "response too big" (code 52).
     let mut too_long = recording.asked[0].1.clone();
     let code =
         too_long.windows(5).position(|field| field == [0xa6, 3, 2, 1, 25]).expect("it has a code");
@@ -149,7 +149,7 @@ fn changed_replies_do_no_harm() {
         .map(|entry| entry.key.expect("it is supported"))
         .collect();
     let server = Principal::ticket_granting("TEST.VLTAVA", "TEST.VLTAVA");
-    let wish = Wish {
+    let wanted = TicketRequest {
         client: &alice,
         server: &server,
         encryptions: &Encryption::ALL,
@@ -158,8 +158,8 @@ fn changed_replies_do_no_harm() {
     };
     // The second request has the nonce that follows from the seed.
     random::seed_thread(7);
-    wish.login(None, recording.now_ms);
-    let request = wish.login(keys.first(), recording.now_ms);
+    wanted.login(None, recording.now_ms);
+    let request = wanted.login(keys.first(), recording.now_ms);
     let reply = &recording.asked[1].1;
     let ticket = request.reply(reply, &keys).expect("it is right");
     assert_eq!(ticket.server, server);
@@ -167,7 +167,7 @@ fn changed_replies_do_no_harm() {
         assert!(request.reply(&reply[..place], &keys).is_err());
         let mut changed = reply.clone();
         changed[place] ^= 1 << (place % 8);
-        // The key and the times are protected. The ticket is the service's matter.
+        // The key and the times are integrity-protected. The ticket itself is checked by the service.
         if let Ok(changed) = request.reply(&changed, &keys) {
             assert_eq!((changed.key, changed.ends_at_ms), (ticket.key.clone(), ticket.ends_at_ms));
         }
@@ -185,7 +185,7 @@ fn ticket_caches_are_read() {
     for place in 0..recording.cache.len() {
         let mut changed = recording.cache.clone();
         changed[place] ^= 0x81;
-        // Nothing panics, and no length is believed.
+        // Nothing panics, and no length field is trusted.
         let _ = credential::parse_cache(&changed);
         let _ = credential::parse_cache(&changed[..place]);
     }

@@ -1,5 +1,5 @@
-//! A client's way to its ticket where hosts have short names, accounts have fewer keys than their keytabs, and there
-//! are several realms. A small KDC stands for those of all realms.
+//! Getting a ticket where hosts have short names, accounts have fewer keys than their keytabs, and there are several
+//! realms. One mock KDC serves all realms.
 
 use std::sync::Arc;
 
@@ -14,7 +14,7 @@ use vltava_protocol::types::Millis;
 
 const NOW: Millis = 1_800_000_000_000;
 
-/// The key of the user `ann@A`, and of all sessions. Her keytab has one of AES-256 before it.
+/// The key of the user `ann@A`, and of all sessions. The keytab lists an AES-256 key before it.
 fn key() -> Key {
     Key::new(Encryption::Aes128Sha1, &[7; 16]).expect("it has the length")
 }
@@ -97,7 +97,7 @@ async fn gets_ticket(host: &str, lines: &str, known: &[&str]) -> bool {
     {
         std::fs::write(path(name), bytes).expect("there is room");
     }
-    // The cache has no ticket, so the keytab serves.
+    // The cache has no ticket, so the keytab is used.
     let options = [
         ("useTicketCache", "true".to_owned()),
         ("ticketCache", path("cache")),

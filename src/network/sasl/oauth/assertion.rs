@@ -1,8 +1,8 @@
 //! Assertions (RFC 7523): signed tokens by which a client proves its name to a token endpoint, instead of a secret.
 //!
-//! Somebody else makes them and replaces a file in time (`sasl.oauthbearer.assertion.file`), or each one is made here
-//! and signed with a private key. Its claims come from the settings, then from a template file, then from the clock;
-//! what comes later counts.
+//! Either another program keeps a file of them up to date (`sasl.oauthbearer.assertion.file`), or each one is created
+//! here and signed with a private key. Its claims come from the settings, then a template file, then the clock; later
+//! sources override earlier ones.
 
 use std::path::Path;
 
@@ -39,8 +39,8 @@ pub(super) struct Signer {
     key: Watched<Key>,
     claims: Map<String, Value>,
     template: Option<Watched<Template>>,
-    life_s: i64,
-    /// How long before its making an assertion is valid, for clocks that are late.
+    lifetime_s: i64,
+    /// How many seconds before its creation an assertion is valid, to allow for clock skew.
     early_s: i64,
     has_id: bool,
 }
@@ -94,7 +94,7 @@ impl Assertions {
             key,
             claims: claims.collect(),
             template: template.as_deref().map(open).transpose()?,
-            life_s: seconds("sasl.oauthbearer.assertion.claim.exp.seconds", 300)?,
+            lifetime_s: seconds("sasl.oauthbearer.assertion.claim.exp.seconds", 300)?,
             early_s: seconds("sasl.oauthbearer.assertion.claim.nbf.seconds", 60)?,
             has_id: is_on(settings, "sasl.oauthbearer.assertion.claim.jti.include"),
         })))
@@ -121,7 +121,7 @@ impl Signer {
         header.insert("typ".to_owned(), "JWT".into());
         let now_s = now_ms.div_euclid(1000);
         claims.insert("iat".to_owned(), now_s.into());
-        claims.insert("exp".to_owned(), now_s.saturating_add(self.life_s).into());
+        claims.insert("exp".to_owned(), now_s.saturating_add(self.lifetime_s).into());
         claims.insert("nbf".to_owned(), now_s.saturating_sub(self.early_s).into());
         if self.has_id {
             claims.insert("jti".to_owned(), Uuid::random().to_string().into());
@@ -181,11 +181,11 @@ impl Template {
     /// Reads `{"header": {…}, "payload": {…}}`. Both parts may be missing.
     fn read(text: &str) -> Result<Self, String> {
         let mut parts: Map<String, Value> = serde_json::from_str(text)
-            .map_err(|error| format!("the template is no JSON: {error}"))?;
+            .map_err(|error| format!("the template is not valid JSON: {error}"))?;
         let mut part = |name: &str| match parts.remove(name) {
             None => Ok(Map::new()),
             Some(Value::Object(part)) => Ok(part),
-            Some(_) => Err(format!("the {name} of the template is no object")),
+            Some(_) => Err(format!("the {name} of the template is not an object")),
         };
         Ok(Self { header: part("header")?, claims: part("payload")? })
     }

@@ -1,8 +1,8 @@
-//! The token that a client shows: one that nobody signed, made from the options of the login module; the content of a
-//! file; or the answer of a token endpoint to the client's credentials or to its assertion.
+//! The token that a client presents: an unsigned one built from the login module's options, the content of a file, or
+//! one from a token endpoint in exchange for the client's credentials or assertion.
 //!
-//! A token from an endpoint is kept. After four fifths of its life a new one is fetched. The old one serves meanwhile,
-//! and if no new one comes, until it ends.
+//! A token from an endpoint is cached, and renewed after four fifths of its lifetime. The old one stays in use
+//! meanwhile, until it expires.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -25,9 +25,9 @@ use crate::sasl::jaas::Module;
 use crate::sasl::{Lookup, Mechanism};
 use vltava_protocol::clock::Clock;
 use vltava_protocol::types::Millis;
-use vltava_runtime::logging::Seldom;
+use vltava_runtime::logging::LogRateLimit;
 
-/// The setting with the address of tokens.
+/// The setting with the URL of the token endpoint.
 const TOKEN_URL: &str = "sasl.oauthbearer.token.endpoint.url";
 /// The setting with the Java class that fetches tokens.
 const RETRIEVER: &str = "sasl.oauthbearer.jwt.retriever.class";
@@ -37,11 +37,11 @@ const SCOPE: &str = "sasl.oauthbearer.scope";
 /// The names of RFC 7523.
 const ASSERTION_TYPE: &str = "urn:ietf:params:oauth:client-assertion-type:jwt-bearer";
 const BEARER_GRANT: &str = "urn:ietf:params:oauth:grant-type:jwt-bearer";
-/// The pause after a failure to renew a token that is still valid, as in Kafka. Some tokens live for a minute.
+/// The backoff after a failure to renew a token that is still valid, as in Kafka. Some tokens last only a minute.
 const RENEWAL_PAUSE_MS: Millis = 10_000;
-/// Lets one failure a minute into the log: each connection may cause another one.
-static FAILURES: Seldom = Seldom::new();
-/// Answers that will not change when the request is repeated.
+/// Limits the log to one failure a minute, since every connection may cause another.
+static FAILURES: LogRateLimit = LogRateLimit::new();
+/// The HTTP statuses that are not retried.
 const FINAL: [u16; 17] =
     [400, 401, 402, 403, 404, 405, 406, 407, 409, 410, 411, 412, 413, 414, 415, 501, 505];
 
@@ -61,9 +61,9 @@ enum Source {
 struct Credentials {
     endpoint: http::Endpoint,
     form: Form,
-    /// The times to connect and to answer.
+    /// The connect timeout and the response timeout.
     timeouts: [Duration; 2],
-    /// The first and the longest pause after a failure.
+    /// The initial and the maximum retry backoff.
     retry: [Duration; 2],
     last: Mutex<Option<Held>>,
     /// Locked while a token is fetched.
@@ -91,8 +91,8 @@ struct Held {
 impl Held {
     fn new(token: String, now_ms: Millis) -> Result<Self, String> {
         let expires_at_ms = Jwt::parse(&token)?.time_ms("exp")?.unwrap_or(now_ms);
-        let life_ms = expires_at_ms.saturating_sub(now_ms);
-        let renew_at_ms = now_ms.saturating_add(life_ms / 5 * 4);
+        let lifetime_ms = expires_at_ms.saturating_sub(now_ms);
+        let renew_at_ms = now_ms.saturating_add(lifetime_ms / 5 * 4);
         Ok(Self { token, renew_at_ms, expires_at_ms })
     }
 }
@@ -147,7 +147,7 @@ impl Tokens {
 }
 
 impl Source {
-    /// `sasl.oauthbearer.jwt.retriever.class` names the way to a token. By default the address decides.
+    /// `sasl.oauthbearer.jwt.retriever.class` selects how tokens are obtained. By default the URL decides.
     fn load(module: &Module, settings: Lookup<'_>) -> Result<Self, String> {
         super::check_validator(settings)?;
         let class = setting(settings, RETRIEVER);
@@ -165,7 +165,9 @@ impl Source {
                 credentials(url, Form::of_bearer(settings)?)
             }
             ("FileJwtRetriever" | "ClientCredentialsJwtRetriever" | "JwtBearerJwtRetriever", _) => {
-                Err(format!("{TOKEN_URL} is no address for the class of {RETRIEVER}"))
+                Err(format!(
+                    "the kind of URL in {TOKEN_URL} does not suit the class in {RETRIEVER}"
+                ))
             }
             (class, _) => {
                 Err(format!("OAUTHBEARER cannot use the Java class {class} of {RETRIEVER}"))
@@ -181,7 +183,7 @@ impl Source {
 impl Form {
     /// The grant `client_credentials`: with an assertion, or else with a secret.
     fn of_client(module: &Module, settings: Lookup<'_>) -> Result<Self, String> {
-        // The options of the module are the older way.
+        // The login module's options are the legacy way to set these.
         let value = |key: &str, option: &str| {
             let option = module.options.get(option).map(|value| value.trim().to_owned());
             setting(settings, key).or(option).filter(|value| !value.is_empty())
@@ -285,8 +287,7 @@ impl Credentials {
         self.last.lock().clone().filter(|held| now_ms < held.expires_at_ms)
     }
 
-    /// Fetches a token in a task of its own. A connection may give up before the endpoint answers, and would end the
-    /// request with it.
+    /// Fetches a token in a separate task, so that a connection that times out does not cancel the request.
     fn start(
         self: &Arc<Self>,
         turn: OwnedMutexGuard<()>,
@@ -317,7 +318,7 @@ impl Credentials {
         Err(error)
     }
 
-    /// Repeats the request until there is an answer that will not change, or until the longest pause has passed.
+    /// Retries the request until the response is final, or the maximum backoff has passed.
     async fn fetch(&self, now_ms: Millis) -> Result<String, String> {
         let [mut pause, longest] = self.retry;
         let end = Instant::now() + longest;
@@ -367,7 +368,7 @@ impl Credentials {
     }
 }
 
-/// A token that can be sent, and whose end can be read.
+/// Checks that a token can be sent and has a readable expiration time.
 fn checked(token: &str) -> Result<String, String> {
     let has_end = Jwt::parse(token)?.time_ms("exp")?.is_some();
     match has_end && is_token(token) {

@@ -14,11 +14,13 @@ use crate::http::{self, Endpoint, Request};
 
 /// The shortest time between two requests in the background.
 const REFRESH_MIN: Duration = Duration::from_secs(10);
-/// The shortest time between two requests for logins. Tokens with invented keys must not become a flood of requests.
+/// The shortest interval between key requests triggered by logins. Tokens with made-up key ids must not cause a flood
+/// of requests.
 const PAUSE: Duration = Duration::from_secs(2);
 /// How long a login waits for keys.
 const WAIT_MAX: Duration = Duration::from_secs(5);
-/// How long after a login's request a key that is missing counts as one that the issuer does not have.
+/// How long after a login's key request the keys count as current, so that a missing key is one that the issuer does
+/// not have.
 const CURRENT_FOR: Duration = Duration::from_secs(1);
 
 pub(super) struct Fetched {
@@ -46,7 +48,8 @@ struct Known {
 pub struct KeyWait(pub(super) Arc<Fetched>);
 
 impl KeyWait {
-    /// Ends when the issuer has been asked, or after a few seconds. The exchange then takes the message in any case.
+    /// Completes when the issuer has been asked, or after a few seconds. Either way, the exchange then processes the
+    /// message.
     pub async fn finish(self) {
         let (fetched, arrived) = (self.0, Instant::now());
         let ask = async {
@@ -97,7 +100,7 @@ impl Fetched {
         self.known.lock().confirmed.is_some_and(|at| at.elapsed() < CURRENT_FOR)
     }
 
-    /// Has the next [`refresh`](Self::refresh) ask, which waits longer than a login does.
+    /// Makes the next [`refresh`](Self::refresh) fetch the keys. It waits longer than a login does.
     pub(super) fn want(&self) {
         self.is_wanted.store(true, Ordering::Release);
     }
@@ -125,7 +128,7 @@ impl Fetched {
             }
         };
         let mut known = self.known.lock();
-        // A slow answer must not replace that to a later request.
+        // A slow response must not overwrite the response to a later request.
         if known.since <= Some(began) {
             (known.keys, known.since) = (keys, Some(began));
             self.is_wanted.store(false, Ordering::Release);
@@ -139,6 +142,8 @@ impl Fetched {
         if response.status != 200 {
             return Err(format!("status {}", response.status));
         }
-        Keys::parse(&String::from_utf8(response.body).map_err(|_| "the answer is no text")?)
+        Keys::parse(
+            &String::from_utf8(response.body).map_err(|_| "the response is not UTF-8 text")?,
+        )
     }
 }

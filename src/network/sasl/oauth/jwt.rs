@@ -17,7 +17,7 @@ pub(super) const BASE64: GeneralPurpose = GeneralPurpose::new(
 const MALFORMED: &str =
     "Malformed JWT provided; expected three sections (header, payload, and signature)";
 
-/// A token. Nothing in it is true before its signature has been checked.
+/// A parsed token. Nothing in it can be trusted before its signature is checked.
 pub(super) struct Jwt<'a> {
     header: Map<String, Value>,
     claims: Map<String, Value>,
@@ -31,14 +31,14 @@ impl<'a> Jwt<'a> {
         let (signed, signature) = token.rsplit_once('.').ok_or(MALFORMED)?;
         let (header, claims) = signed.split_once('.').ok_or(MALFORMED)?;
         let signature =
-            BASE64.decode(signature).map_err(|_| "the signature of the JWT is no base64")?;
+            BASE64.decode(signature).map_err(|_| "the signature of the JWT is not base64")?;
         let object = |text: &str| match BASE64
             .decode(text)
             .ok()
             .and_then(|json| serde_json::from_slice(&json).ok())
         {
             Some(Value::Object(object)) => Ok(object),
-            _ => Err("a part of the JWT is no JSON object in base64"),
+            _ => Err("a part of the JWT is not a base64-encoded JSON object"),
         };
         Ok(Self { header: object(header)?, claims: object(claims)?, signed, signature })
     }
@@ -48,12 +48,12 @@ impl<'a> Jwt<'a> {
         self.header.get(name)?.as_str()
     }
 
-    /// Whether the header has a list of extensions that must be understood. None is.
+    /// Whether the header lists critical extensions. None are supported.
     pub(super) fn is_critical(&self) -> bool {
         self.header.contains_key("crit")
     }
 
-    /// A claim. Null is none.
+    /// A claim; none if it is missing or null.
     pub(super) fn claim(&self, name: &str) -> Option<&Value> {
         self.claims.get(name).filter(|value| !value.is_null())
     }
@@ -61,8 +61,8 @@ impl<'a> Jwt<'a> {
     /// The milliseconds of a claim that is a time in seconds.
     pub(super) fn time_ms(&self, name: &str) -> Result<Option<i64>, String> {
         let Some(claim) = self.claim(name) else { return Ok(None) };
-        let seconds = claim.as_f64().ok_or_else(|| format!("the claim {name} is no number"))?;
-        // A float becomes the nearest number of the target: a huge time stays huge.
+        let seconds = claim.as_f64().ok_or_else(|| format!("the claim {name} is not a number"))?;
+        // The cast saturates, so a huge time stays huge.
         Ok(Some((seconds * 1000.0).round() as i64))
     }
 }

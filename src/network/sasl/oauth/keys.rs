@@ -14,7 +14,7 @@ use serde_json::Value;
 use super::jwt::{BASE64, Jwt};
 use crate::tls;
 
-/// Keys that are tried for one token. Each costs a tenth of a millisecond, or a few for P-521.
+/// The most keys that are tried for one token. Each costs a tenth of a millisecond, or a few for P-521.
 const TRIES_MAX: usize = 8;
 
 /// The keys of an issuer.
@@ -49,7 +49,7 @@ impl Keys {
     /// Reads a JWK set. Keys that cannot check signatures are left out.
     pub(super) fn parse(text: &str) -> Result<Self, String> {
         let set: Value = serde_json::from_str(text)
-            .map_err(|error| format!("the JWK set is no JSON: {error}"))?;
+            .map_err(|error| format!("the JWK set is not valid JSON: {error}"))?;
         let keys =
             set.get("keys").and_then(Value::as_array).ok_or("the JWK set has no list of keys")?;
         Ok(Self(keys.iter().filter_map(Key::parse).collect()))
@@ -59,14 +59,14 @@ impl Keys {
     pub(super) fn check(&self, jwt: &Jwt<'_>) -> Result<(), NoProof> {
         let wrong = |why: String| Err(NoProof::Wrong(why));
         if jwt.is_critical() {
-            return wrong("the JWT has extensions that must be understood".to_owned());
+            return wrong("the JWT has critical extensions, which are not supported".to_owned());
         }
         let Some(algorithm) = jwt.header("alg").and_then(Algorithm::from_name) else {
             return wrong(format!("the algorithm {:?} cannot be used", jwt.header("alg")));
         };
         let id = jwt.header("kid");
         let thumbprint = jwt.header("x5t").filter(|_| id.is_none());
-        // As in Kafka, the algorithm that a key names binds nobody: providers name one, and sign by another.
+        // As in Kafka, the algorithm that a key names is not enforced: some providers name one and sign with another.
         let fits = |key: &&Key| {
             (id.is_none() || key.id.as_deref() == id)
                 && thumbprint.zip(key.thumbprint.as_deref()).is_none_or(|(one, other)| one == other)

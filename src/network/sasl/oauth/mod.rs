@@ -92,8 +92,8 @@ pub(super) enum Checked {
 }
 
 impl Validator {
-    /// Tokens that nobody signed are accepted only where the settings ask for them: by the name of the handler, or by
-    /// options for them while there is no address of keys. Kafka accepts them wherever no handler is named.
+    /// Unsigned tokens are accepted only if the settings ask for them: by the handler's name, or by `unsecured…`
+    /// options without a JWKS URL. Kafka accepts them whenever no handler is named.
     pub(super) fn load(module: &Module, settings: Lookup<'_>) -> Result<Self, String> {
         let class = settings(Mechanism::OAuthBearer, "sasl.server.callback.handler.class");
         let class = class.as_deref().map(|class| class.strip_prefix(PACKAGE).unwrap_or(class));
@@ -132,7 +132,7 @@ impl Validator {
     }
 
     pub(super) fn check(&self, message: &[u8], now_ms: Millis) -> Result<Checked, Refusal> {
-        let wrong = || Refusal::hidden("the first message of OAUTHBEARER has a wrong form");
+        let wrong = || Refusal::hidden("the first message of OAUTHBEARER is malformed");
         let first = First::parse(message).ok_or_else(wrong)?;
         let result = match self {
             Self::Unsecured(validator) => validator.check(first.token, now_ms),

@@ -26,7 +26,7 @@ const ANY_AUDIENCE: &str = "sasl.oauthbearer.allow.unverified.audience";
 /// The rules of a listener.
 pub(in crate::sasl) struct Validator {
     audiences: Vec<String>,
-    /// Whether a token may be for anybody, as long as there are no audiences.
+    /// Whether any audience is accepted when no expected audience is set.
     allows_any_audience: bool,
     issuer: Option<String>,
     skew_ms: Millis,
@@ -69,7 +69,7 @@ impl Validator {
         })
     }
 
-    /// The name in the token, and its end.
+    /// Validates a token, and returns its principal name and expiration time.
     pub(super) fn check(&self, token: &str, now_ms: Millis) -> Result<(String, Millis), BadToken> {
         let jwt = Jwt::parse(token)?;
         let keys = match &self.keys {
@@ -96,7 +96,7 @@ impl Validator {
         check_scopes(jwt.claim(&self.scope_claim))?;
         let subject = jwt.claim(&self.subject_claim).and_then(Value::as_str).map(str::trim);
         let subject = subject.filter(|subject| !subject.is_empty());
-        let missing = || format!("the claim {} is no name", self.subject_claim);
+        let missing = || format!("the claim {} is not a valid name", self.subject_claim);
         Ok((subject.ok_or_else(missing)?.to_owned(), expires))
     }
 
@@ -108,7 +108,7 @@ impl Validator {
             return Err("the token has expired".to_owned());
         }
         if expires < issued || expires < begins {
-            return Err("the token ends before it begins".to_owned());
+            return Err("the token expires before it becomes valid".to_owned());
         }
         if jwt.claim("nbf").is_some() && now_ms.saturating_add(self.skew_ms) < begins {
             return Err("the token is not valid yet".to_owned());
@@ -116,7 +116,7 @@ impl Validator {
         Ok(expires)
     }
 
-    /// Checks for whom and by whom the token was made.
+    /// Checks the token's audience and issuer.
     fn check_parties(&self, jwt: &Jwt<'_>) -> Result<(), String> {
         self.check_audience(jwt)?;
         let issuer = jwt.claim("iss").and_then(Value::as_str);
@@ -128,7 +128,7 @@ impl Validator {
         }
     }
 
-    /// Where no audience is expected, a token for somebody is refused unless the settings allow it.
+    /// If no audience is expected, a token with an audience is refused unless the settings allow it.
     fn check_audience(&self, jwt: &Jwt<'_>) -> Result<(), String> {
         if self.audiences.is_empty() && (self.allows_any_audience || jwt.claim("aud").is_none()) {
             return Ok(());
@@ -137,7 +137,7 @@ impl Validator {
             None => Vec::new(),
             Some(Value::String(one)) => vec![one],
             Some(Value::Array(all)) => all.iter().filter_map(Value::as_str).collect(),
-            Some(_) => return Err("the claim aud is no text".to_owned()),
+            Some(_) => return Err("the claim aud is not a string".to_owned()),
         };
         if audiences.iter().any(|audience| self.audiences.iter().any(|ours| ours == audience)) {
             return Ok(());
@@ -159,7 +159,7 @@ impl Validator {
     }
 }
 
-/// Tells the operator of a check that is missing. Kafka refuses to start then.
+/// Warns if the audience or the issuer is not verified. Kafka refuses to start in that case.
 fn warn_of_unverified(settings: Lookup<'_>) {
     for (expected, allow, effect) in [
         ("sasl.oauthbearer.expected.audience", ANY_AUDIENCE, "tokens with an audience are refused"),
@@ -175,9 +175,9 @@ fn warn_of_unverified(settings: Lookup<'_>) {
     }
 }
 
-/// No scope is needed, but a list of them must make sense.
+/// No scope is required, but scopes that are present must be neither blank nor duplicated.
 fn check_scopes(claim: Option<&Value>) -> Result<(), String> {
-    let wrong = || Err("the scopes of the token are blank or doubled".to_owned());
+    let wrong = || Err("the token has blank or duplicate scopes".to_owned());
     match claim {
         Some(Value::String(scope)) if scope.trim().is_empty() => wrong(),
         Some(Value::Array(scopes)) => {

@@ -1,5 +1,5 @@
-//! Texts from elsewhere: the settings with their addresses, the list of those that may be read, and files that are read
-//! again when they change.
+//! External sources of keys and tokens: the URL settings, the list of allowed URLs, and files that are reloaded when
+//! they change.
 
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
@@ -17,13 +17,13 @@ pub(super) enum Address {
     Http(Url),
 }
 
-/// A setting of OAUTHBEARER. Blank is none.
+/// An OAUTHBEARER setting; none if it is blank.
 pub(super) fn setting(settings: Lookup<'_>, key: &str) -> Option<String> {
     let value = settings(Mechanism::OAuthBearer, key)?;
     Some(value.trim().to_owned()).filter(|value| !value.is_empty())
 }
 
-/// A setting that is true or false. With the prefix of a listener it is as it was written, maybe in capitals.
+/// A boolean setting. With a listener prefix it is not normalised, so it may be in capitals.
 pub(super) fn is_on(settings: Lookup<'_>, key: &str) -> bool {
     setting(settings, key).is_some_and(|value| value.eq_ignore_ascii_case("true"))
 }

@@ -24,7 +24,7 @@ mod assertions;
 
 /// Made by another implementation: a key set, and a token by each algorithm.
 const VECTORS: &str = include_str!("vectors.json");
-/// Within the life of those tokens.
+/// A time at which those tokens are valid.
 const NOW: Millis = 1_800_000_100_000;
 const SIGNED: &str =
     "org.apache.kafka.common.security.oauthbearer.OAuthBearerValidatorCallbackHandler";
@@ -58,7 +58,7 @@ fn signatures_of_each_algorithm() {
     assert_eq!(tokens.len(), 10);
     for token in tokens {
         assert_eq!(read(token, &keys), Ok(()), "{token}");
-        // A token says something else, or its signature is another's.
+        // A token with changed claims, or with another token's signature.
         let (text, signature) = token.rsplit_once('.').expect("a token has parts");
         let (header, claims) = text.split_once('.').expect("a token has parts");
         let claims = BASE64.decode(claims).expect("a part is base64");
@@ -185,7 +185,7 @@ fn claims_are_checked() {
 }
 
 #[test]
-fn other_claims_by_choice() {
+fn claim_names_are_configurable() {
     let issuer = Issuer::new();
     let mut settings = issuer.settings();
     settings.insert("sasl.oauthbearer.sub.claim.name", "client".to_owned());
@@ -194,7 +194,7 @@ fn other_claims_by_choice() {
     let server = server(&settings).expect("the settings are right");
     let mut claims = claims();
     claims["client"] = json!("vera");
-    // A token for somebody is for nobody here, as long as there is no expected audience.
+    // Without an expected audience, a token that has an audience is refused.
     assert!(name(&server, &issuer.token("one", &claims)).is_err());
     claims["aud"] = Value::Null;
     assert_eq!(name(&server, &issuer.token("one", &claims)), Ok("User:vera".to_owned()));
@@ -242,7 +242,7 @@ fn a_changed_key_file_is_read_again() {
 }
 
 #[test]
-fn tokens_that_nobody_signed_must_be_asked_for() {
+fn unsigned_tokens_must_be_enabled() {
     let issuer = Issuer::new();
     let mut settings = issuer.settings();
     settings.remove("sasl.server.callback.handler.class");
@@ -257,7 +257,7 @@ fn tokens_that_nobody_signed_must_be_asked_for() {
     assert!(error.contains("sasl.oauthbearer.jwks.endpoint.url"), "{error}");
 }
 
-/// CVE-2025-27817: settings that another has written must not read any file, or ask any server.
+/// CVE-2025-27817: untrusted settings must not read arbitrary files or contact arbitrary servers.
 #[test]
 fn addresses_must_be_allowed() {
     let issuer = Issuer::new();
@@ -290,7 +290,7 @@ fn addresses_must_be_allowed() {
 }
 
 #[tokio::test]
-async fn tokens_that_nobody_signed() {
+async fn unsigned_tokens() {
     let asking =
         "unsecuredValidatorRequiredScope=guide unsecuredValidatorAllowableClockSkewMs=\"3000\"";
     let server = server(&unsecured(asking)).expect("the settings are right");

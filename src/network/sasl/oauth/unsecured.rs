@@ -1,4 +1,4 @@
-//! Tokens that nobody signed, for a first try: anybody can make one for any name.
+//! Unsigned tokens, for experiments only: anybody can make one for any name.
 //!
 //! The options of the login module say what a server asks for (`unsecuredValidator…`) and what a client's token says
 //! (`unsecuredLogin…`).
@@ -41,7 +41,7 @@ impl Validator {
         let skew_ms = option("AllowableClockSkewMs")
             .map_or(Ok(0), |text| text.parse::<i32>().map_err(|_| text));
         let skew_ms = skew_ms.map_err(|text| {
-            format!("unsecuredValidatorAllowableClockSkewMs is no number: {text}")
+            format!("unsecuredValidatorAllowableClockSkewMs is not a number: {text}")
         })?;
         if skew_ms < 0 {
             return Err(format!("Allowable clock skew millis must not be negative: {skew_ms}"));
@@ -54,7 +54,7 @@ impl Validator {
         })
     }
 
-    /// The name in the token, and its end.
+    /// Validates a token, and returns its principal name and expiration time.
     pub(super) fn check(&self, token: &str, now_ms: Millis) -> Result<(String, Millis), BadToken> {
         let jwt = Jwt::parse(token)?;
         if jwt.header("alg") != Some("none") || !jwt.signature.is_empty() {
@@ -74,7 +74,7 @@ impl Validator {
                 return Err("the token was issued in the future".into());
             }
             if expires <= issued {
-                return Err("the token ends before it was issued".into());
+                return Err("the token expires before it was issued".into());
             }
         }
         let scope = scopes(jwt.claim(&self.scope_claim));
@@ -114,7 +114,7 @@ pub(super) fn token(options: &Options, now_ms: Millis) -> Result<String, String>
     let seconds = option("LifetimeSeconds").unwrap_or("3600");
     let seconds: i32 = seconds
         .parse()
-        .map_err(|_| format!("unsecuredLoginLifetimeSeconds is no number: {seconds}"))?;
+        .map_err(|_| format!("unsecuredLoginLifetimeSeconds is not a number: {seconds}"))?;
     let now = now_ms as f64 / 1000.0;
     let mut claims = Map::new();
     claims.insert("exp".to_owned(), (now + f64::from(seconds)).into());
@@ -128,8 +128,10 @@ pub(super) fn token(options: &Options, now_ms: Millis) -> Result<String, String>
         let value = match kind {
             "StringClaim" => Value::from(value.as_str()),
             "NumberClaim" => {
-                let number: f64 =
-                    value.trim().parse().map_err(|_| format!("the claim {name} is no number"))?;
+                let number: f64 = value
+                    .trim()
+                    .parse()
+                    .map_err(|_| format!("the claim {name} is not a number"))?;
                 number.into()
             }
             // The first character separates the elements.

@@ -12,7 +12,7 @@ use sasl::secret::Pbkdf2Sha256;
 
 use super::{Mechanism, TOKEN_AUTH};
 
-/// More iterations would keep a client busy for longer than a second: no honest server asks for them.
+/// The most iterations that a client accepts. More would take over a second, and no legitimate server asks for them.
 const ITERATIONS_MAX: i32 = 1_000_000;
 
 struct Sha256;

@@ -1,7 +1,7 @@
 //! The server's side of SCRAM, without channel binding, as in Kafka.
 //!
-//! A user who does not exist gets a salt that stays the same and looks like those of others, and fails in the last step
-//! like a user with a wrong password. So an outsider cannot learn who exists.
+//! An unknown user gets a stable salt that looks like a real one, and fails in the last step like a user with a wrong
+//! password. So an outsider cannot learn which users exist.
 //!
 //! Between the two messages an exchange keeps hashes, not texts: a long message costs memory only while it is read.
 
@@ -15,12 +15,12 @@ use super::{Mechanism, RunningHmac, ScramCredential, TOKEN_AUTH, secret_of_token
 use crate::sasl::{Identity, OTHER_AUTHORIZATION_ID, Refusal, Users};
 use vltava_protocol::types::Millis;
 
-/// How many tokens' keys are kept. To derive them costs a millisecond.
+/// The most delegation tokens whose keys are cached. Deriving one costs a millisecond.
 const TOKENS_MAX: usize = 1_000;
 
 /// The keys that the exchanges of a listener share.
 pub(in crate::sasl) struct Keys {
-    /// The salts of unknown users follow from this key while there is no user at all.
+    /// The key from which the salts of unknown users are derived while no user exists.
     unknown: [u8; 16],
     /// `delegation.token.secret.key`. Without it no token is valid.
     token_key: Option<String>,
@@ -54,8 +54,8 @@ impl Keys {
         Self { unknown: vltava_protocol::random::entropy(), token_key, tokens: Mutex::default() }
     }
 
-    /// The credential of a delegation token: its password is the token's secret in base64. It has the salt of `nobody`,
-    /// so that no salt tells which tokens exist.
+    /// The credential of a delegation token: its password is the token's secret in base64. It uses the salt of the fake
+    /// credential `nobody`, so that salts do not reveal which tokens exist.
     fn of_token(
         &self,
         mechanism: Mechanism,
@@ -78,8 +78,8 @@ impl Keys {
         Some(credential)
     }
 
-    /// A credential that no password fits. It follows from the name and from an existing credential, so that it is the
-    /// same on all brokers and has the form of the others.
+    /// A fake credential that no password matches. It is derived from the name and an existing credential, so that it
+    /// is the same on all brokers and looks real.
     fn of_nobody(
         &self,
         mechanism: Mechanism,
@@ -93,7 +93,7 @@ impl Keys {
             ..Default::default()
         });
         let is_text = like.salt.iter().all(u8::is_ascii_alphanumeric);
-        // A key of its own: signatures by the server's key prove to clients that it is their server.
+        // Derive a separate key: signatures by the server key are what authenticates the server to clients.
         let key = mechanism.hmac(&like.server_key, b"salts of unknown users");
         let random = mechanism.hmac(&key, name.as_bytes());
         let salt = random.iter().cycle().take(like.salt.len()).map(|byte| match is_text {
@@ -117,7 +117,7 @@ impl Keys {
         now_ms: Millis,
     ) -> (ScramCredential, Result<Identity, String>) {
         let user = &first.user;
-        // Made for everybody, so that it takes no time that tells.
+        // Computed for every user, so that timing does not reveal which users exist.
         let nobody = self.of_nobody(mechanism, user, users.any_scram(mechanism.into()));
         if !first.is_token {
             return match users.scram(mechanism.into(), user) {
@@ -149,7 +149,7 @@ impl Keys {
         users: &dyn Users,
         now_ms: Millis,
     ) -> Result<(Begun, Vec<u8>), Refusal> {
-        let wrong = || Refusal::hidden("the first message of SCRAM has a wrong form");
+        let wrong = || Refusal::hidden("the first message of SCRAM is malformed");
         let first = First::parse(message).ok_or_else(wrong)?;
         if !first.authorization_id.is_empty() && first.authorization_id != first.user {
             return Err(Refusal::told(OTHER_AUTHORIZATION_ID));
@@ -173,7 +173,7 @@ impl Keys {
 }
 
 impl Begun {
-    /// Whether no proof can help.
+    /// Whether the login will fail regardless of the client's proof.
     #[cfg(test)]
     pub(in crate::sasl) const fn is_refused(&self) -> bool {
         self.outcome.is_err()
@@ -185,7 +185,7 @@ impl Begun {
         mechanism: Mechanism,
         message: &[u8],
     ) -> Result<(Identity, Vec<u8>), Refusal> {
-        let wrong = || Refusal::hidden("the last message of SCRAM has a wrong form");
+        let wrong = || Refusal::hidden("the last message of SCRAM is malformed");
         let (signed, nonce, proof) = parse_last(message).ok_or_else(wrong)?;
         if mechanism.hash(nonce.as_bytes()) != self.nonce {
             return Err(Refusal::hidden("the last message of SCRAM has a wrong nonce"));
@@ -209,15 +209,14 @@ impl Begun {
     }
 }
 
-/// Compares without telling by its time where the difference is.
+/// Compares in constant time.
 fn equal(one: &[u8], other: &[u8]) -> bool {
     let difference = one.iter().zip(other).fold(0, |all, (one, other)| all | (one ^ other));
     one.len() == other.len() && std::hint::black_box(difference) == 0
 }
 
 impl<'a> First<'a> {
-    /// Reads `n,[a=ID],n=USER,r=NONCE[,KEY=VALUE...]`. `m=` announces an extension that must be understood, and none
-    /// is.
+    /// Reads `n,[a=ID],n=USER,r=NONCE[,KEY=VALUE...]`. `m=` announces a mandatory extension; none is supported.
     fn parse(message: &'a [u8]) -> Option<Self> {
         let text = std::str::from_utf8(message).ok()?;
         let (authorization_id, bare) = text.strip_prefix("n,")?.split_once(',')?;

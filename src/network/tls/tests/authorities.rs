@@ -1,5 +1,5 @@
-//! Authorities as companies have them: with limits of names and policies, and with other keys. `stores/make-paths` has
-//! the cases.
+//! Corporate certificate authorities: with name constraints, policies, and other key types. `stores/make-paths` has the
+//! cases.
 
 use std::time::Duration;
 
@@ -28,7 +28,7 @@ fn check(path: &[CertificateDer<'static>]) -> Result<(), String> {
 }
 
 #[test]
-fn limits_of_authorities_hold_and_keep_out_nobody_else() {
+fn constraints_of_authorities_reject_only_violations() {
     assert!(cases().count() > 30, "the cases are not read");
     for (title, path) in cases() {
         match (title.split_once(" ! "), check(&path)) {

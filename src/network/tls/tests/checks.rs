@@ -23,7 +23,7 @@ fn clients_and_their_certificates() {
         ("none", "client.pem", Some(anonymous)),
         ("requested", "client.pem", Some(known)),
         ("requested", "", Some(anonymous)),
-        // A client does not show a certificate that the server cannot know.
+        // A client does not present a certificate from an authority that the server does not list.
         ("requested", "stranger.pem", Some(anonymous)),
         ("REQUIRED", "client.pem", Some(known)),
         ("required", "", None),
@@ -116,10 +116,13 @@ fn causes() {
         refused(&brief, &at(now() + 2 * DAY), "node.test", "CN=brief has expired on"),
         Cause::Expired
     );
-    assert_eq!(refused(&brief, &at(now() - DAY), "node.test", "is valid from"), Cause::NotYetValid);
-    let stranger = server("stranger.pem", &[]);
     assert_eq!(
-        refused(&stranger, &checking, "x", "signed by CN=elsewhere,O=Test"),
+        refused(&brief, &at(now() - DAY), "node.test", "is not valid before"),
+        Cause::NotYetValid
+    );
+    let outsider = server("stranger.pem", &[]);
+    assert_eq!(
+        refused(&outsider, &checking, "x", "signed by CN=elsewhere,O=Test"),
         Cause::UnknownAuthority
     );
     assert_eq!(
@@ -197,7 +200,7 @@ fn revoked_certificates() {
         assert_eq!(refused(&server(store, &[]), &strict, host, "revoked"), Cause::Revoked);
     }
     assert!(connect(&server("node.pem", &[]), &strict, "node.test").is_ok());
-    // The certificate itself is trusted, but its authority has taken it back.
+    // The certificate itself is trusted, but its authority has revoked it.
     let both = std::env::temp_dir().join(format!("vltava-trust-{}", std::process::id()));
     let text = ["client.pem", "house.pem"]
         .map(|name| fs::read_to_string(file(name)).expect("it is there"));

@@ -19,7 +19,7 @@ mod stores;
 const HOUR: Millis = 3_600_000;
 const DAY: Millis = 24 * HOUR;
 
-/// The value of a setting that is not set, where a default above it has to go.
+/// A marker value that removes a default setting.
 const UNSET: &str = "(unset)";
 
 fn file(name: &str) -> String {
@@ -97,7 +97,7 @@ fn connect(server: &Server, client: &Client, host: &str) -> Result<String, (Caus
     }
 }
 
-/// Java has written the second half of each line about the first.
+/// The second half of each line is Java's output for the first half.
 #[test]
 fn names_as_java_writes_them() {
     for line in include_str!("names.txt").lines() {

@@ -39,7 +39,7 @@ fn wrong_settings() {
                 ("ssl.enabled.protocols", "TLSv1.2"),
                 ("ssl.cipher.suites", "TLS_AES_256_GCM_SHA384"),
             ],
-            "has none for",
+            "has no suite for",
         ),
         (
             &[("ssl.cipher.suites", "TLS_RSA_WITH_AES_128_CBC_SHA")],
@@ -84,7 +84,7 @@ fn a_node_that_cannot_connect_to_itself() {
     assert!(error.contains("signed by CN=house,O=Test"), "{error}");
 }
 
-/// Files of nodes change one after the other. What would part them from each other is left out.
+/// The files of nodes change one after the other. A change that would disconnect nodes from each other is refused.
 #[test]
 fn changed_files_of_nodes() {
     let folder = tempfile::tempdir().expect("a folder");
@@ -111,7 +111,7 @@ fn changed_files_of_nodes() {
     // Nobody trusts the new authority yet.
     put("key", &["stranger.pem"]);
     refused("a client with these ssl settings cannot connect");
-    // Nodes that have not changed theirs would be left alone.
+    // Nodes that still have their old certificates would be cut off.
     put("trust", &["elsewhere.pem"]);
     refused("First add the new authority to the trust stores");
     for (key, trust) in [

@@ -72,7 +72,7 @@ fn trust_stores() {
 }
 
 #[test]
-fn encrypted_keys_of_several_ages() {
+fn keys_in_old_and_new_encryption_schemes() {
     let text = fs::read_to_string(file("encrypted-keys.txt")).expect("it is there");
     let chain = fs::read_to_string(file("node.pem")).expect("it is there");
     let chain = &chain[chain.find("-----BEGIN CERT").expect("it has a certificate")..];
@@ -101,7 +101,7 @@ fn encrypted_keys_of_several_ages() {
 /// An element as BER: without lengths, and with strings in pieces.
 fn ber(element: &Element<'_>) -> Vec<u8> {
     let (tag, parts): (u8, Vec<Vec<u8>>) = match element.tag {
-        // The second one is a string too, within encrypted data.
+        // Tag 0x80 is a string too, within encrypted data.
         tag @ (der::OCTET_STRING | 0x80) => {
             let tag = if tag == 0x80 { 0xa0 } else { 0x24 };
             (
@@ -150,7 +150,7 @@ fn damaged_files_are_refused() {
         let read = if name.ends_with("jks") { jks::read } else { pkcs12::read };
         for damaged in mutations(&bytes, 61) {
             let passwords = Keys::Read(&["store0", "key000"]);
-            // The code of a PKCS #12 store does not cover every byte of its frame.
+            // The MAC of a PKCS #12 store does not cover every byte of its framing.
             assert!(
                 read(&damaged, Some("store0"), passwords).is_err() || name.ends_with("p12"),
                 "{name}"

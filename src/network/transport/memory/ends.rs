@@ -56,7 +56,7 @@ impl Reader {
         loop {
             let at = {
                 let mut state = self.host.network.0.lock();
-                let is_up = state.is_up(self.host.ip, self.host.life);
+                let is_up = state.is_up(self.host.ip, self.host.incarnation);
                 let is_cut = |from, to| state.link(from, to).is_cut;
                 let pipe = state.pipes.get(&self.pipe).filter(|_| is_up);
                 let is_cut = pipe.is_some_and(|pipe| is_cut(pipe.from, pipe.to));
@@ -66,7 +66,7 @@ impl Reader {
                 if pipe.is_reset && !is_cut {
                     return Poll::Ready(Err(io::ErrorKind::ConnectionReset.into()));
                 }
-                // Also beside a timer: the connection may end before the next piece arrives.
+                // Register even if a timer is set: the connection may end before the next piece arrives.
                 pipe.await_bytes(cx);
                 match pipe.next_at().filter(|_| !is_cut) {
                     Some(at) if at <= Instant::now() => return Poll::Ready(Ok(())),
@@ -118,10 +118,10 @@ impl AsyncWrite for Writer {
     ) -> Poll<io::Result<usize>> {
         let mut state = self.host.network.0.lock();
         let broken = || Poll::Ready(Err(io::ErrorKind::BrokenPipe.into()));
-        let is_up = state.is_up(self.host.ip, self.host.life);
+        let is_up = state.is_up(self.host.ip, self.host.incarnation);
         let Some(pipe) = state.pipes.get(&self.pipe).filter(|_| is_up) else { return broken() };
         let (from, to) = (pipe.from, pipe.to);
-        // A reset or a closed end is heard of only over links that work.
+        // A reset or a close is noticed only over links that work.
         let hears = !state.link(from, to).is_cut && !state.link(to, from).is_cut;
         if hears && (pipe.is_reset || !pipe.has_reader) {
             return broken();
@@ -148,10 +148,10 @@ impl AsyncWrite for Writer {
 }
 
 impl Writer {
-    /// Ends the stream. A host whose life is over sends nothing.
+    /// Ends the stream. A host whose incarnation has ended sends nothing.
     fn finish(&self, has_writer: bool) {
         let mut state = self.host.network.0.lock();
-        let is_up = state.is_up(self.host.ip, self.host.life);
+        let is_up = state.is_up(self.host.ip, self.host.incarnation);
         let ends = state.pipes.get(&self.pipe).map(|pipe| (pipe.from, pipe.to));
         let Some((from, to)) = ends else { return };
         let at = state.arrival(from, to);

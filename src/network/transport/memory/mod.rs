@@ -1,8 +1,8 @@
 //! A network in memory, for simulations: connections take time, links are cut, hosts die.
 //!
-//! A [`Host`] is one life of a host. When the next life begins, or [`Network::kill`] ends it, its connections and
-//! listeners are gone. A cut link loses nothing: bytes wait until it is mended, as TCP sends them again. All delays
-//! follow from the seed.
+//! A [`Host`] is one incarnation of a host. When the next one starts, or [`Network::kill`] ends it, its connections and
+//! listeners are gone. A cut link loses nothing: bytes wait until it is repaired, as with TCP retransmission. All
+//! delays are derived from the seed.
 
 // The two ends of a connection.
 pub mod ends;
@@ -29,8 +29,8 @@ pub use ends::Stream;
 
 /// The most connections that wait to be accepted.
 const BACKLOG: usize = 128;
-/// The pause between two attempts to reach a host that does not answer.
-const KNOCK: Duration = Duration::from_millis(100);
+/// The interval between attempts to reach a host that does not answer.
+const CONNECT_RETRY: Duration = Duration::from_millis(100);
 
 /// One direction between two hosts.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -50,7 +50,7 @@ impl Default for Link {
 /// The state of a host that is switched on.
 #[derive(Clone, Copy, PartialEq, Eq)]
 enum Presence {
-    /// Its process has this life.
+    /// Its process is running, with this incarnation number.
     Up(u64),
     /// The machine runs, but not the process: connections are refused.
     Idle,
@@ -66,11 +66,11 @@ struct State {
     random: Random,
     /// A host that is missing is switched off, and does not answer.
     hosts: BTreeMap<IpAddr, Presence>,
-    /// Links that are not as usual.
+    /// The links that differ from the default.
     links: BTreeMap<(IpAddr, IpAddr), Link>,
     listeners: BTreeMap<SocketAddr, Backlog>,
     pipes: BTreeMap<u64, Pipe>,
-    /// Counts lives, pipes and ports.
+    /// The counter for incarnations, pipes and ports.
     next: u64,
 }
 
@@ -87,8 +87,8 @@ impl State {
         self.links.get(&(from, to)).copied().unwrap_or_default()
     }
 
-    fn is_up(&self, ip: IpAddr, life: u64) -> bool {
-        self.hosts.get(&ip) == Some(&Presence::Up(life))
+    fn is_up(&self, ip: IpAddr, incarnation: u64) -> bool {
+        self.hosts.get(&ip) == Some(&Presence::Up(incarnation))
     }
 
     /// The time at which a piece that is sent now arrives.
@@ -98,8 +98,8 @@ impl State {
         Instant::now() + Duration::from_millis(delay)
     }
 
-    /// Ends what is left of a host's life. Peers hear of it only if the machine goes on. Returns the connections that
-    /// were not accepted: the caller drops them after the lock, which they take themselves.
+    /// Ends a host's incarnation. Peers notice only if the machine keeps running. Returns the unaccepted connections,
+    /// which the caller must drop after unlocking, because dropping them takes the lock.
     #[must_use]
     fn end(&mut self, ip: IpAddr, peers_hear: bool) -> Vec<Backlog> {
         let at = Instant::now();
@@ -147,7 +147,7 @@ impl Network {
         })))
     }
 
-    /// Begins a life of the host `ip`. It knows no connection of an earlier one.
+    /// Starts a new incarnation of the host `ip`, without the connections of earlier ones.
     pub fn host(&self, ip: IpAddr) -> Host {
         let mut state = self.0.lock();
         let gone = state.end(ip, false);
@@ -155,11 +155,11 @@ impl Network {
             pipe.is_reset = true;
             pipe.wake();
         }
-        let life = state.count();
-        state.hosts.insert(ip, Presence::Up(life));
+        let incarnation = state.count();
+        state.hosts.insert(ip, Presence::Up(incarnation));
         drop(state);
         drop(gone);
-        Host { network: self.clone(), ip, life }
+        Host { network: self.clone(), ip, incarnation }
     }
 
     /// Kills the process on a host. The system closes its connections.
@@ -171,7 +171,7 @@ impl Network {
         drop(gone);
     }
 
-    /// Takes the power from a host. Its peers hear nothing until its next life.
+    /// Powers a host off. Its peers notice nothing until it restarts.
     pub fn switch_off(&self, ip: IpAddr) {
         let mut state = self.0.lock();
         let gone = state.end(ip, false);
@@ -187,20 +187,20 @@ impl Network {
         state.pipes.values_mut().for_each(Pipe::wake);
     }
 
-    /// Mends all links.
-    pub fn mend(&self) {
+    /// Repairs all links.
+    pub fn repair(&self) {
         let mut state = self.0.lock();
         state.links.clear();
         state.pipes.values_mut().for_each(Pipe::wake);
     }
 }
 
-/// One life of a host.
+/// One incarnation of a host.
 #[derive(Clone, Debug)]
 pub struct Host {
     network: Network,
     ip: IpAddr,
-    life: u64,
+    incarnation: u64,
 }
 
 fn refused() -> io::Error {
@@ -221,7 +221,7 @@ impl Host {
             port => port,
         };
         let address = SocketAddr::new(self.ip, port);
-        if !state.is_up(self.ip, self.life) {
+        if !state.is_up(self.ip, self.incarnation) {
             return Err(io::ErrorKind::NetworkDown.into());
         }
         if state.listeners.contains_key(&address) {
@@ -231,7 +231,7 @@ impl Host {
         Ok(Listener { host: self.clone(), address })
     }
 
-    /// Connects to `ip:port`. Takes for ever where nobody answers.
+    /// Connects to `ip:port`. Never completes if the host does not answer.
     pub async fn connect(&self, address: &str) -> io::Result<Stream> {
         let to: SocketAddr = address.parse().map_err(io::Error::other)?;
         loop {
@@ -249,7 +249,7 @@ impl Host {
                     tokio::time::sleep_until(at).await;
                     break;
                 }
-                None => tokio::time::sleep(KNOCK).await,
+                None => tokio::time::sleep(CONNECT_RETRY).await,
             }
         }
         self.meet(to)
@@ -261,7 +261,7 @@ impl Host {
         let Some(Presence::Up(there)) = state.hosts.get(&to.ip()).copied() else {
             return Err(refused());
         };
-        if !state.is_up(self.ip, self.life) {
+        if !state.is_up(self.ip, self.incarnation) {
             return Err(io::ErrorKind::NetworkDown.into());
         }
         if state.listeners.get(&to).is_none_or(|backlog| backlog.waiting.len() >= BACKLOG) {
@@ -270,7 +270,7 @@ impl Host {
         let (request, response) = (state.count(), state.count());
         state.pipes.insert(request, Pipe::new(self.ip, to.ip()));
         state.pipes.insert(response, Pipe::new(to.ip(), self.ip));
-        let theirs = Self { network: self.network.clone(), ip: to.ip(), life: there };
+        let theirs = Self { network: self.network.clone(), ip: to.ip(), incarnation: there };
         let peer = SocketAddr::new(self.ip, 10_000 + (request % 50_000) as u16);
         let accepted = Stream::new(&theirs, request, response);
         if let Some(backlog) = state.listeners.get_mut(&to) {
@@ -295,11 +295,11 @@ impl Listener {
         self.address
     }
 
-    /// The next connection and its peer. Waits for ever once the host's life is over.
+    /// The next connection and its peer. Never completes once the host's incarnation has ended.
     pub async fn accept(&self) -> (Stream, SocketAddr) {
         poll_fn(|cx| {
             let mut state = self.host.network.0.lock();
-            if !state.is_up(self.host.ip, self.host.life) {
+            if !state.is_up(self.host.ip, self.host.incarnation) {
                 return Poll::Pending;
             }
             let Some(backlog) = state.listeners.get_mut(&self.address) else {
@@ -320,7 +320,7 @@ impl Listener {
 impl Drop for Listener {
     fn drop(&mut self) {
         let mut state = self.host.network.0.lock();
-        let is_ours = state.is_up(self.host.ip, self.host.life);
+        let is_ours = state.is_up(self.host.ip, self.host.incarnation);
         let gone = is_ours.then(|| state.listeners.remove(&self.address));
         drop(state);
         // Streams lock the state when they are dropped.

@@ -113,7 +113,7 @@ impl Pipe {
         self.wake_writer();
     }
 
-    /// Loses what is on its way.
+    /// Drops the bytes in flight.
     pub(super) fn lose(&mut self) {
         self.pieces.clear();
         self.buffered = 0;

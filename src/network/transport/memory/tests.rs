@@ -1,4 +1,4 @@
-//! The promises of a network in memory to a simulation.
+//! The guarantees that the in-memory network gives a simulation.
 
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::time::timeout;
@@ -42,7 +42,7 @@ async fn a_cut_link_loses_nothing() {
     // The other direction works.
     accepted.writer.write_all(b"back").await.expect("sent");
     stream.reader.read_exact(&mut received).await.expect("read");
-    network.mend();
+    network.repair();
     accepted.reader.read_exact(&mut received).await.expect("read");
     assert_eq!(&received, b"late");
 }

@@ -1,8 +1,8 @@
 //! Asks other brokers where their partitions end, and when records were written.
 //!
-//! It sends only requests that Kafka's brokers answer too, over the listener and with the login of the nodes. Each
-//! leader has at most one question under way, in a task that outlives the scrape: a slow login is not begun again and
-//! again, and only one scrape waits for a request that hangs.
+//! It sends only requests that Kafka's brokers answer too, over the inter-broker listener and with its login. Each
+//! leader has at most one query under way, in a task that outlives the scrape: a slow login is not restarted at every
+//! scrape, and only one scrape waits for a request that hangs.
 
 use std::cmp::Reverse;
 use std::collections::{BTreeMap, HashMap};
@@ -27,9 +27,9 @@ use vltava_protocol::wire::messages::offset_for_leader_epoch::{
 };
 use vltava_replicas::coordinator_runtime::peers::Peers;
 
-/// How long scrapes wait for the answer to a question.
+/// How long scrapes wait for a leader's answer.
 const WAIT_MAX: Duration = Duration::from_secs(1);
-/// The limits of the fetches of one question: their time, their number and their bytes.
+/// The limits for the fetches of one query: their time, their number and their bytes.
 const FETCHING_MAX: Duration = Duration::from_millis(500);
 const FETCHES_MAX: usize = 1_000;
 const FETCHED_BYTES_MAX: usize = 8 << 20;
@@ -40,16 +40,16 @@ const CONSUMER: NodeId = -1;
 /// The partitions of one leader whose ends are wanted.
 pub(super) type Question = BTreeMap<TopicIdPartition, Wanted>;
 
-/// One partition of a question.
+/// One partition of a query to a leader.
 #[derive(Debug)]
 pub(super) struct Wanted {
     pub(super) topic: Arc<str>,
     pub(super) leader_epoch: LeaderEpoch,
-    /// The offsets of records whose timestamps are wanted, each with the time since which it is.
+    /// The offsets of the records whose timestamps are wanted, each with the time since which it has been wanted.
     pub(super) records: BTreeMap<Offset, Millis>,
 }
 
-/// A question that was sent. Its task drops the sender when it ends.
+/// A query that was sent to a leader. Its task drops the sender when it ends.
 #[derive(Clone)]
 struct Sent {
     ended: watch::Receiver<()>,
@@ -66,7 +66,7 @@ pub(super) struct Leaders {
 struct Asker {
     peers: Peers,
     clock: Clock,
-    /// Emptied before each new question, so it holds the answers to two questions of each leader at most.
+    /// The results. Emptied before each new query, so it holds those of at most two queries to each leader.
     findings: Mutex<Vec<Finding>>,
 }
 
@@ -101,7 +101,7 @@ impl Leaders {
                         tracing::debug!(
                             leader,
                             ?code,
-                            "a leader does not answer for the lag of groups"
+                            "cannot get offsets from a leader for the lag of groups"
                         );
                     }
                 });
@@ -113,7 +113,7 @@ impl Leaders {
     }
 }
 
-/// The partitions of a question under the names of their topics.
+/// The partitions of a query, by topic name.
 type ByTopic<'a> = BTreeMap<&'a str, BTreeMap<PartitionId, (TopicIdPartition, &'a Wanted)>>;
 
 impl Asker {
@@ -176,7 +176,7 @@ impl Asker {
             let (timestamp, at) = (timestamp_of(batch), self.clock.monotonic());
             self.findings.lock().push(Finding::Written { record, timestamp, at });
             bytes += batch.len();
-            // Each refusal is a line in the leader's log.
+            // Stops at an authorization error, because each refusal is a line in the leader's log.
             let refusal = ErrorCode::TopicAuthorizationFailed.code();
             let is_denied = found.is_some_and(|found| found.error_code == refusal);
             if is_denied || bytes >= FETCHED_BYTES_MAX || Instant::now() >= until {
@@ -186,7 +186,7 @@ impl Asker {
         Ok(())
     }
 
-    /// Returns whether the answer has an end.
+    /// Records a partition's end offset from a response. Returns whether the response had one.
     fn note_end(&self, of: TopicIdPartition, error_code: i16, end: Offset) -> bool {
         let is_known = error_code == 0 && end >= 0;
         if is_known {

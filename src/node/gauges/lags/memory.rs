@@ -1,16 +1,16 @@
-//! The ends of other brokers' partitions and the ages of unread records, kept from scrape to scrape. Pure.
+//! The end offsets of other brokers' partitions and the ages of unread records, kept from scrape to scrape. Pure.
 //!
-//! It holds no more than the last two scrapes have needed, and the ends of the last minutes.
+//! It holds no more than the last two scrapes have needed, and the end offsets of the last few minutes.
 
 use std::collections::HashMap;
 
 use super::KEPT_MS;
 use vltava_protocol::types::{Millis, Offset, TopicIdPartition};
 
-/// A record without a known timestamp has an age once it has been seen unread for so long. A shorter time would show a
-/// group that is far behind as up to date.
+/// A record without a known timestamp gets an age only after it has been seen unread for this long. A shorter time
+/// would show a group that is far behind as up to date.
 const SEEN_MIN_MS: Millis = 10_000;
-/// The longest pause before a leader is asked again for a record that it could not give.
+/// The longest backoff before a leader is asked again for a record that it could not return.
 const PAUSE_MAX_MS: Millis = 10 * 60_000;
 
 /// The next record of some group.
@@ -19,7 +19,7 @@ pub(super) type Record = (TopicIdPartition, Offset);
 /// One fact from a leader. `at` is the monotonic time of its arrival.
 #[derive(Clone, Copy, Debug)]
 pub(super) enum Finding {
-    /// The offset behind a partition's last committed record.
+    /// The offset after a partition's last committed record.
     End { of: TopicIdPartition, end: Offset, at: Millis },
     /// The timestamp of a record; none if the leader has not given it.
     Written { record: Record, timestamp: Option<Millis>, at: Millis },
@@ -35,7 +35,7 @@ enum Age {
 
 #[derive(Debug, Default)]
 pub(super) struct Memory {
-    /// With the time of their arrival.
+    /// The end offsets of partitions, each with the time at which it arrived.
     ends: HashMap<TopicIdPartition, (Offset, Millis)>,
     ages: HashMap<Record, Age>,
     /// The ages of the scrape before. Those that this scrape needs move to `ages`.
@@ -116,7 +116,7 @@ mod tests {
     }
 
     #[test]
-    fn an_end_outlasts_a_short_silence_of_its_leader() {
+    fn an_end_offset_is_kept_while_its_leader_is_briefly_unreachable() {
         let mut memory = Memory::default();
         memory.add(Finding::End { of: PARTITION, end: 9, at: 0 });
         memory.begin_scrape(KEPT_MS - 1);

@@ -4,7 +4,7 @@
 //! steps:
 //!
 //! 1. The shards give the committed offsets, and the share coordinators the positions of share groups (`shares`).
-//! 2. The partitions that other brokers lead become one question for each leader.
+//! 2. The partitions that other brokers lead are grouped into one query for each leader.
 //! 3. The leaders are asked (`leaders`). The scrape waits a second at most; later answers serve the next scrape.
 //! 4. The lags are computed from the replicas here, and from the answers (`memory`).
 //!
@@ -34,8 +34,8 @@ use vltava_protocol::types::{Millis, NodeId, Offset, PartitionId, TopicIdPartiti
 use vltava_protocol::wire::records::BatchHeader;
 use vltava_replicas::remote_read::Remote;
 
-/// How long one scrape may read batches. What groups have not read for long is no longer in memory, and a scrape that
-/// waits for the disk too often is given up.
+/// How long one scrape may read batches. Records that have long been unread are not in the page cache, and a scrape
+/// that waits for the disk too often times out.
 const READ_MS: Millis = 100;
 /// How long an answer of another broker counts while there is no newer one.
 const KEPT_MS: Millis = 5 * 60_000;
@@ -47,7 +47,7 @@ pub(super) struct Position {
     pub(super) partition: PartitionId,
     /// The next record to read; for a share group the first one that it has not finished.
     pub(super) offset: Offset,
-    /// Records behind `offset` that a share group has finished.
+    /// The number of records after `offset` that a share group has finished.
     pub(super) finished: Offset,
 }
 
@@ -170,7 +170,7 @@ impl Lags {
                 if offset >= view.local_start_offset() {
                     return written_at(&view, offset);
                 }
-                // A scrape does not wait for remote storage. The record is at least so old.
+                // A scrape does not wait for remote storage, so the age is a lower bound.
                 let remote = Remote::new(&parts.table, &parts.table.get(&id)?, &view).ok()?;
                 remote.newest_timestamp_at(offset)
             };
@@ -204,7 +204,8 @@ fn copy_here(
 
 /// The timestamp of the batch with the record at `offset`, or of the first batch if retention has deleted the record.
 fn written_at(view: &PartitionView, offset: Offset) -> Option<Millis> {
-    // A follower learns of commits late, so its high watermark is no limit. Damage is for the consumer to notice.
+    // A follower learns of commits late, so the read is not limited by its high watermark. Damaged data is left to the
+    // consumer to notice.
     let read =
         view.read(offset.max(view.log_start_offset()), 1, true, view.log_end_offset()).ok()?;
     let (slice, mut header) = (read.slices.first()?, [0; BatchHeader::SIZE]);

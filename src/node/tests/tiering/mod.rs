@@ -1,4 +1,4 @@
-//! A node with tiered storage, in simulated time: what it copies, what it deletes, and what it says when it cannot.
+//! A node with tiered storage, in simulated time: what it uploads, what it deletes, and what it reports when it cannot.
 
 mod safety;
 
@@ -12,7 +12,7 @@ use actix_rt::Arbiter;
 use super::harness::{Node, config, format, setting};
 use super::requests::{CREATE, PRODUCE, batch, create, produce, produced};
 use crate::parts::Environment;
-use vltava_client::troubles;
+use vltava_client::problems;
 use vltava_log::files::Files;
 use vltava_log::files::memory::MemoryFiles;
 use vltava_log::view::PartitionView;
@@ -171,8 +171,8 @@ impl Site {
             .await;
     }
 
-    /// Waits until the store has whole copies of the records at these offsets and nothing else, and the remote log
-    /// metadata has as many.
+    /// Waits until the store has complete remote segments for the records at these offsets and nothing else, and the
+    /// remote log metadata lists as many.
     async fn until_stored(&self, offsets: &[Offset]) {
         let stored = || {
             let logs = self.store.keys().into_iter().filter(|key| key.ends_with(".log"));
@@ -219,22 +219,22 @@ impl Site {
         self.node().ask(&request, 6).await.expect("an answer");
     }
 
-    /// The troubles that `vltava status` would show.
-    async fn troubles(&self) -> String {
+    /// The problems that `vltava status` would show.
+    async fn problems(&self) -> String {
         let answer =
             self.node().ask(&DescribeLogDirsRequest::default(), 4).await.expect("an answer");
-        troubles::reported(1, &answer.unknown_tags).into_iter().map(|one| one.text).collect()
+        problems::reported(1, &answer.unknown_tags).into_iter().map(|one| one.text).collect()
     }
 
-    async fn until_troubled(&self, says: &str) {
+    async fn until_problem(&self, says: &str) {
         let tier = self.node().replicas().tier().expect("it is on");
-        eventually(says, || tier.troubles().concat().contains(says)).await;
-        assert!(self.troubles().await.contains(says));
+        eventually(says, || tier.problems().concat().contains(says)).await;
+        assert!(self.problems().await.contains(says));
     }
 }
 
 #[test]
-fn segments_are_copied_leave_the_disk_and_expire() {
+fn segments_are_uploaded_leave_the_disk_and_expire() {
     simulate(|| async {
         let site = Site::new(&[], &[]).await;
         site.write(4).await;
@@ -271,7 +271,7 @@ fn segments_are_copied_leave_the_disk_and_expire() {
 }
 
 #[test]
-fn a_log_gets_its_start_and_its_epochs_back_from_the_copies() {
+fn a_log_recovers_its_start_and_its_epochs_from_remote_segments() {
     simulate(|| async {
         let mut site = Site::new(&[], &[]).await;
         site.write(2).await;
@@ -293,7 +293,7 @@ fn a_log_gets_its_start_and_its_epochs_back_from_the_copies() {
         let disk = Path::new(["/data", "/more"][replica.log_dir()]);
         site.kill().await;
         site.files.remove(&disk.join("t-0/leader-epoch-checkpoint")).expect("it is there");
-        // They need not exist yet.
+        // These files may not exist yet.
         let _ = ["log-start-offset-checkpoint", "replication-offset-checkpoint"]
             .map(|name| site.files.remove(&disk.join(name)));
         site.start(&[]).await;
@@ -305,25 +305,25 @@ fn a_log_gets_its_start_and_its_epochs_back_from_the_copies() {
 }
 
 #[test]
-fn a_store_that_is_away_is_reported_and_leaves_nothing_behind() {
+fn an_unavailable_store_is_reported_and_leaves_nothing_behind() {
     simulate(|| async {
         let site = Site::new(&[], &[]).await;
         site.store.set_faults(AWAY);
         site.write(2).await;
-        site.until_troubled("local segments stay, and the disk fills").await;
-        site.until_troubled("the store is away").await;
+        site.until_problem("local segments stay, and the disk fills").await;
+        site.until_problem("the store is unreachable").await;
         assert_eq!(site.starts(), Some((0, 0)));
         assert_eq!(crate::health::unready(&site.node().parts), [""; 0]);
         site.store.set_faults(Faults { lost_percent: 50, ..Faults::default() });
         site.until_starts((0, 2)).await;
         site.until_stored(&[0, 1]).await;
         let tier = site.node().replicas().tier().expect("it is on");
-        eventually("all is well", || tier.troubles().is_empty()).await;
+        eventually("all is well", || tier.problems().is_empty()).await;
     });
 }
 
 #[test]
-fn the_copies_of_a_deleted_topic_go_even_if_its_leader_dies() {
+fn the_remote_segments_of_a_deleted_topic_are_removed_even_if_its_leader_dies() {
     for dies in [false, true] {
         simulate(|| async move {
             let mut site = Site::new(&[], &[]).await;
@@ -343,7 +343,7 @@ fn the_copies_of_a_deleted_topic_go_even_if_its_leader_dies() {
 }
 
 #[test]
-fn the_records_of_another_cluster_delete_none_of_its_copies() {
+fn the_records_of_another_cluster_delete_none_of_its_remote_segments() {
     simulate(|| async {
         let mut first = Site::new(&[], &[]).await;
         first.write(1).await;
@@ -376,7 +376,7 @@ fn the_records_of_another_cluster_delete_none_of_its_copies() {
 }
 
 #[test]
-fn copying_is_switched_off_and_on_and_then_all_copies_are_given_up() {
+fn uploading_is_switched_off_and_on_and_then_all_remote_segments_are_deleted() {
     simulate(|| async {
         let site = Site::new(&[], &[]).await;
         site.write(1).await;
@@ -420,7 +420,7 @@ fn a_node_without_tiered_storage_names_its_tiered_topics_and_keeps_their_records
         site.write(1).await;
         tokio::time::sleep(Duration::from_secs(6)).await;
         assert_eq!(site.starts(), Some((0, 1)));
-        let said = site.troubles().await;
+        let said = site.problems().await;
         assert!(
             said.contains("remote.log.storage.system.enable is off") && said.ends_with(": t"),
             "{said}"
@@ -438,13 +438,13 @@ fn a_metadata_topic_that_cannot_be_created_is_reported() {
             Site::new(&[("rlmm.config.remote.log.metadata.topic.replication.factor", "3")], &[])
                 .await;
         site.write(1).await;
-        site.until_troubled("__remote_log_metadata cannot be read: it cannot be created").await;
+        site.until_problem("__remote_log_metadata cannot be read: it cannot be created").await;
         assert_eq!((site.starts(), site.store.keys().len()), (Some((0, 0)), 0));
     });
 }
 
 #[test]
-fn the_sweep_deletes_remains_and_nothing_of_other_topics() {
+fn the_sweep_deletes_leftovers_and_nothing_of_other_topics() {
     simulate(|| async {
         let site = Site::new(&[("remote.log.orphan.sweep.interval.ms", "2000")], &[]).await;
         site.write(1).await;
@@ -493,7 +493,7 @@ fn a_moved_log_keeps_both_starts() {
 }
 
 #[test]
-fn a_damaged_segment_is_not_copied_and_holds_the_others_until_it_expires() {
+fn a_damaged_segment_is_not_uploaded_and_blocks_later_ones_until_it_expires() {
     simulate(|| async {
         let site =
             Site::new(&[], &[("remote.log.copy.disable", "true"), ("local.retention.ms", "-2")])
@@ -507,7 +507,7 @@ fn a_damaged_segment_is_not_copied_and_holds_the_others_until_it_expires() {
             site.set(&[("remote.log.copy.disable", "false"), ("local.retention.ms", "1")]).await,
             None
         );
-        site.until_troubled("00000000000000000000.log at byte 0").await;
+        site.until_problem("00000000000000000000.log at byte 0").await;
         assert_eq!((site.starts(), site.store.keys().len()), (Some((0, 0)), 0));
         assert_eq!(site.set(&[("retention.ms", "1")]).await, None);
         site.until_starts((2, 2)).await;
@@ -532,7 +532,7 @@ fn encrypted_records_never_reach_a_plain_bucket() {
             None
         );
         assert!(in_clear(site.set(&[("encryption.key", "k")]).await));
-        site.until_troubled("the topic is encrypted and the bucket is not").await;
+        site.until_problem("the topic is encrypted and the bucket is not").await;
         assert!(site.store.keys().is_empty());
     });
 }

@@ -1,4 +1,5 @@
-//! Stores that lie or lose objects, and nodes on old copies of their disks: no record goes that nobody has given up.
+//! Stores that falsely acknowledge writes or lose objects, and nodes on old copies of their disks: no record is deleted
+//! unless that was requested.
 
 use super::*;
 
@@ -21,7 +22,7 @@ impl Site {
         keys
     }
 
-    /// The runs of the shared objects.
+    /// The run ids in the keys of the shared objects.
     fn runs(&self) -> String {
         let run = |key: &String| Some(key.rsplit('/').nth(1)?.split_once('.')?.1.to_owned());
         Vec::from_iter(std::collections::BTreeSet::from_iter(self.shared().iter().filter_map(run)))
@@ -53,7 +54,7 @@ fn a_store_that_keeps_nothing_gets_no_acknowledgement_and_no_segment() {
         let site = Site::new(&[], &[]).await;
         site.store.set_faults(Faults { forgetful_percent: 100, ..Faults::default() });
         site.write(1).await;
-        site.until_troubled("local segments stay").await;
+        site.until_problem("local segments stay").await;
         assert_eq!(site.starts(), Some((0, 0)));
     });
 }
@@ -70,7 +71,7 @@ fn an_old_copy_of_the_disks_deletes_no_shared_object_until_it_is_told_to() {
         site.restart_on(old, &SWEEPING).await;
         site.open().await;
         site.delete_topic().await;
-        site.until_troubled("They are an old copy").await;
+        site.until_problem("They are an old copy").await;
         rounds(10).await;
         assert_eq!(site.shared().len(), 2);
         assert_eq!(site.node().configure("diskless.sweep.adopted.runs", &site.runs()).await, None);
@@ -84,7 +85,7 @@ fn an_old_copy_without_any_sign_of_its_age_deletes_only_the_objects_that_it_know
         let mut site = Site::new(&SWEEPING, &DISKLESS).await;
         site.write(1).await;
         let (old, known) = (site.files.after_kill(), site.shared());
-        // A neighbour in the same run, and an object of a later one.
+        // Writes another object in the same run of the node, and then one in a later run.
         site.write(1).await;
         site.restart_on(site.files.after_kill(), &SWEEPING).await;
         site.open().await;
@@ -92,11 +93,11 @@ fn an_old_copy_without_any_sign_of_its_age_deletes_only_the_objects_that_it_know
         rounds(3).await;
         site.lose_reports();
         site.restart_on(old, &SWEEPING).await;
-        site.until_troubled("1 shared objects stay").await;
+        site.until_problem("1 shared objects stay").await;
         site.delete_topic().await;
         rounds(10).await;
         assert!(site.shared().len() == 2 && !site.shared().contains(&known[0]));
-        site.until_troubled("2 shared objects stay").await;
+        site.until_problem("2 shared objects stay").await;
     });
 }
 
@@ -149,7 +150,7 @@ fn a_lost_shared_object_is_named_and_does_not_stop_the_retention() {
             site.store.lose(0, |key| key.ends_with("/0")).expect("it is there");
             site.restart_on(site.files.after_kill(), &SWEEPING).await;
             assert_eq!(site.set(&[("remote.log.copy.disable", "false")]).await, None);
-            site.until_troubled("is missing. If these disks are an old copy").await;
+            site.until_problem("is missing. If these disks are an old copy").await;
             assert_eq!(site.set(&[limit]).await, None);
             eventually("it expires", || site.starts().is_some_and(|(start, _)| start > 0)).await;
         });
@@ -157,14 +158,14 @@ fn a_lost_shared_object_is_named_and_does_not_stop_the_retention() {
 }
 
 #[test]
-fn a_lost_index_of_a_copy_does_not_stop_later_copies() {
+fn a_lost_index_of_a_remote_segment_does_not_stop_later_uploads() {
     simulate(|| async {
         let mut site = Site::new(&[], &[]).await;
         site.write(2).await;
         site.until_starts((0, 2)).await;
         let disk = Path::new(["/data", "/more"][site.replica().expect("it exists").log_dir()]);
         site.kill().await;
-        // Without this file the log asks the copies for its older epochs.
+        // Without this file the log reads its older epochs from the remote segments.
         site.files.remove(&disk.join("t-0/leader-epoch-checkpoint")).expect("it is there");
         while site.store.lose(0, |key| key.ends_with(".indexes")).is_some() {}
         site.start(&[]).await;
@@ -176,7 +177,7 @@ fn a_lost_index_of_a_copy_does_not_stop_later_copies() {
 }
 
 #[test]
-fn an_old_copy_of_the_disks_leaves_the_copies_that_it_has_not_seen_finished() {
+fn an_old_copy_of_the_disks_keeps_remote_segments_that_it_has_not_seen_finished() {
     simulate(|| async {
         let mut site = Site::new(&[], &[]).await;
         site.store
@@ -211,7 +212,7 @@ fn a_record_from_the_future_does_not_keep_a_log_on_the_disk() {
 }
 
 #[test]
-fn the_copies_of_a_topic_that_old_metadata_lacks_stay() {
+fn the_remote_segments_of_a_topic_that_old_metadata_lacks_stay() {
     simulate(|| async {
         let mut site = Site::new(&[], &[]).await;
         site.delete_topic().await;
@@ -240,7 +241,7 @@ fn the_copies_of_a_topic_that_old_metadata_lacks_stay() {
 }
 
 #[test]
-fn copies_follow_their_topics_master_key_and_are_destroyed_with_it() {
+fn remote_segments_follow_their_topics_master_key_and_are_destroyed_with_it() {
     let folder = tempfile::tempdir().expect("a folder");
     let path = folder.path().join("keys");
     let keep = |names: &[u8]| {

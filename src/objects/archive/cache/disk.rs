@@ -22,9 +22,9 @@ use vltava_protocol::wire::records::checksum;
 const NAME: [&str; 2] = ["chunk-", ".tmp"];
 /// The bytes that one checksum covers.
 const BLOCK_BYTES: u64 = 64 << 10;
-/// The files that may be written after one before its pages are dropped: by then the disk has taken them.
+/// The number of files that are written after a file before its pages are dropped: by then they are on the disk.
 const WRITTEN_BEHIND: usize = 8;
-/// The room that the cache leaves to others is a tenth of the file system, and at most this.
+/// The free space that the cache leaves to others: a tenth of the file system, and at most this.
 const SPARED_MAX: u64 = 10 << 30;
 
 /// A file of the cache.
@@ -38,8 +38,9 @@ pub(super) struct Stored {
 pub(super) struct Disk {
     files: Arc<dyn Files>,
     dir: PathBuf,
-    /// Keeps the files of two processes apart that were given the same directory.
-    life: Uuid,
+    /// The incarnation id of this process. It keeps apart the files of two processes that were given the same
+    /// directory.
+    incarnation: Uuid,
     /// The latest files, whose pages may still be on their way to the disk.
     unsettled: Mutex<VecDeque<Arc<dyn File>>>,
 }
@@ -59,7 +60,7 @@ impl Disk {
                 let _ = files.remove(&dir.join(entry.name));
             }
         }
-        Self { files, dir, life: Uuid::random(), unsettled: Mutex::default() }
+        Self { files, dir, incarnation: Uuid::random(), unsettled: Mutex::default() }
     }
 
     pub(super) fn place(&self) -> std::path::Display<'_> {
@@ -67,14 +68,14 @@ impl Disk {
     }
 
     fn path(&self, number: u64) -> PathBuf {
-        self.dir.join(format!("{}{}-{number}{}", NAME[0], self.life, NAME[1]))
+        self.dir.join(format!("{}{}-{number}{}", NAME[0], self.incarnation, NAME[1]))
     }
 
     /// Fails unless the file system has room for `bytes` more, and enough for others.
     pub(super) fn check_room(&self, bytes: u64) -> io::Result<()> {
         match self.files.volume(&self.dir) {
             Some(volume) if volume.free < bytes + SPARED_MAX.min(volume.total / 10) => {
-                Err(io::Error::new(io::ErrorKind::StorageFull, "its disk is nearly full"))
+                Err(io::Error::new(io::ErrorKind::StorageFull, "the cache's disk is nearly full"))
             }
             _ => Ok(()),
         }
@@ -88,7 +89,7 @@ impl Disk {
             let _ = self.files.remove(&self.path(number));
             return Err(error);
         }
-        // This starts writing the pages, and the second time drops them.
+        // The first call starts the writeback of the pages; the second one drops them.
         advise(&*file, Advice::DontNeed);
         self.unsettled.lock().push_back(file);
         self.settle(WRITTEN_BEHIND);
@@ -125,7 +126,10 @@ impl Disk {
             .zip(expected)
             .any(|(block, sum)| checksum(block) != *sum)
         {
-            return Err(io::Error::new(io::ErrorKind::InvalidData, "a file has changed"));
+            return Err(io::Error::new(
+                io::ErrorKind::InvalidData,
+                "a cache file does not match its checksum",
+            ));
         }
         Ok(Bytes::from(bytes).slice((range.start - start) as usize..(range.end - start) as usize))
     }

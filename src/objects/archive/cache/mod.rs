@@ -1,7 +1,7 @@
 //! The cache of manifests, indexes and pieces, and the downloads that fill it.
 //!
-//! A download lands in memory, where readers share its bytes without a copy. `spilling` then writes it to the `disk`,
-//! if that keeps up, so that memory stays small however many readers there are. A `shelf` orders entries by their use.
+//! A download lands in memory, where readers share its bytes without copying. `spilling` then writes it to the `disk`,
+//! if that keeps up, so that memory stays small however many readers there are. `lru` is the LRU cache.
 //!
 //! Invariants:
 //! * There is one download for a key at a time. It is a task of its own, so it outlasts its readers.
@@ -10,7 +10,7 @@
 //! * After `forget`, no reader gets bytes that were downloaded before it.
 
 mod disk;
-mod shelf;
+mod lru;
 mod spilling;
 
 use std::collections::BTreeMap;
@@ -27,25 +27,25 @@ use tokio::time::timeout;
 
 use super::manifest::Manifest;
 use super::worker::Worker;
-use super::{Error, IndexKind, SegmentKey, Statistics, Surroundings};
+use super::{Dependencies, Error, IndexKind, SegmentKey, Statistics};
 use disk::{Disk, Stored};
-use shelf::Shelf;
+use lru::Lru;
 use vltava_protocol::clock::Clock;
 use vltava_protocol::types::{Millis, Offset, PartitionId, TopicId, Uuid};
 
-/// The mebibytes that downloads of pieces may take at a time, and those of manifests and indexes. They have lanes of
-/// their own, so that small downloads never wait for large ones.
+/// The MiB that concurrent downloads may take: for pieces, and for manifests and indexes. The budgets are separate, so
+/// that small downloads never wait for large ones.
 const LANE_MIB: [u32; 2] = [128, 64];
-/// The least share of one download, which bounds their number.
+/// The minimum share of that budget for one download, which bounds their number.
 const SHARE_MIB_MIN: u32 = 4;
-/// The most downloads that run or wait, and the most beside which one more begins ahead of its reader.
+/// The most downloads that run or wait; and the limit below which a read-ahead may start.
 const DOWNLOADS_MAX: usize = 1_024;
 const DOWNLOADS_AHEAD_MAX: usize = 24;
-/// The longest wait of a download for its turn.
+/// The longest wait of a download for a permit.
 const TURN_MAX: Duration = Duration::from_secs(30);
 /// The time after which a piece that was read ahead counts as unwanted.
 const AHEAD_MS: Millis = 30_000;
-/// The least size that an entry counts with, which bounds their number.
+/// The minimum size that an entry is counted with, which bounds their number.
 const ENTRY_BYTES_MIN: u64 = 4 << 10;
 
 /// The sizes of the cache, in bytes.
@@ -54,12 +54,12 @@ pub(super) struct Limits {
     /// The directory, if the settings name one.
     pub(super) dir: Option<PathBuf>,
     pub(super) disk: u64,
-    /// For pieces.
+    /// The memory for pieces.
     pub(super) memory: u64,
     pub(super) indexes: u64,
-    /// A number of usual manifests.
+    /// The limit for manifests, as a number of manifests of the usual size.
     pub(super) manifests: u64,
-    /// For each reader.
+    /// The read-ahead for each reader.
     pub(super) read_ahead: u64,
     /// The time for which an entry stays after its last use.
     pub(super) retention_ms: Millis,
@@ -77,7 +77,7 @@ impl Limits {
     };
 }
 
-/// A part of a copy.
+/// A part of a remote segment.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub(super) enum Item {
     Manifest,
@@ -100,8 +100,8 @@ impl Key {
         Self { copy: (key.id, key.topic_id, key.partition, key.start_offset), item }
     }
 
-    /// The index of its shelf in memory.
-    const fn shelf(&self) -> usize {
+    /// The index of its LRU cache in memory.
+    const fn lru(&self) -> usize {
         match self.item {
             Item::Piece { .. } => 0,
             Item::Index(_) => 1,
@@ -118,7 +118,7 @@ impl Key {
 pub(super) enum Value {
     Manifest(Arc<Manifest>),
     Bytes(Bytes),
-    /// The copy has no such index.
+    /// The remote segment has no such index.
     Absent,
 }
 
@@ -145,31 +145,31 @@ enum Place {
     Memory(Value),
     Disk(Stored),
     Download(watch::Receiver<Outcome>),
-    /// Too many downloads wait.
+    /// The entry is not cached, and too many downloads wait to start another.
     Nowhere,
 }
 
 #[derive(Default)]
 struct State {
-    /// Pieces, indexes and manifests.
-    memory: [Shelf<Value>; 3],
-    files: Shelf<Stored>,
+    /// The LRU caches of pieces, indexes and manifests.
+    memory: [Lru<Value>; 3],
+    files: Lru<Stored>,
     /// The pieces that were read ahead, and that no reader has asked for yet.
-    ahead: Shelf<()>,
-    /// With a number for each, which tells it from a later one for the same key.
+    ahead: Lru<()>,
+    /// The pending downloads, each with a number that tells it from a later one for the same key.
     downloads: BTreeMap<Key, (u64, watch::Receiver<Outcome>)>,
     /// The entries that are being written to the disk, with the numbers of their downloads.
     writing: BTreeMap<Key, u64>,
     /// Their size, including that of those that were forgotten meanwhile.
     writing_bytes: u64,
     numbers: u64,
-    /// The disk has failed, and is left alone until this time.
+    /// The disk has failed, and is not used until this time.
     resting_until: Option<Millis>,
     has_janitor: bool,
     counts: Statistics,
 }
 
-/// See the module.
+/// The cache of manifests, indexes and pieces, in memory and on disk.
 pub(super) struct Cache {
     limits: Limits,
     disk: Option<Disk>,
@@ -207,7 +207,7 @@ impl State {
     }
 
     fn has(&self, key: &Key) -> bool {
-        self.memory[key.shelf()].has(key) || self.files.has(key) || self.downloads.contains_key(key)
+        self.memory[key.lru()].has(key) || self.files.has(key) || self.downloads.contains_key(key)
     }
 
     const fn download_count(&self) -> usize {
@@ -225,8 +225,8 @@ impl State {
 }
 
 impl Cache {
-    pub(super) fn new(limits: &Limits, surroundings: Surroundings, worker: Worker) -> Arc<Self> {
-        let Surroundings { files, cache_dir, clock, .. } = surroundings;
+    pub(super) fn new(limits: &Limits, dependencies: Dependencies, worker: Worker) -> Arc<Self> {
+        let Dependencies { files, cache_dir, clock, .. } = dependencies;
         let dir = cache_dir.map(|usual| limits.dir.clone().unwrap_or(usual));
         Arc::new(Self {
             limits: limits.clone(),
@@ -241,7 +241,7 @@ impl Cache {
 
     pub(super) fn statistics(&self) -> Statistics {
         let state = self.state.lock();
-        let memory_bytes = state.memory.iter().map(Shelf::bytes).sum();
+        let memory_bytes = state.memory.iter().map(Lru::bytes).sum();
         Statistics { memory_bytes, disk_bytes: state.files.bytes(), ..state.counts }
     }
 
@@ -254,9 +254,9 @@ impl Cache {
     ) -> Reading {
         let (mut guard, now) = (self.state.lock(), self.clock.monotonic());
         let (state, mut new) = (&mut *guard, None);
-        // A use in memory keeps the file young, too.
+        // A hit in memory also marks the file as recently used.
         let stored = state.files.get(&key, now).cloned();
-        let place = if let Some(value) = state.memory[key.shelf()].get(&key, now) {
+        let place = if let Some(value) = state.memory[key.lru()].get(&key, now) {
             Place::Memory(value.clone())
         } else if let Some(stored) = stored {
             Place::Disk(stored)
@@ -290,7 +290,7 @@ impl Cache {
         }
     }
 
-    /// The bytes of a piece or of an index; none if the copy has no such index.
+    /// The bytes of a piece or of an index; none if the remote segment has no such index.
     pub(super) async fn bytes(
         self: &Arc<Self>,
         reading: Reading,
@@ -312,7 +312,7 @@ impl Cache {
             let (key, range) = (reading.key, reading.range.clone());
             match reading.place {
                 Place::Memory(value) => break value,
-                // A file that cannot be read is off the shelf afterwards.
+                // A file that cannot be read is removed from the LRU cache.
                 Place::Disk(stored) => match self.read_file(key, stored, range.clone()).await {
                     Some(bytes) => return Ok(Value::Bytes(bytes)),
                     None => reading = self.begin(key, range, source),
@@ -320,10 +320,12 @@ impl Cache {
                 Place::Download(mut outcome) => {
                     match outcome.wait_for(Option::is_some).await.ok().and_then(|end| end.clone()) {
                         Some(outcome) => break outcome?,
-                        None => return unavailable("the download has ended early"),
+                        None => return unavailable("the download was aborted"),
                     }
                 }
-                Place::Nowhere => return unavailable("too many downloads wait for the store"),
+                Place::Nowhere => {
+                    return unavailable("too many downloads are waiting for the store");
+                }
             }
         };
         Ok(match (whole, reading.range) {
@@ -334,7 +336,7 @@ impl Cache {
         })
     }
 
-    /// Notes that a reader has come to a piece, and returns whether it seems to read one after the other.
+    /// Records that a reader has reached a piece, and returns whether it seems to read sequentially.
     pub(super) fn arrive(&self, key: &Key, before: Option<&Key>) -> bool {
         let mut state = self.state.lock();
         state.ahead.remove(key).is_some() || before.is_some_and(|before| state.has(before))
@@ -347,7 +349,7 @@ impl Cache {
         if state.has(&key) {
             return true;
         }
-        // More would push out pieces before their readers come.
+        // More read-ahead would evict pieces before their readers reach them.
         let disk =
             if self.disk.is_some() && state.resting_until.is_none() { self.limits.disk } else { 0 };
         let (room, bytes) = (self.limits.memory.max(disk) / 3, ENTRY_BYTES_MIN.max(end - start));
@@ -362,7 +364,7 @@ impl Cache {
         true
     }
 
-    /// The right to a task that fetches the beginning of a copy; none if there are many, or one for this copy.
+    /// A permit to prefetch the beginning of a remote segment; none if many prefetches run, or one for this segment.
     pub(super) fn turn_to_prefetch(&self, key: &SegmentKey) -> Option<OwnedSemaphorePermit> {
         let is_begun = self.state.lock().downloads.contains_key(&Key::new(key, Item::Manifest));
         let turn = self.prefetches.clone().try_acquire_owned().ok();
@@ -386,7 +388,9 @@ impl Cache {
                     running.take_turn();
                     download.work.await
                 }
-                Err(_) => Err(Error::Unavailable("other downloads take all the time".to_owned())),
+                Err(_) => Err(Error::Unavailable(
+                    "timed out waiting for other downloads to finish".to_owned(),
+                )),
             };
             cache.finish(key, number, outcome.as_ref().ok());
             drop(running);
@@ -409,7 +413,7 @@ impl Cache {
         };
         let needs_janitor = !std::mem::replace(&mut state.has_janitor, true);
         drop(state);
-        // Giving large buffers back to the system takes its time.
+        // Freeing large buffers takes time.
         drop(pushed_out);
         if let Some(write) = write {
             self.worker.spawn(self.clone().write_file(write));
@@ -419,7 +423,7 @@ impl Cache {
         }
     }
 
-    /// Puts a value into memory, and returns those that leave for it. One beyond the limit stays alone.
+    /// Puts a value into memory, and returns those that are evicted for it. A value above the limit evicts all others.
     fn keep(&self, state: &mut State, key: Key, value: Value) -> Vec<Value> {
         let bytes = ENTRY_BYTES_MIN.max(match &value {
             Value::Manifest(manifest) => manifest.chunks.heap_bytes() as u64,
@@ -427,14 +431,14 @@ impl Cache {
             Value::Absent => 0,
         });
         let Limits { memory, indexes, manifests, .. } = self.limits;
-        let limit = [memory, indexes, manifests.saturating_mul(ENTRY_BYTES_MIN)][key.shelf()];
-        let shelf = &mut state.memory[key.shelf()];
-        let pushed_out = shelf.shrink(limit.saturating_sub(bytes), Millis::MIN);
-        shelf.insert(key, value, bytes, self.clock.monotonic());
+        let limit = [memory, indexes, manifests.saturating_mul(ENTRY_BYTES_MIN)][key.lru()];
+        let lru = &mut state.memory[key.lru()];
+        let pushed_out = lru.shrink(limit.saturating_sub(bytes), Millis::MIN);
+        lru.insert(key, value, bytes, self.clock.monotonic());
         pushed_out
     }
 
-    /// Drops the pieces of a copy that overlap `range`, and its other entries.
+    /// Drops the pieces of a remote segment that overlap `range`, and its other entries.
     pub(super) fn forget(self: &Arc<Self>, key: &SegmentKey, range: &Range<u64>) {
         let last = Item::Piece { start: u64::MAX, end: u64::MAX };
         let keys = Key::new(key, Item::Manifest)..=Key::new(key, last);
@@ -443,8 +447,8 @@ impl Cache {
             Item::Manifest | Item::Index(_) => true,
         };
         let mut state = self.state.lock();
-        for shelf in &mut state.memory {
-            shelf.remove_among(keys.clone(), &unwanted);
+        for lru in &mut state.memory {
+            lru.remove_among(keys.clone(), &unwanted);
         }
         state.ahead.remove_among(keys.clone(), &unwanted);
         state.downloads.retain(|key, _| !(keys.contains(key) && unwanted(key)));

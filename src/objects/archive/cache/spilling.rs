@@ -1,6 +1,6 @@
 //! The cache's use of its disk, and the task that removes old entries.
 //!
-//! A disk that fails, hangs or is nearly full is emptied and left alone for a minute. Reads go on from memory.
+//! A disk that fails, hangs or is nearly full is emptied and not used for a minute. Reads go on from memory.
 
 use std::io;
 use std::ops::Range;
@@ -19,7 +19,7 @@ use vltava_protocol::types::Millis;
 const WRITING_BYTES_MAX: u64 = 64 << 20;
 /// The most files.
 const FILES_MAX: u64 = 100_000;
-/// The longest wait of a reader for the disk. Then the store is faster.
+/// The longest wait of a reader for the disk. Beyond that the store is faster.
 const READ_MAX: Duration = Duration::from_secs(3);
 const REST_MS: Millis = 60_000;
 /// The time for which a piece stays in memory after its last use, if there is a disk.
@@ -31,12 +31,12 @@ pub(super) struct Write {
     key: Key,
     number: u64,
     bytes: Bytes,
-    /// The files that must go first.
+    /// The files that must be evicted first.
     pushed_out: Vec<Stored>,
 }
 
 impl Cache {
-    /// The size that a file counts with.
+    /// The size that a file is counted with.
     fn weight(&self, bytes: &Bytes) -> u64 {
         let least = (self.limits.disk / FILES_MAX).clamp(ENTRY_BYTES_MIN, 1 << 20);
         (bytes.len() as u64).next_multiple_of(ENTRY_BYTES_MIN).max(least)
@@ -96,7 +96,7 @@ impl Cache {
         self.remove_files(unwanted);
     }
 
-    /// A range of a file; none if that cannot be read, and then the file is off the shelf.
+    /// A range of a file; none if it cannot be read, and then the file is removed from the LRU cache.
     pub(super) async fn read_file(
         self: &Arc<Self>,
         key: Key,
@@ -114,7 +114,7 @@ impl Cache {
                 }
                 return Some(bytes);
             }
-            // It has made room for another since the reader found it.
+            // The file was evicted since the reader found it.
             Err(error) if error.kind() == io::ErrorKind::NotFound => {
                 state.files.remove(&key).into_iter().collect()
             }
@@ -125,13 +125,13 @@ impl Cache {
         None
     }
 
-    /// Gives the disk up for a while, and returns all files.
+    /// Stops using the disk for a while, and returns all files.
     fn rest(&self, state: &mut State, error: &io::Error) -> Vec<Stored> {
         state.counts.disk_errors += 1;
         let was_resting = state.resting_until.replace(self.clock.monotonic() + REST_MS).is_some();
         if let (Some(disk), false) = (&self.disk, was_resting) {
             tracing::warn!(
-                "the cache of remote records in {} is emptied, and not used for a minute: {error}",
+                "the disk cache of remote records in {} failed: emptying it, and not using it for a minute: {error}",
                 disk.place()
             );
         }
@@ -155,9 +155,9 @@ impl Cache {
         let has_disk = self.disk.is_some() && state.resting_until.is_none();
         let pieces_since = if has_disk { since.max(now - IN_MEMORY_MS) } else { since };
         let shelves = state.memory.iter_mut().zip([pieces_since, since, since]);
-        let values: Vec<_> = shelves.map(|(shelf, since)| shelf.shrink(u64::MAX, since)).collect();
+        let values: Vec<_> = shelves.map(|(lru, since)| lru.shrink(u64::MAX, since)).collect();
         let files = state.files.shrink(u64::MAX, since);
-        let in_memory = state.memory.iter().any(|shelf| shelf.bytes() > 0);
+        let in_memory = state.memory.iter().any(|lru| lru.bytes() > 0);
         let goes_on = in_memory || state.files.bytes() + state.writing_bytes > 0;
         state.has_janitor = goes_on;
         drop(state);

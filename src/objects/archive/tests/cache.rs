@@ -18,7 +18,7 @@ const SLOW: Faults = Faults {
     is_away: false,
 };
 
-/// An archive with one copy, and room for so many pieces in memory, on the disk, and ahead of a reader.
+/// An archive with one remote segment, and room for so many pieces in memory, on the disk, and ahead of a reader.
 async fn rig([memory, disk, read_ahead]: [usize; 3]) -> (Rig, Bytes) {
     seed_thread(3);
     let mut settings = Settings::for_tests(PIECE, false);
@@ -82,7 +82,7 @@ async fn reading_ahead_hides_the_stores_latency_and_downloads_nothing_twice() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_prefetched_copy_is_read_without_a_request() {
+async fn a_prefetched_segment_is_read_without_a_request() {
     let (rig, log) = rig([24, 0, 2]).await;
     rig.archive.prefetch(&key());
     sleep(Duration::from_secs(3)).await;
@@ -109,7 +109,7 @@ async fn the_disk_keeps_more_than_memory_within_its_limit_and_not_for_ever() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_broken_full_or_lying_disk_stops_no_read() {
+async fn a_broken_full_or_corrupting_disk_fails_no_read() {
     let harms: [fn(&Rig); 4] = [
         |rig| rig.files.break_under(Some(Path::new("/cache"))),
         |rig| rig.files.fill_under(Some(Path::new("/cache"))),
@@ -136,16 +136,16 @@ async fn a_broken_full_or_lying_disk_stops_no_read() {
 async fn a_forgotten_piece_is_downloaded_again() {
     let (rig, log) = rig([2, PIECES, 0]).await;
     rig.read_all(&log).await;
-    let mended = records(PIECES * PIECE + 1).slice(1..);
-    rig.memory.set_object(&format!("{STEM}.log"), Some(mended.clone()));
+    let repaired = records(PIECES * PIECE + 1).slice(1..);
+    rig.memory.set_object(&format!("{STEM}.log"), Some(repaired.clone()));
     rig.archive.forget(&key(), PIECE as u64..PIECE as u64 + 1);
-    let expected = [&log[..PIECE], &mended[PIECE..2 * PIECE], &log[2 * PIECE..]].concat();
+    let expected = [&log[..PIECE], &repaired[PIECE..2 * PIECE], &log[2 * PIECE..]].concat();
     assert_eq!(rig.read_all(&expected.into()).await, 2, "the manifest and one piece");
     assert_eq!(rig.cached_files().len(), PIECES);
 }
 
 #[tokio::test(start_paused = true)]
-async fn downloads_are_bounded_while_the_store_is_away() {
+async fn downloads_are_bounded_while_the_store_is_unavailable() {
     let (rig, _) = rig([2, 0, 0]).await;
     rig.memory.set_faults(Faults { is_away: true, ..Faults::default() });
     let mut refused = 0;
@@ -169,9 +169,9 @@ fn a_start_removes_only_the_caches_own_files() {
         files.create(&dir.join(name)).expect("a file");
     }
     let (clock, store) = (Clock::manual(0), Some(Memory::new(Clock::manual(0)).store()));
-    let surroundings =
-        Surroundings { files: Arc::new(files.clone()), cache_dir: Some(dir.into()), clock, store };
-    Archive::open(&aiven(""), surroundings).expect("it opens");
+    let dependencies =
+        Dependencies { files: Arc::new(files.clone()), cache_dir: Some(dir.into()), clock, store };
+    Archive::open(&aiven(""), dependencies).expect("it opens");
     assert_eq!(
         files.list(dir).expect("a list").into_iter().map(|one| one.name).collect::<Vec<_>>(),
         ["notes.tmp"]

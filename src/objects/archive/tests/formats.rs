@@ -1,4 +1,4 @@
-//! The objects of copies, byte for byte, and objects that somebody has changed.
+//! The objects of remote segments, byte for byte, and objects that somebody has changed.
 
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
@@ -15,7 +15,7 @@ fn text(rig: &Rig, ending: &str) -> String {
 }
 
 #[tokio::test]
-async fn a_plain_copy_is_that_of_aivens_plug_in() {
+async fn a_plain_remote_segment_matches_that_of_aivens_plug_in() {
     let (rig, log) = (Rig::new(&aiven("")), records(2_500));
     let copied = rig.archive.copy(new_copy(&log)).await.expect("it is copied");
     let manifest = concat!(
@@ -56,7 +56,7 @@ async fn each_format_gives_back_any_range_through_faults() {
                 ..Faults::default()
             });
             let transactions = (len % 2 == 1).then(|| Bytes::from("aborted"));
-            let copy = NewCopy { transactions: transactions.clone(), ..new_copy(&log) };
+            let copy = SegmentUpload { transactions: transactions.clone(), ..new_copy(&log) };
             rig.archive.copy(copy.clone()).await.expect("it is copied");
             assert_eq!(rig.archive.size(&key()).await, Ok(len as u64));
             for (from, count) in
@@ -90,9 +90,9 @@ async fn kafkas_layout_is_the_files_of_the_segment() {
     let folder = tempfile::tempdir().expect("a folder");
     let text = format!("dir={} delete.enable=false", folder.path().display());
     let files = Arc::new(MemoryFiles::new());
-    let surroundings = Surroundings { files, cache_dir: None, clock: Clock::System, store: None };
+    let dependencies = Dependencies { files, cache_dir: None, clock: Clock::System, store: None };
     let archive =
-        Archive::open(&parse(KAFKA, &text).expect("valid"), surroundings).expect("it opens");
+        Archive::open(&parse(KAFKA, &text).expect("valid"), dependencies).expect("it opens");
     archive.copy(new_copy(b"batches")).await.expect("it is copied");
     assert_eq!(archive.delete(&[key()]).await, [Ok(())]);
     let stem = "kafka-tiered-storage/my-orders-2-AAAAAAAAAAAAAAAAAAAAAQ/00000000000000004711-BwcHBwcHBwcHBwcHBwcHBw";
@@ -121,7 +121,7 @@ async fn the_heuristic_leaves_compressed_batches_alone() {
 }
 
 #[tokio::test]
-async fn custom_metadata_finds_a_copy_after_the_prefix_has_changed() {
+async fn custom_metadata_finds_a_remote_segment_after_the_prefix_has_changed() {
     let fields = "custom.metadata.fields.include=OBJECT_KEY,REMOTE_SIZE,OBJECT_PREFIX";
     let old = Rig::new(&aiven(&format!("key.prefix=old- {fields}")));
     let copied = old.archive.copy(new_copy(b"batches")).await.expect("it is copied");
@@ -144,9 +144,9 @@ async fn custom_metadata_finds_a_copy_after_the_prefix_has_changed() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_copy_that_fails_leaves_nothing_and_one_without_a_manifest_is_not_complete() {
+async fn a_failed_upload_leaves_nothing_and_a_segment_without_a_manifest_is_incomplete() {
     let rig = Rig::new(&aiven(""));
-    let short = NewCopy { size: 9_000, ..new_copy(&records(7_000)) };
+    let short = SegmentUpload { size: 9_000, ..new_copy(&records(7_000)) };
     assert!(matches!(rig.archive.copy(short).await, Err(Error::Damaged(_))));
     tokio::time::sleep(std::time::Duration::from_secs(1)).await;
     assert_eq!((rig.memory.keys().len(), rig.memory.unfinished_uploads()), (0, 0));
@@ -167,7 +167,7 @@ async fn uploads_keep_to_their_rate() {
 }
 
 #[tokio::test]
-async fn an_encrypted_copy_needs_its_key_and_shows_each_change() {
+async fn an_encrypted_remote_segment_needs_its_key_and_detects_tampering() {
     let (rig, log) = (Rig::new(&aiven(ENCRYPTED)), records(2_500));
     rig.archive.copy(new_copy(&log)).await.expect("it is copied");
     assert!(rig.archive.is_encrypted() && !text(&rig, ".indexes").contains("producers"));

@@ -49,13 +49,13 @@ impl Rig {
 
     fn on(memory: &Memory, settings: &Settings) -> Self {
         let (files, memory) = (MemoryFiles::new(), memory.clone());
-        let surroundings = Surroundings {
+        let dependencies = Dependencies {
             files: Arc::new(files.clone()),
             cache_dir: Some("/cache".into()),
             clock: Clock::simulated(0, 0),
             store: Some(memory.store()),
         };
-        Self { archive: Archive::open(settings, surroundings).expect("it opens"), memory, files }
+        Self { archive: Archive::open(settings, dependencies).expect("it opens"), memory, files }
     }
 }
 
@@ -77,12 +77,12 @@ fn records(len: usize) -> Bytes {
     (0..len).map(|_| b'a' + random.below(16) as u8).collect()
 }
 
-fn new_copy(log: &[u8]) -> NewCopy {
+fn new_copy(log: &[u8]) -> SegmentUpload {
     let files = MemoryFiles::new();
     files.create_dir(Path::new("/logs")).expect("a folder");
     let file = files.create(Path::new("/logs/log")).expect("a file");
     file.write_at(log, 0).expect("it is written");
-    NewCopy {
+    SegmentUpload {
         key: key(),
         end_offset: 9_710,
         max_timestamp: 1,

@@ -22,7 +22,7 @@ fn usual_settings_are_taken_and_never_show_a_secret() {
 }
 
 #[test]
-fn an_error_names_the_key_and_the_way_out() {
+fn an_error_names_the_key_and_the_remedy() {
     let backend = "storage.backend.class=io.aiven.kafka.tieredstorage.storage";
     let provider = "storage.aws.credentials.provider.class=software.amazon.awssdk.auth.credentials";
     for (more, expected) in [
@@ -32,7 +32,7 @@ fn an_error_names_the_key_and_the_way_out() {
         ("compression.heuristic.enabled=true", "needs compression.enabled=true"),
         ("compression.enabled=yes", "must be true or false"),
         ("segment.format=iceberg", "segment.format must be kafka"),
-        ("custom.metadata.fields.include=SIZE", "has SIZE, which is none of"),
+        ("custom.metadata.fields.include=SIZE", "contains SIZE, which is not one of"),
         ("storage.s3.region=", "storage.s3.region is needed"),
         ("storage.s3.endpoint.url=http://me:hush@store", "without a user"),
         ("storage.s3.multipart.upload.part.size=1000", "from 5242880"),
@@ -57,12 +57,12 @@ fn an_error_names_the_key_and_the_way_out() {
 fn a_missing_directory_or_a_wrong_key_stops_the_start() {
     let swapped = ENCRYPTED.replace("tests/private", "tests/public");
     for (more, expected) in
-        [("", "/nowhere is no directory"), (&swapped, "the key pair k: the private key")]
+        [("", "/nowhere is not a directory"), (&swapped, "the key pair k: the private key")]
     {
         let files = Arc::new(MemoryFiles::new());
-        let surroundings =
-            Surroundings { files, cache_dir: None, clock: Clock::System, store: None };
-        let error = Archive::open(&aiven(more), surroundings).expect_err(more);
+        let dependencies =
+            Dependencies { files, cache_dir: None, clock: Clock::System, store: None };
+        let error = Archive::open(&aiven(more), dependencies).expect_err(more);
         assert!(error.contains(expected), "{error}");
     }
 }
@@ -74,14 +74,14 @@ fn decrypted_records_are_never_cached_on_a_disk() {
 }
 
 #[test]
-fn another_place_is_taken_only_if_it_has_the_objects() {
+fn a_new_location_is_accepted_only_if_it_has_the_objects() {
     let [old, new] = [(); 2].map(|()| tempfile::tempdir().expect("a folder"));
     let open = |root: &Path, more: &str| {
         let settings = aiven(&format!("storage.root={} {more}", root.display()));
         let files = Arc::new(MemoryFiles::new());
-        let surroundings =
-            Surroundings { files, cache_dir: None, clock: Clock::System, store: None };
-        Archive::open(&settings, surroundings).expect("it opens")
+        let dependencies =
+            Dependencies { files, cache_dir: None, clock: Clock::System, store: None };
+        Archive::open(&settings, dependencies).expect("it opens")
     };
     let first = open(old.path(), "custom.metadata.fields.include=OBJECT_PREFIX");
     let runtime = tokio::runtime::Builder::new_current_thread().build().expect("a runtime");

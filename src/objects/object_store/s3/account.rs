@@ -1,4 +1,4 @@
-//! The variables and the files in `~/.aws` that other tools of S3 read.
+//! The environment variables and the files in `~/.aws` that other S3 tools read.
 
 use std::collections::BTreeMap;
 use std::io::ErrorKind;

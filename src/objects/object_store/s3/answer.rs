@@ -23,7 +23,7 @@ const BUSY: [&str; 6] = [
     "InternalError",
     "ServiceUnavailable",
 ];
-/// The most letters of a store's own words in an error.
+/// The most characters of a store's own message that an error quotes.
 const LETTERS_MAX: usize = 600;
 
 /// The text of an element in an error.
@@ -41,7 +41,8 @@ pub(super) fn is_missing(answer: &Response) -> bool {
     answer.status == 404 && !has_code(answer, &["NoSuchBucket"])
 }
 
-/// Whether a success or a 404 is from something before the store. Some proxies answer so while the store restarts.
+/// Whether a success or a 404 comes from a proxy in front of the store. Some proxies answer so while the store
+/// restarts.
 pub(super) fn is_foreign(method: &str, answer: &Response) -> bool {
     let is_html = content_type(answer).starts_with("text/html");
     match answer.status {
@@ -69,13 +70,13 @@ pub(super) fn has_object_headers(answer: &Response) -> bool {
     ["etag", "last-modified", "x-amz-request-id"].iter().any(|name| answer.header(name).is_some())
 }
 
-/// Whether an answer without those headers is rather a message than an object.
+/// Whether a response without S3's object headers looks like a message rather than an object.
 pub(super) fn is_message(answer: &Response) -> bool {
     let kind = content_type(answer);
     answer.body.is_empty() || kind.starts_with("text/") || kind.starts_with("application/json")
 }
 
-/// The facts in the answer to a write.
+/// The receipt in the response to a write.
 pub(super) fn receipt(answer: &Response) -> Receipt {
     let sha256 = answer.header("x-amz-checksum-sha256").filter(|text| !text.is_empty());
     Receipt {
@@ -86,7 +87,7 @@ pub(super) fn receipt(answer: &Response) -> Receipt {
     }
 }
 
-/// The store's time, if it has refused a request for its time.
+/// The store's time, if it has rejected a request because of clock skew.
 pub(super) fn time_of_store(answer: &Response) -> Option<Millis> {
     const MONTHS: [&str; 12] =
         ["Jan", "Feb", "Mar", "Apr", "May", "Jun", "Jul", "Aug", "Sep", "Oct", "Nov", "Dec"];
@@ -124,7 +125,7 @@ pub(super) fn region(answer: &Response) -> Option<String> {
         return None;
     }
     let named = answer.header("x-amz-bucket-region").map(str::to_owned);
-    // It becomes a part of a host's name.
+    // The region becomes a part of a host name.
     let is_name = |name: &String| {
         !name.is_empty() && name.bytes().all(|byte| byte.is_ascii_alphanumeric() || byte == b'-')
     };
@@ -138,7 +139,7 @@ pub(super) fn refusal(answer: &Response, secrets: &[&str]) -> String {
     let place = part(answer, "Endpoint").or_else(|| Some(answer.header("location")?.to_owned()));
     let place = place.map(|place| format!(" (it points to {place})")).unwrap_or_default();
     let text = format!("the store answers {}{comma}{}{place}", answer.status, why.join(": "));
-    // A short one is a test's, and would match ordinary words.
+    // A short secret is from a test, and would match ordinary words.
     let secrets = secrets.iter().filter(|secret| secret.len() >= 8);
     one_line(&secrets.fold(text, |text, secret| text.replace(secret, "[hidden]")))
 }
@@ -162,7 +163,9 @@ pub(super) fn content(
     let is_part = answer.status == 206;
     let sent = answer.header("content-range").filter(|_| is_part);
     if sent.is_some_and(|sent| !sent.starts_with(&format!("bytes {start}-"))) {
-        return Err(Error::Damaged("the store has sent another range of it".to_owned()));
+        return Err(Error::Damaged(
+            "the store sent a different range than was requested".to_owned(),
+        ));
     }
     let body = Bytes::from(answer.body);
     let within = |position: u64| position.min(body.len() as u64) as usize;

@@ -1,6 +1,7 @@
 //! The keys by which requests are signed, and their renewal.
 //!
-//! It starts no program and never asks a metadata address, so the roles of machines and containers give it no keys.
+//! It starts no program and never queries an instance metadata service, so the IAM roles of machines and containers
+//! give it no keys.
 
 use std::fmt;
 use std::path::{Path, PathBuf};
@@ -61,7 +62,7 @@ pub(super) struct Credentials {
     source: Source,
     variables: Variables,
     region: String,
-    /// With the time of their renewal; none is at once.
+    /// The keys, with the time of their next renewal; none means at once.
     current: Mutex<(Option<Arc<Keys>>, Option<Instant>)>,
     /// Held during a renewal.
     renewing: tokio::sync::Mutex<()>,
@@ -91,11 +92,11 @@ impl Credentials {
             return Ok(keys);
         }
         let Ok(_turn) = self.renewing.try_lock() else { return Ok(keys) };
-        // Before the renewal, which the request's deadline may cut short.
+        // Set before the renewal, which the request's deadline may cut short.
         self.current.lock().1 = Some(Instant::now() + REREAD);
         Ok(self.renew().await.unwrap_or_else(|error| {
             tracing::warn!(
-                "the keys for the store cannot be renewed, so the old ones stay: {error}"
+                "cannot renew the credentials for the store; the old ones stay in use: {error}"
             );
             keys
         }))
@@ -118,8 +119,8 @@ impl Credentials {
         let (keys, fresh_for) = match given.await? {
             Given::Keys(keys) => (keys, REREAD),
             Given::Role(role) => {
-                let (keys, life) = role.assume().await?;
-                (keys, REREAD.max(life / 2))
+                let (keys, incarnation) = role.assume().await?;
+                (keys, REREAD.max(incarnation / 2))
             }
         };
         let keys = Arc::new(keys);
@@ -179,7 +180,7 @@ fn in_file(path: &Path) -> Result<Keys, String> {
     let name = path.display();
     let bytes = std::fs::read(path).map_err(|error| format!("{name} cannot be read: {error}"))?;
     // The parser's own words might quote a line.
-    let all = parse_properties(&bytes).map_err(|_| format!("{name} is no file of properties"))?;
+    let all = parse_properties(&bytes).map_err(|_| format!("{name} is not a properties file"))?;
     let value = |key: &str| {
         let of = |key: &str| all.iter().rfind(|(name, _)| name == key);
         let (_, value) = of(&format!("rsm.config.storage.{key}")).or_else(|| of(key))?;

@@ -1,7 +1,7 @@
 //! Signs a request and sends it to the bucket.
 //!
 //! It also adapts to the store: to the bucket's region, to its clock, to the checksum that it knows, and to keys that
-//! have ended.
+//! have expired.
 
 use std::collections::BTreeMap;
 use std::net::IpAddr;
@@ -27,13 +27,13 @@ use crate::object_store::{Error, aside};
 use vltava_network::http::{Endpoint, Message, Response, Url};
 use vltava_protocol::clock::Clock;
 
-/// The times to connect and to answer. The deadline of the attempt comes before the second.
+/// The connect and response timeouts. The attempt's deadline expires before the second.
 const TIMES: [Duration; 2] = [Duration::from_secs(5), Duration::from_secs(24 * 3_600)];
-/// The largest answer that is no object and no list.
+/// The size limit for a response that is neither an object nor a list.
 const ANSWER_MAX: usize = 256 << 10;
-/// One for the region, one for the clock, one for the keys, one for the checksum.
+/// The most adaptations of one request: one each for the region, the clock, the keys and the checksum.
 const ADAPTATIONS_MAX: usize = 4;
-/// The codes of errors that new keys may mend.
+/// The error codes that renewed keys may fix.
 pub(super) const STALE_KEYS: [&str; 4] =
     ["ExpiredToken", "TokenRefreshRequired", "InvalidToken", "InvalidAccessKeyId"];
 
@@ -63,14 +63,14 @@ impl<'a> Call<'a> {
         Self { method, key, query, headers, body: None, answer_max: ANSWER_MAX }
     }
 
-    /// The same with a further parameter.
+    /// This request with a further parameter.
     pub(super) fn with(mut self, name: &'static str, value: &str) -> Self {
         self.query.push((name, value.to_owned()));
         self
     }
 }
 
-/// Everything about the way to the bucket but its region.
+/// The bucket's address, apart from its region.
 #[derive(Clone)]
 struct Address {
     bucket: String,
@@ -81,7 +81,7 @@ struct Address {
     is_virtual: bool,
 }
 
-/// The way to the bucket.
+/// The resolved route to the bucket.
 struct Route {
     region: String,
     endpoint: Endpoint,
@@ -89,10 +89,10 @@ struct Route {
     path: String,
 }
 
-/// See the module.
+/// The signed connection to a bucket.
 pub(super) struct Link {
     address: Address,
-    /// The front of all keys: empty, or with a slash at its end.
+    /// The prefix of all keys: empty, or with a slash at its end.
     prefix: String,
     credentials: Credentials,
     route: Mutex<Arc<Route>>,
@@ -123,7 +123,7 @@ impl Address {
         let address = self.endpoint.clone().unwrap_or_else(|| amazon("s3", region));
         let wrong = || match address.contains('@') {
             true => "the store's address must not have a user or a password".to_owned(),
-            false => format!("{address} is no address"),
+            false => format!("{address} is not a valid address"),
         };
         let (mut url, bucket) = (Url::parse(&address).ok_or_else(wrong)?, &self.bucket);
         if bucket.ends_with("--x-s3") && url.host().contains(".amazonaws.") {
@@ -146,7 +146,8 @@ impl Address {
     }
 }
 
-/// A certificate for `*.HOST` does not cover a name with a dot, and this machine or a number has no names below it.
+/// Whether the bucket's name can go into the host name. A certificate for `*.HOST` does not cover a name with a dot,
+/// and localhost or an IP address has no subdomains.
 fn fits_into_host(bucket: &str, url: &Url) -> bool {
     let (host, takes_dots) = (url.host(), url.origin().starts_with("http:"));
     let name = host.split(':').next().unwrap_or_default();
@@ -228,7 +229,7 @@ impl Link {
         Ok(self.successful(answer)?)
     }
 
-    /// Sends a request, and again in the way that the store's error suggests. A busy store is a failure.
+    /// Sends a request, and again with the correction that the store's error suggests. A busy store is a failure.
     pub(super) async fn send(&self, call: Call<'_>) -> Result<Response, Failure> {
         let (mut adaptations, mut is_old) = (0, self.is_old.load(Ordering::Relaxed));
         loop {
@@ -265,7 +266,7 @@ impl Link {
                     let seconds = skew_ms / 1_000;
                     tracing::warn!(
                         seconds,
-                        "the store's clock is ahead by so much: requests take its time"
+                        "the store's clock differs from this node's: signing requests with the store's time"
                     );
                 }
             } else if has_code(&answer, &STALE_KEYS) {
@@ -280,7 +281,7 @@ impl Link {
         }
     }
 
-    /// Whether something has answered in the store's place.
+    /// Whether a proxy has answered in the store's place.
     fn is_foreign(&self, call: &Call<'_>, answer: &Response) -> bool {
         if answer::is_foreign(call.method, answer) {
             return true;

@@ -1,7 +1,7 @@
 //! A bucket of a store that speaks S3.
 //!
 //! This file has the requests. `link` signs and sends them, by `signature`, with the keys of `credentials`; `answer`
-//! and `xml` read what comes back. `account` reads the variables and files that all tools of S3 share.
+//! and `xml` parse the responses. `account` reads the variables and files that all tools of S3 share.
 
 mod account;
 mod answer;
@@ -30,7 +30,7 @@ use link::{Call, Checksum, Link, STALE_KEYS};
 /// The largest list, and the largest answer about deleted objects.
 const LIST_BYTES_MAX: usize = 8 << 20;
 
-/// A bucket, and the way to it. The variables and the profile fill in what is none.
+/// A bucket, and how to reach it. The environment variables and the profile supply the fields that are none.
 #[derive(Clone, Debug)]
 pub(crate) struct Settings {
     /// `BUCKET`, or `BUCKET/PREFIX`.
@@ -78,7 +78,7 @@ impl S3 {
         Ok(Self { link, storage_class, deletes_singly: false.into() })
     }
 
-    /// A request that makes an object.
+    /// A request that creates an object.
     fn making<'a>(&self, method: &'static str, key: &'a str) -> Call<'a> {
         let mut call = Call::new(method, Some(key));
         call.headers.extend(self.storage_class.clone().map(|class| ("x-amz-storage-class", class)));
@@ -101,7 +101,8 @@ impl S3 {
         let mut body = String::from("<Delete><Quiet>true</Quiet>");
         for key in keys {
             let key = xml::escaped(&self.link.whole_key(key));
-            write!(body, "<Object><Key>{key}</Key></Object>").expect("a string takes everything");
+            write!(body, "<Object><Key>{key}</Key></Object>")
+                .expect("writing to a String cannot fail");
         }
         let mut call = Call::new("POST", None).with("delete", "");
         call.body = Some(((body + "</Delete>").into(), Checksum::Md5));
@@ -211,12 +212,12 @@ impl Backend for S3 {
             for (number, tag) in (1..).zip(&upload.tags) {
                 let tag = xml::escaped(tag);
                 write!(body, "<Part><PartNumber>{number}</PartNumber><ETag>{tag}</ETag></Part>")
-                    .expect("a string takes everything");
+                    .expect("writing to a String cannot fail");
             }
             let mut call = Call::new("POST", Some(&upload.key)).with("uploadId", &upload.id);
             call.body = Some(((body + "</CompleteMultipartUpload>").into(), Checksum::None));
             let answer = self.link.succeed(call).await?;
-            // The status leaves before the work is done, so an error comes with 200.
+            // S3 sends the status before the work is done, so an error may come with status 200.
             match String::from_utf8_lossy(&answer.body).contains("<CompleteMultipartUploadResult") {
                 true => Ok(()),
                 false => Err(Error::Unavailable(self.link.refusal(&answer)).into()),

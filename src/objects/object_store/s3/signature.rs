@@ -1,4 +1,4 @@
-//! Signs requests by version 4 of S3's scheme. Pure.
+//! Signs requests with AWS Signature Version 4. Pure.
 
 use std::fmt::Write as _;
 
@@ -18,7 +18,7 @@ pub(super) struct Unsigned<'a> {
     pub(super) path: &'a str,
     /// See [`query`].
     pub(super) query: &'a str,
-    /// With `host`.
+    /// The headers, including `host`.
     pub(super) headers: Headers,
     /// The SHA-256 of the body.
     pub(super) hash: &'a [u8],
@@ -27,7 +27,7 @@ pub(super) struct Unsigned<'a> {
 /// The headers of the request, with its signature.
 pub(super) fn signed(request: Unsigned<'_>, keys: &Keys, region: &str, now: Millis) -> Headers {
     let Unsigned { method, path, query, mut headers, hash } = request;
-    // `20130524000000Z`, behind a tag and a length.
+    // `20130524000000Z`, after a tag and a length.
     let time = der::time::write(now / 1_000);
     let time = String::from_utf8_lossy(&time[2..]);
     let (time, content) = (format!("{}T{}", &time[..8], &time[8..]), hex(hash));
@@ -36,7 +36,7 @@ pub(super) fn signed(request: Unsigned<'_>, keys: &Keys, region: &str, now: Mill
     headers.sort();
     let mut lines = String::new();
     for (name, value) in &headers {
-        writeln!(lines, "{name}:{value}").expect("a string takes everything");
+        writeln!(lines, "{name}:{value}").expect("writing to a String cannot fail");
     }
     let names = headers.iter().map(|(name, _)| *name).collect::<Vec<_>>().join(";");
     let canonical = format!("{method}\n{path}\n{query}\n{lines}\n{names}\n{content}");
@@ -85,9 +85,9 @@ pub(super) fn query(parameters: &[(&str, String)]) -> String {
 mod tests {
     use super::*;
 
-    /// The example of a GET in the description of the scheme.
+    /// The example of a GET in the documentation of Signature Version 4.
     #[test]
-    fn a_signature_is_that_of_the_scheme() {
+    fn a_signature_matches_the_documented_example() {
         let keys = Keys {
             id: "AKIAIOSFODNN7EXAMPLE".to_owned(),
             secret: "wJalrXUtnFEMI/K7MDENG/bPxRfiCYEXAMPLEKEY".to_owned(),

@@ -1,4 +1,4 @@
-//! Buckets of a store in the test, which has the rules that real ones have.
+//! Tests against a mock S3 server, which enforces the rules of real ones.
 
 use std::cell::{Cell, RefCell};
 use std::collections::BTreeMap;
@@ -9,12 +9,12 @@ use tokio::net::TcpListener;
 use tokio::time::Instant;
 
 use super::*;
-use crate::object_store::{Patience, Store, Upload};
+use crate::object_store::{RetryPolicy, Store, Upload};
 use vltava_network::http::{self, Body, Head, Limits, Reply};
 
 const LONG: Duration = Duration::from_secs(60);
-const QUICK: Patience =
-    Patience { pauses: [Duration::from_millis(1); 2], first_tries: 3, ..Patience::NODE };
+const QUICK: RetryPolicy =
+    RetryPolicy { pauses: [Duration::from_millis(1); 2], first_tries: 3, ..RetryPolicy::NODE };
 const KEYS: [(&str, &str); 2] =
     [("AWS_ACCESS_KEY_ID", "me"), ("AWS_SECRET_ACCESS_KEY", "very secret")];
 
@@ -60,7 +60,7 @@ async fn with_server(
         let headers = lines.lines().filter_map(|line| line.split_once(": "));
         let headers = headers.map(|(name, value)| (&*name.to_owned().leak(), value.to_owned()));
         let (body, deadline) = (Body::whole(body), Instant::now() + LONG);
-        Reply { status, headers: headers.collect(), body, deadline, patience: LONG }
+        Reply { status, headers: headers.collect(), body, deadline, time_limit: LONG }
     };
     let serving = async {
         while let Ok((stream, _)) = socket.accept().await {
@@ -81,7 +81,7 @@ impl Store {
     /// The only handle of a store, with less time for each request.
     fn with_timeout(self, total: Duration) -> Self {
         let mut retrying = Arc::into_inner(self.0).expect("it has no clone");
-        retrying.patience.total = total;
+        retrying.retry_policy.total = total;
         Self(Arc::new(retrying))
     }
 }
@@ -137,7 +137,7 @@ async fn a_busy_store_is_asked_again() {
 }
 
 #[tokio::test]
-async fn the_404_of_a_proxy_is_no_missing_object() {
+async fn a_404_from_a_proxy_is_not_a_missing_object() {
     let page = (404, "404 page not found\n");
     let pages = RefCell::new(Vec::new());
     with_store(&KEYS, &|_, _| pages.borrow_mut().pop(), async |store| {
@@ -154,7 +154,7 @@ async fn the_404_of_a_proxy_is_no_missing_object() {
 }
 
 #[tokio::test]
-async fn the_200_of_a_proxy_is_no_receipt_no_object_and_no_deletion() {
+async fn a_200_from_a_proxy_confirms_no_write_read_or_deletion() {
     let pages = [
         "<html>We will be back soon.</html>",
         "Content-Type: text/html\nETag: \"5f3c-1a\"\n\nWe will be back soon.",
@@ -219,7 +219,7 @@ async fn parts_whose_tags_prove_nothing_are_read_back() {
 }
 
 #[tokio::test]
-async fn requests_take_the_time_of_a_store_that_refuses_ours() {
+async fn requests_use_the_stores_time_after_a_clock_skew_error() {
     for refusal in [
         "Date: Mon, 06 Nov 2084 08:49:37 GMT\n\n<Code>RequestTimeTooSkewed</Code>",
         "<Code>RequestTimeTooSkewed</Code><ServerTime>2084-11-06T08:49:37Z</ServerTime>",
@@ -291,7 +291,7 @@ async fn an_error_never_quotes_a_secret() {
 }
 
 #[tokio::test]
-async fn an_error_behind_the_status_200_does_not_end_an_upload() {
+async fn an_error_with_status_200_does_not_complete_an_upload() {
     let ends = RefCell::new(vec!["<CompleteMultipartUploadResult/>", "<Code>InternalError</Code>"]);
     let rule = |head: &Head, body: &str| match (head.method.as_str(), head.parameter("uploadId")) {
         ("POST", None) => Some((200, "<UploadId>a&amp;/b</UploadId>")),
@@ -363,7 +363,7 @@ async fn a_list_is_read_to_its_end_and_must_have_one() {
 }
 
 #[tokio::test]
-async fn keys_that_have_ended_are_read_again() {
+async fn expired_keys_are_read_again() {
     let folder = tempfile::tempdir().expect("a folder");
     let file = folder.path().join("credentials").display().to_string();
     let write = |id: &str| {
@@ -436,7 +436,7 @@ async fn a_file_of_keys_is_read_again_and_a_broken_one_changes_nothing() {
 
 #[tokio::test]
 async fn an_error_names_the_address_that_does_not_answer() {
-    // It keeps the port, and does not listen.
+    // The socket holds the port, and does not listen.
     let socket = tokio::net::TcpSocket::new_v4().expect("a socket");
     socket.bind(([127, 0, 0, 1], 0).into()).expect("a port");
     let address = format!("http://{}", socket.local_addr().expect("it is bound"));
@@ -486,7 +486,7 @@ fn a_bucket_goes_into_the_host_only_where_it_can() {
 fn a_web_identity_needs_no_readable_home() {
     let file = tempfile::NamedTempFile::new().expect("a file");
     let path = file.path().to_str().expect("a text");
-    // Below a file nobody can read, not even root.
+    // A path below a file cannot be read, not even by root.
     let all = [
         ("HOME", path),
         ("AWS_ENDPOINT_URL", "http://127.0.0.1:9"),

@@ -12,11 +12,11 @@ use vltava_network::http::{Endpoint, Message, Url};
 use vltava_protocol::clock::Clock;
 use vltava_protocol::encoding;
 
-/// The times to connect and to answer. They leave the request that renews the keys some of its own time.
+/// The connect and response timeouts. They leave the request that renews the keys some of its own time.
 const TIMES: [Duration; 2] = [Duration::from_secs(3), Duration::from_secs(5)];
 const ANSWER_MAX: usize = 64 << 10;
-/// The life of keys whose end is not stated, and the longest one that is believed.
-const LIFE_MS: [i64; 2] = [15 * 60_000, 12 * 3_600_000];
+/// The lifetime of keys whose expiry is not stated, and the longest lifetime that is accepted.
+const LIFETIME_MS: [i64; 2] = [15 * 60_000, 12 * 3_600_000];
 
 /// A role with the token for it.
 pub(super) struct Role {
@@ -35,7 +35,7 @@ impl Role {
         let name = name.ok_or("a web identity needs the environment variable AWS_ROLE_ARN")?;
         let bytes =
             std::fs::read(&file).map_err(|error| format!("{file} cannot be read: {error}"))?;
-        let token = encoding::decode(&bytes).ok_or_else(|| format!("{file} is no text"))?;
+        let token = encoding::decode(&bytes).ok_or_else(|| format!("{file} is not a text file"))?;
         let session = account.setting(&["AWS_ROLE_SESSION_NAME"], "role_session_name");
         let address =
             account.setting(&["AWS_ENDPOINT_URL_STS", "AWS_ENDPOINT_URL"], "endpoint_url");
@@ -66,8 +66,11 @@ impl Role {
             body: Some(body.into()),
             answer_max: ANSWER_MAX,
         };
-        let about =
-            format!("no keys for the role {} from {}", self.name, self.service.url.origin());
+        let about = format!(
+            "cannot get keys for the role {} from {}",
+            self.name,
+            self.service.url.origin()
+        );
         let answer = self.service.call(&message, TIMES).await;
         let answer = answer.map_err(|why| Error::Unavailable(why).about(&about))?;
         let text = String::from_utf8_lossy(&answer.body);
@@ -82,9 +85,9 @@ impl Role {
                 if passes { Error::Unavailable(why) } else { Error::Refused(why) }.about(&about)
             );
         };
-        let life =
-            xml::time(&text, "Expiration").map_or(LIFE_MS[0], |end| end - Clock::System.now());
-        let life = Duration::from_millis(life.clamp(0, LIFE_MS[1]).unsigned_abs());
-        Ok((Keys { id, secret, token: part("SessionToken") }, life))
+        let lifetime =
+            xml::time(&text, "Expiration").map_or(LIFETIME_MS[0], |end| end - Clock::System.now());
+        let lifetime = Duration::from_millis(lifetime.clamp(0, LIFETIME_MS[1]).unsigned_abs());
+        Ok((Keys { id, secret, token: part("SessionToken") }, lifetime))
     }
 }

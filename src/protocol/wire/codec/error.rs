@@ -31,7 +31,7 @@ impl fmt::Display for DecodeError {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
             Self::Truncated => f.write_str("the bytes end too early"),
-            Self::Room => f.write_str("the elements of its arrays are too many"),
+            Self::Room => f.write_str("the message's arrays have too many elements"),
             Self::Varint => f.write_str("a varint is too long"),
             Self::StringLength(length) => write!(f, "a string has the invalid length {length}"),
             Self::Null => f.write_str("a field that cannot be null is null"),
@@ -72,7 +72,9 @@ impl fmt::Display for EncodeError {
             Self::Null(name, version) => write!(f, "{name} cannot be null in version {version}"),
             Self::StringLength(length) => write!(f, "a string of {length} bytes is too long"),
             Self::Length(length) => write!(f, "a value of length {length} is too long"),
-            Self::Tags => f.write_str("raw tagged fields do not fit"),
+            Self::Tags => {
+                f.write_str("raw tagged fields are out of order, or not allowed in this version")
+            }
             Self::Version(version) => write!(f, "version {version} is not supported"),
         }
     }

@@ -23,8 +23,8 @@ impl Reader {
         Self { bytes, position: 0, flexible: false, room: usize::MAX }
     }
 
-    /// The same for untrusted bytes: the elements of all arrays may use `room` bytes of memory together. An empty
-    /// string is one byte on the wire, and 24 in memory.
+    /// A reader of untrusted bytes: the elements of all arrays may use `room` bytes of memory in total. An empty string
+    /// is one byte on the wire, but 24 in memory.
     pub fn within(bytes: Bytes, room: usize) -> Self {
         Self { room, ..Self::new(bytes) }
     }

@@ -23,7 +23,7 @@ pub struct Text(Bytes);
 impl Text {
     /// The string.
     pub fn as_str(&self) -> &str {
-        std::str::from_utf8(&self.0).expect("it was UTF-8 when it was made")
+        std::str::from_utf8(&self.0).expect("a Text is always valid UTF-8")
     }
 }
 
@@ -71,11 +71,11 @@ impl Wire for Text {
     fn read_nullable(reader: &mut Reader, _version: i16) -> Result<Option<Self>, DecodeError> {
         let Some(size) = reader.string_size()? else { return Ok(None) };
         let bytes = reader.bytes(size)?;
-        let mended = match replace_invalid_utf8(&bytes)? {
+        let repaired = match replace_invalid_utf8(&bytes)? {
             Cow::Borrowed(_) => None,
             Cow::Owned(text) => Some(text.into()),
         };
-        Ok(Some(Self(mended.unwrap_or(bytes))))
+        Ok(Some(Self(repaired.unwrap_or(bytes))))
     }
 
     fn write_null(writer: &mut Writer) {
@@ -91,11 +91,11 @@ pub fn replace_invalid_utf8(bytes: &[u8]) -> Result<Cow<'_, str>, DecodeError> {
     if let Ok(whole) = std::str::from_utf8(bytes) {
         return Ok(Cow::Borrowed(whole));
     }
-    let mended = String::from_utf8_lossy(bytes);
-    if mended.len() > STRING_BYTES_MAX {
-        return Err(DecodeError::StringLength(i32::try_from(mended.len()).unwrap_or(i32::MAX)));
+    let repaired = String::from_utf8_lossy(bytes);
+    if repaired.len() > STRING_BYTES_MAX {
+        return Err(DecodeError::StringLength(i32::try_from(repaired.len()).unwrap_or(i32::MAX)));
     }
-    Ok(mended)
+    Ok(repaired)
 }
 
 #[cfg(test)]

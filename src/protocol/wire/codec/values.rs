@@ -17,10 +17,10 @@ use crate::types::Uuid;
 /// A value that can be encoded. `version` is the message's version; the reader and the writer know whether it is
 /// flexible.
 pub trait Wire: Sized {
-    /// Reads one.
+    /// Reads a value.
     fn read(reader: &mut Reader, version: i16) -> Result<Self, DecodeError>;
 
-    /// Writes it.
+    /// Writes the value.
     fn write(&self, writer: &mut Writer, version: i16) -> Result<(), EncodeError>;
 
     /// The value as Kafka's JSON converters print it.
@@ -31,7 +31,8 @@ pub trait Wire: Sized {
         None
     }
 
-    /// Whether null is a special length. Otherwise, as with structs, a byte before the value tells whether it is null.
+    /// Whether null is encoded as a special length. Otherwise, as with structs, a byte before the value tells whether
+    /// it is null.
     const NULL_IS_A_LENGTH: bool = false;
 
     /// Reads a nullable value.
@@ -190,7 +191,8 @@ pub(super) fn count(reader: &mut Reader) -> Result<Option<usize>, DecodeError> {
     if count > reader.remaining() { Err(DecodeError::Truncated) } else { Ok(Some(count)) }
 }
 
-/// The least memory that an element counts for. A number of four bytes may cause a response with a whole struct for it.
+/// The least memory charged for an element, since a four-byte number in a request may cause a whole struct in the
+/// response.
 const ELEMENT_BYTES_MIN: usize = 64;
 
 /// Reads the elements of an array. Reserves no more memory than the remaining bytes could fill, however small the
@@ -355,7 +357,7 @@ mod tests {
     }
 
     #[test]
-    fn numbers_take_as_much_room_as_their_answers() {
+    fn numbers_are_charged_for_the_memory_of_their_responses() {
         let read = |count: u32| {
             let bytes = [&count.to_be_bytes()[..], &vec![0; 4 * count as usize]].concat();
             Vec::<i32>::read(&mut Reader::within(bytes.into(), 64 << 20), 0).map(|read| read.len())

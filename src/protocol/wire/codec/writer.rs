@@ -9,11 +9,11 @@ use super::error::EncodeError;
 pub struct Writer {
     buffer: BytesMut,
     flexible: bool,
-    /// The error codes written so far, each with its number.
+    /// The error codes written so far, each with its count.
     errors: ErrorCounts,
 }
 
-/// Error codes, each with its number.
+/// Error codes, each with its count.
 pub type ErrorCounts = Vec<(i16, u32)>;
 
 impl Writer {
@@ -74,12 +74,12 @@ impl Writer {
         }
     }
 
-    /// The errors noted so far, which are forgotten.
+    /// Returns the errors noted so far, and clears them.
     pub fn take_errors(&mut self) -> ErrorCounts {
         std::mem::take(&mut self.errors)
     }
 
-    /// Goes on with the errors of another writer.
+    /// Continues with the error counts of another writer.
     pub fn resume_errors(&mut self, errors: ErrorCounts) {
         self.errors = errors;
     }

@@ -86,7 +86,7 @@ impl<'a> Lz4Reader<'a> {
         let size = u32::from_le_bytes(take(&mut self.rest)?);
         let length = (size & !PLAIN) as usize;
         if length == 0 {
-            // The end mark counts with either bit, as for Kafka.
+            // As in Kafka, a zero size is the end mark, with or without the "uncompressed" bit.
             self.end()?;
             return Ok(false);
         }
@@ -97,7 +97,7 @@ impl<'a> Lz4Reader<'a> {
             self.rest.split_at_checked(length).ok_or(io::ErrorKind::UnexpectedEof)?;
         self.rest = rest;
         if self.frame.block_checksums && take(&mut self.rest)? != checksum(block) {
-            return Err(invalid("an lz4 block that is not what was packed"));
+            return Err(invalid("an lz4 block with a wrong checksum"));
         }
         self.at = 0;
         if size & PLAIN != 0 {
@@ -114,7 +114,7 @@ impl<'a> Lz4Reader<'a> {
     }
 
     fn unpack(&mut self, block: &[u8]) -> io::Result<()> {
-        // Before any error, because the window has no valid bytes then.
+        // Reset first: after an error the window has no valid bytes.
         self.length = 0;
         let room = block.len().saturating_mul(RATIO_MAX).min(self.frame.block_bytes_max);
         self.length = lz4_flex::block::decompress_into(block, self.window.room(room))
@@ -125,11 +125,11 @@ impl<'a> Lz4Reader<'a> {
     fn end(&mut self) -> io::Result<()> {
         self.ended = true;
         if self.frame.content_bytes.is_some_and(|claimed| claimed != self.content_bytes) {
-            return Err(invalid("an lz4 frame of another size than it claims"));
+            return Err(invalid("an lz4 frame whose content differs from its declared size"));
         }
         let sum = (self.content.finish() as u32).to_le_bytes();
         if self.frame.content_checksum && take(&mut self.rest)? != sum {
-            return Err(invalid("an lz4 frame that is not what was packed"));
+            return Err(invalid("an lz4 frame with a wrong content checksum"));
         }
         Ok(())
     }
@@ -158,7 +158,7 @@ impl Descriptor {
             5 => 256 << 10,
             6 => 1 << 20,
             7 => 4 << 20,
-            _ => return Err(invalid("an lz4 frame of unknown blocks")),
+            _ => return Err(invalid("an lz4 frame with an unknown block size")),
         };
         let content_bytes = if has(0x08) { Some(u64::from_le_bytes(take(rest)?)) } else { None };
         let length = described.len() - rest.len();
@@ -249,7 +249,7 @@ mod tests {
     }
 
     #[test]
-    fn every_cut_is_an_error() {
+    fn every_truncation_is_an_error() {
         for info in described(2_000).into_iter().take(8) {
             let packed = pack(info, &content(2_000));
             for cut in 0..packed.len() {
@@ -267,7 +267,7 @@ mod tests {
                     let mut damaged = packed.clone();
                     damaged[at] ^= flip;
                     if damaged[..=at].ends_with(&[0, 0, 0, 0x80]) {
-                        continue; // no bytes that are not packed: the end, as for Kafka
+                        continue; // An empty uncompressed block ends the frame, as in Kafka.
                     }
                     let mut reference = Vec::new();
                     let known = FrameDecoder::new(&damaged[..]).read_to_end(&mut reference).is_ok();
@@ -280,7 +280,7 @@ mod tests {
     }
 
     #[test]
-    fn checksums_and_sizes_are_held_to() {
+    fn checksums_and_sizes_are_enforced() {
         let mut all = FrameInfo::new().block_mode(BlockMode::Independent);
         let wrong_at_the_end = |info: FrameInfo, behind: usize| {
             let mut packed = pack(info, b"some content, some content, some content");
@@ -289,14 +289,14 @@ mod tests {
             read(&packed).unwrap_err().to_string()
         };
         let content_checksum = all.clone().content_checksum(true);
-        assert!(wrong_at_the_end(content_checksum, 1).contains("frame that is not what"));
+        assert!(wrong_at_the_end(content_checksum, 1).contains("wrong content checksum"));
         let block_checksums = all.clone().block_checksums(true);
-        assert!(wrong_at_the_end(block_checksums, 5).contains("block that is not what"));
+        assert!(wrong_at_the_end(block_checksums, 5).contains("block with a wrong checksum"));
         all.content_size = Some(4);
         let mut sized = pack(all, b"four");
         sized[6] = 5;
         sized[14] = checksum(&sized[4..14])[1];
-        assert!(read(&sized).unwrap_err().to_string().contains("another size"));
+        assert!(read(&sized).unwrap_err().to_string().contains("declared size"));
         // Before version 0.10, Kafka's checksum included the magic by mistake. Format 2 has the correct one.
         sized[14] = checksum(&sized[..14])[1];
         assert!(read(&sized).unwrap_err().to_string().contains("header is damaged"));

@@ -97,7 +97,7 @@ impl<'a> SnappyReader<'a> {
     fn unpack(&mut self, packed: &[u8]) -> io::Result<()> {
         let length = snap::raw::decompress_len(packed)?;
         if length > packed.len().saturating_mul(SNAPPY_RATIO_MAX) {
-            return Err(invalid("a snappy block that claims more than it can hold"));
+            return Err(invalid("a snappy block that declares an impossible decompressed size"));
         }
         (self.length, self.at) = (0, 0);
         self.length = snap::raw::Decoder::new().decompress(packed, self.window.room(length))?;
@@ -118,7 +118,7 @@ impl<'a> SnappyReader<'a> {
                 continue;
             }
             let length = usize::try_from(i32::from_be_bytes(*length))
-                .map_err(|_| invalid("a negative length"))?;
+                .map_err(|_| invalid("a snappy block with a negative length"))?;
             let (packed, rest) =
                 rest.split_at_checked(length).ok_or(io::ErrorKind::UnexpectedEof)?;
             self.rest = rest;

@@ -29,7 +29,7 @@ fn output_is_bounded() {
 }
 
 #[test]
-fn every_cut_and_every_flip_is_survived() {
+fn no_truncation_or_bit_flip_causes_a_panic() {
     let sample: Vec<u8> = (0..700_u32).map(|i| (i / 7) as u8).collect();
     for codec in Codec::ALL {
         let packed = compress(codec.into(), &sample).unwrap();

@@ -5,15 +5,15 @@
 
 use std::cell::Cell;
 
-/// A larger window is not kept, in bytes.
+/// The size of the largest window that is reused, in bytes.
 const KEPT_MAX: usize = 64 << 10;
 
 thread_local! {
-    /// Empty while a reader uses it, and before the first use.
+    /// The thread's reusable window. Empty while a reader uses it, and before the first use.
     static KEPT: Cell<Vec<u8>> = const { Cell::new(Vec::new()) };
 }
 
-/// Memory to unpack into. Its content has no meaning before that.
+/// Memory to decompress into. Its earlier content is garbage.
 pub(super) struct Window(Vec<u8>);
 
 impl Window {

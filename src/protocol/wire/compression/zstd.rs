@@ -13,11 +13,12 @@ use ::zstd::zstd_safe::{DCtx, DParameter, InBuffer, OutBuffer, ResetDirective, g
 const WINDOW_LOG_MAX: u32 = 27;
 /// The size of one step of unpacking.
 const BUFFER: usize = 16 << 10;
-/// A larger context is not kept, in bytes. Java's producers ask for windows of 2 MiB, and use little of them.
+/// The size of the largest context that is reused, in bytes. Java's producers ask for windows of 2 MiB, and use little
+/// of them.
 const KEPT_MAX: usize = 4 << 20;
 
 thread_local! {
-    /// None while a reader uses it, and before the first use.
+    /// The thread's reusable context. None while a reader uses it, and before the first use.
     static KEPT: Cell<Option<Box<Context>>> = const { Cell::new(None) };
 }
 
@@ -136,7 +137,7 @@ mod tests {
     }
 
     #[test]
-    fn a_context_is_fit_for_use_whatever_became_of_the_last_batch() {
+    fn a_context_is_reusable_after_any_batch() {
         let packed = encode_all(&content()[..], 3).unwrap();
         for cut in [5, packed.len() / 2] {
             assert!(read(&packed[..cut]).is_err());

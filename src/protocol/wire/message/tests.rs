@@ -41,7 +41,7 @@ fn produce_request() -> produce::ProduceRequest {
 }
 
 #[test]
-fn every_version_comes_back() {
+fn every_version_round_trips() {
     for version in 3..=12 {
         let bytes = encode(&produce_request(), version);
         assert_eq!(decode(&bytes, version), Ok(produce_request()), "version {version}");
@@ -74,7 +74,7 @@ fn null_is_refused_where_it_cannot_be() {
 }
 
 #[test]
-fn tagged_fields_at_their_default_stay_away() {
+fn tagged_fields_at_their_default_are_omitted() {
     let quiet = fetch::FetchRequest::default();
     let loud = fetch::FetchRequest { cluster_id: Some("c".repeat(200)), ..Default::default() };
     assert!(quiet.to_json(12).get("clusterId").is_none());
@@ -138,7 +138,7 @@ fn broken_utf8_is_replaced() {
 }
 
 #[test]
-fn metadata_records_stand_in_their_frame() {
+fn metadata_records_are_framed() {
     let record = MetadataRecord::from(TopicRecord {
         name: "t".into(),
         topic_id: Uuid::ONE,
@@ -155,7 +155,7 @@ fn metadata_records_stand_in_their_frame() {
 }
 
 #[test]
-fn coordinator_records_bear_type_and_version() {
+fn coordinator_records_carry_type_and_version() {
     let key = OffsetCommitKey {
         group: "g".into(),
         topic: "t".into(),

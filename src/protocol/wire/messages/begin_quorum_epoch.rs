@@ -1,4 +1,4 @@
-//! BeginQuorumEpoch (API 53), versions 0-1. The quorum's new leader shows itself (KIP-595).
+//! BeginQuorumEpoch (API 53), versions 0-1. The quorum's new leader announces itself (KIP-595).
 //!
 //! - 1: compact and tagged (KIP-482); endpoints and directories (KIP-853).
 //!

@@ -1,7 +1,7 @@
-//! BrokerHeartbeat (API 63), versions 0-2. A broker's sign of life, with its metadata offset (KIP-631).
+//! BrokerHeartbeat (API 63), versions 0-2. A broker's heartbeat, with its metadata offset (KIP-631).
 //!
-//! - 1: disks gone (KIP-858).
-//! - 2: disks that take no new replicas (KIP-1066).
+//! - 1: offline log directories (KIP-858).
+//! - 2: cordoned log directories (KIP-1066).
 
 use crate::types::Uuid;
 use crate::wire::message::{message, request};

@@ -1,7 +1,7 @@
 //! DeleteGroups (API 42), versions 0-3. Deletes empty groups (KIP-229).
 //!
 //! - 2: compact and tagged (KIP-482).
-//! - 3: a message for each group (KIP-1331).
+//! - 3: an error message for each group (KIP-1331).
 
 use crate::wire::message::{message, request};
 

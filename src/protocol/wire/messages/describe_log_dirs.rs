@@ -1,8 +1,8 @@
 //! DescribeLogDirs (API 35), versions 1-5. The log directories of a broker, and the replicas in them (KIP-113).
 //!
 //! - 2: compact and tagged (KIP-482).
-//! - 3: an error for the whole.
-//! - 4: room on the disk (KIP-827).
+//! - 3: a top-level error code.
+//! - 4: total and usable bytes of each disk (KIP-827).
 //! - 5: whether the disk takes new replicas (KIP-1066).
 
 use crate::wire::message::{message, request};

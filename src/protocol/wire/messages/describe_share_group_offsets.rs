@@ -1,4 +1,4 @@
-//! DescribeShareGroupOffsets (API 90), versions 0-1. Where share groups begin (KIP-932).
+//! DescribeShareGroupOffsets (API 90), versions 0-1. The start offsets of share groups (KIP-932).
 //!
 //! - 1: their lag (KIP-1226).
 

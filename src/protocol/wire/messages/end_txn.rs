@@ -2,7 +2,7 @@
 //!
 //! - 3: compact and tagged (KIP-482).
 //! - 4: the transactional errors of KIP-890.
-//! - 5: the epoch is raised each time (KIP-890).
+//! - 5: each transaction bumps the producer epoch (KIP-890).
 
 use crate::wire::message::{message, request};
 

@@ -1,4 +1,4 @@
-//! ExpireDelegationToken (API 40), versions 1-2. Ends a delegation token, or sets when it ends (KIP-48).
+//! ExpireDelegationToken (API 40), versions 1-2. Expires a delegation token, or sets its expiry time (KIP-48).
 //!
 //! - 2: compact and tagged (KIP-482).
 

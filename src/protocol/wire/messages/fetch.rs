@@ -1,8 +1,8 @@
 //! Fetch (API 1), versions 4-18. Asks for records, for consumers and followers alike.
 //!
 //! - 4: isolation level and aborted transactions (KIP-98).
-//! - 5: where the log begins (KIP-107).
-//! - 7: sessions, which name changes only (KIP-227).
+//! - 5: the log start offset (KIP-107).
+//! - 7: incremental fetch sessions (KIP-227).
 //! - 9: the leader epoch that the client knows (KIP-320).
 //! - 10: zstd may be used (KIP-110).
 //! - 11: the rack, and a closer replica to read from (KIP-392).

@@ -1,4 +1,4 @@
-//! Heartbeat (API 12), versions 0-4. A member of a classic group is alive.
+//! Heartbeat (API 12), versions 0-4. Keeps a member of a classic group alive.
 //!
 //! - 3: static members (KIP-345).
 //! - 4: compact and tagged (KIP-482).

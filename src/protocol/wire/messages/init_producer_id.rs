@@ -1,8 +1,8 @@
 //! InitProducerId (API 22), versions 0-6. A producer's id and epoch (KIP-98).
 //!
 //! - 2: compact and tagged (KIP-482).
-//! - 3: goes on after an error with the id it has (KIP-360).
-//! - 4: a fenced producer is told so (KIP-588).
+//! - 3: a producer keeps its id when it recovers from an error (KIP-360).
+//! - 4: the error PRODUCER_FENCED (KIP-588).
 //! - 5: the transactional errors of KIP-890.
 //! - 6: two-phase commit (KIP-939), not yet stable and not offered.
 

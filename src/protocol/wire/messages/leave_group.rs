@@ -2,7 +2,7 @@
 //!
 //! - 3: several members, static ones too (KIP-345).
 //! - 4: compact and tagged (KIP-482).
-//! - 5: why (KIP-800).
+//! - 5: the reason for leaving (KIP-800).
 
 use crate::wire::message::{message, request};
 

@@ -1,7 +1,7 @@
 //! ListConfigResources (API 74), versions 0-1. The names of resources with settings.
 //!
-//! - 0: of client metrics (KIP-714).
-//! - 1: of every kind (KIP-1142).
+//! - 0: client metrics only (KIP-714).
+//! - 1: all resource types (KIP-1142).
 
 use crate::wire::message::{message, request};
 

@@ -1,4 +1,4 @@
-//! ListOffsets (API 2), versions 1-11. The offset at a timestamp, the first, the last.
+//! ListOffsets (API 2), versions 1-11. Looks up the offset at a timestamp, the earliest or the latest.
 //!
 //! - 1: one offset, with its timestamp (KIP-79).
 //! - 2: isolation level (KIP-98).

@@ -1,9 +1,9 @@
 //! OffsetFetch (API 9), versions 1-10. The committed offsets of groups.
 //!
-//! - 2: null asks for every topic; an error for the whole.
+//! - 2: null asks for every topic; a top-level error code.
 //! - 5: leader epochs (KIP-320).
 //! - 6: compact and tagged (KIP-482).
-//! - 7: refuses while a transaction is open (KIP-447).
+//! - 7: can require stable offsets, and then fails while a transaction is open (KIP-447).
 //! - 8: several groups (KIP-709).
 //! - 9: the member and its epoch (KIP-848).
 //! - 10: topics by id (KIP-848).

@@ -10,7 +10,7 @@ use super::varint::{varint_size, varlong_size, write_varint, write_varlong};
 use crate::types::{LeaderEpoch, Millis, Offset};
 use crate::wire::compression::{Codec, Compression, Compressor};
 
-const MEMORY: &str = "memory takes every write, and every level is a level";
+const MEMORY: &str = "writing to memory cannot fail, and every compression level is accepted";
 
 /// A batch under construction. Set its properties before the first record.
 pub struct BatchBuilder {

@@ -64,7 +64,7 @@ impl<'a> Inspector<'a> {
         self.index = self.index.wrapping_add(1);
     }
 
-    /// Has a judge check the next record, before [`Self::see`].
+    /// Runs the extra check `judge` on the next record, before [`Self::see`].
     #[inline(always)]
     pub(super) fn ask(&mut self, judge: Judge<'_>, record: &Record<'_>) {
         if self.errors.len() < RECORD_ERRORS_MAX

@@ -1,9 +1,9 @@
 //! Decompresses the records of a batch one by one.
 //!
-//! A leader needs two ways. [`RecordStream::next_record`] reads a whole record, into memory that grows with the
+//! A leader needs two ways to read. [`RecordStream::next_record`] reads a whole record, into memory that grows with the
 //! available bytes and not with a stated length. [`RecordStream::next_partial`] skips keys, values and headers, and
-//! needs constant memory. Kafka's equivalent of the second does not check the stated sizes of records, and consumers
-//! fail on them; this one checks.
+//! needs constant memory. Unlike Kafka's equivalent, it checks the stated sizes of records, because consumers fail on
+//! wrong ones.
 
 use std::io::{BufRead, Read};
 

@@ -94,7 +94,7 @@ fn a_stream_reads_the_same() {
 }
 
 #[test]
-fn every_cut_is_an_error_or_a_truncated_tail() {
+fn every_truncation_is_an_error_or_a_truncated_tail() {
     for codec in Codec::ALL {
         let bytes = sample(codec).build();
         for cut in 0..bytes.len() {
@@ -113,7 +113,7 @@ fn every_cut_is_an_error_or_a_truncated_tail() {
 }
 
 #[test]
-fn no_flip_is_a_panic() {
+fn no_bit_flip_causes_a_panic() {
     for codec in Codec::ALL {
         let bytes = sample(codec).build();
         for at in 0..bytes.len() {
@@ -177,7 +177,7 @@ fn nothing_is_copied_that_needs_no_change() {
 }
 
 #[test]
-fn the_topic_has_its_way() {
+fn the_topics_settings_override_the_producers() {
     let seven = |header: &BatchHeader| (header.timestamp_type(), header.max_timestamp);
     for from in Codec::ALL {
         for to in Codec::ALL {
@@ -201,7 +201,7 @@ fn the_topic_has_its_way() {
 }
 
 #[test]
-fn wrong_offsets_in_a_packed_batch_are_refused_unless_it_is_packed_anew() {
+fn wrong_offsets_in_a_compressed_batch_are_refused_unless_it_is_recompressed() {
     let mut builder = BatchBuilder::new();
     builder.append(NOW, Some(b"a"), Some(b"1"));
     let bytes = builder.build();
@@ -221,7 +221,7 @@ fn wrong_offsets_in_a_packed_batch_are_refused_unless_it_is_packed_anew() {
 }
 
 #[test]
-fn keys_are_wanted_of_packed_records_too() {
+fn compressed_records_need_keys_in_a_compacted_topic_too() {
     for codec in Codec::ALL {
         let mut builder = BatchBuilder::new().compression(codec);
         builder.append(NOW, Some(b"a"), None);

@@ -116,7 +116,7 @@ pub enum Fault {
     Crc,
     /// The batch has offsets or sequence numbers that no client may send.
     OffsetOrSequence,
-    /// So many records of a compacted topic have no key.
+    /// This many records of a compacted topic have no key.
     NoKey(u32),
 }
 
@@ -127,7 +127,7 @@ pub struct Rejected {
     pub code: ErrorCode,
     /// The reason, for the log. See [`Self::client_message`].
     pub message: String,
-    /// The invalid records, if single ones are.
+    /// The errors of individual records, if any.
     pub record_errors: Vec<RecordError>,
     /// The fault, if metrics count it.
     pub fault: Option<Fault>,
@@ -177,7 +177,7 @@ pub struct Validated {
     pub header: BatchHeader,
     /// The append time for the response; −1 if records keep their own timestamps.
     pub log_append_time: Millis,
-    /// Whether the records were compressed anew.
+    /// Whether the records were recompressed.
     pub is_converted: bool,
 }
 
@@ -347,7 +347,7 @@ fn walk_plain(batch: &Batch<'_>, options: &Options<'_>) -> Result<Millis, Reject
     inspector.finish()
 }
 
-/// The same with a judge.
+/// Checks uncompressed records with `judge` as well, and returns their latest timestamp.
 fn judge_plain(
     batch: &Batch<'_>,
     options: &Options<'_>,

@@ -81,7 +81,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn varints_come_back() {
+    fn varints_round_trip() {
         for value in [0, 1, -1, 63, -64, 64, 8191, 8192, i32::MAX, i32::MIN] {
             let mut out = Vec::new();
             write_varint(&mut out, value);

@@ -1,4 +1,4 @@
-//! An entry of a `.txnindex` file: an aborted transaction, behind the version, an i16.
+//! An entry of a `.txnindex` file: an i16 version, then an aborted transaction.
 
 use crate::wire::message::message;
 

@@ -15,7 +15,7 @@ message! {
         partition: i32;
     }
 
-    /// Value to the key of type 0 in `__consumer_offsets`.
+    /// Value for key type 0 in `__consumer_offsets`.
     LegacyOffsetCommitValue (0..=0) {
         offset: i64;
         metadata: String;
@@ -29,7 +29,7 @@ message! {
         partition: i32;
     }
 
-    /// Value to the key of type 1 in `__consumer_offsets`.
+    /// Value for key type 1 in `__consumer_offsets`.
     OffsetCommitValue (0..=4, flexible 4) {
         offset: i64;
         [3.., ignorable] leader_epoch: i32 = -1;
@@ -44,7 +44,7 @@ message! {
         group: String;
     }
 
-    /// Value to the key of type 2 in `__consumer_offsets`.
+    /// Value for key type 2 in `__consumer_offsets`.
     GroupMetadataValue (0..=4, flexible 4) {
         protocol_type: String;
         generation: i32;
@@ -71,7 +71,7 @@ message! {
         group_id: String;
     }
 
-    /// Value to the key of type 3 in `__consumer_offsets`.
+    /// Value for key type 3 in `__consumer_offsets`.
     ConsumerGroupMetadataValue (0..=0, flexible 0) {
         epoch: i32;
         @0 metadata_hash: i64;
@@ -82,7 +82,7 @@ message! {
         group_id: String;
     }
 
-    /// Value to the key of type 4 in `__consumer_offsets`.
+    /// Value for key type 4 in `__consumer_offsets`.
     ConsumerGroupPartitionMetadataValue (0..=0, flexible 0) {
         topics: Vec<TopicMetadata>;
     }
@@ -107,7 +107,7 @@ message! {
         member_id: String;
     }
 
-    /// Value to the key of type 5 in `__consumer_offsets`.
+    /// Value for key type 5 in `__consumer_offsets`.
     ConsumerGroupMemberMetadataValue (0..=0, flexible 0) {
         instance_id: Option<String> = Some(String::new());
         rack_id: Option<String> = Some(String::new());
@@ -137,7 +137,7 @@ message! {
         group_id: String;
     }
 
-    /// Value to the key of type 6 in `__consumer_offsets`.
+    /// Value for key type 6 in `__consumer_offsets`.
     ConsumerGroupTargetAssignmentMetadataValue (0..=0, flexible 0) {
         assignment_epoch: i32;
         @0 assignment_timestamp: i64;
@@ -149,7 +149,7 @@ message! {
         member_id: String;
     }
 
-    /// Value to the key of type 7 in `__consumer_offsets`.
+    /// Value for key type 7 in `__consumer_offsets`.
     ConsumerGroupTargetAssignmentMemberValue (0..=0, flexible 0) {
         topic_partitions: Vec<TopicPartition>;
     }
@@ -166,7 +166,7 @@ message! {
         member_id: String;
     }
 
-    /// Value to the key of type 8 in `__consumer_offsets`.
+    /// Value for key type 8 in `__consumer_offsets`.
     ConsumerGroupCurrentMemberAssignmentValue (0..=0, flexible 0) {
         member_epoch: i32;
         previous_member_epoch: i32;
@@ -188,7 +188,7 @@ message! {
         member_id: String;
     }
 
-    /// Value to the key of type 10 in `__consumer_offsets`.
+    /// Value for key type 10 in `__consumer_offsets`.
     ShareGroupMemberMetadataValue (0..=0, flexible 0) {
         rack_id: Option<String> = Some(String::new());
         client_id: String;
@@ -201,7 +201,7 @@ message! {
         group_id: String;
     }
 
-    /// Value to the key of type 11 in `__consumer_offsets`.
+    /// Value for key type 11 in `__consumer_offsets`.
     ShareGroupMetadataValue (0..=0, flexible 0) {
         epoch: i32;
         metadata_hash: i64;
@@ -212,7 +212,7 @@ message! {
         group_id: String;
     }
 
-    /// Value to the key of type 12 in `__consumer_offsets`.
+    /// Value for key type 12 in `__consumer_offsets`.
     ShareGroupTargetAssignmentMetadataValue (0..=0, flexible 0) {
         assignment_epoch: i32;
         @0 assignment_timestamp: i64;
@@ -224,7 +224,7 @@ message! {
         member_id: String;
     }
 
-    /// Value to the key of type 13 in `__consumer_offsets`.
+    /// Value for key type 13 in `__consumer_offsets`.
     ShareGroupTargetAssignmentMemberValue (0..=0, flexible 0) {
         topic_partitions: Vec<TopicPartition>;
     }
@@ -235,7 +235,7 @@ message! {
         member_id: String;
     }
 
-    /// Value to the key of type 14 in `__consumer_offsets`.
+    /// Value for key type 14 in `__consumer_offsets`.
     ShareGroupCurrentMemberAssignmentValue (0..=0, flexible 0) {
         member_epoch: i32;
         previous_member_epoch: i32;
@@ -254,7 +254,7 @@ message! {
         group_id: String;
     }
 
-    /// Value to the key of type 15 in `__consumer_offsets`.
+    /// Value for key type 15 in `__consumer_offsets`.
     ShareGroupStatePartitionMetadataValue (0..=0, flexible 0) {
         initializing_topics: Vec<TopicPartitionsInfo>;
         initialized_topics: Vec<TopicPartitionsInfo>;
@@ -280,7 +280,7 @@ message! {
         regular_expression: String;
     }
 
-    /// Value to the key of type 16 in `__consumer_offsets`.
+    /// Value for key type 16 in `__consumer_offsets`.
     ConsumerGroupRegularExpressionValue (0..=0, flexible 0) {
         topics: Vec<String>;
         version: i64;
@@ -292,7 +292,7 @@ message! {
         group_id: String;
     }
 
-    /// Value to the key of type 17 in `__consumer_offsets`.
+    /// Value for key type 17 in `__consumer_offsets`.
     StreamsGroupMetadataValue (0..=0, flexible 0) {
         epoch: i32;
         metadata_hash: i64;
@@ -314,7 +314,7 @@ message! {
         member_id: String;
     }
 
-    /// Value to the key of type 19 in `__consumer_offsets`.
+    /// Value for key type 19 in `__consumer_offsets`.
     StreamsGroupMemberMetadataValue (0..=0, flexible 0) {
         instance_id: Option<String> = Some(String::new());
         rack_id: Option<String> = Some(String::new());
@@ -344,7 +344,7 @@ message! {
         group_id: String;
     }
 
-    /// Value to the key of type 20 in `__consumer_offsets`.
+    /// Value for key type 20 in `__consumer_offsets`.
     StreamsGroupTargetAssignmentMetadataValue (0..=0, flexible 0) {
         assignment_epoch: i32;
         @0 assignment_timestamp: i64;
@@ -356,7 +356,7 @@ message! {
         member_id: String;
     }
 
-    /// Value to the key of type 21 in `__consumer_offsets`.
+    /// Value for key type 21 in `__consumer_offsets`.
     StreamsGroupTargetAssignmentMemberValue (0..=0, flexible 0) {
         active_tasks: Vec<TargetTaskIds>;
         standby_tasks: Vec<TargetTaskIds>;
@@ -375,7 +375,7 @@ message! {
         member_id: String;
     }
 
-    /// Value to the key of type 22 in `__consumer_offsets`.
+    /// Value for key type 22 in `__consumer_offsets`.
     StreamsGroupCurrentMemberAssignmentValue (0..=0, flexible 0) {
         member_epoch: i32;
         previous_member_epoch: i32;
@@ -400,7 +400,7 @@ message! {
         group_id: String;
     }
 
-    /// Value to the key of type 23 in `__consumer_offsets`.
+    /// Value for key type 23 in `__consumer_offsets`.
     StreamsGroupTopologyValue (0..=0, flexible 0) {
         epoch: i32;
         subtopologies: Vec<Subtopology>;

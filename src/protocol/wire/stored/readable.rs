@@ -1,5 +1,5 @@
-//! Records of the coordinators as JSON: `{"key": {"type", "data"}, "value": {"version", "data"}}`, as Kafka's formatters
-//! have them.
+//! Records of the coordinators as JSON: `{"key": {"type", "data"}, "value": {"version", "data"}}`, as Kafka's
+//! formatters have them.
 
 use bytes::Bytes;
 use serde_json::{Value, json};

@@ -7,7 +7,7 @@ use crate::types::Uuid;
 use crate::wire::message::{framed_record, message, record_types};
 
 message! {
-    /// The copy of a segment begins.
+    /// The upload of a segment has started.
     RemoteLogSegmentMetadataRecord (0..=0, flexible 0) {
         remote_log_segment_id: RemoteLogSegmentIdEntry;
         start_offset: i64;

@@ -12,7 +12,7 @@ message! {
         partition: i32;
     }
 
-    /// Value to the key of type 0 in `__share_group_state`.
+    /// Value for key type 0 in `__share_group_state`.
     ShareSnapshotValue (0..=0, flexible 0) {
         snapshot_epoch: i32;
         state_epoch: i32;
@@ -39,7 +39,7 @@ message! {
         partition: i32;
     }
 
-    /// Value to the key of type 1 in `__share_group_state`.
+    /// Value for key type 1 in `__share_group_state`.
     ShareUpdateValue (0..=0, flexible 0) {
         snapshot_epoch: i32;
         leader_epoch: i32;

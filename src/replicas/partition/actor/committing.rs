@@ -32,7 +32,7 @@ pub(in crate::partition) struct Uncommitted {
     epoch: LeaderEpoch,
     /// How often the log had been truncated when they were written.
     truncations: u64,
-    /// The end of what is written, and synced where the topic asks for it.
+    /// The end offset of the records that are written, and synced if the topic requires it.
     written: Offset,
 }
 
@@ -50,8 +50,8 @@ impl Uncommitted {
         }
     }
 
-    /// Answers the appends below `high_watermark`. They are in the log for good, but with too few replicas in sync the
-    /// producer must know of it.
+    /// Answers the appends below `high_watermark`. They are in the log for good, but if too few replicas are in sync
+    /// the producer gets an error that says so.
     fn answer(&mut self, high_watermark: Offset, has_enough: bool) {
         let is_committed = |next: &Waiting| next.appended.last_offset < high_watermark;
         while self.waiting.front().is_some_and(is_committed)
@@ -77,13 +77,14 @@ impl PartitionActor {
         let ((leads, epoch), uncommitted) = (log.view().leadership(), &mut self.uncommitted);
         let (end, truncations) = (log.log_end_offset(), log.truncations());
         if truncations != uncommitted.truncations {
-            // Another leader did not have the records. Other ones may have their offsets.
+            // The log was truncated because another leader lacked these records. Other records may have their offsets
+            // now.
             uncommitted.truncations = truncations;
             uncommitted.refuse_all();
         }
         if leads && epoch != uncommitted.epoch {
             (uncommitted.epoch, uncommitted.written) = (epoch, end);
-            // A sync may have found no room while this node followed, or when it opened the log.
+            // A sync may have failed on a full disk while this node was a follower, or when it opened the log.
             let is_due = log.is_flush_due(self.spec.clock.now());
             if is_due || self.syncing || !self.unsynced.is_empty() {
                 // Followers may have records that this disk still lacks. They count when the sync has ended.
@@ -97,7 +98,7 @@ impl PartitionActor {
         (leads, epoch)
     }
 
-    /// Takes a group as written, and answers the appends in it that wait for no other replica.
+    /// Marks a group of appends as written, and answers those that wait for no other replica.
     pub(in crate::partition) fn publish(&mut self, group: Written, ctx: &mut Context<Self>) {
         let State::Open(log) = &mut self.state else { return };
         if log.truncations() != group.truncations {
@@ -126,14 +127,14 @@ impl PartitionActor {
         self.check_log(ctx);
     }
 
-    /// Takes the whole log of a mirrored partition's leader as written. Its records do not come through the inbox.
+    /// Marks the whole log of a mirrored partition's leader as written. Its records do not come through the inbox.
     pub(in crate::partition) fn publish_mirrored(&mut self, ctx: &mut Context<Self>) {
         let (leads, _) = self.enter_epoch(ctx);
         let State::Open(log) = &self.state else { return };
         if leads && !log.is_failed() && self.spec.replica.settings().is_mirrored {
             let (end, truncations) = (log.log_end_offset(), log.truncations());
             let written = Written { answers: Vec::new(), end, truncations };
-            // The fetcher's own sync may have found no room.
+            // The fetcher's own sync may have failed on a full disk.
             self.publish_or_sync(written, self.spec.clock.now(), ctx);
         }
     }
@@ -172,7 +173,7 @@ impl Commit {
 }
 
 impl Drop for Commit {
-    /// Also when the mailbox of an actor that has died drops the message.
+    /// Clears the flag, also when the mailbox of a dead actor drops the message.
     fn drop(&mut self) {
         self.0.store(false, Ordering::SeqCst);
     }
@@ -186,7 +187,7 @@ impl Handler<Commit> for PartitionActor {
     type Result = ();
 
     fn handle(&mut self, due: Commit, ctx: &mut Self::Context) {
-        // First: progress from now on needs another message.
+        // Clear the flag first: any later progress needs another message.
         drop(due);
         self.commit(ctx);
     }

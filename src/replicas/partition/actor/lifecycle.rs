@@ -44,9 +44,9 @@ impl PartitionActor {
                 if is_first || !error.is_shortage() {
                     tracing::error!(partition = %actor.spec.replica.name, %error, "the log cannot be opened");
                 }
-                // Nobody else may have the log, least of all a new one.
+                // Retry rather than go offline: no other replica may have the log, least of all a new one.
                 if error.is_shortage() || is_first && matches!(error, Error::Io(_)) {
-                    // The first message after that time has it opened again.
+                    // The first message after that time opens the log again.
                     ctx.run_later(SHORTAGE_RETRY, |actor, _| actor.state = State::AtRest);
                 } else {
                     if error.code() == ErrorCode::CorruptMessage {
@@ -73,7 +73,7 @@ impl PartitionActor {
             log.set_high_watermark(log.log_end_offset());
         } else if self.spec.replica.has_lost(&log, end_before) {
             tracing::error!(partition = %self.spec.replica.name, end = log.log_end_offset(),
-                "the log lacks records that other replicas count on: it must not lead");
+                "the log lacks records that other replicas rely on: the replica goes offline so that it cannot lead");
             self.state = State::Failed(ErrorCode::KafkaStorageError);
             self.spec.replica.set_log_unusable();
             return self.spec.go_offline();
@@ -87,7 +87,7 @@ impl PartitionActor {
     }
 
     /// Ends this actor as failed. Waiting callers notice it by their closed channels, and answer
-    /// `NOT_LEADER_OR_FOLLOWER`. A producer then repeats its batches, and idempotence prevents duplicates.
+    /// `NOT_LEADER_OR_FOLLOWER`. A producer then retries its batches, and idempotence prevents duplicates.
     pub(in crate::partition) fn fail(&mut self, ctx: &mut Context<Self>) {
         self.spec.replica.set_open(false);
         self.spec.table.count_log_failure();
@@ -132,7 +132,7 @@ impl Message for Rest {
 impl Handler<Rest> for PartitionActor {
     type Result = ();
 
-    /// Appends that arrived in the meantime open it again.
+    /// Appends that arrived in the meantime open the log again.
     fn handle(&mut self, _: Rest, _: &mut Self::Context) {
         let is_used = self.syncing || !self.spec.replica.waiters().is_empty();
         match std::mem::replace(&mut self.state, State::AtRest) {
@@ -184,13 +184,13 @@ impl PartitionActor {
     }
 }
 
-/// Opens the log, and syncs the records that an earlier life has not synced, if the topic asks for that.
+/// Opens the log, and syncs the records that an earlier incarnation has not synced, if the topic asks for that.
 fn open(spec: &PartitionSpec) -> Result<Log, Error> {
     let now = spec.clock.now();
     let mut log = (spec.open)(&spec.replica, now)?;
     if log.is_flush_due(now) {
         match log.flush(log.log_end_offset(), now) {
-            // A log that stayed closed on a full disk could not free any room.
+            // A shortage is tolerated: a log that stayed closed on a full disk could not free any space.
             Err(error) if !error.is_shortage() => return Err(error),
             _ => {}
         }
@@ -202,7 +202,7 @@ fn close(spec: &PartitionSpec, mut log: Log) {
     match log.close(spec.clock.now()) {
         Ok(()) => (spec.closed)(&spec.replica, &log),
         Err(error) => {
-            tracing::error!(partition = %spec.replica.name, %error, "the log is not closed cleanly")
+            tracing::error!(partition = %spec.replica.name, %error, "cannot close the log cleanly")
         }
     }
 }

@@ -33,7 +33,7 @@ use super::reports::Placed;
 use super::table::PartitionTable;
 use committing::Uncommitted;
 use inbox::Notice;
-use verifying::{Admission, Question, Verifying};
+use verifying::{Admission, VerificationRequest, Verifying};
 use vltava_log::Log;
 use vltava_log::append::PendingAppend;
 use vltava_metadata::topics::DIRECTORY_LOST;
@@ -56,7 +56,7 @@ pub(super) type OpenLog = Arc<dyn Fn(&Replica, Millis) -> Result<Log, Error> + S
 /// Called with a log that was closed.
 pub(super) type LogClosed = Arc<dyn Fn(&Replica, &Log) + Send + Sync>;
 
-/// The parts of a partition's actor.
+/// The dependencies of a partition's actor.
 #[derive(Clone)]
 pub(super) struct PartitionSpec {
     /// The replica, as the rest of the node sees it.
@@ -76,7 +76,7 @@ pub(super) struct PartitionSpec {
     pub(super) placed: Port<Placed>,
     /// Counts syncs.
     pub(super) metrics: Arc<Metrics>,
-    /// The time.
+    /// The clock.
     pub(super) clock: Clock,
 }
 
@@ -108,7 +108,7 @@ pub(super) struct PartitionActor {
     pub(super) state: State,
     /// The log directory on whose thread it runs; none after it has handed its state over.
     pub(super) home: Option<usize>,
-    /// Whether the last attempt to open the log has failed. A first error of the disk may pass.
+    /// Whether the last attempt to open the log has failed. A first error of the disk may be transient.
     pub(super) has_failed_to_open: bool,
     /// The end of the log when a write last failed.
     failed_write_at: Option<Offset>,
@@ -118,7 +118,7 @@ pub(super) struct PartitionActor {
     pub(super) unsynced: Vec<Written>,
     /// Whether a sync is under way, or waits for its next attempt. There is one at a time.
     pub(super) syncing: bool,
-    /// Whether the last sync has found no room, or no descriptor.
+    /// Whether the last sync failed for lack of disk space or file descriptors.
     pub(super) is_short: bool,
     /// Whether the timer for `flush.ms` runs.
     pub(super) flush_timer: bool,
@@ -130,7 +130,7 @@ pub(super) struct PartitionActor {
 /// A group that is in the log, with the answers to its appends.
 pub(super) struct Written {
     pub(super) answers: Vec<Answer>,
-    /// The log's end behind the group.
+    /// The log's end after the group.
     pub(super) end: Offset,
     /// How often the log had been truncated. A later truncation may remove the group.
     pub(super) truncations: u64,
@@ -143,11 +143,11 @@ pub(super) struct Answer {
     pub(super) acks: Acks,
 }
 
-/// The channel for the answer to an append, the replicas that it waits for, and the channel for the place in the log.
+/// The channel for an append's result, the replicas that it waits for, and the channel for its offsets.
 type Channels = (oneshot::Sender<AppendResult>, Acks, Option<oneshot::Sender<Appended>>);
 
 impl Answer {
-    /// The answer to an append that the log has taken or refused. Tells the place at once.
+    /// The answer to an append that the log has accepted or rejected. Reports the offsets at once.
     fn new((reply, acks, written): Channels, result: AppendResult) -> Self {
         if let (Some(written), Ok(appended)) = (written, &result) {
             // An error means that the caller is gone.
@@ -212,7 +212,7 @@ impl PartitionActor {
         let has_enough = replica.has_enough_in_sync();
         let is_mirrored = prepare_mirror(replica, log);
         for append in appends {
-            // At this time, because the leadership may have changed while the append waited.
+            // Checked now, because the leadership may have changed while the append waited.
             let checked = replica.check_leader(append.leader_epoch);
             if let Err(code) =
                 checked.and(leads.then_some(()).ok_or(ErrorCode::NotLeaderOrFollower))
@@ -231,7 +231,7 @@ impl PartitionActor {
             match self.verifying.admit(append, log, now) {
                 Admission::Now(append) => {
                     group.push(PendingAppend {
-                        voucher: append.voucher,
+                        verification_guard: append.verification_guard,
                         transaction_version: append.transaction_version,
                         ..PendingAppend::new(append.records, append.origin)
                     });
@@ -240,12 +240,12 @@ impl PartitionActor {
                 Admission::Waits(question) => questions.extend(question),
             }
         }
-        // Before the write: if the log refuses the batch, the agreement is void, and the producer's next attempt asks
-        // again.
+        // Before the write: if the log rejects the batch, the verification is void, and the producer's retry is
+        // verified again.
         self.verifying.written();
         #[cfg(debug_assertions)]
         vltava_runtime::faults::pass("append", &self.spec.replica.name.topic);
-        // Without appends the log must not note an epoch that this node may not lead.
+        // Without appends, the log must not record an epoch in which this node may not be the leader.
         if !group.is_empty() {
             let written = log.append_as_leader(&mut group, epoch, now);
             if let Err(error) = written {
@@ -263,9 +263,9 @@ impl PartitionActor {
         questions.into_iter().for_each(|question| self.ask(question, ctx));
     }
 
-    /// Asks a transaction coordinator. Other messages are handled meanwhile.
-    fn ask(&self, question: Question, ctx: &mut Context<Self>) {
-        let Question { key, guard, ended_by, ask } = question;
+    /// Sends a verification to a transaction coordinator. Other messages are handled meanwhile.
+    fn ask(&self, question: VerificationRequest, ctx: &mut Context<Self>) {
+        let VerificationRequest { key, guard, ended_by, ask } = question;
         ctx.spawn(wrap_future::<_, Self>(ask(ended_by)).map(move |answer, actor, ctx| {
             let mut appends = actor.verifying.answered(key, guard, &answer);
             if !appends.is_empty() {
@@ -277,7 +277,7 @@ impl PartitionActor {
     }
 }
 
-/// Has the leader of a stopped mirror forget the producers of its source. True if the topic is still mirrored.
+/// Makes the leader of a stopped mirror forget the producers of its source. True if the topic is still mirrored.
 fn prepare_mirror(replica: &Replica, log: &mut Log) -> bool {
     let settings = replica.settings();
     let ends = settings.mirrored_ends.as_ref();
@@ -382,7 +382,7 @@ impl Handler<Exchange> for PartitionActor {
 }
 
 impl PartitionActor {
-    /// Follows what other code has done to the log.
+    /// Updates the actor after other code has worked on the log.
     fn after_work(&mut self, ctx: &mut Context<Self>) {
         self.publish_mirrored(ctx);
         self.check_log(ctx);
@@ -420,7 +420,7 @@ impl PartitionActor {
                 next(actor, ctx);
             }
             Ok(Err(error)) => {
-                tracing::error!(partition = %actor.spec.replica.name, %error, "the log is opened again");
+                tracing::error!(partition = %actor.spec.replica.name, %error, "work on the log failed: reopening it");
                 actor.fail(ctx);
             }
             Err(_) => actor.fail(ctx),

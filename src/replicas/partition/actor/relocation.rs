@@ -12,7 +12,7 @@ use super::committing::Uncommitted;
 use super::{PartitionActor, State};
 use vltava_log::Log;
 
-/// The state that the next actor goes on with.
+/// The state that the next actor continues with.
 pub(in crate::partition) struct Handover {
     log: Box<Log>,
     uncommitted: Uncommitted,
@@ -25,7 +25,7 @@ impl fmt::Debug for Handover {
 }
 
 impl PartitionActor {
-    /// Whether the log has moved, and this actor waits for no sync and no coordinator. Later work asks again.
+    /// Whether the log has moved, and this actor waits for no sync and no coordinator. Later work checks this again.
     fn may_hand_over(&self) -> bool {
         self.home.is_some_and(|home| home != self.spec.replica.log_dir())
             && !self.syncing
@@ -56,7 +56,7 @@ impl PartitionActor {
         }
     }
 
-    /// Goes on with the state of the last actor, if that has left any.
+    /// Continues with the state of the previous actor, if that has left any.
     pub(super) fn take_over(&mut self, ctx: &mut Context<Self>) {
         let Some(handover) = self.spec.replica.handover.lock().take() else { return };
         let Handover { mut log, uncommitted } = *handover;

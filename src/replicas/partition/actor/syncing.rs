@@ -5,8 +5,8 @@
 //! meanwhile wait for the next one: one sync for all that came during the one before. If the process dies in between,
 //! none of them was answered. A timer starts the sync that `flush.ms` asks for while nothing is written.
 //!
-//! A sync that finds no room is repeated each second. Until it succeeds its appends are not answered; records that were
-//! published before can be read.
+//! A sync that fails on a full disk is retried each second. Until it succeeds its appends are not answered; records
+//! that were published before can be read.
 
 use std::time::Duration;
 
@@ -33,7 +33,8 @@ impl PartitionActor {
         let State::Open(log) = &mut self.state else { return };
         let due = log.is_flush_due(now);
         if due && log.is_failed() {
-            // The batches before a roll may be in the log. They are committed when the next life has synced them.
+            // The batches before a roll may be in the log. They are committed when the next incarnation has synced
+            // them.
             let errors = written.answers.into_iter().filter(|answer| answer.result.is_err());
             errors.for_each(Answer::send);
             return self.fail(ctx);
@@ -65,8 +66,8 @@ impl PartitionActor {
         );
     }
 
-    /// After any work on the log: a log that has failed ends this life of the actor, so that the next one opens it
-    /// again; for any other the timer for `flush.ms` is started.
+    /// After any work on the log: if it has failed, ends this incarnation of the actor, so that the next one reopens
+    /// it; otherwise starts the timer for `flush.ms`.
     pub(in crate::partition) fn check_log(&mut self, ctx: &mut Context<Self>) {
         match &self.state {
             State::Open(log) if log.is_failed() => self.fail(ctx),
@@ -116,7 +117,7 @@ impl PartitionActor {
         (self.syncing, self.is_short) = (false, false);
         let State::Open(log) = &mut self.state else { return };
         log.flushed(task, self.spec.clock.now());
-        // No sync moves the recovery point past a gap, so one would follow the other without end.
+        // No sync moves the recovery point past a gap, so syncs would otherwise repeat without end.
         let is_in_vain = log.gap().is_some() && self.unsynced.is_empty();
         let due = !is_in_vain && log.is_flush_due(self.spec.clock.now());
         groups.into_iter().for_each(|written| self.publish(written, ctx));
@@ -131,7 +132,7 @@ impl PartitionActor {
     /// Keeps the answers back, and tries the sync again after a while. `syncing` stays set meanwhile.
     fn sync_later(&mut self, error: &Error, mut groups: Vec<Written>, ctx: &mut Context<Self>) {
         if !std::mem::replace(&mut self.is_short, true) {
-            tracing::warn!(partition = %self.spec.replica.name, %error, "the log is synced when there is room");
+            tracing::warn!(partition = %self.spec.replica.name, %error, "cannot sync the log for lack of disk space or another resource; retrying");
         }
         groups.append(&mut self.unsynced);
         // This may take long, and others go on appending.
@@ -175,7 +176,7 @@ fn merge(groups: Vec<Written>) -> Option<Written> {
     Some(Written { answers, end, truncations })
 }
 
-/// Has a log write the files again that a failed sync may have lost. If there is no room yet, the next sync fails for
+/// Makes a log rewrite the files that a failed sync may have lost. If the disk is still full, the next sync fails for
 /// the same reason, and this is repeated.
 pub(in crate::partition) fn rewrite_unsynced() -> ExchangeWork {
     Box::new(|mut log: Box<Log>| match log.rewrite_unsynced() {

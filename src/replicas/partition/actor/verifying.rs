@@ -1,5 +1,6 @@
-//! Holds appends back while the coordinator of their transaction is asked (KIP-890). The first append of a transaction
-//! causes the question, and later ones of the same producer wait behind it, in order. The actor asks the question.
+//! Holds appends back while their transaction is verified with its coordinator (KIP-890). The first append of a
+//! transaction starts the verification, and later ones of the same producer queue behind it, in order. The actor sends
+//! the request.
 //!
 //! ```text
 //!           coordinator is asked          it agrees                    the group is written
@@ -15,15 +16,15 @@ use std::collections::BTreeMap;
 
 use crate::partition::append::{Append, Verify};
 use vltava_log::Log;
-use vltava_log::producers::{Guard, Voucher};
+use vltava_log::producers::{Guard, VerificationGuard};
 use vltava_protocol::error::ApiError;
 use vltava_protocol::types::{LeaderEpoch, Millis};
 
 /// A producer id and epoch.
 pub(in crate::partition) type Key = (i64, i16);
 
-/// A question for a coordinator, with the guard for its answer.
-pub(in crate::partition) struct Question {
+/// A verification request for a coordinator, with its guard.
+pub(in crate::partition) struct VerificationRequest {
     pub(in crate::partition) key: Key,
     pub(in crate::partition) guard: Guard,
     /// The epoch of the coordinator that has ended the producer's last transaction here.
@@ -35,14 +36,14 @@ pub(in crate::partition) struct Question {
 pub(in crate::partition) enum Admission {
     /// It may be written now.
     Now(Append),
-    /// It waits, for a question that is pending or for this one.
-    Waits(Option<Question>),
+    /// The append waits, for a pending verification or for this new one.
+    Waits(Option<VerificationRequest>),
 }
 
 /// The appends that are held back.
 #[derive(Default)]
 pub(in crate::partition) struct Verifying {
-    /// In order. The first one of each producer has caused the question.
+    /// The waiting appends, in order. The first one of each producer has started the verification.
     waiting: BTreeMap<Key, Vec<Append>>,
     /// The transactions that the coordinator has agreed to, for the group that is being collected.
     agreed: Vec<(Key, Guard)>,
@@ -68,7 +69,7 @@ impl Verifying {
             return Admission::Waits(None);
         }
         if let Some((_, guard)) = self.agreed.iter().find(|(agreed, _)| *agreed == key) {
-            append.voucher = with_guard(append.voucher, *guard);
+            append.verification_guard = with_guard(append.verification_guard, *guard);
             return Admission::Now(append);
         }
         match log.verify(&beginning, now) {
@@ -76,7 +77,12 @@ impl Verifying {
             Ok(Some(guard)) => {
                 let ended_by = log.producers().ended_by(beginning.producer_id);
                 self.waiting.insert(key, vec![append]);
-                Admission::Waits(Some(Question { key, guard, ended_by, ask: transaction.verify }))
+                Admission::Waits(Some(VerificationRequest {
+                    key,
+                    guard,
+                    ended_by,
+                    ask: transaction.verify,
+                }))
             }
             Err(error) => {
                 append.refuse(error);
@@ -97,7 +103,7 @@ impl Verifying {
             Ok(()) => {
                 self.agreed.push((key, guard));
                 for append in &mut waiting {
-                    append.voucher = with_guard(append.voucher, guard);
+                    append.verification_guard = with_guard(append.verification_guard, guard);
                 }
                 waiting
             }
@@ -114,9 +120,9 @@ impl Verifying {
     }
 }
 
-fn with_guard(voucher: Voucher, guard: Guard) -> Voucher {
-    match voucher {
-        Voucher::Waived => Voucher::Waived,
-        _ => Voucher::Guard(guard),
+fn with_guard(verification_guard: VerificationGuard, guard: Guard) -> VerificationGuard {
+    match verification_guard {
+        VerificationGuard::Waived => VerificationGuard::Waived,
+        _ => VerificationGuard::Guard(guard),
     }
 }

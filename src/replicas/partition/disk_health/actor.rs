@@ -26,7 +26,7 @@ use vltava_runtime::supervision::{DeathWatch, Port, Stop};
 /// leaders would take them back at once, or hand over to them.
 const FETCHES_END: Duration = Duration::from_secs(1);
 
-/// The parts of the actor.
+/// The dependencies of the actor.
 #[derive(Clone)]
 pub struct DiskWatchSpec {
     /// The node's configuration, dynamic values included.
@@ -39,14 +39,14 @@ pub struct DiskWatchSpec {
     pub table: Arc<PartitionTable>,
     /// Tells the controller of a replica that steps aside.
     pub placed: Port<Placed>,
-    /// The time.
+    /// The clock.
     pub clock: Clock,
 }
 
-/// See the module.
+/// The actor that watches the broker's disks for hangs.
 pub struct DiskWatch {
     spec: DiskWatchSpec,
-    /// By the index of the log directory.
+    /// The state of each disk, by the index of its log directory.
     disks: Vec<Machine>,
     /// The replicas that were reported during the present hang, with the partition's epoch at that time.
     reported: HashMap<TopicIdPartition, i32>,
@@ -54,7 +54,7 @@ pub struct DiskWatch {
 }
 
 impl DiskWatch {
-    /// An actor that takes all disks for healthy.
+    /// An actor that assumes at first that all disks are healthy.
     pub fn new(spec: DiskWatchSpec, watch: DeathWatch) -> Self {
         let disks = spec.logs.dirs().iter().map(|_| Machine::default()).collect();
         Self { spec, disks, reported: HashMap::new(), _watch: watch }
@@ -89,7 +89,7 @@ impl DiskWatch {
             let (health, was) = (disk.health(), device.health());
             device.set_health(health, is_blocked && (has_working || health == Health::Hung));
             if health == Health::Hung && was != Health::Hung {
-                // The fetchers ask their logs again, and then leave these out.
+                // Makes the fetchers check their logs again, and leave out those on this disk.
                 self.spec.table.count_log_failure();
             }
         }
@@ -103,14 +103,16 @@ impl DiskWatch {
         let path = self.spec.logs.dirs()[log_dir].path().display();
         match self.disks[log_dir].health() {
             Health::Hung => {
-                tracing::error!(%path, "the disk does not answer: its replicas hand over where others are in sync")
+                tracing::error!(%path, "the disk is not responding: its replicas step aside where other replicas are in sync")
             }
-            Health::Recovering => tracing::info!(%path, "the disk answers again"),
-            Health::Healthy => tracing::info!(%path, "the disk is healthy: its replicas return"),
+            Health::Recovering => tracing::info!(%path, "the disk is responding again"),
+            Health::Healthy => {
+                tracing::info!(%path, "the disk is healthy again: its replicas rejoin")
+            }
         }
     }
 
-    /// Takes the work from the disks that are stuck.
+    /// Moves work away from the disks that are stuck.
     fn relieve(&mut self) {
         let image = self.spec.image.load_full();
         let mut replicas = self.spec.table.all();
@@ -152,7 +154,7 @@ impl DiskWatch {
     }
 }
 
-/// Ends when the disk has answered a write. An error is an answer: the files report one that matters.
+/// Ends when the disk has completed a write. An error counts as a response: the file layer reports errors that matter.
 async fn probe(logs: Arc<LogManager>, log_dir: usize) {
     logs.devices()[log_dir].delay(Call::Long).await;
     let probing = move || logs.dirs()[log_dir].probe(&**logs.files());
@@ -174,7 +176,8 @@ impl Actor for DiskWatch {
 }
 
 impl DiskWatch {
-    /// Not an interval, which would make up for the looks that a pause of the process has missed.
+    /// Schedules the next check. Not an interval timer, which would make up for the checks missed while the process was
+    /// paused.
     fn tick(&mut self, ctx: &mut Context<Self>) {
         self.look(ctx);
         ctx.run_later(LOOK_EVERY, Self::tick);

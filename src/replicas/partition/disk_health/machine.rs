@@ -1,25 +1,25 @@
 //! Judges one disk by the calls that wait for it. Pure.
 //!
-//! A call that takes long proves nothing: a busy disk needs seconds to sync a segment. It only starts a probe, one
-//! small synced write, which a busy disk answers and a hung one does not. Time is counted in looks, so that a pause of
-//! the whole process is not held against the disk.
+//! A slow call proves nothing: a busy disk needs seconds to sync a segment. It only starts a probe, one small synced
+//! write, which a busy disk completes and a hung one does not. Time is counted in checks, so that a pause of the whole
+//! process is not blamed on the disk.
 
 use std::time::Duration;
 
 use vltava_runtime::device::{Health, Waits};
 
-/// The time between two looks.
+/// The time between two checks.
 pub(super) const LOOK_EVERY: Duration = Duration::from_millis(500);
-/// A call that waits so long starts a probe.
+/// A call that waits this long starts a probe.
 const SUSPICIOUS: Duration = Duration::from_secs(1);
-/// A write that waits so long stalls the disk.
+/// A write that waits this long marks the disk as stalled.
 const STALLED: Duration = Duration::from_millis(1_250);
-/// The first time for which a disk must answer before its replicas return, and the longest.
+/// The initial and the maximum time for which a disk must respond before its replicas rejoin.
 const RECOVERY: [Duration; 2] = [Duration::from_secs(2), Duration::from_secs(64)];
-/// After so long without a hang, the next one counts as the first.
+/// After this long without a hang, the next one counts as the first.
 const FORGIVEN: Duration = Duration::from_secs(600);
 
-/// See the module.
+/// The health of one disk.
 #[derive(Debug, Default)]
 pub(super) struct Machine {
     health: Health,
@@ -27,7 +27,7 @@ pub(super) struct Machine {
     age: Duration,
     /// For how long the running probe has waited; none if there is none.
     probe: Option<Duration>,
-    /// For how long each look has found a read or a write waiting.
+    /// For how long each check has found a read or a write waiting.
     blocked: Duration,
     /// The time that the disk must stay in [`Health::Recovering`]; zero before the first hang.
     recovery: Duration,
@@ -48,7 +48,7 @@ impl Machine {
         waits.write >= STALLED && self.blocked > LOOK_EVERY
     }
 
-    /// One look at the disk. True if a probe must be started. Without a `timeout` every disk counts as healthy.
+    /// Checks the disk once. True if a probe must be started. Without a `timeout` every disk counts as healthy.
     pub(super) fn look(&mut self, waits: Waits, timeout: Option<Duration>) -> bool {
         let Some(timeout) = timeout else {
             *self = Self { probe: self.probe, ..Self::default() };
@@ -59,7 +59,7 @@ impl Machine {
             if wait >= LOOK_EVERY { wait.min(self.blocked + LOOK_EVERY) } else { Duration::ZERO };
         self.probe = self.probe.map(|waited| waited + LOOK_EVERY);
         self.age += LOOK_EVERY;
-        // A disk may answer the probe, and repeat one bad sector for minutes.
+        // A disk may complete the probe, and still retry one bad sector for minutes.
         let hangs = self.probe.is_some_and(|waited| waited + SUSPICIOUS >= timeout)
             || self.blocked >= timeout.max(SUSPICIOUS) * 2;
         let answers = self.probe.is_none() && wait < SUSPICIOUS;
@@ -84,7 +84,7 @@ impl Machine {
         starts
     }
 
-    /// The probe has ended, with or without an error.
+    /// Records that the probe has ended, with or without an error.
     pub(super) const fn probed(&mut self) {
         self.probe = None;
     }
@@ -100,8 +100,8 @@ mod tests {
 
     const TIMEOUT: Option<Duration> = Some(Duration::from_secs(6));
 
-    /// Looks for `seconds`, while `waits` gives the waits by the time so far. Gives the changes of health with their
-    /// times in ms.
+    /// Checks the disk for `seconds`, while `waits` gives the waits by the time so far. Gives the changes of health
+    /// with their times in ms.
     fn watch(
         machine: &mut Machine,
         seconds: u32,
@@ -127,7 +127,7 @@ mod tests {
     }
 
     #[test]
-    fn a_disk_that_hangs_again_must_answer_for_longer() {
+    fn a_disk_that_hangs_again_must_respond_for_longer() {
         let mut machine = Machine::default();
         for healthy_at in [2_500, 4_500, 8_500] {
             assert_eq!(watch(&mut machine, 20, false, write), [(6_000, Health::Hung)]);

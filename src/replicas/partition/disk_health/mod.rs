@@ -1,4 +1,4 @@
-//! Finds disks that do not answer, and has their replicas step aside until they do again.
+//! Finds disks that do not respond, and makes their replicas step aside until they do again.
 //!
 //! ```text
 //!            a probe gets no answer                    it does again
@@ -11,7 +11,8 @@
 //! does: it reports its directory as lost, which Kafka's controller understands too, and the manager reports the true
 //! directory afterwards. No record is touched. It returns as any follower that has caught up.
 //!
-//! The last replica in sync stays, and so does a leader that has not heard from another one since its disk hangs.
+//! The last in-sync replica stays, and so does a leader that has not heard from another replica since its disk began to
+//! hang.
 
 pub mod actor;
 mod machine;
@@ -22,8 +23,8 @@ use super::replica::Replica;
 use vltava_runtime::device::Health;
 
 impl Replica {
-    /// Whether a follower must not fetch because of its disk: its leader would take it back into the in-sync set. One
-    /// that writers wait for does not sit out the recovery.
+    /// Whether a follower must not fetch because of its disk: its leader would take it back into the in-sync set. A
+    /// follower that producers wait for does not wait out the recovery period.
     pub(crate) fn stays_away(&self) -> bool {
         match self.device().health() {
             Health::Healthy => false,

@@ -15,7 +15,7 @@ const FETCHES_NEEDED: u64 = 2;
 /// The place of a request in a fetch session (KIP-227): the session's id, and the number of the request.
 pub type SessionPlace = (i32, i32);
 
-/// The fetches of one follower by which it has shown that it had received an earlier answer.
+/// Counts the fetches by which one follower has shown that it received the previous response.
 #[derive(Clone, Copy, Debug, Default)]
 pub(super) struct RoundTrips {
     last: SessionPlace,
@@ -35,7 +35,7 @@ impl RoundTrips {
         self.count += u64::from(is_next);
     }
 
-    /// Whether a check waits for the next fetch, or has waited in vain.
+    /// Whether a check waits for the next fetch, or has timed out waiting.
     pub(super) const fn is_awaited(&self) -> bool {
         self.count < self.wanted
     }
@@ -70,7 +70,7 @@ impl Machine {
         wanted.collect()
     }
 
-    /// Whether this node still led when the check began; none while that is open.
+    /// Whether this node still led when the check began; none while that is undecided.
     pub(in crate::partition) fn has_led_at(&self, check: &LeadershipCheck) -> Option<bool> {
         if !self.leads() || self.leader_epoch != check.leader_epoch {
             return Some(false);

@@ -83,7 +83,7 @@ fn a_follower_that_lags_is_proposed_to_leave_and_counts_until_the_controller_agr
 }
 
 #[test]
-fn an_answer_that_nothing_has_changed_ends_a_proposal_too() {
+fn a_response_without_a_change_also_ends_a_proposal() {
     let mut machine = leader(&[1, 2]);
     assert!(fetch(&mut machine, 3, 30, 1));
     let known = Altered { partition_epoch: 5, ..accepted(&machine) };
@@ -193,7 +193,7 @@ fn with_too_few_in_sync_nothing_is_committed() {
 }
 
 #[test]
-fn requests_of_strangers_and_of_an_earlier_life_are_refused() {
+fn fetches_of_unknown_replicas_and_earlier_incarnations_are_rejected() {
     let mut machine = leader(&[1, 2, 3]);
     fetch(&mut machine, 2, 30, 1);
     let progress = Progress {
@@ -207,8 +207,8 @@ fn requests_of_strangers_and_of_an_earlier_life_are_refused() {
         session: (0, 0),
     };
     assert_eq!(machine.fetched(&progress, 2), Err(ErrorCode::NotLeaderOrFollower));
-    let stranger = Progress { follower: 9, ..progress };
-    assert_eq!(machine.fetched(&stranger, 2), Err(ErrorCode::UnknownLeaderEpoch));
+    let outsider = Progress { follower: 9, ..progress };
+    assert_eq!(machine.fetched(&outsider, 2), Err(ErrorCode::UnknownLeaderEpoch));
     let late = Progress { broker_epoch: 7, leader_epoch: 4, ..progress };
     assert_eq!(machine.fetched(&late, 2), Err(ErrorCode::NotLeaderOrFollower));
 }
@@ -507,7 +507,7 @@ fn a_leader_knows_that_it_leads_when_its_followers_have_received_an_answer_since
     let check = machine.check_leadership().unwrap();
     fetch(&mut machine, 2, (9, 2));
     assert!(machine.has_led_at(&check).is_none(), "it may have been sent before the check");
-    // The follower has begun a new session, perhaps in a new life.
+    // The follower has begun a new session, perhaps in a new incarnation.
     fetch(&mut machine, 2, (9, 0));
     fetch(&mut machine, 2, (10, 1));
     fetch(&mut machine, 3, (8, 3));

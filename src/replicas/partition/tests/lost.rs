@@ -57,7 +57,7 @@ pub(super) async fn started(
     started_by(manager_spec(&Arc::default(), logs), image, replica).await
 }
 
-/// The same for a manager of these parts.
+/// Like `started`, for a manager with these dependencies.
 pub(super) async fn started_by(
     spec: ManagerSpec,
     image: Image,
@@ -97,7 +97,7 @@ fn the_directory_of_a_deleted_topic_is_not_taken_for_that_of_the_next_one() {
 }
 
 #[test]
-fn a_lost_log_begins_anew_only_if_another_replica_has_all_records() {
+fn a_lost_log_restarts_empty_only_if_another_replica_has_all_records() {
     System::new().block_on(async {
         for in_sync in [1, 2] {
             let (logs, replica) = (Arc::new(Fixture::new(MemoryFiles::new()).logs), replica());
@@ -112,7 +112,7 @@ fn a_lost_log_begins_anew_only_if_another_replica_has_all_records() {
 
 /// An empty copy would have the name of a full one. Nobody knows yet whether the disk comes back.
 #[test]
-fn a_replica_does_not_begin_anew_in_another_directory_when_its_own_fails() {
+fn a_replica_does_not_restart_in_another_directory_when_its_own_fails() {
     System::new().block_on(async {
         let (replica, table) = (replica(), Arc::new(PartitionTable::default()));
         table.change(|table| table.insert(replica.clone()));
@@ -188,7 +188,7 @@ fn a_log_that_fails_when_the_metadata_has_it_as_lost_already_is_copied_too() {
 
 /// If nobody else is in sync, there would be no leader until an administrator allows an unclean election.
 #[test]
-fn a_log_that_the_disk_refuses_to_make_once_is_made_later() {
+fn a_log_whose_creation_fails_once_is_created_later() {
     System::new().block_on(async {
         let files = MemoryFiles::new();
         let (logs, replica) = (Arc::new(Fixture::new(files.clone()).logs), replica_of(0));

@@ -47,7 +47,7 @@ fn a_log_that_was_removed_by_hand_does_not_lead_empty() {
 #[test]
 fn a_copy_without_its_log_shows_that_records_are_missing() {
     System::new().block_on(async {
-        // The copy of a deleted topic of the same name shows nothing.
+        // The copy of a deleted topic of the same name is no evidence.
         for (topic, is_offline) in [(7, true), (8, false)] {
             let Fixture { logs, replica } = Fixture::new(MemoryFiles::new());
             drop(open(&logs, &Move::new(replica_with_id(topic, 0), 1, None), 0, NOW).unwrap());
@@ -59,7 +59,7 @@ fn a_copy_without_its_log_shows_that_records_are_missing() {
 
 /// If the eligible replica stops uncleanly, the controller elects the last leader.
 #[test]
-fn the_last_leader_does_not_begin_anew_while_nobody_leads() {
+fn the_last_leader_does_not_restart_empty_while_nobody_leads() {
     System::new().block_on(async {
         let Fixture { logs, replica } = Fixture::new(MemoryFiles::new());
         let image = changed(&replica, |partition| {

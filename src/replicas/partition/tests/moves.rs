@@ -19,7 +19,7 @@ fn mover(logs: &Arc<LogManager>, table: &Arc<PartitionTable>) -> actix::Addr<Mov
 }
 
 #[test]
-fn a_move_that_fails_gives_up_its_turn() {
+fn a_move_that_fails_releases_its_permit() {
     System::new().block_on(async {
         let files = MemoryFiles::new();
         let logs = Arc::new(Fixture::new(files.clone()).logs);

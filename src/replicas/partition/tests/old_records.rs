@@ -1,4 +1,4 @@
-//! Records that no replica can read, although they are whole.
+//! Records of an old format, which no replica can read although they are intact.
 
 use super::*;
 use vltava_protocol::error::Error;

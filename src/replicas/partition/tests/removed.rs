@@ -20,7 +20,7 @@ fn the_directory_of_another_topic_stays() {
 }
 
 #[test]
-fn records_that_were_cut_outlast_a_reassignment_but_not_their_topic() {
+fn truncated_records_outlast_a_reassignment_but_not_their_topic() {
     System::new().block_on(async {
         for (fate, wanted) in [(Fate::Moved, 1), (Fate::Deleted, 0)] {
             let files = MemoryFiles::new();

@@ -37,7 +37,7 @@ fn a_new_leader_epoch_does_not_commit_records_that_wait_for_their_sync() {
 }
 
 #[test]
-fn records_that_an_earlier_life_has_not_synced_are_synced_before_they_count() {
+fn unsynced_records_of_an_earlier_incarnation_are_synced_before_they_count() {
     System::new().block_on(async {
         let files = MemoryFiles::new();
         write(&mut Fixture::new(files.clone()).open(), 3, 0);

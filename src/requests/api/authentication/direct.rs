@@ -1,7 +1,7 @@
 //! The login of a client that hands over its password or its token, as over HTTP.
 //!
-//! It is a whole exchange of SASL with both sides in this process. So the users, the checks and the end of the session
-//! are those of a listener of Kafka's protocol.
+//! Both sides of a whole SASL exchange run in this process. So the users, the checks and the session expiry are the
+//! same as on a Kafka protocol listener.
 
 use std::net::IpAddr;
 use std::sync::{Arc, Weak};
@@ -23,7 +23,7 @@ use vltava_security::users::UsersOf;
 pub const WITH_PASSWORDS: [Mechanism; 3] =
     [Mechanism::ScramSha512, Mechanism::ScramSha256, Mechanism::Plain];
 
-/// The proof of a client. It is never written or logged.
+/// The credentials that a client presents. They are never stored or logged.
 #[derive(Clone)]
 pub enum Credentials {
     /// For SCRAM or PLAIN.
@@ -35,7 +35,7 @@ pub enum Credentials {
     },
     /// For OAUTHBEARER.
     Token(String),
-    /// Something that no mechanism takes.
+    /// Credentials in a form that no mechanism accepts.
     Unreadable,
 }
 
@@ -46,11 +46,11 @@ pub struct Grant {
     pub principal: Principal,
     /// The mechanism that has accepted it.
     pub mechanism: Mechanism,
-    /// The end of its session, by the monotonic clock.
+    /// When the session expires, by the monotonic clock.
     ends_ms: Option<Millis>,
-    /// The settings by which it was checked. They have the users of PLAIN.
+    /// The listener settings that the login was checked against. They include the PLAIN users.
     security: Weak<ListenerSecurity>,
-    /// The stored keys that its password has matched.
+    /// The stored SCRAM credential that the password matched.
     scram: Option<ScramCredential>,
 }
 
@@ -63,7 +63,8 @@ fn refusal(cause: impl Into<String>) -> Failure {
 }
 
 impl Grant {
-    /// Whether its session goes on, and its user still has that password. Otherwise it needs another login.
+    /// Whether the session has not expired and the user's password is unchanged. Otherwise the client must log in
+    /// again.
     pub fn is_current(&self, context: &Context, security: &Arc<ListenerSecurity>) -> bool {
         self.ends_ms.is_none_or(|end| context.clock.monotonic() < end)
             && self.security.ptr_eq(&Arc::downgrade(security))
@@ -78,15 +79,19 @@ impl Credentials {
         context: &Context,
         security: &Arc<ListenerSecurity>,
     ) -> Result<Grant, Failure> {
-        let logins =
-            security.logins.as_ref().ok_or_else(|| refusal("the listener has no logins"))?;
+        let logins = security
+            .logins
+            .as_ref()
+            .ok_or_else(|| refusal("the listener has no SASL mechanisms"))?;
         let users = users(context);
         let (mechanism, identity) = match self {
             Self::Token(token) => (Mechanism::OAuthBearer, by_token(context, logins, token).await?),
             Self::Password { user, password } => {
                 by_password(logins, user, password, &users).await?
             }
-            Self::Unreadable => return Err(refusal("the header is neither Basic nor Bearer")),
+            Self::Unreadable => {
+                return Err(refusal("the Authorization header is neither Basic nor Bearer"));
+            }
         };
         let reauth_max_ms = logins.reauth_max_ms(mechanism);
         let (principal, session_ms) = session_of(&identity, reauth_max_ms, context.clock.now());
@@ -100,7 +105,7 @@ impl Credentials {
     }
 }
 
-/// Tells the log, the metrics and the audit log of a login over HTTP.
+/// Reports an HTTP login to the log, the metrics and the audit log.
 pub fn report_login(
     context: &Context,
     (listener, peer): (&Arc<str>, IpAddr),
@@ -112,7 +117,7 @@ pub fn report_login(
 
 async fn by_token(context: &Context, logins: &Logins, token: &str) -> Result<Identity, Failure> {
     let exchange = logins.server.begin(Mechanism::OAuthBearer);
-    let mut exchange = exchange.ok_or_else(|| refusal("the listener takes no tokens"))?;
+    let mut exchange = exchange.ok_or_else(|| refusal("the listener does not accept tokens"))?;
     let mut message = format!("n,,\u{1}auth=Bearer {token}\u{1}\u{1}");
     if let Some(wait) = exchange.key_wait(message.as_bytes()) {
         Box::pin(wait.finish()).await;
@@ -122,7 +127,7 @@ async fn by_token(context: &Context, logins: &Logins, token: &str) -> Result<Ide
         match exchange.step(message.as_bytes(), &users, users.now_ms) {
             Step::Done { identity, .. } => return Ok(identity),
             Step::Failed(failure) => return Err(failure),
-            // The challenge is a refusal, whose cause comes after this answer.
+            // An OAUTHBEARER challenge means failure. The cause is returned after this acknowledgement.
             Step::Challenge(_) => message = "\u{1}".to_owned(),
         }
     }
@@ -134,7 +139,7 @@ async fn by_password(
     password: &str,
     users: &UsersOf,
 ) -> Result<(Mechanism, Identity), Failure> {
-    let mut last = refusal("the listener takes no passwords");
+    let mut last = refusal("the listener does not accept passwords");
     for mechanism in WITH_PASSWORDS {
         let Some(exchange) = logins.server.begin(mechanism) else { continue };
         let login = Login::with_password(mechanism, user.to_owned(), password.to_owned());
@@ -149,7 +154,7 @@ async fn by_password(
     Err(last)
 }
 
-/// Plays both sides of a login. SCRAM hashes the password thousands of times.
+/// Runs the client and the server side of a SASL exchange. Slow: SCRAM hashes the password thousands of times.
 fn converse(
     mut client: ClientExchange,
     mut server: Exchange,

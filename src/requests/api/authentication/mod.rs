@@ -4,8 +4,8 @@
 //! of the login are accepted until it succeeds. Where sessions end (`connections.max.reauth.ms`, or a token's end), the
 //! client logs in again on the same connection before that, as the same user and by the same mechanism (KIP-368).
 //!
-//! The state of one connection; [`sasl`](super::handlers::sasl) has the requests. [`direct`] is the same
-//! login for clients of HTTP, and `report` tells of both.
+//! This file has the state of one connection; [`sasl`](super::handlers::sasl) handles the requests. [`direct`] is the
+//! same login for HTTP clients, and `report` logs the outcome of both.
 
 pub mod direct;
 mod report;
@@ -26,16 +26,17 @@ use vltava_protocol::types::Millis;
 use vltava_protocol::wire::api_key::ApiKey;
 use vltava_security::listener::{ListenerSecurity, Logins};
 
-/// A session that does not end.
+/// The lifetime of a session that never expires.
 const ENDLESS: u64 = u64::MAX;
 /// The shortest time between two logins on one connection, as in Kafka.
 const LOGIN_INTERVAL: Duration = Duration::from_secs(1);
 
-/// See the module.
+/// The authentication state of one connection.
 #[derive(Debug)]
 pub struct Authentication {
     principal: OnceLock<Principal>,
-    /// How long other requests are accepted, in ms since `since`: 0 until the peer is known.
+    /// How long requests other than those of the login are accepted, in ms after `since`; 0 until the peer is
+    /// authenticated.
     open_ms: AtomicU64,
     since: Instant,
     login: Option<Login>,
@@ -55,11 +56,11 @@ impl std::fmt::Debug for Login {
 }
 
 enum Stage {
-    /// Nothing has begun.
+    /// No SASL exchange has begun.
     Waiting,
     /// An exchange is under way; `framed` is whether its messages come in SaslAuthenticate requests.
     Running { mechanism: Mechanism, exchange: Exchange, framed: bool, again_at: Instant },
-    /// The peer is known. `again_at` is the time from which it may log in again.
+    /// The peer is authenticated. `again_at` is the earliest time at which it may re-authenticate.
     Done { mechanism: Mechanism, again_at: Instant },
     /// The login has failed, and the connection ends.
     Failed,
@@ -69,7 +70,7 @@ enum Stage {
 pub(super) enum Progress {
     /// The next message for the client.
     Continue(Vec<u8>),
-    /// The last message for the client, which is known now, and the length of its session; 0 if it does not end.
+    /// The client is authenticated: the last message for it, and its session lifetime; 0 if unlimited.
     Done { message: Vec<u8>, session_ms: i64 },
     /// The login has failed.
     Failed(Failure),
@@ -83,7 +84,7 @@ fn session_of(identity: &Identity, reauth_max_ms: i64, now_ms: Millis) -> (Princ
 }
 
 impl Authentication {
-    /// The peer is `principal`.
+    /// The state of a connection that is already authenticated as `principal`.
     pub fn known(principal: Principal) -> Self {
         Self {
             principal: principal.into(),
@@ -93,7 +94,7 @@ impl Authentication {
         }
     }
 
-    /// The peer has to log in.
+    /// The state of a connection whose peer must log in with SASL.
     pub(crate) fn by_login(security: Arc<ArcSwap<ListenerSecurity>>) -> Self {
         Self {
             principal: OnceLock::new(),
@@ -103,14 +104,14 @@ impl Authentication {
         }
     }
 
-    /// The peer; `User:ANONYMOUS` until it is known.
+    /// The peer's principal; `User:ANONYMOUS` until it is authenticated.
     pub fn principal(&self) -> &Principal {
         static ANONYMOUS: std::sync::LazyLock<Principal> =
             std::sync::LazyLock::new(Principal::anonymous);
         self.principal.get().unwrap_or(&ANONYMOUS)
     }
 
-    /// The longest request while the peer is not known; none afterwards.
+    /// The request size limit for an unauthenticated peer; none after authentication.
     pub(crate) fn frame_bytes_max(&self) -> Option<usize> {
         if self.open_ms.load(Ordering::Acquire) > 0 {
             return None;
@@ -126,7 +127,7 @@ impl Authentication {
         }
         let is_open = self.is_open(now);
         match api {
-            // During an exchange nothing but its messages comes.
+            // During a SASL exchange, only its own messages are accepted.
             ApiKey::ApiVersions => is_open || open_ms == 0 && !self.is_running(),
             ApiKey::SaslHandshake => true,
             ApiKey::SaslAuthenticate => is_open || self.is_running(),
@@ -172,10 +173,9 @@ impl Authentication {
         self.logins(names).unwrap_or_default()
     }
 
-    /// Begins an exchange.
+    /// Begins a SASL exchange.
     ///
-    /// # Errors
-    /// `UNSUPPORTED_SASL_MECHANISM`; `ILLEGAL_SASL_STATE` if there is nothing to begin.
+    /// # Errors `UNSUPPORTED_SASL_MECHANISM`; `ILLEGAL_SASL_STATE` if no login is expected now.
     pub(super) fn begin(&self, name: &str, framed: bool, now: Instant) -> Result<(), ErrorCode> {
         let login = self.login.as_ref().ok_or(ErrorCode::IllegalSaslState)?;
         let mut stage = login.stage.lock();
@@ -200,7 +200,7 @@ impl Authentication {
         Ok(())
     }
 
-    /// The wait for the keys of an issuer that must come before [`step`](Self::step), if there is one.
+    /// The download of a token issuer's keys that must be awaited before [`step`](Self::step), if any.
     pub(super) fn key_wait(&self, message: &[u8]) -> Option<KeyWait> {
         let stage = self.login.as_ref()?.stage.lock();
         let Stage::Running { exchange, .. } = &*stage else { return None };
@@ -209,8 +209,7 @@ impl Authentication {
 
     /// Gives a message of the client to the exchange.
     ///
-    /// # Errors
-    /// `ILLEGAL_SASL_STATE` if none is under way.
+    /// # Errors `ILLEGAL_SASL_STATE` if no exchange is under way.
     pub(super) fn step(
         &self,
         message: &[u8],
@@ -253,7 +252,7 @@ impl Authentication {
                     principal.kind(),
                     principal.name()
                 ),
-                logged: "another user than before".to_owned(),
+                logged: "the client re-authenticated as a different user".to_owned(),
                 is_temporary: false,
             });
         }

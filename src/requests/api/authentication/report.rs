@@ -1,4 +1,4 @@
-//! Tells the log, the metrics and the audit log of the end of a login, on a listener of any protocol.
+//! Reports the outcome of a login to the log, the metrics and the audit log, for listeners of any protocol.
 
 use std::fmt::Display;
 use std::sync::Arc;
@@ -29,7 +29,7 @@ impl Attempt<'_> {
             }
             Err(failure) => {
                 let why = &failure.logged;
-                tracing::info!(%listener, %peer, mechanism, why, "a login has failed");
+                tracing::info!(%listener, %peer, mechanism, why, "login failed");
                 if !failure.is_temporary {
                     context.metrics.authentication.failed(listener);
                 }

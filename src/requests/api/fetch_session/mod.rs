@@ -26,12 +26,12 @@
 //! large as requests, and could otherwise fill the buffers of any number of connections. A client moves its session to
 //! another connection only after losing the first, and starts a new session if the node has not noticed that yet.
 //!
-//! # The partitions that a request looks at
+//! # The partitions that a request reads
 //!
-//! Only those that it names, that have news (`log::news`), or that were not quiet at the last look. So idle partitions
-//! cost a request nothing. All others are reviewed a few at a time, each once in `review_ms`: that tells leaders that
-//! their followers are alive, and finds the changes that no partition announces, such as a new replica in a consumer's
-//! rack.
+//! Only those that it names, that have a change notification (`log::news`), or that were not idle at the last read. So
+//! idle partitions cost a request nothing. All others are re-checked a few at a time, each once in `review_ms`: that
+//! tells leaders that their followers are alive, and finds changes that cause no notification, such as a new replica in
+//! a consumer's rack.
 //!
 //! # Slots
 //!
@@ -39,7 +39,7 @@
 //! replace one that was not used for `eviction_ms`, or one that is older than that and has a lower priority: a
 //! consumer's session gives way to a follower's, and a smaller one to a larger one of the same kind. A client without a
 //! slot gets id 0, and names all partitions in each request. Kafka limits only the number of sessions; here their
-//! memory is limited too. When that is short, sessions end that are stale or have no connection any more.
+//! memory is limited too. When memory is short, sessions that are stale or have lost their connection are removed.
 
 mod session;
 
@@ -72,14 +72,14 @@ const WEIGHT_MAX: usize = 128 << 20;
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
 pub(crate) enum TopicRef {
     Id(TopicId),
-    /// A name in its own memory, shared by the topic's partitions.
+    /// A topic name, copied out of the request and shared by the topic's partitions.
     Name(Text),
 }
 
 /// One partition to read.
 #[derive(Clone, Debug, PartialEq)]
 pub(crate) struct Wanted {
-    /// As in the request, because the response must use the same.
+    /// The topic as the request names it, because the response must name it the same way.
     pub(crate) topic: TopicRef,
     pub(crate) partition: PartitionId,
     /// The first offset to read.
@@ -101,13 +101,13 @@ pub(crate) struct Outcome {
     pub(crate) records_bytes: usize,
     pub(crate) high_watermark: Offset,
     pub(crate) log_start_offset: Offset,
-    /// False while its log is being opened: then nothing is said about it.
+    /// False while the partition's log is being opened: the response then leaves it out.
     pub(crate) is_known: bool,
-    /// Whether another look would find nothing new, until the partition has news.
+    /// Whether another read would find nothing new until the partition sends a change notification.
     pub(crate) is_quiet: bool,
 }
 
-/// The link between a reader and one of its partitions. It outlives a request if that has a session.
+/// A reader's subscription to one of its partitions. It outlives the request if the request has a session.
 #[derive(Debug, Default)]
 pub(crate) struct Interest {
     pub(crate) subscription: Option<Subscription>,
@@ -116,23 +116,23 @@ pub(crate) struct Interest {
 }
 
 impl Interest {
-    /// Whether a load is under way. Its end is news.
+    /// Whether a load from disk is under way. A notification follows when it ends.
     pub(crate) fn is_loading(&self) -> bool {
         self.load.as_ref().is_some_and(|load| load.ended.get().is_none())
     }
 
-    /// Whether the partition has had news of this level or a higher one since its last read.
+    /// Whether the partition has sent a change notification of at least this level since its last read.
     pub(crate) fn has_changed(&self, least: Level) -> bool {
         self.subscription.as_ref().is_none_or(|subscription| subscription.has_changed(least))
     }
 }
 
-/// A read that brings records into the page cache, beside the requests. Dropping it gives it up.
+/// A background read that brings records into the page cache. Dropping it cancels it.
 #[derive(Debug)]
 pub(crate) struct Load {
     /// The first offset.
     pub(crate) from: Offset,
-    /// Set at its end: whether the following records need the disk too.
+    /// Set when the load ends: whether the following records must be read from disk too.
     pub(crate) ended: Arc<OnceLock<bool>>,
     pub(crate) task: AbortHandle,
 }
@@ -148,11 +148,11 @@ impl Drop for Load {
 pub(crate) struct Plan {
     /// The partitions to read, in this order.
     pub(crate) wanted: Vec<Wanted>,
-    /// For each of them: its number in `news`, and its link.
+    /// For each partition in `wanted`: its slot in `news`, and its subscription.
     pub(crate) interests: Vec<(Slot, Interest)>,
     /// Tells which partitions have changed, also those of the session that are not in the plan.
     pub(crate) news: Arc<News>,
-    /// The lowest level of news that this request takes.
+    /// The lowest level of change notification that this request reacts to.
     pub(crate) level: Level,
     /// Whether the reader has no partitions at all.
     pub(crate) is_empty: bool,
@@ -198,7 +198,7 @@ enum Kind {
     /// The response includes the partitions that have changed.
     Incremental {
         id: i32,
-        /// The session's epoch if no later request has arrived.
+        /// The session's next epoch, provided that no later request has arrived.
         next_epoch: i32,
     },
 }
@@ -212,14 +212,14 @@ pub(crate) struct SessionRequest {
     /// Whether the request is a follower's. Its session has priority over a consumer's.
     pub(crate) from_follower: bool,
     pub(crate) read_committed: bool,
-    /// The time in which each partition is looked at, even without news.
+    /// The interval at which each partition is read, even without a change notification.
     pub(crate) review_ms: Millis,
-    /// The time for which routine news are collected, such as a high watermark without records.
+    /// How long routine notifications are deferred, such as a new high watermark without new records.
     pub(crate) routine_ms: Millis,
 }
 
 impl SessionRequest {
-    /// Whether both see the same records.
+    /// Whether both requests can see the same records.
     const fn reads_like(&self, other: &Self) -> bool {
         self.from_follower == other.from_follower && self.read_committed == other.read_committed
     }
@@ -228,7 +228,7 @@ impl SessionRequest {
 /// All sessions of a node.
 #[derive(Debug)]
 pub struct FetchSessions {
-    /// By id. Never more than `slots`.
+    /// The sessions by id. Never more than `slots`.
     sessions: HashMap<i32, Session>,
     /// The maximal number of sessions.
     slots: usize,
@@ -271,7 +271,7 @@ impl FetchSessions {
         }
     }
 
-    /// The numbers of this moment.
+    /// The current session counts.
     pub fn counts(&self) -> SessionCounts {
         SessionCounts {
             sessions: self.sessions.len(),
@@ -342,7 +342,7 @@ impl FetchSessions {
         self.sessions.get_mut(&id).filter(|session| session.epoch == next_epoch)
     }
 
-    /// Takes the news for a request that waits, and adds their partitions to its plan.
+    /// Collects the change notifications for a waiting request, and adds their partitions to its plan.
     pub(crate) fn extend(&mut self, plan: &mut Plan, now: Millis) {
         match self.session_of(plan) {
             Some(session) => session.extend(plan, now),
@@ -350,7 +350,7 @@ impl FetchSessions {
         }
     }
 
-    /// Has each session look at all its partitions again, because permissions have changed.
+    /// Makes each session read all its partitions again, because permissions have changed.
     pub fn review_all(&mut self) {
         self.sessions.values_mut().for_each(|session| session.is_outdated = true);
     }
@@ -407,7 +407,8 @@ impl FetchSessions {
         id
     }
 
-    /// Frees the memory of sessions that nobody ends: a client that gives up its first request never learns the id.
+    /// Frees the memory of sessions that no client will close: a client that abandons its first request never learns
+    /// the session id.
     fn remove_dead(&mut self, is_short: bool, now: Millis) {
         self.sessions.retain(|_, session| {
             let is_dead = match is_short {
@@ -448,8 +449,8 @@ impl FetchSessions {
     }
 }
 
-/// Each partition once, in its first place and with its last values, as Kafka reads a request into a map. Otherwise a
-/// partition that is named a thousand times would be sent as often.
+/// Keeps each partition once, at its first position and with its last values, like Kafka, which reads the request into
+/// a map. Otherwise a partition that is named a thousand times would be sent as often.
 fn distinct(named: Vec<Wanted>) -> Vec<Wanted> {
     if named.len() < 2 {
         return named;

@@ -1,5 +1,5 @@
-//! One fetch session: its partitions, their order, the state that the client knows, and which of them need a look.
-//! Other sessions and the order of requests are handled in the module above.
+//! One fetch session: its partitions, their order, the state that the client knows, and which of them must be read. The
+//! parent module handles the set of sessions and the order of requests.
 
 use std::collections::HashMap;
 use std::sync::{Arc, Weak};
@@ -23,7 +23,7 @@ pub(super) struct Remembered {
     turn: u64,
     /// Whether it is in [`Session::due`].
     is_due: bool,
-    /// Empty while a request has it.
+    /// The partition's subscription. Empty while a running request holds it.
     interest: Interest,
 }
 
@@ -46,19 +46,20 @@ pub(super) struct Session {
     pub(super) created: Millis,
     /// The memory of its partitions, in bytes.
     pub(super) weight: usize,
-    /// Whether the next request looks at all partitions.
+    /// Whether the next request must read all partitions.
     pub(super) is_outdated: bool,
     pub(super) news: Arc<News>,
-    /// By slot; none for a forgotten one. At most half of them are.
+    /// The partitions by slot; none for a forgotten partition. At most half of the slots are empty.
     partitions: Vec<Option<Remembered>>,
     free: Vec<Slot>,
     slots: HashMap<(TopicRef, PartitionId), Slot>,
-    /// The partitions that the next request looks at, or that the present one does.
+    /// The partitions that the next request will read, or that the current one is reading.
     due: Vec<Slot>,
     next_turn: u64,
-    /// When a request has last taken routine news.
+    /// When a request last collected the routine change notifications.
     took_routine: Millis,
-    /// The next slot of the regular review, and the partitions that it owes.
+    /// The periodic re-check of idle partitions: its next slot, and the fraction of a partition carried over to the
+    /// next request.
     review: (usize, f64),
 }
 
@@ -111,7 +112,7 @@ impl Session {
     fn add(&mut self, wanted: Wanted) {
         let slot = self.free.pop().unwrap_or_else(|| {
             self.partitions.push(None);
-            // The memory of sessions has a limit far below.
+            // The cast cannot overflow: the memory limit of sessions allows far fewer partitions.
             self.partitions.len() as Slot - 1
         });
         self.weight += wanted.weight();
@@ -129,7 +130,7 @@ impl Session {
         self.mark(slot);
     }
 
-    /// Has a partition looked at.
+    /// Marks a partition as due to be read.
     fn mark(&mut self, slot: Slot) {
         if self.get(slot).is_some_and(|known| !std::mem::replace(&mut known.is_due, true)) {
             self.due.push(slot);
@@ -177,7 +178,7 @@ impl Session {
         }
     }
 
-    /// Begins a request: puts the partitions that need a look into its plan.
+    /// Begins a request: puts the partitions that are due to be read into its plan.
     pub(super) fn begin(&mut self, request: SessionRequest, plan: &mut Plan, now: Millis) {
         let len = self.partitions.len();
         let share = (now - self.last_used).max(0) as f64 / request.review_ms.max(1) as f64;
@@ -191,7 +192,7 @@ impl Session {
         self.extend(plan, now);
     }
 
-    /// Adds the partitions to a plan that have news, and are not in it yet.
+    /// Adds the partitions with a change notification to a plan, unless they are in it already.
     pub(super) fn extend(&mut self, plan: &mut Plan, now: Millis) {
         if now - self.took_routine >= self.request.routine_ms {
             (plan.level, self.took_routine) = (Level::Routine, now);
@@ -211,12 +212,16 @@ impl Session {
 
     /// Returns which partitions of the plan have changed, and remembers their new state.
     pub(super) fn update(&mut self, plan: &mut Plan, outcomes: &[Outcome]) -> Vec<bool> {
-        debug_assert_eq!(self.due.len(), outcomes.len(), "a plan that is not of this epoch");
+        debug_assert_eq!(
+            self.due.len(),
+            outcomes.len(),
+            "the plan does not belong to this session epoch"
+        );
         self.due.clear();
         let mut included = Vec::with_capacity(outcomes.len());
         for ((slot, interest), outcome) in plan.interests.drain(..).zip(outcomes) {
             let Some(known) = &mut self.partitions[slot as usize] else { continue };
-            // News that came after its last read may have been taken from the list already.
+            // A notification that came after the partition's last read may have been taken from the list already.
             known.is_due = !outcome.is_quiet || interest.has_changed(plan.level);
             self.due.extend(known.is_due.then_some(slot));
             known.interest = interest;
@@ -245,7 +250,7 @@ impl Remembered {
     }
 }
 
-/// Never 0, the epoch of a new session.
+/// The epoch after `epoch`. Wraps around to 1, because 0 starts a new session.
 pub(super) fn next_epoch(epoch: i32) -> i32 {
     if epoch == i32::MAX { 1 } else { epoch + 1 }
 }

@@ -140,7 +140,7 @@ fn partitions_changed_by_a_concurrent_request_are_included_again() {
     let mut plan = sessions.begin(first, vec![wanted(0, 0)], &[], &any(), 0).expect("new");
     let (id, _) = sessions.finish(&mut plan, first, &[outcome(0, 5)], 0);
     let mut slow = sessions.begin(request(id, 1), vec![], &[], &any(), 1).expect("known");
-    // As many partitions as before, and one that is new.
+    // The same number of partitions as before, but one of them is new.
     let gone = [(TopicRef::Name("t".into()), 0)];
     let mut fast =
         sessions.begin(request(id, 2), vec![wanted(1, 0)], &gone, &any(), 2).expect("known");
@@ -210,7 +210,7 @@ impl Wide {
         wide
     }
 
-    /// The partitions that one request looks at.
+    /// Serves one request, and returns the partitions that it reads.
     fn fetch(
         &mut self,
         named: Vec<Wanted>,
@@ -231,7 +231,7 @@ impl Wide {
 }
 
 #[test]
-fn a_request_looks_only_at_partitions_that_it_names_or_that_have_news() {
+fn a_request_reads_only_named_or_changed_partitions() {
     let mut wide = Wide::new();
     assert_eq!(wide.fetch(vec![], &[], 0), [0; 0]);
     wide.partitions[700].moved(Watch::HighWatermark, 1);
@@ -251,7 +251,7 @@ fn idle_partitions_are_reviewed_a_few_at_a_time() {
 }
 
 #[test]
-fn news_reach_a_session_that_has_forgotten_most_of_its_partitions() {
+fn notifications_reach_a_session_that_has_forgotten_most_of_its_partitions() {
     let mut wide = Wide::new();
     let forgotten: Vec<_> = (0..998).map(|at| (TopicRef::Name("t".into()), at)).collect();
     assert_eq!(wide.fetch(vec![], &forgotten, 0), [998, 999]);

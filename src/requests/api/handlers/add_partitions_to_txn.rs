@@ -34,7 +34,7 @@ const TOGETHER_MAX: usize = 64;
 /// The transaction version in which brokers add partitions for clients.
 const BROKER_ADDS: i16 = 2;
 /// How long the response to a broker waits for one transaction.
-const PATIENCE: Duration = Duration::from_secs(5);
+const TIME_LIMIT: Duration = Duration::from_secs(5);
 
 pub(crate) async fn handle(
     call: Call,
@@ -114,10 +114,11 @@ async fn add(
     }
 }
 
-/// The answer about one of the transactions in a broker's request. A shard answers late if a follower does not take its
-/// records. The others must not wait for it, nor what the broker asks next. Its producer tries again.
+/// The result for one of the transactions in a broker's request, with a timeout. A shard responds late if a follower
+/// does not replicate its records. That must not delay the other transactions, or the broker's next request. After a
+/// timeout the producer retries.
 async fn in_time<T>(answer: impl Future<Output = Result<T, ErrorCode>>) -> Result<T, ErrorCode> {
-    timeout(PATIENCE, answer).await.unwrap_or(Err(ErrorCode::CoordinatorNotAvailable))
+    timeout(TIME_LIMIT, answer).await.unwrap_or(Err(ErrorCode::CoordinatorNotAvailable))
 }
 
 /// Checks each partition: it must exist, and the client must be allowed to write to it.
@@ -183,7 +184,7 @@ mod tests {
     use super::*;
 
     #[tokio::test(start_paused = true)]
-    async fn a_silent_shard_holds_up_other_transactions_for_a_moment_only() {
+    async fn a_stalled_shard_delays_other_transactions_only_briefly() {
         let silent = std::future::pending::<Result<(), ErrorCode>>();
         assert_eq!(in_time(silent).await, Err(ErrorCode::CoordinatorNotAvailable));
     }

@@ -3,9 +3,9 @@
 //! v1 can be answered before the commit (KIP-1186). A controller that joins by itself sends it, too.
 //!
 //! The leader of the quorum asks the new voter for its versions, and waits until it has caught up. A broker forwards
-//! the request to it; another controller answers NOT_LEADER_OR_FOLLOWER. Other errors: INCONSISTENT_CLUSTER_ID,
-//! INVALID_REQUEST, DUPLICATE_VOTER, UNSUPPORTED_VERSION while the configuration names the voters, and
-//! REQUEST_TIMED_OUT for all that may succeed later, with the reason.
+//! the request to the leader; another controller answers NOT_LEADER_OR_FOLLOWER. Other errors: INCONSISTENT_CLUSTER_ID,
+//! INVALID_REQUEST, DUPLICATE_VOTER, UNSUPPORTED_VERSION while the voters are statically configured, and
+//! REQUEST_TIMED_OUT, with the reason, for anything that may succeed later.
 
 use crate::api::context::Call;
 use crate::api::permissions;
@@ -54,7 +54,7 @@ fn asked(call: &Call, request: &AddRaftVoterRequest) -> Result<VoterChange, ApiE
             endpoints.iter().map(|at| &*at.name).collect::<Vec<_>>().join(", ")
         ));
     };
-    // Controllers connect to the first one.
+    // Controllers connect to the first endpoint.
     endpoints.swap(0, default);
     Ok(VoterChange::Add {
         voter: Voter {

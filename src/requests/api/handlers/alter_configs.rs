@@ -27,9 +27,9 @@ const ROWS: [&permissions::Permission; 3] = [
 pub(crate) async fn handle(call: Call, request: AlterConfigsRequest) -> AlterConfigsResponse {
     let config = config_changes::current_config(&call.context, &call.context.image());
     let resources = &request.resources;
-    let judges_brokers = config_changes::judges_brokers(&call);
-    let judged = config_changes::judge_all(&call, ROWS, resources, id, None, |resource| {
-        judge(&config, resource, judges_brokers)
+    let validates_broker_settings = config_changes::validates_broker_settings(&call);
+    let judged = config_changes::validate_all(&call, ROWS, resources, id, None, |resource| {
+        judge(&config, resource, validates_broker_settings)
     });
     let protect = |(resource, judgement): (&AlterConfigsResource, Result<(), ApiError>)| {
         let policy = resource.configs.iter().find(|change| change.name == "cleanup.policy");
@@ -52,7 +52,7 @@ fn id(resource: &AlterConfigsResource) -> (i8, &str) {
 fn judge(
     config: &Config,
     resource: &AlterConfigsResource,
-    judges_brokers: bool,
+    validates_broker_settings: bool,
 ) -> Result<(), ApiError> {
     let change = |(name, value): (&'_ str, Option<&'_ str>)| {
         (name.to_owned(), value.unwrap_or_default().to_owned())
@@ -63,12 +63,12 @@ fn judge(
     config_changes::check_changes(&changes)?;
     let name = resource.resource_name.as_str();
     match ResourceType(resource.resource_type) {
-        ResourceType::BROKER if judges_brokers => {
+        ResourceType::BROKER if validates_broker_settings => {
             if !name.is_empty() {
                 config_changes::check_node(config, name)?;
             }
             let settings: Settings = pairs().map(change).collect();
-            config_changes::judge_settings(config, &settings, !name.is_empty())
+            config_changes::validate_dynamic_settings(config, &settings, !name.is_empty())
         }
         other => config_changes::check_type(other),
     }

@@ -22,8 +22,8 @@ pub(crate) async fn handle(
     answer.unwrap_or_else(|error| refused(request.topics, &error))
 }
 
-/// The response to a request that fails as a whole. The error also stands with each partition, but without its message:
-/// a short request could ask for many.
+/// The response to a request that fails as a whole. Each partition repeats the error code, but not the message: a short
+/// request can name many partitions.
 fn refused(
     topics: Vec<ReassignableTopic>,
     error: &ApiError,

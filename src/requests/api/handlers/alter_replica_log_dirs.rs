@@ -56,7 +56,7 @@ async fn alter(call: &Call, dir: &AlterReplicaLogDir, topic: &str, partition: i3
     let exists = || call.context.image().topics.partition(topic, partition).is_some();
     match call.context.mover.ask(wanted).await {
         Ok(Ok(())) => ErrorCode::None,
-        // Tools take REPLICA_NOT_AVAILABLE for a replica that is about to come, and would wait for it.
+        // Tools take REPLICA_NOT_AVAILABLE to mean that the replica is about to be created, and would wait for it.
         Ok(Err(ErrorCode::ReplicaNotAvailable)) if !exists() => ErrorCode::UnknownTopicOrPartition,
         Ok(Err(code)) => code,
         Err(_) => ErrorCode::ReplicaNotAvailable,

@@ -1,7 +1,7 @@
 //! AlterShareGroupOffsets (91), version 0: sets where a share group without members begins to read (KIP-932).
 //!
-//! NON_EMPTY_GROUP. GROUP_ID_NOT_FOUND: the group has another type; one that does not exist is created.
-//! COORDINATOR_LOAD_IN_PROGRESS: the share coordinator still works for the group.
+//! NON_EMPTY_GROUP. GROUP_ID_NOT_FOUND: the group has another type; a group that does not exist is created.
+//! COORDINATOR_LOAD_IN_PROGRESS: the share coordinator is still busy with an earlier operation of the group.
 
 use super::share_group_heartbeat::{Unit, ask, initialize};
 use crate::api::context::{Call, Context};
@@ -41,7 +41,8 @@ pub(crate) async fn handle(
     let fenced = ErrorCode::FencedStateEpoch.code();
     let mut altered = response.responses.iter().flat_map(|topic| &topic.partitions);
     if altered.any(|partition| partition.error_code == fenced) {
-        // A former group of this name has left state. The group has learned its epoch, and is above it.
+        // An earlier group of this name left state with a higher epoch. The group has now moved past that epoch, so
+        // retry.
         response = alter(&call.context, request).await;
     }
     if response.error_code == 0 {

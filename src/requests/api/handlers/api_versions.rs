@@ -6,7 +6,7 @@
 //! This is the first request of nearly every connection, and the only one that clients of any age must understand. It
 //! needs no permission, because clients send it before they authenticate. INVALID_REQUEST: the software name is not
 //! valid as a metric label. REBOOTSTRAP_REQUIRED: the client names another node, or one of another cluster (v5,
-//! KIP-1242). An address or a proxy has misled it, and it begins anew at its bootstrap servers.
+//! KIP-1242). A stale address or a proxy has misrouted the client, and it starts again from its bootstrap servers.
 //!
 //! The versions of an API do not depend on `metadata.version`, as on a broker's listener in Kafka.
 
@@ -60,7 +60,7 @@ pub(crate) fn handle(call: Call, reader: Reader) -> Result<Pending, Refusal> {
     Ok(answered(call.head(), &response))
 }
 
-/// Checks what the client says of itself, and whether it has reached the node that it wants.
+/// Validates the client's software name and version, and checks that it has reached the node that it wants.
 fn check(call: &Call, request: &ApiVersionsRequest) -> Result<(), ErrorCode> {
     let software = [&request.client_software_name, &request.client_software_version];
     if call.version >= 3 && !software.iter().all(|name| is_software_name(name)) {
@@ -68,7 +68,7 @@ fn check(call: &Call, request: &ApiVersionsRequest) -> Result<(), ErrorCode> {
     }
     let context = &call.context;
     match &request.cluster_id {
-        // Half an address is none.
+        // The cluster id and the node id must be given together, or not at all.
         Some(_) if request.node_id == NONE => Err(ErrorCode::InvalidRequest),
         None if request.node_id != NONE => Err(ErrorCode::InvalidRequest),
         Some(cluster_id) if call.session.kind == ListenerKind::Broker => {
@@ -86,7 +86,7 @@ fn note_software(call: &Call, software: (String, String)) {
         && let Some((name, version)) = session.software.get()
     {
         let mark = call.context.metrics.software.count(&session.listener, name, version);
-        // It cannot be set: the software was not.
+        // Cannot fail: the mark is unset as long as the software was unset.
         let _ = session.software_mark.set(mark);
     }
 }
@@ -130,7 +130,7 @@ fn response(call: &Call) -> ApiVersionsResponse {
             ..Default::default()
         });
     }
-    // The quorum's own feature has no record. It follows from the voters.
+    // `kraft.version` has no feature record. Its level follows from whether the voters are dynamic.
     let kraft = has_dynamic_voters(call).then_some((features::KRAFT_VERSION, 1));
     let finalized = image.features.iter().filter(|(_, level)| *level > 0).chain(kraft);
     for (name, level) in finalized {

@@ -2,7 +2,7 @@
 //!
 //! v1 names the receiving voter, and the leader's endpoints (KIP-853). Only on controller listeners.
 //!
-//! Voters that hear nothing of a leader would stand for election themselves; this tells them before their first fetch.
+//! Voters that hear nothing from a leader would start an election; this request informs them before their first fetch.
 //!
 //! Errors: FENCED_LEADER_EPOCH if the epoch is over (the response names the present leader), INVALID_VOTER_KEY,
 //! INCONSISTENT_VOTER_SET for a leader that is no voter or the second of its epoch, BROKER_NOT_AVAILABLE.
@@ -40,7 +40,7 @@ fn asked(call: &Call, request: &BeginQuorumEpochRequest) -> Result<ElectionReque
     let partition: &PartitionData = only(topics, |partition| partition.partition_index)?;
     let quorum = &call.context.quorum;
     if quorum.kraft_version() > 0 && partition.leader_epoch >= quorum.leader_and_epoch().epoch {
-        // It may be a voter that this node does not know yet.
+        // The leader may be a voter that this node does not know yet.
         let endpoints = &request.leader_endpoints;
         let same = endpoints.iter().find(|at| at.name == quorum.listener());
         if let Some(at) = same.or(endpoints.first()) {

@@ -40,7 +40,9 @@ pub(crate) async fn handle(
             Ok(_) => vec![refused(group_id, ErrorCode::UnknownServerError)],
             Err(code) => vec![refused(group_id, code)],
         };
-        response.groups.extend(described.into_iter().map(|group| veil(&call, group)));
+        response
+            .groups
+            .extend(described.into_iter().map(|group| hide_if_unauthorized(&call, group)));
     }
     if request.include_authorized_operations {
         for group in response.groups.iter_mut().filter(|group| group.error_code == 0) {
@@ -51,7 +53,7 @@ pub(crate) async fn handle(
 }
 
 /// Replaces a group by an error if the caller may not see all of its topics.
-fn veil(call: &Call, group: DescribedGroup) -> DescribedGroup {
+fn hide_if_unauthorized(call: &Call, group: DescribedGroup) -> DescribedGroup {
     let assignments =
         group.members.iter().flat_map(|member| [&member.assignment, &member.target_assignment]);
     let is_seen = assignments

@@ -25,7 +25,7 @@ use vltava_protocol::wire::messages::consumer_group_heartbeat::{
 /// librdkafka up to 2.12 can mistake a very fast response to its leave for one that belongs to its next membership. It
 /// can also rejoin without required fields if it leaves while the application has not seen a new assignment. Both end
 /// in a fatal error. Kafka is never that fast.
-const DECENCY: Duration = Duration::from_millis(10);
+const RESPONSE_DELAY: Duration = Duration::from_millis(10);
 
 pub(crate) async fn handle(
     call: Call,
@@ -50,7 +50,7 @@ pub(crate) async fn handle(
         Ok(GroupReply::ConsumerHeartbeat(response)) => {
             let is_moved = member_epoch > 0 && response.assignment.is_some();
             if member_epoch < 0 || is_moved {
-                tokio::time::sleep(DECENCY).await;
+                tokio::time::sleep(RESPONSE_DELAY).await;
             }
             response
         }

@@ -35,7 +35,7 @@ async fn create(call: Call, request: CreateAclsRequest) -> CreateAclsResponse {
         let why = "No Authorizer is configured.";
         return refused(&request, ErrorCode::SecurityDisabled, Some(why));
     }
-    if request.creations.iter().any(is_pattern_of_many) {
+    if request.creations.iter().any(has_filter_only_value) {
         // Kafka cannot represent such an entry, and refuses the whole request.
         return refused(&request, ErrorCode::UnknownServerError, None);
     }
@@ -45,8 +45,8 @@ async fn create(call: Call, request: CreateAclsRequest) -> CreateAclsResponse {
     }
 }
 
-/// Whether the entry uses a value that is only valid in filters.
-fn is_pattern_of_many(one: &AclCreation) -> bool {
+/// Whether the entry uses a wildcard value that is only valid in filters.
+fn has_filter_only_value(one: &AclCreation) -> bool {
     let (any, all) = (PatternType::Any.code(), PatternType::Match.code());
     one.resource_type == ResourceType::Any.code()
         || [any, all].contains(&one.resource_pattern_type)

@@ -29,7 +29,7 @@ use vltava_protocol::wire::messages::renew_delegation_token::{
     RenewDelegationTokenRequest, RenewDelegationTokenResponse,
 };
 
-/// Whether the client has proved who it is, by something else than a token.
+/// Checks that the client has authenticated, and not with a delegation token.
 fn check_client(call: &Call) -> Result<(), ErrorCode> {
     let caller = call.session.principal();
     // An enveloped request comes from a client that a broker has checked. The protocol here is the broker's own.

@@ -1,8 +1,8 @@
 //! DeleteGroups (42), versions 0-3: deletes groups without members, and their offsets (KIP-229). Those of share groups
 //! are at the share coordinator, and are deleted first.
 //!
-//! NON_EMPTY_GROUP, GROUP_ID_NOT_FOUND. COORDINATOR_LOAD_IN_PROGRESS: the share coordinator still works for the group.
-//! A group that is named twice is answered once.
+//! NON_EMPTY_GROUP, GROUP_ID_NOT_FOUND. COORDINATOR_LOAD_IN_PROGRESS: the share coordinator is still busy with an
+//! earlier operation of the group. A group that is named twice is answered once.
 //!
 //! The message of version 3 (KIP-1331) stays empty: Kafka fills it only when the plug-in that stores the topologies of
 //! streams groups fails, and there is no such plug-in here.
@@ -49,7 +49,8 @@ async fn delete(context: &Context, group_id: &str) -> Result<(), ErrorCode> {
         None => delete_group(context, group_id).await,
     };
     if deleted.is_err() && !states.is_empty() {
-        // The group stays, and members that have joined since wait for the end of the deletion.
+        // The group was not deleted. Tell it that the state deletion has ended: members that joined meanwhile wait for
+        // that.
         let _ = tell(context, group_id, &states).await;
     }
     deleted
@@ -66,8 +67,8 @@ async fn delete_group(context: &Context, group_id: &str) -> Result<(), ErrorCode
     }
 }
 
-/// Deletes what the share coordinator has of the group, whether share groups are enabled or not: another group of this
-/// name could not begin otherwise. Returns the result of each topic.
+/// Deletes the group's state at the share coordinator, even if share groups are disabled: otherwise a new group of this
+/// name could not start. Returns the result of each topic.
 async fn delete_share_states(
     context: &Context,
     group_id: &str,

@@ -35,7 +35,7 @@ pub(crate) async fn handle(call: Call, request: DeleteRecordsRequest) -> DeleteR
     for topic in &request.topics {
         deleted.push(delete_in(&call, topic).await);
     }
-    // All leaders have deleted by now, so that the followers delete in all partitions at the same time.
+    // All leaders have deleted their records before this wait, so the followers of all partitions catch up in parallel.
     let mut response = DeleteRecordsResponse::default();
     for (topic, deleted) in request.topics.into_iter().zip(deleted) {
         let mut partitions = Vec::with_capacity(deleted.len());

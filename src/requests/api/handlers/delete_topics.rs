@@ -97,7 +97,7 @@ fn deny_name(call: &Call, image: &Image, name: &str) -> Option<DeletableTopicRes
     Some(denial(Some(name.to_owned()), Uuid::ZERO, code))
 }
 
-/// The same for a topic id. Permissions need a name.
+/// Like `deny_name`, for a topic id. The id is resolved first, because permissions apply to names.
 fn deny_id(call: &Call, image: &Image, id: Uuid) -> Option<DeletableTopicResult> {
     let Some(name) = image.topics.name(id) else {
         return Some(denial(None, id, ErrorCode::UnknownTopicId));

@@ -1,7 +1,7 @@
 //! DescribeClientQuotas (48), versions 0–1: lists the quotas that match a filter (KIP-546).
 //!
 //! A filter names entity types. With `strict` an entity may have no others. The response has the configured quotas, not
-//! the one that applies to a client: that is the first of eight levels (`quota::limits`).
+//! the one that applies to a client: that is the first of eight levels (`quotas::limits`).
 
 use std::collections::BTreeMap;
 
@@ -149,7 +149,7 @@ mod tests {
     }
 
     #[test]
-    fn filters_choose_as_kafkas() {
+    fn filters_match_as_in_kafka() {
         let mut quotas = ClientQuotasImage::default();
         for (user, client) in [
             (Some(Some("u")), None),
@@ -177,7 +177,7 @@ mod tests {
     }
 
     #[test]
-    fn filters_are_refused_as_kafkas() {
+    fn invalid_filters_are_refused_as_in_kafka() {
         let says = |components: &[ComponentData]| {
             wanted(components).expect_err("it makes no sense").text().to_owned()
         };

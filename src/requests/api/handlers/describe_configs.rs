@@ -83,7 +83,7 @@ fn take_denied(call: &Call, request: &mut DescribeConfigsRequest) -> Vec<Describ
     denied
 }
 
-/// The sources of the description.
+/// The data from which settings are described.
 struct View<'a> {
     config: &'a Config,
     image: &'a Image,
@@ -179,8 +179,8 @@ impl View<'_> {
         }
     }
 
-    /// The master key of an encrypted topic that has no such setting of its own. Only those who name the setting get
-    /// it: other clients see Kafka's list.
+    /// The master key that an encrypted topic inherits if it has no such setting of its own. Returned only to clients
+    /// that ask for this setting by name: others see the same list as from Kafka.
     fn inherited_key(&self, topic: &str) -> Option<Entry> {
         if self.image.configs.value(ResourceType::TOPIC, topic, ENCRYPTION_KEY).is_some() {
             return None;
@@ -282,7 +282,7 @@ mod tests {
     }
 
     #[test]
-    fn invented_names_get_a_bounded_answer() {
+    fn the_response_for_nonexistent_names_is_bounded() {
         let config = Config::combined([]);
         let resource = |kind: ResourceType, name: String| DescribeConfigsResource {
             resource_type: kind.0,

@@ -10,8 +10,8 @@ use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
 use crate::api::context::Call;
-use crate::api::{permissions, troubles};
-use vltava_client::troubles::attach;
+use crate::api::{permissions, problems};
+use vltava_client::problems::attach;
 use vltava_log::log_dir::LogDir;
 use vltava_log::manager::LogManager;
 use vltava_protocol::error::ErrorCode;
@@ -29,7 +29,7 @@ pub(crate) async fn handle(call: Call, request: DescribeLogDirsRequest) -> Descr
     }
     let mut response = DescribeLogDirsResponse::default();
     let Some(logs) = &call.context.logs else { return response };
-    troubles::look_for_room(&call.context).await;
+    problems::check_free_space(&call.context).await;
     let wanted = request.topics.as_deref().map(by_name);
     let is_wanted = |replica: &Replica| is_wanted(replica, wanted.as_ref());
     let replicas = call.context.partitions.all();
@@ -51,7 +51,7 @@ pub(crate) async fn handle(call: Call, request: DescribeLogDirsRequest) -> Descr
     }
     // Earlier versions have no tagged fields.
     if call.version >= 2 {
-        attach(&mut response.unknown_tags, &troubles::beside_log_dirs(&call.context));
+        attach(&mut response.unknown_tags, &problems::beside_log_dirs(&call.context));
     }
     response
 }
@@ -118,8 +118,8 @@ async fn describe(
     DescribeLogDirsResult { log_dir, topics, total_bytes, usable_bytes, ..Default::default() }
 }
 
-/// The replicas' sizes in bytes, without those whose log cannot be read. A log that is not open stays so: the sizes of
-/// its files are read one partition after the other, on another thread.
+/// The replicas' sizes in bytes, without those whose log cannot be read. A closed log is not opened: the sizes of its
+/// files are read on another thread, one partition at a time.
 async fn sizes(
     logs: &Arc<LogManager>,
     dir: &LogDir,

@@ -6,9 +6,9 @@
 //! NOT_LEADER_OR_FOLLOWER, after which the client asks the next. UNKNOWN_TOPIC_OR_PARTITION: any other partition.
 
 use crate::api::context::{Call, ListenerKind};
-use crate::api::{forward, permissions, troubles};
+use crate::api::{forward, permissions, problems};
 use vltava_client::healer::{self, Kind, Line};
-use vltava_client::troubles::attach;
+use vltava_client::problems::attach;
 use vltava_controller::handle::ControllerHandle;
 use vltava_protocol::error::ErrorCode;
 use vltava_protocol::types::{METADATA_TOPIC, NONE};
@@ -31,7 +31,7 @@ pub(crate) async fn handle(call: Call, request: DescribeQuorumRequest) -> Descri
         return refuse_each(&request, ErrorCode::UnknownTopicOrPartition);
     }
     if !call.context.config.load().is_broker() {
-        troubles::look_for_room(&call.context).await;
+        problems::check_free_space(&call.context).await;
     }
     let local = async |_: &ControllerHandle| match call.context.quorum.describe().await {
         Ok(description) => Ok(with_healer(describe(&description, &call), &request, &call)),
@@ -54,8 +54,11 @@ fn with_healer(
     call: &Call,
 ) -> DescribeQuorumResponse {
     if healer::is_asked(&request.unknown_tags) {
-        let starting =
-            [Line::new(Kind::State, "the healer has not looked yet", "the controller is new")];
+        let starting = [Line::new(
+            Kind::State,
+            "the healer has not checked the cluster yet",
+            "the controller was just elected",
+        )];
         let status = call.context.healer.status.lock();
         let lines = status.as_ref().map_or(&starting[..], |status| &status.lines[..]);
         healer::attach(&mut response.unknown_tags, lines);
@@ -117,9 +120,9 @@ fn describe(description: &Description, call: &Call) -> DescribeQuorumResponse {
         observers: states(&description.replicas.observers),
         ..Default::default()
     };
-    // Tools ask a broker for its own.
+    // Only dedicated controllers attach their problems here. Tools ask a broker for its problems directly.
     if !call.context.config.load().is_broker() {
-        attach(&mut partition.unknown_tags, &troubles::all(&call.context));
+        attach(&mut partition.unknown_tags, &problems::all(&call.context));
     }
     let listeners = |voter: &vltava_raft::voters::Voter| {
         let listener = |endpoint: &vltava_raft::voters::Endpoint| Listener {

@@ -174,7 +174,7 @@ fn described(
             }
         }
         Some(Ok(latest)) => {
-            // Whoever sets a start offset may choose any number.
+            // The start offset may be any number, because an administrator can set it.
             let complete = Offset::from(partition.delivery_complete_count);
             let lag = latest.saturating_sub(start_offset).saturating_sub(complete);
             DescribeShareGroupOffsetsResponsePartition {

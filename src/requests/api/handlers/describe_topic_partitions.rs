@@ -40,7 +40,7 @@ pub(crate) async fn handle(
     }
     let (mut names, mut hidden, mut slice) = (Vec::new(), Vec::new(), TimeSlice::default());
     for name in listed(&image, request.topics, &first_topic) {
-        // There may be a million of them.
+        // Yields to other tasks, because there may be a million topics.
         slice.pause_at_end().await;
         match call.may(&permissions::DESCRIBE_TOPICS, &name) {
             true => names.push(name),

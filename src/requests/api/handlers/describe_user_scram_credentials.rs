@@ -22,7 +22,8 @@ pub(crate) async fn handle(
     answer(&call.context.image(), request.users.as_deref().unwrap_or_default())
 }
 
-/// The response without permission. The error also stands once for each requested user, without a name or a message.
+/// The response to an unauthorized caller. The error code is repeated for each requested user, without a name or a
+/// message.
 fn refused(
     request: &DescribeUserScramCredentialsRequest,
     code: ErrorCode,

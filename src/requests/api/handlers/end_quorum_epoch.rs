@@ -2,7 +2,7 @@
 //!
 //! v1 names candidates with their directories (KIP-853). Only on controller listeners.
 //!
-//! So no voter has to wait until its fetches run out of time: the first of the preferred successors stands at once, the
+//! It spares the voters the wait for their fetch timeout: the first preferred successor starts an election at once, the
 //! others a little later. Errors: as for BeginQuorumEpoch.
 
 use crate::api::context::Call;

@@ -36,7 +36,7 @@ pub(crate) fn handle(call: Call, reader: Reader) -> Result<Pending, Refusal> {
         let response = match open(&call, request) {
             Ok((pending, session)) => {
                 let answer = pending.await;
-                // For example between winning an election and acting on it.
+                // Not the active controller: for example, this node has won the election but has not become active yet.
                 match session.misdirected.as_ref().is_some_and(|it| it.load(Ordering::Acquire)) {
                     true => refused(ErrorCode::NotController),
                     false => enclosed(answer),
@@ -69,7 +69,7 @@ fn open(call: &Call, request: EnvelopeRequest) -> Result<(Pending, Arc<Session>)
     }
 }
 
-/// The client's session on the broker.
+/// Builds the session of the client on whose behalf a broker sends requests.
 pub(in crate::api) fn session(
     call: &Call,
     request: &EnvelopeRequest,
@@ -89,7 +89,7 @@ pub(in crate::api) fn session(
             Principal::new(&principal.r#type, &principal.name)
                 .by_token(principal.token_authenticated),
         ),
-        // The broker's: the envelope does not name that of the client.
+        // The broker's software name and version: the envelope does not carry the client's.
         software: call.session.software.clone(),
         software_mark: Default::default(),
         by_follower: Default::default(),
@@ -148,7 +148,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn addresses_are_as_long_as_their_family_says() {
+    fn the_length_of_an_address_determines_its_family() {
         let v4 = Bytes::from_static(&[10, 0, 0, 1]);
         assert_eq!(address(&v4), Some("10.0.0.1".parse().unwrap()));
         let v6 = Bytes::copy_from_slice(&Ipv6Addr::LOCALHOST.octets());

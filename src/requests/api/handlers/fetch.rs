@@ -55,9 +55,10 @@ use vltava_quotas::Kind;
 /// The high watermark of a partition that was not read.
 const NO_OFFSET: Offset = -1;
 
-/// The longest time for which a session does not look at an idle partition.
+/// The longest time for which a session skips an idle partition.
 const REVIEW_MS: Millis = 5_000;
-/// How long a follower's high watermark waits for records to travel with. Alone it costs as much as a record.
+/// How long a new high watermark for a follower is held back, to be sent together with records. Sent alone, it costs as
+/// much as a record.
 const ROUTINE_MS: Millis = 100;
 
 /// Starts a fetch request.
@@ -72,7 +73,7 @@ pub(crate) fn handle(call: Call, reader: Reader) -> Result<Pending, Refusal> {
     let (wanted, forgotten) = (wanted(&call, &request), forgotten(&call, &request));
     call.session.by_follower.store(session.from_follower, Ordering::Relaxed);
     let explains_gaps = gap::is_asked(&request);
-    // The request may wait for long, and its frame would stay in memory as long (`api::is_long_poll`).
+    // The request may wait for a long time, and would keep its frame in memory meanwhile (`api::is_long_poll`).
     drop(request);
     Ok(Box::pin(async move {
         let now = call.context.clock.monotonic();
@@ -97,7 +98,7 @@ async fn serve(
     if limits.follower.is_none()
         && let Some(throttle_ms) = owed(call)
     {
-        return nothing_yet(call, &plan, throttle_ms);
+        return throttled_response(call, &plan, throttle_ms);
     }
     let mut reads = fetch_rounds::gather(call, &mut plan, &limits).await;
     for (read, wanted) in reads.iter_mut().zip(plan.wanted.iter()).filter(|_| explains_gaps) {
@@ -139,7 +140,7 @@ pub(in crate::api) fn charge(call: &Call, bytes: usize) {
 }
 
 /// The response for a throttled client: no partitions, and an unchanged session.
-fn nothing_yet(call: &Call, plan: &Plan, throttle_ms: Millis) -> Answer {
+fn throttled_response(call: &Call, plan: &Plan, throttle_ms: Millis) -> Answer {
     let response = FetchResponse {
         throttle_time_ms: i32::try_from(throttle_ms).unwrap_or(i32::MAX),
         session_id: plan.session_id(),
@@ -187,7 +188,8 @@ fn session_request(call: &Call, request: &FetchRequest, limits: &Limits) -> Sess
         uses_ids: call.version >= 13,
         from_follower: limits.follower.is_some(),
         read_committed: limits.read_committed,
-        // A follower counts as caught up until its last report, and must not be near the limit by that.
+        // A follower counts as caught up only as of its last report, so reports must be far more frequent than the lag
+        // limit.
         review_ms: REVIEW_MS.min(config.replica_lag_time_max_ms() / 6),
         // Consumers that read from a follower wait for its high watermark.
         routine_ms: if limits.follower.is_some() && !config.has_rack_aware_selector() {

@@ -59,7 +59,8 @@ pub(super) fn find(
     };
     let id = TopicIdPartition { topic_id, partition: wanted.partition };
     if is_follower && let Some(replica) = call.context.partitions.get(&id) {
-        // Before the metadata are published here: producers may wait for this follower already.
+        // The replica may exist before this node publishes the metadata, and producers may already wait for this
+        // follower.
         return Ok(replica);
     }
     call.context.replica(&id).map_err(|code| match code {

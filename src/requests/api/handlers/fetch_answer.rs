@@ -10,8 +10,8 @@
 //!        └ bytes: the last tags
 //! ```
 //!
-//! `throttle_time_ms` is always 0: throttled clients get `nothing_yet` instead. After the frame's length is written,
-//! exactly so many bytes must follow. A file that has become shorter ends the connection (see `net::output`).
+//! `throttle_time_ms` is always 0: throttled clients get `throttled_response` instead. After the frame's length is
+//! written, exactly so many bytes must follow. A file that has become shorter ends the connection (see `net::output`).
 
 use bytes::Bytes;
 
@@ -52,7 +52,7 @@ pub(in crate::api) fn build(
     }
 }
 
-/// Completes the current leaders of the partitions that other nodes lead, and returns where those nodes are (KIP-951).
+/// Fills in the current leader of each partition that another node leads, and returns those nodes' endpoints (KIP-951).
 fn tell_leaders(call: &Call, shown: &mut [(&Wanted, Read)]) -> Vec<NodeEndpoint> {
     let image = call.context.image.load();
     let mut leaders: Vec<NodeId> = Vec::new();
@@ -141,7 +141,7 @@ fn partition(rope: &mut Rope, read: Read) -> Result<(), EncodeError> {
         }
     };
     let mut data = PartitionData { records: Some(Bytes::new()), ..data };
-    // Clients of that age do not know this error, and would give up.
+    // Clients with these old versions do not know this error, and would give up.
     if rope.version <= 5 && data.error_code == ErrorCode::KafkaStorageError.code() {
         data.error_code = ErrorCode::NotLeaderOrFollower.code();
     }
@@ -189,7 +189,7 @@ mod tests {
         EpochEndOffset, FetchResponse, FetchableTopicResponse,
     };
 
-    /// Stands for the records of all partitions, one after the other in a file.
+    /// A fake file with the records of all partitions, one after the other.
     struct Records {
         file: Arc<dyn File>,
         bytes: Vec<u8>,
@@ -264,7 +264,7 @@ mod tests {
     }
 
     #[test]
-    fn a_response_written_by_hand_equals_the_schemas() {
+    fn the_hand_encoded_response_equals_the_generated_encoding() {
         let records = Records::new();
         for version in FetchResponse::VERSIONS {
             for shape in [&[][..], &[1], &[5], &[3, 1, 130], &[1; 130]] {
@@ -313,7 +313,7 @@ mod tests {
         }
     }
 
-    /// Old clients take an unknown error for the end.
+    /// Old clients treat an unknown error code as fatal.
     #[test]
     fn old_clients_get_no_storage_error() {
         let storage = ErrorCode::KafkaStorageError;

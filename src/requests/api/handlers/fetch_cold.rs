@@ -1,8 +1,9 @@
 //! The partitions of a fetch that need the disk: their log is not open, or their records are not in the page cache.
 //!
-//! The connection's thread never waits for that. In a session, the other partitions do not either: a task loads the
-//! records, and the partition has news when they are there. So a follower that copies an old partition goes on
-//! acknowledging the others. A response without a session must have all partitions, and waits unless the disk is stuck.
+//! The connection's thread never waits for the disk. In a session, the other partitions do not either: a task loads the
+//! records, and sends a change notification when it is done. So a follower that replicates old records of one partition
+//! keeps acknowledging the others. A response without a session must have all partitions, and waits unless the disk is
+//! stuck.
 
 use std::sync::{Arc, OnceLock};
 
@@ -13,10 +14,10 @@ use vltava_protocol::error::{Error, ErrorCode};
 use vltava_protocol::types::Offset;
 use vltava_replicas::partition::replica::Replica;
 
-/// Stands for the offset in a load that only opens the log.
+/// The placeholder offset of a load that only opens the log.
 const OPENING: Offset = -1;
 
-/// The way in which one partition of a session loads its records.
+/// Loads the records of one partition of a session from disk, in the background.
 pub(in crate::api) struct Loader<'a> {
     pub(super) load: &'a mut Option<Box<Load>>,
     pub(super) news: &'a Arc<News>,
@@ -26,9 +27,9 @@ pub(in crate::api) struct Loader<'a> {
 /// The state of the load for one offset.
 #[derive(Clone, Copy, PartialEq, Eq)]
 enum State {
-    /// There is none, and the records may be in the page cache.
+    /// There is no load for this offset, and the records may be in the page cache.
     Needless,
-    /// There is none, and the last one has found that the reader is in old records.
+    /// There is no load for this offset, but the last load showed that the following records are not cached.
     Needed,
     Running,
     Ended,
@@ -89,14 +90,14 @@ pub(super) async fn read(
     loader: Option<Loader<'_>>,
 ) -> Result<Option<FetchData>, Error> {
     if range.max_bytes == 0 && !range.min_one {
-        // No batch fits, so none is looked for.
+        // No batch fits into the response, so the range is made empty.
         range.up_to = range.up_to.min(range.from);
     }
     let state = loader.as_ref().filter(|_| range.from < range.up_to).map(|it| it.state(range.from));
     if state == Some(State::Running) {
         return Ok(None);
     }
-    // Even a look at pages that are missing makes the kernel start to read them, on this thread.
+    // Even probing for uncached pages makes the kernel start to read them, on this thread.
     if state != Some(State::Needed)
         && let Some(found) = view.read_cached(range, copy_max)
     {

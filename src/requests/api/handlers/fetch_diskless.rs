@@ -1,8 +1,9 @@
-//! The partitions of a fetch whose logs have references: a consumer gets the real batches, and a follower does not come
-//! here.
+//! Serves fetches of diskless partitions, whose logs hold references to shared objects. Consumers get the real batches;
+//! followers replicate the references, and do not use this module.
 //!
-//! A round never waits for the store. It takes the batches whose objects are in the cache, and a partition whose first
-//! object is still on its way waits as one in remote storage does. The real bytes count for all limits.
+//! A fetch round never waits for the object store. It takes the batches whose objects are cached. A partition whose
+//! first object is still being downloaded waits like one in remote storage. All limits apply to the size of the real
+//! batches.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -19,15 +20,15 @@ use vltava_protocol::error::ErrorCode;
 use vltava_replicas::diskless::{Resolved, StoreError};
 use vltava_replicas::partition::replica::Replica;
 
-/// One response has at most so many bytes from shared objects: they wait in memory for the client.
+/// The most bytes from shared objects in one response. They stay in memory until the client has read them.
 pub(super) const RESOLVED_BYTES_MAX: usize = 16 << 20;
 /// The most that is read of a partition's references for a consumer, in bytes.
 pub(super) const REFERENCES_BYTES_MAX: usize = 256 << 10;
-/// The longest pause before the next look. The cache may get room without the end of a download.
+/// The longest wait before the cache is checked again. It may get free space without any download ending.
 const PAUSE: Duration = Duration::from_millis(50);
 
-/// Puts the real batches in the place of the references in `read`. `room` is the rest of the response, and whether a
-/// larger first batch is sent all the same. `download` is set if the partition waits for an object.
+/// Replaces the references in `read` with the real batches. `room` is the space left in the response, and whether a
+/// larger first batch is sent anyway. `download` is set if the partition waits for an object.
 pub(super) fn resolve(
     call: &Call,
     (replica, wanted): (&Arc<Replica>, &Wanted),
@@ -59,7 +60,8 @@ pub(super) fn resolve(
             read.slices = vec![RecordsSlice::in_memory(batches.into())];
             read
         }
-        // The copy in remote storage is as good. After a crash a log may again have a segment whose objects are gone.
+        // The remote segment has the same records. After a crash, a log may again have a local segment whose shared
+        // objects are deleted.
         Err(_) if is_copied(replica, wanted) => {
             (read.source, read.counted, read.is_behind) = (Source::Remote, 0, false);
             read

@@ -1,4 +1,4 @@
-//! Tells the partitions' leaders how far the followers are that fetch from them. Keeps to the leader's quota (KIP-73):
+//! Reports the fetch positions of followers to the partition leaders. Enforces the leader's replication quota (KIP-73):
 //! a throttled replica that is not in sync waits while the rate is exceeded.
 
 use std::sync::Arc;
@@ -13,8 +13,8 @@ use vltava_replicas::partition::machine::{Progress, SessionPlace};
 use vltava_replicas::partition::replica::Replica;
 use vltava_replicas::replication::quota;
 
-/// So much of the rate may be used in advance: else a response would have records of one partition only, and a distant
-/// follower would never reach the rate.
+/// The allowed burst, as time at the throttled rate. Without it a response would have records of only one partition,
+/// and a distant follower would never reach the rate.
 const BURST_MS: Millis = 1_000;
 
 /// A broker that fetches as a follower.
@@ -49,12 +49,12 @@ impl Follower {
         replica.awaits_fetch_of(self.id)
     }
 
-    /// Whether the leader of a partition has it in sync.
+    /// Whether this follower is in the partition's in-sync set.
     pub(in crate::api) fn is_in_sync(&self, replica: &Replica) -> bool {
         replica.is_in_sync(self.id)
     }
 
-    /// Whether the leader needs no further report from it, until the partition changes.
+    /// Whether the leader needs no further progress report from this follower until the partition changes.
     pub(in crate::api) fn is_settled(
         &self,
         call: &Call,
@@ -76,8 +76,8 @@ impl Follower {
         }
     }
 
-    /// Charges its records to the leader's quota, if the partition is throttled. Those of a replica in sync are free:
-    /// nothing holds them back, and the others could never pay for them.
+    /// Charges the follower's records to the leader's quota, if the partition is throttled. In-sync replicas are not
+    /// charged: they are never throttled, and their traffic could starve the others.
     pub(in crate::api) fn charge(&self, call: &Call, replica: &Replica, bytes: usize) {
         if bytes > 0
             && let Some(rate) = leader_rate(call, replica)
@@ -87,8 +87,8 @@ impl Follower {
         }
     }
 
-    /// Reports the offset that it has asked for: the end of its log, unless that has diverged. Gives `read`, or the
-    /// leader's refusal in its place.
+    /// Reports the follower's fetch offset to the leader as its log end offset, unless its log has diverged. Returns
+    /// `read`, or the leader's error instead.
     pub(in crate::api) fn report(
         &self,
         call: &Call,
@@ -115,7 +115,7 @@ impl Follower {
                 }
                 read
             }
-            // Without an epoch in the request, the metadata of either side may be the older ones.
+            // Without an epoch in the request, it is unknown which side has the older metadata.
             Err(ErrorCode::UnknownLeaderEpoch) if wanted.leader_epoch == NONE => {
                 Read::failed(wanted.partition, ErrorCode::NotLeaderOrFollower)
             }
@@ -128,7 +128,7 @@ impl Follower {
 fn leader_rate(call: &Call, replica: &Replica) -> Option<i64> {
     let settings = replica.settings();
     let throttled = &settings.config.leader_replication_throttled_replicas;
-    // Most topics have no such list.
+    // Most topics have no list of throttled replicas.
     let is_throttled = !throttled.is_empty()
         && quota::names(throttled, replica.name.partition, call.context.node_id);
     is_throttled.then(|| call.context.config.load().leader_replication_throttled_rate())

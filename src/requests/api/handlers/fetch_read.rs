@@ -38,10 +38,10 @@ use vltava_protocol::wire::messages::fetch::{
 };
 use vltava_replicas::partition::replica::Replica;
 
-/// One response has at most so many bytes of decrypted records, and the last partition's batches: they wait in memory
-/// for the client.
+/// The most bytes of decrypted records in one response, plus the last partition's batches. They stay in memory until
+/// the client has read them.
 const DECRYPTED_BYTES_MAX: usize = 4 << 20;
-/// Fewer bytes are decrypted on the connection's thread.
+/// Below this size, records are decrypted on the connection's thread.
 const DECRYPTED_HERE_MAX: usize = 64 << 10;
 
 /// The limits of one fetch.
@@ -77,22 +77,22 @@ impl Limits {
 /// The room that a response has left.
 #[derive(Clone, Copy, Debug)]
 pub(in crate::api) struct Room {
-    /// In bytes; at most [`Limits::max_bytes`].
+    /// The space left, in bytes; at most [`Limits::max_bytes`].
     pub(in crate::api) left: usize,
     /// Whether a larger first batch is sent all the same.
     pub(in crate::api) min_one: bool,
 }
 
-/// The things that a partition has for its reader beyond one read.
+/// Whether a partition has more for its reader after one read.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Rest {
-    /// The next request must look again.
+    /// Unknown: the next request must read the partition again.
     Unknown,
-    /// Nothing, until it has news.
+    /// Nothing more until the partition sends a change notification.
     Nothing,
     /// Its log is being opened.
     Opening,
-    /// Its records are on their way from the disk.
+    /// Its records are being loaded from disk.
     Loading,
 }
 
@@ -107,11 +107,12 @@ pub(in crate::api) struct Read {
     pub(super) counted: usize,
     /// Whether there are later segments, so that the next fetch will find more at once.
     pub(super) is_behind: bool,
-    /// The log has no record from the fetch offset up to here; −1 unless a read of the local log has found none.
+    /// The end of a gap without records that starts at the fetch offset; −1 unless a read of the local log found no
+    /// record.
     pub(super) gap_end: Offset,
     /// The leader epoch in which the partition was read.
     pub(super) leader_epoch: LeaderEpoch,
-    /// The end that was read up to. Only records beyond it are new, whatever the limits have left out. None if there
+    /// The log end that this read saw. Only records beyond it are new, even if the limits left some out. None if there
     /// is nothing to wait for.
     pub(super) end: Option<Offset>,
     pub(super) rest: Rest,
@@ -121,7 +122,7 @@ pub(in crate::api) struct Read {
     pub(super) traffic: Option<Arc<PartitionCounts>>,
     /// Whether the leader waits for the follower's next fetch.
     pub(super) is_awaited: bool,
-    /// The place of the records.
+    /// Where the records are stored.
     pub(super) source: Source,
 }
 
@@ -219,14 +220,14 @@ impl Read {
         self.end.map(|end| (self.leader_epoch, end))
     }
 
-    /// Whether the response must leave without waiting.
+    /// Whether the response must be sent without further waiting.
     pub(super) fn ends_wait(&self) -> bool {
         self.is_urgent() && matches!(self.source, Source::Local)
             || self.is_behind
             || self.is_awaited
     }
 
-    /// Whether the client must do something else than fetch on.
+    /// Whether the client must do something other than continue fetching.
     fn is_urgent(&self) -> bool {
         let data = &self.data;
         data.error_code != 0
@@ -302,7 +303,7 @@ pub(super) fn nearby(
     limits: &Limits,
 ) -> Option<Read> {
     let rack = limits.rack.as_deref()?;
-    // An error is told by the read that follows.
+    // Errors are ignored here: the read that follows reports them.
     replica.check_reader(wanted.leader_epoch, false).ok()?;
     let preferred_read_replica =
         fetch_nearby::replica_in(call, replica, rack, wanted.fetch_offset)?;
@@ -426,7 +427,7 @@ async fn aborted(
     }
     let aborted = match found.known_aborted_transactions(from) {
         Some(known) => known,
-        // An index that was not verified yet is compared with its batches, which takes long too.
+        // An unverified index is first compared with its batches, which is slow too.
         None => {
             let found = found.clone();
             let asked = replica.device().run(move || found.aborted_transactions(from)).await?;

@@ -33,13 +33,13 @@ use vltava_replicas::partition::replica::Replica;
 use vltava_replicas::remote_read::readers::{Order, RemoteRead};
 use vltava_replicas::remote_read::{Records, Remote};
 
-/// One response has at most so many bytes of remote records, and one partition in it half as many: they wait in memory
-/// for the client.
+/// The most bytes of remote records in one response; one partition gets at most half. They stay in memory until the
+/// client has read them.
 const BYTES_MAX: usize = 16 << 20;
-/// How long the first records wait for those of other reads.
+/// How long the response waits for other remote reads after the first one has returned records.
 const OTHERS_WAIT: Duration = Duration::from_millis(10);
 
-/// The place of a partition's next records.
+/// Where a partition's next records are stored.
 #[derive(Debug, Default)]
 pub(in crate::api) enum Source {
     /// The local log.
@@ -47,12 +47,12 @@ pub(in crate::api) enum Source {
     Local,
     /// Remote storage.
     Remote,
-    /// A damaged local segment, which may have a copy.
+    /// A damaged local segment, which may also exist as a remote segment.
     Damaged(Box<Error>),
 }
 
-/// The remote reads of one request. Costs nothing while it has none. Beside them, the bytes that the present round has
-/// taken from shared objects.
+/// The remote reads of one request, allocated on first use, and the bytes that the current round has taken from shared
+/// diskless objects.
 #[derive(Default)]
 pub(in crate::api) struct RemoteReads(Option<Box<Waiting>>, usize);
 
@@ -62,7 +62,7 @@ struct Waiting {
     download: Option<watch::Receiver<()>>,
     /// The end of `remote.fetch.max.wait.ms`.
     deadline: Instant,
-    /// When a round has first had remote records.
+    /// When a round first got remote records.
     first_at: Option<Instant>,
     /// The bytes that this round has taken, or that the reads that it waits for may bring.
     bytes: usize,
@@ -71,7 +71,7 @@ struct Waiting {
 
 struct Kept {
     read: RemoteRead,
-    /// Its part in the present round; none if the round has not come to it.
+    /// The state of this read in the current round; none if the round has not reached it.
     part: Option<Part>,
 }
 
@@ -79,7 +79,7 @@ struct Kept {
 enum Part {
     Awaited,
     Taken,
-    /// It has ended, but the response has no room for its records.
+    /// The read has finished, but the response has no room for its records.
     Left,
 }
 
@@ -94,7 +94,7 @@ impl Drop for Waiting {
 }
 
 impl RemoteReads {
-    /// Begins a round. Forgets the reads that the last one has not asked for.
+    /// Begins a round. Drops the reads that the previous round did not ask for.
     pub(in crate::api) fn begin_round(&mut self) {
         self.1 = 0;
         if let Some(waiting) = &mut self.0 {
@@ -126,7 +126,7 @@ impl RemoteReads {
             self.1 += read.bytes();
             if download.is_some() {
                 let waiting = self.0.get_or_insert_with(|| Box::new(Waiting::new(call)));
-                // The first of a round has missed the least.
+                // Keeps the round's first receiver: it subscribed earliest, so it has missed the fewest downloads.
                 waiting.download = waiting.download.take().or(download);
             }
         }
@@ -139,8 +139,8 @@ impl RemoteReads {
         let remote = Remote::new(&context.partitions, replica, &view);
         let waiting = self.0.get_or_insert_with(|| Box::new(Waiting::new(call)));
         if let Source::Damaged(error) = &read.source {
-            let is_mended = remote.is_ok_and(|remote| context.readers.mend(remote, from));
-            return match is_mended {
+            let is_repaired = remote.is_ok_and(|remote| context.readers.repair(remote, from));
+            return match is_repaired {
                 true => failed(read, ErrorCode::ReplicaNotAvailable),
                 false => {
                     Read::refused(replica, wanted.partition, replica.report_damage(from, error))
@@ -270,7 +270,7 @@ impl Waiting {
     }
 }
 
-/// Gives a partition the batches that fit. False if there are some, and none fits.
+/// Adds the batches that fit to a partition's result. False if there are batches, but none fits.
 fn fill(read: &mut Read, records: &Records, order: &Order, (left, min_one): (usize, bool)) -> bool {
     let batches = records.first_batches(left.min(order.max_bytes), min_one);
     if batches.is_empty() {
@@ -284,7 +284,7 @@ fn fill(read: &mut Read, records: &Records, order: &Order, (left, min_one): (usi
     true
 }
 
-/// The partition with an error. The response waits for other records if the error may pass by itself.
+/// Sets a partition's error. If the error is transient, the response still waits for other records.
 pub(super) fn failed(read: Read, code: ErrorCode) -> Read {
     let mut failed = Read::failed(read.data.partition_index, code);
     if matches!(code, ErrorCode::ReplicaNotAvailable | ErrorCode::KafkaStorageError) {

@@ -1,8 +1,8 @@
 //! Reads the partitions of a fetch in the plan's order, until the response is full. If there is too little, it waits
-//! for news and reads another round.
+//! for a change notification and reads another round.
 //!
-//! A round reads all partitions again that have something, because records may have been deleted or the leader may have
-//! changed. It passes over those that were quiet and have no news; in a session they are not even in the plan.
+//! Each round reads all partitions with a result again, because records may have been deleted or the leader may have
+//! changed. It skips idle partitions without a notification; in a session they are not even in the plan.
 
 use std::future::poll_fn;
 use std::pin::pin;
@@ -22,7 +22,7 @@ use crate::api::{deadline, permissions};
 use vltava_log::news::{News, Slot, Subscription};
 use vltava_replicas::partition::replica::Replica;
 
-/// How long a response without records waits for those on their way from the disk, whatever `max_wait_ms` says.
+/// How long a response without records waits for records that are being loaded from disk, whatever `max_wait_ms` says.
 const LOAD_WAIT_MAX: Duration = Duration::from_secs(2);
 
 /// The state of one request.
@@ -36,21 +36,21 @@ struct Rounds<'a> {
     is_first: bool,
     /// The results so far, in the plan's order.
     reads: Vec<Read>,
-    /// For each partition of the plan.
+    /// The once-per-request steps of each partition in the plan.
     steps: Vec<Steps>,
 }
 
-/// The things that happen once in a request for a partition.
+/// The steps that are done only once per request for a partition.
 #[derive(Clone, Copy, Default)]
 struct Steps {
     /// The check of the permission has failed.
     is_refused: bool,
-    /// The follower has told the leader how far it is. It learns nothing while it waits.
+    /// The follower's position has been reported to the leader. It cannot change while the request waits.
     has_reported: bool,
 }
 
-/// Reads the partitions, and decrypts the records that need it. Waits while there is too little and time is left. The
-/// plan grows by the partitions of its session that have news meanwhile.
+/// Reads the partitions, and decrypts the records that need it. Waits while there is too little and time is left.
+/// Partitions of the session that change meanwhile are added to the plan.
 pub(in crate::api) async fn gather(call: &Call, plan: &mut Plan, limits: &Limits) -> Vec<Read> {
     let mut rounds = Rounds {
         call,
@@ -67,7 +67,7 @@ pub(in crate::api) async fn gather(call: &Call, plan: &mut Plan, limits: &Limits
     loop {
         rounds.read(plan).await;
         let Some(end) = rounds.wait_end(plan, begun) else { return decrypted(rounds.reads).await };
-        // Otherwise a partition that always has news would keep the thread.
+        // Otherwise a partition that changes constantly would monopolize the thread.
         if std::mem::replace(&mut has_waited, true) {
             tokio::task::yield_now().await;
         }
@@ -78,7 +78,7 @@ pub(in crate::api) async fn gather(call: &Call, plan: &mut Plan, limits: &Limits
 }
 
 impl Rounds<'_> {
-    /// The time of the next round if nothing happens until then; none if the response leaves.
+    /// The time of the next round if nothing happens until then; none if the response is to be sent now.
     fn wait_end(&mut self, plan: &Plan, begun: Instant) -> Option<Instant> {
         let (reads, limits) = (&self.reads, self.limits);
         let is_loading =
@@ -141,7 +141,7 @@ impl Rounds<'_> {
         self.is_first = false;
     }
 
-    /// Reads one partition, and listens to its news from before that on.
+    /// Reads one partition. Subscribes to its change notifications first, so that none is missed.
     async fn look(
         &mut self,
         replica: &Arc<Replica>,

@@ -37,7 +37,7 @@ pub(crate) async fn handle(call: Call, request: FindCoordinatorRequest) -> FindC
     let mut keys = request.coordinator_keys;
     dedup::keep_first(&mut keys, String::clone);
     for key in keys {
-        // There may be many keys, and usually none of them waits.
+        // Yields to other tasks: there may be many keys, and usually no look-up has to wait.
         slice.pause_at_end().await;
         let mut found = find(&call, request.key_type, key, &mut topic).await;
         // As in Kafka, there is a message only if the whole request was refused.

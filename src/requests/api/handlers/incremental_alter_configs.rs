@@ -40,13 +40,13 @@ pub(crate) async fn handle(
     let image = call.context.image();
     let config = config_changes::current_config(&call.context, &image);
     let resources = &request.resources;
-    let judges_brokers = config_changes::judges_brokers(&call);
-    let loggers = match judges_brokers {
+    let validates_broker_settings = config_changes::validates_broker_settings(&call);
+    let loggers = match validates_broker_settings {
         true => &permissions::INCREMENT_CONFIGS,
         false => &permissions::INCREMENT_LOGGERS,
     };
-    let judge = |resource: &_| judge(&config, &image, resource, judges_brokers);
-    let judged = config_changes::judge_all(&call, ROWS, resources, id, Some(loggers), judge);
+    let judge = |resource: &_| judge(&config, &image, resource, validates_broker_settings);
+    let judged = config_changes::validate_all(&call, ROWS, resources, id, Some(loggers), judge);
     let answer_loggers = |(resource, judgement): (&_, Result<(), _>)| {
         let judgement = judgement.and_then(|()| protect(&call, resource));
         judgement.map(|()| is_logger(resource).then(|| done(resource, request.validate_only)))
@@ -104,7 +104,7 @@ fn judge(
     config: &Config,
     image: &Image,
     resource: &AlterConfigsResource,
-    judges_brokers: bool,
+    validates_broker_settings: bool,
 ) -> Result<(), ApiError> {
     let named: Vec<_> = resource
         .configs
@@ -125,9 +125,9 @@ fn judge(
     }
     let name = resource.resource_name.as_str();
     match ResourceType(resource.resource_type) {
-        ResourceType::BROKER_LOGGER => config_changes::judge_loggers(config, name, &changes),
-        ResourceType::BROKER if judges_brokers => {
-            config_changes::judge_broker(config, image, name, &changes)
+        ResourceType::BROKER_LOGGER => config_changes::validate_loggers(config, name, &changes),
+        ResourceType::BROKER if validates_broker_settings => {
+            config_changes::validate_broker_changes(config, image, name, &changes)
         }
         other => config_changes::check_type(other),
     }

@@ -37,8 +37,8 @@ fn framed(head: Head, response: JoinGroupResponse) -> Answer {
     match in_pieces(head, response) {
         Ok(outgoing) => Answer::Frame(outgoing),
         Err(error) => {
-            // As for any response that cannot be encoded, the client must not wait for it.
-            tracing::error!(%error, "a leader's answer cannot be encoded");
+            // As with any response that cannot be encoded, the client must not be left waiting.
+            tracing::error!(%error, "cannot encode the JoinGroup response for the group leader");
             Answer::Close
         }
     }
@@ -71,7 +71,8 @@ fn in_pieces(head: Head, mut response: JoinGroupResponse) -> Result<Outgoing, En
     Ok(joined(pieces))
 }
 
-/// Replaces the empty list or byte string at the end, and the tags after it, by the begin of one with `count` elements.
+/// Replaces the empty list or byte string at the end, and the tags after it, with the length prefix for `count`
+/// elements.
 fn replace_empty(writer: &mut Writer, count: usize) -> Result<(), EncodeError> {
     let count = u32::try_from(count).map_err(|_| EncodeError::Length(count))?;
     // A compact length and the number of tags, one byte each; or a length of four bytes.
@@ -121,7 +122,7 @@ mod tests {
     }
 
     #[test]
-    fn pieces_are_the_frame_in_every_version() {
+    fn the_pieces_equal_the_plain_encoding_in_every_version() {
         let member = |n: usize| JoinGroupResponseMember {
             member_id: format!("member {n}"),
             group_instance_id: None,
@@ -140,7 +141,7 @@ mod tests {
             let (whole, _) = bytes(frame::<JoinGroupRequest>(head, &response));
             let (pieces, count) = bytes(framed(head, response));
             assert!(whole == pieces, "version {version}");
-            // Three are large, each between two others.
+            // Three members have large metadata, and each of them sits between two others.
             assert_eq!(count, 6);
         }
     }

@@ -10,7 +10,7 @@ use vltava_protocol::wire::messages::list_config_resources::{
     ConfigResource, ListConfigResourcesRequest, ListConfigResourcesResponse,
 };
 
-/// In Kafka's order.
+/// All resource types, in Kafka's order.
 const ALL: [ResourceType; 5] = [
     ResourceType::GROUP,
     ResourceType::CLIENT_METRICS,

@@ -51,7 +51,7 @@ const CONSUMER: i32 = -1;
 /// The replica id of tools that compare replicas.
 const DEBUGGER: i32 = -2;
 
-/// So many partitions of a request are searched in remote storage at once.
+/// The most partitions of a request that are searched in remote storage at once.
 const SEARCHES_MAX: usize = 32;
 
 /// The parts of the node that a search needs.
@@ -83,7 +83,7 @@ pub(crate) async fn handle(call: Call, request: ListOffsetsRequest) -> ListOffse
                 Err(ErrorCode::InvalidRequest)
             } else if needs_remote(&call, topic_id, wanted) {
                 remote.push(((response.topics.len(), partitions.len()), topic_id, wanted));
-                // Unless the search ends in time.
+                // A placeholder, which is replaced if the search ends in time.
                 Err(ErrorCode::RequestTimedOut)
             } else {
                 find(&call, topic_id, wanted, isolation == Ok(true), replica_id).await
@@ -191,7 +191,8 @@ async fn find(
         DEBUGGER => replica.check_epoch(wanted.current_leader_epoch)?,
         _ => replica.check_leader(wanted.current_leader_epoch)?,
     }
-    // A registry says "not found" when it has read to this end, which a former leader does not know.
+    // A schema registry answers "not found" once it has read up to this offset, so a replaced leader must not return a
+    // stale one.
     let is_registry = call.client_id.as_deref().is_some_and(|id| id.starts_with(CLIENT_PREFIX));
     if is_registry && !replica.still_leads().await {
         return Err(ErrorCode::NotLeaderOrFollower);
@@ -199,7 +200,7 @@ async fn find(
     let from_client = replica_id == CONSUMER;
     if from_client && !read_committed && wanted.timestamp == LATEST {
         let leader_epoch = replica.leader_epoch();
-        if let Some(offset) = end_at_rest(call, &replica).await {
+        if let Some(offset) = end_without_opening(call, &replica).await {
             return Ok(Found { offset, timestamp: -1, leader_epoch });
         }
     }
@@ -213,10 +214,10 @@ async fn find(
 
 /// The end of a partition whose log is not open, if that is known without opening it: monitors ask for the ends of all
 /// partitions.
-async fn end_at_rest(call: &Call, replica: &Arc<Replica>) -> Option<Offset> {
+async fn end_without_opening(call: &Call, replica: &Arc<Replica>) -> Option<Offset> {
     let logs = call.context.logs.clone().filter(|_| replica.open_view().is_none())?;
     let own = replica.clone();
-    let look = move || logs.end_at_rest(own.log_dir(), &own.name, own.id.topic_id);
+    let look = move || logs.end_without_opening(own.log_dir(), &own.name, own.id.topic_id);
     replica.device().run(look).await.ok().flatten()
 }
 
@@ -231,8 +232,8 @@ async fn look_up(
         Some(view) => view,
         None => replica.device().unless_stuck(replica.view()).await??,
     };
-    // Until then, the high watermark may be lower than an offset that consumers have seen from the last leader. This
-    // is read first: the high watermark may rise meanwhile.
+    // Until a new leader knows the committed offset, its high watermark may be lower than an offset that consumers saw
+    // from the last leader. This flag is read first, because the high watermark may rise meanwhile.
     let is_known = !from_client || replica.knows_committed();
     // For clients the latest offset is the end of the records that they can read.
     let last = match (from_client, read_committed) {
@@ -266,7 +267,8 @@ async fn look_up(
     }
 }
 
-/// The first offset without a copy; none if there are copies, and the node does not know yet how far they reach.
+/// The first offset that is not uploaded to remote storage; none if there are remote segments, but the node does not
+/// know yet where they end.
 fn pending_upload(view: &PartitionView) -> Option<Offset> {
     let start = view.log_start_offset();
     match view.highest_remote_offset() {
@@ -275,7 +277,7 @@ fn pending_upload(view: &PartitionView) -> Option<Offset> {
     }
 }
 
-/// Searches the files and the copies for a timestamp. That takes long, so it does not run on the connection's thread.
+/// Searches the local and remote segments for a timestamp. That is slow, so it does not run on the connection's thread.
 async fn search(
     (table, readers): Parts<'_>,
     replica: &Arc<Replica>,
@@ -285,7 +287,9 @@ async fn search(
     let failed = |failed: &SearchError| {
         let remote = Remote::new(table, replica, view).ok().filter(|_| replica.is_tiered());
         match remote.zip(failed.damaged_at) {
-            Some((remote, at)) if readers.mend(remote.clone(), at.max(view.log_start_offset())) => {
+            Some((remote, at))
+                if readers.repair(remote.clone(), at.max(view.log_start_offset())) =>
+            {
                 ErrorCode::ReplicaNotAvailable
             }
             _ => replica.search_failed(failed),
@@ -343,7 +347,7 @@ mod tests {
     }
 
     #[test]
-    fn a_leader_with_a_damaged_batch_lets_another_one_search() {
+    fn a_leader_with_a_damaged_batch_leaves_the_search_to_another_replica() {
         actix_rt::System::new().block_on(async {
             let (replica, _partition) = running().await;
             let damage = |log: &mut Log| {

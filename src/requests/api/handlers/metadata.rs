@@ -117,9 +117,10 @@ async fn some_topics(
     let (mut seen, mut visible, mut hidden) = (HashSet::new(), Vec::new(), Vec::new());
     let mut slice = TimeSlice::default();
     for topic in topics {
-        // There may be a million of them.
+        // Yields to other tasks, because there may be a million topics.
         slice.pause_at_end().await;
-        // A name beside an id has no meaning. A million of them would ask a million times for the same topic.
+        // A name beside an id is ignored. Otherwise a million different names could request the same topic a million
+        // times.
         let name = topic.name.as_deref().filter(|_| topic.topic_id.is_zero());
         if seen.insert((topic.topic_id, name)) {
             // Checked before a topic is created, so that a hidden topic cannot be created by asking for it.
@@ -302,7 +303,7 @@ mod tests {
     }
 
     #[test]
-    fn old_clients_do_not_know_the_error_of_listeners() {
+    fn old_clients_do_not_get_listener_not_found() {
         let mut cluster = ClusterImage::default();
         let here = Endpoint { name: "HERE".to_owned(), ..Default::default() };
         let broker = BrokerRegistration { id: 1, listeners: vec![here], ..Default::default() };

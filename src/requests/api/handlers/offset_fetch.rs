@@ -6,9 +6,9 @@
 //! A partition without an offset has −1 and no error, and the client resets its position. UNSTABLE_OFFSET_COMMIT, with
 //! `require_stable`: an open transaction may still change the offset. STALE_MEMBER_EPOCH and UNKNOWN_MEMBER_ID (v9).
 //!
-//! Better than Kafka on purpose: with `require_stable`, as consumers ask, a coordinator first makes sure that it still
-//! is one. Otherwise a consumer could begin at an outdated offset of a coordinator that is cut off from the cluster,
-//! and read twice what it has handled exactly once.
+//! Better than Kafka on purpose: with `require_stable`, which consumers set, a coordinator first confirms that it is
+//! still the coordinator. Otherwise a consumer could get an outdated offset from a coordinator that is cut off from the
+//! cluster, and read records again that it should process exactly once.
 
 use crate::api::context::Call;
 use crate::api::{dedup, permissions};

@@ -4,8 +4,8 @@
 //! answered. So requests of one connection follow each other without waiting. Each partition gets its own result. v5
 //! log start offset; v8 record errors (KIP-467); v10 the current leader (KIP-951); v13 topic ids (KIP-516).
 //!
-//! Better than Kafka on purpose: null records are refused with `INVALID_RECORD` instead of silence, and a leader makes
-//! sure that it still leads before it refuses a sequence number, which ends a producer.
+//! Better than Kafka on purpose: null records are refused with `INVALID_RECORD` instead of silence, and a leader
+//! confirms that it still leads before it refuses a sequence number, because that error is fatal for a producer.
 //!
 //! The checks, in order, with the error of each. A partition gets the first that fails:
 //!
@@ -50,7 +50,7 @@ use crate::api::table::decode;
 use crate::api::time_slice::TimeSlice;
 use crate::api::verification::{Supports, add_or_verify_with_retries};
 use crate::api::{Refusal, frame, framed, permissions};
-use vltava_log::producers::{Beginning, Voucher};
+use vltava_log::producers::{Beginning, VerificationGuard};
 use vltava_metadata::Image;
 use vltava_protocol::error::ErrorCode;
 use vltava_protocol::types::{METADATA_TOPIC, NONE, TopicIdPartition, Uuid, is_internal_topic};
@@ -69,7 +69,7 @@ use vltava_runtime::device::{CHECK_EVERY, Health};
 
 /// The state of one partition's part of the request.
 enum Started {
-    /// Not started yet, because the time slice was over or its check needs something. With the outcome of the topic's
+    /// Not started yet, because the time slice was over or its check has to wait. Includes the outcome of the topic's
     /// permission check.
     Later(Box<(PartitionProduceData, Result<(), ErrorCode>, Option<Check>)>),
     /// Passed to the partition, which replies when the batch is written.
@@ -98,7 +98,8 @@ impl Started {
             {
                 *is_sure = *is_sure && replica.still_leads().await;
                 if !*is_sure {
-                    // A former leader lacks the batches that its successor has taken.
+                    // A replaced leader lacks the batches that the new leader has accepted, so its sequence error may
+                    // be wrong.
                     result = Err(ErrorCode::NotLeaderOrFollower.into());
                 }
             }
@@ -124,7 +125,7 @@ async fn reply(
         Err(TryRecvError::Empty) => {}
     }
     loop {
-        // A single replica answers in time, or waits for room on the disk.
+        // No timeout for a partition with a single replica: it either responds in time, or waits for free disk space.
         let deadline = Some(deadline).filter(|_| !replica.is_alone());
         let next = Instant::now() + CHECK_EVERY;
         if let Some(answered) =
@@ -152,7 +153,7 @@ struct StartedTopic {
     partitions: SmallVec<[Started; 1]>,
 }
 
-/// The terms of the whole request.
+/// The parameters that apply to all partitions of the request.
 #[derive(Clone, Copy)]
 struct Terms<'a> {
     /// The number of replicas that must have the records: −1 all in-sync replicas, 1 the leader, 0 none.
@@ -448,7 +449,7 @@ fn verify(
     let supports = Supports::in_produce(call.version);
     let enabled = call.context.config.load().transaction_partition_verification_enable();
     if !enabled {
-        append.voucher = Voucher::Waived;
+        append.verification_guard = VerificationGuard::Waived;
     }
     if !header.has_producer_id() || !enabled && !supports.add_partition() {
         return;
@@ -497,7 +498,7 @@ fn response(topics: SmallVec<[StartedTopic; 1]>, throttle_time_ms: i32) -> Produ
             ..Default::default()
         },
         Started::Refused(response) => *response,
-        // None is left once all replies have arrived.
+        // Does not occur once all replies have arrived.
         Started::Sent { index, replica, .. } => {
             failure(index, &replica, ErrorCode::NotLeaderOrFollower.into())
         }
@@ -522,7 +523,7 @@ mod tests {
     use vltava_replicas::partition::testing::{lead_with_follower, replica};
 
     #[tokio::test(start_paused = true)]
-    async fn a_request_waits_for_silent_followers_only_once() {
+    async fn a_request_waits_for_unresponsive_followers_only_once() {
         let replica = replica();
         lead_with_follower(&replica, 3);
         let (begun, mut is_sure) = (Instant::now(), true);

@@ -136,7 +136,7 @@ mod tests {
     }
 
     #[test]
-    fn a_response_written_by_hand_equals_the_schemas() {
+    fn the_hand_encoded_response_equals_the_generated_encoding() {
         let partition = |index: i32| PartitionProduceResponse {
             index,
             base_offset: i64::from(index) * 7_000_000_019 - 1,

@@ -16,22 +16,22 @@ use vltava_protocol::wire::compression::Codec;
 use vltava_protocol::wire::records::{self, BatchHeader, Options, Rejected, Target, Validated};
 use vltava_replicas::partition::replica::Replica;
 
-/// The largest batch that is unpacked or packed on the connection's thread, in bytes.
+/// The largest batch that is decompressed or compressed on the connection's thread, in bytes.
 const PACKED_HERE_MAX: usize = 32 << 10;
-/// The most that it may unpack to there, in bytes.
+/// The largest decompressed size that is handled on the connection's thread, in bytes.
 const UNPACKED_HERE_MAX: usize = 256 << 10;
 
-/// The checks that run on other threads at once: one for each core.
+/// Limits the concurrent checks on other threads to one per core.
 static ASIDE: LazyLock<Semaphore> =
     LazyLock::new(|| Semaphore::new(std::thread::available_parallelism().map_or(1, usize::from)));
 
 /// The state of the check of a batch.
 pub(super) enum Check {
-    /// It has its result.
+    /// The check has finished.
     Done(Result<Validated, Rejected>),
-    /// It needs something of the schema registry.
+    /// The check needs data from the schema registry.
     Lacks(Lack),
-    /// It needs another thread: see [`aside`].
+    /// The check is expensive, and must run on another thread: see [`aside`].
     Heavy(Arc<Replica>),
 }
 
@@ -52,7 +52,7 @@ pub(super) fn here(
     }
     options.max_unpacked_bytes = options.max_unpacked_bytes.min(UNPACKED_HERE_MAX);
     match check(context, replica, records, &options, has_latest_schemas) {
-        // A batch that cannot be unpacked within the lower limit may be sound.
+        // A batch that exceeds this thread's lower decompression limit may still be valid.
         Check::Done(Err(rejected)) if is_packed && rejected.record_errors.is_empty() => {
             Check::Heavy(replica.clone())
         }
@@ -100,7 +100,7 @@ fn check(
     lack.map_or(Check::Done(checked), Check::Lacks)
 }
 
-/// Counts a batch of so many bytes that was refused.
+/// Counts a refused batch and its size in the metrics.
 pub(super) fn count_refusal(
     context: &Context,
     replica: &Replica,

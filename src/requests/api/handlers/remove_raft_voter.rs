@@ -1,6 +1,6 @@
 //! RemoveRaftVoter (81), version 0: removes a controller from the voters of the metadata quorum (KIP-853).
 //!
-//! The leader may be removed, too: it goes on until that is committed, and has another one elected.
+//! The leader may be removed too: it keeps leading until the change is committed, and then triggers an election.
 //!
 //! Errors: VOTER_NOT_FOUND for one that is no voter, has another directory, or is the only one;
 //! INCONSISTENT_CLUSTER_ID, INVALID_REQUEST, UNSUPPORTED_VERSION, REQUEST_TIMED_OUT and NOT_LEADER_OR_FOLLOWER as for

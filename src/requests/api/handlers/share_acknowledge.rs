@@ -1,4 +1,4 @@
-//! ShareAcknowledge (79), versions 1-2: a member of a share group says what has become of records (KIP-932).
+//! ShareAcknowledge (79), versions 1-2: a member of a share group acknowledges records (KIP-932).
 //!
 //! v2 may renew the locks of records (KIP-1222). ShareFetch carries acknowledgements too, and uses [`apply`].
 //!
@@ -30,7 +30,7 @@ const FINAL_EPOCH: i32 = -1;
 const RENEW: i8 = 4;
 /// The highest type before version 2.
 const REJECT: i8 = 3;
-/// So many partitions are acknowledged at once.
+/// The most partitions that are acknowledged concurrently.
 const AT_ONCE: usize = 64;
 
 /// The acknowledgements for one partition.
@@ -167,7 +167,7 @@ async fn apply_one(
         return Err(ErrorCode::UnknownTopicId);
     }
     let type_max = if call.version >= 2 { RENEW } else { REJECT };
-    if !are_sound(&named.batches, type_max, is_renewal) {
+    if !are_valid_batches(&named.batches, type_max, is_renewal) {
         return Err(ErrorCode::InvalidRequest);
     }
     topics.check(call, named.id)?;
@@ -179,8 +179,9 @@ async fn apply_one(
     share.acknowledge(&member.id, &named.batches).await
 }
 
-/// Whether the batches of a partition make sense: in order, each with one type or with a type for each record.
-fn are_sound(batches: &[AcknowledgementBatch], type_max: i8, is_renewal: bool) -> bool {
+/// Whether the acknowledgement batches of a partition are valid: in order, each with one type or with a type for each
+/// record.
+fn are_valid_batches(batches: &[AcknowledgementBatch], type_max: i8, is_renewal: bool) -> bool {
     let mut end_before = -1;
     batches.iter().all(|batch| {
         let is_in_order = end_before <= batch.first && batch.first <= batch.last;
@@ -206,7 +207,7 @@ mod tests {
 
     #[test]
     fn batches_are_in_order_and_have_types() {
-        let sound = |batches: &[AcknowledgementBatch]| are_sound(batches, REJECT, false);
+        let sound = |batches: &[AcknowledgementBatch]| are_valid_batches(batches, REJECT, false);
         assert!(sound(&[]));
         assert!(sound(&[batch(0, 9, &[1]), batch(10, 12, &[1, 0, 3])]));
         assert!(!sound(&[batch(5, 9, &[1]), batch(0, 4, &[1])]), "the order");
@@ -220,12 +221,12 @@ mod tests {
     }
 
     #[test]
-    fn only_renewals_renew() {
+    fn only_renewal_requests_may_renew_locks() {
         let renewing = [batch(0, 1, &[1, RENEW])];
-        assert!(are_sound(&renewing, RENEW, true));
-        assert!(!are_sound(&renewing, RENEW, false));
-        assert!(!are_sound(&renewing, REJECT, true), "not in version 1");
-        assert!(!are_sound(&[batch(0, 0, &[5])], RENEW, true));
-        assert!(!are_sound(&[batch(0, 0, &[-1])], RENEW, true));
+        assert!(are_valid_batches(&renewing, RENEW, true));
+        assert!(!are_valid_batches(&renewing, RENEW, false));
+        assert!(!are_valid_batches(&renewing, REJECT, true), "not in version 1");
+        assert!(!are_valid_batches(&[batch(0, 0, &[5])], RENEW, true));
+        assert!(!are_valid_batches(&[batch(0, 0, &[-1])], RENEW, true));
     }
 }

@@ -1,6 +1,7 @@
 //! Encodes the response to ShareFetch by hand, so that records are sent from their files without a copy.
 //!
-//! The rows join what was read with what has become of the acknowledgements: a partition may have one of them, or both.
+//! Each row combines the records that were read with the result of the acknowledgements: a partition may have either,
+//! or both.
 
 use std::collections::BTreeMap;
 
@@ -29,7 +30,7 @@ pub(in crate::api) struct Frame {
 pub(in crate::api) struct Leaders(Vec<NodeId>);
 
 impl Leaders {
-    /// The leader of a partition that was refused with `error`, if another one may help.
+    /// The current leader of a partition that was refused with `error`, if asking another leader may help.
     pub(in crate::api) fn of(
         &mut self,
         call: &Call,
@@ -52,7 +53,7 @@ impl Leaders {
         LeaderIdAndEpoch { leader_id, leader_epoch, ..Default::default() }
     }
 
-    /// Where to find them.
+    /// The endpoints of these leaders.
     pub(in crate::api) fn endpoints(&self, call: &Call) -> Vec<NodeEndpoint> {
         let image = call.context.image.load();
         let endpoint = |&node_id: &NodeId| {
@@ -133,7 +134,7 @@ fn encode(
     Ok(rope.finish())
 }
 
-/// Encodes a partition without records, and puts them into their place.
+/// Encodes a partition without records, then inserts the records.
 fn partition(rope: &mut Rope, (mut data, slices): Row) -> Result<(), EncodeError> {
     // Loaded before the length is written, so that a read error becomes the partition's error.
     let slices = rope.load(&slices).unwrap_or_else(|error| {
@@ -144,7 +145,7 @@ fn partition(rope: &mut Rope, (mut data, slices): Row) -> Result<(), EncodeError
     });
     let acquired = std::mem::take(&mut data.acquired_records);
     data.write(&mut rope.writer, rope.version)?;
-    // Behind the other fields are three bytes: no records, no acquired ones, no tags.
+    // The encoding ends with three bytes: empty records, empty acquired records, no tags.
     let written = rope.writer.len();
     rope.writer.buffer().truncate(written - 3);
     rope.records(slices);
@@ -169,7 +170,7 @@ mod tests {
     use vltava_protocol::wire::messages::share_fetch::AcquiredRecords;
 
     #[test]
-    fn the_schema_reads_it() {
+    fn the_generated_decoder_reads_the_hand_encoded_response() {
         let dir = tempfile::tempdir().unwrap();
         let file = Disk.create(&dir.path().join("records")).unwrap();
         let stored: Vec<u8> = (0..9_000_u32).map(|at| (at % 251) as u8).collect();

@@ -1,6 +1,6 @@
 //! ShareFetch (78), versions 1-2: a member of a share group acquires records, and acknowledges others (KIP-932).
 //!
-//! v2 may renew the locks of records (KIP-1222), and keeps the limit of records to the record on demand (KIP-1206).
+//! v2 may renew the locks of records (KIP-1222), and can enforce the record limit exactly (KIP-1206).
 //!
 //! The steps:
 //!
@@ -13,9 +13,9 @@
 //! sessions: SHARE_SESSION_NOT_FOUND, INVALID_SHARE_SESSION_EPOCH and SHARE_SESSION_LIMIT_REACHED, upon which a client
 //! begins a new session. Errors of a partition: UNKNOWN_TOPIC_ID, UNKNOWN_TOPIC_OR_PARTITION,
 //! TOPIC_AUTHORIZATION_FAILED, NOT_LEADER_OR_FOLLOWER and FENCED_LEADER_EPOCH (both with the current leader),
-//! KAFKA_STORAGE_ERROR, and errors of the share coordinator. While that is away, there are no records and no error;
-//! the same holds while a new leader does not know where a new group begins. The errors of a partition's
-//! acknowledgements are those of ShareAcknowledge.
+//! KAFKA_STORAGE_ERROR, and errors of the share coordinator. While the share coordinator is unavailable, there are no
+//! records and no error; the same holds while a new leader does not know a new group's start offset. The errors of a
+//! partition's acknowledgements are those of ShareAcknowledge.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -25,7 +25,7 @@ use tokio::time::Instant;
 use super::fetch;
 use super::share_acknowledge::{self, Named};
 use super::share_answer::{self, Frame};
-use super::share_read::{self, Asker, Order, Taken};
+use super::share_read::{self, Acquirer, Order, Taken};
 use crate::api::answer::{Answer, Pending};
 use crate::api::context::Call;
 use crate::api::permissions;
@@ -112,7 +112,7 @@ async fn acquire(
                 Topics::of(call, &permissions::SHARE_FETCH_TOPIC, plan.partitions.iter().copied());
         }
         let is_awaited = || sessions.lock().is_awaited(member, plan, &call.session.alive);
-        let asker = Asker { member, topics: &topics, is_awaited: &is_awaited };
+        let asker = Acquirer { member, topics: &topics, is_awaited: &is_awaited };
         if let Some(taken) =
             share_read::take(call, &asker, &plan.partitions, (order, deadline), news.as_deref())
                 .await
@@ -122,7 +122,7 @@ async fn acquire(
     }
 }
 
-/// Subscribes to the news of a partition, if the group has nothing to do there until then.
+/// Subscribes to a partition's change notifications, if the group has nothing to do there until it changes.
 fn subscribe(
     call: &Call,
     member: &Member,
@@ -131,7 +131,7 @@ fn subscribe(
     slot: Slot,
 ) -> Option<Subscription> {
     let view = call.context.replica(&id).ok()?.open_view()?;
-    // First, so that nothing is missed in between.
+    // Subscribes before checking, so that no change is missed in between.
     let subscription = Subscription::new(view.waiters(), Watch::HighWatermark, news, slot);
     let share = call.context.share_partitions.opened(&member.group, id)?;
     share.is_done_up_to(view.high_watermark()).then_some(subscription)
@@ -174,8 +174,8 @@ fn split(request: ShareFetchRequest) -> (Request, Vec<Named>) {
     (session, acknowledged)
 }
 
-/// Begins or continues the session. A client that finds no room waits as long as for records, or it would try at once
-/// again.
+/// Begins or continues the session. If no session slot is free, the error is delayed like an empty fetch, or the client
+/// would retry at once.
 async fn begin(
     call: &Call,
     member: &Member,

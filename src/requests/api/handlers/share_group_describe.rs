@@ -22,7 +22,7 @@ pub(crate) async fn handle(
     let mut response = ShareGroupDescribeResponse::default();
     for group_id in request.group_ids {
         let described = match describe(&call, &group_id).await {
-            Ok(group) => veil(&call, group),
+            Ok(group) => hide_if_unauthorized(&call, group),
             Err(code) => {
                 DescribedGroup { error_code: code.code(), group_id, ..DescribedGroup::default() }
             }
@@ -53,7 +53,7 @@ async fn describe(call: &Call, group_id: &str) -> Result<DescribedGroup, ErrorCo
 }
 
 /// Replaces a group by an error if the caller may not see all of its topics.
-fn veil(call: &Call, group: DescribedGroup) -> DescribedGroup {
+fn hide_if_unauthorized(call: &Call, group: DescribedGroup) -> DescribedGroup {
     let mut topics = group.members.iter().flat_map(|member| &member.assignment.topic_partitions);
     if topics.all(|topic| call.may(&permissions::SHARE_DESCRIBE_TOPIC, &topic.topic_name)) {
         return group;

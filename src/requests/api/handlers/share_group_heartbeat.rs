@@ -2,7 +2,7 @@
 //! `share.version` is at least 1.
 //!
 //! Each response can have a new assignment. Partitions are assigned once they have state at the share coordinator. A
-//! heartbeat that finds partitions without state has it begun, and does not wait for that.
+//! heartbeat that finds partitions without state triggers its initialization, and does not wait for it.
 //!
 //! UNKNOWN_MEMBER_ID and FENCED_MEMBER_EPOCH: join again with epoch 0. GROUP_MAX_SIZE_REACHED, INVALID_REQUEST: fatal.
 //! GROUP_ID_NOT_FOUND: also for a group of another type.
@@ -33,7 +33,7 @@ pub(crate) async fn handle(
     request: ShareGroupHeartbeatRequest,
 ) -> ShareGroupHeartbeatResponse {
     if let Err(code) = check(&call, &request) {
-        // As in Kafka, the message is for refusals of the group.
+        // As in Kafka, only errors that come from the group itself have a message.
         return ShareGroupHeartbeatResponse { error_message: None, ..refused(code) };
     }
     let group_id = request.group_id.clone();
@@ -84,16 +84,16 @@ pub(in crate::api) async fn ask(
     }
 }
 
-/// The part of a request to begin state that succeeds or fails as one.
+/// The unit in which an initialization of share state succeeds or fails.
 #[derive(Clone, Copy, PartialEq, Eq)]
 pub(in crate::api) enum Unit {
-    /// All partitions of a topic: their first readers begin by the same rule.
+    /// All partitions of a topic together: the same rule determines their start offsets.
     Topic,
     /// Each partition, because its start offset was chosen for it alone.
     Partition,
 }
 
-/// Has the share coordinator begin the state of partitions, and tells the group the result.
+/// Has the share coordinator initialize the state of partitions, and tells the group the result.
 pub(in crate::api) async fn initialize(
     context: &Context,
     request: InitializeShareGroupStateRequest,
@@ -106,7 +106,11 @@ pub(in crate::api) async fn initialize(
     let mut outcome = outcome(epoch, &response, unit);
     if !outcome.refused.is_empty() {
         let refused = &outcome.refused;
-        tracing::info!(group = group_id, ?refused, "the share coordinator has not begun all state");
+        tracing::info!(
+            group = group_id,
+            ?refused,
+            "the share coordinator did not initialize the state of all partitions"
+        );
         outcome.fenced_by = fenced_by(context, &group_id, &response).await;
     }
     let told = ShareRequest::Initialized { group_id: group_id.clone(), outcome };
@@ -115,7 +119,7 @@ pub(in crate::api) async fn initialize(
         tracing::debug!(
             group = group_id,
             ?code,
-            "the group has not learned that its state has begun"
+            "cannot tell the group that its share state is initialized"
         );
     }
     response
@@ -179,7 +183,7 @@ mod tests {
     use super::*;
     use vltava_protocol::types::TopicId;
 
-    /// A share coordinator that cannot be reached must hold up no more than it has to.
+    /// An unreachable share coordinator must block as few partitions as possible.
     #[test]
     fn a_refused_partition_holds_up_its_topic_alone() {
         let topic = |id: u8, codes: &[ErrorCode]| InitializeStateResult {

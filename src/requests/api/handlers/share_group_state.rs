@@ -2,7 +2,7 @@
 //! ReadShareGroupState (84), version 0; WriteShareGroupState (85), versions 0-1; DeleteShareGroupState (86), version 0;
 //! ReadShareGroupStateSummary (87), versions 0-1.
 //!
-//! Version 1 has how many deliveries are complete (KIP-1226).
+//! Version 1 adds the number of completed deliveries (KIP-1226).
 //!
 //! Errors of a partition: NOT_COORDINATOR, COORDINATOR_NOT_AVAILABLE and COORDINATOR_LOAD_IN_PROGRESS, after which the
 //! caller looks for the coordinator again; FENCED_LEADER_EPOCH and FENCED_STATE_EPOCH, after which it gives up the

@@ -14,12 +14,13 @@ use vltava_protocol::wire::records::{Batch, BatchHeader, RecordsError};
 use vltava_share::partition::partition::{AcquireOrder, FetchedBatch, SharePartition};
 use vltava_share::partition::selection::{BatchFacts, Selection};
 
-/// Batches with fewer bytes are unpacked on the connection's thread.
+/// Smaller batches are decompressed on the connection's thread.
 const UNPACKED_HERE_MAX: usize = 64 << 10;
 
-/// After so many batches in a row that others hold, or that are done, a member gets what was found before.
-const BARREN_MAX: usize = 64;
-/// So many batches are looked at in one turn. If nobody gets any of them, the next round begins behind them.
+/// After this many consecutive batches without an available record, the search stops and the member gets the records
+/// found so far.
+const UNAVAILABLE_BATCHES_MAX: usize = 64;
+/// The most batches that are examined in one round. If none can be acquired, the next round continues after them.
 const BATCHES_MAX: usize = 10_000;
 
 /// The records that a member has acquired, and their batches.
@@ -39,7 +40,7 @@ pub(in crate::api) fn pick(
     while acquired.is_empty() && all.len() < BATCHES_MAX {
         let (mut fetched, mut offered, mut barren) = (Vec::new(), 0, 0);
         while offered < enough
-            && (offered == 0 || barren < BARREN_MAX)
+            && (offered == 0 || barren < UNAVAILABLE_BATCHES_MAX)
             && all.len() < BATCHES_MAX
             && let Some(batch) = walk.next_batch()?
         {
@@ -47,7 +48,7 @@ pub(in crate::api) fn pick(
             let is_aborted = withheld.has(&batch.header);
             let found = match is_aborted {
                 true => 0,
-                // Nobody has had these, so there is no need to ask for each batch.
+                // These records were never delivered, so there is no need to ask the share partition about each batch.
                 false if base >= untouched => usize::try_from(last - base + 1).unwrap_or(0),
                 false => share.available(base, last),
             };
@@ -58,7 +59,7 @@ pub(in crate::api) fn pick(
         }
         let Some(last) = fetched.last().map(|batch| batch.last) else { break };
         acquired = share.acquire(&member.id, &fetched, &order);
-        // Others may hold all of these records, and there may be some behind them.
+        // Other members may hold all these records, and later ones may be available.
         order.from = last + 1;
         if acquired.is_empty() && share.next_fetch_offset().is_none_or(|next| next <= last) {
             break;
@@ -81,7 +82,8 @@ fn needed(
     slices_of(read.slices(), &all)
 }
 
-/// As [`pick`], for a group that chooses among its records. It is offered as many as may be in flight.
+/// Like [`pick`], for a group that selects records individually. The share partition is offered as many records as may
+/// be in flight.
 pub(in crate::api) async fn select(
     share: &Arc<SharePartition>,
     member: &Member,
@@ -117,7 +119,7 @@ pub(in crate::api) async fn select(
     Ok((acquired, slices))
 }
 
-/// Unpacks batches, and notes what matters of their records.
+/// Decompresses batches, and notes the properties of their records that the selection needs.
 fn look_at(
     slices: &[RecordsSlice],
     batches: &[PlacedBatch],
@@ -131,16 +133,16 @@ fn look_at(
         }
         let corrupt = |error: RecordsError| Error::Corrupt(error.to_string());
         let batch = Batch::parse(&bytes).map_err(corrupt)?;
-        let batch = batch.ok_or_else(|| Error::Corrupt("the batch is cut short".to_owned()))?;
+        let batch = batch.ok_or_else(|| Error::Corrupt("the batch is truncated".to_owned()))?;
         selection.look_at(&batch, clock).map_err(corrupt)
     };
     batches.iter().map(look).collect()
 }
 
-/// Tells the batches that no member gets: those of aborted transactions, and the markers of all transactions.
+/// Identifies the batches that no member gets: those of aborted transactions, and all transaction markers.
 #[derive(Debug, Default)]
 struct Withheld {
-    /// The aborted transactions that begin behind the last batch, the last one first.
+    /// The aborted transactions that begin after the last batch seen, in reverse order.
     later: Vec<AbortedTransaction>,
     /// The producers whose aborted transactions are open at the last batch.
     open: HashSet<i64>,
@@ -188,7 +190,7 @@ mod tests {
             first_offset,
             ..Default::default()
         };
-        // Producer 1 aborts, commits, and aborts again. Producer 2 aborts what it began before the read.
+        // Producer 1 aborts, commits, and aborts again. Producer 2 aborts a transaction that began before the read.
         let mut withheld = Withheld::new(&[aborted(1, 22), aborted(2, 3), aborted(1, 10)]);
         let batches = [
             (10, 1, false, true),

@@ -1,9 +1,9 @@
 //! Acquires records for a member of a share group, in the order of its session's partitions. If there are none, it
 //! waits.
 //!
-//! A round has two steps. First every partition is read from where its next record may be, which finds places in files
-//! and reads no records. If that is enough, the share partitions say which of those records the member gets, up to
-//! `max_records` in all. Batches of which it gets nothing are left out of the response.
+//! A round has two steps. First every partition is read from its next available offset, which only locates batches in
+//! files and reads no records. If that is enough, the share partitions decide which of those records the member gets,
+//! up to `max_records` in all. Batches without an acquired record are left out of the response.
 //!
 //! A member waits for new records, and for those that others give back. An event wakes one member, which wakes the next
 //! if it leaves records behind. So the cost of a record does not grow with the number of members that wait.
@@ -34,15 +34,15 @@ use vltava_protocol::wire::messages::share_fetch::AcquiredRecords;
 use vltava_runtime::together::together;
 use vltava_share::partition::partition::{AcquireOrder, SharePartition};
 
-/// So many share partitions are opened at once.
+/// The most share partitions that are opened concurrently.
 const AT_ONCE: usize = 64;
-/// A member with records of other partitions in sight waits so long for share partitions to open.
+/// How long a member waits for share partitions to open, if other partitions may have records for it.
 const OPENING_MAX: Duration = Duration::from_millis(50);
 /// The most that is read of a partition in remote storage, in bytes. It is checked whole, and a member takes few
 /// records of it.
 const REMOTE_BYTES_MAX: i32 = 1 << 20;
 
-/// A member's wishes for one response.
+/// The limits and options of one ShareFetch request.
 #[derive(Clone, Copy, Debug)]
 pub(in crate::api) struct Order {
     /// For the whole response, in bytes. A larger first batch is sent all the same.
@@ -52,19 +52,19 @@ pub(in crate::api) struct Order {
     pub(in crate::api) max_wait: Duration,
     /// The most records, of all partitions.
     pub(in crate::api) records_max: usize,
-    /// The number of records in a range that the member would like best.
+    /// The member's preferred number of records in one acquired range.
     pub(in crate::api) batch_size: usize,
-    /// Whether `records_max` is kept to the record; otherwise to the batch.
+    /// Whether `records_max` is enforced exactly; otherwise whole batches are acquired.
     pub(in crate::api) is_strict: bool,
     /// Whether records of open and aborted transactions are withheld.
     pub(in crate::api) read_committed: bool,
 }
 
 /// The member for which records are acquired.
-pub(in crate::api) struct Asker<'a> {
+pub(in crate::api) struct Acquirer<'a> {
     pub(in crate::api) member: &'a Member,
     pub(in crate::api) topics: &'a Topics,
-    /// Whether the response would still reach it.
+    /// Whether the response would still reach the member.
     pub(in crate::api) is_awaited: &'a dyn Fn() -> bool,
 }
 
@@ -80,7 +80,7 @@ pub(in crate::api) struct Taken {
 }
 
 impl Order {
-    /// Whether any record is enough.
+    /// Whether a single record is enough to respond.
     const fn is_eager(&self) -> bool {
         self.min_bytes <= 1
     }
@@ -117,11 +117,11 @@ impl Taken {
 /// One partition in a round.
 struct Place {
     id: TopicIdPartition,
-    /// None while it is being opened.
+    /// The share partition; none while it is being opened.
     share: Option<Result<Arc<SharePartition>, ErrorCode>>,
     /// Where the next record for the share group may be; none if nothing can be acquired at present.
     from: Option<Offset>,
-    /// The log from there on.
+    /// The result of reading the log at `from`.
     read: Option<Read>,
 }
 
@@ -130,13 +130,13 @@ impl Place {
         self.share.as_ref()?.as_ref().ok()
     }
 
-    /// Whether the group has gone on since the round has begun, so that another round may find more at once.
+    /// Whether the group's next offset has moved since the round began, so that another round may find more at once.
     fn has_moved(&self) -> bool {
         let now = self.open_share().and_then(|share| share.next_fetch_offset());
         now.is_some() && now != self.from
     }
 
-    /// Whether the log could not be read. Records that retention has deleted are no failure: the group goes on behind
+    /// Whether the log could not be read. Records that retention has deleted are no failure: the group continues after
     /// them.
     fn has_failed(&self) -> bool {
         let error = self.read.as_ref().and_then(Read::error);
@@ -148,7 +148,7 @@ impl Place {
 /// None if the wait has ended because of `news` of other partitions.
 pub(in crate::api) async fn take(
     call: &Call,
-    asker: &Asker<'_>,
+    asker: &Acquirer<'_>,
     partitions: &[TopicIdPartition],
     (order, deadline): (&Order, Instant),
     news: Option<&News>,
@@ -161,22 +161,24 @@ pub(in crate::api) async fn take(
         let mut places = open(call, asker, partitions, deadline).await;
         let shares: Vec<_> =
             places.iter().filter_map(|place| place.open_share().cloned()).collect();
-        // Listens before it looks, so that it misses nothing in between.
+        // Subscribes before reading, so that no change is missed in between.
         let changes = Changes::of(&shares, order).await;
         let is_enough = read_all(call, &mut places, order, &mut remote).await;
         let is_over = Instant::now() >= deadline || shares.is_empty();
         if (is_enough || is_over) && !(asker.is_awaited)() {
-            // Records that a lost member acquires count as delivered. With many lost members they would be given up.
+            // Records that a disconnected member acquires count as delivered. Many such members would exhaust their
+            // delivery limit.
             drop(changes);
             shares.iter().for_each(|share| share.pass_on(order.watch()));
             return Some(Vec::new());
         }
         if is_enough || is_over {
             let taken = acquire_all(asker.member, &mut places, order).await;
-            // As in Kafka, a share partition that cannot be opened is told with the others' records.
+            // As in Kafka, the error of a share partition that cannot be opened is sent with the other partitions'
+            // records.
             let has_some = taken.iter().any(|taken| taken.outcome() == Outcome::Records);
             if is_over || has_some || order.min_bytes == 0 || places.iter().any(Place::has_failed) {
-                // Before the others are woken, so that none of them is woken in the place of this one.
+                // Unsubscribes first, so that this member does not consume a wake-up that is meant for another.
                 drop(changes);
                 pass_on(&places, &taken, order);
                 return Some(taken);
@@ -205,8 +207,8 @@ pub(in crate::api) async fn take(
     }
 }
 
-/// Wakes another member for each partition whose records this one has left behind. Where it has looked and got nothing,
-/// there is nothing for others either.
+/// Wakes another member for each partition in which this member has left records. Where it got nothing, there is
+/// nothing for others either.
 fn pass_on(places: &[Place], taken: &[Taken], order: &Order) {
     let count: usize = taken.iter().flat_map(|taken| &taken.acquired).map(count).sum();
     let is_full = count >= order.records_max;
@@ -222,7 +224,7 @@ fn pass_on(places: &[Place], taken: &[Taken], order: &Order) {
 /// The share partitions of a round. One that opens slowly holds up no other.
 async fn open(
     call: &Call,
-    asker: &Asker<'_>,
+    asker: &Acquirer<'_>,
     partitions: &[TopicIdPartition],
     deadline: Instant,
 ) -> Vec<Place> {
@@ -298,7 +300,7 @@ async fn read_all(
             Err(code) => Read::failed(place.id.partition, code),
         };
         if matches!(read.source, Source::Remote) {
-            // The member waits for remote storage as for new records, and for no more once it has some.
+            // The member waits for remote storage like for new records, and stops waiting once it has some.
             if read.error().is_some() {
                 continue;
             }
@@ -344,12 +346,15 @@ async fn acquire_all(member: &Member, places: &mut [Place], order: &Order) -> Ve
 /// The answer for a share partition that cannot be opened.
 fn unopened(id: TopicIdPartition, code: ErrorCode) -> Taken {
     match code {
-        // Kafka's consumers do not expect this error here, and end.
+        // Kafka's share consumers do not expect this error here, and would fail.
         ErrorCode::CoordinatorNotAvailable => {
-            tracing::warn!(?id, "a share group gets no records: its share coordinator is away");
+            tracing::warn!(
+                ?id,
+                "a share group gets no records: its share coordinator is unavailable"
+            );
             Taken::nothing(id)
         }
-        // The new leader does not know yet where the group begins. The member waits on, as for records.
+        // The new leader does not know the group's start offset yet. The member keeps waiting, as for records.
         ErrorCode::OffsetNotAvailable => Taken::nothing(id),
         code => Taken::failed(id, code),
     }
@@ -392,17 +397,17 @@ fn count(range: &AcquiredRecords) -> usize {
 /// The events of the share partitions that a member waits for: new records, and records that others have given back.
 struct Changes<'a> {
     awaited: Vec<Pin<Box<dyn Future<Output = ()> + 'a>>>,
-    /// Whether one has come.
+    /// Whether an event has arrived.
     has_come: bool,
 }
 
 impl<'a> Changes<'a> {
-    /// Listens from now on.
+    /// Subscribes to the events of `shares`.
     async fn of(shares: &'a [Arc<SharePartition>], order: &Order) -> Self {
         let (watch, is_eager) = (order.watch(), order.is_eager());
         let awaited = shares.iter().map(|share| Box::pin(share.wait(watch, is_eager)) as _);
         let mut changes = Self { awaited: awaited.collect(), has_come: false };
-        // The first poll registers them.
+        // The first poll registers the waiters.
         poll_fn(|cx| {
             changes.poll(cx);
             Poll::Ready(())
@@ -415,7 +420,7 @@ impl<'a> Changes<'a> {
         self.has_come |= self.awaited.iter_mut().any(|change| change.as_mut().poll(cx).is_ready());
     }
 
-    /// Ends with the first event.
+    /// Waits for the first event.
     async fn next(mut self) {
         poll_fn(|cx| {
             if !self.has_come {

@@ -41,7 +41,9 @@ pub(crate) async fn handle(
             Ok(_) => vec![refused(group_id, ErrorCode::UnknownServerError)],
             Err(code) => vec![refused(group_id, code)],
         };
-        response.groups.extend(described.into_iter().map(|group| veil(&call, group)));
+        response
+            .groups
+            .extend(described.into_iter().map(|group| hide_if_unauthorized(&call, group)));
     }
     if request.include_topology_description {
         for group in response.groups.iter_mut().filter(|group| group.error_code == 0) {
@@ -57,7 +59,7 @@ pub(crate) async fn handle(
 }
 
 /// Replaces a group by an error if the caller may not see all of its topics.
-fn veil(call: &Call, group: DescribedGroup) -> DescribedGroup {
+fn hide_if_unauthorized(call: &Call, group: DescribedGroup) -> DescribedGroup {
     let subtopologies = group.topology.iter().flat_map(|one| one.subtopologies.iter().flatten());
     let may = |topic: &str| call.may(&permissions::STREAMS_DESCRIBE_TOPIC, topic);
     let is_seen = subtopologies.into_iter().all(|one| {

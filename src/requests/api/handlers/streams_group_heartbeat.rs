@@ -3,9 +3,9 @@
 //!
 //! Served if `streams.version` is 1 and `group.coordinator.rebalance.protocols` includes `streams`.
 //!
-//! The first request of a member has the application's topology. Internal topics that it lacks are created here, with
-//! the permissions of the client. The response still names them; the next heartbeat finds them. UNKNOWN_MEMBER_ID and
-//! FENCED_MEMBER_EPOCH: join again with epoch 0, and give up all tasks. UNRELEASED_INSTANCE_ID: the previous static
+//! The first request of a member has the application's topology. Missing internal topics are created here, with the
+//! client's permissions. This response still reports them as missing; the next heartbeat finds them. UNKNOWN_MEMBER_ID
+//! and FENCED_MEMBER_EPOCH: join again with epoch 0, and give up all tasks. UNRELEASED_INSTANCE_ID: the previous static
 //! member has not left. STREAMS_INVALID_TOPOLOGY, GROUP_MAX_SIZE_REACHED, INVALID_REQUEST: fatal.
 
 use std::collections::BTreeSet;

@@ -14,7 +14,7 @@ use crate::api::permissions;
 use crate::api::verification::{Supports, add_or_verify};
 use vltava_groups::commit_messages::{CommitRequest, CommitResponse};
 use vltava_groups::request::{GroupReply, GroupRequest};
-use vltava_log::producers::{Beginning, Voucher};
+use vltava_log::producers::{Beginning, VerificationGuard};
 use vltava_protocol::error::ErrorCode;
 use vltava_protocol::types::{NONE, OFFSETS_TOPIC, TopicIdPartition, TopicPartition};
 use vltava_protocol::wire::messages::txn_offset_commit::{
@@ -50,13 +50,14 @@ async fn commit(call: &Call, request: TxnOffsetCommitRequest) -> TxnOffsetCommit
     if request.group_id.is_empty() {
         return request.refused(ErrorCode::InvalidGroupId);
     }
-    let voucher = match vouch(call, &request).await {
-        Ok(voucher) => voucher,
+    let verification_guard = match vouch(call, &request).await {
+        Ok(verification_guard) => verification_guard,
         Err(code) => return request.refused(client_error(code)),
     };
     let group_id = request.group_id.clone();
     let otherwise = request.refused(ErrorCode::UnknownServerError);
-    let asked = GroupRequest::CommitInTransaction { request, version: call.version, voucher };
+    let asked =
+        GroupRequest::CommitInTransaction { request, version: call.version, verification_guard };
     match call.context.groups.ask(&group_id, asked).await {
         Ok(GroupReply::CommitInTransaction(committed)) => committed,
         Ok(_) => otherwise,
@@ -66,12 +67,15 @@ async fn commit(call: &Call, request: TxnOffsetCommitRequest) -> TxnOffsetCommit
 
 /// Asks the transaction coordinator for permission, if this is the transaction's first write to the partition of the
 /// group's offsets.
-async fn vouch(call: &Call, request: &TxnOffsetCommitRequest) -> Result<Voucher, ErrorCode> {
+async fn vouch(
+    call: &Call,
+    request: &TxnOffsetCommitRequest,
+) -> Result<VerificationGuard, ErrorCode> {
     let context = &call.context;
     let supports = Supports::in_txn_offset_commit(call.version);
     let enabled = context.config.load().transaction_partition_verification_enable();
     if !supports.add_partition() && !enabled {
-        return Ok(Voucher::Waived);
+        return Ok(VerificationGuard::Waived);
     }
     let partition =
         context.groups.partition_for(&request.group_id).ok_or(ErrorCode::NotCoordinator)?;
@@ -87,17 +91,20 @@ async fn vouch(call: &Call, request: &TxnOffsetCommitRequest) -> Result<Voucher,
         supports_epoch_bump: supports.add_partition(),
     };
     let now = context.clock.now();
-    // The partition needs no permission if it knows the transaction already. Otherwise the guard goes with the append.
+    // No verification is needed if the partition knows the transaction already. Otherwise the verification guard is
+    // passed to the append.
     let verifying = replica.with_log(move |log| {
         let ended_by = log.producers().ended_by(beginning.producer_id);
         (log.verify(&beginning, now), ended_by)
     });
     let (verified, ended_by) = verifying.await?;
-    let Some(guard) = verified.map_err(|error| error.code)? else { return Ok(Voucher::None) };
+    let Some(guard) = verified.map_err(|error| error.code)? else {
+        return Ok(VerificationGuard::None);
+    };
     let partition = TopicPartition::new(OFFSETS_TOPIC, partition);
     let id = &request.transactional_id;
     add_or_verify(context, id, &beginning, partition, supports, ended_by).await?;
-    Ok(if enabled { Voucher::Guard(guard) } else { Voucher::Waived })
+    Ok(if enabled { VerificationGuard::Guard(guard) } else { VerificationGuard::Waived })
 }
 
 /// The error of a failed verification for clients of a coordinator.
@@ -120,7 +127,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn producers_try_again_after_a_question_that_was_not_attempted() {
+    fn producers_retry_after_a_verification_that_was_not_attempted() {
         let told = client_error(ErrorCode::OperationNotAttempted);
         assert_eq!(told, ErrorCode::CoordinatorLoadInProgress);
     }

@@ -1,6 +1,6 @@
 //! UnregisterController (94), version 0: removes the registration of a controller that will not return (KIP-1312).
 //!
-//! Without it the controller stays registered, and its levels of features hold the cluster back.
+//! Without it the controller stays registered, and its supported feature levels block upgrades of the cluster.
 
 use crate::api::context::Call;
 use crate::api::forward;

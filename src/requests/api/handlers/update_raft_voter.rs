@@ -1,8 +1,8 @@
 //! UpdateRaftVoter (82), version 0: a voter tells the leader of the metadata quorum its directory, its listeners and
 //! the levels of `kraft.version` that it supports (KIP-853). Only on controller listeners.
 //!
-//! With voters in the log the leader writes what is new. With those of the configuration it remembers it, and can move
-//! them into the log when `kraft.version` rises.
+//! With dynamic voters, the leader writes the changes to the log. With statically configured voters it keeps them in
+//! memory, and can write them to the log when `kraft.version` is raised.
 //!
 //! Errors, with the current leader: FENCED_LEADER_EPOCH, UNKNOWN_LEADER_EPOCH, NOT_LEADER_OR_FOLLOWER, INVALID_REQUEST,
 //! VOTER_NOT_FOUND, and REQUEST_TIMED_OUT while another change is under way.
@@ -54,7 +54,7 @@ fn asked(call: &Call, request: &UpdateRaftVoterRequest) -> Result<VoterChange, E
     let Some(default) = default.filter(|_| is_named && 0 <= min && min <= max) else {
         return Err(ErrorCode::InvalidRequest);
     };
-    // Controllers connect to the first one.
+    // Controllers connect to the first endpoint.
     endpoints.swap(0, default);
     let key = ReplicaKey::new(request.voter_id, request.voter_directory_id);
     let voter = Voter { key, endpoints, kraft_versions: (min, max) };

@@ -6,8 +6,8 @@
 //! offset. A vote is on the disk before it is sent, or a voter that restarts could vote twice in one epoch.
 //!
 //! Errors: FENCED_LEADER_EPOCH, INVALID_REQUEST for an impossible epoch or offset, INVALID_VOTER_KEY if another voter
-//! is meant, BROKER_NOT_AVAILABLE while the node starts or stops. Other than Kafka's, this epoch does not move for a
-//! candidate that is not a voter.
+//! is meant, BROKER_NOT_AVAILABLE while the node starts or stops. Unlike in Kafka, a candidate that is not a voter does
+//! not raise this node's epoch.
 
 use crate::api::context::Call;
 use crate::api::permissions;

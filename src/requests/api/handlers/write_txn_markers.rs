@@ -149,13 +149,13 @@ async fn finish(started: Started, deadline: Instant) -> Result<(), ErrorCode> {
     };
     match result {
         Ok(Ok(result)) => result.map_err(for_coordinator),
-        // The partition or the shard has lost the leadership, or starts again.
+        // The partition or the shard has lost its leadership, or is restarting.
         Ok(Err(_)) => Err(ErrorCode::NotLeaderOrFollower),
         Err(_) => Err(ErrorCode::RequestTimedOut),
     }
 }
 
-/// The error for the coordinator. A coordinator of Apache Kafka ends its whole broker at any error but these.
+/// The error code for the coordinator. An Apache Kafka coordinator shuts its whole broker down on any other code.
 const fn for_coordinator(code: ErrorCode) -> ErrorCode {
     match code {
         ErrorCode::UnknownTopicOrPartition
@@ -189,7 +189,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_damaged_log_does_not_end_the_coordinators_broker() {
+    fn a_damaged_log_does_not_shut_down_the_coordinators_broker() {
         assert_eq!(for_coordinator(ErrorCode::CorruptMessage), ErrorCode::KafkaStorageError);
         let fenced = ErrorCode::TransactionCoordinatorFenced;
         assert_eq!(for_coordinator(fenced), fenced);

@@ -7,13 +7,13 @@ use actix::fut::wrap_future;
 use actix::{Actor, ActorContext, AsyncContext, Handler};
 use tokio::task::{AbortHandle, JoinSet};
 
-use super::{cutting, dispatching, settling, steward};
+use super::{cutting, dispatching, link_coordinator, settling};
 use crate::api::context::Context;
 use vltava_client::mirrors::link::Link;
 use vltava_metadata::mirrors;
 use vltava_runtime::supervision::{DeathWatch, Stop};
 
-/// See the module.
+/// Runs the tasks of all mirror links on this broker.
 pub struct MirrorsActor {
     context: Arc<Context>,
     _watch: DeathWatch,
@@ -82,7 +82,7 @@ fn follow(
         running.entry(link.name.clone()).or_insert_with(|| {
             let handles = [
                 tasks.spawn_local(dispatching::run(context.clone(), link.clone())),
-                tasks.spawn_local(steward::run(context.clone(), link.clone())),
+                tasks.spawn_local(link_coordinator::run(context.clone(), link.clone())),
             ];
             (link, handles)
         });

@@ -1,4 +1,4 @@
-//! A fetcher's questions to its broker of the source, besides the fetches of its session.
+//! A fetcher's requests to its source broker, other than the fetches of its session.
 
 use std::collections::BTreeMap;
 
@@ -21,7 +21,7 @@ const WAIT_MS: i32 = 100;
 const RESPONSE_BYTES_MAX: i32 = 16 << 20;
 /// The last version of Fetch with the names of topics.
 const VERSION_MAX: i16 = 12;
-/// How often one batch is asked for. An answer is empty while the source reads it from a bucket.
+/// The most attempts to fetch one batch. A response is empty while the source loads the batch from remote storage.
 const ATTEMPTS: usize = 10;
 
 impl From<ClientError> for Halt {
@@ -34,13 +34,15 @@ impl From<ClientError> for Halt {
 pub(super) fn check(code: i16) -> Result<(), Halt> {
     match ErrorCode::from_code(code).unwrap_or(ErrorCode::UnknownServerError) {
         ErrorCode::None => Ok(()),
-        code => Err(Halt::Problem(format!("The source answers {}.", code.name()))),
+        code => Err(Halt::Problem(format!("The source returned {}.", code.name()))),
     }
 }
 
-/// The problem of an answer without the batch at `offset`.
+/// The problem to report when a response lacks the batch at `offset`.
 pub(super) fn no_batch(offset: Offset) -> Halt {
-    Halt::Problem(format!("It waits for the source's batch at offset {offset}, to compare it."))
+    Halt::Problem(format!(
+        "Waiting for the source's batch at offset {offset}, to compare the logs."
+    ))
 }
 
 /// The offset for a `time` of ListOffsets.
@@ -65,11 +67,13 @@ pub(super) async fn offset(
     check(answer.error_code)?;
     match OFFSETS.contains(&answer.offset) {
         true => Ok(answer.offset),
-        false => Err(Halt::Problem(format!("The source names the offset {}.", answer.offset))),
+        false => {
+            Err(Halt::Problem(format!("The source returned the invalid offset {}.", answer.offset)))
+        }
     }
 }
 
-/// The retention of a topic; none if the source does not tell it.
+/// The retention settings of a topic; none if the source does not report them.
 pub(super) async fn retention(
     connection: &Connection,
     topic: &str,
@@ -80,14 +84,14 @@ pub(super) async fn retention(
 /// A batch to ask for.
 pub(super) struct Wanted<'a> {
     pub(super) job: &'a Job,
-    /// An offset in it.
+    /// An offset within the batch.
     pub(super) offset: Offset,
     /// Its expected size in bytes.
     pub(super) size: usize,
 }
 
-/// Asks for one batch of each partition. `see` gets the index in `wanted` with the batch or the error code; it is not
-/// called for a partition that the source is silent about.
+/// Fetches one batch of each partition. `see` gets the index in `wanted` with the batch or the error code; it is not
+/// called for a partition for which the source returns nothing.
 pub(super) async fn batches(
     connection: &Connection,
     wanted: &[Wanted<'_>],

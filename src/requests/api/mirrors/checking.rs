@@ -1,7 +1,7 @@
 //! Decides which of the batches that a source has sent may be appended, and whether two batches are the same. Pure.
 //!
-//! A follower trusts its leader. A source is another cluster, and the crc covers neither the offset nor the epoch of a
-//! batch. The log checks the crc itself.
+//! A follower trusts its leader, but a source is another cluster, and the CRC covers neither the offset nor the epoch
+//! of a batch. The log checks the CRC itself.
 
 use std::collections::BTreeMap;
 use std::hash::{DefaultHasher, Hash, Hasher};
@@ -11,23 +11,23 @@ use vltava_client::mirrors::state::Point;
 use vltava_protocol::types::Offset;
 use vltava_protocol::wire::records::{Batch, BatchHeader, RecordsError, split};
 
-/// The offsets that a source may name. No sum of them overflows.
+/// The range of offsets that is accepted from a source. No sum of two of them overflows.
 pub(super) const OFFSETS: Range<Offset> = 0..Offset::MAX / 2;
-/// The most that a batch is unpacked to for a comparison.
+/// The largest decompressed size of a batch for a comparison.
 const UNPACKED_MAX: usize = 64 << 20;
 
 /// The reason why a batch is not appended.
 #[derive(Debug)]
 pub(super) enum Flaw {
-    /// The next answer may be sound.
-    ForNow(String),
-    /// The source's log has it.
-    ForGood(String),
+    /// Transient: the next response may be valid.
+    Transient(String),
+    /// Permanent: the defect is in the source's log.
+    Permanent(String),
 }
 
-/// The first header and the size of the sound batches with which `records` begin; none without a whole batch. The log
-/// ends at `at`, and the source's at `source_end`. Error: the first batch has a flaw.
-pub(super) fn sound_part(
+/// The first header and the total size of the valid batches at the start of `records`; none without a whole batch. The
+/// local log ends at `at`, and the source's at `source_end`. Fails if the first batch is invalid.
+pub(super) fn valid_prefix(
     records: &[u8],
     mut at: Point,
     source_end: Offset,
@@ -37,14 +37,14 @@ pub(super) fn sound_part(
         let header = batch.map(|batch| *batch.header()).map_err(|it| unreadable(&it, at.offset));
         match header.and_then(|header| check(&header, at, source_end).map(|()| header)) {
             Err(flaw) if first.is_none() => return Err(flaw),
-            // Only the first batch may begin before the end.
+            // Only the first batch may begin before the local log's end.
             Ok(header) if first.is_none() || header.base_offset >= at.offset => {
                 first.get_or_insert(header);
                 size += header.size_in_bytes();
                 let epoch = at.epoch.max(header.partition_leader_epoch);
                 at = Point { offset: header.next_offset(), epoch };
             }
-            // The next answer begins with it.
+            // The next response begins with this batch, and it is handled then.
             _ => break,
         }
     }
@@ -53,34 +53,35 @@ pub(super) fn sound_part(
 
 fn unreadable(error: &RecordsError, end: Offset) -> Flaw {
     match error {
-        RecordsError::OldMagic(magic) => Flaw::ForGood(format!(
+        RecordsError::OldMagic(magic) => Flaw::Permanent(format!(
             "The source has records of the old format {magic} from about offset {end} on."
         )),
-        _ => Flaw::ForNow(format!("The source's records: {error}")),
+        _ => Flaw::Transient(format!("Invalid records from the source: {error}")),
     }
 }
 
 fn check(header: &BatchHeader, at: Point, source_end: Offset) -> Result<(), Flaw> {
     let (base, epoch) = (header.base_offset, header.partition_leader_epoch);
     if !OFFSETS.contains(&base) || header.last_offset_delta < 0 || header.records_count < 0 {
-        let text = format!("A batch behind offset {} has impossible offsets.", at.offset);
-        return Err(Flaw::ForGood(text));
+        let text = format!("A batch after offset {} has invalid offsets.", at.offset);
+        return Err(Flaw::Permanent(text));
     }
-    // This includes the stored forms of this cluster. A reference would be served with the records of another topic.
+    // This also refuses this cluster's internal batch formats. A diskless reference would be served with another
+    // topic's records.
     if header.codec().is_err() {
-        return Err(Flaw::ForGood(format!("The batch at {base} has a codec that Kafka lacks.")));
+        return Err(Flaw::Permanent(format!("The batch at {base} has a codec that Kafka lacks.")));
     }
-    // The log would forget its earlier epochs, and the followers would cut committed records.
+    // A lower epoch would make the log forget its earlier epochs, and the followers would truncate committed records.
     if (0..at.epoch).contains(&epoch) {
-        return Err(Flaw::ForGood(format!(
+        return Err(Flaw::Permanent(format!(
             "The batch at {base} has the epoch {epoch}, below {} of the records before it.",
             at.epoch
         )));
     }
     // Kafka may send records that were committed after it has noted its high watermark. They follow without a gap.
     if base > at.offset && base >= source_end {
-        let text = format!("The source sends offset {base}, but its log ends at {source_end}.");
-        return Err(Flaw::ForNow(text));
+        let text = format!("The source sent offset {base}, but its log ends at {source_end}.");
+        return Err(Flaw::Transient(text));
     }
     Ok(())
 }
@@ -94,17 +95,17 @@ pub(super) fn has_gaps(records: &[u8], mut end: Offset) -> bool {
     })
 }
 
-/// The offset behind a batch whose header is not checked.
+/// The offset after a batch whose header is not validated yet.
 pub(super) fn behind(header: &BatchHeader) -> Offset {
     header.base_offset.saturating_add(Offset::from(header.last_offset_delta) + 1)
 }
 
 /// The result of a comparison of two batches.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) enum Likeness {
+pub(super) enum BatchComparison {
     Same,
     Different,
-    /// Compaction has left nothing that both have.
+    /// Compaction has left no record that both batches have.
     Unknown,
 }
 
@@ -114,13 +115,13 @@ pub(super) fn is_copy(ours: &BatchHeader, theirs: &BatchHeader) -> bool {
 }
 
 /// Compares two batches. Each cluster compacts by itself, which keeps a batch's offsets and producer, but not its crc.
-pub(super) fn likeness(ours: &Batch<'_>, theirs: &Batch<'_>) -> Likeness {
+pub(super) fn likeness(ours: &Batch<'_>, theirs: &Batch<'_>) -> BatchComparison {
     let (one, other) = (ours.header(), theirs.header());
     if is_copy(one, other) {
-        return Likeness::Same;
+        return BatchComparison::Same;
     }
     if behind(one) <= other.base_offset || behind(other) <= one.base_offset {
-        return Likeness::Unknown;
+        return BatchComparison::Unknown;
     }
     let lasting = |it: &BatchHeader| {
         (it.base_offset, it.last_offset_delta, it.producer_id, it.producer_epoch, it.is_control())
@@ -128,14 +129,16 @@ pub(super) fn likeness(ours: &Batch<'_>, theirs: &Batch<'_>) -> Likeness {
     let is_untouched =
         |it: &BatchHeader| it.records_count > it.last_offset_delta && !it.has_delete_horizon();
     if lasting(one) != lasting(other) || is_untouched(one) && is_untouched(other) {
-        return Likeness::Different;
+        return BatchComparison::Different;
     }
-    let (Ok(ours), Ok(theirs)) = (digests(ours), digests(theirs)) else { return Likeness::Unknown };
+    let (Ok(ours), Ok(theirs)) = (digests(ours), digests(theirs)) else {
+        return BatchComparison::Unknown;
+    };
     let common: Vec<_> = ours.iter().filter_map(|(at, it)| Some(theirs.get(at)? == it)).collect();
     match (common.is_empty(), common.contains(&false)) {
-        (true, _) => Likeness::Unknown,
-        (_, true) => Likeness::Different,
-        _ => Likeness::Same,
+        (true, _) => BatchComparison::Unknown,
+        (_, true) => BatchComparison::Different,
+        _ => BatchComparison::Same,
     }
 }
 
@@ -165,9 +168,9 @@ mod tests {
         batch.build().to_vec()
     }
 
-    /// The number of sound batches, if the source's log ends at 20.
+    /// The number of valid batches, if the source's log ends at 20.
     fn count(batches: &[Vec<u8>]) -> Result<usize, Flaw> {
-        let found = sound_part(&batches.concat(), AT, 20)?;
+        let found = valid_prefix(&batches.concat(), AT, 20)?;
         Ok(found.map_or(0, |(first, size)| size / first.size_in_bytes()))
     }
 
@@ -176,7 +179,7 @@ mod tests {
         for codec in 5..=7 {
             let mut odd = batch(10, 5);
             odd[BatchHeader::ATTRIBUTES_AT + 1] |= codec;
-            assert!(matches!(count(&[odd]), Err(Flaw::ForGood(_))), "codec {codec}");
+            assert!(matches!(count(&[odd]), Err(Flaw::Permanent(_))), "codec {codec}");
         }
     }
 
@@ -201,11 +204,11 @@ mod tests {
         let ours = compacted(b"a", &[10, 11]);
         let ours = Batch::parse(&ours).unwrap().unwrap();
         let with = |theirs: Vec<u8>| likeness(&ours, &Batch::parse(&theirs).unwrap().unwrap());
-        assert_eq!(with(compacted(b"a", &[10, 11, 12])), Likeness::Same);
-        assert_eq!(with(compacted(b"b", &[11])), Likeness::Different);
-        assert_eq!(with(compacted(b"b", &[12])), Likeness::Unknown);
-        assert_eq!(with(batch(11, 5)), Likeness::Different);
-        assert_eq!(with(batch(13, 5)), Likeness::Unknown);
+        assert_eq!(with(compacted(b"a", &[10, 11, 12])), BatchComparison::Same);
+        assert_eq!(with(compacted(b"b", &[11])), BatchComparison::Different);
+        assert_eq!(with(compacted(b"b", &[12])), BatchComparison::Unknown);
+        assert_eq!(with(batch(11, 5)), BatchComparison::Different);
+        assert_eq!(with(batch(13, 5)), BatchComparison::Unknown);
     }
 
     #[test]
@@ -217,24 +220,24 @@ mod tests {
     }
 
     #[test]
-    fn epochs_do_not_fall() {
-        assert!(matches!(count(&[batch(10, 4)]), Err(Flaw::ForGood(_))));
+    fn epochs_do_not_decrease() {
+        assert!(matches!(count(&[batch(10, 4)]), Err(Flaw::Permanent(_))));
         assert_eq!(count(&[batch(10, 5), batch(11, -1), batch(12, 7), batch(13, 6)]).unwrap(), 3);
     }
 
     #[test]
     fn gaps_end_within_the_log_of_the_source() {
         assert_eq!(count(&[batch(19, 5), batch(20, 5), batch(4_000, 5)]).unwrap(), 2);
-        assert!(matches!(count(&[batch(4_000, 5)]), Err(Flaw::ForNow(_))));
-        assert!(matches!(count(&[batch(Offset::MAX, 5)]), Err(Flaw::ForGood(_))));
+        assert!(matches!(count(&[batch(4_000, 5)]), Err(Flaw::Transient(_))));
+        assert!(matches!(count(&[batch(Offset::MAX, 5)]), Err(Flaw::Permanent(_))));
     }
 
     #[test]
-    fn sound_batches_before_a_flaw_are_taken() {
+    fn valid_batches_before_an_invalid_one_are_accepted() {
         let mut old = batch(11, 5);
         old[BatchHeader::CRC_AT - 1] = 1;
         assert_eq!(count(&[batch(10, 5), old.clone()]).unwrap(), 1);
-        assert!(matches!(count(&[old]), Err(Flaw::ForGood(_))));
+        assert!(matches!(count(&[old]), Err(Flaw::Permanent(_))));
         assert_eq!(count(&[batch(10, 5), batch(10, 5)]).unwrap(), 1);
         assert_eq!(count(&[batch(10, 5)[..30].to_vec()]).unwrap(), 0);
     }

@@ -1,12 +1,13 @@
 //! Compares logs with the source's before they are fetched: by their leader epochs, and by their last batches.
 //!
-//! Epochs alone prove nothing, because a source that was restored uses its old ones again. A log that has more than its
-//! source, or other records, may be the only copy of them: the partition fails, unless the link follows such losses.
+//! Epochs alone prove nothing, because a source that was restored reuses its old epochs. A log that has more records
+//! than its source, or different ones, may be the only place where they exist: the partition fails, unless the link is
+//! set to follow such losses.
 
 use std::collections::BTreeMap;
 
 use super::asking::{self, Wanted, check, first};
-use super::checking::{Likeness, behind, is_copy, likeness};
+use super::checking::{BatchComparison, behind, is_copy, likeness};
 use super::copying::locate;
 use super::fetching::Job;
 use super::leading::Halt;
@@ -26,18 +27,18 @@ use vltava_protocol::wire::messages::offset_for_leader_epoch::{
 use vltava_protocol::wire::records::BatchHeader;
 use vltava_runtime::faults::is_planted;
 
-/// How long a leader with an epoch below that of the mirrored records counts as a former one, which is cut off from its
-/// controller. After that the source counts as restored.
+/// How long a source leader with an epoch below that of the mirrored records is assumed to be a stale leader, cut off
+/// from its controller. After that, the source is assumed to have been restored.
 const FORMER_LEADER_MS: Millis = 60_000;
-/// The longest break between two answers of such a leader. After a longer one the time counts again.
+/// The longest gap between two responses of such a stale leader. After a longer gap, its timer restarts.
 const BREAK_MS: Millis = 10_000;
 
 /// The source's answer for the last batch of a log.
 #[derive(Clone, Copy, PartialEq, Eq)]
 enum Last {
-    /// It has the same one, or the log has no records.
+    /// The source has the same batch, or the local log has no records.
     Same,
-    /// It has another one, which compaction may explain, or the log ends in a gap.
+    /// The source has a different batch, which compaction may explain, or the local log ends in a gap.
     Other,
     Error(i16),
     Silent,
@@ -145,7 +146,7 @@ async fn ask_last_batches(connection: &Connection, all: &mut [Pending]) -> Resul
     asking.await
 }
 
-/// Ends well if the source still has the records of the log, as far as it has those offsets.
+/// Succeeds if the source has the same records as the local log, at all offsets that the source still has.
 async fn agree(
     context: &Context,
     connection: &Connection,
@@ -168,7 +169,7 @@ async fn agree(
         }
     }
     let differs = match first_difference(connection, job, shared).await {
-        // The comparison after the cut looks again.
+        // The log is truncated anyway, and compared again afterwards.
         Err(_) if shared < at.offset => None,
         found => found?,
     };
@@ -179,14 +180,14 @@ async fn agree(
         }
         None if shared >= at.offset => Ok(()),
         None if is_former => {
-            let text = "The source names a leader that is older than the mirrored records.";
+            let text = "The source's leader has an older epoch than the mirrored records.";
             Err(Halt::Problem(text.to_owned()))
         }
         None => Err(lose_tail(context, connection, job, shared..at.offset).await?),
     }
 }
 
-/// The end of the records that the epochs of the source allow for, in a log that ends at `at`.
+/// The offset up to which a log that ends at `at` agrees with the source, judging by leader epochs alone.
 async fn shared_by_epochs(
     job: &Job,
     at: Point,
@@ -204,7 +205,7 @@ async fn shared_by_epochs(
         )));
     }
     let keep = match answer.end_offset < 0 || answer.leader_epoch < 0 {
-        // It does not know the epoch.
+        // The source does not know the epoch.
         true => Point { offset: at.offset, epoch: job.source_epoch },
         false => Point { offset: answer.end_offset, epoch: answer.leader_epoch },
     };
@@ -217,7 +218,7 @@ async fn shared_by_epochs(
     looking.await
 }
 
-/// Whether the source's leader is older than records of `epoch`, and may still be one that was replaced.
+/// Whether the source's leader has an epoch below `epoch`, and is still assumed to be a stale leader.
 fn is_former_leader(context: &Context, job: &Job, epoch: LeaderEpoch) -> bool {
     let (now, mut progress) = (context.clock.monotonic(), job.led.progress.lock());
     let known = progress.older_leader.take().filter(|seen| now - seen.end <= BREAK_MS);
@@ -226,7 +227,7 @@ fn is_former_leader(context: &Context, job: &Job, epoch: LeaderEpoch) -> bool {
     job.source_epoch < epoch && now - since < FORMER_LEADER_MS
 }
 
-/// The end of the last batch that both logs have, if a batch before `end` differs. Two logs that have parted never
+/// The end of the last batch that both logs have, if a batch before `end` differs. Two logs that have diverged never
 /// agree again, so this is a binary search. It begins with the last batch.
 async fn first_difference(
     connection: &Connection,
@@ -249,15 +250,15 @@ async fn first_difference(
         let theirs = theirs.ok_or_else(|| asking::no_batch(offset))?;
         let (base, next) = (theirs.header().base_offset, behind(theirs.header()));
         if base >= high {
-            // Compaction has left the source nothing from `offset` on.
+            // Compaction at the source has removed all records in the range from `offset` on.
             high = offset;
         } else {
             let ours = job.led.replica.read_bytes(base.max(offset), 0).await?;
-            match first(&ours).map_or(Likeness::Unknown, |ours| likeness(&ours, &theirs)) {
-                Likeness::Same => (low, shared) = (next, next),
-                Likeness::Different => (high, differs) = (base.min(offset), true),
-                Likeness::Unknown if next >= high => high = base.min(offset),
-                Likeness::Unknown => low = next,
+            match first(&ours).map_or(BatchComparison::Unknown, |ours| likeness(&ours, &theirs)) {
+                BatchComparison::Same => (low, shared) = (next, next),
+                BatchComparison::Different => (high, differs) = (base.min(offset), true),
+                BatchComparison::Unknown if next >= high => high = base.min(offset),
+                BatchComparison::Unknown => low = next,
             }
         }
         offset = low.midpoint(high).min(high.saturating_sub(1));
@@ -265,7 +266,7 @@ async fn first_difference(
     Ok(differs.then_some(shared.min(end)))
 }
 
-/// The report of a log whose last `offsets` the source has lost.
+/// The report for a log whose last `offsets` the source has lost.
 pub(super) async fn lose_tail(
     context: &Context,
     connection: &Connection,
@@ -280,7 +281,7 @@ pub(super) async fn lose_tail(
     lose(context, connection, job, offsets.start, &why).await
 }
 
-/// The report of a log that the source shares only below `offset`.
+/// The report for a log that agrees with the source only below `offset`.
 async fn lose(
     context: &Context,
     connection: &Connection,
@@ -292,15 +293,15 @@ async fn lose(
     if is_planted("mirror-follows-losses") {
         return Ok(led.move_end(context, offset).await);
     }
-    // The answers were for a name, which another topic may have by now.
+    // The requests used the topic's name, which may belong to another topic by now.
     let name = &led.replica.name.topic;
     let topics =
         Some(vec![MetadataRequestTopic { name: Some(name.clone()), ..Default::default() }]);
     let request =
         MetadataRequest { topics, allow_auto_topic_creation: false, ..Default::default() };
     match source::find(&connection.ask(&request).await?, name, &led.mirror) {
-        Err(Missing::ForNow(why)) => Err(Halt::Problem(why)),
-        Err(Missing::ForGood(why)) => Ok(led.fail(why)),
+        Err(Missing::Transient(why)) => Err(Halt::Problem(why)),
+        Err(Missing::Permanent(why)) => Ok(led.fail(why)),
         Ok(_) => {
             let keep = Point { offset, epoch: led.leader_epoch };
             Ok(led.must_cut(keep, why, led.link(context).is_on(FOLLOW_LOSSES)))

@@ -2,21 +2,23 @@
 
 use bytes::Bytes;
 
-use super::checking::{Flaw, sound_part};
+use super::checking::{Flaw, valid_prefix};
 use super::fetching::Job;
 use super::leading::{Halt, Led};
 use vltava_client::mirrors::state::Point;
 use vltava_log::Log;
 use vltava_protocol::types::{LeaderEpoch, Millis, NONE, Offset};
 
-/// How far the leader epoch is raised above the source's, so that not each election there needs a report.
+/// How far the leader epoch is raised above the source's, so that not every election there needs a report to the
+/// controller.
 const EPOCH_LEAD: LeaderEpoch = 10;
 
-/// The end of a log that may be fetched into, from a broker of the cluster `cluster`.
+/// The end of the local log, after checking that it may fetch from this source leader. `cluster` is that leader's
+/// cluster id.
 pub(super) async fn locate(job: &Job, cluster: Option<&str>) -> Result<Point, Halt> {
     let led = &job.led;
     if cluster.is_some_and(|cluster| cluster != led.mirror.source_cluster) {
-        return Err(Halt::Problem("The source's leader is of another cluster.".to_owned()));
+        return Err(Halt::Problem("The source's leader belongs to another cluster.".to_owned()));
     }
     led.progress.lock().source_epoch = Some(job.source_epoch);
     if job.source_epoch >= LeaderEpoch::MAX / 2 - EPOCH_LEAD {
@@ -47,11 +49,11 @@ pub(super) fn append(
         return Err(Halt::Problem("The log has changed during a fetch.".to_owned()));
     }
     let epoch = log.view().epochs().epoch_for_offset(end - 1).unwrap_or(NONE);
-    let (first, size) = match sound_part(records, Point { offset: end, epoch }, source_end) {
+    let (first, size) = match valid_prefix(records, Point { offset: end, epoch }, source_end) {
         Ok(Some(sound)) => sound,
         Ok(None) => return Ok(end),
-        Err(Flaw::ForNow(why)) => return Err(Halt::Problem(why)),
-        Err(Flaw::ForGood(why)) => return Err(led.fail(why)),
+        Err(Flaw::Transient(why)) => return Err(Halt::Problem(why)),
+        Err(Flaw::Permanent(why)) => return Err(led.fail(why)),
     };
     let records = &records.slice(..size);
     if first.base_offset < end {
@@ -62,7 +64,7 @@ pub(super) fn append(
         }
         log.truncate_fully_and_start_at(first.base_offset, now)?;
     }
-    // Nobody in this cluster has what a leader may lack.
+    // Clears a known gap in the log: no replica in this cluster has the records that the leader may lack.
     log.accept_gap();
     if log.append_as_follower(records, led.leader_epoch - 1, now)?.is_none() {
         let epoch = first.partition_leader_epoch;

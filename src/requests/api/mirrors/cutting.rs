@@ -1,4 +1,5 @@
-//! A cut that a person or the link's settings have allowed: its extent, and its records, which stay aside for a day.
+//! A truncation that an operator or the link's settings have allowed: its extent, and the backup of the removed
+//! records, which is kept for a day.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -12,10 +13,10 @@ use vltava_log::aside::KEPT_MS;
 use vltava_metadata::{Image, mirrors};
 use vltava_protocol::types::{Millis, Offset, TopicIdPartition};
 
-/// The least and the longest time between two looks for records that have been aside for long enough.
-const LOOKS_MS: [Millis; 2] = [1_000, 3_600_000];
+/// The shortest and the longest interval between checks for expired backups of truncated records.
+const CHECK_INTERVALS_MS: [Millis; 2] = [1_000, 3_600_000];
 
-/// The extent of a cut.
+/// The extent of a truncation.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) struct Cut {
     /// The log's new start.
@@ -25,17 +26,18 @@ pub(super) struct Cut {
     /// Its present end.
     pub(super) end: Offset,
     pub(super) loss: Loss,
-    /// Tells this cut from an earlier one of the same offsets.
+    /// The log's truncation count. It distinguishes this truncation from an earlier one of the same offsets.
     truncations: u64,
 }
 
 impl Cut {
-    /// The cut that leaves of `log` the part `keep`, from the offset `keep_from` on. `is_alone`: see [`is_alone`].
+    /// The truncation that keeps only the part `keep` of `log`, from the offset `keep_from` on. `is_alone`: see
+    /// [`is_alone`].
     pub(super) fn of(log: &Log, keep: Point, keep_from: Option<Offset>, is_alone: bool) -> Self {
         let (start, end) = (log.log_start_offset(), log.log_end_offset());
         let mut tail = machine::cut_point(&log.view().epochs(), end, keep);
-        // For a record in a closed segment, the cleaner may have removed an earlier value of its key, which the source
-        // still has as the last one. Other replicas close their segments at other offsets.
+        // If a removed record is in a closed segment, the cleaner may have dropped an earlier value of its key, which
+        // is still the latest at the source. Other replicas roll their segments at other offsets.
         let active = log.view().segments().last().map_or(start, |segment| segment.base_offset());
         if log.settings().compact && tail < end && (tail < active || !is_alone) {
             tail = 0;
@@ -43,7 +45,7 @@ impl Cut {
         Self::at(log, keep_from.unwrap_or(start), tail)
     }
 
-    /// The cut that leaves the offsets from `head` to `tail`.
+    /// The truncation that keeps the offsets from `head` to `tail`.
     pub(super) fn at(log: &Log, head: Offset, tail: Offset) -> Self {
         let (start, end) = (log.log_start_offset(), log.log_end_offset());
         let head = head.min(tail).max(start);
@@ -58,19 +60,24 @@ pub(super) fn is_alone(image: &Image, id: TopicIdPartition) -> bool {
     image.topics.partition_by_id(id.topic_id, id.partition).is_some_and(|it| it.replicas.len() == 1)
 }
 
-/// Keeps the records of `cut` aside, and deletes its head. Only if this ends well may the caller cut the tail.
+/// Backs up the records that `cut` removes, and deletes those at the log's head. The caller may truncate the tail only
+/// if this succeeds.
 pub(super) async fn begin(context: &Context, led: &Led, cut: Cut) -> Result<(), Halt> {
-    // The cut of the tail may have failed after the copy.
+    // The backup may exist already, if truncating the tail failed after it.
     if cut.loss.total() == 0 || led.progress.lock().begun == Some(cut) {
         return Ok(());
     }
     let (broker, now) = (context.node_id, context.clock.now());
     let cutting = led.with_log_aside(move |led, log| {
         if cut.head > log.view().high_watermark() {
-            return Err(Halt::Problem("It waits until enough replicas have its records.".into()));
+            return Err(Halt::Problem(
+                "Waiting until enough replicas have the partition's records.".into(),
+            ));
         }
         let folder = log.keep_aside(cut.head, cut.tail, now).map_err(|error| {
-            Halt::Problem(format!("Nothing is cut until the records can be kept aside: {error}"))
+            Halt::Problem(format!(
+                "Nothing is truncated until the records can be backed up: {error}"
+            ))
         })?;
         log.delete_records(cut.head)?;
         let mut progress = led.progress.lock();
@@ -78,7 +85,7 @@ pub(super) async fn begin(context: &Context, led: &Led, cut: Cut) -> Result<(), 
         progress.begun = Some(Cut::at(log, cut.head, cut.tail));
         if let Some(path) = folder.map(|folder| folder.display().to_string()) {
             tracing::warn!(partition = %led.replica.name, start = cut.head, end = cut.tail, %path,
-                "the mirror cuts records, and keeps them aside for a day");
+                "the mirror truncates records, and keeps a backup of them for a day");
             progress.aside = Some(Aside { until: now.saturating_add(KEPT_MS), broker, path });
         }
         Ok(())
@@ -86,12 +93,12 @@ pub(super) async fn begin(context: &Context, led: &Led, cut: Cut) -> Result<(), 
     cutting.await
 }
 
-/// Removes the records that have been aside for a day, also from topics whose mirrors are stopped.
+/// Removes backups of truncated records after a day, also for topics whose mirrors are stopped.
 pub(super) async fn remove_expired(context: Arc<Context>) {
     let Some(logs) = context.logs.clone() else { return };
     loop {
         let pause_ms = context.config.load().log_retention_check_interval_ms();
-        let pause_ms = pause_ms.clamp(LOOKS_MS[0], LOOKS_MS[1]);
+        let pause_ms = pause_ms.clamp(CHECK_INTERVALS_MS[0], CHECK_INTERVALS_MS[1]);
         tokio::time::sleep(Duration::from_millis(pause_ms.unsigned_abs())).await;
         let (image, logs, now) = (context.image(), logs.clone(), context.clock.now());
         let ids = mirrors::mirrors(&image).flat_map(|(topic, _)| topic.registrations());
@@ -103,7 +110,7 @@ pub(super) async fn remove_expired(context: Arc<Context>) {
             for replica in replicas.iter().filter(|replica| !replica.is_offline()) {
                 if let Err(error) = logs.remove_expired_cuts(replica.log_dir(), &replica.name, now)
                 {
-                    tracing::warn!(partition = %replica.name, %error, "records that were cut are removed later");
+                    tracing::warn!(partition = %replica.name, %error, "cannot remove the expired backup of truncated records; will retry");
                 }
             }
         });
@@ -151,7 +158,7 @@ mod tests {
     }
 
     #[test]
-    fn a_compacted_log_is_copied_again_if_a_cleaner_could_see_its_tail() {
+    fn a_compacted_log_is_mirrored_again_if_a_cleaner_could_see_its_tail() {
         assert_eq!(loss(true, 8, None, true), (0, 2, false));
         assert_eq!(loss(true, 8, None, false), (0, 10, true));
         assert_eq!(loss(true, 10, None, false), (0, 0, false));

@@ -22,11 +22,11 @@ use vltava_protocol::types::{TopicId, host_port};
 use vltava_protocol::wire::messages::metadata::MetadataResponse;
 use vltava_replicas::replication::quota::ReplicationQuota;
 
-/// The least time between two questions for the source's leaders, and the time after a failed one.
-const ASKING_PAUSES: [Duration; 2] = [Duration::from_millis(100), Duration::from_secs(1)];
-/// The time between two looks at the files of the link.
+/// The minimum interval between metadata requests to the source, and the backoff after a failed one.
+const METADATA_INTERVALS: [Duration; 2] = [Duration::from_millis(100), Duration::from_secs(1)];
+/// The interval between checks whether the link's certificate files have changed.
 const SETTINGS_PAUSE: Duration = Duration::from_secs(5);
-/// Keeps a deadline within the range of the clock.
+/// The longest refresh interval, so that a deadline cannot overflow the clock.
 const REFRESH_MS_MAX: i64 = 86_400_000;
 
 /// The partitions of `link` that are to be fetched.
@@ -40,7 +40,7 @@ fn wanted(context: &Context, link: &Link) -> Vec<Led> {
     all
 }
 
-/// The time between two looks at the source's metadata.
+/// The interval between refreshes of the source's metadata.
 pub(super) fn refresh_interval(link: &Link) -> Duration {
     Duration::from_millis(link.number(REFRESH_MS).min(REFRESH_MS_MAX).unsigned_abs())
 }
@@ -72,7 +72,7 @@ async fn watch_files(link: &Link, security: Security) -> Infallible {
         let read = vltava_runtime::blocking::spawn_blocking(move || shared.reload()).await;
         let failure = read.ok().and_then(Result::err);
         if let Some(why) = failure.as_ref().filter(|_| failure != known) {
-            tracing::warn!(link = %link.name, %why, "a mirror keeps its former certificates");
+            tracing::warn!(link = %link.name, %why, "cannot reload a mirror's certificates; the old ones stay in use");
         }
         known = failure;
     }
@@ -83,16 +83,16 @@ struct View {
     source: Cluster,
     /// The last answer, with its topics and partitions in order.
     metadata: MetadataResponse,
-    /// The error of the last question. The known leaders may still answer.
+    /// The error of the last metadata request. The known leaders may still answer.
     failure: Option<String>,
-    /// The topics of the last question, each with the id that it must have.
+    /// The topics of the last metadata request, each with the id that it must have.
     topics: BTreeSet<(String, TopicId)>,
     asked_at: Instant,
     due_at: Instant,
 }
 
 impl View {
-    /// Asks again if it is time, or if the topics are others.
+    /// Refreshes the metadata if that is due, or if the set of topics has changed.
     async fn refresh(&mut self, all: &[Led], interval: Duration) {
         let topic = |led: &Led| (led.replica.name.topic.clone(), led.mirror.source_topic);
         let topics: BTreeSet<_> = all.iter().map(topic).collect();
@@ -107,7 +107,7 @@ impl View {
             return;
         }
         let answer = self.source.metadata(Some(&names), false).await;
-        let pause = if answer.is_ok() { interval } else { ASKING_PAUSES[1] };
+        let pause = if answer.is_ok() { interval } else { METADATA_INTERVALS[1] };
         match answer {
             Ok(mut metadata) => {
                 Box::pin(stale_epochs::correct(&mut self.source, &mut metadata)).await;
@@ -121,7 +121,7 @@ impl View {
                 let error = self.source.with_cause(error);
                 self.failure = Some(format!("The source does not answer: {error}"));
                 if !is_covered {
-                    // It may have a former topic of the same name.
+                    // The old metadata may describe an earlier topic of the same name.
                     self.metadata = MetadataResponse::default();
                 }
             }
@@ -131,7 +131,7 @@ impl View {
         self.topics = topics;
     }
 
-    /// Asks again soon.
+    /// Schedules an early refresh of the metadata.
     fn doubt(&mut self, pause: Duration) {
         self.due_at = self.due_at.min(self.asked_at + pause);
     }
@@ -141,15 +141,15 @@ impl View {
         if led.replica.is_tiered() {
             return Err(led.fail("A topic with tiered storage cannot be mirrored into.".to_owned()));
         }
-        // An old answer that lacks the leader is not the cause.
+        // If the last refresh failed, that error is the real cause, not the stale metadata.
         let problem = |why: String| Halt::Problem(self.failure.clone().unwrap_or(why));
         let (metadata, name) = (&self.metadata, &led.replica.name);
         let at = metadata.topics.binary_search_by(|it| it.name.as_deref().cmp(&Some(&name.topic)));
         let topic = at.ok().and_then(|at| metadata.topics.get(at));
         let topic = match source::identify(metadata, topic, &name.topic, &led.mirror) {
             Ok(topic) => topic,
-            Err(Missing::ForNow(why)) => return Err(problem(why)),
-            Err(Missing::ForGood(why)) => return Err(led.fail(why)),
+            Err(Missing::Transient(why)) => return Err(problem(why)),
+            Err(Missing::Permanent(why)) => return Err(led.fail(why)),
         };
         let leaderless = || problem("The partition has no leader at the source.".to_owned());
         let at = topic.partitions.binary_search_by_key(&name.partition, |it| it.partition_index);
@@ -197,7 +197,7 @@ async fn dispatch(context: Arc<Context>, link: &Link, settings: vltava_client::S
                 Ok((address, job)) => jobs.entry(address).or_default().push(job),
                 Err(halt) => {
                     led.note(halt, &mut reports);
-                    view.doubt(ASKING_PAUSES[1]);
+                    view.doubt(METADATA_INTERVALS[1]);
                 }
             }
         }
@@ -206,7 +206,7 @@ async fn dispatch(context: Arc<Context>, link: &Link, settings: vltava_client::S
         tokio::select! {
             biased;
             () = watch_over(&mut tasks) => {}
-            () = shared.doubt.notified() => view.doubt(ASKING_PAUSES[0]),
+            () = shared.doubt.notified() => view.doubt(METADATA_INTERVALS[0]),
             changed = shown.changed() => if changed.is_err() { return },
             () = sleep_until(view.due_at) => {}
         }

@@ -38,30 +38,30 @@ use vltava_runtime::together::together;
 const WAIT_MS: i32 = 500;
 const RESPONSE_BYTES_MAX: i32 = 16 << 20;
 const PARTITION_BYTES_MAX: i32 = 4 << 20;
-/// The pause of a partition after a problem, and of the fetcher after a lost connection.
+/// The backoff of a partition after a problem, and of the fetcher after a lost connection.
 const PAUSE: Duration = Duration::from_millis(250);
-/// The pause of a partition whose records could not be appended, since each attempt fetches them again.
+/// The backoff of a partition whose records could not be appended. Longer, since each attempt fetches them again.
 const RECORDS_PAUSE: Duration = Duration::from_secs(2);
 /// The least time from a fetch without progress to the next one. A source may answer without waiting.
 const IDLE_FETCH_MIN: Duration = Duration::from_millis(20);
-/// The pause after a refused login, which must not lock the user out.
+/// The backoff after a refused login, so that retries do not lock the user out.
 const LOGIN_PAUSE: Duration = Duration::from_secs(5);
-/// How long no record must have come before a partition offers to stop in order.
+/// How long a partition must have received no records before it reports that it is ready for a graceful stop.
 const QUIET: Duration = Duration::from_millis(400);
-/// The least time between two looks at all partitions, for each of them. So idle ones take a bounded share of a thread,
-/// however often a busy one is fetched.
+/// The minimum interval between sweeps over all partitions, per partition. So idle partitions take a bounded share of a
+/// thread, however often a busy one is fetched.
 const SWEEP_EACH: Duration = Duration::from_micros(50);
-/// The appends that run at once.
+/// The most appends that run concurrently.
 const APPENDS_MAX: usize = 64;
 
 /// The parts that all fetchers of a link share.
 pub(super) struct Shared {
     pub(super) context: Arc<Context>,
     pub(super) settings: vltava_client::Settings,
-    /// Says that the source's leaders may have changed.
+    /// Signals that the source's leaders may have changed.
     pub(super) doubt: Notify,
     pub(super) quota: ReplicationQuota,
-    /// Bytes per second; `i64::MAX` for no limit.
+    /// The link's throttle in bytes per second; `i64::MAX` for no limit.
     pub(super) rate: i64,
 }
 
@@ -84,7 +84,7 @@ struct Slot {
     job: Job,
     /// The next offset to fetch; none until the log is compared with the source's.
     end: Option<Offset>,
-    /// The source's high watermark, once it has named one for `end`.
+    /// The source's high watermark, once a fetch at `end` has returned one.
     source_end: Option<Offset>,
     start: Start,
     guard: Guard,
@@ -108,7 +108,7 @@ struct Fetcher {
     /// The ids of the topics here, by their ids at the source and by their names.
     by_id: BTreeMap<TopicId, TopicId>,
     by_name: BTreeMap<String, TopicId>,
-    /// The time of the next look at all partitions.
+    /// The time of the next sweep over all partitions.
     sweep_at: Instant,
     session: Session,
     /// The partitions of the last request, with the ids of their topics at the source.
@@ -140,12 +140,12 @@ pub(super) async fn run(shared: Arc<Shared>, address: String, mut jobs: watch::R
         fetcher.session.failed(None);
         let ids: Vec<_> = fetcher.slots.keys().copied().collect();
         for id in ids {
-            fetcher.halt(id, Halt::Problem(format!("{address} of the source: {error}")));
+            fetcher.halt(id, Halt::Problem(format!("Source broker {address}: {error}")));
         }
         let is_refusal = matches!(error, ClientError::Login(_) | ClientError::Tls(_));
         sleep(if is_refusal { LOGIN_PAUSE } else { PAUSE }).await;
         if is_refusal {
-            // Certificates may have been renewed. If not, the next attempt says so.
+            // Reloads the certificates, which may have been renewed. If not, the next attempt reports the error.
             let security = shared.settings.route.security.clone();
             let _ = vltava_runtime::blocking::spawn_blocking(move || security.reload()).await;
         }
@@ -192,7 +192,7 @@ impl Fetcher {
         slot.job.led.note(halt, &mut self.reports);
     }
 
-    /// Works over one connection, until it fails or its login ends.
+    /// Fetches over one connection, until it fails or its login expires.
     async fn serve(
         &mut self,
         address: &str,
@@ -265,7 +265,7 @@ impl Fetcher {
             slot.end = Some(end);
             self.changed.insert(id);
             slot.guard = Guard::new(&slot.job.led, self.shared.context.clock.now());
-            // In a session the source is silent about a partition that it knows at the same offset.
+            // In a session, the source leaves out a partition that it already knows at the same offset.
             if self.asked.contains_key(&id) {
                 self.session.failed(None);
             }
@@ -274,7 +274,7 @@ impl Fetcher {
 
     /// The next request of the session, and its version.
     fn request(&mut self, connection: &Connection) -> Result<FetchRequest, ClientError> {
-        // With ids, a topic that was made anew is never taken for the old one.
+        // With topic ids, a re-created topic is never mistaken for the old one.
         let limit = if self.by_id.keys().next().is_some_and(TopicId::is_zero) { 12 } else { 13 };
         let version = connection.version_up_to::<FetchRequest>(limit)?;
         if std::mem::replace(&mut self.version, version) != version {
@@ -368,7 +368,7 @@ impl Fetcher {
         let source_end = data.high_watermark;
         if !OFFSETS.contains(&source_end) || start > source_end {
             return Err(Halt::Problem(format!(
-                "The source says that its log runs from {start} to {source_end}."
+                "The source reports an invalid log range, from {start} to {source_end}."
             )));
         }
         slot.job.led.progress.lock().source_end = Some(source_end);
@@ -392,12 +392,13 @@ impl Fetcher {
                 let (offsets, records) = (one.offsets, one.records.clone());
                 let work = move |led: &Led, log: &mut Log| append(led, log, offsets, &records, now);
                 let appended = one.led.replica.device().unless_stuck(one.led.appending(work)).await;
-                appended
-                    .unwrap_or_else(|_| Err(Halt::Problem("Its disk does not answer.".to_owned())))
+                appended.unwrap_or_else(|_| {
+                    Err(Halt::Problem("The partition's disk does not respond.".to_owned()))
+                })
             });
             for (one, appended) in some.iter().zip(together(appends).await) {
                 let id = one.led.replica.id;
-                // A source may name a partition twice, and the other time may have halted it.
+                // A source may list a partition twice, and the other entry may have halted it.
                 let slot = self.slots.get_mut(&id).filter(|slot| slot.end.is_some());
                 match (appended, slot) {
                     (Ok(end), Some(slot)) => {
@@ -420,7 +421,8 @@ impl Fetcher {
         }
     }
 
-    /// Deletes what the source has deleted. A session tells that once, perhaps before the records are committed here.
+    /// Deletes the records that the source has deleted. A session reports a new log start offset only once, perhaps
+    /// before the records are committed here.
     async fn adopt_starts(&mut self, connection: &Connection) {
         let (mut policies, mut halts) = (Policies::default(), Vec::new());
         for (id, slot) in self.slots.iter_mut().filter(|it| it.1.start.is_due(&it.1.job.led)) {
@@ -431,8 +433,8 @@ impl Fetcher {
         halts.into_iter().for_each(|(id, halt)| self.halt(id, halt));
     }
 
-    /// Notes that the source has answered a fetch of the time `asked_at`, also for the partitions without news, and
-    /// offers to stop the quiet ones.
+    /// Records that the source has answered a fetch sent at `asked_at`, also for the unchanged partitions, and reports
+    /// the idle ones as ready to stop.
     async fn note_contact(&mut self, connection: &Connection, asked_at: Millis) {
         let (now, mut halts) = (self.shared.context.clock.now(), Vec::new());
         for (id, slot) in &mut self.slots {
@@ -442,7 +444,7 @@ impl Fetcher {
                 let mut progress = led.progress.lock();
                 (progress.contact_at, progress.problem) = (Some(now), None);
                 if end >= source_end {
-                    progress.level_at = now;
+                    progress.last_caught_up_at = now;
                 }
             }
             let is_draining = led.mirror.phase == Phase::Draining;
@@ -477,14 +479,14 @@ async fn offer_stop(
     offering.await
 }
 
-/// The reason why a log that has all records of the source cannot stop in order yet.
+/// The reason why a log that has all records of the source cannot stop gracefully yet.
 fn obstacle(log: &Log) -> Option<&'static str> {
     if log.producers().oldest_transaction().is_some() {
-        return Some("It waits for the end of a transaction at the source.");
+        return Some("Waiting for an open transaction at the source to end.");
     }
-    // The next leader may lack the others, and fetches nothing after the stop.
+    // The next leader may lack uncommitted records, and fetches nothing after the stop.
     let is_committed = log.view().high_watermark() >= log.log_end_offset();
-    (!is_committed).then_some("It waits until enough replicas have its last records.")
+    (!is_committed).then_some("Waiting until enough replicas have the last records.")
 }
 
 /// `ids` and `former_ids` have the source's topic ids, of the partitions to fetch and of those to forget.
@@ -542,7 +544,7 @@ mod tests {
     use vltava_protocol::wire::records::BatchBuilder;
 
     #[test]
-    fn a_stop_in_order_waits_until_the_records_are_committed() {
+    fn a_graceful_stop_waits_until_the_records_are_committed() {
         let (files, name) = (Arc::new(MemoryFiles::new()), TopicPartition::new("t", 0));
         let (settings, options) = (Arc::new(LogSettings::default()), OpenOptions::default());
         let mut log = Log::open(files, Path::new("/t-0"), name, settings, &options).unwrap();

@@ -29,7 +29,7 @@ const REPORTS_MAX: usize = 100;
 /// The reason why work on a partition ends.
 #[derive(Debug)]
 pub(super) enum Halt {
-    /// It is tried again after a pause.
+    /// A transient problem: the work is retried after a backoff.
     Problem(String),
     /// The controller must store this state, and raise the leader epoch at least to this one.
     Report(Box<Stored>, LeaderEpoch),
@@ -47,7 +47,7 @@ impl From<Error> for Halt {
     }
 }
 
-/// See the module. All parts are of one image.
+/// A mirrored partition that this broker leads. All fields come from the same metadata image.
 #[derive(Clone)]
 pub(super) struct Led {
     pub(super) replica: Arc<Replica>,
@@ -72,7 +72,7 @@ pub(super) fn led(
         for (id, partition) in topic.registrations().filter(|(_, it)| it.leader == context.node_id)
         {
             let Some(replica) = context.partitions.get(&id) else { continue };
-            let new = || Progress { level_at: context.clock.now(), ..Progress::default() };
+            let new = || Progress { last_caught_up_at: context.clock.now(), ..Progress::default() };
             let mut all = context.mirrors.progress.lock();
             found.push(Led {
                 replica,
@@ -101,7 +101,7 @@ impl Led {
         Halt::Report(Box::new(Stored::clone(&self.stored)), epoch_min)
     }
 
-    /// Gives the partition up until somebody recovers it.
+    /// Marks the partition as failed until an operator recovers it.
     pub(super) fn fail(&self, why: String) -> Halt {
         tracing::error!(partition = %self.replica.name, why = %plain_reason(&why), "the mirror has failed");
         Halt::Report(Box::new(Stored { failure: Some(why), ..Stored::clone(&self.stored) }), 0)
@@ -112,11 +112,12 @@ impl Led {
         mirrors::link(&context.image(), &self.mirror.link).unwrap_or_default()
     }
 
-    /// Reports that the partition cannot go on with more than `keep`. It fails, unless the link allows the cut.
+    /// Reports that the partition can continue only if it is truncated to `keep`. It fails, unless the link allows the
+    /// truncation.
     pub(super) fn must_cut(&self, keep: Point, why: &str, is_allowed: bool) -> Halt {
         let stored = Stored::clone(&self.stored);
         if is_allowed {
-            tracing::warn!(partition = %self.replica.name, %why, "the mirror follows a loss of its source");
+            tracing::warn!(partition = %self.replica.name, %why, "the source has lost records, and the mirror truncates its log to match");
             return Halt::Report(Box::new(Stored { keep: Some(keep), may_cut: true, ..stored }), 0);
         }
         let way = match keep.offset {
@@ -128,9 +129,10 @@ impl Led {
         Halt::Report(Box::new(Stored { failure: Some(why), proposed: Some(keep), ..stored }), 0)
     }
 
-    /// Reports that the partition takes no more records than `log` has.
+    /// Reports that the partition stops at the current end of `log`.
     pub(super) fn stop(&self, log: &Log) -> Halt {
-        // The report raises the epoch. A later leader keeps the first value, since markers may have it already.
+        // The report raises the epoch. A later leader keeps the first report's `own_epoch`, since markers may carry it
+        // already.
         let known = self.stored.stop.as_ref();
         let own_epoch = known.map_or(self.leader_epoch.saturating_add(1), |stop| stop.own_epoch);
         let at =
@@ -164,7 +166,7 @@ impl Led {
         self.replica.with_log(move |log| led.check(log).and_then(|()| work(&led, log))).await?
     }
 
-    /// The same for work that waits for the disk.
+    /// Like `with_log`, for work that waits for the disk.
     pub(super) async fn with_log_aside<T: Send + 'static>(
         &self,
         work: impl FnOnce(&Self, &mut Log) -> Result<T, Halt> + Send + 'static,
@@ -174,7 +176,7 @@ impl Led {
         self.replica.with_log_aside(checked).await?
     }
 
-    /// The same for work that appends. It waits for the disk only if the topic asks for syncs.
+    /// Like `with_log`, for work that appends. It waits for the disk only if the topic's settings require flushes.
     pub(super) async fn appending<T: Send + 'static>(
         &self,
         work: impl FnOnce(&Self, &mut Log) -> Result<T, Halt> + Send + 'static,
@@ -183,13 +185,14 @@ impl Led {
         if is_synced { self.with_log_aside(work).await } else { self.with_log(work).await }
     }
 
-    /// Lets the log end at `offset`. Behind its end, it begins anew there. The work goes on in the next leader epoch.
+    /// Moves the log's end to `offset`. If that is beyond its end, the log restarts there, empty. The work continues in
+    /// the next leader epoch.
     pub(super) async fn move_end(&self, context: &Context, offset: Offset) -> Halt {
         let (logs, now) = (context.logs.clone(), context.clock.now());
         let moving = self.with_log_aside(move |led, log| {
             led.progress.lock().cut_in = Some(led.leader_epoch);
             move_end(log, offset, now)?;
-            // If another epoch has begun meanwhile, followers may have named their former ends in it.
+            // If a new leader epoch has begun meanwhile, followers may have reported their old log ends in it.
             led.progress.lock().cut_in = Some(log.view().leadership().1);
             if let Some(logs) = logs {
                 logs.cut(led.replica.log_dir(), &led.replica.name, log.offsets())?;
@@ -205,7 +208,7 @@ impl Led {
             Halt::Problem(why) => {
                 let before = self.progress.lock().problem.replace(why.clone());
                 if before.is_none() {
-                    tracing::info!(partition = %self.replica.name, why = %plain_reason(&why), "the mirror waits");
+                    tracing::info!(partition = %self.replica.name, why = %plain_reason(&why), "the mirror cannot proceed for now");
                 }
             }
             Halt::Report(mut stored, epoch_min) => {
@@ -234,12 +237,13 @@ fn move_end(log: &mut Log, offset: Offset, now: Millis) -> Result<(), Error> {
     }
 }
 
-/// Sends reports to the controller, once. Their effect comes with the metadata; without it they are made again.
+/// Sends reports to the controller, without retries. Their effect arrives with the metadata; if it does not, they are
+/// made again.
 pub(super) async fn send(context: &Context, reports: Vec<AlterConfigsResource>) {
     send_for_refusals(context, reports).await;
 }
 
-/// The same. Returns the name of each refused report, with the reason.
+/// Like `send`, but returns the name of each refused report, with the reason.
 pub(super) async fn send_for_refusals(
     context: &Context,
     reports: Vec<AlterConfigsResource>,
@@ -250,7 +254,7 @@ pub(super) async fn send_for_refusals(
             IncrementalAlterConfigsRequest { resources: some.to_vec(), ..Default::default() };
         let sent = tokio::time::timeout(REPORT_MAX, context.controller.send(request)).await;
         let Ok(Ok(response)) = sent else {
-            tracing::debug!("no controller takes the reports of mirrors");
+            tracing::debug!("cannot send mirror reports to the controller");
             break;
         };
         let is_refusal = |code: i16| code != 0 && code != ErrorCode::FencedLeaderEpoch.code();

@@ -1,4 +1,5 @@
-//! The decisions about a mirrored log: where it is cut, which part of it is mirrored, and the markers of a stop. Pure.
+//! The decisions about a mirrored log: where it is truncated, which part of it is mirrored, and the markers of a stop.
+//! Pure.
 
 use bytes::Bytes;
 
@@ -14,8 +15,9 @@ fn end_of(epochs: &Epochs, end: Offset, epoch: LeaderEpoch) -> Offset {
     later.map_or(end, |entry| entry.start_offset.min(end))
 }
 
-/// The offset at which a log is cut so that it has only the part `keep` of another one. Both limits count: this log
-/// may have gone on in the same epoch, or in later ones, whose numbers the other cluster may have used too.
+/// The offset at which a log is truncated so that it has only the part `keep` of another log. Both offset and epoch
+/// count: this log may have continued in the same epoch, or in later ones, whose numbers the other cluster may have
+/// used too.
 pub(super) fn cut_point(epochs: &Epochs, end: Offset, keep: Point) -> Offset {
     if vltava_runtime::faults::is_planted("mirror-keeps-tail") {
         return end_of(epochs, end, keep.epoch);
@@ -34,7 +36,7 @@ pub(super) fn mirrored_end(epochs: &Epochs, end: Offset, own_epoch: LeaderEpoch)
 /// The part of its log that a stopped partition shares with its former source.
 pub(super) fn shared(stored: &Stored) -> Point {
     let Some(stop) = &stored.stop else { return Point::NOTHING };
-    // It may have been stopped before it had cut its own records.
+    // The mirror may have been stopped before it truncated the local records.
     let keep = stored.keep.unwrap_or(stop.at);
     Point { offset: stop.at.offset.min(keep.offset), epoch: stop.at.epoch.min(keep.epoch) }
 }
@@ -61,7 +63,7 @@ pub(super) fn forgetting(entry: &ProducerEntry) -> Vec<i16> {
     }
 }
 
-/// One of those markers.
+/// An abort marker for the given producer id and epoch.
 pub(super) fn abort_marker(producer_id: i64, producer_epoch: i16, now: Millis) -> Bytes {
     let batch = BatchBuilder::new().producer(producer_id, producer_epoch, NO_SEQUENCE);
     let mut batch = batch.transactional(true).control(true);
@@ -73,7 +75,7 @@ pub(super) fn abort_marker(producer_id: i64, producer_epoch: i16, now: Millis) -
 #[cfg(test)]
 mod tests {
     use super::*;
-    use vltava_log::producers::{Candidate, Origin, Producers, Staged, Voucher, marker};
+    use vltava_log::producers::{Candidate, Origin, Producers, Staged, VerificationGuard, marker};
     use vltava_protocol::wire::records::split;
 
     fn epochs(entries: &[(LeaderEpoch, Offset)]) -> Epochs {
@@ -85,10 +87,10 @@ mod tests {
     }
 
     #[test]
-    fn the_way_back_cuts_by_offset_and_by_epoch() {
+    fn a_failback_truncates_by_offset_and_by_epoch() {
         let keep = Point { offset: 150, epoch: 5 };
         assert_eq!(cut_point(&epochs(&[(5, 0), (40, 200)]), 300, keep), 150);
-        // After an unclean election there, other records have the offsets before the stop.
+        // After an unclean election at the source, the offsets before the stop hold other records.
         assert_eq!(cut_point(&epochs(&[(5, 0), (16, 120)]), 300, keep), 120);
         assert_eq!(cut_point(&epochs(&[(5, 0)]), 100, keep), 100);
         assert_eq!(cut_point(&epochs(&[(0, 30)]), 100, Point::NOTHING), 0);
@@ -131,7 +133,7 @@ mod tests {
                 header: new.header(),
                 marker: None,
                 transaction_version: 0,
-                voucher: Voucher::Waived,
+                verification_guard: VerificationGuard::Waived,
                 origin: Origin::Client,
             };
             assert_eq!(producers.stage(&candidate).unwrap(), Staged::Fresh);

@@ -1,37 +1,38 @@
 //! Cluster mirrors on a broker (KIP-1279): the leaders of mirrored partitions copy them from another cluster.
 //!
-//! # In which order to read
+//! # Reading order
 //!
-//! 1. `machine`: where logs are cut, and the markers of a stop. `controller::mirrors` has the phases of a topic.
+//! 1. `machine`: where logs are truncated, and the markers of a stop. `controller::mirrors` has the phases of a topic.
 //! 2. `requests` answers the tools. Before a start, `starting` and `source` ask the other cluster, and `topic_settings`
 //!    says which of its settings a topic gets.
 //! 3. [`actor`] runs a task for each link. There `dispatching` gives the partitions that this broker leads to one
 //!    `fetching` task for each broker of the source. `comparing`, `starts` and `tombstones` decide whether a log can go
 //!    on. `copying` and `leading` change it, and report to the controller.
-//! 4. `settling` does the work that needs no source: the cuts, with `cutting`, and the markers of a stop.
-//! 5. `steward` does the work for whole topics, on one broker of the cluster. There `copier` brings over offsets,
+//! 4. `settling` does the work that needs no source: truncations, with `cutting`, and the markers of a stop.
+//! 5. `link_coordinator` does the work for whole topics, on one broker of the cluster. There `link_sync` syncs offsets,
 //!    settings, ACLs, quotas and schemas.
 //!
-//! # What must stay true
+//! # Invariants
 //!
 //! * A batch is appended only if its leader epoch is below the partition's. So the cluster's own batches have higher
 //!   epochs than all mirrored ones, on every replica.
-//! * A log changes only in the leader epoch for which the work was planned. After a cut, nothing is appended in that
-//!   epoch: the leader's picture of its followers is wrong until the next one.
+//! * A log changes only in the leader epoch for which the work was planned. After a truncation, nothing is appended in
+//!   that epoch: the leader's view of its followers is wrong until the next one.
 //! * Records are fetched only from a leader of the source that has been compared with the log, in its present epoch.
-//! * Records are cut only with permission for that one cut, after a durable copy, and on all replicas before any other
-//!   is copied: an absent replica could have other records under the same epochs.
+//! * Records are truncated only with permission for that one truncation, after a durable backup, and on all replicas
+//!   before any other record is mirrored: an absent replica could have other records under the same epochs.
 
 pub mod actor;
 mod asking;
 mod checking;
 mod comparing;
-mod copier;
 mod copying;
 mod cutting;
 mod dispatching;
 mod fetching;
 mod leading;
+mod link_coordinator;
+mod link_sync;
 mod machine;
 mod previewing;
 pub(super) mod requests;
@@ -41,7 +42,6 @@ mod source;
 mod stale_epochs;
 mod starting;
 mod starts;
-mod steward;
 mod tombstones;
 mod topic_settings;
 
@@ -57,19 +57,19 @@ use vltava_metadata::{Image, mirrors};
 use vltava_network::transport::Transport;
 use vltava_protocol::types::{LeaderEpoch, Millis, Offset, TopicIdPartition};
 
-/// The leader's knowledge of one partition that is in no metadata. Times are of the wall clock.
+/// The leader's in-memory state of one mirrored partition, which is not in the metadata. Times are by the wall clock.
 #[derive(Debug, Default)]
 struct Progress {
     source_end: Option<Offset>,
     source_epoch: Option<LeaderEpoch>,
     contact_at: Option<Millis>,
     /// When the log last had all records of the source; at first, when this broker began to lead.
-    level_at: Millis,
+    last_caught_up_at: Millis,
     bytes: u64,
     problem: Option<String>,
-    /// The leader epoch in which the log was last cut.
+    /// The leader epoch in which the log was last truncated.
     cut_in: Option<LeaderEpoch>,
-    /// The rest of the last cut whose records are aside, and their place.
+    /// The remaining part of the last truncation, whose records are already backed up.
     begun: Option<cutting::Cut>,
     aside: Option<Aside>,
     /// See [`Status::cut`] and [`Status::missed`].
@@ -84,7 +84,7 @@ struct Progress {
 pub struct Mirrors {
     transport: Transport,
     progress: Mutex<BTreeMap<TopicIdPartition, Arc<Mutex<Progress>>>>,
-    copied: Mutex<copier::Outcomes>,
+    copied: Mutex<link_sync::Outcomes>,
 }
 
 impl Mirrors {
@@ -93,14 +93,14 @@ impl Mirrors {
         Self { transport, progress: Mutex::default(), copied: Mutex::default() }
     }
 
-    /// The number of failed rounds of the copiers on this broker, with the names of the link and of the part.
+    /// The number of failed sync rounds on this broker, by link and part.
     pub fn copier_failures(&self) -> Vec<(String, &'static str, u64)> {
         let all = self.copied.lock();
         all.iter().map(|((link, part), (_, count))| (link.clone(), part.name(), *count)).collect()
     }
 }
 
-/// A source that is silent for longer may have records that are not known here.
+/// After this long without a response, the source may have records that are not known here.
 const SILENCE_MAX_MS: Millis = 2_000;
 
 /// All topics that are or were mirrored, with the progress of the partitions that this broker leads.
@@ -126,7 +126,7 @@ fn describe(context: &Context, image: &Image, topic: &TopicImage, mirror: Mirror
             }
         }
         if mirror.phase == Phase::Draining && status.stored.stop.is_some() {
-            let text = "It waits for the other partitions, the copier, and the source to confirm all ends.";
+            let text = "Waiting for the other partitions, the final sync, and the source's confirmation of all end offsets.";
             status.problem = Some(text.to_owned());
         }
         partitions.push(status);
@@ -135,9 +135,9 @@ fn describe(context: &Context, image: &Image, topic: &TopicImage, mirror: Mirror
 }
 
 fn add_progress(status: &mut Status, progress: &Progress, epoch: LeaderEpoch, now: Millis) {
-    let is_level = progress.contact_at == Some(progress.level_at);
-    let age_ms = (now - progress.level_at).max(0);
-    status.lag_ms = Some(if is_level && age_ms <= SILENCE_MAX_MS { 0 } else { age_ms });
+    let is_caught_up = progress.contact_at == Some(progress.last_caught_up_at);
+    let age_ms = (now - progress.last_caught_up_at).max(0);
+    status.lag_ms = Some(if is_caught_up && age_ms <= SILENCE_MAX_MS { 0 } else { age_ms });
     status.source_end = progress.source_end;
     status.contact_at = progress.contact_at;
     status.problem.clone_from(&progress.problem);

@@ -1,4 +1,5 @@
-//! Counts the records that topics would lose by a start, or without a link by a recovery. It changes nothing.
+//! Previews how many records topics would lose if their mirror were started, or, where no link is named, recovered. It
+//! changes nothing.
 
 use super::cutting::{self, Cut};
 use super::requests::{Entries, invalid};
@@ -17,7 +18,9 @@ pub(super) async fn all(
     let link = resources.first().and_then(|first| first.split_once(':')).map(|(link, _)| link);
     let names = resources.iter().map(|name| name.strip_prefix(link?)?.strip_prefix(':'));
     let names: Option<Vec<_>> = names.collect();
-    let (link, names) = link.zip(names).ok_or_else(|| invalid("The name is link:topic."))?;
+    let (link, names) = link
+        .zip(names)
+        .ok_or_else(|| invalid("The resource name must have the form link:topic."))?;
     let (image, is_recovery) = (context.image(), link.is_empty());
     let topic = |name: &&str| {
         image.topics.by_name(name).filter(|_| mirrors::is_mirrored(&image, name) == is_recovery)
@@ -38,7 +41,7 @@ pub(super) async fn all(
     Ok(all)
 }
 
-/// The loss of each partition; no number for those that other brokers lead.
+/// The number of records that each partition would lose; unknown for those that other brokers lead.
 async fn one(
     context: &Context,
     image: &Image,

@@ -9,7 +9,7 @@
 
 use std::time::Duration;
 
-use super::{copier, previewing, source, starting};
+use super::{link_sync, previewing, source, starting};
 use crate::api::context::{Call, Context, ListenerKind};
 use crate::api::{forward, permissions};
 use vltava_client::identity;
@@ -72,7 +72,7 @@ fn are_alike(all: &[AlterConfigsResource]) -> bool {
     all.len() <= TOPICS_MAX && all.windows(2).all(is_alike)
 }
 
-/// Returns the controller's responses. A resource that this broker refuses leaves `request`, and is in `refused`.
+/// Returns the controller's responses. A resource that this broker refuses is moved from `request` to `refused`.
 async fn try_alter(
     call: &Call,
     request: &mut IncrementalAlterConfigsRequest,
@@ -86,14 +86,14 @@ async fn try_alter(
             let allowed = authorize(call, resource);
             allowed.map_err(|code| refused.push(refusal(resource, &code.into()))).is_ok()
         });
-        all.iter_mut().for_each(|resource| copier::owner::stamp(call, resource));
+        all.iter_mut().for_each(|resource| link_sync::owner::stamp(call, resource));
         let is_start = all.first().is_some_and(|resource| {
             resource.resource_type == TOPIC && entry_of(resource, ACTION) == Some("start")
         });
         if is_start && call.session.kind == ListenerKind::Broker {
             *all = Box::pin(all_planned(&call.context, all, refused)).await?;
         } else if is_start && call.session.misdirected.is_none() {
-            // Not in a broker's envelope, so nobody has asked the source or the nodes.
+            // The request was not forwarded by a broker, so nobody has checked the source or the nodes.
             call.check_cluster(&permissions::ALTER_PARTITION)?;
         }
     } else {
@@ -122,7 +122,7 @@ fn authorize(call: &Call, resource: &AlterConfigsResource) -> Result<(), ErrorCo
     }
 }
 
-/// The starts of one link for which the source has a plan. The others are added to `refused`.
+/// Plans the mirror starts of one link with the source. Those that cannot be planned are added to `refused`.
 async fn all_planned(
     context: &Context,
     starts: &[AlterConfigsResource],
@@ -142,7 +142,7 @@ async fn all_planned(
     Ok(all)
 }
 
-/// A start with the facts that the controller needs.
+/// A request to start a mirror, extended by the facts that the controller needs.
 fn planned(
     image: &Image,
     resource: &AlterConfigsResource,
@@ -164,12 +164,13 @@ fn planned(
     resource_with((TOPIC, name), "start", entries)
 }
 
-/// Refuses while nodes of Kafka take part: they would accept writes to a mirrored topic.
+/// Refuses while the cluster has Apache Kafka nodes: they would accept writes to a mirrored topic.
 async fn check_nodes(context: &Context, image: &Image) -> Result<(), ApiError> {
     let config = context.config.load_full();
     let (of_brokers, of_controllers) =
         (config.inter_broker_listener_name(), config.controller_listener_name());
-    // A fenced broker that still runs comes back without a registration, at which the controller would refuse it.
+    // Includes fenced brokers: one that still runs is unfenced without registering again, so the controller cannot
+    // refuse it.
     let brokers = image.cluster.brokers.values().map(|node| {
         (node.id, node.endpoint(&of_brokers), &context.brokers.connections, !node.fenced)
     });
@@ -268,9 +269,9 @@ fn entries(call: &Call, resource: &DescribeConfigsResource) -> Result<Entries, A
             let unknown = format!("There is no cluster mirror '{name}'.");
             let link = mirrors::link(&image, name);
             let link = link.ok_or_else(|| ApiError::new(ErrorCode::ResourceNotFound, unknown))?;
-            entries = copier::entries(context, &link);
+            entries = link_sync::entries(context, &link);
         }
-        _ => return Err(invalid("This kind of resource has no description.")),
+        _ => return Err(invalid("This resource type cannot be described.")),
     }
     Ok(entries)
 }

@@ -18,13 +18,13 @@ const TOMBSTONES_MS: &str = "delete.retention.ms";
 pub(super) struct Retention {
     pub(super) deletes: bool,
     pub(super) compacts: bool,
-    /// Negative for no limit, like `bytes`.
+    /// The retention time. Negative for no limit, as with `bytes`.
     pub(super) ms: Millis,
     pub(super) bytes: i64,
     pub(super) tombstones_ms: Millis,
 }
 
-/// Whether `link` copies all settings of retention. Otherwise a person has chosen how long this cluster keeps records.
+/// Whether `link` syncs all retention settings. Otherwise an operator has chosen how long this cluster keeps records.
 pub(super) fn is_copied(link: &Link) -> bool {
     let filter = link.filter("topic.properties");
     [POLICY, MS, BYTES].into_iter().all(|key| filter.matches(key))
@@ -103,7 +103,7 @@ mod tests {
     }
 
     #[test]
-    fn any_lower_limit_keeps_less() {
+    fn any_lower_limit_retains_less() {
         let (for_ever, small) =
             (Retention { ms: -1, ..WEEK }, Retention { ms: 9, bytes: 5, ..WEEK });
         assert!(WEEK.keeps_less(for_ever) && !for_ever.keeps_less(WEEK) && !WEEK.keeps_less(WEEK));

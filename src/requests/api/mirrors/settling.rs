@@ -1,4 +1,4 @@
-//! The work on mirrored partitions that needs no source: the cuts, and the markers of a stop.
+//! The work on mirrored partitions that needs no source: truncations, and the markers of a stop.
 //!
 //! Each step follows from the metadata and the log alone, so any later leader can take it again.
 
@@ -17,9 +17,9 @@ use vltava_log::producers::Origin;
 use vltava_protocol::types::Millis;
 use vltava_runtime::together::together;
 
-/// The pause between two rounds while a partition is not settled.
+/// The interval between two rounds while a partition has such work left.
 const PAUSE: Duration = Duration::from_millis(50);
-/// A round without a report waits longer than the one before, up to this time: a replica may be away for days.
+/// The longest backoff between rounds that produce no report: a replica may be down for days.
 const PAUSE_MAX: Duration = Duration::from_secs(1);
 /// The most markers in one write.
 const MARKERS_MAX: usize = 10_000;
@@ -30,7 +30,7 @@ pub(super) async fn run(context: Arc<Context>) {
     let (mut shown, mut longer) = (context.shown.subscribe(), Duration::ZERO);
     loop {
         let (mut reports, mut is_busy) = (Vec::new(), false);
-        // The paused ones too: that begins the count of their lag on a new leader.
+        // Includes paused partitions, so that a new leader starts to measure their lag.
         let all = leading::led(&context, &context.image(), |_| true);
         for some in all.chunks(STEPS_MAX) {
             let halts = together(some.iter().map(|led| step(&context, led))).await;
@@ -51,7 +51,7 @@ pub(super) async fn run(context: Arc<Context>) {
     }
 }
 
-/// The next step of a partition; none if it is settled.
+/// The next step of a partition; none if it has no work left.
 async fn step(context: &Context, led: &Led) -> Option<Halt> {
     let is_sealed = led.stored.stop.as_ref().is_some_and(|stop| stop.is_sealed);
     let halt = match (led.mirror.phase, led.stored.keep) {
@@ -64,7 +64,7 @@ async fn step(context: &Context, led: &Led) -> Option<Halt> {
     Some(halt.unwrap_or_else(|halt| halt))
 }
 
-/// Cuts the records that the source does not share, and waits until all followers have done so.
+/// Truncates the records that the source does not share, and waits until all followers have done so.
 async fn align(context: &Context, led: &Led, keep: Point) -> Result<Halt, Halt> {
     let (keep_from, is_alone) =
         (led.stored.keep_from, cutting::is_alone(&context.image(), led.replica.id));
@@ -75,7 +75,7 @@ async fn align(context: &Context, led: &Led, keep: Point) -> Result<Halt, Halt> 
             "It has {lost} records that the source does not share. --recover --truncate cuts them; --stop --now keeps all."
         )));
     }
-    // That time was true of the log before the cut.
+    // The caught-up time applied to the log before the truncation.
     led.progress.lock().caught_up = CaughtUp::default();
     cutting::begin(context, led, cut).await?;
     if cut.tail < end {
@@ -87,17 +87,18 @@ async fn align(context: &Context, led: &Led, keep: Point) -> Result<Halt, Halt> 
             Ok(Halt::Report(Box::new(Stored { stop, aside, ..Stored::default() }), 0))
         }
         nodes => Err(Halt::Problem(format!(
-            "It waits until the replicas on the brokers {:?} have compared their logs.",
+            "Waiting until the replicas on brokers {:?} have compared their logs.",
             nodes.unwrap_or_default()
         ))),
     }
 }
 
-/// Stores the place of the stop, then writes its markers, then reports that they are committed.
+/// Stores the offset of the stop, then writes its markers, then reports that they are committed.
 async fn seal(context: &Context, led: &Led) -> Result<Halt, Halt> {
     let now = context.clock.now();
     let stop = led.appending(move |led, log| write_markers(led, log, now)).await?;
-    // Else a power failure could bring the source's producers back, in a topic that accepts writes.
+    // Flushes the log. Otherwise a power failure could bring the source's producers back, in a topic that accepts
+    // writes.
     led.with_log_aside(move |_, log| {
         log.flush(log.log_end_offset(), now)?;
         Ok(())
@@ -128,12 +129,13 @@ fn write_markers(led: &Led, log: &mut Log, now: Millis) -> Result<Stop, Halt> {
     if !appends.is_empty() {
         log.append_as_leader(&mut appends, led.leader_epoch, now)?;
         if log.is_flush_due(now) {
-            // Before they can be committed: a leader that has lost them would write others in their place.
+            // Flushes before the markers can be committed: a leader that lost them would write other records at their
+            // offsets.
             log.flush(log.log_end_offset(), now)?;
         }
     }
     Err(Halt::Problem(match appends.into_iter().find_map(|append| append.result?.err()) {
         Some(error) => error.text().to_owned(),
-        None => "It waits until enough replicas have its last records.".to_owned(),
+        None => "Waiting until enough replicas have the last records.".to_owned(),
     }))
 }

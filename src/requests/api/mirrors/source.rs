@@ -1,4 +1,4 @@
-//! The other cluster of a link: the way to it, and the plan for a topic that begins to be mirrored from it.
+//! The source cluster of a link: how to connect to it, and the plan for a topic that begins to be mirrored from it.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -22,14 +22,15 @@ use vltava_protocol::types::list_items;
 use vltava_protocol::wire::messages::metadata::{MetadataResponse, MetadataResponseTopic};
 
 /// How long the source may take to accept a connection, or to name its leaders.
-const PATIENCE: Duration = Duration::from_secs(3);
+const TIME_LIMIT: Duration = Duration::from_secs(3);
 /// The most addresses that are tried at once.
 const GREETED_MAX: usize = 32;
 
-/// Reads the files that the link names. The error has no secret.
+/// Loads the link's security settings and the files that they name. The error contains no secret.
 fn security(link: &Link, config: &Config) -> Result<Security, String> {
     let setting = |key: &str| match key {
-        // The broker's own login is not for another cluster, and its limits are not the link's to lift.
+        // The broker's own credentials must not be used for another cluster, and a link must not override the broker's
+        // limits.
         sasl::JAAS_FILE | sasl::LISTENER => None,
         sasl::JAVA_ALLOWED_URLS | sasl::JAVA_ALLOWED_FILES => java_switch(key),
         sasl::ALLOWED_URLS => config.of_listener("", None, key),
@@ -42,7 +43,8 @@ fn security(link: &Link, config: &Config) -> Result<Security, String> {
     if protocol.starts_with("SASL") {
         let name = link.get("sasl.mechanism").unwrap_or("GSSAPI").trim();
         let mechanism = Mechanism::from_name(name);
-        let mechanism = mechanism.ok_or_else(|| format!("sasl.mechanism: there is no {name}"))?;
+        let mechanism =
+            mechanism.ok_or_else(|| format!("sasl.mechanism: unknown mechanism {name}"))?;
         let login = Login::load(mechanism, &|_: Mechanism, key: &str| setting(key))?;
         protection.login = Some(Arc::new(login));
     }
@@ -84,7 +86,7 @@ pub(super) fn cluster(link: &Link, settings: vltava_client::Settings) -> Cluster
 
 fn cluster_at(bootstrap: &str, settings: vltava_client::Settings) -> Cluster {
     let settings = vltava_client::Settings { request_timeout_ms: 5_000, ..settings };
-    Cluster::new(bootstrap, settings, PATIENCE)
+    Cluster::new(bootstrap, settings, TIME_LIMIT)
 }
 
 /// The source, connected at the first of its addresses that answers. All are tried at once, and only once.
@@ -97,12 +99,12 @@ pub(super) async fn greeted(
         let mut one = cluster_at(address, settings.clone()).within(Duration::ZERO);
         attempts.spawn_local(async move {
             match Box::pin(one.any()).await {
-                Ok(_) => Ok(one.within(PATIENCE)),
+                Ok(_) => Ok(one.within(TIME_LIMIT)),
                 Err(error) => Err(one.with_cause(error)),
             }
         });
     }
-    let mut last = ClientError::Timeout("No address answers.".to_owned());
+    let mut last = ClientError::Timeout("None of the source's addresses answers.".to_owned());
     while let Some(ended) = attempts.join_next().await {
         match ended {
             Ok(Ok(cluster)) => return Ok(cluster),
@@ -115,10 +117,10 @@ pub(super) async fn greeted(
 
 /// The reason why a mirrored topic cannot be copied from a cluster with this metadata.
 pub(super) enum Missing {
-    /// It may pass.
-    ForNow(String),
-    /// It is another cluster, or another topic.
-    ForGood(String),
+    /// A transient reason.
+    Transient(String),
+    /// A permanent reason: it is another cluster, or another topic.
+    Permanent(String),
 }
 
 /// The topic in the source's metadata, if it is the one that `mirror` has begun with.
@@ -130,7 +132,7 @@ pub(super) fn find<'a>(
     identify(metadata, listed(metadata, name), name, mirror)
 }
 
-/// The same for a caller that has looked the name up itself.
+/// Like `find`, for a caller that has looked the name up itself.
 pub(super) fn identify<'a>(
     metadata: &MetadataResponse,
     topic: Option<&'a MetadataResponseTopic>,
@@ -139,12 +141,13 @@ pub(super) fn identify<'a>(
 ) -> Result<&'a MetadataResponseTopic, Missing> {
     let (cluster, wanted) = (metadata.cluster_id.as_deref(), &mirror.source_cluster);
     if let Some(cluster) = cluster.filter(|cluster| *cluster != wanted.as_str()) {
-        return Err(Missing::ForGood(format!("The source is cluster {cluster}, not {wanted}.")));
+        return Err(Missing::Permanent(format!("The source is cluster {cluster}, not {wanted}.")));
     }
-    let topic = answered(topic, name).map_err(|error| Missing::ForNow(error.text().to_owned()))?;
+    let topic =
+        answered(topic, name).map_err(|error| Missing::Transient(error.text().to_owned()))?;
     let (id, wanted) = (topic.topic_id, mirror.source_topic);
     if !id.is_zero() && !wanted.is_zero() && id != wanted {
-        return Err(Missing::ForGood(format!(
+        return Err(Missing::Permanent(format!(
             "The source's topic was deleted and made anew: its id is {id}, not {wanted}."
         )));
     }
@@ -162,7 +165,7 @@ fn answered<'a>(
     let code = topic.and_then(|topic| ErrorCode::from_code(topic.error_code));
     let code = code.unwrap_or(ErrorCode::UnknownTopicOrPartition);
     let refusal =
-        || ApiError::new(code, format!("The source answers {} for '{name}'.", code.name()));
+        || ApiError::new(code, format!("The source returned {} for '{name}'.", code.name()));
     topic.filter(|topic| topic.error_code == 0).ok_or_else(refusal)
 }
 
@@ -178,7 +181,7 @@ pub(super) struct Plan {
 }
 
 pub(super) fn unanswered(error: ClientError) -> ApiError {
-    let text = plain_reason(&format!("The source cannot be asked: {error}"));
+    let text = plain_reason(&format!("The request to the source failed: {error}"));
     ApiError::new(ErrorCode::InvalidRequest, text)
 }
 
@@ -238,7 +241,7 @@ impl Opened {
         let theirs = answered(listed(&self.metadata, name), name)?;
         if theirs.partitions.iter().all(|partition| partition.leader_epoch < 0) {
             return Err(refused(
-                "The source names no leader epochs: Kafka has them from 2.1 on.".into(),
+                "The source reports no leader epochs: Kafka 2.1 or later is required.".into(),
             ));
         }
         let mirror = Mirror {

@@ -1,7 +1,7 @@
 //! Finds the leader epochs of a source whose Metadata is older than version 9 (Kafka 2.1 to 2.3).
 //!
-//! Those releases name too low an epoch during a reassignment, and Kafka's clients then name none. A mirror needs it to
-//! notice each new leader, so it asks the leader: that refuses every epoch below its own as fenced.
+//! Those releases report too low an epoch during a reassignment, and Kafka's clients then send none. A mirror needs the
+//! epoch to notice each new leader, so it probes the leader, which refuses every epoch below its own as fenced.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -21,7 +21,7 @@ const STEPS_MAX: usize = 32;
 /// Leader epochs, by topic and partition.
 type Epochs = BTreeMap<String, BTreeMap<PartitionId, LeaderEpoch>>;
 
-/// Raises the epochs in `metadata` to those of the leaders. A leader that does not answer keeps the named ones.
+/// Raises the epochs in `metadata` to the leaders' real ones. If a leader does not answer, its epochs stay as they are.
 pub(super) async fn correct(source: &mut Cluster, metadata: &mut MetadataResponse) {
     let version = source.any().await.and_then(|it| it.version_of::<MetadataRequest>());
     if !version.is_ok_and(|version| version < RELIABLE) {
@@ -38,7 +38,7 @@ pub(super) async fn correct(source: &mut Cluster, metadata: &mut MetadataRespons
     for (id, epochs) in &mut leaders {
         let asking = async { raise(&*source.node(*id).await?, epochs).await };
         if let Err(error) = asking.await {
-            tracing::debug!(leader = id, %error, "a leader of the source does not tell its epochs");
+            tracing::debug!(leader = id, %error, "cannot get the epochs from a leader of the source");
         }
     }
     for topic in &mut metadata.topics {

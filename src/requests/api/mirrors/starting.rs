@@ -23,7 +23,7 @@ pub(super) async fn plan_all(
 ) -> Result<Vec<Result<Plan, ApiError>>, ApiError> {
     let mut opened = Opened::new(context, image, link, names).await?;
     let mut answer = topic_settings::ask(&mut opened.source, names).await.map_err(unanswered)?;
-    // Without the permission to ask, a later way back may copy more than the difference.
+    // Without permission for this request, a later failback may copy more than the difference.
     let mirrored = opened.mirrored().await.cloned().unwrap_or_default();
     let key_of_all = encryption_key(&mut opened.source).await.unwrap_or_default();
     let (config, mut plans) = (context.config.load_full(), Vec::new());
@@ -31,11 +31,12 @@ pub(super) async fn plan_all(
     for name in names {
         let planned = opened.plan(context, image, name).await;
         plans.push(planned.and_then(|mut plan| {
-            let silent = || Err(ClientError::Protocol("It tells no settings.".to_owned()));
+            let silent =
+                || Err(ClientError::Protocol("The source returned no settings.".to_owned()));
             let theirs = answer.topics.remove(name).unwrap_or_else(silent).map_err(unanswered)?;
             check_storage(name, &theirs, &opened.link)?;
             if image.topics.id(name).is_some() {
-                // Its records may be the last copy until they are compared with the source's.
+                // The local records may be the only ones left, until they are compared with the source's.
                 let ours = image.configs.topic(name).map(|ours| &**ours);
                 plan.settings = rules.changes(&theirs, ours, Extent::NoLoss);
                 return Ok(plan);
@@ -51,7 +52,8 @@ pub(super) async fn plan_all(
     Ok(plans)
 }
 
-/// The key of all topics at a source of Vltava. Earlier releases describe a topic without it.
+/// The default encryption key for all topics, if the source runs Vltava. Earlier releases omit it when they describe a
+/// topic.
 async fn encryption_key(source: &mut Cluster) -> Option<String> {
     let id = source.nodes().next()?.id;
     let resource = DescribeConfigsResource {
@@ -71,15 +73,16 @@ async fn encryption_key(source: &mut Cluster) -> Option<String> {
 fn check_storage(name: &str, theirs: &Theirs, link: &Link) -> Result<(), ApiError> {
     match remote_kind(|key| theirs.get(key).map(|it| it.value.as_str())) {
         Some(kind) if !link.filter("remote.topics").matches(name) => Err(refused(format!(
-            "Topic '{name}' is {kind} at the source. Its mirror keeps all records on the disks here, and the source's \
-             topic cannot be mirrored into on the way back. To accept that, name it in {REMOTE_TOPICS} of the cluster \
-             mirror."
+            "Topic '{name}' is {kind} at the source. Its mirror keeps all records on this cluster's disks, and a \
+             failback cannot mirror into the source's topic. To accept that, name it in {REMOTE_TOPICS} of the \
+             cluster mirror."
         ))),
         _ => Ok(()),
     }
 }
 
-/// Refuses a new topic whose records would be in clear here. `own_key` is this cluster's key for all topics.
+/// Refuses a new topic that is encrypted at the source and would be unencrypted here. `own_key` is this cluster's
+/// default key.
 fn check_encryption(name: &str, their_key: &str, own_key: &str) -> Result<(), ApiError> {
     if master_key(their_key).is_some() && master_key(own_key).is_none() {
         return Err(refused(format!(
@@ -95,7 +98,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn an_encrypted_topic_is_not_created_in_clear() {
+    fn an_encrypted_topic_is_not_created_unencrypted() {
         let is_created = |theirs, own_key| check_encryption("t", theirs, own_key).is_ok();
         assert!(!is_created("k", "") && !is_created("k", "none"));
         assert!(is_created("k", "all") && is_created("none", ""));

@@ -1,8 +1,8 @@
 //! The log start offset of the source: when a log follows it, and the check of both starts at a graceful stop.
 //!
-//! A start that moves while one leader answers on one connection is a deletion, by retention or by a person. One that
-//! is found after a break may be a loss. A deletion is followed only if the link copies the settings of retention,
-//! and the source's keep as much as those here.
+//! A start offset that moves while one leader answers on one connection is a deletion, by retention or by an operator.
+//! One that is found after a reconnection may be data loss. A deletion is followed only if the link syncs the retention
+//! settings, and the source's retain as much as the local ones.
 
 use std::collections::BTreeMap;
 
@@ -25,7 +25,7 @@ use vltava_protocol::error::ErrorCode;
 use vltava_protocol::types::{Offset, TopicId, TopicPartition};
 use vltava_runtime::faults::is_planted;
 
-/// Whether topics follow the deletions of their source, as far as one round has asked.
+/// Caches, for one round, whether each topic follows the deletions of its source.
 #[derive(Default)]
 pub(super) struct Policies(BTreeMap<TopicId, bool>);
 
@@ -49,16 +49,16 @@ impl Policies {
     }
 }
 
-/// The source's start of one partition, as one leader has named it on one connection.
+/// The source's log start offset for one partition, as reported by one leader on one connection.
 #[derive(Clone, Copy, Default)]
 pub(super) struct Start {
-    /// Its first value.
+    /// The first value that was reported.
     found: Option<Offset>,
-    /// Its last value.
+    /// The latest value that was reported.
     seen: Offset,
-    /// The last value that was decided on.
+    /// The latest value for which it was decided whether to follow it.
     decided: Offset,
-    /// The log may delete the records below, once they are committed.
+    /// The log may delete the records below this offset, once they are committed.
     allowed: Offset,
 }
 
@@ -100,7 +100,7 @@ impl Start {
                 cutting::begin(context, led, cut.await?).await?;
             } else {
                 tracing::info!(partition = %led.replica.name, start,
-                    "the mirror keeps records from before the start of its source");
+                    "the mirror keeps records from before the source's log start offset");
             }
             self.decided = start;
         }
@@ -112,7 +112,7 @@ impl Start {
         deleting.await
     }
 
-    /// Deals with a log that ends at `end`, outside of the source's.
+    /// Handles a local log whose end, `end`, is outside the source's range of offsets.
     pub(super) async fn realign(
         &self,
         context: &Context,
@@ -130,7 +130,7 @@ impl Start {
         }
         let (led, now) = (&job.led, context.clock.now());
         let looking = led.with_log(move |_, log| {
-            // After a long pause its own retention often leaves nothing to keep.
+            // After a long pause, the local retention often leaves nothing to keep.
             log.retain(now)?;
             let is_empty = log.log_start_offset() == log.log_end_offset();
             Ok((is_empty, log.settings().compact || log.producers().oldest_transaction().is_some()))
@@ -159,8 +159,8 @@ impl Start {
         Ok(halt)
     }
 
-    /// The offsets at the source's start that the log lacks; none if it has all. The partition fails unless retention
-    /// explains them: that of the source, or the one that the link's exclusions leave here.
+    /// The number of offsets at the source's start that the local log lacks; none if it has all. The partition fails
+    /// unless retention explains them: the source's, or the local one where the link excludes those settings.
     pub(super) async fn verify(
         &self,
         context: &Context,
@@ -173,7 +173,7 @@ impl Start {
             return Ok(None);
         }
         let mut written_at = None;
-        // The youngest of these batches, or the oldest if compaction has left a gap there.
+        // Takes the time of the newest missing batch, or of the oldest if compaction has left a gap there.
         for offset in [start - 1, self.seen] {
             if written_at.is_none() {
                 let bytes = asking::batch(connection, job, offset).await?;
@@ -197,7 +197,8 @@ impl Start {
     }
 }
 
-/// Adds the source's starts to the plan for the existing topic `name`, if the link would let the older records go.
+/// Adds the source's log start offsets to the plan for the existing topic `name`, if the link would delete the older
+/// records.
 pub(super) async fn plan_heads(
     context: &Context,
     image: &Image,
@@ -222,13 +223,14 @@ pub(super) async fn plan_heads(
     let times = places.map(|place| (place, EARLIEST)).collect();
     let mut starts = offsets::list_offsets(source, &times, 0).await?;
     for (stored, place) in plan.keep.iter_mut().zip(times.keys()) {
-        let missing = || ClientError::Protocol(format!("It names no start of {place}."));
+        let missing =
+            || ClientError::Protocol(format!("The source returned no start offset for {place}."));
         stored.keep_from = Some(starts.remove(place).ok_or_else(missing)??);
     }
     Ok(())
 }
 
-/// Lets a log that ends at `end` keep its records, and go on behind a gap with the source's `offsets`.
+/// Lets a log that ends at `end` keep its records, and continue after a gap with the source's `offsets`.
 async fn skip(
     context: &Context,
     connection: &Connection,

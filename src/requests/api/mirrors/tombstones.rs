@@ -18,23 +18,24 @@ use vltava_protocol::types::{Millis, Offset};
 
 /// The least time between two reports of [`CaughtUp`]. Each raises the partition's leader epoch.
 const REPORT_MIN_MS: Millis = 300_000;
-/// The time that a first copy may always take. No reader keeps to a `delete.retention.ms` of next to nothing.
+/// The time that the initial mirroring may always take. No reader could meet a `delete.retention.ms` near zero.
 const FIRST_COPY_MS: Millis = 10_000;
-/// How long the source's settings count as known.
+/// How long the source's settings are cached.
 const KNOWN: Duration = Duration::from_secs(10);
 
-/// The last time whose records have all arrived, by the wall clock. For the next leader it is reported now and then.
+/// The latest wall-clock time up to which all records are mirrored. It is reported periodically, for the next leader.
 #[derive(Debug, Default)]
 pub(super) struct CaughtUp {
     at: Option<Millis>,
-    /// An end of the source that is not committed here yet, and its time. A busy partition is never at the present end.
+    /// An end offset of the source that is not committed here yet, and when it was seen. A busy partition never reaches
+    /// the current end.
     goal: Option<(Offset, Millis)>,
     /// The value of the last report, which the controller may not have stored.
     reported: Option<Millis>,
 }
 
 impl CaughtUp {
-    /// Begins with `at`, unless this leader knows better.
+    /// Initializes the time to `at`, unless it is set already.
     pub(super) fn begin(&mut self, at: Millis) {
         self.at.get_or_insert(at);
     }
@@ -45,7 +46,7 @@ impl CaughtUp {
         self.at
     }
 
-    /// Notes that the source's log ended at `source_end` at `time` or later. True if a goal is reached.
+    /// Records that the source's log ended at `source_end` at `time` or later. True if an earlier `goal` is reached.
     fn note(&mut self, source_end: Offset, time: Millis, committed: Offset) -> bool {
         let open = self.goal.filter(|(end, _)| committed < source_end && *end <= source_end);
         let (end, since) = open.unwrap_or((source_end, time));
@@ -64,7 +65,7 @@ impl CaughtUp {
     }
 }
 
-/// The check of one partition's fetches, from one comparison to the next.
+/// Checks one partition's fetches for missed tombstones, from one log comparison to the next.
 #[derive(Default)]
 pub(super) struct Guard {
     /// Whether the log was empty at the comparison, and has not caught up since.
@@ -86,7 +87,8 @@ impl Guard {
         Self { is_first_copy, theirs: None }
     }
 
-    /// Notes the source's end in a fetch of the time `asked_at`. True if the partition must report its [`CaughtUp`].
+    /// Records the source's end offset from a fetch sent at `asked_at`. True if the partition must report its
+    /// [`CaughtUp`].
     pub(super) fn note(&mut self, led: &Led, source_end: Offset, asked_at: Millis) -> bool {
         let Some(view) = led.replica.open_view() else { return false };
         let caught_up = &mut led.progress.lock().caught_up;
@@ -96,7 +98,7 @@ impl Guard {
         must_report(led, caught_up)
     }
 
-    /// Ends well if the `records` that were fetched for the offset `end` may be appended.
+    /// Succeeds if the `records` that were fetched for the offset `end` may be appended.
     pub(super) async fn check(
         &mut self,
         context: &Context,
@@ -107,7 +109,7 @@ impl Guard {
         let now = context.clock.now();
         if is_empty(led) {
             *self = Self { theirs: self.theirs, ..Self::new(led, now) };
-            // Before the first record, because a report would interrupt the first copy.
+            // Reports before the first record, because a later report would interrupt the initial mirroring.
             let is_due = must_report(led, &led.progress.lock().caught_up);
             return if is_due { Err(led.raise(0)) } else { Ok(()) };
         }
@@ -135,7 +137,7 @@ impl Guard {
              tombstones or the end of a transaction.{hint}",
             behind_ms / 1_000
         );
-        // Another first copy would take as long.
+        // Starting the initial mirroring again would take just as long.
         let is_allowed = !self.is_first_copy && led.link(context).is_on(FOLLOW_LOSSES);
         Err(led.must_cut(Point::NOTHING, &why, is_allowed))
     }

@@ -1,5 +1,5 @@
-//! The actor of a broker's schema registry. It follows the topic, and takes each change to the writer: its own, or
-//! that of the leader.
+//! The actor of a broker's schema registry. It follows the schemas topic, and passes each change to the writer: the
+//! local one, or the one on the topic's leader.
 
 use std::cell::Cell;
 use std::rc::Rc;
@@ -24,12 +24,13 @@ use vltava_runtime::supervision::{DeathWatch, Stop};
 
 /// How long a change may take. This is longer than the controller needs to replace a leader that has died.
 const CHANGE_MAX: Duration = Duration::from_secs(15);
-/// The first pause before a change is tried again, and the longest.
+/// The initial and the maximum backoff before a change is retried.
 const RETRY_PAUSES: [Duration; 2] = [Duration::from_millis(25), Duration::from_millis(250)];
-/// How often the leader looks for records that another registry has deleted badly.
+/// How often the leader looks for records that another registry has deleted with differently encoded keys, which
+/// compaction would keep.
 const REPAIR_EVERY: Duration = Duration::from_secs(1);
 
-/// A change on its way.
+/// A pending change.
 pub(super) struct Job {
     pub(super) call: Arc<Asked>,
     /// False if another broker has forwarded it already.
@@ -37,7 +38,7 @@ pub(super) struct Job {
     pub(super) reply: oneshot::Sender<Written>,
 }
 
-/// See the module.
+/// The actor of a broker's schema registry.
 pub struct SchemasActor {
     context: Arc<Context>,
     admission: watch::Receiver<Admission>,
@@ -76,12 +77,17 @@ async fn run(context: Arc<Context>, mut admission: watch::Receiver<Admission>) {
     let (store, has_listener) =
         (&context.schemas, context.config.load().schema_registry_listener().is_some());
     if has_listener {
-        store.wish();
+        store.request_catch_up();
     }
     let reading = async {
-        let is_wanted = store.wishes.subscribe().wait_for(|wishes| *wishes > 0).await.is_ok();
+        let is_wanted = store
+            .catch_up_requests
+            .subscribe()
+            .wait_for(|catch_up_requests| *catch_up_requests > 0)
+            .await
+            .is_ok();
         if is_wanted && admission.wait_for(|now| *now == Admission::Serve).await.is_ok() {
-            tokio::join!(reader::follow(&context), reader::fulfil_wishes(&context));
+            tokio::join!(reader::follow(&context), reader::serve_catch_up_requests(&context));
         }
     };
     let pool = topic::pool(&context);
@@ -105,7 +111,7 @@ struct Changes {
     context: Arc<Context>,
     writer: Mutex<Writer>,
     pool: Pool,
-    /// The last leadership whose software is known, and whether that is Vltava.
+    /// The last leader whose software was checked, and whether it runs Vltava.
     asked: Cell<Option<(Place, bool)>>,
 }
 
@@ -129,7 +135,7 @@ impl Changes {
         }
     }
 
-    /// Tries a change until it has an answer, and waits until this broker shows it.
+    /// Retries a change until it has a result, and waits until this broker's state includes it.
     async fn change(&self, call: &Arc<Asked>, may_forward: bool) -> Written {
         let (store, deadline) = (&self.context.schemas, Instant::now() + CHANGE_MAX);
         // A second deletion of the latest version would delete another one.
@@ -160,11 +166,11 @@ impl Changes {
     async fn attempt(&self, call: &Arc<Asked>, may_forward: bool) -> Written {
         let (context, store) = (&self.context, &self.context.schemas);
         if !store.is_ready() && !store.catch_up().await {
-            let why = "this broker cannot read the topic of the schemas";
+            let why = "this broker cannot read the schemas topic";
             return Err(ApiError::new(ErrorCode::LeaderNotAvailable, why).into());
         }
         if may_forward && Place::of(context).is_none() {
-            // Only a change that will be written creates the topic: a restored one must find the name free.
+            // Only a change that will be written creates the topic: a restore from backup needs the name to be free.
             let outcome = call.work_out(context, Arc::default()).await.ok();
             if let Some(outcome) = outcome.filter(|outcome| outcome.records.is_empty()) {
                 return Ok((outcome.answer, 0));
@@ -175,7 +181,8 @@ impl Changes {
             Some(place) if place.leader == context.node_id => self.write(place, call).await,
             Some(place) if may_forward => {
                 self.check_software(place).await?;
-                // The leader answers in order, so others would wait behind it on the common connection.
+                // A heavy change gets its own connection: the leader responds in order, so it would delay others on the
+                // shared one.
                 let own = call.is_heavy.load(Ordering::Relaxed).then(|| topic::pool(context));
                 envelope::forward(context, own.as_ref().unwrap_or(&self.pool), place, call).await
             }
@@ -183,7 +190,8 @@ impl Changes {
         }
     }
 
-    /// Has the writer commit a change. A heavy one is decided while others write, and again if they have.
+    /// Has the writer commit a change. A heavy change is decided without holding the writer, and decided again if
+    /// others have written meanwhile.
     async fn write(&self, place: Place, call: &Arc<Asked>) -> Written {
         let (context, mut decided) = (&self.context, None);
         loop {
@@ -213,13 +221,13 @@ impl Changes {
             return Ok(());
         }
         let why = format!(
-            "broker {} leads the topic of the schemas and runs Apache Kafka, so schemas can only be read",
+            "broker {} leads the schemas topic and runs Apache Kafka, so schemas are read-only",
             place.leader
         );
         Err(ApiError::new(ErrorCode::UnsupportedVersion, why))
     }
 
-    /// Has the writer make its repairs also while nobody changes anything, for ever.
+    /// Periodically has the writer make its repairs, even if no change is requested.
     async fn repair(&self) {
         let context = &self.context;
         loop {

@@ -1,4 +1,5 @@
-//! The work of requests: whose share it takes, how much one may do, and its quota.
+//! Limits the work of registry requests: which user's share of the node it takes, how much one request may do, and its
+//! quota.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -12,9 +13,10 @@ use vltava_protocol::principal::Principal;
 use vltava_quotas::{Client, Kind};
 use vltava_registry::{Answer, Outcome};
 
-/// The memory of one schema with its references, on a node of 512 MiB. Each text within the limit of size fits.
+/// The memory limit for one parsed schema with its references, on a node with 512 MiB. Any text within the size limit
+/// fits.
 pub(super) const WEIGHT_MAX: usize = 80 << 20;
-/// A change that parses more, or takes longer, is decided while others may write.
+/// A change that parses more than this, or takes longer, is heavy: it is decided without holding the writer.
 pub(super) const LIGHT_WEIGHT_MAX: usize = 32 << 20;
 pub(super) const LIGHT_TIME_MAX: Duration = Duration::from_millis(250);
 /// The client id of the quotas for this work.
@@ -25,12 +27,12 @@ const CLIENT_ID: &str = "registry";
 pub(super) struct Effort<'a> {
     /// None for a request that is quick.
     pub(super) job: Option<&'a Job>,
-    /// The weight of all schemas that it may parse.
+    /// The limit on the memory of all schemas that the decision may parse.
     pub(super) weight_max: usize,
 }
 
 impl Caller {
-    /// Its share of the node. Clients without a login are told apart by their addresses.
+    /// The caller's share of the node's resources. Unauthenticated clients are told apart by their addresses.
     pub(super) fn share(&self, context: &Context) -> Share {
         match self.principal == Principal::anonymous() {
             true => context.schemas.budget.share(&self.address.to_string()),
@@ -38,8 +40,8 @@ impl Caller {
         }
     }
 
-    /// Runs `work` on the thread of its share, and counts the time for the quota `request_percentage`. None if it has
-    /// panicked.
+    /// Runs `work` on a thread of the caller's share, and charges the time to the quota `request_percentage`. None if
+    /// it panicked.
     pub(super) async fn work<T: Send + 'static>(
         &self,
         context: &Arc<Context>,
@@ -65,7 +67,7 @@ impl Caller {
 }
 
 impl Asked {
-    /// The outcome by this state, within the share of the caller.
+    /// Decides the request against this state, within the caller's share.
     pub(super) async fn work_out(
         self: &Arc<Self>,
         context: &Arc<Context>,

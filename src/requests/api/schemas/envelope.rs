@@ -34,7 +34,7 @@ use vltava_registry::{Answer, Request};
 const ACT: &[u8] = b"\xff\xff\x00";
 const CHANGE: &[u8] = b"\xff\xff\x01";
 
-/// The row for a request that the table does not have for this listener, if it may be one of these.
+/// The API table row for a request that this listener does not normally serve, if it may be one of these two.
 pub(in crate::api) fn row(
     context: &Context,
     session: &Session,
@@ -140,7 +140,8 @@ fn read_change(data: &[u8]) -> Option<Request> {
     Some(Request { method, target, body: data[end + 1..].to_vec(), takes_new_fields })
 }
 
-/// The response to a change. After `REQUEST_TIMED_OUT` it may be stored; after another error it is not.
+/// Writes a forwarded change, and returns the response. After `REQUEST_TIMED_OUT` the change may be stored; after any
+/// other error it is not.
 async fn write(context: &Context, call: Asked) -> Result<Bytes, ErrorCode> {
     let written =
         context.schemas.submit(Arc::new(call), false).ok_or(ErrorCode::NotLeaderOrFollower)?;

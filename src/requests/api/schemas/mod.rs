@@ -1,4 +1,4 @@
-//! The schema registry in a broker: a copy of its state in memory, and the way of changes to its topic.
+//! The schema registry in a broker: its state in memory, and the path by which changes reach its topic.
 //!
 //! ```text
 //! Registry::call ─► a read ──────────────────────────────────► state ◄─ reader ◄─ the topic, here or by Fetch
@@ -7,16 +7,18 @@
 //! Produce ─► validation ─► state
 //! ```
 //!
-//! The module `registry` decides; this one has the waiting. Read this file, then [`actor`] with `reader` and `writer`.
-//! `envelope` is the way between brokers, `rights` maps subjects to ACLs, `effort` bounds the work, and `topic` creates
-//! and guards the topic.
+//! The module `registry` makes the decisions; this one does the I/O and the waiting. Read this file, then [`actor`]
+//! with `reader` and `writer`. `envelope` forwards requests between brokers, `rights` maps subjects to ACLs, `effort`
+//! bounds the work, and `topic` creates and protects the topic.
 //!
 //! # Invariants
 //!
-//! - The state has only committed records. Nothing is answered from it before it has reached the end of the topic, also
-//!   when the topic is read anew.
-//! - Only the leader of the topic writes, in its leader epoch, one change at a time, by a state that has all its log.
-//! - The broker that has answered a change shows it. Every broker catches up before it says that something is missing.
+//! - The state has only committed records. No request is answered from it before it has reached the end of the topic,
+//!   also when the topic is read again.
+//! - Only the leader of the topic writes, in its leader epoch, one change at a time, based on a state that includes its
+//!   whole log.
+//! - A broker that has acknowledged a change includes it in later reads. Every broker catches up before it reports that
+//!   something is missing.
 //! - Schemas are parsed within their user's share of threads, and only while somebody waits for the answer. The writer
 //!   is held only for light changes, and by one change of a user at a time.
 //! - A broker whose registry nobody uses reads nothing.
@@ -49,14 +51,15 @@ use vltava_protocol::principal::Principal;
 use vltava_protocol::types::{Offset, TopicId};
 use vltava_registry::{Answer, Outcome, Request, Setup, State};
 
-/// The memory of the state from which on changes that add to it are refused, unless an eighth of the node's is less.
+/// The memory limit of the state, or an eighth of the node's memory if that is less. Above it, changes that add to the
+/// state are refused.
 const STATE_BYTES_MAX: usize = 512 << 20;
 /// How many changes may wait for the actor, and how many more it works on.
 const JOBS_MAX: usize = 256;
 /// How long a request waits for this broker to catch up with the topic.
 const CATCH_UP_MAX: Duration = Duration::from_secs(4);
-/// How long the requests of a [`Registry::cluster`] are repeated.
-const CLUSTER_PATIENCE: Duration = Duration::from_secs(8);
+/// How long the requests of a [`Registry::cluster`] are retried.
+const CLUSTER_TIMEOUT: Duration = Duration::from_secs(8);
 
 /// The sender of a request.
 #[derive(Clone, Debug)]
@@ -67,14 +70,14 @@ pub struct Caller {
     pub address: IpAddr,
 }
 
-/// The state, with the place in the topic up to which it has the records.
+/// The registry's state, with the offset in the topic up to which it is loaded.
 #[derive(Clone, Default)]
 struct Loaded {
     /// None while there is no topic.
     topic: Option<TopicId>,
     next: Offset,
     state: State,
-    /// Whether this reading of the topic has reached its end once. All states of one reading share it.
+    /// Whether this pass over the topic has reached the end at least once. All states of one pass share the flag.
     is_whole: Arc<AtomicBool>,
 }
 
@@ -92,9 +95,9 @@ struct Counts {
 /// The part of the registry that outlives its actor.
 pub struct Store {
     loaded: watch::Sender<Arc<Loaded>>,
-    /// Counts the wishes to catch up. All that wait share one question to the leader.
-    wishes: watch::Sender<u64>,
-    /// The last wish that is fulfilled.
+    /// Counts the requests to catch up. All waiters share one end offset query to the leader.
+    catch_up_requests: watch::Sender<u64>,
+    /// The number of the last catch-up request that is fulfilled.
     fulfilled: watch::Sender<u64>,
     /// Wakes the reader of a replica on this broker.
     appended: Notify,
@@ -102,11 +105,11 @@ pub struct Store {
     queue: Mutex<mpsc::Receiver<Job>>,
     /// The memory and the threads for all requests over HTTP.
     budget: Budget,
-    /// The places for changes on their way: one for each user.
+    /// The slots for pending changes: one for each user.
     changes: Pool,
     /// The thread of the writer.
     writer: Workers,
-    /// The way to other brokers.
+    /// How to connect to other brokers.
     route: Route,
     counts: Counts,
 }
@@ -117,7 +120,7 @@ impl Store {
         let (jobs, queue) = mpsc::channel(JOBS_MAX);
         Self {
             loaded: watch::Sender::default(),
-            wishes: watch::Sender::new(0),
+            catch_up_requests: watch::Sender::new(0),
             fulfilled: watch::Sender::new(0),
             appended: Notify::new(),
             jobs,
@@ -146,15 +149,15 @@ impl Store {
     /// Forgets the state, to read `topic` from `next` on.
     fn reset(&self, topic: Option<TopicId>, next: Offset) {
         self.loaded.send_replace(Arc::new(Loaded { topic, next, ..Loaded::default() }));
-        self.wish();
+        self.request_catch_up();
     }
 
-    /// Asks the actor to catch up. Returns the number of the wish.
-    fn wish(&self) -> u64 {
+    /// Asks the actor to catch up. Returns the number of this request.
+    fn request_catch_up(&self) -> u64 {
         let mut number = 0;
-        self.wishes.send_modify(|wishes| {
-            *wishes += 1;
-            number = *wishes;
+        self.catch_up_requests.send_modify(|catch_up_requests| {
+            *catch_up_requests += 1;
+            number = *catch_up_requests;
         });
         number
     }
@@ -168,10 +171,11 @@ impl Store {
     async fn latest(&self) -> Option<Arc<Loaded>> {
         let waiting = async {
             loop {
-                let (wish, mut fulfilled) = (self.wish(), self.fulfilled.subscribe());
-                // It cannot fail: the sender is a part of this store.
-                let _ = fulfilled.wait_for(|last| *last >= wish).await;
-                // It may have been reset since.
+                let (request_catch_up, mut fulfilled) =
+                    (self.request_catch_up(), self.fulfilled.subscribe());
+                // Cannot fail: this store owns the channel's sender.
+                let _ = fulfilled.wait_for(|last| *last >= request_catch_up).await;
+                // The state may have been reset since.
                 if let Some(loaded) = self.whole() {
                     return loaded;
                 }
@@ -185,7 +189,7 @@ impl Store {
         self.appended.notify_one();
         let mut loaded = self.loaded.subscribe();
         let found = loaded.wait_for(|loaded| loaded.topic == topic && loaded.next >= end).await;
-        found.expect("the sender is a part of this store").clone()
+        found.expect("this store owns the channel's sender").clone()
     }
 
     /// Hands a change to the actor. None if too many wait.
@@ -203,7 +207,7 @@ impl Store {
 struct Asked {
     caller: Caller,
     request: Request,
-    /// Whether a decision has shown that it is much work.
+    /// Whether an earlier attempt has shown that the request is expensive to decide.
     is_heavy: AtomicBool,
 }
 
@@ -212,7 +216,7 @@ impl Asked {
         Self { caller, request, is_heavy: AtomicBool::new(false) }
     }
 
-    /// The outcome by this state. Unless the request is quick, this belongs on the thread of a worker.
+    /// Decides the request against this state. Unless the request is quick, this must run on a worker thread.
     fn decide(&self, context: &Context, state: &State, effort: Effort<'_>) -> Outcome {
         let config = context.config.load_full();
         let level = config.schema_registry_compatibility_level();
@@ -223,12 +227,12 @@ impl Asked {
 }
 
 fn behind() -> Answer {
-    let why = "This broker cannot read the topic of the schemas to its end now: try again, or ask another one";
+    let why = "This broker cannot catch up with the schemas topic right now: try again, or ask another broker";
     Answer::error(50002, why)
 }
 
 fn broken() -> Answer {
-    Answer::error(50001, "The registry has failed at this request: see the log of the broker")
+    Answer::error(50001, "The registry failed to process this request: see the broker's log")
 }
 
 /// The schema registry as the listener and the console use it.
@@ -241,7 +245,7 @@ impl Registry {
         Self(context)
     }
 
-    /// The parts of its broker.
+    /// The context of the registry's broker.
     pub fn context(&self) -> &Context {
         &self.0
     }
@@ -267,7 +271,7 @@ impl Registry {
         &self.0.schemas.budget
     }
 
-    /// The share of `caller` in them.
+    /// The share of `caller` in the memory and the threads for HTTP requests.
     pub fn share(&self, caller: &Caller) -> Share {
         caller.share(&self.0)
     }
@@ -315,7 +319,7 @@ impl Registry {
         if !outcome.is_miss {
             return Ok(outcome.answer);
         }
-        // Clients take "not found" for final.
+        // Catches up first, because clients treat "not found" as final.
         let latest = store.latest().await.ok_or_else(behind)?;
         match latest {
             now if Arc::ptr_eq(&now, &before) => Ok(outcome.answer),
@@ -335,7 +339,8 @@ impl Registry {
                 }
             }
         }
-        let busy = || Answer::error(50002, "Too many changes wait for the registry: try again");
+        let busy =
+            || Answer::error(50002, "Too many changes are waiting for the registry: try again");
         let mut place = store.changes.empty(&call.caller.share(&self.0).user);
         place.wait_for(1).await;
         let written = store.submit(call, true).ok_or_else(busy)?.await.map_err(|_| broken())?;
@@ -347,7 +352,7 @@ impl Registry {
     pub fn cluster(&self, caller: &Caller, client_id: String) -> Cluster {
         let config = self.0.config.load();
         let protocol = config.security_protocol(&config.inter_broker_listener_name());
-        // Then the connection is the caller's already, and nodes of Kafka, which know no envelope here, serve it too.
+        // Then the connection already has the caller's identity. It needs no envelope, so Kafka nodes serve it too.
         let is_same = caller.principal == Principal::anonymous()
             && self.0.authorizer.is_none()
             && self.0.audit.is_none()
@@ -361,13 +366,14 @@ impl Registry {
             ..Settings::default()
         };
         let address = topic::address_of(&self.0, self.0.node_id).unwrap_or_default();
-        Cluster::new(&address, settings, CLUSTER_PATIENCE)
+        Cluster::new(&address, settings, CLUSTER_TIMEOUT)
     }
 
-    /// The metrics, under the names that the usual exporter gives Confluent's. None while the registry is not used.
+    /// The metrics, under the names that the usual exporter uses for Confluent's registry. None while the registry is
+    /// not used.
     pub fn families(&self) -> Vec<Family> {
         let (store, counts) = (&self.0.schemas, &self.0.schemas.counts);
-        if *store.wishes.borrow() == 0 {
+        if *store.catch_up_requests.borrow() == 0 {
             return Vec::new();
         }
         let leads = topic::Place::of(&self.0).is_some_and(|place| place.leader == self.0.node_id);
@@ -377,18 +383,18 @@ impl Registry {
         let gauges = [
             ("kafka_schema_registry_master_slave_role", "1 on the broker that writes the schemas, else 0.", role),
             ("kafka_schema_registry_node_count", "1 on each broker that reads the schemas.", 1.0),
-            ("vltava_schema_registry_offset", "How far this broker has read the topic.", loaded.next as f64),
-            ("vltava_schema_registry_schemas", "Different schemas that this broker knows.", schemas as f64),
+            ("vltava_schema_registry_offset", "The offset up to which this broker has read the schemas topic.", loaded.next as f64),
+            ("vltava_schema_registry_schemas", "Distinct schemas that this broker knows.", schemas as f64),
             ("vltava_schema_registry_subjects", "Subjects that this broker knows.", subjects as f64),
         ];
         #[rustfmt::skip]
         let counters = [
             ("kafka_schema_registry_api_failure_count", "Requests that got an error.", &counts.failed),
             ("kafka_schema_registry_api_success_count", "Requests that succeeded.", &counts.succeeded),
-            ("kafka_schema_registry_deleted_count", "Versions that this broker has deleted softly.", &counts.deleted),
+            ("kafka_schema_registry_deleted_count", "Versions that this broker has soft-deleted.", &counts.deleted),
             ("kafka_schema_registry_registered_count", "Versions that this broker has written.", &counts.registered),
             ("vltava_schema_registry_refused_batches_total", "Batches refused for their schema ids.", &counts.refused_batches),
-            ("vltava_schema_registry_unreadable_records_total", "Records of the topic that were skipped.", &counts.unreadable),
+            ("vltava_schema_registry_unreadable_records_total", "Unreadable records of the schemas topic that were skipped.", &counts.unreadable),
         ];
         let gauges = gauges.map(|(name, help, value)| Family::gauge(name, help, value));
         let counters = counters.map(|(name, help, count)| {
@@ -403,10 +409,10 @@ mod tests {
     use super::*;
 
     #[tokio::test(start_paused = true)]
-    async fn nothing_is_answered_from_a_state_that_is_read_anew() {
+    async fn nothing_is_answered_while_the_state_is_reloaded() {
         let store = Store::new(Route::default());
         store.loaded().is_whole.store(true, Ordering::Release);
-        store.fulfilled.send_replace(store.wish());
+        store.fulfilled.send_replace(store.request_catch_up());
         assert!(store.is_ready());
         store.reset(None, 0);
         assert!(!store.is_ready() && !store.catch_up().await);

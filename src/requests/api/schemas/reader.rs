@@ -1,4 +1,4 @@
-//! Follows the topic of the schemas, and fulfils the wishes to catch up with it.
+//! Follows the schemas topic, and serves the requests to catch up with it.
 //!
 //! The leader reads its own log. Every other broker is a consumer of the leader, which may be a Kafka node.
 
@@ -22,7 +22,7 @@ use vltava_protocol::wire::messages::list_offsets::{
 };
 use vltava_protocol::wire::records::{RecordsError, split};
 use vltava_runtime::blocking::spawn_blocking;
-use vltava_runtime::logging::Seldom;
+use vltava_runtime::logging::LogRateLimit;
 
 /// The most bytes of one read.
 const READ_BYTES: i32 = 4 << 20;
@@ -30,17 +30,17 @@ const READ_BYTES: i32 = 4 << 20;
 const UNPACKED_BYTES_MAX: usize = 256 << 20;
 /// How long a read waits for new records, in ms.
 const WAIT_MS: u16 = 500;
-/// The first pause after an error, and the longest.
+/// The initial and the maximum backoff after an error.
 const PAUSES: [Duration; 2] = [Duration::from_millis(5), Duration::from_millis(500)];
-/// The pause between two questions to another broker. However many requests miss, it gets no more than these.
-const QUESTION_PAUSE: Duration = Duration::from_millis(1);
-/// The least time of a fetch that brings nothing. A leader that throttles it, for example, answers at once.
+/// The minimum interval between two end offset queries to another broker, however many look-ups miss.
+const QUERY_INTERVAL: Duration = Duration::from_millis(1);
+/// The minimum duration of an empty fetch. A leader that throttles it, for example, responds at once.
 const EMPTY_FETCH_MIN: Duration = Duration::from_millis(20);
 /// After this time the end of the topic is asked for again: the topic may be another one by now.
 const REACH_MAX: Duration = Duration::from_secs(1);
 
-static FAILED: Seldom = Seldom::new();
-static SKIPPED: Seldom = Seldom::new();
+static FAILED: LogRateLimit = LogRateLimit::new();
+static SKIPPED: LogRateLimit = LogRateLimit::new();
 
 /// Applies the records of the topic to the state, for ever.
 pub(super) async fn follow(context: &Arc<Context>) {
@@ -56,9 +56,9 @@ pub(super) async fn follow(context: &Arc<Context>) {
             pause = PAUSES[0];
             continue;
         };
-        // Leaders change, and new ones need a moment.
+        // Logs only lasting failures: leaders change, and new ones need a moment.
         if pause == PAUSES[1] && FAILED.passes() {
-            tracing::warn!(code = %error.code, why = error.text(), "the topic of the schemas cannot be read");
+            tracing::warn!(code = %error.code, why = error.text(), "cannot read the schemas topic");
         }
         let has_moved = timeout(pause, Place::changed(context, place)).await.is_ok();
         pause = if has_moved { PAUSES[0] } else { PAUSES[1].min(pause * 2) };
@@ -83,7 +83,7 @@ async fn step(context: &Arc<Context>, pool: &Pool, place: Place) -> Result<(), A
             let applied = applying.await.map_err(|_| ErrorCode::UnknownServerError)?;
             applied.map_err(|error| ApiError::new(error.code(), error.to_string()))?
         }
-        // It is a new topic, or the state has records that the topic has no more.
+        // The topic was re-created, or has lost records that the state has.
         Err(error) if error.code == ErrorCode::OffsetOutOfRange => {
             store.reset(topic, offset(context, pool, place, EARLIEST).await?);
             return Ok(());
@@ -110,7 +110,7 @@ fn apply(context: &Context, mut loaded: Loaded, batches: &[u8]) -> Result<Loaded
                     tracing::warn!(
                         offset = record.offset,
                         why,
-                        "a record of the schemas' topic is skipped"
+                        "skipped an unreadable record of the schemas topic"
                     );
                 }
             }
@@ -143,7 +143,7 @@ async fn read_here(context: &Context, place: Place, from: Offset) -> Result<Byte
         false => Vec::new(),
     };
     if batches.is_empty() {
-        // The time limit is for the records of producers, which wake nobody.
+        // The timeout picks up records from ordinary producers, which send no notification.
         let _ = timeout(Duration::from_millis(WAIT_MS.into()), context.schemas.appended.notified())
             .await;
     }
@@ -202,7 +202,7 @@ async fn offset(
         let replica = context.replica(&place.id)?;
         replica.check_leader(place.epoch)?;
         let view = replica.view().await?;
-        // A former leader lacks the changes of its successor.
+        // A replaced leader lacks the changes that the new leader has written.
         if timestamp != EARLIEST && !replica.still_leads().await {
             return Err(ErrorCode::NotLeaderOrFollower.into());
         }
@@ -224,13 +224,15 @@ async fn offset(
     check(partition.error_code).map(|()| partition.offset)
 }
 
-/// Fulfils the wishes to catch up, for ever.
-pub(super) async fn fulfil_wishes(context: &Context) {
+/// Serves the requests to catch up, for ever.
+pub(super) async fn serve_catch_up_requests(context: &Context) {
     let (store, pool, mut pause) = (&context.schemas, topic::pool(context), PAUSES[0]);
-    let mut wishes = store.wishes.subscribe();
+    let mut catch_up_requests = store.catch_up_requests.subscribe();
     loop {
         let fulfilled = *store.fulfilled.borrow();
-        let Ok(wish) = wishes.wait_for(|last| *last > fulfilled).await.map(|last| *last) else {
+        let Ok(request_catch_up) =
+            catch_up_requests.wait_for(|last| *last > fulfilled).await.map(|last| *last)
+        else {
             return;
         };
         let place = Place::of(context);
@@ -247,10 +249,10 @@ pub(super) async fn fulfil_wishes(context: &Context) {
         let reaching = store.reach(place.map(|place| place.id.topic_id), end);
         if let Ok(loaded) = timeout(REACH_MAX, reaching).await {
             loaded.is_whole.store(true, Ordering::Release);
-            store.fulfilled.send_replace(wish);
+            store.fulfilled.send_replace(request_catch_up);
         }
         if place.is_some_and(|place| place.leader != context.node_id) {
-            sleep(QUESTION_PAUSE).await;
+            sleep(QUERY_INTERVAL).await;
         }
     }
 }

@@ -27,7 +27,7 @@ pub(super) struct Acls<'a> {
     image: Arc<Image>,
     host: String,
     effort: Effort<'a>,
-    /// The weight of the schemas that it has parsed.
+    /// The memory of the schemas that the request has parsed so far.
     spent: Cell<usize>,
 }
 
@@ -54,7 +54,7 @@ impl<'a> Acls<'a> {
         }
     }
 
-    /// Tells the authorizer's log and the audit log of a decision.
+    /// Records a decision in the authorizer's log and the audit log.
     fn record(&self, action: Action<'_>, rule: &Rule<'_>) {
         let (principal, is_allowed) = (self.call.caller.principal.as_str(), rule.is_allowed());
         let (operation, kind) = (action.operation.name(), action.resource_type.spelled());
@@ -101,7 +101,8 @@ fn resource(subject: &str) -> String {
     format!("/subjects/{subject}")
 }
 
-/// Of two rules the heavier decides. A resource without ACLs must not open one that has some.
+/// The precedence of a rule: of two rules, the higher decides. A resource without ACLs must not grant access to one
+/// that has some.
 fn weight(rule: &Rule<'_>) -> u8 {
     match rule {
         Rule::DefaultAllow => 0,

@@ -13,7 +13,7 @@ use vltava_protocol::error::{ApiError, ErrorCode};
 use vltava_protocol::types::{LeaderEpoch, NodeId, TopicIdPartition, host_port};
 use vltava_protocol::wire::messages::create_topics::CreateTopicsRequest;
 
-/// The start of the client ids with which brokers ask the leader of the topic.
+/// The prefix of the client ids that brokers use for requests to the topic's leader.
 pub(in crate::api) const CLIENT_PREFIX: &str = "vltava-schemas-";
 /// The version of the CreateTopics request, and its time limit in ms.
 const CREATE: (i16, i32) = (7, 5_000);
@@ -22,13 +22,13 @@ const CREATE: (i16, i32) = (7, 5_000);
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) struct Place {
     pub(super) id: TopicIdPartition,
-    /// −1 for none.
+    /// The leader's id; −1 for none.
     pub(super) leader: NodeId,
     pub(super) epoch: LeaderEpoch,
 }
 
 impl Place {
-    /// The place by this broker's metadata; none while there is no topic.
+    /// The partition and its leader in this broker's metadata; none while there is no topic.
     pub(super) fn of(context: &Context) -> Option<Self> {
         let (image, config) = (context.image.load(), context.config.load());
         let topic = image.topics.by_name(config.schema_registry_topic())?;
@@ -37,10 +37,10 @@ impl Place {
         Some(Self { id, leader: partition.leader, epoch: partition.leader_epoch })
     }
 
-    /// Waits until the metadata has another place than `known`.
+    /// Waits until the topic or its leader in the metadata differs from `known`.
     pub(super) async fn changed(context: &Context, known: Option<Self>) {
         let mut shown = context.shown.subscribe();
-        // It cannot fail: the sender is a part of the context.
+        // Cannot fail: the context owns the channel's sender.
         let _ = shown.wait_for(|_| Self::of(context) != known).await;
     }
 
@@ -99,11 +99,15 @@ pub(super) fn pool(context: &Context) -> Pool {
 /// Creates the topic, and waits for the metadata to have it.
 pub(super) async fn create(context: &Context) -> Result<(), ApiError> {
     let mut topic = schemas_topic(&context.config.load());
-    // Brokers that are down count: the topic stays for good.
+    // Brokers that are down count too, because the replication factor is permanent.
     let brokers = i16::try_from(context.image().cluster.brokers.len()).unwrap_or(i16::MAX);
     if brokers < topic.replication_factor {
         let wanted = topic.replication_factor;
-        tracing::info!(brokers, wanted, "the topic of the schemas gets fewer replicas than wanted");
+        tracing::info!(
+            brokers,
+            wanted,
+            "the schemas topic is created with fewer replicas than configured"
+        );
         topic.replication_factor = brokers.max(1);
     }
     let name = topic.name.clone();
@@ -126,14 +130,14 @@ pub(super) async fn create(context: &Context) -> Result<(), ApiError> {
     Ok(())
 }
 
-/// The topic with the error for a request that would harm it; none if this broker does not guard it.
+/// The schemas topic, with the error for a request that would harm it; none if this broker does not protect it.
 pub(in crate::api) fn protected(context: &Context) -> Option<(Arc<TopicImage>, ApiError)> {
     let config = context.config.load();
     config.schema_registry_listener().filter(|_| config.schema_registry_topic_protected())?;
     let topic = context.image.load().topics.by_name(config.schema_registry_topic())?.clone();
     let why = format!(
-        "{} has the schemas of the registry, and must stay one compacted partition. \
-         Set schema.registry.topic.protected=false to change it all the same.",
+        "{} stores the registry's schemas, and must remain a compacted topic with one partition. Set \
+         schema.registry.topic.protected=false to change it anyway.",
         topic.name
     );
     Some((topic, ApiError::new(ErrorCode::PolicyViolation, why)))

@@ -1,7 +1,7 @@
 //! Checks the schema ids in a producer's batch, in the same pass as its other checks.
 //!
-//! The check never waits. If it would refuse a batch that it might accept later, it names what it lacks. The request
-//! then waits for that, and holds up the later requests of its connection.
+//! The check never waits. If it would refuse a batch that it might accept later, it returns the data that it lacks. The
+//! request then waits for that data, and delays the later requests of its connection.
 
 use std::sync::atomic::Ordering;
 
@@ -15,7 +15,7 @@ use vltava_protocol::error::ErrorCode;
 use vltava_protocol::wire::records::{self, Options, Record, Rejected, Validated};
 use vltava_registry::{Strategy, Unparsed, Validator};
 
-/// The things that a final check needs.
+/// The data that a check lacks for a final result.
 pub(in crate::api) enum Lack {
     /// The newest records of the registry: an id may have been registered a moment ago.
     Latest,
@@ -23,8 +23,8 @@ pub(in crate::api) enum Lack {
     Parsed(Vec<Unparsed>),
 }
 
-/// As [`records::check`], with the strategies `wanted` for keys and values. An unknown id is refused for good only if
-/// the state `is_latest`. With a `lack` the error means nothing.
+/// Like [`records::check`], with the strategies `wanted` for keys and values. An unknown id is finally refused only if
+/// the state `is_latest`. If a `lack` is set, the error is not final.
 pub(in crate::api) fn check(
     store: &Store,
     batch: Bytes,
@@ -90,7 +90,7 @@ fn check_side(
     validator.check(header.and_then(|header| header.value), data)
 }
 
-/// Gets what the checks of one request lack. It catches up once, and again only after a reset of the state.
+/// Loads the data that the checks of one request lack. It catches up once, and again only after a reset of the state.
 #[derive(Default)]
 pub(in crate::api) struct Supplier {
     /// The outcome of the attempt to catch up.
@@ -119,7 +119,7 @@ impl Supplier {
                 self.has_caught_up()
             }
             Some(Lack::Parsed(unparsed)) => {
-                // A part of the topic may lack references, and the failure would be kept.
+                // A partly loaded state may lack referenced schemas, and that failure would be cached.
                 let loaded = store.whole().ok_or(ErrorCode::RequestTimedOut)?;
                 let parse =
                     move |_: &Job| unparsed.iter().for_each(|schemas| schemas.parse(&loaded.state));

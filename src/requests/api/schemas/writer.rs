@@ -1,8 +1,8 @@
 //! Decides changes of the registry and writes their records, on the leader of the topic.
 //!
-//! A decision needs a state with every record that is in the log or may still get there. After a change of the leader,
-//! and after an append without a clear end, the writer therefore first commits a record that changes nothing. Appends
-//! keep their order, so each earlier one is before that record, or never in the log.
+//! A decision needs a state with every record that is in the log or may still get there. So after a leader change, and
+//! after an append with an unknown outcome, the writer first commits a no-op record. Appends keep their order, so each
+//! earlier append is either before that record, or never in the log.
 
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
@@ -22,14 +22,14 @@ use vltava_registry::{Answer, Outcome, Record};
 use vltava_replicas::partition::append::Append;
 use vltava_replicas::partition::replica::Replica;
 
-/// The answer to a change, with the offset behind its records.
+/// The response to a change, with the offset after its records.
 pub(super) type Written = Result<(Answer, Offset), Failure>;
 
-/// The end of one turn at the writer.
+/// The result of one attempt to write a change.
 pub(super) enum Step {
-    /// The answer, with the offset behind its records.
+    /// The response, with the offset after its records.
     Done(Answer, Offset),
-    /// The change would hold up others. It must be decided by this state first.
+    /// The change would block others. It must first be decided against this state, without holding the writer.
     Heavy(Arc<Loaded>),
 }
 
@@ -53,7 +53,7 @@ impl Failure {
             ErrorCode::LeaderNotAvailable | ErrorCode::NotLeaderOrFollower => 50004,
             _ => 50001,
         };
-        let outcome = if self.is_uncertain { "may not be stored" } else { "is not stored" };
+        let outcome = if self.is_uncertain { "may or may not be stored" } else { "is not stored" };
         Answer::error(code, &format!("The change {outcome}: {}", self.error.text()))
     }
 }
@@ -70,15 +70,16 @@ impl From<ErrorCode> for Failure {
     }
 }
 
-/// See the module. Its futures may be dropped at any point.
+/// The writer of the schemas topic. Its futures may be dropped at any point.
 #[derive(Default)]
 pub(super) struct Writer {
-    /// The leadership in which all appends of this writer have ended well.
+    /// The leadership in which all appends of this writer have succeeded.
     settled: Option<Place>,
 }
 
 impl Writer {
-    /// Decides a change, and commits its records. `decided` saves the decision if its state is still the latest.
+    /// Decides a change, and commits its records. An earlier decision in `decided` is reused if its state is still the
+    /// latest.
     pub(super) async fn write(
         &mut self,
         context: &Arc<Context>,
@@ -109,7 +110,7 @@ impl Writer {
             }
         };
         if outcome.records.is_empty() {
-            // A former leader lacks the changes of its successor.
+            // A replaced leader lacks the changes that the new leader has written.
             return match replica.still_leads().await {
                 true => Ok(Step::Done(outcome.answer, end)),
                 false => Err(ErrorCode::NotLeaderOrFollower.into()),
@@ -118,10 +119,8 @@ impl Writer {
         let batch = match batch(context, &replica, &outcome.records) {
             Ok(batch) => batch,
             Err(error) => {
-                let why = format!(
-                    "The change is too large for the topic of the schemas: {}",
-                    error.text()
-                );
+                let why =
+                    format!("The change is too large for the schemas topic: {}", error.text());
                 return Ok(Step::Done(Answer::error(42209, &why), end));
             }
         };
@@ -155,7 +154,7 @@ impl Writer {
                 () = Place::changed(context, Some(place)) => return Err(ErrorCode::NotLeaderOrFollower.into()),
             };
             if loaded.next > replica.view().await?.log_end_offset() {
-                let why = "the topic has lost records, and is read anew";
+                let why = "the topic has lost records, and is being read again";
                 return Err(ApiError::new(ErrorCode::LeaderNotAvailable, why).into());
             }
             records = loaded.state.repairs();
@@ -165,7 +164,7 @@ impl Writer {
         }
     }
 
-    /// Appends a batch of `count` records in the epoch of `place`. Returns the offset behind it.
+    /// Appends a batch of `count` records in the epoch of `place`. Returns the offset after it.
     async fn commit(
         &mut self,
         place: Place,

@@ -13,10 +13,11 @@
 //! −1      the last request: only acknowledgements          the last request
 //! ```
 //!
-//! A session ends with its last request, or with the connection that started it. Whoever ends it releases the records
-//! that the member still holds.
+//! A session ends with its last request, or with the connection that started it. In both cases the records that the
+//! member still holds are released.
 //!
-//! In a large session, partitions that stay idle are left out of the plans until they have news (`sleepers`).
+//! In a large session, partitions that stay idle are put to sleep: they are left out of the plans until they change
+//! (`sleepers`).
 
 mod sleepers;
 #[cfg(test)]
@@ -38,10 +39,10 @@ const FINAL_EPOCH: i32 = -1;
 /// The limit for the partitions of all sessions. Clients can name partitions that do not exist.
 const PARTITIONS_MAX: usize = 1 << 20;
 
-/// So many partitions of a session stay awake. New records wake every member that has their partition asleep, and only
-/// one of those that wait for it.
+/// This many partitions of a session never sleep. New records wake every member in whose session the partition sleeps,
+/// but only one of the members that wait for it actively.
 const AWAKE_MIN: usize = 16;
-/// A partition may fall asleep after so many requests without records.
+/// A partition may be put to sleep after this many requests without records.
 const IDLE_REQUESTS: u8 = 8;
 
 /// A member of a share group. Its session has the same name.
@@ -65,7 +66,7 @@ pub(crate) struct Plan {
 enum Kind {
     /// The response includes every partition.
     First,
-    /// The response includes the partitions that have something to tell.
+    /// The response includes the partitions that have records or changes to report.
     Next {
         /// The session's epoch if no later request has arrived.
         next_epoch: i32,
@@ -94,7 +95,7 @@ struct Known {
     id: TopicIdPartition,
     /// Whether the next response includes it in any case: it is new, or its last response had an error.
     is_due: bool,
-    /// The requests since it last had something, or was last found unable to sleep.
+    /// The number of requests since the partition last had something to report, or last could not be put to sleep.
     idle: u8,
 }
 
@@ -110,7 +111,7 @@ struct Session {
     epoch: i32,
     /// In reading order. Partitions that had records go to the end, so that none starves.
     partitions: Vec<Known>,
-    /// The other partitions.
+    /// The idle partitions that requests skip.
     sleepers: Sleepers,
     /// The connection that has started the session.
     connection: usize,
@@ -130,7 +131,7 @@ pub struct SessionCounts {
 #[derive(Debug, Default)]
 pub struct ShareSessions {
     sessions: HashMap<Member, Session>,
-    /// The members whose sessions a connection has started. A connection is known by the address of its mark.
+    /// The members whose sessions each connection has started. A connection is identified by the address of its `Arc`.
     connections: HashMap<usize, Vec<Member>>,
     partitions: usize,
     evictions: u64,
@@ -228,7 +229,8 @@ impl ShareSessions {
         self.sessions.get_mut(member).filter(|session| session.epoch == next_epoch)
     }
 
-    /// Adds the partitions to a plan that have had news since. Gives the place of further news, if some are asleep.
+    /// Adds the sleeping partitions that have changed to a plan. Returns the source of further notifications, if some
+    /// still sleep.
     pub(crate) fn extend(&mut self, member: &Member, plan: &mut Plan) -> Option<Arc<News>> {
         let session = self.session_of(member, plan)?;
         plan.partitions.extend(session.wake());
@@ -357,7 +359,7 @@ impl Session {
         self.partitions.len() + self.sleepers.len()
     }
 
-    /// Wakes the partitions with news, and gives them.
+    /// Wakes the sleeping partitions that have changed, and returns them.
     fn wake(&mut self) -> Vec<TopicIdPartition> {
         let woken = self.sleepers.take_woken();
         self.partitions.extend(woken.iter().map(|id| Known::new(*id, false)));
@@ -385,7 +387,11 @@ impl Session {
     }
 
     fn update(&mut self, order: &[TopicIdPartition], outcomes: &[Outcome]) -> Vec<bool> {
-        debug_assert_eq!(self.partitions.len(), order.len(), "a plan that is not of this epoch");
+        debug_assert_eq!(
+            self.partitions.len(),
+            order.len(),
+            "the plan does not belong to this session epoch"
+        );
         let places: HashMap<_, _> =
             order.iter().enumerate().map(|(place, id)| (*id, place)).collect();
         let mut included = vec![false; order.len()];
@@ -408,14 +414,14 @@ impl Session {
     }
 }
 
-/// Each partition once, in its first place.
+/// Removes duplicate partitions, keeping the first of each.
 fn distinct(mut named: Vec<TopicIdPartition>) -> Vec<TopicIdPartition> {
     let mut known = HashSet::with_capacity(named.len());
     named.retain(|id| known.insert(*id));
     named
 }
 
-/// Never 0, the epoch of a new session.
+/// The epoch after `epoch`. Wraps around to 1, because 0 starts a new session.
 const fn next_epoch(epoch: i32) -> i32 {
     if epoch == i32::MAX { 1 } else { epoch + 1 }
 }

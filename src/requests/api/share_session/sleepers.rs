@@ -1,4 +1,4 @@
-//! The idle partitions of a share session. No request looks at them until their logs have news.
+//! The idle partitions of a share session. Requests skip them until their logs send a change notification.
 
 use std::collections::{BTreeSet, HashMap};
 use std::sync::Arc;
@@ -6,13 +6,13 @@ use std::sync::Arc;
 use vltava_log::news::{Level, News, Slot, Subscription};
 use vltava_protocol::types::TopicIdPartition;
 
-/// See the module.
+/// The idle partitions of one share session.
 #[derive(Debug, Default)]
 pub(super) struct Sleepers {
     pub(super) news: Arc<News>,
     subscriptions: HashMap<TopicIdPartition, (Slot, Subscription)>,
     ids: HashMap<Slot, TopicIdPartition>,
-    /// Wraps around.
+    /// The next subscription slot. Wraps around.
     next_slot: Slot,
 }
 
@@ -52,7 +52,7 @@ impl Sleepers {
         }
     }
 
-    /// Wakes the partitions with news.
+    /// Wakes the partitions that have changed.
     pub(super) fn take_woken(&mut self) -> Vec<TopicIdPartition> {
         let mut woken = Vec::new();
         self.news.take(Level::Routine, |slot| woken.extend(self.ids.remove(&slot)));

@@ -28,7 +28,7 @@ fn numbers(plan: &Plan) -> Vec<i32> {
 }
 
 #[test]
-fn a_session_goes_on_with_the_next_epoch_alone() {
+fn a_session_accepts_only_the_next_epoch() {
     let (mut sessions, connection, m) = (ShareSessions::default(), Arc::default(), member("m"));
     let not_found = sessions.fetch(&m, request(1, &[0], &[]), &connection, MANY);
     assert_eq!(not_found, Err(ErrorCode::ShareSessionNotFound));
@@ -48,7 +48,7 @@ fn a_session_goes_on_with_the_next_epoch_alone() {
 }
 
 #[test]
-fn the_last_request_ends_nothing_by_itself() {
+fn the_last_request_does_not_end_the_session_by_itself() {
     let (mut sessions, connection, m) = (ShareSessions::default(), Arc::default(), member("m"));
     let last = |sessions: &mut ShareSessions| {
         sessions.fetch(&m, request(-1, &[], &[]), &Arc::default(), MANY)
@@ -104,7 +104,7 @@ fn sessions_end_with_the_connection_that_has_started_them() {
 }
 
 #[test]
-fn later_responses_include_only_partitions_with_news() {
+fn later_responses_include_only_changed_partitions() {
     use Outcome::{Error, Nothing, Records};
     let (mut sessions, connection, m) = (ShareSessions::default(), Arc::default(), member("m"));
     let plan = sessions.fetch(&m, request(0, &[0, 1], &[]), &connection, MANY).unwrap();
@@ -118,7 +118,7 @@ fn later_responses_include_only_partitions_with_news() {
     assert_eq!(next(1, &[], &[Nothing, Nothing]), [0; 0]);
     assert_eq!(next(2, &[2], &[Nothing, Nothing, Nothing]), [2], "a new partition is shown once");
     assert_eq!(next(3, &[], &[Records, Error, Nothing]), [0, 1]);
-    // Partition 0 has gone to the end. The end of the error is told.
+    // Partition 0 has moved to the end. The response reports that its error is over.
     assert_eq!(next(4, &[], &[Nothing, Nothing, Nothing]), [1]);
     assert_eq!(next(5, &[], &[Nothing, Nothing, Nothing]), [0; 0]);
 }
@@ -150,7 +150,7 @@ fn a_response_that_was_overtaken_is_refused() {
 }
 
 #[test]
-fn idle_partitions_of_a_large_session_sleep_until_they_have_news() {
+fn idle_partitions_of_a_large_session_sleep_until_they_change() {
     let (mut sessions, connection, m) = (ShareSessions::default(), Arc::default(), member("m"));
     let (all, logs): (Vec<i32>, Vec<Arc<Waiters>>) =
         (0..100).map(|at| (at, Arc::default())).unzip();

@@ -12,7 +12,8 @@ const COMPILED: &str = "CgppdGVtLnByb3RvEgF0GhRjb25mbHVlbnQvbWV0YS5wcm90byLrAQoE
     CWZpcnN0UGFydIgBARIlCgVwcmljZRgDIAEoDEIPgkQMEgoKBXNjYWxlEgEyUgVwcmljZRo8Cg5UYWdDb3VudHNFbnRy\
     eRIQCgNrZXkYASABKAlSA2tleRIUCgV2YWx1ZRgCIAEoBVIFdmFsdWU6AjgBGgYKBFBhcnRCDQoLX2ZpcnN0X3BhcnRi\
     BnByb3RvMw==";
-/// From `protoc`, for `edition = "2023"; message E { E next = 1 [features.message_encoding = DELIMITED]; int32 n = 2; }`.
+/// From `protoc`, for `edition = "2023"; message E { E next = 1 [features.message_encoding = DELIMITED]; int32 n = 2;
+/// }`.
 const WITH_EDITION: &str = "CgdlLnByb3RvIjAKAUUSHQoEbmV4dBgBIAEoCzICLkVCBaoBAigCUgRuZXh0EgwKAW4YAiABKAVSAW5iCGVkaXRpb25z\
     cOgH";
 

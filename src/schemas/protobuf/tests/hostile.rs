@@ -101,10 +101,10 @@ fn sizes_have_limits() {
 }
 
 #[test]
-fn a_circle_of_imports_is_refused() {
+fn a_cycle_of_imports_is_refused() {
     let circle = [("a", "import \"b\";"), ("b", "import public \"a\";"), ("c", "import \"a\";")];
-    assert_refused(parse_with("import \"c\";", &circle), "a circle, among these files: a, b");
-    assert_refused(parse_with("import \"a\";", &[("a", "import \"a\";")]), "a circle");
+    assert_refused(parse_with("import \"c\";", &circle), "a cycle, among these files: a, b");
+    assert_refused(parse_with("import \"a\";", &[("a", "import \"a\";")]), "a cycle");
     let diamond = [("a", ""), ("b", "import \"a\";"), ("c", "import \"a\"; import \"b\";")];
     parse_with("import \"c\";", &diamond).unwrap();
 }

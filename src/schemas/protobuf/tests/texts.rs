@@ -137,8 +137,8 @@ fn a_wrong_text_is_refused_with_its_place_and_reason() {
         ("message M { int32 a = 1; int32 a = 2; }", "have the name 'a'"),
         ("message M {} enum M { A = 0; }", "'M' is declared twice in the file"),
         ("enum E { A = 0; } service S { rpc F(E) returns (E); }", "must be a message"),
-        ("option a = \"open;", "the string does not end"),
-        ("/* open", "the comment does not end"),
+        ("option a = \"open;", "the string is not closed"),
+        ("/* open", "the comment is not closed"),
         ("message Ž {}", "but found 'Ž'"),
     ] {
         assert_refused(parse_with(&proto3(text), &[]), reason);

@@ -152,7 +152,7 @@ impl History {
         }
     }
 
-    /// The successor has the same states. Redundant records had only told how often something was written.
+    /// Checks that a shard loaded from the pruned log has the same states.
     fn check_successor(&self) {
         let states = |machine: &ShareMachine| {
             let states = machine.states.iter();

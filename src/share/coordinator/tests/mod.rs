@@ -1,4 +1,4 @@
-//! Tests of the share coordinator: golden scripts, random histories, records of Kafka, and the way over the network.
+//! Tests of the share coordinator: golden scripts, random histories, records of Kafka, and requests over the network.
 
 mod histories;
 mod network;

@@ -1,4 +1,4 @@
-//! The way to a coordinator on another broker.
+//! Requests to a coordinator on another broker.
 
 use std::sync::Arc;
 
@@ -64,7 +64,7 @@ fn codes(response: &WriteShareGroupStateResponse) -> Vec<(i32, i16)> {
 }
 
 #[test]
-fn writes_of_a_group_go_together_and_again_to_a_new_coordinator() {
+fn writes_of_a_group_are_batched_and_retried_at_a_new_coordinator() {
     actix_rt::System::new().block_on(async {
         let seen = Arc::new(Mutex::new(Vec::new()));
         let noted = seen.clone();

@@ -1,4 +1,4 @@
-//! Golden scripts: one for each part of the protocol, in `scripts/`. `UPDATE_GOLDENFILES=1` writes them anew.
+//! Golden scripts: one for each part of the protocol, in `scripts/`. `UPDATE_GOLDENFILES=1` rewrites them.
 //!
 //! Lines that begin with `>` are records. A range of records is `first-last@state/count`.
 

@@ -3,11 +3,11 @@
 use std::pin::Pin;
 use std::sync::Arc;
 
+use super::super::dependencies::{DeadLetters, Dependencies, WriteLetters};
 use super::super::machine::DeadLetter;
 use super::super::opening::open;
 use super::super::partition::{AcknowledgementBatch, AcquireOrder, FetchedBatch, SharePartition};
 use super::super::runs::{Cause, Span};
-use super::super::surroundings::{DeadLetters, Surroundings, WriteLetters};
 use crate::coordinator::persister::Persister;
 use vltava_log::append::pending;
 use vltava_log::producers::Origin;
@@ -29,12 +29,12 @@ const GROUP: &str = "packers";
 const LOCK_MS: i64 = 30_000;
 
 /// A node whose share coordinator knows the group from offset 0 on.
-async fn node(replica: &Replica) -> Arc<Surroundings> {
+async fn node(replica: &Replica) -> Arc<Dependencies> {
     node_with(replica, None).await
 }
 
-async fn node_with(replica: &Replica, letters: Option<Box<WriteLetters>>) -> Arc<Surroundings> {
-    let node = Surroundings {
+async fn node_with(replica: &Replica, letters: Option<Box<WriteLetters>>) -> Arc<Dependencies> {
+    let node = Dependencies {
         table: Arc::default(),
         image: Arc::default(),
         config: Arc::new(arc_swap::ArcSwap::from_pointee(vltava_config::Config::combined([]))),
@@ -59,8 +59,8 @@ async fn write(replica: &Replica, count: i64, leader_epoch: LeaderEpoch) {
     written.await.expect("the partition runs");
 }
 
-/// Begins the state of the group anew.
-async fn begin_state(node: &Surroundings, replica: &Replica, state_epoch: i32, start: Offset) {
+/// Initializes the state of the group again.
+async fn begin_state(node: &Dependencies, replica: &Replica, state_epoch: i32, start: Offset) {
     let partition = PartitionData {
         partition: replica.id.partition,
         state_epoch,
@@ -82,7 +82,7 @@ async fn begin_state(node: &Surroundings, replica: &Replica, state_epoch: i32, s
 }
 
 /// Stores that the group has accepted single records.
-async fn accept(node: &Surroundings, replica: &Replica, offsets: &[Offset]) {
+async fn accept(node: &Dependencies, replica: &Replica, offsets: &[Offset]) {
     let accepted = |offset: &Offset| change::StateBatch {
         first_offset: *offset,
         last_offset: *offset,
@@ -254,7 +254,7 @@ fn a_group_that_was_away_goes_on_unless_its_offsets_were_set() {
 
 /// The group's last session on the broker ends while a member acknowledges records of another partition.
 #[test]
-fn an_acknowledgement_that_comes_too_late_is_taken_back() {
+fn an_acknowledgement_that_comes_too_late_is_rolled_back() {
     actix_rt::System::new().block_on(async {
         let (replica, _partition) = running().await;
         let node = node(&replica).await;
@@ -307,7 +307,7 @@ fn deliveries_count_even_if_the_share_coordinator_was_away() {
 }
 
 #[test]
-fn a_share_partition_without_a_state_is_opened_anew() {
+fn a_share_partition_without_a_state_is_reopened() {
     actix_rt::System::new().block_on(async {
         let (replica, _partition) = running().await;
         let node = node(&replica).await;
@@ -332,7 +332,7 @@ fn a_share_partition_without_a_state_is_opened_anew() {
 }
 
 #[test]
-fn letters_that_come_together_are_written_together() {
+fn concurrent_dead_letters_are_written_together() {
     actix_rt::System::new().block_on(async {
         let (replica, _partition) = running().await;
         let (sent, mut written) = tokio::sync::mpsc::unbounded_channel();
@@ -367,7 +367,7 @@ fn records_in_the_place_of_lost_ones_are_delivered() {
     actix_rt::System::new().block_on(async {
         let (replica, _partition) = running().await;
         let node = node(&replica).await;
-        // The group has had more than the thirty records that the log still has.
+        // The group has consumed more than the thirty records that the log still has.
         begin_state(&node, &replica, 1, 50).await;
         elect(&replica, 1, 2);
         write(&replica, 5, 2).await;
@@ -408,7 +408,8 @@ fn records_in_the_place_of_lost_ones_are_delivered_from_a_log_that_has_grown() {
     });
 }
 
-/// The log was cut behind records that the group had accepted. That must not be lost if the share coordinator fails.
+/// The log was truncated after records that the group had accepted. Their acceptance must survive a failure of the
+/// share coordinator.
 #[test]
 fn records_accepted_before_a_truncation_are_stored_again() {
     actix_rt::System::new().block_on(async {
@@ -428,7 +429,7 @@ fn records_accepted_before_a_truncation_are_stored_again() {
     });
 }
 
-/// The former leader comes back, and remembers what the group has made of records that are gone.
+/// The former leader comes back, and still remembers the group's acknowledgements of records that are gone.
 #[test]
 fn records_in_the_place_of_lost_ones_are_delivered_by_a_former_leader() {
     actix_rt::System::new().block_on(async {
@@ -453,7 +454,7 @@ fn records_in_the_place_of_lost_ones_are_delivered_by_a_former_leader() {
 
 /// The leader of epoch 1 was cut off before any member asked it, and gets its first request much later.
 #[test]
-fn a_leader_that_goes_on_fences_those_in_between() {
+fn a_continuing_leader_fences_those_in_between() {
     actix_rt::System::new().block_on(async {
         let (replica, _partition) = running().await;
         let node = node(&replica).await;
@@ -472,7 +473,7 @@ fn a_leader_that_goes_on_fences_those_in_between() {
 
 /// Another leader accepts a record just before it is fenced: one that a member holds here, or one that nobody has had.
 #[test]
-fn a_leader_does_not_go_on_behind_the_stored_state() {
+fn a_leader_does_not_continue_from_a_state_older_than_the_stored_one() {
     actix_rt::System::new().block_on(async {
         for accepted in [5, 15] {
             let (replica, _partition) = running().await;

@@ -55,7 +55,7 @@ impl Stored {
 struct Write {
     start: Offset,
     changes: Vec<StateBatch>,
-    /// The records that the member accepted by it.
+    /// The records that the member accepted with this write.
     accepted: Vec<Offset>,
     /// Whether the changes are final only when they are stored.
     is_open: bool,
@@ -177,7 +177,7 @@ impl World {
         assert!(!order.is_strict || total <= order.records_max, "the strict limit holds");
     }
 
-    /// A member acknowledges some of what it holds.
+    /// A member acknowledges some of its records.
     fn acknowledge(&mut self, member: &'static str, behaves: bool) {
         let mine = self.held.iter().filter(|(_, (holder, _))| *holder == member);
         let mine: Vec<Offset> = mine.map(|(offset, _)| *offset).collect();
@@ -280,7 +280,7 @@ impl World {
                 self.held = self.held.split_off(&self.log_start);
             }
         }
-        self.machine.assert_sound();
+        self.machine.assert_invariants();
     }
 
     /// From here on nothing fails, and the members accept everything.
@@ -297,7 +297,7 @@ impl World {
             }
             self.fetch("amy");
             self.acknowledge("amy", true);
-            self.machine.assert_sound();
+            self.machine.assert_invariants();
         }
         assert_eq!(self.machine.start, end + 1, "the group comes to the end of the log");
         let records = self.log.iter().filter(|batch| !batch.is_aborted);

@@ -1,4 +1,4 @@
-//! Golden scripts, one for each concern, in `scripts/`. `UPDATE_GOLDENFILES=1` writes them anew.
+//! Golden scripts, one for each concern, in `scripts/`. `UPDATE_GOLDENFILES=1` rewrites them.
 //!
 //! Output begins with the answer, then has the changes to store (`>`) and the dead letters (`!`), and ends with the
 //! state: `start..next`, and each run with its deliveries.
@@ -133,7 +133,7 @@ impl Script {
     }
 
     fn show(&self) -> String {
-        self.machine.assert_sound();
+        self.machine.assert_invariants();
         let next = match self.machine.next_fetch_offset(&self.settings) {
             Some(next) => format!("next {next}"),
             None => "full".to_owned(),

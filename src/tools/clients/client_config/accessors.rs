@@ -120,25 +120,25 @@ impl ClientConfig {
     fn boolean(&self, name: &str) -> bool {
         match self.values.get(name) {
             Some(Value::Boolean(value)) => *value,
-            other => panic!("{name} is no boolean: {other:?}"),
+            other => panic!("{name} is not a boolean: {other:?}"),
         }
     }
 
     fn int(&self, name: &str) -> i32 {
         match self.values.get(name) {
             Some(Value::Int(value)) => *value,
-            other => panic!("{name} is no int: {other:?}"),
+            other => panic!("{name} is not an int: {other:?}"),
         }
     }
 
     fn long(&self, name: &str) -> i64 {
         match self.values.get(name).and_then(Value::as_i64) {
             Some(value) => value,
-            None => panic!("{name} is no number"),
+            None => panic!("{name} is not a number"),
         }
     }
 
-    /// A time below zero counts as none.
+    /// A setting in milliseconds. A negative value counts as zero.
     fn ms(&self, name: &str) -> Duration {
         Duration::from_millis(u64::try_from(self.long(name)).unwrap_or(0))
     }

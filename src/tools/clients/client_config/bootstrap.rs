@@ -7,13 +7,13 @@ use super::security::{self, Choice};
 use crate::tool::log_warning;
 use vltava_protocol::types::{Address, BadAddress, host_port, split_authority};
 
-/// The pause before names are looked up again.
+/// The backoff before host names are resolved again.
 const LOOKUP_PAUSE: Duration = Duration::from_millis(100);
 
-/// `host:port` of each entry, which may begin with a protocol such as `PLAINTEXT://`. The error is what Kafka says.
+/// `host:port` of each entry, which may begin with a protocol such as `PLAINTEXT://`. The error is Kafka's message.
 ///
-/// Kafka passes over that protocol. Here one that needs TLS or SASL is refused, unless the settings choose the
-/// protocol: the user must not take the connection for a secure one.
+/// Kafka ignores that protocol. Here one that needs TLS or SASL is refused, unless the settings choose the protocol:
+/// the user must not mistake the connection for a secure one.
 pub(super) fn addresses(entries: &[String], protocol: Choice) -> Result<Vec<String>, String> {
     let parse = |entry: &String| {
         let Address { protocol: scheme, host, port } =
@@ -27,28 +27,28 @@ pub(super) fn addresses(entries: &[String], protocol: Choice) -> Result<Vec<Stri
                 security::PROTOCOL
             ));
         }
-        // Java takes a missing host for the local one.
+        // Java treats a missing host as localhost.
         let host = if host.is_empty() { "localhost" } else { host };
         Ok(host_port(host, port))
     };
     entries.iter().map(parse).collect()
 }
 
-/// Whether the system knows the host of `host:port`.
+/// Whether the host of `host:port` resolves.
 pub(super) fn look_up(address: &str) -> bool {
     address.to_socket_addrs().is_ok()
 }
 
-/// Fails unless the host of some address is known within `patience`: a mistyped name must not cost a call's whole
-/// time. The error is Kafka's. Connections look the names up again.
+/// Fails with Kafka's error unless some host resolves within `time_limit`: a mistyped name must not use up a call's
+/// whole timeout. Connections resolve the names again.
 pub(super) fn resolve(
     addresses: &[String],
-    patience: Duration,
+    time_limit: Duration,
     mut is_known: impl FnMut(&str) -> bool,
 ) -> Result<(), String> {
     let start = Instant::now();
     while !addresses.iter().any(|address| is_known(address)) {
-        if start.elapsed() < patience {
+        if start.elapsed() < time_limit {
             std::thread::sleep(LOOKUP_PAUSE);
             continue;
         }
@@ -89,7 +89,7 @@ mod tests {
     }
 
     #[test]
-    fn refusals_are_kafkas() {
+    fn invalid_addresses_get_kafkas_errors() {
         for entry in ["h", "h:", "h:x", "h:+1", "http://h:1/", "h:1 i:2", "h:1;i:2", "größe:1", ""]
         {
             let says = format!("Invalid url in bootstrap.servers: {entry}");
@@ -99,7 +99,7 @@ mod tests {
     }
 
     #[test]
-    fn an_address_for_tls_is_no_plain_one() {
+    fn a_tls_address_is_not_used_in_plaintext() {
         assert!(read("SSL://h:1").is_err() && read("sasl_plaintext://h:1").is_err());
         let plain =
             addresses(&["SSL://h:1".to_owned()], Choice::Given(SecurityProtocol::Plaintext));
@@ -107,7 +107,7 @@ mod tests {
     }
 
     #[test]
-    fn one_known_host_is_needed() {
+    fn at_least_one_host_must_resolve() {
         let addresses = ["a:1".to_owned(), "b:1".to_owned()];
         assert_eq!(resolve(&addresses, Duration::ZERO, |address| address == "b:1"), Ok(()));
         let says = resolve(&addresses, Duration::ZERO, |_| false).expect_err("none is known");

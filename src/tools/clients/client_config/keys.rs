@@ -1,7 +1,7 @@
 //! The settings of Kafka 4.4.0's producer, consumer and admin client: 120, 120 and 95 of them.
 //!
-//! A table and nothing else: `name: type = default, allowed values, clients, effect`. A name stands here twice where
-//! its default or its effect depends on the client. A share consumer has the consumer's settings.
+//! A table and nothing else: `name: type = default, allowed values, clients, effect`. A name appears twice where its
+//! default or its effect depends on the client. A share consumer has the consumer's settings.
 
 use super::{Client, Effect, Key};
 use vltava_config::keys::Validator::*;

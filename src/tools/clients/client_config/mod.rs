@@ -2,7 +2,7 @@
 //!
 //! [`keys`] is the one table of all settings, with type, default, allowed values and effect. [`ClientConfig`] holds the
 //! checked values of one client; `accessors` has a typed method for each setting that a tool reads. `bootstrap` reads
-//! the first addresses, `security` the certificates and the login.
+//! the bootstrap addresses, `security` the certificates and the login.
 //!
 //! # What must stay true
 //!
@@ -49,7 +49,7 @@ pub enum Client {
 }
 
 impl Client {
-    /// The error of a client that cannot be made of its settings, `thrown` being the reason.
+    /// The error for a client that cannot be built from its settings. `thrown` is the cause.
     fn not_constructed(self, thrown: &Exception) -> Exception {
         let message = match self {
             Self::Producer => "Failed to construct kafka producer",
@@ -67,11 +67,11 @@ impl Client {
 /// The effect of a setting in the tools.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum Effect {
-    /// The one that Kafka's documentation describes.
+    /// The setting works as Kafka's documentation describes.
     Used,
-    /// None that a user of the tools could see, in Kafka either.
+    /// The setting has no effect that a user of the tools could see, in Kafka either.
     SetByTool,
-    /// None. A value other than the default is warned of.
+    /// No effect. A value other than the default causes a warning.
     Ignored,
     /// A value other than the default is refused for this reason.
     Refused(&'static str),
@@ -103,7 +103,7 @@ impl Key {
         }
     }
 
-    /// Whether `value` changes nothing.
+    /// Whether `value` is equivalent to the default.
     fn is_default(&self, value: &Value) -> bool {
         match self.default_value() {
             Some(default) => *value == default,
@@ -112,11 +112,11 @@ impl Key {
     }
 }
 
-/// The settings of one client. See the module.
+/// The parsed and checked settings of one client.
 #[derive(Clone, Debug)]
 pub struct ClientConfig {
     client: Client,
-    /// By name, defaults included; without the settings that have neither a value nor a default.
+    /// The values by name, defaults included. Settings with neither a value nor a default are absent.
     values: BTreeMap<&'static str, Value>,
     /// The names that a file or an option has set.
     given: BTreeSet<&'static str>,
@@ -148,7 +148,7 @@ impl ClientConfig {
             config.set(key, key.default_value());
         }
         for key in own {
-            // Kafka's tools replace the classes that (de)serialise without a look at them.
+            // Kafka's tools override the serializer and deserializer classes without checking them.
             let is_replaced = key.effect == Effect::SetByTool && key.kind == Kind::Class;
             let text = given.get(key.name).filter(|_| !is_replaced);
             let Some(text) = text else {
@@ -226,7 +226,7 @@ impl ClientConfig {
         self.given.contains(name)
     }
 
-    /// The error of a client that cannot be made of these settings, `thrown` being the reason.
+    /// The error for a client that cannot be built from these settings. `thrown` is the cause.
     pub(crate) fn not_constructed(&self, thrown: &Exception) -> Exception {
         self.client.not_constructed(thrown)
     }
@@ -234,8 +234,8 @@ impl ClientConfig {
     /// How the client connects, under `client_id` unless the settings name another.
     pub fn connection(&self, client_id: &str) -> vltava_client::Settings {
         let ms = |time: Duration| u64::try_from(time.as_millis()).unwrap_or(u64::MAX);
-        // Without a wish the system sizes the buffers, which it does well.
-        let wish = |name: &str, bytes: i32| {
+        // Unless a size is configured, the operating system sizes the socket buffers, which it does well.
+        let goal = |name: &str, bytes: i32| {
             u32::try_from(bytes).ok().filter(|bytes| *bytes > 0 && self.is_given(name))
         };
         vltava_client::Settings {
@@ -243,8 +243,8 @@ impl ClientConfig {
             request_timeout_ms: ms(self.request_timeout()),
             connect_timeout_ms: ms(self.socket_connection_setup_timeout()),
             buffers: Buffers {
-                send: wish("send.buffer.bytes", self.send_buffer_bytes()),
-                receive: wish("receive.buffer.bytes", self.receive_buffer_bytes()),
+                send: goal("send.buffer.bytes", self.send_buffer_bytes()),
+                receive: goal("receive.buffer.bytes", self.receive_buffer_bytes()),
             },
             route: Route { security: self.security.clone(), ..Route::default() },
             ..vltava_client::Settings::default()
@@ -256,8 +256,8 @@ impl ClientConfig {
         self.client_id_text().filter(|id| !id.is_empty()).unwrap_or(default)
     }
 
-    /// The cluster behind the bootstrap servers. Nothing is connected yet. An address that cannot be reached is warned
-    /// of at once.
+    /// A client for the cluster of the bootstrap servers. Nothing is connected yet. An unreachable address causes a
+    /// warning at once.
     pub fn cluster(&self, connection: vltava_client::Settings, deadline: Duration) -> Cluster {
         let id = &connection.client_id;
         let name = match (self.client, self.group_id()) {
@@ -315,7 +315,7 @@ fn with_references_resolved(
     Ok(given)
 }
 
-/// Warns of settings, of each once in the life of the process: some tools have several clients.
+/// Warns about each setting once per process: some tools have several clients.
 fn warn_once(names: &[&str], what: &str) {
     static TOLD: Mutex<BTreeSet<String>> = Mutex::new(BTreeSet::new());
     let mut told = TOLD.lock();

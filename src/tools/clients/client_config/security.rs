@@ -19,7 +19,7 @@ use vltava_security::listener::names_of_all;
 
 /// The settings that Kafka's clients do not have.
 pub(super) const OWN: [&str; 2] = [sasl::ALLOWED_URLS, "ssl.crl.location"];
-/// The name of the setting that chooses.
+/// The name of the setting that chooses the security protocol.
 pub(super) const PROTOCOL: &str = "security.protocol";
 
 /// How the protocol was chosen.
@@ -27,7 +27,7 @@ pub(super) const PROTOCOL: &str = "security.protocol";
 pub(super) enum Choice {
     /// The settings name no protocol, and it is `PLAINTEXT`.
     Default,
-    /// They name this one.
+    /// The settings name this protocol.
     Given(SecurityProtocol),
 }
 
@@ -49,7 +49,7 @@ pub(super) fn check(given: &BTreeMap<String, String>) -> Result<Choice, Exceptio
             .map(Choice::Given)
             .ok_or_else(|| invalid(PROTOCOL, protocol, "There is no such protocol."));
     }
-    // A value that cannot be read asks for something, too.
+    // An unparsable value also counts as a request for security.
     let asks = |key: &&Key| {
         given.get(key.name).is_some_and(|text| {
             let value = parse_value(key.name, key.kind, key.validator, text);

@@ -1,4 +1,4 @@
-//! The table of settings, and what becomes of values that people write.
+//! Tests of the table of settings, and of how user-supplied values are parsed.
 
 use super::*;
 
@@ -14,7 +14,7 @@ fn says(client: Client, text: &str) -> String {
 }
 
 #[test]
-fn the_table_is_kafkas() {
+fn the_table_matches_kafkas_settings() {
     let count = |client: Client| KEYS.iter().filter(|key| key.clients & client as u8 != 0).count();
     assert_eq!([Client::Producer, Client::Consumer, Client::Admin].map(count), [120, 120, 95]);
     assert_eq!(count(Client::ShareConsumer), count(Client::Consumer));
@@ -54,7 +54,7 @@ fn values_that_cannot_be_read_are_refused() {
         let message = format!("Invalid value {value} for configuration {name}: {why}");
         assert_eq!(says(Client::Consumer, text), message);
     }
-    // A setting of another client is not looked at.
+    // A setting of another kind of client is not validated.
     assert!(config(Client::Admin, "session.timeout.ms=10s").is_ok());
 }
 
@@ -113,7 +113,7 @@ fn bootstrap_servers_are_checked_at_once() {
 }
 
 #[test]
-fn a_call_of_an_admin_client_has_time_for_a_request() {
+fn the_admin_api_timeout_covers_the_request_timeout() {
     let deadline = |text| {
         let cluster = config(Client::Admin, text).and_then(|config| config.admin_cluster("x"));
         cluster.map(|cluster| cluster.deadline().as_secs())
@@ -123,7 +123,7 @@ fn a_call_of_an_admin_client_has_time_for_a_request() {
 }
 
 #[test]
-fn references_are_replaced_where_that_is_asked_for() {
+fn references_are_resolved_only_with_config_providers() {
     let group = |text| {
         let config = config(Client::Consumer, text).expect("it makes sense");
         config.group_id().map(str::to_owned)

@@ -17,7 +17,7 @@ pub(crate) use vltava_client::consumer::{
 use vltava_protocol::error::ErrorCode;
 use vltava_protocol::types::TopicPartition;
 
-/// See the module.
+/// A consumer that takes Kafka's properties and fails with Java's exceptions.
 pub(crate) struct Consumer {
     inner: consumer::Consumer,
     /// Its name in the log.
@@ -48,7 +48,7 @@ impl Consumer {
         Self { inner: consumer::Consumer::new(reading, cluster), name }
     }
 
-    /// The next chunk, waited for until `end`; none when the time is over or the assignment has changed.
+    /// Waits until `end` for the next chunk of records; none on timeout or when the assignment has changed.
     pub(crate) async fn poll(&mut self, end: Option<Instant>) -> Result<Option<Chunk>, Exception> {
         self.inner.poll(end.map(Into::into)).await.map_err(|error| self.thrown(error))
     }

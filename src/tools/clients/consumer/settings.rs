@@ -13,7 +13,7 @@ use vltava_config::parse_duration;
 /// The Java package of Kafka's assignors.
 const PACKAGE: &str = "org.apache.kafka.clients.consumer.";
 
-/// See the module.
+/// The checked settings of a tool's consumer.
 #[derive(Clone, Debug)]
 pub(crate) struct Settings {
     /// The settings of connections.
@@ -148,7 +148,8 @@ fn assignors(config: &ClientConfig) -> Result<Vec<Assignor>, Exception> {
         .map_err(|thrown| config.not_constructed(&thrown))
 }
 
-/// The assignors of these classes, in order. Kafka's others are left out, as long as one is left.
+/// The assignors of these classes, in order. Kafka's unsupported assignors are skipped, as long as a supported one
+/// remains.
 fn assignors_of(classes: &[String]) -> Result<Vec<Assignor>, Exception> {
     let mut assignors = Vec::new();
     for class in classes {
@@ -222,7 +223,7 @@ mod tests {
     }
 
     #[test]
-    fn settings_of_groups_fit_together() {
+    fn group_settings_must_be_consistent() {
         for (text, why) in [
             ("enable.auto.commit=true", "enable.auto.commit cannot be set to true"),
             ("group.id=", "Failed to construct kafka consumer"),

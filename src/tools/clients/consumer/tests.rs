@@ -1,4 +1,4 @@
-//! A consumer against a cluster of one node that answers as the tests want.
+//! Tests of the consumer against a scripted mock broker.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -58,13 +58,13 @@ const RECORDS: Offset = 3;
 #[derive(Default)]
 struct State {
     port: i32,
-    /// Of each partition of the topic `t`, whether it has a leader.
+    /// Whether each partition of the topic `t` has a leader.
     led: Vec<bool>,
-    /// Whether the topic is one of Kafka's own.
+    /// Whether the topic is internal.
     is_internal: bool,
-    /// Whether a request for metadata has allowed to create topics.
+    /// Whether a Metadata request has allowed automatic topic creation.
     may_create: bool,
-    /// The topic's id, which is [`Uuid::ONE`], as far as metadata have it.
+    /// The topic id that Metadata responses report. The real id is [`Uuid::ONE`].
     topic_id: Uuid,
     /// Whether the group has no coordinator.
     is_uncoordinated: bool,
@@ -231,7 +231,7 @@ fn begins(asked: &ListOffsetsRequest) -> ListOffsetsResponse {
     let topics = asked.topics.iter().map(|topic| {
         let partitions = topic.partitions.iter().map(|partition| ListOffsetsPartitionResponse {
             partition_index: partition.partition_index,
-            // No record is younger than any time.
+            // No record is newer than any requested timestamp.
             offset: if partition.timestamp >= 0 { -1 } else { 0 },
             ..Default::default()
         });
@@ -256,18 +256,17 @@ fn fetched(asked: &FetchRequest) -> FetchResponse {
     FetchResponse { responses: responses.collect(), ..Default::default() }
 }
 
-/// A member of a classic group that reads `t`, and the node that it asks. The topic's partitions have leaders as `led`
-/// says.
+/// Starts a mock broker and a member of a classic group that reads `t`. `led` says which partitions have leaders.
 async fn start(led: &[bool]) -> (Consumer, Arc<Mutex<State>>) {
     start_with(led, ("heartbeat.interval.ms", "10")).await
 }
 
-/// The same with another property.
+/// As `start`, with one more property.
 async fn start_with(led: &[bool], property: (&str, &str)) -> (Consumer, Arc<Mutex<State>>) {
     start_reading(Subject::Topic("t".to_owned()), led, &[property]).await
 }
 
-/// The same for other topics, and with several properties.
+/// As `start`, for other topics and with several properties.
 async fn start_reading(
     subject: Subject,
     led: &[bool],
@@ -321,7 +320,7 @@ fn place(partition: i32) -> TopicPartition {
 }
 
 #[test]
-fn a_member_stays_while_its_records_are_used() {
+fn a_member_stays_in_the_group_while_it_processes_records() {
     run(async {
         let (mut consumer, state) = start(&[true]).await;
         let chunk = next(&mut consumer).await;
@@ -363,7 +362,7 @@ fn a_member_that_is_lost_commits_nothing() {
         state.lock().heartbeat_errors = vec![ErrorCode::UnknownMemberId];
         poll_until(&mut consumer, &state, |state| state.joins == 2).await;
         assert_eq!(state.lock().commits, []);
-        // It begins again where the group is.
+        // The consumer starts again at the group's committed offset.
         assert_eq!(next(&mut consumer).await.position, 0);
     });
 }
@@ -395,14 +394,14 @@ fn a_partition_without_a_leader_keeps_no_other_waiting() {
 }
 
 #[test]
-fn a_cluster_that_is_gone_does_not_hold_up_the_end() {
+fn an_unreachable_cluster_does_not_delay_closing() {
     run(async {
         let (mut consumer, state) = start(&[true]).await;
         let chunk = next(&mut consumer).await;
         consumer.mark_consumed(&chunk, 2);
         while consumer.event().is_some() {}
         state.lock().is_silent = true;
-        // From here on time passes as soon as there is nothing but to wait.
+        // From here on the clock advances whenever all tasks are idle.
         tokio::time::pause();
         let start = tokio::time::Instant::now();
         consumer.close().await;
@@ -423,7 +422,7 @@ fn a_topic_is_read_though_it_was_assigned_before_its_id_was_known() {
 }
 
 #[test]
-fn a_group_without_a_coordinator_does_not_hold_up_the_end() {
+fn a_group_without_a_coordinator_does_not_delay_closing() {
     run(async {
         for protocol in ["classic", "consumer"] {
             let (mut consumer, state) = start_with(&[true], ("group.protocol", protocol)).await;
@@ -466,7 +465,7 @@ fn a_pattern_matches_internal_topics_only_if_that_is_wanted() {
 }
 
 #[test]
-fn a_reset_by_duration_without_younger_records_begins_at_the_end() {
+fn a_reset_by_duration_without_newer_records_begins_at_the_end() {
     run(async {
         let (mut consumer, _) =
             start_with(&[true], ("auto.offset.reset", "by_duration:PT1S")).await;
@@ -487,7 +486,7 @@ fn partitions_without_consumed_records_are_committed_where_they_began() {
 }
 
 #[test]
-fn reading_begins_when_no_transaction_changes_the_offsets() {
+fn reading_waits_for_pending_transactional_offsets() {
     run(async {
         let (mut consumer, state) = start(&[true]).await;
         state.lock().is_unstable = true;

@@ -1,7 +1,7 @@
 //! The batches of each partition, from the first record to the response. Sends nothing itself.
 //!
 //! Records are numbered by partition, and the sequences of an idempotent producer follow these numbers. When a batch
-//! fails for good, the broker refuses the batches behind it as out of order. The first of them begins a new epoch,
+//! fails permanently, the broker refuses the following batches as out of order. The first of them begins a new epoch,
 //! whose sequences start at 0.
 
 use std::collections::VecDeque;
@@ -15,7 +15,7 @@ use super::settings::Settings;
 use vltava_protocol::types::PartitionId;
 use vltava_protocol::wire::records::{self, BatchBuilder, RecordHeader};
 
-/// The largest ratio of a batch's unpacked to its packed size.
+/// The largest ratio of a batch's uncompressed to its compressed size.
 const UNPACKED_FACTOR: usize = 32;
 const BUILT_HERE: &str = "the batch was built here";
 
@@ -27,9 +27,9 @@ pub(super) struct Batch<T> {
     pub(super) partition: PartitionId,
     pub(super) tags: Vec<T>,
     pub(super) opened: Instant,
-    /// Tries so far.
+    /// The number of attempts to send the batch so far.
     pub(super) attempts: u64,
-    /// The share of the buffer, in bytes.
+    /// The space that the batch takes in the producer's buffer, in bytes.
     pub(super) weight: usize,
     /// The size of the largest record, in bytes.
     pub(super) record_bytes_max: usize,
@@ -39,9 +39,9 @@ pub(super) struct Batch<T> {
     pub(super) out_of_order: bool,
     /// The size that counts against `batch.size`, in bytes.
     counted: usize,
-    /// The number of the partition's records before it.
+    /// The number of records in the partition's earlier batches.
     number: u64,
-    /// The sequence in the sealed bytes.
+    /// The sequence that is encoded in the sealed batch.
     sequence: Option<Sequence>,
     contents: Contents,
 }
@@ -70,13 +70,14 @@ impl<T> Batch<T> {
         }
     }
 
-    /// Appends a record. The size of the batch, in bytes.
+    /// Appends a record. Returns the size of the batch, in bytes.
     fn push(&mut self, record: &Record<'_>, tag: T) -> usize {
         let Contents::Open(builder) = &mut self.contents else { return usize::MAX };
         let headers = record.headers.iter().map(|&(key, value)| RecordHeader { key, value });
         builder.append_with_headers(record.timestamp, record.key, record.value, headers);
         self.tags.push(tag);
-        // A codec writes late, so the plain size counts, too. Else a batch could unpack to more than a request holds.
+        // A codec buffers its output, so the uncompressed size counts too. Otherwise a batch could decompress to more
+        // than a request holds.
         builder.size_so_far().max(builder.uncompressed_size() / UNPACKED_FACTOR)
     }
 
@@ -88,7 +89,7 @@ impl<T> Batch<T> {
         }
     }
 
-    /// The bytes to send. They are built again only for another sequence.
+    /// The bytes to send. They are encoded again only if the sequence has changed.
     fn seal(&mut self, sequence: Option<Sequence>, transactional: bool) -> Bytes {
         if let Contents::Sealed(bytes) = &self.contents
             && self.sequence != sequence
@@ -132,7 +133,7 @@ impl<T> Batch<T> {
     }
 }
 
-/// Some records of a sealed batch, in one that is open.
+/// Copies a range of records from a sealed batch into an open one.
 fn reopened(bytes: &[u8], range: Range<usize>) -> Contents {
     let batch = records::Batch::parse(bytes).ok().flatten().expect(BUILT_HERE);
     let payload = batch.payload(usize::MAX).expect(BUILT_HERE);
@@ -156,7 +157,7 @@ pub(super) struct Queue<T> {
     partition: PartitionId,
     open: Option<Batch<T>>,
     ready: VecDeque<Batch<T>>,
-    /// Batches to send again, once no other is under way.
+    /// Batches to send again as soon as no other is in flight.
     returned: Vec<Batch<T>>,
     in_flight: usize,
     next_number: u64,
@@ -188,7 +189,7 @@ impl<T> Queue<T> {
         tag: T,
         settings: &Settings,
     ) -> Pushed {
-        // A record that is too large must not take others with it.
+        // An oversized record must not make other records fail with it.
         if self.open.as_ref().is_some_and(|open| open.size() + weight > settings.request_bytes_max)
         {
             self.close();
@@ -206,7 +207,7 @@ impl<T> Queue<T> {
         Pushed { bytes, is_full }
     }
 
-    /// Whether a batch takes more records.
+    /// Whether there is an open batch that accepts more records.
     pub(super) fn is_open(&self) -> bool {
         self.open.is_some()
     }
@@ -239,14 +240,14 @@ impl<T> Queue<T> {
         self.ready.front().map_or(0, Batch::size)
     }
 
-    /// The next batch with its bytes, for `producer` where there is one.
+    /// Takes the next batch with its bytes, stamped with `producer`'s id and epoch if there is one.
     pub(super) fn take(
         &mut self,
         producer: Option<(i64, i16)>,
         transactional: bool,
     ) -> Option<(Batch<T>, Bytes)> {
         let mut batch = self.ready.pop_front()?;
-        // The missing records will not be sent any more. In a transaction only the coordinator begins epochs.
+        // The missing records will never be sent. In a transaction only the coordinator begins epochs.
         if std::mem::take(&mut batch.out_of_order) && self.in_flight == 0 && !transactional {
             self.epochs += 1;
             self.epoch_start = batch.number;
@@ -257,7 +258,7 @@ impl<T> Queue<T> {
         Some((batch, bytes))
     }
 
-    /// None if the producer is not idempotent or has no epochs left.
+    /// The sequence of record `number`; none if the producer is not idempotent or has no epochs left.
     fn sequence_of(&self, producer: Option<(i64, i16)>, number: u64) -> Option<Sequence> {
         let (id, epoch) = producer?;
         let epoch = i16::try_from(i32::from(epoch) + self.epochs).ok()?;
@@ -266,7 +267,7 @@ impl<T> Queue<T> {
         Some((id, epoch, i32::try_from(sequence).ok()?))
     }
 
-    /// Removes a batch that was sent or has failed from those under way.
+    /// Counts a batch that succeeded or failed as no longer in flight.
     pub(super) fn completed(&mut self) {
         self.in_flight = self.in_flight.saturating_sub(1);
         self.requeue();
@@ -297,7 +298,7 @@ impl<T> Queue<T> {
         })
     }
 
-    /// The age of the oldest batch that is ready, as the time when it was opened.
+    /// The time at which the oldest ready batch was opened.
     pub(super) fn waits_since(&self) -> Option<Instant> {
         self.ready.front().map(|batch| batch.opened)
     }
@@ -310,7 +311,7 @@ impl<T> Queue<T> {
             && self.in_flight == 0
     }
 
-    /// Starts sequences at 0 again, for a new epoch of the producer. No batch may be under way.
+    /// Starts sequences at 0 again, for a new epoch of the producer. No batch may be in flight.
     pub(super) fn restart(&mut self) {
         self.epoch_start = self.next_number;
     }
@@ -325,7 +326,7 @@ mod tests {
         Settings::new(&vec![bootstrap]).expect("the defaults make sense")
     }
 
-    /// A queue with batches of so many records, whose values are their numbers.
+    /// A queue with one batch for each of `counts`. Each record's value is its number.
     fn queue(counts: &[u8]) -> Queue<u8> {
         let mut queue = Queue::new(0);
         let mut numbers = 0..;
@@ -357,7 +358,7 @@ mod tests {
     }
 
     #[test]
-    fn a_large_record_goes_without_those_before_it() {
+    fn a_large_record_gets_a_batch_of_its_own() {
         let mut queue = queue(&[]);
         let large = vec![0; 1_040_000];
         for value in [&large[..10_000], &large] {
@@ -381,7 +382,7 @@ mod tests {
     }
 
     #[test]
-    fn sequences_start_again_behind_lost_records() {
+    fn sequences_start_again_after_lost_records() {
         let mut queue = queue(&[3, 2, 1]);
         let (_, (mut next, _)) = (take(&mut queue), take(&mut queue));
         next.out_of_order = true;

@@ -1,5 +1,5 @@
 //! Finds the topic's partitions, their leaders and a producer id. Retries for as long as `max.block.ms` allows, and
-//! then fails in Kafka's words.
+//! then fails with Kafka's message.
 
 use std::collections::BTreeSet;
 use std::time::{Duration, Instant};
@@ -15,7 +15,7 @@ use vltava_client::cluster::Pause;
 use vltava_protocol::error::ErrorCode;
 use vltava_protocol::wire::messages::init_producer_id::InitProducerIdRequest;
 
-/// The time limit of a connection to one leader, at first and at most.
+/// The initial and the maximum timeout for connecting to one leader.
 pub(super) const CONNECT_MAX: (Duration, Duration) =
     (Duration::from_secs(1), Duration::from_secs(10));
 
@@ -37,7 +37,7 @@ impl<T: Send + 'static> Producer<T> {
         Ok(())
     }
 
-    /// Takes in the number of partitions, which is not 0.
+    /// Sets the number of partitions, which is not 0.
     pub(super) fn set_partitions(&mut self, count: usize) {
         let known = self.queues.len();
         self.queues.extend((0..).take(count).skip(known).map(Queue::new));
@@ -52,7 +52,7 @@ impl<T: Send + 'static> Producer<T> {
     /// Asks for new metadata after `metadata.max.age.ms`. Partitions may have been added, and keys must then go to
     /// the same ones as those of other producers.
     pub(super) async fn look_for_partitions(&mut self) {
-        // After an error the old metadata serves until the next time, or until a batch fails with it.
+        // After an error the old metadata stays in use until the next refresh, or until a batch fails because of it.
         let _ = timeout(CONNECT_MAX.1.min(self.settings.max_block), self.ask_metadata()).await;
         self.schedule_refresh();
     }
@@ -139,9 +139,11 @@ impl<T: Send + 'static> Producer<T> {
         for leader in leaders {
             match timeout(self.connect_max, self.cluster.node(leader)).await {
                 Ok(Ok(connection)) => drop(self.connections.insert(leader, connection)),
-                Ok(Err(error)) => tracing::warn!(leader, %error, "a leader cannot be reached"),
+                Ok(Err(error)) => {
+                    tracing::warn!(leader, %error, "cannot connect to a partition leader")
+                }
                 Err(_) => {
-                    tracing::warn!(leader, "a leader does not answer");
+                    tracing::warn!(leader, "timed out connecting to a partition leader");
                     self.connect_max = (self.connect_max * 2).min(CONNECT_MAX.1);
                 }
             }
@@ -154,7 +156,7 @@ impl<T: Send + 'static> Producer<T> {
         let oldest = self.queues.iter().filter_map(Queue::waits_since).min();
         let waited = oldest.map(|since| since.elapsed()).unwrap_or_default();
         let time_left = self.settings.delivery_timeout.saturating_sub(waited);
-        // After an error the producer stays stale, and the next poll asks again.
+        // After an error the metadata stays marked as stale, and the next poll asks again.
         let _ = timeout(time_left, self.ask_metadata()).await;
     }
 }

@@ -1,7 +1,7 @@
 //! The producer's metrics, under Kafka's names. No decision depends on them.
 //!
-//! Metrics of authentication are 0, since this client has none. Each look for responses counts as a `select`, the wait
-//! for them as `io-wait`, and their handling as `io`.
+//! Metrics of authentication are always 0. Each check for responses counts as a `select`, the wait for them as
+//! `io-wait`, and their handling as `io`.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -30,7 +30,7 @@ pub(super) enum Transactional {
     Init,
 }
 
-/// See the module.
+/// The counters and meters of one producer.
 pub(super) struct Metrics {
     start: Instant,
     started_ms: Millis,
@@ -144,7 +144,7 @@ impl Metrics {
         *self.transactions_ns.entry(what).or_default() += nanos(start, Instant::now());
     }
 
-    /// A batch of this size is sent.
+    /// Records that a batch of this size was sent.
     pub(super) fn sends<T>(&mut self, batch: &Batch<T>, bytes: usize) {
         let now = Instant::now();
         let queued_ms = now.duration_since(batch.opened).as_secs_f64() * 1000.0;
@@ -155,7 +155,7 @@ impl Metrics {
         self.records.record(now, batch.tags.len() as f64);
     }
 
-    /// A request with this number of records is sent.
+    /// Records that a request with this many records was sent.
     pub(super) fn request(&mut self, records: usize) {
         self.records_of_request.record(Instant::now(), records as f64);
     }
@@ -169,19 +169,19 @@ impl Metrics {
         self.throttled_ms.record(now, f64::from(throttle_time_ms));
     }
 
-    /// This number of records is sent again.
+    /// Counts records that are retried.
     pub(super) fn retries(&mut self, records: usize) {
         self.retries.record(Instant::now(), records as f64);
     }
 
-    /// This number of records has failed.
+    /// Counts records that have failed.
     pub(super) fn failed(&mut self, records: usize) {
         self.failures.record(Instant::now(), records as f64);
     }
 
-    /// The share of the recent time that was spent, from 0 to 1.
+    /// The fraction of recent time that `nanos` has measured, from 0 to 1.
     fn share(&self, nanos: &Meter, now: Instant) -> f64 {
-        // A second has so many of them.
+        // The rate is in nanoseconds per second.
         if now == self.start { 0.0 } else { nanos.rate(now) / 1e9 }
     }
 
@@ -266,7 +266,7 @@ impl Metrics {
     }
 }
 
-/// Metrics of authentication.
+/// The metrics of authentication, which are always 0.
 const NEVER: [&str; 9] = [
     "failed-authentication-rate",
     "failed-authentication-total",
@@ -279,7 +279,7 @@ const NEVER: [&str; 9] = [
     "successful-reauthentication-total",
 ];
 
-/// Requests and responses, of all nodes together and of each.
+/// The request and response metrics, for one node or for all together.
 fn of_node(counts: &Counts, now: Instant) -> [(&'static str, f64); 10] {
     let Counts { requests, responses, .. } = counts;
     [
@@ -370,7 +370,7 @@ mod tests {
     use crate::clients::producer::settings::Settings;
 
     #[test]
-    fn before_anything_is_sent() {
+    fn metrics_before_anything_is_sent() {
         let settings =
             Settings::new(&vec![("bootstrap.servers".to_owned(), "127.0.0.1:1".to_owned())])
                 .expect("the defaults make sense");

@@ -1,4 +1,4 @@
-//! A producer to one topic for the tools: batches, several requests under way, retries in order, idempotence.
+//! The tools' producer to one topic: batching, several requests in flight, ordered retries, idempotence.
 //!
 //! One task drives it. [`Producer::send`] buffers a record, and waits only while the buffer is full. [`Producer::done`]
 //! returns the outcome of each batch. `metadata` finds the partitions and their leaders, `partitioning` chooses among
@@ -30,9 +30,9 @@ use vltava_protocol::error::ErrorCode;
 use vltava_protocol::types::{Millis, NodeId, Offset, PartitionId};
 
 const RETRY: Duration = Duration::from_millis(100);
-/// The time that a partition may have no leader before the others wait for new metadata.
+/// How long a partition may lack a leader before all partitions wait for new metadata.
 const LEADERLESS: Duration = Duration::from_secs(1);
-/// The size of records after which `send` looks for responses, in bytes.
+/// The bytes of records after which `send` checks for responses.
 const BYTES_BETWEEN_LOOKS: usize = 64 << 10;
 
 /// A record to send.
@@ -62,19 +62,20 @@ pub(crate) struct Done<T> {
     pub(crate) outcome: Result<Offset, Exception>,
 }
 
-/// See the module.
+/// A producer to one topic. Each record carries a tag `T`, which comes back with its outcome.
 pub(crate) struct Producer<T> {
     settings: Settings,
     topic: String,
     cluster: Cluster,
     connections: HashMap<NodeId, Arc<Connection>>,
     queues: Vec<Queue<T>>,
-    /// The number of partitions in the latest metadata. There are more queues if the topic was made anew with fewer.
+    /// The number of partitions in the latest metadata. There are more queues if the topic was recreated with fewer
+    /// partitions.
     partitions: usize,
     /// The partition for records without a key, and the bytes that they have added to its batches.
     sticky: usize,
     sticky_bytes: usize,
-    /// The time at which metadata is asked for again although nothing was wrong with it.
+    /// The time of the next periodic metadata refresh.
     next_refresh: Instant,
     identity: Option<(i64, i16)>,
     requests: JoinSet<Completed<T>>,
@@ -83,7 +84,7 @@ pub(crate) struct Producer<T> {
     bytes_since_look: usize,
     /// Whether nothing may be sent before new metadata has come.
     stale: bool,
-    /// The time limit of a connection to one leader. It grows each time it is too short.
+    /// The timeout for connecting to one leader. It grows each time it expires.
     connect_max: Duration,
     /// The time since which a batch waits because its partition has no leader.
     leaderless: Option<Instant>,
@@ -157,7 +158,7 @@ impl<T: Send + 'static> Producer<T> {
         if is_full {
             self.start();
         }
-        // A caller that never waits must take responses, too.
+        // Responses must be handled even if the caller never has to wait.
         if self.bytes_since_look >= BYTES_BETWEEN_LOOKS {
             self.bytes_since_look = 0;
             self.take_responses().await;
@@ -212,7 +213,8 @@ impl<T: Send + 'static> Producer<T> {
         self.metrics.flushed(start);
     }
 
-    /// Whether the next [`Producer::poll`] asks for metadata. A caller must not drop that future, or it begins again.
+    /// Whether the next [`Producer::poll`] asks for metadata. A caller must not drop that future, or the refresh starts
+    /// over.
     pub(crate) fn is_stale(&self) -> bool {
         self.stale || self.leaderless.is_some_and(|since| since.elapsed() >= LEADERLESS)
     }
@@ -234,7 +236,7 @@ impl<T: Send + 'static> Producer<T> {
         self.start();
         let wake = due.into_iter().chain(until).min();
         if wake.is_none() && self.requests.is_empty() {
-            // Nothing is under way: the batches that are ready have no leader.
+            // Nothing is in flight: the batches that are ready have no leader.
             self.stale = true;
             return;
         }

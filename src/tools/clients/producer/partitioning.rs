@@ -1,4 +1,4 @@
-//! The partition of each record: by its key, in turn, or the same one for a batch's worth of bytes (KIP-794).
+//! Chooses the partition of each record: by its key, round-robin, or sticky for a batch's worth of bytes (KIP-794).
 
 use super::settings::Partitioning;
 use super::{Producer, Record};

@@ -1,7 +1,7 @@
 //! Sends batches, handles the responses, and decides which batches are sent again.
 //!
-//! The batches of a partition are sent in order. An idempotent producer keeps that order: the batches behind a refused
-//! one are refused as out of order, and are sent again behind it or, if it has failed for good, in a new epoch.
+//! The batches of a partition are sent in order. An idempotent producer keeps that order: the batches after a refused
+//! one are refused as out of order, and are sent again after it or, if it has failed permanently, in a new epoch.
 
 use std::collections::BTreeMap;
 use std::time::Instant;
@@ -121,7 +121,7 @@ impl<T: Send + 'static> Producer<T> {
         let started = connection.map(|connection| {
             let version = connection.version_up_to::<ProduceRequest>(limit)?;
             match acks {
-                0 => Ok((None, Some(connection.start_told(&request, version)?))),
+                0 => Ok((None, Some(connection.start_without_response(&request, version)?))),
                 _ => Ok((Some(connection.start(&request, version)?), None)),
             }
         });
@@ -205,7 +205,7 @@ impl<T: Send + 'static> Producer<T> {
         self.done.push_back(Done { tags, partition, outcome });
     }
 
-    /// Fails the batches that are older than `delivery.timeout.ms` and not under way. Whether there were any.
+    /// Fails the batches that are older than `delivery.timeout.ms` and not in flight. Returns whether there were any.
     pub(super) fn expire(&mut self) -> bool {
         let Some(time) = Instant::now().checked_sub(self.settings.delivery_timeout) else {
             return false;
@@ -254,7 +254,9 @@ fn again(error: &ClientError) -> ClientError {
 fn offset_in(response: &ProduceResponse, partition: PartitionId) -> Result<Offset, ClientError> {
     let all = response.responses.iter().flat_map(|topic| &topic.partition_responses);
     let mut found = all.filter(|found| found.index == partition);
-    let found = found.next().ok_or(ClientError::Protocol("no answer to the batch".to_owned()))?;
+    let found = found
+        .next()
+        .ok_or(ClientError::Protocol("the response has no result for the batch".to_owned()))?;
     // The error of a single record is more precise than that of its batch.
     let of_record = found.record_errors.first().and_then(|it| it.batch_index_error_message.clone());
     let why = of_record.or_else(|| found.error_message.clone());
@@ -291,7 +293,7 @@ mod tests {
         /// The leader of each partition. Node 2 refuses connections.
         leaders: Vec<NodeId>,
         refusing: Option<(TcpSocket, String)>,
-        /// The responses to the next batches. Without one the node closes the connection. Later batches succeed.
+        /// The error codes for the next batches. For `None` the node closes the connection. Later batches succeed.
         fates: VecDeque<Option<ErrorCode>>,
         /// The number of requests for metadata, and of batches.
         asked: (u32, u32),
@@ -376,7 +378,7 @@ mod tests {
     }
 
     #[test]
-    fn without_retries_only_records_under_way_are_lost() {
+    fn without_retries_only_records_in_flight_are_lost() {
         run(async {
             let fates = [None, Some(ErrorCode::NotLeaderOrFollower)].into();
             let node = Node { leaders: vec![1], fates, ..Node::default() };
@@ -413,7 +415,7 @@ mod tests {
                 assert_eq!(send(&mut producer, None).await, (1, String::new()));
             }
             producer.settings.delivery_timeout = Duration::from_millis(50);
-            // It belongs to the first partition.
+            // This key belongs to the first partition.
             let (partition, why) = send(&mut producer, Some(b"21")).await;
             assert!(partition == 0 && why.starts_with("Expiring 1 record(s) for t-0:"), "{why}");
         });

@@ -7,7 +7,7 @@ use crate::options::Exception;
 use crate::tool::Properties;
 use vltava_protocol::wire::compression::{Codec, Compression};
 
-/// Brokers know a producer's last five batches of a partition again, and no more.
+/// Brokers detect duplicates only among a producer's last five batches of a partition.
 const IDEMPOTENT_IN_FLIGHT_MAX: usize = 5;
 const ROUND_ROBIN: &str = "org.apache.kafka.clients.producer.RoundRobinPartitioner";
 
@@ -16,13 +16,13 @@ const ROUND_ROBIN: &str = "org.apache.kafka.clients.producer.RoundRobinPartition
 pub(super) enum Partitioning {
     /// By the hash of the key; without a key as `Sticky`.
     ByKey,
-    /// A partition takes all until it has had `batch.size` bytes.
+    /// One partition gets all records until it has received `batch.size` bytes.
     Sticky,
     /// Each record goes to the next partition.
     RoundRobin,
 }
 
-/// See the module. The names are those of the settings.
+/// The checked settings of a producer. Fields are named after Kafka's settings.
 #[derive(Clone, Debug)]
 pub(crate) struct Settings {
     /// The settings of connections.
@@ -89,8 +89,8 @@ impl Settings {
     }
 }
 
-/// Whether the producer is idempotent. That is the default, which other settings switch off; where the user asks for
-/// it, they contradict it.
+/// Whether the producer is idempotent. It is by default, unless other settings conflict; if the user enabled it
+/// explicitly, a conflict is an error.
 fn is_idempotent(
     config: &ClientConfig,
     acks: i16,
@@ -199,7 +199,7 @@ mod tests {
     }
 
     #[test]
-    fn a_delivery_has_time_for_an_attempt() {
+    fn the_delivery_timeout_covers_one_attempt() {
         let timeout = |text| settings(text).map(|settings| settings.delivery_timeout.as_secs());
         assert_eq!(timeout("linger.ms=200000"), Ok(230));
         let thrown = timeout("delivery.timeout.ms=100").expect_err("it is too short");

@@ -47,7 +47,7 @@ impl<T: Send + 'static> Producer<T> {
         Ok(())
     }
 
-    /// The error of a record without a transaction, since the tool begins none.
+    /// The error for a record that is sent with a transactional id when the tool has not initialised transactions.
     pub(super) fn uninitialised(&self, partition: usize) -> Exception {
         let topic = &self.topic;
         let why = format!(

@@ -1,5 +1,5 @@
-//! Records of one partition that were acquired for this member: no other gets them until they are acknowledged, or the
-//! time for that is over.
+//! Records of one partition that were acquired for this member: no other member gets them until they are acknowledged
+//! or their lock expires.
 
 use std::ops::ControlFlow;
 
@@ -10,7 +10,7 @@ use vltava_protocol::types::{NodeId, Offset, TopicIdPartition, TopicPartition};
 use vltava_protocol::wire::messages::share_fetch::AcquiredRecords;
 use vltava_protocol::wire::records::{BatchHeader, Record};
 
-/// See the module.
+/// The records of one partition that a share fetch has acquired.
 #[derive(Clone, Debug)]
 pub(crate) struct Acquired {
     pub(crate) place: TopicPartition,
@@ -24,8 +24,8 @@ pub(crate) struct Acquired {
 }
 
 impl Acquired {
-    /// Calls `see` with each record, the header of its batch and the number of its deliveries with this one, until it
-    /// breaks. Returns the offset behind the last record that `see` has taken.
+    /// Calls `see` with each record, its batch header and its delivery count, until `see` breaks. Returns the offset
+    /// after the last record that `see` accepted.
     pub(crate) fn records(
         &self,
         mut see: impl FnMut(&BatchHeader, &Record<'_>, i16) -> ControlFlow<()>,
@@ -63,14 +63,14 @@ impl Acquired {
         Ok(gaps)
     }
 
-    /// Whether `range` asks for more time for the first of these records.
+    /// Whether `range` renews the lock of the first of these records.
     pub(super) fn is_renewed_by(&self, range: &Range) -> bool {
         let first = self.ranges.first().map(|first| first.first_offset);
         range.kind == AcknowledgeType::Renew
             && first.is_some_and(|first| (range.first..=range.last).contains(&first))
     }
 
-    /// The same with this record alone.
+    /// A copy that holds only the record at `offset`.
     pub(super) fn only(&self, offset: Offset) -> Option<Self> {
         let range = self.range_of(offset)?;
         let range = AcquiredRecords { first_offset: offset, last_offset: offset, ..range.clone() };

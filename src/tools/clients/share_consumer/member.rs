@@ -17,13 +17,13 @@ const JOINING: i32 = 0;
 /// The epoch of a member that leaves.
 const LEAVING: i32 = -1;
 
-/// See the module.
+/// The state of one membership in a share group.
 pub(super) struct Member {
     group: String,
     topic: String,
     pub(super) id: String,
     epoch: i32,
-    /// Whether the group may have the member. The response to its first heartbeat may be lost.
+    /// Whether the group may already know the member: the response to its first heartbeat may have been lost.
     may_be_known: bool,
     next_heartbeat: Instant,
     /// Whether the coordinator knows the member's topic. Then it sends an assignment only when that has changed.
@@ -86,7 +86,7 @@ impl Member {
         let Ok(connection) = cluster.group_coordinator(&self.group).await else { return };
         let request = ShareGroupHeartbeatRequest { member_epoch: LEAVING, ..self.request() };
         if let Err(error) = connection.ask(&request).await {
-            tracing::debug!(%error, "the coordinator did not confirm that the member leaves");
+            tracing::debug!(%error, "the coordinator did not confirm that the member has left the share group");
         }
     }
 

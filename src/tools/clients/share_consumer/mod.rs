@@ -4,8 +4,8 @@
 //! One task drives it. `member` keeps the membership, `session` knows what each node has been told, and `acquired` has
 //! the records. Acknowledgements go out with the next fetch, or with [`ShareConsumer::commit`].
 //!
-//! A round retries nothing: an error that may pass is left to the next one. Records whose acknowledgements are lost
-//! come again.
+//! A round retries nothing: a transient error is left to the next round. Records whose acknowledgements are lost are
+//! delivered again.
 
 mod acquired;
 mod member;
@@ -34,7 +34,7 @@ use vltava_protocol::wire::messages::share_fetch::{
     PartitionData, ShareFetchRequest, ShareFetchResponse,
 };
 
-/// The age of metadata without a partition's leader at which it is asked for again.
+/// How soon metadata is requested again while a partition has no leader.
 const INCOMPLETE_REFRESH: Duration = Duration::from_millis(500);
 
 /// The response of a node to the acknowledgements of a partition.
@@ -48,17 +48,17 @@ pub(crate) struct Outcome {
 /// The response to a fetch, with the node that sent it.
 type Fetched = (NodeId, Result<ShareFetchResponse, ClientError>);
 
-/// See the module.
+/// A member of a share group that reads one topic.
 pub(crate) struct ShareConsumer {
     settings: Settings,
     cluster: Cluster,
     member: Member,
     sessions: BTreeMap<NodeId, Session>,
     fetches: JoinSet<Fetched>,
-    /// The nodes with a fetch under way, and the acknowledgements that it carries.
+    /// The nodes with a fetch in flight, and the acknowledgements that it carries.
     fetching: BTreeMap<NodeId, Sent>,
     buffer: Vec<Acquired>,
-    /// Records that wait for more time to be granted. They are handed out again.
+    /// Records that wait for their lock to be renewed. They are then handed out again.
     renewing: Vec<Acquired>,
     outcomes: VecDeque<Outcome>,
     /// The time of the next metadata request.
@@ -88,7 +88,7 @@ impl ShareConsumer {
         self.outcomes.pop_front()
     }
 
-    /// The next records, waited for until `end`; none when the time is over or there are outcomes to take.
+    /// Waits until `end` for the next records; none on timeout or when there are outcomes to take.
     pub(crate) async fn poll(&mut self, end: Option<Instant>) -> Result<Vec<Acquired>, Exception> {
         loop {
             if !self.buffer.is_empty() {
@@ -100,7 +100,7 @@ impl ShareConsumer {
             self.refresh_if_due().await?;
             match self.round(end).await {
                 Err(error) if may_pass(&error) => {
-                    tracing::debug!(%error, "tried again");
+                    tracing::debug!(%error, "a round of share fetches failed; retrying");
                     let pause = Instant::now() + RETRY;
                     tokio::time::sleep_until(end.map_or(pause, |end| end.min(pause)).into()).await;
                     self.next_refresh = Instant::now();
@@ -133,7 +133,7 @@ impl ShareConsumer {
         }
     }
 
-    /// Sends the acknowledgements that wait, and takes in their outcomes.
+    /// Sends the pending acknowledgements, and collects their outcomes.
     pub(crate) async fn commit(&mut self) -> Result<(), Exception> {
         let waiting = self.sessions.iter().filter(|(_, session)| session.is_waiting());
         for node in waiting.map(|(node, _)| *node).collect::<Vec<_>>() {
@@ -161,20 +161,20 @@ impl ShareConsumer {
         }
     }
 
-    /// Sends the acknowledgements that wait and ends the sessions, then leaves the group. Gives up each of the two
+    /// Sends the pending acknowledgements and ends the sessions, then leaves the group. Each of the two steps times out
     /// after [`CLOSE_WAIT`].
     pub(crate) async fn close(&mut self) {
         if tokio::time::timeout(CLOSE_WAIT, self.end_sessions()).await.is_err() {
-            tracing::warn!("not all nodes have answered the last acknowledgements");
+            tracing::warn!("timed out waiting for brokers to confirm the last acknowledgements");
         }
         if tokio::time::timeout(CLOSE_WAIT, self.member.leave(&mut self.cluster)).await.is_err() {
-            tracing::warn!("the group was not told of the end");
+            tracing::warn!("timed out leaving the share group");
         }
         self.fetches.abort_all();
     }
 
-    /// Ends each session as soon as the node has answered its fetch: one that hangs must not cost the others their
-    /// acknowledgements.
+    /// Ends each session as soon as its node has answered the fetch: a hanging node must not delay the acknowledgements
+    /// to the others.
     async fn end_sessions(&mut self) {
         loop {
             let mut nodes = self.sessions.keys().copied();
@@ -191,7 +191,7 @@ impl ShareConsumer {
                 },
             };
             if let Err(error) = outcome {
-                tracing::debug!(%error, "a share session was not ended");
+                tracing::debug!(%error, "cannot close a share session");
             }
         }
     }
@@ -249,7 +249,8 @@ impl ShareConsumer {
         self.cluster.leader(topic, place.partition).filter(|_| is_known)
     }
 
-    /// Fetches from every leader without a fetch under way, and tells nodes that lead nothing any more.
+    /// Fetches from every leader without a fetch in flight, and removes the partitions from the sessions of former
+    /// leaders.
     async fn start_fetches(&mut self) -> Result<(), ClientError> {
         let mut wanted: BTreeMap<NodeId, BTreeSet<TopicIdPartition>> =
             self.sessions.keys().map(|node| (*node, BTreeSet::new())).collect();
@@ -267,9 +268,9 @@ impl ShareConsumer {
                 continue;
             }
             match self.start_fetch(node, &places).await {
-                // The others' records must not wait for a node that is lost.
+                // Records from other nodes must not wait for an unreachable one.
                 Err(error) if may_pass(&error) => {
-                    tracing::debug!(%error, node, "a node is passed over");
+                    tracing::debug!(%error, node, "cannot start a share fetch; skipping the node in this round");
                     places.iter().for_each(|place| self.forget_leader(place.partition));
                 }
                 other => other?,
@@ -304,7 +305,7 @@ impl ShareConsumer {
         Ok(())
     }
 
-    /// Looks for the leader of a partition anew, soon.
+    /// Forgets the leader of a partition, so that it is soon looked up again.
     fn forget_leader(&mut self, partition: PartitionId) {
         self.cluster.forget_leader(&TopicPartition::new(self.settings.topic.clone(), partition));
         self.next_refresh = self.next_refresh.min(Instant::now() + RETRY);
@@ -340,7 +341,7 @@ impl ShareConsumer {
         let place = TopicPartition::new(self.settings.topic.clone(), id.partition);
         match ClientError::check(partition.error_code, partition.error_message) {
             Err(error) if is_transient(&error) => {
-                tracing::debug!(%error, "a partition is passed over");
+                tracing::debug!(%error, "a share fetch failed for a partition; skipping it in this round");
                 self.forget_leader(id.partition);
                 return Ok(());
             }
@@ -358,15 +359,16 @@ impl ShareConsumer {
         Ok(())
     }
 
-    /// Sends a node the acknowledgements that wait for it, after the fetch that is under way.
+    /// Sends a node its pending acknowledgements, after the fetch that is in flight.
     async fn send_acknowledgements(&mut self, node: NodeId, ends: bool) -> Result<(), ClientError> {
         while self.fetching.contains_key(&node)
             && let Some(fetched) = self.fetches.join_next().await
         {
             let Ok((other, answer)) = fetched else { continue };
             match self.receive(other, answer) {
-                // Another node's error concerns no acknowledgement here, and after one of this node there are none.
-                Err(error) if may_pass(&error) => tracing::debug!(%error, "a fetch has failed"),
+                // Another node's error does not affect these acknowledgements, and after an error of this node none are
+                // left.
+                Err(error) if may_pass(&error) => tracing::debug!(%error, "a share fetch failed"),
                 received => received?,
             }
         }
@@ -392,7 +394,7 @@ impl ShareConsumer {
         Ok(())
     }
 
-    /// Takes in the error of a whole response. Returns `sent` if there is none.
+    /// Handles the top-level error of a response. Returns `sent` if there is none.
     fn settle(
         &mut self,
         node: NodeId,
@@ -421,7 +423,7 @@ impl ShareConsumer {
         self.tell(sent, Some(&error.to_string()));
     }
 
-    /// Records what has become of the acknowledgements of one partition.
+    /// Records the outcome of one partition's acknowledgements.
     fn tell_of(
         &mut self,
         sent: &mut Sent,
@@ -435,7 +437,7 @@ impl ShareConsumer {
         }
     }
 
-    /// Records what has become of acknowledgements. Records that were renewed are handed out again.
+    /// Records the outcome of acknowledgements. Renewed records are handed out again.
     fn tell(&mut self, sent: Sent, error: Option<&str>) {
         for (id, mut ranges) in sent {
             let is_answered = |acquired: &Acquired| {

@@ -20,7 +20,7 @@ use vltava_protocol::wire::messages::share_fetch::{
 /// The epoch of the request that ends a session.
 const FINAL: i32 = -1;
 
-/// The answer of a member to a record that it was given.
+/// How a member acknowledges a record.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum AcknowledgeType {
     /// There is no record at the offset.
@@ -29,7 +29,7 @@ pub(crate) enum AcknowledgeType {
     Accept = 1,
     /// It is available to others.
     Release = 2,
-    /// Nobody shall get it again.
+    /// The record is not delivered again.
     Reject = 3,
     /// The member needs more time.
     Renew = 4,
@@ -59,7 +59,7 @@ pub(crate) struct Range {
 /// The acknowledgements that a request carries.
 pub(super) type Sent = BTreeMap<TopicIdPartition, Vec<Range>>;
 
-/// See the module.
+/// The client's state of a share session with one node.
 #[derive(Debug, Default)]
 pub(super) struct Session {
     /// The epoch of the next request; 0 before the session is open.
@@ -73,7 +73,7 @@ impl Session {
         self.epoch != 0
     }
 
-    /// Whether acknowledgements wait.
+    /// Whether acknowledgements are pending.
     pub(super) fn is_waiting(&self) -> bool {
         !self.waiting.is_empty()
     }
@@ -185,7 +185,7 @@ impl Session {
         (request, sent)
     }
 
-    /// Takes in the error of a response. Whether the node still has the session.
+    /// Handles the error code of a response. Returns whether the node still has the session.
     pub(super) fn answered(&mut self, code: ErrorCode) -> bool {
         let is_lost = matches!(
             code,
@@ -271,7 +271,7 @@ mod tests {
     fn acknowledgements_are_ranges_in_order() {
         let mut session = Session::default();
         session.answered(ErrorCode::None);
-        // Gaps are known first.
+        // Gaps are acknowledged before the records.
         session.acknowledge(place(0), range(6, 9, AcknowledgeType::Gap));
         for offset in [3, 4, 5] {
             session.acknowledge(place(0), range(offset, offset, AcknowledgeType::Accept));

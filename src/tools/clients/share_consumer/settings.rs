@@ -21,7 +21,7 @@ const UNSUPPORTED: [&str; 10] = [
 
 const MODE: &str = "share.acquire.mode";
 
-/// See the module.
+/// The checked settings of a share consumer.
 #[derive(Clone, Debug)]
 pub(crate) struct Settings {
     /// The settings of connections and fetches.
@@ -87,7 +87,7 @@ mod tests {
     }
 
     #[test]
-    fn settings_of_other_groups_are_refused() {
+    fn settings_of_other_group_types_are_refused() {
         let why =
             settings("group.id=g isolation.level=x auto.offset.reset=latest").expect_err("no");
         let says = "auto.offset.reset, isolation.level cannot be set when using a share group.";

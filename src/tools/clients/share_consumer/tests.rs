@@ -1,4 +1,4 @@
-//! A share consumer against a cluster of one node that answers as the tests want.
+//! Tests of the share consumer against a scripted mock broker.
 
 use std::ops::ControlFlow;
 use std::sync::Arc;
@@ -40,7 +40,7 @@ const VERSIONS: [(ApiKey, i16); 5] = [
     (ApiKey::ShareAcknowledge, 2),
 ];
 
-/// The id of a node that cannot be reached. It comes before the other one.
+/// The id of an unreachable node. It sorts before the id of the working node.
 const LOST: NodeId = 0;
 
 /// The state of the node, and the requests that it has received.
@@ -253,7 +253,7 @@ fn a_commit_reports_the_outcome_of_acknowledgements() {
 }
 
 #[test]
-fn lost_sessions_and_memberships_begin_anew() {
+fn lost_sessions_and_memberships_start_again() {
     run(async {
         let (mut consumer, state) = start().await;
         next(&mut consumer).await;

@@ -145,7 +145,7 @@ fn confirm(question: &str) -> Result<bool, Stop> {
         return Err(Exception::new("java.lang.NullPointerException", what).into());
     }
     let mut line = String::new();
-    // Input that ends is no confirmation.
+    // The end of the input does not count as a confirmation.
     let _ = std::io::stdin().read_line(&mut line);
     Ok(line.trim_end_matches(['\r', '\n']).eq_ignore_ascii_case("y"))
 }

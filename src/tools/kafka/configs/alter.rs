@@ -79,7 +79,7 @@ fn operations(added: Properties, deleted: Vec<String>) -> Vec<AlterableConfig> {
     set.chain(delete).collect()
 }
 
-/// The error of Kafka's tool for a broker that does not exist: a time-out.
+/// The error that Kafka's tool reports for a broker that does not exist: a timeout.
 fn without_node(thrown: Exception) -> Exception {
     if !thrown.class.ends_with(".BrokerNotAvailableException") {
         return thrown;
@@ -186,7 +186,7 @@ mod tests {
     }
 
     #[test]
-    fn keys_have_plain_letters() {
+    fn keys_with_invalid_characters_are_refused() {
         let key = |name: &str| vec![(name.to_owned(), "1".to_owned())];
         assert!(check_keys(&key("kafka.server.Outer$Inner")).is_ok());
         let thrown = check_keys(&key("log retention")).expect_err("it has a space");

@@ -147,7 +147,7 @@ mod tests {
     use vltava_protocol::wire::messages::describe_configs::DescribeConfigsSynonym;
 
     #[test]
-    fn a_settings_line() {
+    fn a_setting_is_printed_as_one_line() {
         let synonym = |name: &str, value: &str, source| DescribeConfigsSynonym {
             name: name.to_owned(),
             value: Some(value.to_owned()),

@@ -70,7 +70,7 @@ async fn ask<R: Request>(
     };
     let answer = match cluster.node(id).await {
         Ok(node) => node.ask(request).await,
-        // Controllers need not be registered. The one that is asked says whether the id is its own.
+        // Controllers need not be registered. The controller that gets the request checks whether the id is its own.
         Err(error)
             if options.by_controller() && error.code() == Some(ErrorCode::BrokerNotAvailable) =>
         {

@@ -237,7 +237,7 @@ fn check(options: &Options) -> Result<(), String> {
                 .to_owned(),
         );
     }
-    // A surplus name would be ignored, and only the first entity be changed.
+    // An extra name would be ignored, and only the first entity would be changed.
     let names = given.in_order(&["entity-name", "entity-default"]).count();
     match names == given.values("entity-type").len() {
         true => Ok(()),
@@ -263,7 +263,7 @@ mod tests {
     }
 
     #[test]
-    fn entities_long_and_short() {
+    fn entities_are_given_by_long_or_short_options() {
         let topic = (Kind::Topics, Some("t".to_owned()));
         assert_eq!(entity("--describe --entity-type topics --entity-name t"), topic);
         assert_eq!(entity("--describe --topic t"), topic);
@@ -273,9 +273,9 @@ mod tests {
         assert_eq!(entity("--describe --entity-type brokers --entity-default"), default);
     }
 
-    /// Kafka refuses such lines. Earlier releases took them, and did what they say.
+    /// Kafka refuses these command lines. They stay valid here, because released versions accept them.
     #[test]
-    fn options_that_go_together_here() {
+    fn some_combinations_that_kafka_refuses_are_accepted() {
         let line = "--alter --entity-type users --entity-name u --client c --add-config a=b";
         let Ok(options) = parse(line) else { panic!("it is plain who is meant") };
         let named = |kind, name: &str| (kind, Some(name.to_owned()));
@@ -287,7 +287,7 @@ mod tests {
     }
 
     #[test]
-    fn complaints() {
+    fn invalid_command_lines_are_reported() {
         let says = |line: &str| match parse(line) {
             Err(Stop::Throw(thrown)) => thrown.message,
             Err(Stop::Usage(text)) => text,

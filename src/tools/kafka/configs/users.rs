@@ -195,7 +195,7 @@ fn upsertion(
         return Err(wrong(format!("Invalid credential property {name}={text}")));
     };
     let iterations = match iterations {
-        // Kafka's tool takes an explicit -1 for the default too.
+        // Kafka's tool also treats an explicit -1 as the default.
         "-1" => ITERATIONS,
         text => text.parse().map_err(|_| {
             Exception::new(

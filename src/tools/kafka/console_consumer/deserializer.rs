@@ -10,7 +10,7 @@ use vltava_config::java_double;
 const PACKAGE: &str = "org.apache.kafka.common.serialization.";
 const LOGGER: &str = "org.apache.kafka.tools.consumer.DefaultMessageFormatter";
 
-/// See the module.
+/// A deserializer that turns bytes into text.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Deserializer {
     /// The bytes as they are. Kafka prints the identity of a Java object for `ByteArrayDeserializer`.
@@ -30,8 +30,7 @@ pub(super) enum Deserializer {
 }
 
 impl Deserializer {
-    /// The deserializer whose class the property `name` has. One that is not known is told of and left out, as Kafka
-    /// does.
+    /// The deserializer whose class the property `name` gives. An unknown class is logged and ignored, as in Kafka.
     pub(super) fn new(properties: &Properties, name: &str) -> Self {
         let Some(class) = property(properties, name).map(str::trim) else { return Self::None };
         Self::of_class(class).unwrap_or_else(|| {
@@ -110,7 +109,7 @@ fn sized<const N: usize>(bytes: &[u8], class: &str) -> Result<[u8; N], Exception
 
 /// A float as Java prints it.
 fn java_float(number: f32) -> String {
-    // The shortest digits of a float are the shortest of the double that they name, too.
+    // Going through the shortest decimal text keeps the float's digits when it is printed as a double.
     number.to_string().parse().map_or_else(|_| number.to_string(), java_double)
 }
 
@@ -123,7 +122,7 @@ fn escaped(bytes: &[u8]) -> String {
     bytes.iter().map(letter).collect()
 }
 
-/// A UUID in its usual form. Java fills up parts that are too short and cuts those that are too long.
+/// A UUID in its usual form. Java pads parts that are too short and truncates those that are too long.
 fn uuid(text: &str) -> Result<String, Exception> {
     let part = |part: &str| {
         let is_hex = !part.is_empty() && part.bytes().all(|byte| byte.is_ascii_hexdigit());
@@ -161,7 +160,7 @@ mod tests {
     }
 
     #[test]
-    fn values_are_printed_as_javas() {
+    fn values_are_printed_as_java_prints_them() {
         for (class, bytes, text) in [
             ("Short", &[0xff, 0xff][..], "-1"),
             ("Integer", &[0, 0, 1, 44], "300"),
@@ -186,7 +185,7 @@ mod tests {
     }
 
     #[test]
-    fn bytes_that_are_no_such_value_are_an_error() {
+    fn bytes_that_are_invalid_for_the_type_are_an_error() {
         for (class, says) in [
             ("Long", "Size of data received by LongDeserializer is not 8"),
             ("Double", "Size of data received by Deserializer is not 8"),

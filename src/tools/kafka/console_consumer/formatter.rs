@@ -24,7 +24,7 @@ pub(super) struct Message<'a> {
     pub(super) record: Record<'a>,
 }
 
-/// The formatters there are.
+/// The supported formatter classes.
 const CLASSES: [&str; 8] = [
     "DefaultMessageFormatter",
     "LoggingMessageFormatter",
@@ -36,7 +36,7 @@ const CLASSES: [&str; 8] = [
     "TransactionLogMessageFormatter",
 ];
 
-/// See the module.
+/// Formats records as the chosen formatter class does.
 pub(super) struct Formatter {
     class: String,
     timestamp: bool,
@@ -54,7 +54,7 @@ pub(super) struct Formatter {
     key_deserializer: Deserializer,
     value_deserializer: Deserializer,
     headers_deserializer: Deserializer,
-    /// None unless keys or values have a schema.
+    /// The schema decoder; none unless keys or values have a schema.
     decoding: Option<Decoding>,
 }
 
@@ -87,7 +87,7 @@ impl Formatter {
         }
     }
 
-    /// The same, which also decodes by schemas if the class or a deserializer asks for that.
+    /// A formatter that also decodes by schemas if the class or a deserializer asks for that.
     pub(super) fn with_schemas(class: &str, properties: &Properties) -> Result<Self, Exception> {
         let has_schemas = format_of(class, "MessageFormatter").is_some();
         let plain =
@@ -115,7 +115,7 @@ impl Formatter {
         CLASSES.contains(&class) || format_of(class, "MessageFormatter").is_some()
     }
 
-    /// Appends to `out` the text of `message`. Of a message that cannot be deserialised nothing is appended.
+    /// Appends the text of `message` to `out`. Appends nothing if the message cannot be deserialised.
     pub(super) fn format(&self, message: &Message<'_>, out: &mut Vec<u8>) -> Result<(), Exception> {
         match self.class.as_str() {
             "NoOpMessageFormatter" => return Ok(()),
@@ -178,7 +178,7 @@ impl Formatter {
             self.end_part(out);
         }
         if out.len() > start {
-            // The line separator replaces the one behind the last part.
+            // The line separator replaces the separator after the last part.
             out.truncate(out.len() - self.key_separator.len());
             out.extend_from_slice(&self.line_separator);
         }
@@ -275,7 +275,7 @@ mod tests {
     }
 
     #[test]
-    fn parts_in_order() {
+    fn the_parts_of_a_record_are_printed_in_order() {
         assert_eq!(format(&[]), "v\n");
         let all = [
             "print.timestamp",

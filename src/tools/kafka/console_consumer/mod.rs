@@ -1,4 +1,4 @@
-//! `kafka-console-consumer`: records of topics on standard output, with Kafka's options and words.
+//! `kafka-console-consumer`: prints records of topics on standard output, with Kafka's options and messages.
 
 mod coordinator;
 mod deserializer;
@@ -29,7 +29,7 @@ const LOGGER: &str = "org.apache.kafka.tools.consumer.ConsoleConsumer";
 /// The time limit of the last write after the user has interrupted the tool.
 const LAST_WRITE: Duration = Duration::from_secs(1);
 
-/// Runs the tool. The process's exit code.
+/// Runs the tool and returns the exit code.
 pub(crate) fn run(args: &[String]) -> i32 {
     let options = match options::parse(&USAGE, args) {
         Ok(options) => options,
@@ -55,7 +55,7 @@ pub(crate) fn run_with(format: Format, args: &[String]) -> i32 {
     run(&[&[formatter], args].concat())
 }
 
-/// Prints the reason why a consumer did not start. The exit code.
+/// Prints the reason why a consumer did not start, and returns the exit code.
 fn not_started(stop: Stop, usage: &Usage, logger: &str) -> i32 {
     tool::stopped(stop, usage, |thrown| {
         if thrown.class.starts_with("joptsimple.") {
@@ -67,8 +67,8 @@ fn not_started(stop: Stop, usage: &Usage, logger: &str) -> i32 {
     })
 }
 
-/// Prints records until there are enough, none comes in time, or the user interrupts the tool. The number of printed
-/// records, and the exit code.
+/// Prints records until there are enough, none comes in time, or the user interrupts the tool. Returns their number and
+/// the exit code.
 async fn consume(options: Options, formatter: &Formatter) -> (u64, i32) {
     let max = options.max_messages.unwrap_or(u64::MAX);
     let timeout = options.timeout_ms.map(Duration::from_millis);
@@ -105,7 +105,8 @@ async fn consume(options: Options, formatter: &Formatter) -> (u64, i32) {
             printed = &mut printing => printed,
             signal = &mut interrupt => {
                 code = signal;
-                // A reader that is quick enough gets the chunk now, and not again the next time.
+                // If standard output is read quickly enough, the chunk is printed now and is not consumed again by the
+                // next run.
                 let _ = tokio::time::timeout(LAST_WRITE, printing).await;
                 break;
             }
@@ -115,7 +116,7 @@ async fn consume(options: Options, formatter: &Formatter) -> (u64, i32) {
             code = end.report(LOGGER);
             break;
         }
-        // The time limit holds for each wait.
+        // The timeout starts again for each wait.
         end = timeout.map(|timeout| Instant::now() + timeout);
     }
     tool::unless_interrupted(consumer.close(), &mut code).await;
@@ -128,12 +129,12 @@ enum End {
     Consumer(Exception),
     /// A record cannot be deserialised.
     Record(Exception),
-    /// Nobody reads the output.
+    /// Standard output is closed.
     Output,
 }
 
 impl End {
-    /// Tells the user. The exit code.
+    /// Prints the reason, and returns the exit code.
     fn report(&self, logger: &str) -> i32 {
         match self {
             Self::Consumer(thrown) => log_end(thrown, logger),
@@ -163,7 +164,7 @@ fn report_skipped(thrown: &Exception) -> bool {
     true
 }
 
-/// Prints at most `max` records of a chunk as long as the member has its partition, and notes them as used.
+/// Prints at most `max` records of a chunk while its partition stays assigned, and marks them as consumed.
 async fn print(
     consumer: &mut Consumer,
     chunk: &Chunk,
@@ -178,7 +179,7 @@ async fn print(
     for Piece { text, records, next, .. } in pieces {
         *count += records.len() as u64;
         if !text.is_empty() {
-            // On another thread, since the reader may be slow.
+            // Write on another thread, since the reader of standard output may be slow.
             let written = tokio::task::spawn_blocking(move || write(&text));
             if !consumer.run_while_heartbeating(written).await.unwrap_or(false) {
                 return Err(End::Output);
@@ -200,13 +201,13 @@ async fn over(end: Option<Instant>) {
     }
 }
 
-/// Writes to standard output. Whether somebody reads it.
+/// Writes to standard output. Returns false if it is closed.
 pub(crate) fn write(text: &[u8]) -> bool {
     let mut stdout = std::io::stdout().lock();
     stdout.write_all(text).and_then(|()| stdout.flush()).is_ok()
 }
 
-/// The error of a wait for records that was too long.
+/// The error for a timeout while waiting for records.
 fn timed_out() -> Exception {
     Exception::new(&tool::exception_class(ErrorCode::RequestTimedOut), "")
 }

@@ -9,13 +9,13 @@ use crate::tool::{self, Properties, property};
 use vltava_client::offsets::{EARLIEST, LATEST};
 use vltava_protocol::types::PartitionId;
 
-/// A command line that makes sense.
+/// A valid command line.
 pub(super) struct Options {
     pub(super) consumer: Settings,
     pub(super) max_messages: Option<u64>,
     pub(super) timeout_ms: Option<u64>,
     pub(super) formatter: String,
-    /// Whether a record that cannot be deserialised is passed over.
+    /// Whether a record that cannot be deserialised is skipped.
     pub(super) skips_errors: bool,
     pub(super) formatting: Properties,
 }
@@ -57,7 +57,7 @@ pub(super) fn parse(usage: &Usage, args: &[String]) -> Result<Options, Stop> {
     match named {
         Some(group) => set("group.id", &group),
         None => {
-            // A group of its own, whose offsets nobody will need.
+            // The tool gets a generated group, whose offsets are never needed again.
             set("group.id", &generated_group());
             if commits_by_default {
                 set("enable.auto.commit", "false");
@@ -191,7 +191,7 @@ mod tests {
     }
 
     #[test]
-    fn complaints() {
+    fn invalid_command_lines_are_reported() {
         let says = |line: &str| match parse(&format!("--bootstrap-server 127.0.0.1:1 {line}")) {
             Err(Stop::Usage(text)) => text,
             Err(Stop::Throw(thrown)) => thrown.message,

@@ -10,13 +10,13 @@ use vltava_client::ClientError;
 use vltava_protocol::types::{Offset, TopicPartition};
 use vltava_protocol::wire::records::{BatchHeader, Record};
 
-/// The size from which on a piece is complete, in bytes.
+/// The size at which a piece is complete, in bytes.
 const PIECE_BYTES_MAX: usize = 64 << 10;
-/// The growth of a chunk's pieces. The first has one record, so that a reader such as `head -1` finds most of the
-/// others the next time.
+/// The factor by which each piece grows. The first has one record, so that a reader such as `head -1` leaves most of
+/// the others unconsumed.
 const GROWTH: usize = 4;
 
-/// See the module.
+/// The text of consecutive records that is written in one call.
 #[derive(Debug, Default, PartialEq, Eq)]
 pub(super) struct Piece {
     pub(super) text: Vec<u8>,
@@ -24,17 +24,17 @@ pub(super) struct Piece {
     pub(super) records: Vec<Offset>,
     /// Those of its records that could not be deserialised, and were skipped.
     pub(super) skipped: Vec<Offset>,
-    /// The offset behind the last of them.
+    /// The offset after its last record.
     pub(super) next: Offset,
 }
 
-/// Records of one partition that have come together.
+/// Records of one partition that arrived together.
 pub(super) trait Source {
     /// Their partition.
     fn place(&self) -> &TopicPartition;
 
-    /// Calls `see` with each record, the header of its batch and, in a share group, the number of its deliveries, until
-    /// it breaks. Returns the offset behind the last record that `see` has taken.
+    /// Calls `see` with each record, its batch header and, in a share group, its delivery count, until `see` breaks.
+    /// Returns the offset after the last record that `see` accepted.
     fn each(
         &self,
         see: impl FnMut(&BatchHeader, &Record<'_>, Option<i16>) -> ControlFlow<()>,
@@ -76,8 +76,8 @@ pub(super) enum Failure {
     Record(Exception),
 }
 
-/// The pieces of a chunk, of `max` records at most; with an error, those before it. `skip` takes in the error of a
-/// record that cannot be deserialised, and answers whether to go on behind it.
+/// Cuts at most `max` records of a chunk into pieces; after an error, only the pieces before it. `skip` gets the error
+/// of a record that cannot be deserialised, and returns whether to continue.
 pub(super) fn cut(
     chunk: &impl Source,
     formatter: &Formatter,
@@ -137,7 +137,7 @@ mod tests {
             outcome.expect("they are records");
             pieces.iter().map(|piece| (piece.records.len(), piece.next)).collect::<Vec<_>>()
         };
-        // Until 256 bytes are enough each record is a piece.
+        // Each record is its own piece until the growing size limit reaches 256 bytes.
         assert_eq!(cut(99), [(1, 6), (1, 7), (1, 8), (1, 9), (3, 12), (3, 15)]);
         assert_eq!(cut(6), [(1, 6), (1, 7), (1, 8), (1, 9), (2, 11)]);
     }

@@ -13,7 +13,7 @@ use vltava_protocol::wire::records::Record;
 use vltava_schemas::catalog::{Catalog, Part, Readers, Refusal, Style, id_text};
 use vltava_schemas::framing::Frame;
 
-/// See the module.
+/// Decodes keys and values by their schemas in the registry.
 pub(super) struct Decoding {
     catalog: Catalog<Registry>,
     /// The printed parts that have a schema.
@@ -37,7 +37,8 @@ fn framed<'a>(record: &Record<'a>, part: Part) -> Option<(Option<&'a [u8]>, &'a 
 }
 
 impl Decoding {
-    /// None unless a printed part has a schema: by its deserializer, or without one if the formatter `has_schemas`.
+    /// A decoder, or none unless a printed part has a schema. A part's deserializer decides that; without one,
+    /// `has_schemas` does.
     pub(super) fn new(
         has_schemas: bool,
         [prints_key, prints_value]: [bool; 2],
@@ -48,7 +49,7 @@ impl Decoding {
             let name = format!("{}.deserializer", part.name());
             if is_printed && property(properties, &name).map_or(has_schemas, is_deserializer) {
                 parts.push(part);
-                // A deserializer has its properties behind its name.
+                // A deserializer's properties are prefixed with its name.
                 all.extend(properties.iter().filter_map(|(given, value)| {
                     Some((given.strip_prefix(&name)?.strip_prefix('.')?.to_owned(), value.clone()))
                 }));
@@ -82,7 +83,7 @@ impl Decoding {
         skips: bool,
     ) -> Result<(), Exception> {
         let (mut ids, mut seen) = (Vec::new(), HashSet::new());
-        // The printing meets a damaged chunk too, and reports it.
+        // A damaged chunk is reported later, when it is printed.
         let _ = records.each(|_, record, _| {
             let named = self.parts.iter().filter_map(|part| {
                 let (header, data) = framed(record, *part)?;

@@ -1,5 +1,5 @@
-//! `kafka-console-share-consumer`: records that a share group delivers, on standard output, with Kafka's options and
-//! words. A record is acknowledged once it is printed.
+//! `kafka-console-share-consumer`: prints the records that a share group delivers on standard output, with Kafka's
+//! options and messages. A record is acknowledged once it is printed.
 
 use std::time::{Duration, Instant};
 
@@ -22,11 +22,11 @@ const REPLACED: [(&str, &str); 3] = [
     ("property", "formatter-property"),
 ];
 
-/// Runs the tool. The process's exit code.
+/// Runs the tool and returns the exit code.
 pub(crate) fn run(args: &[String]) -> i32 {
     let (consumer, options) = match parse(args) {
         Ok(parsed) => parsed,
-        // Kafka reads numbers after its consumer has started.
+        // Kafka parses numeric options only after its consumer has started.
         Err(Stop::Throw(thrown)) if thrown.class.starts_with("joptsimple.") => {
             complain("Processed a total of 0 messages\n");
             return End::Record(thrown).report(LOGGER);
@@ -104,8 +104,8 @@ fn parse(args: &[String]) -> Result<(Settings, Options), Stop> {
     Ok((Settings::new(topic, &properties)?, options))
 }
 
-/// Prints records until there are enough, none comes in time, or the user interrupts the tool. The number of printed
-/// records, and the exit code.
+/// Prints records until there are enough, none comes in time, or the user interrupts the tool. Returns their number and
+/// the exit code.
 async fn consume(settings: Settings, options: &Options) -> (u64, i32) {
     let mut consumer = ShareConsumer::new(settings);
     let (mut count, mut code) = (0, 0);
@@ -120,7 +120,7 @@ async fn consume(settings: Settings, options: &Options) -> (u64, i32) {
                 break;
             }
         };
-        // This tool does not show what becomes of acknowledgements, but their queue must not grow.
+        // This tool does not show the outcomes of acknowledgements, but their queue must not grow.
         while consumer.outcome().is_some() {}
         let all = match polled {
             Ok(all) if !all.is_empty() => all,
@@ -139,7 +139,7 @@ async fn consume(settings: Settings, options: &Options) -> (u64, i32) {
             printed = &mut printing => printed,
             signal = &mut interrupt => {
                 code = signal;
-                // Records that a quick reader still gets are acknowledged, and do not come again.
+                // Records that can still be written in time are acknowledged, and are not delivered again.
                 let _ = tokio::time::timeout(LAST_WRITE, printing).await;
                 break;
             }
@@ -149,7 +149,7 @@ async fn consume(settings: Settings, options: &Options) -> (u64, i32) {
             code = end.report(LOGGER);
             break;
         }
-        // The time limit holds for each wait.
+        // The timeout starts again for each wait.
         end = options.timeout.map(|timeout| Instant::now() + timeout);
     }
     tool::unless_interrupted(consumer.close(), &mut code).await;
@@ -175,7 +175,7 @@ async fn print(
         for Piece { text, records, skipped, .. } in pieces {
             *count += records.len() as u64;
             if !text.is_empty() {
-                // On another thread, since the reader may be slow.
+                // Write on another thread, since the reader of standard output may be slow.
                 let written = tokio::task::spawn_blocking(move || write(&text));
                 if !consumer.run_while_heartbeating(written).await.unwrap_or(false) {
                     return Err(End::Output);
@@ -212,7 +212,7 @@ mod tests {
     }
 
     #[test]
-    fn complaints() {
+    fn invalid_command_lines_are_reported() {
         assert_eq!(says("--bootstrap-server x"), "--topic is a required argument");
         assert!(says("--topic t").contains("bootstrap-server"));
         let both = "--bootstrap-server x --topic t --reject --release";

@@ -16,7 +16,7 @@ fn ends_line(byte: &u8) -> bool {
 /// Gives `take` blocks of whole lines, until the input ends or `take` returns false.
 pub(super) fn read_blocks(mut input: impl Read, prompt: bool, mut take: impl FnMut(Bytes) -> bool) {
     let mut buffer = BytesMut::new();
-    // A line does not wait for the LF that may follow its CR.
+    // A line that ends with CR is passed on without waiting for the LF that may follow.
     let mut is_behind_cr = false;
     loop {
         if prompt {

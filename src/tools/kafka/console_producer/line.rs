@@ -4,7 +4,7 @@ use crate::options::Exception;
 use crate::separator::Separator;
 use crate::tool::{Properties, property};
 
-/// One record in the making: parts of a line.
+/// The parts of a line that become one record.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub(super) struct Line<'a> {
     pub(super) headers: Vec<Header<'a>>,
@@ -28,7 +28,7 @@ pub(super) struct LineReader {
 }
 
 impl LineReader {
-    /// Lines read by these properties.
+    /// A line reader configured by these properties.
     pub(super) fn new(properties: &Properties) -> Result<Self, Exception> {
         let flag = |name| {
             property(properties, name).is_some_and(|text| text.trim().eq_ignore_ascii_case("true"))
@@ -197,7 +197,7 @@ mod tests {
     }
 
     #[test]
-    fn the_separator_of_headers_is_an_expression() {
+    fn the_header_separator_is_a_regular_expression() {
         let reader = reader(&[("parse.headers", "true"), ("headers.separator", r"\|\s*")]);
         let line = reader.parse(b"a:1| b:2\tv", 1).expect("a line");
         assert_eq!(line.headers, [(&b"a"[..], bytes("1")), (&b"b"[..], bytes("2"))]);

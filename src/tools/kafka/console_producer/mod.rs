@@ -1,4 +1,5 @@
-//! `kafka-console-producer`: the lines of standard input as records of a topic, with Kafka's options and words.
+//! `kafka-console-producer`: sends the lines of standard input as records to a topic, with Kafka's options and
+//! messages.
 
 mod input;
 mod line;
@@ -27,13 +28,13 @@ const USAGE: Usage = Usage::new(include_str!("../../usage/console-producer.txt")
 const CALLBACK: &str = "org.apache.kafka.clients.producer.internals.ErrorLoggingCallback";
 /// The number of blocks that are read ahead.
 const BLOCKS_AHEAD: usize = 8;
-/// The longest wait for input between two looks for responses.
+/// The longest wait for input between two checks for responses.
 const IDLE: Duration = Duration::from_secs(1);
 
 /// The lengths of a record's key and value, for error messages.
 type Lengths = (Option<usize>, Option<usize>);
 
-/// Runs the tool. The process's exit code.
+/// Runs the tool and returns the exit code.
 pub(crate) fn run(args: &[String]) -> i32 {
     start(None, args)
 }
@@ -63,7 +64,7 @@ fn failed(thrown: &Exception) -> i32 {
     1
 }
 
-/// Sends the input until it ends or the user interrupts the tool. The exit code.
+/// Sends the input until it ends or the user interrupts the tool. Returns the exit code.
 async fn produce(options: Options) -> Result<i32, Exception> {
     let reader = LineReader::new(&options.reader)?;
     let encoding = match options.format {
@@ -110,7 +111,7 @@ impl Sending {
     async fn run(&mut self, mut blocks: mpsc::Receiver<Bytes>) -> Result<(), Exception> {
         loop {
             if self.producer.is_stale() {
-                // Not together with the input: each block would drop this future, and it would begin again.
+                // Do not race this with the input: each block would drop this future and restart the metadata refresh.
                 self.producer.poll(None).await;
                 self.report();
             }

@@ -6,7 +6,7 @@ use crate::options::{Exception, Given, Stop, Usage};
 use crate::tool::{self, Properties, property};
 use vltava_schemas::Format;
 
-/// Options with the settings that they stand for. An option goes before a property.
+/// Options with the settings that they stand for. An option overrides a property.
 const OPTIONS: [(&str, &str); 10] = [
     ("message-send-max-retries", "retries"),
     ("timeout", "linger.ms"),
@@ -28,7 +28,7 @@ const DEFAULTS: [(&str, &str); 4] = [
     ("request.timeout.ms", "1500"),
 ];
 
-/// A command line that makes sense.
+/// A valid command line.
 pub(super) struct Options {
     pub(super) topic: String,
     pub(super) reader: Properties,
@@ -102,7 +102,7 @@ mod tests {
     }
 
     #[test]
-    fn options_go_before_properties() {
+    fn options_override_properties() {
         let options = parse(
             "--bootstrap-server 127.0.0.1:1 --topic t --request-required-acks 1 --command-property acks=0 \
              --command-property linger.ms=5 --compression-codec --sync",
@@ -115,7 +115,7 @@ mod tests {
     }
 
     #[test]
-    fn complaints() {
+    fn invalid_command_lines_are_reported() {
         let says = |line: &str| match parse(line) {
             Err(Stop::Usage(text)) => text,
             Err(Stop::Throw(thrown)) => thrown.line(),

@@ -16,11 +16,11 @@ use vltava_schemas::framing::SchemaId;
 enum Keys {
     Schema(Writer),
     Text,
-    /// A whole number of so many bytes.
+    /// An integer of this many bytes.
     Number(usize),
 }
 
-/// See the module.
+/// Encodes keys and values by their schemas in the registry.
 pub(super) struct Encoding {
     keys: Keys,
     values: Writer,
@@ -34,7 +34,7 @@ impl Encoding {
         properties: &Properties,
     ) -> Result<Self, Exception> {
         let catalog = registry::catalog(properties)?;
-        let wish = |part| Wish { format, topic, part, properties };
+        let wanted = |part| SchemaProperties { format, topic, part, properties };
         let serializer = property(properties, "key.serializer");
         let keys = match serializer.and_then(|class| class.trim().rsplit('.').next()) {
             Some("StringSerializer") => Keys::Text,
@@ -48,11 +48,11 @@ impl Encoding {
                 )));
             }
             _ if is_true(properties, "parse.key") => {
-                Keys::Schema(wish(Part::Key).writer(&catalog).await?)
+                Keys::Schema(wanted(Part::Key).writer(&catalog).await?)
             }
             _ => Keys::Text,
         };
-        Ok(Self { keys, values: wish(Part::Value).writer(&catalog).await? })
+        Ok(Self { keys, values: wanted(Part::Value).writer(&catalog).await? })
     }
 
     /// The key and the value of the line with this number.
@@ -68,7 +68,7 @@ impl Encoding {
         });
         let value = line.value.map(|value| self.values.encode(value));
         let wrong = |part: &str, why| {
-            serialization(format!("The {part} in line {number} does not fit: {why}"))
+            serialization(format!("The {part} in line {number} cannot be encoded: {why}"))
         };
         Ok([
             key.transpose().map_err(|why| wrong("key", why))?,
@@ -77,7 +77,7 @@ impl Encoding {
     }
 }
 
-/// Refuses an input whose first line is UTF-16. Its lines are cut in the middle of letters.
+/// Refuses an input whose first line is UTF-16: its lines would be split in the middle of characters.
 pub(super) fn check_start(line: &[u8]) -> Result<(), Exception> {
     match line {
         [0xff, 0xfe, ..]
@@ -93,7 +93,7 @@ pub(super) fn check_start(line: &[u8]) -> Result<(), Exception> {
 fn whole_number(text: &[u8], size: usize) -> Result<Vec<u8>, Refusal> {
     let number = String::from_utf8_lossy(text).trim().parse::<i64>().ok();
     let number = number.filter(|number| matches!(number >> (size * 8 - 1), 0 | -1));
-    let wrong = || Refusal::invalid(format!("it is no whole number of {size} bytes"));
+    let wrong = || Refusal::invalid(format!("it is not an integer of {size} bytes"));
     Ok(number.ok_or_else(wrong)?.to_be_bytes()[8 - size..].to_vec())
 }
 
@@ -102,20 +102,20 @@ fn is_true(properties: &Properties, name: &str) -> bool {
 }
 
 /// The properties of the schema of keys or values.
-struct Wish<'a> {
+struct SchemaProperties<'a> {
     format: Format,
     topic: &'a str,
     part: Part,
     properties: &'a Properties,
 }
 
-impl Wish<'_> {
+impl SchemaProperties<'_> {
     /// The property `key.NAME` or `value.NAME`.
     fn get(&self, name: &str) -> Option<&str> {
         property(self.properties, &format!("{}.{name}", self.part.name())).map(str::trim)
     }
 
-    /// The text of a property, or of the file in the property with the further ending `.file`.
+    /// The text of a property, or of the file that the property with the suffix `.file` names.
     fn text(&self, name: &str) -> Result<Option<String>, Exception> {
         match self.get(name) {
             Some(text) => Ok(Some(text.to_owned())),
@@ -215,7 +215,7 @@ mod tests {
     }
 
     #[test]
-    fn an_input_in_utf_16_is_named() {
+    fn utf_16_input_is_refused_with_a_hint() {
         for line in [&b"\xff\xfe{\0"[..], b"\xfe\xff\0{", b"{\0}\0", b"\0{\0}\0"] {
             assert!(check_start(line).is_err_and(|thrown| thrown.message.contains("UTF-16")));
         }

@@ -59,8 +59,8 @@ pub(super) async fn delete_offsets(cluster: &mut Cluster, given: &Given) -> Resu
     delete_offsets_of(cluster, group, named).await
 }
 
-/// Deletes the offsets of a group in `named`, which has no partitions for a topic that does not exist. Prints what has
-/// become of each partition.
+/// Deletes the offsets of a group in `named`, which has no partitions for a topic that does not exist. Prints the
+/// outcome for each partition.
 pub(crate) async fn delete_offsets_of(
     cluster: &mut Cluster,
     group: String,

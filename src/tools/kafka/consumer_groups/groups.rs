@@ -82,7 +82,7 @@ pub(crate) async fn describe_group(
 async fn describe(cluster: &mut Cluster, name: &str) -> Result<Group, ClientError> {
     let node = cluster.coordinator(CoordinatorKind::Group, name).await?;
     let connection = cluster.group_coordinator(name).await?;
-    // The newer API knows groups of more types, and says why a group is none of consumers.
+    // The newer API knows more group types, and says why a group is not a consumer group.
     let mut why = None;
     if connection.supports(ApiKey::ConsumerGroupDescribe) {
         let request =

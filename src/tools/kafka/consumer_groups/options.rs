@@ -78,7 +78,7 @@ pub(super) fn parse(usage: &Usage, args: &[String]) -> Result<(Action, Given), S
     Ok((*action, given))
 }
 
-/// The error of a command line that makes no sense.
+/// The error for an invalid command line.
 pub(crate) fn usage_error<T>(message: &str) -> Result<T, Stop> {
     Err(Stop::Usage(message.to_owned()))
 }
@@ -125,7 +125,7 @@ pub(crate) fn check_describe(given: &Given, views: &[&str]) -> Result<(), Stop> 
     Ok(())
 }
 
-/// Checks that `--reset-offsets` is either to plan or to act.
+/// Checks that `--reset-offsets` comes with exactly one of `--dry-run` and `--execute`.
 pub(crate) fn check_execution(given: &Given) -> Result<(), Stop> {
     match (given.has("dry-run"), given.has("execute")) {
         (true, true) => {
@@ -179,7 +179,7 @@ fn check_reset(given: &Given) -> Result<(), Stop> {
     check_scenario(given)
 }
 
-/// Checks that a reset has new offsets to choose.
+/// Checks that an option chooses the new offsets of a reset.
 pub(crate) fn check_scenario(given: &Given) -> Result<(), Stop> {
     if SCENARIOS.iter().any(|scenario| given.has(scenario)) {
         return Ok(());

@@ -11,10 +11,11 @@ use crate::{complain, user_file};
 use vltava_protocol::java;
 use vltava_protocol::types::{Offset, PartitionId, TopicPartition};
 
-/// Kafka's CSV writer quotes longer values without a look at them.
+/// Kafka's CSV writer quotes longer values whatever they contain.
 const UNQUOTED_MAX: usize = 24;
 
-/// The offsets of each group that the file at `path` plans for. A file without groups is for the only one of `groups`.
+/// The planned offsets of each group in the file at `path`. A file without a group column applies to the single group
+/// in `groups`.
 pub(crate) fn read(path: &str, groups: &[String]) -> Result<BTreeMap<String, Offsets>, Exception> {
     parse(&user_file::read_text(path).map_err(Exception::in_runtime)?, groups)
 }
@@ -24,21 +25,22 @@ fn parse(text: &str, groups: &[String]) -> Result<BTreeMap<String, Offsets>, Exc
     let has_values =
         |line: &&str| line.chars().any(|letter| letter != ',' && !letter.is_whitespace());
     let lines: Vec<&str> = text.split(['\n', '\r']).filter(has_values).collect();
-    let misfit = lines.first().and_then(|first| record(first, false).err());
-    if let Some(thrown) = &misfit {
-        // Kafka tries, prints why it cannot be, and tries again, for every group.
+    let mismatch = lines.first().and_then(|first| record(first, false).err());
+    if let Some(thrown) = &mismatch {
+        // Kafka's tool tries to parse the file twice for every group, and prints the error each time.
         (0..groups.len() * 2).for_each(|_| complain(&thrown.trace()));
     }
-    let has_group = misfit.is_some() || groups.len() != 1;
+    let has_group = mismatch.is_some() || groups.len() != 1;
     let mut planned: BTreeMap<String, Offsets> = BTreeMap::new();
     for line in lines {
         let (group, partition, offset) = record(line, has_group).map_err(Exception::in_runtime)?;
         if offset < 0 {
-            // Other tools write −1 for "none". Moved into the range, it would have the group read everything again.
+            // Other tools write −1 for "none". Clamped to the partition's range, it would make the group read
+            // everything again.
             return Err(Exception::illegal_argument("Invalid negative offset"));
         }
         if cells(line)?.len() < 3 + usize::from(has_group) {
-            complain(&format!("Warning: 0 is taken for the missing numbers in line '{line}'\n"));
+            complain(&format!("Warning: using 0 for the missing numbers in line '{line}'\n"));
         }
         let group = group.or_else(|| groups.first().cloned()).unwrap_or_default();
         planned.entry(group).or_default().insert(partition, offset);
@@ -52,7 +54,7 @@ struct Cell {
     column: usize,
 }
 
-/// The group of a line, if it has one, the partition and the offset. What is missing at the end is 0.
+/// The group of a line, if it has one, the partition and the offset. Missing trailing numbers are 0.
 fn record(
     line: &str,
     has_group: bool,
@@ -124,7 +126,9 @@ fn cells(line: &str) -> Result<Vec<Cell>, Exception> {
         cells.push(Cell { text, column });
         rest = behind.strip_prefix(',');
         if rest.is_none() && !behind.is_empty() {
-            return Err(unreadable(format!("Expected a comma behind the quotes in line '{line}'")));
+            return Err(unreadable(format!(
+                "Expected a comma after the closing quote in line '{line}'"
+            )));
         }
     }
     Ok(cells)
@@ -142,7 +146,7 @@ pub(super) fn line(group: Option<&str>, partition: &TopicPartition, offset: Offs
 
 /// A value in quotes, where Kafka's CSV writer quotes it.
 fn quoted(text: &str) -> String {
-    // Separators, quotes, spaces and line ends come before `-`.
+    // Separators, quotes, spaces and line ends sort before `-`.
     if text.chars().all(|letter| letter >= '-') && text.encode_utf16().count() <= UNQUOTED_MAX {
         return text.to_owned();
     }
@@ -180,13 +184,13 @@ mod tests {
     }
 
     #[test]
-    fn complaints() {
-        let misfit = |line| record(line, false).expect_err("it has a group").message;
-        assert!(misfit("tour-ge,tour-e1,0,3").starts_with(
+    fn invalid_lines_are_reported() {
+        let mismatch = |line| record(line, false).expect_err("it has a group").message;
+        assert!(mismatch("tour-ge,tour-e1,0,3").starts_with(
             "Cannot deserialize value of type `int` from String \"tour-e1\": not a valid `int` value\n at [Source: \
              (StringReader); line: 1, column: 9]"
         ));
-        assert!(misfit("tour-e1,0,1,5").ends_with(
+        assert!(mismatch("tour-e1,0,1,5").ends_with(
             "(value #3 (1 chars) \"5\")\n at [Source: (StringReader); line: 1, column: 13]"
         ));
         for (text, says) in [

@@ -79,7 +79,7 @@ pub(super) async fn reset(cluster: &mut Cluster, given: &Given) -> Result<(), Fa
     Ok(())
 }
 
-/// The offsets that the options choose for `partitions`. `current` has those that the group has.
+/// The offsets that the options choose for `partitions`. `current` holds the group's committed offsets.
 pub(crate) async fn plan(
     cluster: &mut Cluster,
     given: &Given,

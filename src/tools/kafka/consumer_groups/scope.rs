@@ -276,7 +276,7 @@ mod tests {
         MetadataResponse { brokers: vec![broker], topics: vec![topic], ..Default::default() }
     }
 
-    /// The end offsets of two partitions. The second one is refused the first `refusals` times.
+    /// The end offsets of two partitions. The request for the second fails the first `refusals` times.
     fn ends(mut refusals: u32, deadline: Duration) -> Result<Offsets, Exception> {
         let work = async {
             let address = std::sync::Arc::new(std::sync::OnceLock::new());

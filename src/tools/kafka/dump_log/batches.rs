@@ -21,7 +21,7 @@ use vltava_protocol::wire::records::{
 const FRONT: u64 = 17;
 const LOG_OVERHEAD: u64 = 12;
 const RECORD_OVERHEAD: i32 = 14;
-/// The limit for the unpacked records of one batch.
+/// The limit for the decompressed records of one batch.
 const UNPACKED_MAX: usize = i32::MAX as usize;
 
 /// A segment, read batch by batch.

@@ -110,7 +110,7 @@ fn metadata(value: Option<&[u8]>) -> Result<String, String> {
 
 /// Moves tagged fields to their position in Kafka's schema, where that is not the end.
 fn in_order(message: &str, json: Value) -> Value {
-    // Each field, and the field before it, unless that one is left out.
+    // Each field to move, and the candidates for the field before it, some of which may be absent.
     let moved: &[(&str, &[&str])] = match message {
         "PartitionRecord" => &[("leaderRecoveryState", &["leader"])],
         "PartitionChangeRecord" => {
@@ -137,7 +137,7 @@ fn in_order(message: &str, json: Value) -> Value {
     Value::Object(fields)
 }
 
-/// `TopicRecord` as Kafka's enums have it: `TOPIC_RECORD`.
+/// Converts `TopicRecord` to `TOPIC_RECORD`, as in Kafka's enums.
 fn screaming(name: &str) -> String {
     let mut text = String::with_capacity(name.len() + 4);
     for (index, letter) in name.char_indices() {
@@ -246,7 +246,7 @@ fn classic_group(group: &GroupMetadataValue, version: i16) -> Value {
     json
 }
 
-/// Decodes a message behind its version. A later Kafka may have written that version.
+/// Decodes a message that is prefixed with its version, which may be that of a later Kafka.
 fn opaque<M: Message>(bytes: &Bytes) -> Result<Value, DecodeError> {
     let mut reader = Reader::new(bytes.clone());
     let version = reader.i16()?;
@@ -254,7 +254,7 @@ fn opaque<M: Message>(bytes: &Bytes) -> Result<Value, DecodeError> {
     Ok(M::decode(&mut reader, known)?.to_json(known))
 }
 
-/// Text for a control record that is no transaction marker.
+/// Text for a control record that is not a transaction marker.
 pub(super) fn control(kind: ControlType, value: Option<&[u8]>) -> Result<String, Failure> {
     let value = Bytes::copy_from_slice(value.unwrap_or_default());
     Ok(match kind {

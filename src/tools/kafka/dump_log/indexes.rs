@@ -14,7 +14,7 @@ const OFFSET_ENTRY: usize = 8;
 const TIME_ENTRY: usize = 12;
 const ABORTED_TXN: usize = 34;
 const CORRUPT: &str = "org.apache.kafka.storage.internals.log.CorruptIndexException";
-/// The limit for the unpacked records of one batch.
+/// The limit for the decompressed records of one batch.
 const UNPACKED_MAX: usize = i32::MAX as usize;
 
 fn read(file: &Path) -> Result<Vec<u8>, Failure> {
@@ -85,7 +85,7 @@ impl Dump<'_> {
         for (number, entry) in entries.enumerate() {
             let (offset, position) = index.entry(entry);
             if offset == base && number > 0 {
-                return Ok(()); // room made ahead, which a crash leaves behind
+                return Ok(()); // preallocated space, left behind by a crash
             }
             log.slice(position, u64::try_from(limit).unwrap_or(0))?;
             let found = log.read(position)?;
@@ -129,7 +129,7 @@ impl Dump<'_> {
         Ok(())
     }
 
-    /// Whether a batch at or behind `position` ends with the entry's offset and has its timestamp.
+    /// Whether a batch at or after `position` ends with the entry's offset and has its timestamp.
     fn check_time(
         &mut self,
         file: &Path,

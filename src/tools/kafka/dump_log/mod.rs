@@ -91,7 +91,7 @@ struct Complaints {
     index: Pairs,
     /// The timestamps of time index entries, and the latest timestamps of their batches.
     timestamp: Pairs,
-    /// The timestamps of time index entries that are not greater than the one before, and that one.
+    /// The timestamps of time index entries that do not increase, each with the previous timestamp.
     order: Pairs,
     /// The offsets of time index entries that end no batch, and the last offset of their batch, or −1.
     missing: Pairs,
@@ -193,7 +193,7 @@ fn absolute(file: &Path) -> String {
     root.join(file).display().to_string()
 }
 
-/// Sorts the pairs by their first numbers, and keeps the last one of each.
+/// Sorts the pairs by their first number, and keeps only the last pair for each such number.
 fn one_each(pairs: &mut Vec<(i64, i64)>) {
     pairs.reverse();
     pairs.sort_by_key(|(first, _)| *first);

@@ -153,7 +153,7 @@ pub(super) fn number(name: &str, value: Option<&str>, default: i32) -> Result<i3
     java::parse_integer(text).ok_or_else(|| {
         let mut message = String::from("joptsimple.OptionArgumentConversionException: ");
         write!(message, "Cannot parse argument '{text}' of option {name}")
-            .expect("a string takes every write");
+            .expect("writing to a String cannot fail");
         message
     })
 }

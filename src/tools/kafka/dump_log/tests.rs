@@ -30,7 +30,7 @@ fn dump(args: &[&str]) -> (i32, String, String) {
     (status, String::from_utf8(out).unwrap(), String::from_utf8(err).unwrap())
 }
 
-/// A log of three batches: offsets 0 and 1 plain, 2 and 3 packed, 4 a marker.
+/// A log of three batches: offsets 0 and 1 uncompressed, 2 and 3 compressed, 4 a marker.
 fn log(dir: &Path) -> String {
     let mut plain = BatchBuilder::new();
     plain.append(NOW, Some(b"k"), Some(b"v"));
@@ -121,7 +121,7 @@ fn damaged_batches_are_reported() {
 }
 
 #[test]
-fn indexes_are_held_against_the_log() {
+fn indexes_are_checked_against_the_log() {
     let dir = tempfile::tempdir().unwrap();
     let entry =
         |offset: i32, position: i32| [offset.to_be_bytes(), position.to_be_bytes()].concat();
@@ -188,7 +188,7 @@ fn producers_and_aborted_transactions_are_printed() {
 }
 
 #[test]
-fn options_are_answered_as_kafka_does() {
+fn options_are_handled_as_in_kafka() {
     let of = |args: &[&str]| {
         let (status, _, err) = dump(args);
         (status, err.lines().next().unwrap_or_default().to_owned())

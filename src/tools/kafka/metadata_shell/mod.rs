@@ -191,7 +191,7 @@ mod tests {
     use vltava_metadata::Image;
 
     #[test]
-    fn looking_around() {
+    fn commands_navigate_the_metadata_tree() {
         let mut shell = Shell { root: tree::of(&Image::default()), directory: "/".to_owned() };
         let mut act = |line: &str| {
             let words: Vec<_> = line.split_whitespace().map(str::to_owned).collect();

@@ -1,14 +1,14 @@
-//! The keys of the records: none, numbers in turn, or numbers at random.
+//! The keys of the records: none, sequential numbers, or random numbers.
 
 use super::TOOL;
 use super::payload::random;
 use crate::argparse::{Parsed, Stop};
 
-/// See the module.
+/// The generator of record keys.
 pub(super) struct Keys {
     /// The numbers are below this; none for records without a key.
     range: Option<u32>,
-    /// The state of the dice, for numbers at random.
+    /// The state of the random number generator, for random keys.
     dice: Option<u64>,
     text: String,
 }
@@ -76,7 +76,7 @@ mod tests {
     }
 
     #[test]
-    fn numbers_in_turn_and_at_random() {
+    fn keys_are_sequential_or_random() {
         assert_eq!(made("").next(0), None);
         let mut turn = made("--record-key-range 3 --key-distribution range");
         assert_eq!(turn.next(4), Some(&b"1"[..]));

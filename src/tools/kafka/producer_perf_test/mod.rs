@@ -1,4 +1,5 @@
-//! `kafka-producer-perf-test`: how fast records can be produced, with Kafka's options, words and exit codes.
+//! `kafka-producer-perf-test`: measures how fast records can be produced, with Kafka's options, messages and exit
+//! codes.
 //!
 //! Caveat: transactions need a cluster of transaction version 2.
 
@@ -33,7 +34,7 @@ const TOOL: Program = Program {
 /// The default duration of a transaction, in milliseconds.
 const TRANSACTION_MS: i64 = 3_000;
 
-/// Runs the tool. The process's exit code.
+/// Runs the tool and returns the exit code.
 pub(crate) fn run(args: &[String]) -> i32 {
     if args.is_empty() {
         say(TOOL.help);
@@ -62,7 +63,8 @@ struct Options {
     transaction: Option<Duration>,
 }
 
-/// The inner error is one that Java would throw.
+/// Reads the options. The outer error is an invalid command line, the inner one an exception that Kafka's tool would
+/// throw.
 fn options(parsed: &Parsed) -> Result<Result<Options, Exception>, Stop> {
     let long = |name| TOOL.number::<i64>(parsed, name, "Long");
     let records = long("num-records")?.unwrap_or_default();
@@ -88,7 +90,7 @@ fn options(parsed: &Parsed) -> Result<Result<Options, Exception>, Stop> {
     if interval <= 0 {
         return Err(TOOL.wrong("--reporting-interval should be greater than zero."));
     }
-    // It must not be 0.
+    // The state of the random number generator must not be 0.
     let seed = long("random-seed")?.unwrap_or_default().cast_unsigned().wrapping_mul(2) | 1;
     let keys = Keys::new(parsed, seed)?;
     let sources = [
@@ -252,7 +254,7 @@ fn count_done(
             complain(&thrown.trace());
             continue;
         }
-        // Records of one millisecond and one length come in runs.
+        // Consecutive records with the same send time and length are counted together.
         for run in done.tags.chunk_by(|one, other| one == other) {
             let Some(&tag) = run.first() else { continue };
             let (count, latency) = (run.len() as u64, now.saturating_sub(tag.sent_ms));

@@ -8,10 +8,10 @@ use crate::separator::Separator;
 use crate::{say, user_file};
 use vltava_protocol::encoding;
 
-/// How many random letters there are beyond one record; records begin anywhere among them.
+/// The size of the pool of random letters beyond one record. A record begins at a random place in the pool.
 const POOL_BYTES: usize = 1 << 16;
 
-/// See the module.
+/// The generator of record values.
 pub(super) enum Payload {
     Random { pool: Vec<u8>, size: usize, state: u64 },
     Lines { lines: Vec<Vec<u8>>, state: u64 },
@@ -19,7 +19,7 @@ pub(super) enum Payload {
 }
 
 impl Payload {
-    /// The payload that was asked for: letters of `size`, unless it is another.
+    /// The payload that the options choose; by default `size` random letters.
     pub(super) fn new(parsed: &Parsed, size: u64, seed: u64) -> Result<Self, Exception> {
         if parsed.has("payload-monotonic") {
             return Ok(Self::Monotonic { text: String::new() });
@@ -76,9 +76,9 @@ fn lines(parsed: &Parsed, path: &str) -> Result<Vec<Vec<u8>>, Exception> {
     Ok(lines)
 }
 
-/// The payloads of a file, as Java's `Scanner` finds them: one delimiter at either end is passed over.
+/// Splits a file into payloads as Java's `Scanner` does: one delimiter at either end is skipped.
 fn split(bytes: Vec<u8>, delimiter: &str) -> Result<Vec<Vec<u8>>, Exception> {
-    // Without a byte-order mark the file may be no text at all, and its bytes are sent as they are.
+    // Without a byte-order mark the file may be binary, so its bytes are sent as they are.
     let is_marked =
         matches!(bytes[..], [0xef, 0xbb, 0xbf, ..] | [0xff, 0xfe, ..] | [0xfe, 0xff, ..]);
     let text = is_marked.then(|| encoding::decode(&bytes)).flatten();
@@ -94,7 +94,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn random_letters() {
+    fn payloads_are_random_letters() {
         let mut payload = Payload::new(&Parsed::default(), 100, 1).expect("letters");
         let first = payload.next(0).to_vec();
         assert!(first.len() == 100 && first.iter().all(u8::is_ascii_uppercase));
@@ -102,13 +102,13 @@ mod tests {
     }
 
     #[test]
-    fn growing_numbers() {
+    fn payloads_are_growing_numbers() {
         let mut payload = Payload::Monotonic { text: String::new() };
         assert_eq!(payload.next(7), b"7");
     }
 
     #[test]
-    fn payloads_of_files() {
+    fn payloads_come_from_a_file() {
         let split = |bytes: &[u8], delimiter| split(bytes.to_vec(), delimiter).expect("payloads");
         assert_eq!(split(b"a\tb\tc", r"\t"), [b"a", b"b", b"c"]);
         assert_eq!(split(b"\na\n\n\xff\n\n", r"\n"), [&b"a"[..], b"", b"\xff", b""]);

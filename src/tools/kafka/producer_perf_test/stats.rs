@@ -1,13 +1,13 @@
-//! How long records took, as Kafka's tool tells it.
+//! Throughput and latency statistics, printed as Kafka's tool prints them.
 
 use std::time::{Duration, Instant};
 
 use crate::say;
 
-/// How many latencies are kept at most; of more records every so-many-th is.
+/// The most latencies that are kept. With more records, only every n-th is sampled.
 const SAMPLES_MAX: u64 = 500_000;
 
-/// Sums over a time.
+/// Totals over an interval.
 #[derive(Default)]
 struct Sums {
     count: u64,
@@ -33,7 +33,7 @@ impl Sums {
     }
 }
 
-/// See the module.
+/// The statistics of a run, in total and for the current interval.
 pub(super) struct Stats {
     start: Instant,
     sampling: u64,
@@ -47,7 +47,7 @@ pub(super) struct Stats {
 }
 
 impl Stats {
-    /// For `records` to come; a line each `interval`.
+    /// Statistics for a run of `records` records that print a line every `interval`.
     pub(super) fn new(records: u64, interval: Duration, steady: bool) -> Self {
         let now = Instant::now();
         Self {
@@ -63,7 +63,7 @@ impl Stats {
         }
     }
 
-    /// Takes in records of one batch that were sent together: as many, with their bytes, and how long they took.
+    /// Counts `count` records of one batch that were sent together, with their bytes and their latency.
     pub(super) fn add(&mut self, count: u64, bytes: u64, latency_ms: u32) {
         self.total.add(count, bytes, latency_ms);
         self.window.add(count, bytes, latency_ms);
@@ -73,7 +73,7 @@ impl Stats {
         self.samples.extend((0..sampled).map(|_| latency_ms));
     }
 
-    /// A line about the time since the last one, when it is time.
+    /// Prints the line for the current interval if the interval is over.
     pub(super) fn tell_in_time(&mut self) {
         let elapsed = self.window_start.elapsed();
         if elapsed < self.interval {
@@ -95,7 +95,7 @@ impl Stats {
         if self.steady { " steady state" } else { "" }
     }
 
-    /// The line about all of it.
+    /// Prints the summary of the whole run.
     pub(super) fn tell_total(&mut self) {
         self.samples.sort_unstable();
         let at = |part: f64| {
@@ -122,7 +122,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn every_so_many_th_is_kept() {
+    fn every_nth_latency_is_sampled() {
         let mut stats = Stats::new(2 * SAMPLES_MAX, Duration::MAX, false);
         stats.add(3, 300, 5);
         stats.add(1, 100, 7);

@@ -23,8 +23,8 @@ const EXISTING: &str = "Cannot execute because there is an existing partition as
 const VERIFY: &str = "Warning: You must run --verify periodically, until the reassignment completes, to ensure the throttle is removed.\n";
 
 /// The default of `--timeout`.
-const MOVE_PATIENCE_MS: i64 = 10_000;
-/// The pause before brokers are asked again to move replicas that they do not have yet.
+const MOVE_TIMEOUT_MS: i64 = 10_000;
+/// The backoff before brokers are asked again to move replicas that they do not have yet.
 const MOVE_RETRY: Duration = Duration::from_millis(100);
 
 /// The partitions that were refused, and their errors.
@@ -53,7 +53,7 @@ pub(super) async fn execute(cluster: &mut Cluster, given: &Given) -> Result<(), 
         "Current partition replica assignment\n\n{}\n\nSave this to use as the --reassignment-json-file option during rollback\n",
         files::write(&current, &now_dirs)
     ));
-    // Set the throttles first, or the copies would start at full speed.
+    // Set the throttles first, or replication would start at full speed.
     let moves = throttle::moves(&ongoing, &current, &proposed);
     set_throttles(cluster, given, &moves, &dirs).await?;
     let allows = !given.has("disallow-replication-factor-change");
@@ -154,8 +154,8 @@ async fn move_replicas(
     given: &Given,
     dirs: &LogDirs,
 ) -> Result<(), Exception> {
-    let patience_ms = given.number::<i64>("timeout")?.unwrap_or(MOVE_PATIENCE_MS);
-    let patience = Duration::from_millis(u64::try_from(patience_ms).unwrap_or(0));
+    let time_limit_ms = given.number::<i64>("timeout")?.unwrap_or(MOVE_TIMEOUT_MS);
+    let time_limit = Duration::from_millis(u64::try_from(time_limit_ms).unwrap_or(0));
     let began = Instant::now();
     let mut pending = dirs.clone();
     loop {
@@ -171,7 +171,7 @@ async fn move_replicas(
         if pending.is_empty() {
             return Ok(());
         }
-        if began.elapsed() >= patience {
+        if began.elapsed() >= time_limit {
             let replicas = pending.keys().map(|(partition, node)| format!("{partition}-{node}"));
             return Err(terse(format!(
                 "Timed out before log directory move{} could be started for: {}",
@@ -183,7 +183,7 @@ async fn move_replicas(
     }
 }
 
-/// False if the broker has no such replica yet.
+/// Asks a broker to move a replica to a log directory. Returns false if the broker has no such replica yet.
 async fn begin_move(
     cluster: &mut Cluster,
     topic_partition: &TopicPartition,

@@ -142,7 +142,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn there_and_back() {
+    fn assignments_survive_a_round_trip() {
         let text = r#"{"version":1,"partitions":[{"topic":"t","partition":0,"replicas":[1,2],"log_dirs":["/a","any"]}]}"#;
         let (assignment, dirs) = parse(text).expect("it can be read");
         assert_eq!(dirs.len(), 1);
@@ -150,7 +150,7 @@ mod tests {
     }
 
     #[test]
-    fn complaints() {
+    fn invalid_files_are_reported() {
         let says = |partitions: &str| {
             let text = format!("{{\"partitions\":[{partitions}]}}");
             parse(&text).expect_err("it is wrong").message

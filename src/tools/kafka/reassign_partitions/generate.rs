@@ -86,7 +86,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn stripes() {
+    fn replicas_are_striped_over_the_brokers() {
         let topic_partition = |partition| TopicPartition::new("t", partition);
         let current: Assignment = (0..4).map(|p| (topic_partition(p), vec![1, 2])).collect();
         let proposed = spread(&current, &[1, 2, 3]).expect("there are enough");

@@ -87,7 +87,7 @@ fn joined<T: ToString>(parts: impl IntoIterator<Item = T>) -> String {
     parts.into_iter().map(|part| part.to_string()).collect::<Vec<_>>().join(",")
 }
 
-/// The ending of a noun: `s` unless there is one.
+/// The plural suffix for `count`: `s` unless it is 1.
 fn plural(count: usize) -> &'static str {
     if count == 1 { "" } else { "s" }
 }

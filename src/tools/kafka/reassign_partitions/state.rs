@@ -97,8 +97,8 @@ pub(super) struct ReplicaDirs {
     pub(super) future: LogDirs,
 }
 
-/// The log directories of the replicas of an assignment, as far as their brokers answer: replicas move away from a lost
-/// broker too.
+/// The log directories of an assignment's replicas. Brokers that do not answer are skipped, so that replicas can move
+/// away from a lost broker.
 pub(super) async fn log_dirs(
     cluster: &mut Cluster,
     assignment: &Assignment,

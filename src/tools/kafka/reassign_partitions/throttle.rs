@@ -27,7 +27,7 @@ const FOLLOWERS: &str = "follower.replication.throttled.replicas";
 /// The brokers that have the records of each partition that moves, and those that get them.
 pub(crate) type Moves = BTreeMap<TopicPartition, (BTreeSet<NodeId>, BTreeSet<NodeId>)>;
 
-/// The moves under way and those that begin: the limits of a topic cover all of them.
+/// The moves in progress together with the new ones: a topic's throttles must cover all of them.
 pub(crate) fn moves(
     ongoing: &BTreeMap<TopicPartition, Moving>,
     current: &Assignment,
@@ -48,7 +48,7 @@ pub(crate) fn moves(
     moves
 }
 
-/// Limits the replication of `moves` to `rate` bytes a second.
+/// Throttles the replication of `moves` to `rate` bytes a second.
 pub(crate) async fn between_brokers(
     cluster: &mut Cluster,
     moves: &Moves,
@@ -98,7 +98,7 @@ pub(super) async fn clear(cluster: &mut Cluster, assignment: &Assignment) -> Res
     clear_topics(cluster, &topics).await
 }
 
-/// Removes the limits of brokers.
+/// Removes the throttle rates of brokers.
 pub(crate) async fn clear_brokers(
     cluster: &mut Cluster,
     brokers: &BTreeSet<NodeId>,
@@ -108,12 +108,12 @@ pub(crate) async fn clear_brokers(
     alter(cluster, changes.collect()).await
 }
 
-/// Removes the lists of limited replicas from topics.
+/// Removes the lists of throttled replicas from topics.
 async fn clear_topics(cluster: &mut Cluster, topics: &BTreeSet<&str>) -> Result<(), Exception> {
     alter(cluster, without_lists(topics)).await
 }
 
-/// The topics that have a list of limited replicas. A `*` does not count: moves never set it, an operator has.
+/// The topics that have a list of throttled replicas. A `*` does not count: only an operator sets that.
 pub(crate) async fn with_lists(
     cluster: &mut Cluster,
     topics: &[String],
@@ -135,7 +135,7 @@ pub(crate) async fn with_lists(
     Ok(limited.map(|result| result.resource_name).collect())
 }
 
-/// The changes that remove the lists of limited replicas from topics.
+/// The changes that remove the lists of throttled replicas from topics.
 pub(crate) fn without_lists(topics: &BTreeSet<&str>) -> Vec<AlterConfigsResource> {
     let values = [(LEADERS, None), (FOLLOWERS, None)];
     topics.iter().map(|topic| change(TOPIC, topic, &values)).collect()
@@ -181,7 +181,7 @@ async fn alter(
     if !down.is_empty() {
         let (ending, list) = (plural(down.len()), joined(down));
         say(&format!(
-            "Warning: the throttles of broker{ending} {list} stay as they are: no answer.\n"
+            "Warning: cannot change the throttles of broker{ending} {list}: no answer.\n"
         ));
     }
     match others.is_empty() {
@@ -207,7 +207,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn moves_under_way_keep_their_limits() {
+    fn moves_in_progress_keep_their_throttles() {
         let partition = |number| TopicPartition::new("t", number);
         let moving = |replicas: &[NodeId], adding: &[NodeId]| Moving {
             replicas: replicas.to_vec(),

@@ -140,8 +140,8 @@ mod tests {
                     )
                 }
             });
-            let patience = Duration::from_secs(20);
-            let mut cluster = Cluster::new(&address.await, Settings::default(), patience);
+            let time_limit = Duration::from_secs(20);
+            let mut cluster = Cluster::new(&address.await, Settings::default(), time_limit);
             let target = Assignment::from([(TopicPartition::new("t", 0), vec![1])]);
             assert_eq!(partitions(&mut cluster, &target).await, Ok(is_over));
         }

@@ -24,7 +24,7 @@ const USAGE: Usage = Usage::new(include_str!("../../usage/replica-verification.t
 const LOGGER: &str = "org.apache.kafka.tools.ReplicaVerificationTool";
 /// The replica id of a debugging consumer, which may fetch from followers.
 const DEBUGGING_REPLICA: NodeId = -2;
-/// The last version of Fetch with the replica id at its old position.
+/// The last version of Fetch that has the replica id as a top-level field.
 const PLAIN_REPLICA_VERSION_MAX: i16 = 14;
 
 /// Runs the tool and returns the exit code.
@@ -77,7 +77,7 @@ fn now() -> String {
 /// The partitions to verify, by the brokers with their replicas.
 type Replicas = BTreeMap<NodeId, Vec<TopicPartition>>;
 
-/// Verifies until an error occurs. An error that is already printed is a terse one.
+/// Verifies until an error occurs. An error that was already printed is returned as a terse exception.
 async fn verify(options: &Options) -> Result<(), Exception> {
     let mut cluster = tool::cluster(&options.brokers, &Vec::new(), "replica-verification")?;
     let replicas = replicas(&mut cluster, options).await?;

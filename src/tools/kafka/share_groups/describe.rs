@@ -1,4 +1,4 @@
-//! `--describe`: prints where share groups are, their members, or their states.
+//! `--describe`: prints the offsets, the members or the states of share groups.
 
 use std::collections::BTreeMap;
 
@@ -57,7 +57,7 @@ pub(super) async fn describe_group(
     Ok((found, cluster.coordinator(CoordinatorKind::Group, name).await?))
 }
 
-/// Prints a note about a group without members. Whether the group exists.
+/// Prints a note about a group without members. Returns whether the group exists.
 fn comment(group: &DescribedGroup) -> bool {
     let name = &group.group_id;
     match group.group_state.as_str() {

@@ -16,7 +16,7 @@ const USAGE: Usage = Usage::new(include_str!("../../usage/share-groups.txt"));
 const SHARE: GroupType =
     GroupType { name: "share", title: "Share", states: &["Dead", "Empty", "Stable"] };
 
-/// Runs the tool. The exit code, which is 0 for most failures, as in Kafka.
+/// Runs the tool and returns the exit code, which is 0 for most failures, as in Kafka.
 pub(crate) fn run(args: &[String]) -> i32 {
     let given = match options::parse(&USAGE, args) {
         Ok(given) => given,

@@ -25,17 +25,17 @@ use vltava_protocol::wire::messages::describe_share_group_offsets::{
     DescribeShareGroupOffsetsRequest, DescribeShareGroupOffsetsRequestGroup,
 };
 
-/// Where a share group is in a partition.
+/// The position of a share group in a partition.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) struct Position {
-    /// The first offset that is not done with.
+    /// The start offset: all records before it are acknowledged or archived.
     pub(super) start: Offset,
     pub(super) leader_epoch: Option<i32>,
     /// The number of records that are to be delivered.
     pub(super) lag: Option<i64>,
 }
 
-/// Every partition of a group; none where nothing was delivered yet.
+/// The position in each partition of a group; none where nothing was delivered yet.
 pub(super) async fn positions(
     cluster: &mut Cluster,
     group: &str,
@@ -66,7 +66,7 @@ pub(super) async fn positions(
 /// `--reset-offsets`.
 pub(super) async fn reset(cluster: &mut Cluster, given: &Given) -> Result<(), Failure> {
     let group = given.value("group")?.unwrap_or_default().to_owned();
-    // A wrong number is an error of its own, whatever the group is.
+    // An invalid number is reported first, whatever the state of the group.
     given.number::<Offset>("to-offset")?;
     match describe_group(cluster, &group).await {
         Ok((found, _)) if !["Empty", "Dead"].contains(&found.group_state.as_str()) => {

@@ -1,4 +1,4 @@
-//! `--describe`: prints how far groups of Kafka Streams are, their members, or their states.
+//! `--describe`: prints the offsets and lag, the members or the states of streams groups.
 
 use std::collections::BTreeMap;
 
@@ -18,7 +18,7 @@ use vltava_protocol::wire::messages::streams_group_describe::{
     Assignment, DescribedGroup, StreamsGroupDescribeRequest, TaskIds,
 };
 
-/// `--describe`. The exit code.
+/// Runs `--describe` and returns the exit code.
 pub(super) async fn describe(cluster: &mut Cluster, given: &Given) -> Result<i32, Failure> {
     let (verbose, with_topology) = (given.has("verbose"), given.has("topology"));
     let mut code = 0;
@@ -51,8 +51,7 @@ pub(super) async fn describe(cluster: &mut Cluster, given: &Given) -> Result<i32
     Ok(code)
 }
 
-/// Describes a group, perhaps with the nodes of its application. The error for a group that does not exist is
-/// GROUP_ID_NOT_FOUND.
+/// Describes a group, optionally with its topology. The error for a group that does not exist is GROUP_ID_NOT_FOUND.
 pub(super) async fn describe_group(
     cluster: &mut Cluster,
     name: &str,
@@ -145,7 +144,7 @@ fn members(group: &DescribedGroup, verbose: bool) -> String {
         let [id, protocol, epoch, process, client] = member;
         let mut line = column(name, names);
         if verbose {
-            // Kafka has no space behind the second.
+            // Kafka prints no space after the second epoch column.
             line += &(column(epochs[0], 25) + &format!("{:<15}", epochs[1]));
         }
         line.push_str(&column(id, ids));

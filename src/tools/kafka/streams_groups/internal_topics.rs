@@ -3,7 +3,7 @@
 use crate::kafka::consumer_groups::print_error;
 use vltava_protocol::wire::messages::streams_group_describe::{DescribedGroup, Subtopology};
 
-/// The endings of their names.
+/// The suffixes of internal topics' names.
 const ENDINGS: [&str; 4] = [
     "-changelog",
     "-repartition",
@@ -14,7 +14,7 @@ const ENDINGS: [&str; 4] = [
 const JOINS: [&str; 2] =
     ["-KTABLE-FK-JOIN-SUBSCRIPTION-REGISTRATION-", "-KTABLE-FK-JOIN-SUBSCRIPTION-RESPONSE-"];
 
-/// The internal topics of a group. Topics with other names than Kafka Streams gives them are told of and left out.
+/// The internal topics of a group. A topic that is not named as Kafka Streams names them is reported and left out.
 pub(super) fn of_group(group: &DescribedGroup) -> Vec<String> {
     let topology = group.topology.as_ref();
     let parts: &[Subtopology] =
@@ -58,7 +58,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn names_that_kafka_streams_gives() {
+    fn internal_topics_are_recognised_by_their_names() {
         for (topic, is_one) in [
             ("app-counts-changelog", true),
             ("app-KTABLE-FK-JOIN-SUBSCRIPTION-RESPONSE-0000000012-topic", true),

@@ -23,7 +23,7 @@ const STREAMS: GroupType = GroupType {
     states: &["Assigning", "Dead", "Empty", "NotReady", "Reconciling", "Stable"],
 };
 
-/// Runs the tool. The process's exit code.
+/// Runs the tool and returns the exit code.
 pub(crate) fn run(args: &[String]) -> i32 {
     let given = match options::parse(&USAGE, args) {
         Ok(given) => given,
@@ -55,7 +55,7 @@ pub(crate) fn run(args: &[String]) -> i32 {
     }
 }
 
-/// Does what the command line asks for. The exit code.
+/// Runs the action of the command line and returns the exit code.
 async fn act(cluster: &mut Cluster, given: &Given) -> Result<i32, Failure> {
     if given.has("list") {
         STREAMS.list(cluster, given).await?;

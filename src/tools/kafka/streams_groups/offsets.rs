@@ -1,4 +1,4 @@
-//! The offsets of groups of Kafka Streams: how far the groups are, resets, and deletions.
+//! The offsets of streams groups: lag, resets and deletions.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -21,7 +21,7 @@ use vltava_protocol::error::ErrorCode;
 use vltava_protocol::types::{Offset, PartitionId, TopicPartition};
 use vltava_protocol::wire::messages::streams_group_describe::{DescribedGroup, Subtopology};
 
-/// How far a group is in a partition.
+/// The offsets and the lag of a group in a partition.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) struct Lag {
     pub(super) current: Option<Offset>,
@@ -35,7 +35,7 @@ fn subtopologies(group: &DescribedGroup) -> &[Subtopology] {
     topology.and_then(|topology| topology.subtopologies.as_deref()).unwrap_or_default()
 }
 
-/// How far a group is in the partitions that its members process.
+/// The lag of a group in the partitions that its members process.
 pub(super) async fn lags(
     cluster: &mut Cluster,
     group: &DescribedGroup,
@@ -70,7 +70,7 @@ pub(super) async fn lags(
     Ok(places.into_iter().map(lag).collect())
 }
 
-/// The committed offsets of a group in the topics that its topology reads from outside.
+/// The committed offsets of a group in the input topics of its topology.
 async fn inputs(cluster: &mut Cluster, group: &str) -> Result<Offsets, ClientError> {
     let (found, _) = describe_group(cluster, group, false).await?;
     let sources: BTreeSet<_> =
@@ -87,7 +87,7 @@ async fn offsets_of(cluster: &mut Cluster, group: &str) -> Result<Offsets, Clien
 
 /// `--reset-offsets`.
 pub(super) async fn reset(cluster: &mut Cluster, given: &Given) -> Result<(), Failure> {
-    // Wrong numbers are errors of their own, whatever the groups are.
+    // Invalid numbers are reported first, whatever the state of the groups.
     given.number::<Offset>("to-offset")?;
     given.number::<i64>("shift-by")?;
     let groups = STREAMS.selected(cluster, given).await?;
@@ -167,7 +167,7 @@ async fn new_offsets(
     plan(cluster, given, partitions, &current).await
 }
 
-/// Deletes the internal topics that the options name. An error is told, and does not end the reset.
+/// Deletes the internal topics that the options name. An error is printed, and does not end the reset.
 async fn delete_internal_topics(
     cluster: &mut Cluster,
     given: &Given,

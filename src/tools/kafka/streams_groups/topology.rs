@@ -15,7 +15,7 @@ const AVAILABLE: i8 = 3;
 const SOURCE: i8 = 1;
 const PROCESSOR: i8 = 2;
 
-/// Prints the topology of a group, or why there is none. Whether there is one.
+/// Prints the topology of a group, or why there is none. Returns whether there is one.
 pub(super) fn print(group: &DescribedGroup) -> bool {
     let name = &group.group_id;
     let why = match (group.topology_description_status, &group.topology_description) {
@@ -60,7 +60,7 @@ fn text(topology: &TopologyDescription) -> String {
     text
 }
 
-/// A node with those behind it and, unless it is a source, those before it.
+/// The text for a node with its successors and, unless it is a source, its predecessors.
 fn node_text(node: &TopologyDescriptionNode, all: &[TopologyDescriptionNode]) -> String {
     let name = &node.name;
     let listed = |names: &[String]| {

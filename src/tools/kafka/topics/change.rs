@@ -230,7 +230,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn assignments() {
+    fn replica_assignments_are_parsed() {
         assert_eq!(parse_assignment("1:2,2:3"), Ok(vec![vec![1, 2], vec![2, 3]]));
         assert_eq!(parse_assignment("1:2:,2:3,"), Ok(vec![vec![1, 2], vec![2, 3]]));
         let says = |text| parse_assignment(text).expect_err("it is wrong").message;
@@ -240,7 +240,7 @@ mod tests {
     }
 
     #[test]
-    fn configs() {
+    fn topic_configs_are_parsed() {
         let says = |text| topic_configs(&[text]).expect_err("it is wrong").line();
         assert_eq!(
             says("no.such=1"),

@@ -41,7 +41,7 @@ struct Partition {
     leader: NodeId,
     replicas: Vec<NodeId>,
     isr: Vec<NodeId>,
-    /// Both are none if the node does not support them.
+    /// The eligible leader replicas and the last known ones; none if the broker does not support them.
     elr: Option<Vec<NodeId>>,
     last_known_elr: Option<Vec<NodeId>>,
     /// The replicas that a reassignment is adding and removing.
@@ -181,7 +181,7 @@ async fn describe_some(
         for topic in answer.topics {
             let name = topic.name.unwrap_or_default();
             if topic.error_code == ErrorCode::UnknownTopicOrPartition.code() {
-                continue; // deleted in between
+                continue; // the topic was deleted in the meantime
             }
             ClientError::check(topic.error_code, None)?;
             // The partitions of a large topic may continue in the next response.
@@ -346,7 +346,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_partitions_line() {
+    fn a_partition_is_printed_as_one_line() {
         let mut partition = Partition {
             index: 0,
             leader: -1,
@@ -366,7 +366,7 @@ mod tests {
     }
 
     #[test]
-    fn ids_that_are_none() {
+    fn invalid_topic_ids_are_refused() {
         let says = |text| parse_id(text).expect_err("it is none").message;
         assert_eq!(
             says("12"),

@@ -177,7 +177,7 @@ pub(crate) async fn description(
         let node = cluster.coordinator(CoordinatorKind::Transaction, id).await?;
         let answer = cluster.node(node.id).await?.ask(&request).await?;
         let Some(state) = answer.transaction_states.into_iter().next() else {
-            return Err(ClientError::Protocol("the answer lacks the transaction".to_owned()));
+            return Err(ClientError::Protocol("the response lacks the transaction".to_owned()));
         };
         let what = format!("DescribeTransactions request for transactionalId `{id}` failed");
         let why = match ErrorCode::from_code(state.error_code) {
@@ -275,7 +275,7 @@ pub(crate) async fn producers(
             let answer = cluster.node(node).await?.ask(&request).await?;
             let mut found = answer.topics.into_iter().flat_map(|topic| topic.partitions);
             let Some(found) = found.next() else {
-                return Err(ClientError::Protocol("the answer lacks the partition".to_owned()));
+                return Err(ClientError::Protocol("the response lacks the partition".to_owned()));
             };
             match ClientError::check(found.error_code, found.error_message) {
                 Ok(()) => return Ok(found.active_producers),
@@ -391,7 +391,7 @@ async fn write(
             let answer = cluster.node(leader).await?.ask(request).await?;
             let topics = answer.markers.into_iter().flat_map(|marker| marker.topics);
             let Some(found) = topics.flat_map(|topic| topic.partitions).next() else {
-                return Err(ClientError::Protocol("the answer lacks the partition".to_owned()));
+                return Err(ClientError::Protocol("the response lacks the partition".to_owned()));
             };
             match ClientError::check(found.error_code, None) {
                 Err(error) if error.is_retriable() => {}

@@ -8,7 +8,7 @@ use bytes::Bytes;
 
 use vltava_objects::object_store::{Error, Found, Store};
 
-/// The largest file: one of records has some 16 MiB, and a description some 100 bytes for each of them.
+/// The size limit of a file. A file of records has about 16 MiB, and a manifest about 100 bytes for each such file.
 pub(super) const FILE_BYTES_MAX: usize = 1 << 30;
 /// A file that is written and read again, to find out whether this user may read.
 const PROBE: &str = "probe";
@@ -17,13 +17,14 @@ pub(super) struct Bucket {
     store: Store,
     /// Whether the command may write [`PROBE`].
     is_writer: bool,
-    /// Whether [`PROBE`] could be read. Then a file that is denied is not there.
+    /// Whether [`PROBE`] could be read. If so, "denied" means that a file does not exist.
     has_probed: Cell<bool>,
-    /// The files that were taken for missing in this way. If one is there after all, it must not be replaced.
+    /// The files that were assumed missing after a denial. If one exists after all, it must not be overwritten.
     unseen: RefCell<BTreeSet<String>>,
 }
 
-/// Whether the refusal of a conditional write is that of an old store. After any other, the file may be there.
+/// Whether a conditional write was refused because the store does not support conditions. After any other refusal the
+/// file may exist.
 fn knows_no_conditions(why: &str) -> bool {
     let why = why.to_ascii_lowercase();
     let is_about_it = ["notimplemented", "if-none-match"].iter().any(|word| why.contains(*word));
@@ -44,7 +45,7 @@ impl Bucket {
                 self.store.put(name, bytes).await
             }
             Err(Error::Exists(_)) => {
-                Err(Error::Exists("it is there, and this user may not read it".to_owned()))
+                Err(Error::Exists("the file exists, but this user may not read it".to_owned()))
             }
             outcome => outcome,
         };
@@ -67,7 +68,7 @@ impl Bucket {
         }
     }
 
-    /// Whether there is such a file. The store may have moved it to where it cannot be read at once.
+    /// Whether the file exists, even if the store has moved it to an archive class.
     pub(super) async fn has(&self, name: &str) -> Result<bool, Error> {
         // A store may ignore the range.
         match self.store.find(name, Some(0..1), FILE_BYTES_MAX).await? {
@@ -107,13 +108,13 @@ mod tests {
     use tokio::net::TcpListener;
     use tokio::time::Instant;
 
-    use super::super::place::PATIENCE;
+    use super::super::place::TIME_LIMIT;
     use super::*;
     use vltava_network::http::{self, Body, Head, Limits, Reply};
 
     const LONG: Duration = Duration::from_secs(60);
 
-    /// Runs `test` on the bucket of a writer. `denies` gets each GET, and whether the store has the file.
+    /// Runs `test` on a writable bucket. `denies` decides each GET from its head and from whether the file exists.
     async fn with_store(denies: &dyn Fn(&Head, bool) -> bool, test: impl AsyncFnOnce(Bucket)) {
         let socket = TcpListener::bind("127.0.0.1:0").await.expect("a port");
         let address = format!("http://{}", socket.local_addr().expect("it is bound"));
@@ -138,11 +139,11 @@ mod tests {
                 }
             };
             let (body, deadline) = (Body::whole(body), Instant::now() + LONG);
-            Reply { status, headers: Vec::new(), body, deadline, patience: LONG }
+            Reply { status, headers: Vec::new(), body, deadline, time_limit: LONG }
         };
         let serving = async {
             while let Ok((stream, _)) = socket.accept().await {
-                // The client may go as soon as it has its answer.
+                // The client may disconnect as soon as it has its response.
                 let _ = http::serve(Box::new(stream), limits, &|a, b| Box::pin(answer(a, b))).await;
             }
         };
@@ -150,7 +151,7 @@ mod tests {
             "AWS_ACCESS_KEY_ID" | "AWS_SECRET_ACCESS_KEY" => Some("me".to_owned()),
             _ => (name == "AWS_ENDPOINT_URL").then(|| address.clone()),
         });
-        let store = Store::bucket("bucket/main", variables, PATIENCE).expect("it is valid");
+        let store = Store::bucket("bucket/main", variables, TIME_LIMIT).expect("it is valid");
         tokio::select! {
             () = serving => panic!("the store has ended"),
             () = test(Bucket::new(store, true)) => {}
@@ -187,7 +188,7 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn only_a_store_without_conditions_gets_a_write_without_one() {
+    async fn only_a_store_without_conditional_writes_gets_an_unconditional_one() {
         with_store(&|_, is_there| !is_there, async |bucket| {
             assert_eq!(bucket.get("old-store").await, Ok(None));
             assert_eq!(bucket.put("old-store", "a".into()).await, Ok(()));

@@ -24,23 +24,23 @@ use vltava_runtime::faults;
 /// A file is finished when it has this size, in bytes.
 const FILE_BYTES: usize = 16 << 20;
 
-/// The work on one partition.
-pub(super) struct Copier<'a> {
+/// Copies one partition into a backup.
+pub(super) struct PartitionBackup<'a> {
     pub(super) cluster: &'a mut Cluster,
     pub(super) place: &'a Place,
     pub(super) at: &'a TopicPartition,
     /// The folder of its files, and the backup's name.
     pub(super) folder: &'a str,
     pub(super) backup: &'a str,
-    /// None if no later backup may take up its files.
+    /// The progress file; none if no later backup may reuse this partition's files.
     pub(super) progress: Option<&'a mut Progress>,
     pub(super) is_compacted: bool,
-    /// The master keys, and the name of the one for its files.
+    /// The master keys, and the name of the key for this partition's files.
     pub(super) master: Option<(&'a MasterKeys, &'a str)>,
     pub(super) tell: &'a mut dyn FnMut(String),
 }
 
-impl Copier<'_> {
+impl PartitionBackup<'_> {
     /// Adds the new records to the `files` of earlier backups, which have read up to `saved_end`.
     pub(super) async fn copy(
         mut self,
@@ -63,7 +63,7 @@ impl Copier<'_> {
         while next < end {
             match reader.fetch(self.cluster, next, FETCH_BYTES).await {
                 Ok(fetched) => {
-                    // The cleaner may have removed a key's value for a newer one behind the end.
+                    // Compaction may have removed a key's value in favour of a newer one beyond `end`, so read further.
                     if self.is_compacted && fetched.has_holes {
                         end = end.max(fetched.end);
                     }
@@ -95,12 +95,12 @@ impl Copier<'_> {
         if from < until {
             let (at, last) = (self.at, until - 1);
             (self.tell)(format!(
-                "{at}: offsets {from} to {last} were deleted before a backup had them"
+                "{at}: offsets {from} to {last} were deleted before they could be backed up"
             ));
         }
     }
 
-    /// Whether the files are all there, and have the records that the partition has at their offsets.
+    /// Whether the files of earlier backups can be reused: all exist, and their records match the partition's.
     async fn can_take_up(
         &mut self,
         reader: &mut Reader<'_>,
@@ -162,7 +162,7 @@ impl Copier<'_> {
 
 /// The offset to go on from if there is no record at `next`, and the partition begins at `first`.
 fn next_after_gap(at: &TopicPartition, next: Offset, first: Offset) -> Result<Offset, Exception> {
-    // Retention was faster, or an unclean election has cut the log.
+    // Either retention has overtaken the backup, or an unclean election has truncated the log.
     match first > next {
         true => Ok(first),
         false => Err(terse(format!("{at} has lost records during the backup: run it again"))),
@@ -182,8 +182,8 @@ struct Pending {
 }
 
 impl Pending {
-    /// Adds the committed records of `chunk` before `end`, in batches like theirs but without producers: nobody needs
-    /// their numbers again. Returns the offset to go on from.
+    /// Adds the committed records of `chunk` before `end`, in the same batches but without producer ids and sequences.
+    /// Returns the offset to continue from.
     fn take(&mut self, chunk: &Chunk, end: Offset) -> Result<Offset, ClientError> {
         let mut current: Option<(Offset, BatchBuilder)> = None;
         let next = chunk.records(|header, record| {
@@ -217,7 +217,7 @@ mod tests {
     use vltava_protocol::wire::records::split;
 
     #[test]
-    fn records_that_are_gone_are_retention_or_a_loss() {
+    fn missing_records_mean_retention_or_truncation() {
         let at = TopicPartition::new("t", 0);
         assert_eq!(next_after_gap(&at, 5, 9), Ok(9));
         let lost = next_after_gap(&at, 5, 0).expect_err("there was a record at 5");

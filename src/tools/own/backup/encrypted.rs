@@ -1,5 +1,5 @@
-//! The files of an encrypted topic. Each has a data key of its own, which the topic's master key wraps, and its batches
-//! have the form of those in a log. So the destruction of the master key destroys them too.
+//! The backup files of an encrypted topic. Each has its own data key, wrapped by the topic's master key, and its
+//! batches have the same form as in a log. So destroying the master key makes them unreadable too.
 
 use std::path::Path;
 use std::sync::Arc;

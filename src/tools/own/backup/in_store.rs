@@ -1,5 +1,5 @@
-//! Backup and restore for a caller with a cluster and a store of its own: the simulator. They run the code of the
-//! commands, print nothing, and use no other time than `now` and tokio's.
+//! Backup and restore for the simulator, which brings its own cluster and store. They run the code of the commands,
+//! print nothing, and use no clock but `now` and tokio's.
 
 use super::bucket::Bucket;
 use super::place::Place;

@@ -27,7 +27,7 @@ pub(super) fn no_leader() -> ClientError {
     ClientError::Api(ErrorCode::LeaderNotAvailable.into())
 }
 
-/// An answer that does not come may mean that the leader has died: another one can be asked.
+/// Treats a timeout as a disconnect: the leader may have died, so the request is retried with a new one.
 pub(super) fn lost(error: ClientError) -> ClientError {
     match error {
         ClientError::Timeout(why) => ClientError::Disconnected(std::io::Error::other(why)),
@@ -63,8 +63,8 @@ mod tests {
             let answer = MetadataResponse { topics: vec![topic], ..Default::default() };
             asked.answer::<MetadataRequest>(&answer)
         });
-        let patience = Duration::from_secs(20);
-        let mut cluster = Cluster::new(&address.await, Settings::default(), patience);
+        let time_limit = Duration::from_secs(20);
+        let mut cluster = Cluster::new(&address.await, Settings::default(), time_limit);
         assert_eq!(is_led(&mut cluster, "t").await.ok(), Some(true));
         assert_eq!(is_led(&mut cluster, "t").await.ok(), Some(false));
     }

@@ -1,5 +1,5 @@
-//! The settings by which a restored topic would delete, refuse or change its old records, and how a restore keeps them
-//! from doing so. [`Limits`] decides; the functions behind it read and change settings.
+//! The settings by which a restored topic would delete, refuse or change its old records, and how a restore prevents
+//! that. [`Limits`] decides; the functions after it read and change settings.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::ops::RangeInclusive;
@@ -24,7 +24,7 @@ const TIMESTAMPS: &str = "message.timestamp.type";
 const BEFORE_MAX: &str = "message.timestamp.before.max.ms";
 const AFTER_MAX: &str = "message.timestamp.after.max.ms";
 
-/// Settings that a backup notes even if they are the brokers' defaults: those of another cluster may keep less.
+/// Settings that a backup records even if they are the brokers' defaults: another cluster's defaults may retain less.
 pub(super) const INHERITED: [&str; 6] = [
     "delete.retention.ms",
     MESSAGE_BYTES,
@@ -33,8 +33,8 @@ pub(super) const INHERITED: [&str; 6] = [
     RETENTION_BYTES,
     RETENTION_MS,
 ];
-/// Settings by which a topic refuses records that it once took: these may be older than the setting, or their schemas
-/// may not be back yet. A topic gets them after its records.
+/// Settings by which a topic could refuse its own old records: these may predate the setting, or their schemas may not
+/// be restored yet. They are set after the records are written.
 pub(super) const GUARDS: [&str; 5] = [
     "confluent.key.schema.validation",
     "confluent.value.schema.validation",
@@ -42,9 +42,9 @@ pub(super) const GUARDS: [&str; 5] = [
     "redpanda.key.schema.id.validation",
     "redpanda.value.schema.id.validation",
 ];
-/// The time for which restored records stay that are older than their topic's retention.
+/// How long restored records are kept if they are older than their topic's retention.
 const GRACE_MS: Millis = 24 * 60 * 60 * 1000;
-/// The numbers of topics, and of the operations in IncrementalAlterConfigs.
+/// The config resource type of topics, and the operation codes of IncrementalAlterConfigs.
 const TOPIC: i8 = 2;
 const SET: i8 = 0;
 const DELETE: i8 = 1;
@@ -52,7 +52,7 @@ const DELETE: i8 = 1;
 /// New values of settings; none for the cluster's default.
 pub(super) type Changes = BTreeMap<String, Option<String>>;
 
-/// See the module.
+/// Decides which settings of one topic must change during its restore, and when.
 pub(super) struct Limits<'a> {
     topic: &'a Topic,
     /// Whether retention stays as it was, even if it deletes restored records at once.
@@ -68,7 +68,7 @@ pub(super) struct Limits<'a> {
 }
 
 impl<'a> Limits<'a> {
-    /// The limits of `topic`, which was made without its [`GUARDS`], and now has the values `present`.
+    /// The limits of `topic`, which was created without its [`GUARDS`], and now has the values `present`.
     pub(super) fn new(
         topic: &'a Topic,
         present: BTreeMap<String, String>,
@@ -95,7 +95,7 @@ impl<'a> Limits<'a> {
         limits
     }
 
-    /// Makes room for records with these timestamps.
+    /// Relaxes the limits so that records with these timestamps are accepted and retained.
     pub(super) fn admit(&mut self, times: &RangeInclusive<Millis>, now: Millis) {
         let (age, lead) = (now.saturating_sub(*times.start()), times.end().saturating_sub(now));
         self.retain(RETENTION_MS, age, GRACE_MS);
@@ -117,7 +117,7 @@ impl<'a> Limits<'a> {
         self.present.get(MESSAGE_BYTES)?.parse().ok()
     }
 
-    /// A line for each limit of retention that is higher than it was.
+    /// A line for each retention limit that was raised.
     pub(super) fn notes(&self) -> impl Iterator<Item = String> {
         self.raised.iter().map(|(name, former)| {
             let (topic, value) = (&self.topic.name, self.present.get(*name).map_or("", |it| it));
@@ -156,7 +156,7 @@ impl<'a> Limits<'a> {
     }
 }
 
-/// A limit as a number. A negative one means that there is none.
+/// Parses a limit. A negative one means unlimited.
 fn number(text: &str) -> Option<i64> {
     text.parse().ok().map(|limit: i64| if limit < 0 { i64::MAX } else { limit })
 }
@@ -172,16 +172,17 @@ pub(super) fn describe(topic: &str) -> DescribeConfigsRequest {
     DescribeConfigsRequest { resources: vec![resource], ..Default::default() }
 }
 
-/// The settings in the response to it.
+/// The settings in a DescribeConfigs response.
 pub(super) fn described(
     answer: DescribeConfigsResponse,
 ) -> Result<Vec<DescribeConfigsResourceResult>, ClientError> {
     let result = answer.results.into_iter().next();
-    let result = result.ok_or_else(|| ClientError::Protocol("no answer for the topic".into()))?;
+    let result =
+        result.ok_or_else(|| ClientError::Protocol("the response lacks the topic".into()))?;
     ClientError::check(result.error_code, result.error_message).map(|()| result.configs)
 }
 
-/// The values of a topic's settings on the leader of a partition, as soon as it has those of `awaited`.
+/// The values of a topic's settings on a partition's leader. Waits until the leader has those of `awaited`.
 pub(super) async fn present(
     cluster: &mut Cluster,
     at: &TopicPartition,
@@ -195,7 +196,7 @@ pub(super) async fn present(
         match awaited.iter().find(|(name, value)| values.get(*name) != value.as_ref()) {
             None => Ok(values),
             Some((name, _)) => {
-                let why = format!("the leader of {at} does not get the new {name}");
+                let why = format!("the leader of {at} has not received the new {name}");
                 Err(ClientError::Api(ApiError::new(ErrorCode::ReplicaNotAvailable, why)))
             }
         }
@@ -289,7 +290,7 @@ mod tests {
     }
 
     #[test]
-    fn defaults_that_keep_less_do_not_count() {
+    fn defaults_that_retain_less_are_overridden() {
         let due = |inherited, defaults| changes("", inherited, defaults, false).0;
         assert_eq!(due("retention.ms=9000", "retention.ms=5000"), "retention.ms=9000");
         assert_eq!(due("retention.bytes=-1", "retention.bytes=900"), "retention.bytes=-1");
@@ -318,7 +319,7 @@ mod tests {
     }
 
     #[test]
-    fn settings_that_refuse_old_records_wait_for_them() {
+    fn settings_that_refuse_old_records_are_set_after_them() {
         let own = format!("confluent.value.schema.validation=true {BEFORE_MAX}=5");
         assert_eq!(changes(&own, "", "", false), (String::new(), own.replace(' ', ",")));
         for limit in [BEFORE_MAX, AFTER_MAX] {

@@ -1,4 +1,5 @@
-//! The description of one backup: what it has, and in which files. It is JSON, for people and other programs too.
+//! The manifest of one backup: its contents, and the files that hold them. It is JSON, for people and other programs
+//! too.
 
 use std::collections::BTreeMap;
 
@@ -8,7 +9,7 @@ use vltava_config::master_key;
 use vltava_metadata::own_settings::ENCRYPTION_KEY;
 use vltava_protocol::types::{LeaderEpoch, Millis, Offset, PartitionId};
 
-/// The latest version of this form, which has encrypted files. A backup without any has the version 1.
+/// The latest version of the manifest format, which has encrypted files. A backup without any has version 1.
 pub(super) const FORMAT: u32 = 2;
 
 /// One backup.
@@ -16,7 +17,7 @@ pub(super) const FORMAT: u32 = 2;
 pub(super) struct Manifest {
     /// See [`FORMAT`].
     pub(super) format: u32,
-    /// The time of its beginning.
+    /// The time at which the backup began.
     pub(super) taken_at_ms: Millis,
     pub(super) cluster_id: Option<String>,
     pub(super) topics: Vec<Topic>,
@@ -29,25 +30,25 @@ pub(super) struct Manifest {
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
 pub(super) struct Topic {
     pub(super) name: String,
-    /// Tells it from an earlier topic with its name.
+    /// The topic id, which distinguishes it from an earlier topic with the same name.
     pub(super) id: String,
     pub(super) replication_factor: i16,
-    /// The settings of this topic alone.
+    /// The topic's own settings, without defaults.
     pub(super) configs: BTreeMap<String, String>,
-    /// The brokers' defaults that have decided which records it keeps.
+    /// The broker defaults that determined which records the topic retained.
     #[serde(default)]
     pub(super) inherited: BTreeMap<String, String>,
-    /// In order.
+    /// The partitions, by index.
     pub(super) partitions: Vec<Partition>,
 }
 
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
 pub(super) struct Partition {
-    /// Records before it have been deleted.
+    /// The log start offset.
     pub(super) start: Offset,
     /// The end of the committed records.
     pub(super) end: Offset,
-    /// In order. The first may begin before `start`.
+    /// The files, in offset order. The first may begin before `start`.
     pub(super) files: Vec<File>,
 }
 
@@ -60,12 +61,12 @@ pub(super) struct File {
     /// The offset of its last record, and the epoch of the leader that wrote it.
     pub(super) last: Offset,
     pub(super) epoch: LeaderEpoch,
-    /// A checksum of that record. Earlier releases wrote none.
+    /// A checksum of the last record; none in backups of earlier releases.
     pub(super) last_crc: Option<u32>,
     pub(super) bytes: u64,
     /// The CRC-32C of all its bytes.
     pub(super) crc: u32,
-    /// None if it is not encrypted.
+    /// The data key; none if the file is not encrypted.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub(super) key: Option<FileKey>,
 }
@@ -75,7 +76,7 @@ pub(super) struct File {
 pub(super) struct FileKey {
     /// The name of the master key that wraps it.
     pub(super) master: String,
-    /// In base64.
+    /// The wrapped key, in base64.
     pub(super) wrapped: String,
 }
 
@@ -87,7 +88,7 @@ pub(super) struct Position {
     pub(super) metadata: String,
 }
 
-/// Numbers as in Kafka's protocol.
+/// An ACL. Its enumerations are numbered as in Kafka's protocol.
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
 pub(super) struct Acl {
     pub(super) resource_type: i8,
@@ -101,9 +102,10 @@ pub(super) struct Acl {
 
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
 pub(super) struct Quota {
-    /// Types with names; no name is the default of the type.
+    /// Pairs of entity type and name; no name means the type's default entity.
     pub(super) entity: Vec<(String, Option<String>)>,
-    /// None is an infinite quota, for which JSON has no number. Kafka 4.4 refuses those, earlier releases did not.
+    /// The quotas by name. None is an infinite quota, for which JSON has no number. Kafka 4.4 refuses those, earlier
+    /// releases did not.
     pub(super) values: BTreeMap<String, Option<f64>>,
 }
 
@@ -118,8 +120,8 @@ impl Manifest {
         self.topics.iter().find(|topic| topic.name == name && topic.id == id)
     }
 
-    /// The partitions of the topic with this name and id, if a later backup can take up their files. If the topic was
-    /// compacted, they may have records that a compaction has removed since.
+    /// The partitions of the topic with this name and id, if a later backup can reuse their files. Those of a compacted
+    /// topic may hold records that have been compacted away since.
     pub(super) fn partitions(&self, name: &str, id: &str) -> &[Partition] {
         let topic = self.topic(name, id).filter(|topic| !topic.is_compacted());
         topic.map_or(&[], |topic| &topic.partitions)
@@ -137,8 +139,8 @@ impl Topic {
         self.configs.get(ENCRYPTION_KEY).and_then(|name| master_key(name))
     }
 
-    /// Whether one of its files may claim records that it lacks: earlier releases skipped those of a diskless topic
-    /// that a slow store held back.
+    /// Whether a file may claim records that it lacks: backups of earlier releases can miss records of a diskless topic
+    /// whose store was slow.
     pub(super) fn may_have_holes(&self, file: &File) -> bool {
         let diskless = self.configs.get("diskless.enable");
         file.last_crc.is_none() && diskless.is_some_and(|it| it.eq_ignore_ascii_case("true"))
@@ -155,7 +157,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn an_infinite_quota_spoils_no_backup() {
+    fn an_infinite_quota_does_not_break_a_backup() {
         let values = [("request_percentage".to_owned(), Some(f64::INFINITY))].into();
         let saved = serde_json::to_string(&Quota { values, ..Quota::default() }).expect("a text");
         let read: Quota = serde_json::from_str(&saved).expect("it can be read again");

@@ -4,7 +4,7 @@
 //! A backup is `save`, `copying` and `reading`; a restore is `restore`, `limits` and `writing`. `place` and `manifest`
 //! have the stored form. Neither reports success before it has read back all that it has written.
 //!
-//! `tiered` is another restore, from the copies of tiered storage.
+//! `tiered` is a separate restore, from the remote segments of tiered storage.
 
 mod bucket;
 mod copying;
@@ -57,7 +57,7 @@ pub(crate) fn run_backup(args: &[String]) -> i32 {
     })
 }
 
-/// Brings a backup back.
+/// Restores a backup.
 pub(crate) fn run_restore(args: &[String]) -> i32 {
     if tiered::is_meant(args) {
         return tiered::run(args);
@@ -80,8 +80,8 @@ async fn backup(place: &Place, parsed: &Parsed) -> Result<(), Exception> {
             && topic.files().any(|file| file.key.is_none())
         {
             complain(&format!(
-                "warning: {} is encrypted, but the backup has its records in clear, and destroying the key {key} will \
-                 not destroy them. --encryption-keys encrypts them\n",
+                "warning: {} is encrypted, but the backup has its records unencrypted, and destroying the key {key} \
+                 will not destroy them. --encryption-keys encrypts them\n",
                 topic.name
             ));
         }
@@ -112,7 +112,7 @@ fn summary(manifest: &Manifest) -> String {
 async fn restore(parsed: &Parsed) -> Result<(), Exception> {
     let factor = parsed.value("replication-factor").map(|text| {
         let factor = text.parse().ok().filter(|factor| *factor > 0);
-        factor.ok_or_else(|| terse(format!("{text} is no number of replicas")))
+        factor.ok_or_else(|| terse(format!("{text} is not a valid replication factor")))
     });
     let wanted = Wanted {
         topics: parsed.value("topics").map(IncludeList::new).transpose()?,

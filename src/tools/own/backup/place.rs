@@ -7,8 +7,8 @@
 //! unfinished.json               the files of a backup that has failed: see `progress`
 //! ```
 //!
-//! The files of a backup are never changed once they are there. The list of names is written last. Each
-//! file is read back before it counts as written.
+//! The files of a backup never change after they are written. The list of backups is written last. Each file is read
+//! back before it counts as written.
 
 use std::path::PathBuf;
 use std::sync::Arc;
@@ -21,15 +21,16 @@ use super::manifest::{FORMAT, File, Manifest};
 use crate::complain;
 use crate::options::Exception;
 use crate::tool::terse;
-use vltava_objects::object_store::{Found, Patience, Store};
+use vltava_objects::object_store::{Found, RetryPolicy, Store};
 use vltava_runtime::together::together;
 
-/// The list of names.
+/// The file that lists the names of all backups.
 const LIST: &str = "backups.json";
 /// The number of files for which a bucket is asked at the same time.
 const ASKED_AT_ONCE: usize = 16;
-/// A backup may have run for hours, so it waits long. A store that has never answered probably has a wrong address.
-pub(super) const PATIENCE: Patience = Patience {
+/// The retry policy. It retries for long, as a backup may have run for hours, unless the store has never answered: then
+/// its address is probably wrong.
+pub(super) const TIME_LIMIT: RetryPolicy = RetryPolicy {
     total: Duration::from_secs(10 * 60),
     attempt: Duration::from_secs(300),
     grows_with_size: false,
@@ -49,17 +50,17 @@ impl Place {
         match text.strip_prefix("s3://") {
             Some(bucket) => {
                 let store =
-                    Store::bucket(bucket, Arc::new(|name| std::env::var(name).ok()), PATIENCE);
+                    Store::bucket(bucket, Arc::new(|name| std::env::var(name).ok()), TIME_LIMIT);
                 Ok(Self::Bucket(Bucket::new(store.map_err(terse)?, is_writer)))
             }
-            None if text.contains("://") => {
-                Err(terse(format!("{text}: a place is a directory or s3://BUCKET/PREFIX")))
-            }
-            None => Ok(Self::Directory(text.into(), Store::directory(text.into(), PATIENCE))),
+            None if text.contains("://") => Err(terse(format!(
+                "{text}: the location must be a directory or s3://BUCKET/PREFIX"
+            ))),
+            None => Ok(Self::Directory(text.into(), Store::directory(text.into(), TIME_LIMIT))),
         }
     }
 
-    /// Writes a file, and reads it back. It is there as a whole, or not at all.
+    /// Writes a file atomically, and reads it back.
     pub(super) async fn put(&self, name: &str, bytes: &[u8]) -> Result<(), Exception> {
         let bytes = Bytes::copy_from_slice(bytes);
         let written = match self {
@@ -69,8 +70,10 @@ impl Place {
         written.map_err(|why| terse(format!("{name} cannot be written: {why}")))?;
         match self.get(name).await? {
             Some(found) if bytes == found => Ok(()),
-            Some(_) => Err(terse(format!("{name} was written, but has other bytes now"))),
-            None => Err(terse(format!("{name} was written, but is not there"))),
+            Some(_) => {
+                Err(terse(format!("{name} was written, but reads back with different bytes")))
+            }
+            None => Err(terse(format!("{name} was written, but is missing when read back"))),
         }
     }
 
@@ -94,7 +97,7 @@ impl Place {
         serde_json::from_slice(&bytes).map_err(|error| terse(format!("{LIST}: {error}")))
     }
 
-    /// The description of a backup, or of the latest one.
+    /// The manifest of a backup, or of the latest one.
     pub(super) async fn manifest(&self, name: Option<&str>) -> Result<Manifest, Exception> {
         let name = match name {
             Some(name) => name.to_owned(),
@@ -104,7 +107,7 @@ impl Place {
         found.ok_or_else(|| terse(format!("there is no backup {name}")))
     }
 
-    /// The same; none if somebody has deleted it.
+    /// The manifest of a backup; none if it was deleted.
     pub(super) async fn find(&self, name: &str) -> Result<Option<Manifest>, Exception> {
         let file = format!("backups/{name}.json");
         let Some(bytes) = self.get(&file).await? else { return Ok(None) };
@@ -148,7 +151,7 @@ impl Place {
 }
 
 fn json(value: &impl serde::Serialize) -> Vec<u8> {
-    serde_json::to_vec_pretty(value).expect("texts and numbers have a JSON form")
+    serde_json::to_vec_pretty(value).expect("strings and numbers always serialise to JSON")
 }
 
 #[cfg(test)]

@@ -1,4 +1,4 @@
-//! The files that a backup has written so far. If it fails or is killed, the next one takes them up.
+//! The files that a backup has written so far. If it fails or is killed, the next backup reuses them.
 //!
 //! They are checked like those of a finished backup: a file counts only if the partition still has its last record.
 
@@ -11,19 +11,20 @@ use super::manifest::File;
 use super::place::Place;
 
 const NAME: &str = "unfinished.json";
-/// It is written after so many bytes of records, and a hundred times its own size: a bucket may keep each version.
+/// The progress file is written after this many bytes of records, and at least a hundred times its own size: a bucket
+/// may keep each version.
 const BYTES_BETWEEN: u64 = 256 << 20;
-/// How long a failed backup tries to write it.
+/// How long a failed backup tries to write the progress file.
 const LAST_WRITE_MAX: Duration = Duration::from_secs(10);
 
-/// See the module.
+/// The contents of the progress file.
 #[derive(Debug, Default, Serialize, Deserialize)]
 pub(super) struct Progress {
-    /// The last finished backup. After a further one all this is out of date.
+    /// The last finished backup. This progress is obsolete when another one finishes.
     after: Option<String>,
     /// All files of each partition that has new ones, by `TOPIC_ID/PARTITION`.
     partitions: BTreeMap<String, Vec<File>>,
-    /// The bytes of records that are not in the stored form of this, and the size of that.
+    /// The bytes of records since the progress file was last written, and that file's size.
     #[serde(skip)]
     unnoted_bytes: u64,
     #[serde(skip)]
@@ -44,7 +45,7 @@ impl Progress {
         self.partitions.get(partition).cloned()
     }
 
-    /// Forgets a partition whose files no later backup may take up.
+    /// Forgets a partition whose files no later backup may reuse.
     pub(super) fn forget(&mut self, partition: &str) {
         self.partitions.remove(partition);
     }
@@ -63,7 +64,7 @@ impl Progress {
         }
     }
 
-    /// Writes the rest after a failure, which may be one of the place.
+    /// Saves the unwritten progress after a failure. The storage itself may be what failed.
     pub(super) async fn keep(&mut self, place: &Place) {
         if self.unnoted_bytes > 0 {
             let _ = tokio::time::timeout(LAST_WRITE_MAX, self.write(place)).await;
@@ -71,9 +72,9 @@ impl Progress {
     }
 
     async fn write(&mut self, place: &Place) {
-        let bytes = serde_json::to_vec(self).expect("texts and numbers have a JSON form");
+        let bytes = serde_json::to_vec(self).expect("strings and numbers always serialise to JSON");
         (self.unnoted_bytes, self.stored_bytes) = (0, bytes.len() as u64);
-        // The backup does not need it. A place that takes nothing fails the next file of records.
+        // The backup does not need this file. If the storage refuses all writes, the next file of records fails.
         let _ = place.put(NAME, &bytes).await;
     }
 }
@@ -99,7 +100,7 @@ mod tests {
         progress.keep(&place).await;
         assert_eq!(read("monday").await.files("t/0").as_deref(), Some(&files[..]), "it fails");
         assert_eq!(read("tuesday").await.files("t/0"), None);
-        // The log was cut, and is copied anew.
+        // The log was truncated, and is copied again.
         progress.add(&place, "t/0", &files[2..]).await;
         assert_eq!(progress.files("t/0").as_deref(), Some(&files[2..]));
     }

@@ -1,7 +1,7 @@
 //! Reads the committed records of one partition, for a backup and for the check of a restore.
 //!
-//! It passes no offset without the leader's word that it has no record, and notices when a new leader's log differs
-//! from the records that it has read (KIP-320).
+//! It skips an offset only if the leader confirms that it has no record, and notices when a new leader's log diverges
+//! from the records already read (KIP-320).
 
 use std::collections::BTreeMap;
 
@@ -21,14 +21,14 @@ pub(super) const FETCH_BYTES: i32 = 8 << 20;
 const VERSION_MAX: i16 = 12;
 const READ_COMMITTED: i8 = 1;
 
-/// See the module.
+/// Fetches one partition, and checks for gaps and truncation.
 pub(super) struct Reader<'a> {
     at: &'a TopicPartition,
     /// The epoch of the leader that has sent the last batch, and that of the batch.
     last: Option<(LeaderEpoch, LeaderEpoch)>,
 }
 
-/// The result of a fetch. It always leads beyond the fetch offset.
+/// The result of a fetch. It always advances beyond the fetch offset.
 pub(super) struct Fetched {
     pub(super) chunk: Chunk,
     /// The first batch. Without one the chunk's position is the end of a gap.
@@ -44,8 +44,8 @@ impl<'a> Reader<'a> {
         Self { at, last: None }
     }
 
-    /// The batches from `from` on, which follows those of the fetch before. A log that no longer has these counts as
-    /// [out of range](is_out_of_range).
+    /// Fetches the batches from `from` on, continuing the previous fetch. A log that has lost the batches already read
+    /// counts as [out of range](is_out_of_range).
     pub(super) async fn fetch(
         &mut self,
         cluster: &mut Cluster,
@@ -73,7 +73,7 @@ impl<'a> Reader<'a> {
         gap::ask(&mut request, version);
         let answer = connection.send(&request, version).await?;
         ClientError::check(answer.error_code, None)?;
-        // A client beyond its quota gets no partition.
+        // A throttled client gets a response without partitions.
         let found = answer.responses.into_iter().flat_map(|topic| topic.partitions).next();
         let mut found = found.ok_or_else(|| self.held_back(from))?;
         ClientError::check(found.error_code, None)?;
@@ -110,7 +110,7 @@ impl<'a> Reader<'a> {
     }
 
     fn request(&self, from: Offset, bytes_max: i32, leader_epoch: LeaderEpoch) -> FetchRequest {
-        // Only another leader can have another log.
+        // The log can only diverge after a change of leader.
         let last = self.last.filter(|(leader, _)| *leader < leader_epoch);
         let partition = FetchPartition {
             partition: self.at.partition,
@@ -131,7 +131,7 @@ impl<'a> Reader<'a> {
         }
     }
 
-    /// An error that may pass.
+    /// The retriable error for a fetch that returned no records.
     fn held_back(&self, from: Offset) -> ClientError {
         let why = format!("the leader of {} sends no records from offset {from} on", self.at);
         ClientError::Api(ApiError::new(ErrorCode::ReplicaNotAvailable, why))

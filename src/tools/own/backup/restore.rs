@@ -1,4 +1,4 @@
-//! Brings a backup back: makes its topics, writes their records in order, then commits the groups' offsets.
+//! Restores a backup: creates its topics, writes their records in order, then commits the groups' offsets.
 //!
 //! A record may get another offset than it had: a topic begins at 0 again, and gaps that transactions, compaction or
 //! retention had left are closed. [`Moved`] knows the new offset for each old one, which the groups need.
@@ -26,7 +26,7 @@ use vltava_protocol::wire::messages::create_topics::{
     CreatableTopic, CreatableTopicConfig, CreateTopicsRequest,
 };
 
-/// The most records of the metadata log, and the most ACLs and quotas, that one request makes. Kafka's limit is 10,000.
+/// The most metadata records, ACLs or quotas that one request creates. Kafka's limit is 10,000.
 const RECORDS_MAX: usize = 5_000;
 const RIGHTS_MAX: usize = 1_000;
 /// Settings that topics of Kafka 3 may have. Kafka 4 does without them, and refuses a topic that names one.
@@ -40,11 +40,11 @@ const UNLIMITED: f64 = 1e9;
 /// The least `segment.bytes` of Kafka 4. Topics of Kafka 3 may have less.
 const SEGMENT_BYTES_MIN: i64 = 1 << 20;
 
-/// The parts of a backup to bring back.
+/// The parts of a backup to restore.
 pub(super) struct Wanted {
-    /// None for all topics, with ACLs and quotas.
+    /// The topics to restore; none for all topics, with ACLs and quotas.
     pub(super) topics: Option<IncludeList>,
-    /// The replicas of every topic, if not as many as before.
+    /// The replication factor of every topic; none keeps that of the backup.
     pub(super) replication_factor: Option<i16>,
     /// Whether retention stays as it was, even if it deletes restored records at once.
     pub(super) keeps_retention: bool,
@@ -54,7 +54,7 @@ pub(super) struct Wanted {
     pub(super) now: Millis,
 }
 
-/// Brings the topics of `manifest` back that are wanted. `tell` receives a line for each.
+/// Restores the wanted topics of `manifest`. `tell` receives a line for each.
 pub(super) async fn restore(
     cluster: &mut Cluster,
     place: &Place,
@@ -64,7 +64,7 @@ pub(super) async fn restore(
 ) -> Result<(), Exception> {
     let (topics, is_whole) = (choose(manifest, wanted)?, wanted.topics.is_none());
     create_missing(cluster, &topics, wanted.replication_factor).await?;
-    // Before the records, which not everybody may read.
+    // Create the ACLs before the records that they protect.
     let protected = if is_whole { create_acls(cluster, manifest).await } else { Ok(()) };
     let (mut moved, mut unguarded) = (BTreeMap::new(), 0);
     for topic in topics {
@@ -80,7 +80,7 @@ pub(super) async fn restore(
         match commit(cluster, group, positions, &moved).await {
             Ok(true) => tell(format!("{group}: committed offsets")),
             Ok(false) => {}
-            // It may have members already. The other groups need theirs.
+            // The group may have members already. Continue with the other groups.
             Err(error) => {
                 tell(format!("{group}: its offsets cannot be committed: {error}"));
                 refused += 1;
@@ -97,7 +97,7 @@ pub(super) async fn restore(
     let lacks: Vec<_> = lacks.map(|(count, words)| format!("{count} {words}")).collect();
     match lacks.is_empty() {
         true => Ok(()),
-        false => Err(terse(format!("{}; all else is back", lacks.join(", ")))),
+        false => Err(terse(format!("{}; everything else is restored", lacks.join(", ")))),
     }
 }
 
@@ -118,7 +118,7 @@ fn choose<'a>(manifest: &'a Manifest, wanted: &Wanted) -> Result<Vec<&'a Topic>,
     }
 }
 
-/// Writes the records of a topic. Returns the changes of its settings that have waited for them.
+/// Writes the records of a topic. Returns the changes of its settings that are due after them.
 async fn fill(
     cluster: &mut Cluster,
     place: &Place,
@@ -170,7 +170,7 @@ async fn create_missing(
     if let Some(at) = topics.iter().position(|topic| schemas::is_theirs(topic))
         && schemas::is_empty(cluster).await?
     {
-        // A topic that a client has made by asking for it would lose the schemas by their age.
+        // An auto-created topic would delete the schemas by retention.
         let policy = [(schemas::POLICY.0.to_owned(), Some(schemas::POLICY.1.to_owned()))];
         limits::alter(cluster, schemas::TOPIC, &policy.into()).await?;
         missing.remove(at);
@@ -178,13 +178,13 @@ async fn create_missing(
     create(cluster, &missing, replication_factor).await
 }
 
-/// Makes all topics without their [`GUARDS`], or none if one of them exists.
+/// Creates all topics without their [`GUARDS`], or none if one of them exists.
 pub(super) async fn create(
     cluster: &mut Cluster,
     topics: &[&Topic],
     replication_factor: Option<i16>,
 ) -> Result<(), Exception> {
-    // The first round finds what would fail, before anything is made.
+    // The first round only validates, before anything is created.
     for validate_only in [true, false] {
         for topics in requests(topics) {
             let topics = topics.into_iter().map(|topic| {
@@ -201,8 +201,8 @@ pub(super) async fn create(
             };
             for topic in cluster.ask(&request).await?.topics {
                 let made = ClientError::check(topic.error_code, topic.error_message);
-                let made =
-                    made.map_err(|error| terse(format!("{} cannot be made: {error}", topic.name)));
+                let made = made
+                    .map_err(|error| terse(format!("{} cannot be created: {error}", topic.name)));
                 if validate_only { made? } else { made.map_err(unfinished)? }
             }
         }
@@ -210,7 +210,7 @@ pub(super) async fn create(
     Ok(())
 }
 
-/// The topics of each request: a controller refuses one that makes too many records.
+/// Splits the topics into requests: a controller refuses one that generates too many metadata records.
 fn requests<'a>(topics: &[&'a Topic]) -> Vec<Vec<&'a Topic>> {
     let mut requests: Vec<Vec<&Topic>> = Vec::new();
     let mut records = 0;
@@ -233,7 +233,7 @@ fn creatable(topic: &Topic, replication_factor: Option<i16>) -> CreatableTopic {
     let config = |(name, value): (&String, &String)| {
         let number = value.parse::<i64>().ok();
         let value = match name.as_str() {
-            // Nobody could write to a topic that has fewer replicas.
+            // A topic with fewer replicas than this setting could not be written to.
             "min.insync.replicas" if number > Some(i64::from(factor)) => factor.to_string(),
             "segment.bytes" if number.is_some_and(|bytes| bytes < SEGMENT_BYTES_MIN) => {
                 SEGMENT_BYTES_MIN.to_string()
@@ -252,16 +252,16 @@ fn creatable(topic: &Topic, replication_factor: Option<i16>) -> CreatableTopic {
     }
 }
 
-/// The error of a restore that ends before all records are back.
+/// The error of a restore that ends before all records are restored.
 fn unfinished(thrown: Exception) -> Exception {
     let message = format!(
-        "{}\nThe topics of the backup are not complete. Delete those that were made before you restore it again.",
+        "{}\nThe topics of the backup are not complete. Delete those that were created before you restore it again.",
         thrown.message
     );
     Exception { message, ..thrown }
 }
 
-/// Commits the offsets of a group for the partitions that are back, and reads them back. False if there are none.
+/// Commits the offsets of a group for the restored partitions, and reads them back. Returns false if there are none.
 async fn commit(
     cluster: &mut Cluster,
     group: &str,
@@ -287,7 +287,9 @@ async fn commit(
         .iter()
         .find(|(at, (offset, _))| found.get(*at).is_none_or(|it| it.offset != *offset))
     {
-        Some((at, _)) => Err(ClientError::Protocol(format!("it has another offset in {at}"))),
+        Some((at, _)) => Err(ClientError::Protocol(format!(
+            "the offset read back for {at} differs from the committed one"
+        ))),
         None => Ok(true),
     }
 }
@@ -379,7 +381,7 @@ mod tests {
     }
 
     #[test]
-    fn topics_of_kafka_3_can_be_made() {
+    fn topics_of_kafka_3_can_be_created() {
         let mut old = topic(1);
         for (name, value) in [("message.format.version", "2.8-IV0"), ("segment.bytes", "100000")] {
             old.configs.insert(name.to_owned(), value.to_owned());

@@ -1,11 +1,11 @@
 //! Makes a backup: reads committed offsets, then committed records up to where they ended at that time, then settings.
 //!
-//! A backup takes up the files of the one before, and adds what came since. Not so for compacted topics: an old file
-//! may have a value whose deletion was compacted away in the meantime, and would bring it back.
+//! A backup reuses the files of the previous one, and adds the new records. Not so for compacted topics: an old file
+//! may have a value whose tombstone was compacted away in the meantime, and would resurrect it.
 
 use std::collections::BTreeMap;
 
-use super::copying::Copier;
+use super::copying::PartitionBackup;
 use super::leaders::{is_led, no_leader};
 use super::limits;
 use super::manifest::{Acl, FORMAT, File, Manifest, Position, Quota, Topic};
@@ -27,7 +27,7 @@ use vltava_protocol::types::{Millis, OFFSETS_TOPIC, TopicPartition, is_internal_
 use vltava_protocol::wire::messages::describe_client_quotas::DescribeClientQuotasRequest;
 use vltava_protocol::wire::messages::metadata::MetadataResponseTopic;
 
-/// Its records are about topic ids that no other cluster has.
+/// A topic that is not backed up: its records refer to topic ids that no other cluster has.
 const REMOTE_LOG_TOPIC: &str = "__remote_log_metadata";
 /// The source of a value that was set for a topic, in DescribeConfigs.
 const SET_FOR_TOPIC: i8 = 1;
@@ -57,7 +57,7 @@ impl Order {
 /// A backup that was made.
 pub(super) struct Saved {
     pub(super) manifest: Manifest,
-    /// The number of topics that cannot be read. The backup has the records that the one before has of them.
+    /// The number of topics that cannot be read. For these the backup keeps the records of the previous one.
     unread: usize,
 }
 
@@ -71,7 +71,7 @@ impl Saved {
     }
 }
 
-/// Makes a backup. `tell` receives a line for each topic, and one for all that is unusual.
+/// Makes a backup. `tell` receives a line for each topic, and one for each unusual event.
 pub(super) async fn save(
     cluster: &mut Cluster,
     place: &Place,
@@ -99,8 +99,8 @@ pub(super) async fn save(
     saved
 }
 
-/// Whether an error concerns the records of one topic, such as a lost disk. It may last for weeks, in which the other
-/// topics need backups.
+/// Whether an error concerns only one topic's records, as after a lost disk. That may last for weeks, while the other
+/// topics still need backups.
 fn is_unreadable(thrown: &Exception) -> bool {
     let codes = [
         ErrorCode::LeaderNotAvailable,
@@ -114,7 +114,7 @@ fn is_unreadable(thrown: &Exception) -> bool {
 /// The committed offsets of each group.
 type Groups = BTreeMap<String, Vec<Position>>;
 
-/// Waits until each group has a coordinator: a group without one is in no list.
+/// Waits until each group has a coordinator: a group without one is not listed.
 async fn await_coordinators(cluster: &mut Cluster) -> Result<(), ClientError> {
     let led = cluster.retry(async |cluster| match is_led(cluster, OFFSETS_TOPIC).await? {
         true => Ok(()),
@@ -123,7 +123,7 @@ async fn await_coordinators(cluster: &mut Cluster) -> Result<(), ClientError> {
     led.await
 }
 
-/// Fails if groups of the backup before may only seem to be gone: a coordinator that cannot read its partition lists
+/// Fails if groups of the previous backup may only seem to be gone: a coordinator that cannot read its partition lists
 /// none, though the partition has a leader.
 async fn look_for_unlisted(
     cluster: &mut Cluster,
@@ -139,7 +139,7 @@ async fn look_for_unlisted(
     Ok(())
 }
 
-/// Adds the groups of the backup before that are not listed now.
+/// Adds the groups of the previous backup that are not listed now.
 fn keep_unlisted(groups: &mut Groups, before: &Groups) {
     for (group, positions) in before {
         groups.entry(group.clone()).or_insert_with(|| positions.clone());
@@ -182,7 +182,7 @@ struct Saver<'a> {
 impl Saver<'_> {
     async fn all(&mut self) -> Result<Saved, Exception> {
         let (order, cluster) = (self.order, &mut *self.cluster);
-        // Offsets first: the records before them are there when these are read.
+        // Read the committed offsets first, so that the backup has all records below them.
         let mut without = await_coordinators(cluster).await.err();
         let mut groups = groups(cluster, &order.topics).await?;
         if without.is_none() {
@@ -220,7 +220,7 @@ impl Saver<'_> {
         Ok(Saved { manifest, unread: self.unread })
     }
 
-    /// Saves a topic. If it cannot be read, it stays as the backup before has it.
+    /// Saves a topic. If it cannot be read, it is kept as in the previous backup.
     async fn topic_or_previous(
         &mut self,
         name: &str,
@@ -235,11 +235,10 @@ impl Saver<'_> {
         let present =
             present.filter(|it| it.error_code != ErrorCode::UnknownTopicOrPartition.code());
         let saved = match (read, present) {
-            // Requests name the topic, so its files may have records of both.
+            // The topic was recreated. Requests use its name, so the files may mix records of the old and the new
+            // topic.
             (_, Some(present)) if present.error_code == 0 && present.topic_id != topic.topic_id => {
-                return Err(terse(format!(
-                    "{name} was made again during the backup: run it again"
-                )));
+                return Err(terse(format!("{name} was recreated during the backup: run it again")));
             }
             (Ok(saved), _) => saved,
             (Err(_), None) => {
@@ -276,9 +275,7 @@ impl Saver<'_> {
             )));
         }
         if self.previous.topics.iter().any(|old| old.name == name && old.id != saved.id) {
-            (self.tell)(format!(
-                "{name} was made again: only earlier backups have its old records"
-            ));
+            (self.tell)(format!("{name} was recreated: only earlier backups have its old records"));
         }
         let is_shared = !is_compacted && !topic.topic_id.is_zero();
         let known = if is_shared { self.previous.partitions(name, &saved.id) } else { &[] };
@@ -294,7 +291,7 @@ impl Saver<'_> {
                 key == master.map(|(_, name)| name) && !saved.may_have_holes(file)
             };
             let files = files.filter(|files| files.iter().all(is_usable)).unwrap_or_default();
-            let copier = Copier {
+            let copier = PartitionBackup {
                 cluster: self.cluster,
                 place: self.place,
                 at: &TopicPartition::new(name, partition),
@@ -319,7 +316,7 @@ async fn described(
     topic: &MetadataResponseTopic,
 ) -> Result<Topic, ClientError> {
     ClientError::check(topic.error_code, None)?;
-    // A partition that moves has more.
+    // Take the smallest count: a partition that is being reassigned has extra replicas.
     let replicas = topic.partitions.iter().map(|partition| partition.replica_nodes.len()).min();
     let mut saved = Topic {
         name: name.to_owned(),
@@ -329,12 +326,12 @@ async fn described(
     };
     let mut request = limits::describe(name);
     let mut configs = limits::described(cluster.ask(&request).await?)?;
-    // A key that is not the topic's own setting is shown only to those who name it.
+    // An encryption key that is not the topic's own setting is returned only if the request names it.
     request.resources[0].configuration_keys = Some(vec![ENCRYPTION_KEY.to_owned()]);
     configs.extend(limits::described(cluster.ask(&request).await?)?);
     for config in configs {
         let Some(value) = config.value else { continue };
-        // A topic is compacted or encrypted by the brokers' default, too.
+        // Broker defaults can also make a topic compacted or encrypted.
         let is_key = config.name == ENCRYPTION_KEY && master_key(&value).is_some();
         if config.config_source == SET_FOR_TOPIC || config.name == "cleanup.policy" || is_key {
             saved.configs.insert(config.name, value);
@@ -347,7 +344,7 @@ async fn described(
 
 async fn acls(cluster: &mut Cluster) -> Result<Vec<Acl>, ClientError> {
     let answer = cluster.ask(&describe_all()).await?;
-    // A cluster without an authorizer has none.
+    // A cluster without an authorizer has no ACLs.
     if answer.error_code == ErrorCode::SecurityDisabled.code() {
         return Ok(Vec::new());
     }

@@ -8,10 +8,10 @@ use vltava_client::{ClientError, Cluster};
 use vltava_protocol::types::TopicPartition;
 
 pub(super) const TOPIC: &str = "_schemas";
-/// The setting without which it loses schemas.
+/// The setting without which the topic loses schemas.
 pub(super) const POLICY: (&str, &str) = ("cleanup.policy", "compact");
 
-/// Whether a topic of a backup is that of the schemas.
+/// Whether a topic of a backup is the schema registry's.
 pub(super) fn is_theirs(topic: &Topic) -> bool {
     topic.name == TOPIC && topic.partitions.len() == 1
 }

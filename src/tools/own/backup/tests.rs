@@ -1,11 +1,11 @@
-//! A partition that changes while it is copied, on a node whose answers a test chooses.
+//! Backups of a partition that changes meanwhile, against a scripted mock broker.
 
 use std::ops::ControlFlow;
 use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
 use super::bucket::Bucket;
-use super::copying::Copier;
+use super::copying::PartitionBackup;
 use super::place::Place;
 use vltava_client::consumer::Chunk;
 use vltava_client::offsets::EARLIEST;
@@ -101,8 +101,17 @@ async fn copy(is_compacted: bool, fetch: Fetch) -> Result<(Vec<Offset>, String),
     let (at, mut lines, mut offsets) = (&TopicPartition::new("t", 0), String::new(), Vec::new());
     let tell = &mut |line: String| lines += &line;
     let (folder, backup, progress, master) = ("t/0", "monday", None, None);
-    let copier =
-        Copier { cluster, place, at, folder, backup, progress, is_compacted, master, tell };
+    let copier = PartitionBackup {
+        cluster,
+        place,
+        at,
+        folder,
+        backup,
+        progress,
+        is_compacted,
+        master,
+        tell,
+    };
     for file in copier.copy(Vec::new(), None).await.map_err(|thrown| thrown.message)?.files {
         let bytes = place.get(&file.name).await.ok().flatten().expect("it is there");
         let read = Chunk::new(at.clone(), 0, bytes.into()).records(|_, record| {
@@ -135,7 +144,7 @@ async fn a_value_that_the_cleaner_replaces_meanwhile_is_saved_in_its_new_form() 
 }
 
 #[tokio::test]
-async fn records_that_retention_takes_meanwhile_are_named() {
+async fn records_that_retention_deletes_meanwhile_are_reported() {
     let copied = copy(false, |log, asked| match asked.fetch_offset {
         1 => {
             log.start = 2;
@@ -143,12 +152,12 @@ async fn records_that_retention_takes_meanwhile_are_named() {
         }
         offset => record(log, offset),
     });
-    let line = "t-0: offsets 1 to 1 were deleted before a backup had them";
+    let line = "t-0: offsets 1 to 1 were deleted before they could be backed up";
     assert_eq!(copied.await, Ok((vec![0, 2], line.to_owned())));
 }
 
 #[tokio::test]
-async fn a_log_that_is_cut_and_grows_again_fails_the_backup() {
+async fn a_log_that_is_truncated_and_grows_again_fails_the_backup() {
     let copied = copy(false, |log, asked| {
         if asked.fetch_offset == 2 {
             log.leader_epoch = 1;

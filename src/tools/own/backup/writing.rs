@@ -23,13 +23,13 @@ use vltava_protocol::wire::messages::produce::{
 };
 use vltava_protocol::wire::records::{BatchBuilder, checksum};
 
-/// The uncompressed size from which on a batch is finished, in bytes.
+/// The uncompressed size at which a batch is finished, in bytes.
 const BATCH_BYTES: usize = 512 << 10;
 /// The last version that names topics.
 const NAMED_PRODUCE_MAX: i16 = 12;
 pub(super) const TIMEOUT_MS: i32 = 30_000;
 
-/// The work on one topic.
+/// Restores the records of one topic.
 pub(super) struct Writer<'a> {
     pub(super) cluster: &'a mut Cluster,
     pub(super) place: &'a Place,
@@ -53,7 +53,7 @@ impl Writer<'_> {
         saved: &Partition,
     ) -> Result<Moved, Exception> {
         let mut moved = Moved::default();
-        // A batch that is sent twice is written once.
+        // Produce idempotently, so that a retried batch is written once.
         let request = InitProducerIdRequest { transactional_id: None, ..Default::default() };
         let producer = self.cluster.retry(async |cluster| {
             let answer = cluster.ask(&request).await?;
@@ -151,7 +151,7 @@ fn has_lost(at: &TopicPartition) -> Exception {
 /// The records of a file in new batches.
 #[derive(Default)]
 struct Prepared {
-    /// Each with the offset that it will get.
+    /// The batches, each with the base offset that it will get.
     batches: Vec<(Offset, Bytes)>,
     fingerprints: Vec<u32>,
     /// The oldest and the newest timestamp, if any record has one.
@@ -171,7 +171,7 @@ fn prepare(
             builder.uncompressed_size() + record.size_in_bytes > batch_bytes
         };
         if current.as_ref().is_none_or(|(_, builder)| is_full(builder)) {
-            // As with a producer that has written all before.
+            // The sequence is the offset, as for a single producer that has written all earlier records.
             let sequence = i32::try_from(moved.next % (1 << 31)).unwrap_or(0);
             let builder = BatchBuilder::new()
                 .compression(header.codec().unwrap_or_default())
@@ -239,8 +239,8 @@ async fn produce_once(
     let version = connection.version_up_to::<ProduceRequest>(NAMED_PRODUCE_MAX)?;
     let answer = connection.send(request, version).await?;
     let written = answer.responses.into_iter().flat_map(|topic| topic.partition_responses).next();
-    let written =
-        written.ok_or_else(|| ClientError::Protocol("no answer for the partition".to_owned()))?;
+    let written = written
+        .ok_or_else(|| ClientError::Protocol("the response lacks the partition".to_owned()))?;
     ClientError::check(written.error_code, written.error_message)?;
     Ok(written.base_offset)
 }
@@ -263,7 +263,7 @@ impl Moved {
         self.next += 1;
     }
 
-    /// The new offset of the first record at `old` or behind.
+    /// The new offset of the first record at or after `old`.
     pub(super) fn find(&self, old: Offset) -> Offset {
         let after = self.runs.partition_point(|run| run.0 <= old);
         let end = self.runs.get(after).map_or(self.next, |run| run.1);

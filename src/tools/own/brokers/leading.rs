@@ -1,19 +1,19 @@
-//! Plans that move leaderships alone: other orders of the same replicas. They cost no data. Pure.
+//! Plans that move only leaderships, by reordering replicas. They move no data. Pure.
 
 use std::collections::BTreeSet;
 
 use vltava_planner::layout::{Assignment, Layout};
 use vltava_protocol::types::{NodeId, TopicPartition};
 
-/// Another order of replicas, and the partitions whose preferred leader is to be elected then.
+/// New orders of replicas, and the partitions whose preferred leader is then to be elected.
 #[derive(Debug, Default, PartialEq, Eq)]
 pub(crate) struct Handover {
     pub(crate) targets: Assignment,
     pub(crate) elections: BTreeSet<TopicPartition>,
 }
 
-/// Has other replicas lead what `id` leads or prefers to lead, those with the fewest leaderships first. Partitions
-/// without another replica in sync stay as they are.
+/// Moves the current and preferred leaderships of broker `id` to other replicas, those with the fewest leaderships
+/// first. Partitions without another in-sync replica stay as they are.
 pub(crate) fn take_from(layout: &Layout, id: NodeId) -> Handover {
     let mut counts = layout.preferred();
     let mut handover = Handover::default();
@@ -42,13 +42,14 @@ pub(crate) fn take_from(layout: &Layout, id: NodeId) -> Handover {
     handover
 }
 
-/// Has `id` lead its share of the partitions that it is in sync with, taken from the brokers with the most.
+/// Gives broker `id` its share of leaderships among the partitions where it is in sync, taken from the brokers with the
+/// most.
 pub(crate) fn give_to(layout: &Layout, id: NodeId) -> Handover {
     let mut counts = layout.preferred();
     let mut handover = Handover::default();
     let mut open: Vec<_> =
         layout.hosted(id).filter(|(_, partition)| partition.in_sync.contains(&id)).collect();
-    // Partitions that prefer the broker as leader are its own again.
+    // The broker gets back the partitions whose preferred leader it is.
     open.retain(|(place, partition)| {
         let is_own = partition.replicas.first() == Some(&id);
         if is_own && partition.leader != Some(id) {

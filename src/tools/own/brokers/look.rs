@@ -21,7 +21,7 @@ pub(crate) async fn layout(cluster: &mut Cluster) -> Result<Layout, ClientError>
     Ok(Layout::from(&cluster_status::look(cluster).await?))
 }
 
-/// The layout with the size of each partition, the room on the brokers, and the cordoned ones.
+/// The layout with the size of each partition, the free space on the brokers, and the cordoned brokers.
 pub(crate) async fn layout_with_sizes(cluster: &mut Cluster) -> Result<Layout, ClientError> {
     let mut layout = layout(cluster).await?;
     let sizes;
@@ -52,7 +52,7 @@ async fn disks(cluster: &mut Cluster) -> Result<(Sizes, BTreeMap<NodeId, u64>), 
     let (mut sizes, mut room) = (Sizes::new(), BTreeMap::new());
     for id in cluster.node_ids().await? {
         let asked = async { cluster.node(id).await?.ask(&request).await };
-        // A broker that has just gone has no say.
+        // Skip a broker that does not answer: it may just have stopped.
         let Ok(answer) = asked.await else { continue };
         let working = answer.results.iter().filter(|dir| dir.error_code == 0);
         let free = working.filter_map(|dir| u64::try_from(dir.usable_bytes).ok());

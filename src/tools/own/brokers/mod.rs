@@ -1,5 +1,6 @@
-//! The placement of partitions on brokers: as it is (`layout`, read by `look`), as it should be (`planner`, `leading`),
-//! and the way there (`moving`). `stopping` says what a broker is needed for. For `drain`, `rebalance` and `roll`.
+//! The placement of partitions on brokers: the current one (`layout`, read by `look`), the wanted one (`planner`,
+//! `leading`), and the moves between them (`moving`). `stopping` finds what fails without a broker. For `drain`,
+//! `rebalance` and `roll`.
 
 pub(crate) mod leading;
 pub(crate) mod look;

@@ -20,15 +20,16 @@ use vltava_protocol::types::{NodeId, TopicPartition};
 const REQUEST_MAX: usize = 1_000;
 /// The most errors that a message lists.
 const ERRORS_MAX: usize = 5;
-/// The pause between two looks at moves that are under way.
+/// The interval between two checks of the moves in progress.
 const PAUSE: Duration = Duration::from_secs(1);
-/// So many looks in a row may fail. Moves take hours, in which nodes restart and the active controller changes.
+/// The most consecutive checks that may fail. Moves take hours, in which nodes restart and the active controller
+/// changes.
 const FAILURES_MAX: u32 = 10;
 /// The longest wait for the metadata of brokers after a change.
 const METADATA_MAX: Duration = Duration::from_secs(10);
-/// The shortest time between two lines about them.
+/// The shortest time between two progress lines.
 const REPORT: Duration = Duration::from_secs(5);
-/// The number of the election of preferred leaders.
+/// The election type for preferred leaders.
 const PREFERRED: i8 = 0;
 /// The answer for a topic that was deleted in the meantime.
 const DELETED: ErrorCode = ErrorCode::UnknownTopicOrPartition;
@@ -40,7 +41,7 @@ pub(crate) async fn check_idle(cluster: &mut Cluster) -> Result<(), Failure> {
     match state::ongoing(cluster).await?.len() {
         0 => Ok(()),
         count => Err(Failure::new(format!(
-            "{} moving already: 'vltava rebalance --wait' follows them, '--cancel' ends that",
+            "{} moving already: 'vltava rebalance --wait' follows them, '--cancel' cancels them",
             counted(count, "partition") + if count == 1 { " is" } else { " are" },
         ))),
     }
@@ -59,7 +60,7 @@ pub(crate) async fn carry_out(
         if stages.len() > 1 {
             let count = stages.len();
             complain(&format!(
-                "stage {number} of {count}: only this command begins the next one\n"
+                "stage {number} of {count}: keep this command running, or the next stage will not start\n"
             ));
         }
         carry_out_stage(cluster, &layout, stage, rate).await?;
@@ -92,7 +93,7 @@ async fn carry_out_stage(
             Ok(ongoing) if !ongoing.is_empty() => failure.why.push_str(
                 "; other partitions are moving already: 'vltava rebalance --wait' follows them",
             ),
-            // Without a move, they would only slow down replicas that have to catch up.
+            // Without a move, the throttles would only slow down replicas that have to catch up.
             Ok(_) if rate.is_some() => {
                 let places = targets.keys().cloned().collect();
                 if let Err(other) = clear_limits(cluster, &places).await {
@@ -107,7 +108,7 @@ async fn carry_out_stage(
     // A broker that does not know of the moves yet would say that none are left.
     await_metadata(cluster, targets, |replicas, ids| replicas.starts_with(ids)).await?;
     if let Err(mut failure) = follow(cluster).await {
-        failure.why.push_str("; the moves go on: 'vltava rebalance --wait' follows them");
+        failure.why.push_str("; the moves continue: 'vltava rebalance --wait' follows them");
         return Err(failure);
     }
     if rate.is_some() {
@@ -171,8 +172,8 @@ async fn reassign(
     Err(Failure::new(format!("{count} cannot change: {}", list(errors))))
 }
 
-/// Waits until no partition moves, and tells how far they are. Then removes the limits of their brokers and topics, and
-/// has the preferred leaders elected.
+/// Waits until no partition moves, and prints the progress. Then removes the throttles of their brokers and topics, and
+/// elects the preferred leaders.
 pub(crate) async fn follow(cluster: &mut Cluster) -> Result<(), Failure> {
     let mut moved: BTreeSet<TopicPartition> = BTreeSet::new();
     let (began, mut reported) = (Instant::now(), None::<Instant>);
@@ -212,7 +213,7 @@ pub(crate) async fn follow(cluster: &mut Cluster) -> Result<(), Failure> {
     Ok(())
 }
 
-/// Removes the limits of all brokers and of these partitions.
+/// Removes the throttles of all brokers and of these partitions.
 async fn clear_limits(
     cluster: &mut Cluster,
     moved: &BTreeSet<TopicPartition>,
@@ -220,7 +221,7 @@ async fn clear_limits(
     clear(cluster, &moved.iter().map(|place| place.topic.as_str()).collect()).await
 }
 
-/// Removes the limits of all brokers and topics, whichever moves they were for.
+/// Removes the throttles of all brokers and topics, whichever moves they were for.
 pub(crate) async fn clear_all_limits(cluster: &mut Cluster) -> Result<(), Failure> {
     let topics = cluster.metadata(None, false).await?.topics;
     let topics: Vec<String> = topics.into_iter().filter_map(|topic| topic.name).collect();
@@ -284,7 +285,7 @@ pub(crate) async fn cancel(cluster: &mut Cluster) -> Result<(usize, Vec<TopicPar
     Ok((moving.len(), kept))
 }
 
-/// Has the preferred leaders of partitions elected. Those that are not in sync stay what they are.
+/// Elects the preferred leaders of partitions. A partition whose preferred leader is not in sync keeps its leader.
 pub(crate) async fn elect(
     cluster: &mut Cluster,
     partitions: &BTreeSet<TopicPartition>,
@@ -306,7 +307,7 @@ pub(crate) async fn elect(
         if let Err(why) = ClientError::check(result.error_code, result.error_message)
             && !is_moot
         {
-            complain(&format!("{place} keeps its leader: {why}\n"));
+            complain(&format!("cannot elect the preferred leader of {place}: {why}\n"));
         }
     }
     Ok(())
@@ -342,7 +343,7 @@ pub(crate) async fn cordon(cluster: &mut Cluster, id: NodeId, on: bool) -> Resul
     let changed = throttle::check(cluster.node(id).await?.ask(&request).await?);
     if let Err(thrown) = &changed {
         let why = Failure::from(thrown.clone()).why;
-        complain(&format!("broker {id} keeps {CORDON} as it is: {why}\n"));
+        complain(&format!("cannot change {CORDON} of broker {id}: {why}\n"));
     }
     Ok(changed.is_ok())
 }
@@ -385,13 +386,13 @@ mod tests {
             let answer = ListPartitionReassignmentsResponse { error_code, ..Default::default() };
             asked.answer::<ListPartitionReassignmentsRequest>(&answer)
         });
-        let patience = Duration::from_secs(20);
-        let mut cluster = Cluster::new(&address.await, Settings::default(), patience);
+        let time_limit = Duration::from_secs(20);
+        let mut cluster = Cluster::new(&address.await, Settings::default(), time_limit);
         let outcome = follow(&mut cluster).await;
         assert!(outcome.is_ok(), "{outcome:?}");
     }
 
-    /// The answer that a partition cannot change.
+    /// A response that refuses the reassignment of a partition.
     fn refusal(code: ErrorCode) -> AlterPartitionReassignmentsResponse {
         let partition =
             ReassignablePartitionResponse { error_code: code.code(), ..Default::default() };
@@ -415,15 +416,15 @@ mod tests {
             let address = testing::serve(&versions, move |asked| {
                 asked.answer::<AlterPartitionReassignmentsRequest>(&refusal(code))
             });
-            let patience = Duration::from_secs(20);
-            let mut cluster = Cluster::new(&address.await, Settings::default(), patience);
+            let time_limit = Duration::from_secs(20);
+            let mut cluster = Cluster::new(&address.await, Settings::default(), time_limit);
             let outcome = reassign(&mut cluster, vec![(&place, None)]).await;
             assert_eq!(outcome.is_ok(), is_done, "{code:?}: {outcome:?}");
         }
     }
 
     #[tokio::test]
-    async fn a_deleted_topic_needs_no_removal_of_its_limits() {
+    async fn a_deleted_topic_needs_no_removal_of_its_throttles() {
         let versions = [(ApiKey::Metadata, 9), (ApiKey::IncrementalAlterConfigs, 1)];
         let address = testing::serve(&versions, move |asked| match asked.key {
             ApiKey::Metadata => asked.answer::<MetadataRequest>(&MetadataResponse::default()),
@@ -436,14 +437,14 @@ mod tests {
                 })
             }
         });
-        let patience = Duration::from_secs(20);
-        let mut cluster = Cluster::new(&address.await, Settings::default(), patience);
+        let time_limit = Duration::from_secs(20);
+        let mut cluster = Cluster::new(&address.await, Settings::default(), time_limit);
         let outcome = clear_limits(&mut cluster, &[TopicPartition::new("t", 0)].into()).await;
         assert!(outcome.is_ok(), "{outcome:?}");
     }
 
     #[tokio::test]
-    async fn limits_go_though_their_moves_have_ended_before() {
+    async fn throttles_are_removed_though_their_moves_ended_earlier() {
         let cleared = Arc::new(Mutex::new(Vec::new()));
         let noted = Arc::clone(&cleared);
         let versions = [
@@ -482,8 +483,8 @@ mod tests {
                 asked.answer::<IncrementalAlterConfigsRequest>(&Default::default())
             }
         });
-        let patience = Duration::from_secs(20);
-        let mut cluster = Cluster::new(&address.await, Settings::default(), patience);
+        let time_limit = Duration::from_secs(20);
+        let mut cluster = Cluster::new(&address.await, Settings::default(), time_limit);
         let outcome = clear_all_limits(&mut cluster).await;
         assert!(outcome.is_ok(), "{outcome:?}");
         assert_eq!(*cleared.lock(), ["moved"]);
@@ -501,8 +502,8 @@ mod tests {
             let answer = refusal(ErrorCode::InvalidReplicaAssignment);
             asked.answer::<AlterPartitionReassignmentsRequest>(&answer)
         });
-        let patience = Duration::from_secs(20);
-        let mut cluster = Cluster::new(&address.await, Settings::default(), patience);
+        let time_limit = Duration::from_secs(20);
+        let mut cluster = Cluster::new(&address.await, Settings::default(), time_limit);
         let places: Vec<_> = (0..1_001).map(|number| TopicPartition::new("t", number)).collect();
         let all = places.iter().map(|place| (place, None)).collect();
         assert!(reassign(&mut cluster, all).await.is_err());

@@ -47,7 +47,7 @@ impl Cost {
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub(crate) struct Load {
     pub(crate) replicas: usize,
-    /// The partitions that prefer to be led by it.
+    /// The number of partitions whose preferred leader it is.
     pub(crate) leaders: usize,
     pub(crate) bytes: u64,
 }
@@ -72,7 +72,7 @@ pub(crate) fn loads(layout: &Layout, targets: &Assignment) -> BTreeMap<NodeId, (
     loads
 }
 
-/// A plan for programs.
+/// A plan as JSON.
 pub(crate) fn json(layout: &Layout, plan: &Plan, rate: Option<i64>) -> Value {
     let cost = Cost::of(layout, &plan.targets);
     let partitions = plan.targets.iter().map(|(place, replicas)| {
@@ -104,7 +104,7 @@ mod tests {
     use vltava_protocol::types::TopicPartition;
 
     #[test]
-    fn the_busiest_broker_decides_about_the_time() {
+    fn the_busiest_broker_determines_the_time() {
         let layout = Layout::of(&["", "", ""], &[&[1, 2], &[1, 2], &[2, 1]]);
         let target =
             |number, replicas: &[NodeId]| (TopicPartition::new("t", number), replicas.to_vec());

@@ -12,7 +12,7 @@ pub(crate) enum Harm {
     Offline(TopicPartition),
     /// Fewer replicas than `min.insync.replicas` are left.
     NoWrites { partition: TopicPartition, left: usize, needed: usize },
-    /// The controllers that are left are no majority.
+    /// The remaining controllers are not a majority.
     NoMajority { left: usize, voters: usize },
 }
 
@@ -29,13 +29,13 @@ impl fmt::Display for Harm {
             ),
             Self::NoMajority { left, voters } => write!(
                 f,
-                "metadata cannot change meanwhile: {left} of {voters} controllers are no majority"
+                "metadata cannot change meanwhile: {left} of {voters} controllers are not a majority"
             ),
         }
     }
 }
 
-/// The harm that the stop of node `id` would do. Nothing that does not work already is listed.
+/// The harm that stopping node `id` would do. Anything that is already broken is not listed.
 pub(crate) fn harm(layout: &Layout, id: NodeId) -> Vec<Harm> {
     let mut harm = Vec::new();
     if layout.voters.contains_key(&id) {
@@ -89,7 +89,7 @@ mod tests {
             found(&layout, 1)
                 .contains(&"t-1 is offline meanwhile: no other replica is in sync".to_owned())
         );
-        // Partitions that have no leader anyway need nobody.
+        // A partition that has no leader anyway is not harmed.
         layout.partitions.values_mut().for_each(|partition| partition.leader = None);
         assert!(found(&layout, 1).is_empty());
     }
@@ -102,9 +102,9 @@ mod tests {
         layout.voters.insert(3, false);
         assert_eq!(
             found(&layout, 1),
-            ["metadata cannot change meanwhile: 1 of 3 controllers are no majority"]
+            ["metadata cannot change meanwhile: 1 of 3 controllers are not a majority"]
         );
-        // The silent one can be stopped: nothing gets worse.
+        // The unresponsive controller can be stopped: nothing gets worse.
         assert!(found(&layout, 3).is_empty());
     }
 }

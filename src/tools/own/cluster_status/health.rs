@@ -5,7 +5,7 @@ use std::fmt::Write as _;
 
 use serde_json::{Value, json};
 
-use vltava_client::troubles::{Kind, Trouble};
+use vltava_client::problems::{Kind, Problem};
 use vltava_protocol::types::{Millis, NodeId, PartitionId, host_port};
 use vltava_protocol::wire::messages::describe_cluster::DescribeClusterBroker;
 use vltava_protocol::wire::messages::describe_quorum::{PartitionDataResponse, ReplicaState};
@@ -16,11 +16,11 @@ const SILENT_MS: Millis = 3_000;
 /// The most partitions that the text lists.
 const LISTED_MAX: usize = 20;
 
-/// The responses.
+/// The responses from which the cluster's state is judged.
 #[derive(Debug, Default)]
 pub(crate) struct Seen {
     pub(crate) cluster_id: String,
-    /// None if no active controller has answered.
+    /// The metadata quorum; none if no active controller has answered.
     pub(crate) quorum: Option<PartitionDataResponse>,
     /// The registered brokers, fenced ones included.
     pub(crate) brokers: Vec<DescribeClusterBroker>,
@@ -29,16 +29,16 @@ pub(crate) struct Seen {
     pub(crate) min_isr: BTreeMap<String, usize>,
     /// The replicas that reassignments add. They are not expected to be in sync yet.
     pub(crate) adding: BTreeMap<(String, PartitionId), Vec<NodeId>>,
-    /// The troubles of the nodes, if they were asked.
-    pub(crate) troubles: Vec<Trouble>,
+    /// The problems that the nodes report, if they were asked.
+    pub(crate) problems: Vec<Problem>,
     /// The controllers and serving brokers that have not caught up with the metadata while the tool waited.
     pub(crate) stale: BTreeSet<NodeId>,
 }
 
-/// How well a cluster or a part of it is. Its number is the exit code.
+/// The health of a cluster or of a part of it. Its number is the exit code.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub(crate) enum Level {
-    Well,
+    Healthy,
     /// Everything works, with less redundancy than configured.
     Degraded,
     /// Something does not work.
@@ -48,14 +48,14 @@ pub(crate) enum Level {
 impl Level {
     const fn name(self) -> &'static str {
         match self {
-            Self::Well => "well",
+            Self::Healthy => "well",
             Self::Degraded => "degraded",
             Self::Failing => "failing",
         }
     }
 }
 
-/// The shortcoming of a partition.
+/// The problem of a partition.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum Lack {
     Replicas,
@@ -92,17 +92,17 @@ impl Seen {
         if self.quorum.is_none() || findings.iter().any(|found| found.lack != Lack::Replicas) {
             return Level::Failing;
         }
-        let level_of = |trouble: &Trouble| match trouble.kind {
+        let level_of = |problem: &Problem| match problem.kind {
             Kind::Full(_) | Kind::Hung | Kind::Reported => Level::Failing,
             Kind::Offline => Level::Degraded,
-            Kind::Unanswered => Level::Well,
+            Kind::Unanswered => Level::Healthy,
         };
-        let by_troubles = self.troubles.iter().map(level_of).max().unwrap_or(Level::Well);
-        let voters_are_well = self.silent_voters().is_empty() && self.stale.is_empty();
-        let brokers_are_well = self.brokers.iter().all(|broker| !broker.is_fenced);
-        match findings.is_empty() && voters_are_well && brokers_are_well {
-            true => by_troubles,
-            false => by_troubles.max(Level::Degraded),
+        let by_problems = self.problems.iter().map(level_of).max().unwrap_or(Level::Healthy);
+        let voters_are_healthy = self.silent_voters().is_empty() && self.stale.is_empty();
+        let brokers_are_healthy = self.brokers.iter().all(|broker| !broker.is_fenced);
+        match findings.is_empty() && voters_are_healthy && brokers_are_healthy {
+            true => by_problems,
+            false => by_problems.max(Level::Degraded),
         }
     }
 
@@ -111,12 +111,12 @@ impl Seen {
         Some(self.quorum.as_ref()?.leader_id)
     }
 
-    /// The nodes that keep the cluster from being well.
-    pub(crate) fn unwell_nodes(&self) -> BTreeSet<NodeId> {
+    /// The nodes that make the cluster unhealthy.
+    pub(crate) fn unhealthy_nodes(&self) -> BTreeSet<NodeId> {
         let mut nodes = &self.silent_voters() | &self.stale;
         nodes.extend(self.brokers.iter().filter(|one| one.is_fenced).map(|one| one.broker_id));
-        let troubles = self.troubles.iter().filter(|trouble| trouble.kind != Kind::Unanswered);
-        nodes.extend(troubles.map(|trouble| trouble.node));
+        let problems = self.problems.iter().filter(|problem| problem.kind != Kind::Unanswered);
+        nodes.extend(problems.map(|problem| problem.node));
         for topic in &self.topics {
             let name = topic.name.as_deref().unwrap_or_default();
             nodes.extend(
@@ -139,7 +139,7 @@ impl Seen {
         Some(self.leader()?.last_fetch_timestamp)
     }
 
-    /// The controllers and serving brokers that have not had all metadata at any time from `since` on.
+    /// The controllers and serving brokers that have not been caught up with the metadata at any time after `since`.
     pub(super) fn not_caught_up(&self, since: Millis) -> BTreeSet<NodeId> {
         let Some(quorum) = &self.quorum else { return BTreeSet::new() };
         let has_caught_up = |id: NodeId| {
@@ -158,12 +158,12 @@ impl Seen {
         let stale =
             self.stale.difference(&silent).map(|id| (*id, "does not keep up with the metadata"));
         let mut lines: Vec<_> = stale.collect();
-        lines.extend(self.troubles.iter().map(|trouble| (trouble.node, trouble.text.as_str())));
+        lines.extend(self.problems.iter().map(|problem| (problem.node, problem.text.as_str())));
         lines.sort_by_key(|(id, _)| *id);
         lines
     }
 
-    /// How long the active controller has heard nothing of a node; none if it does not know.
+    /// The time since the active controller last heard from a node; none if it does not know.
     pub(crate) fn silence_ms(&self, node: NodeId) -> Option<Millis> {
         let quorum = self.quorum.as_ref()?;
         let mut known = quorum.current_voters.iter().chain(&quorum.observers);
@@ -218,7 +218,7 @@ impl Seen {
             reasons.collect::<Vec<_>>().join("; ")
         };
         if partition.leader_id < 0 {
-            // A replica that may lead again has left the in-sync set with its broker (KIP-966).
+            // An eligible leader has left the in-sync set when its broker stopped (KIP-966).
             let may_lead = match partition.isr_nodes.is_empty() {
                 true => &partition.replica_nodes,
                 false => &partition.isr_nodes,
@@ -227,7 +227,7 @@ impl Seen {
         }
         if partition.isr_nodes.len() < min_isr {
             let why = match missing.is_empty() {
-                true => format!("{min_isr} must be in sync, and the new ones are not yet"),
+                true => format!("{min_isr} replicas must be in sync, and the new ones are not yet"),
                 false => reasons(&missing),
             };
             return Some((Lack::MinIsr, why));
@@ -235,7 +235,7 @@ impl Seen {
         (!missing.is_empty()).then(|| (Lack::Replicas, reasons(&missing)))
     }
 
-    /// The reason why a replica does not take part.
+    /// The reason why a replica is not in sync or cannot lead.
     fn reason(&self, id: NodeId, partition: &MetadataResponsePartition) -> String {
         if !self.serves(id) {
             format!("broker {id} does not serve")
@@ -339,14 +339,14 @@ impl Seen {
                 "why": found.why,
             })
         };
-        let trouble = |(id, line): &(NodeId, &str)| json!({"node": id, "why": line});
+        let problem = |(id, line): &(NodeId, &str)| json!({"node": id, "why": line});
         json!({
             "cluster": self.cluster_id,
             "state": self.level().name(),
             "quorum": quorum,
             "brokers": self.brokers.iter().map(broker).collect::<Vec<_>>(),
             "partitions": self.topics.iter().map(|topic| topic.partitions.len()).sum::<usize>(),
-            "troubles": self.node_lines().iter().map(trouble).collect::<Vec<_>>(),
+            "troubles": self.node_lines().iter().map(problem).collect::<Vec<_>>(),
             "findings": self.findings().iter().map(finding).collect::<Vec<_>>(),
         })
     }
@@ -406,7 +406,7 @@ mod tests {
 
     #[test]
     fn each_degraded_partition_and_broker_is_named_with_its_reason() {
-        assert_eq!(after(|_| (), "cluster"), (Level::Well, "cluster c: well".to_owned()));
+        assert_eq!(after(|_| (), "cluster"), (Level::Healthy, "cluster c: well".to_owned()));
         let (level, line) =
             after(|seen| seen.topics[0].partitions[1].isr_nodes = vec![1, 2], "t-1");
         assert_eq!((level, &*line), (Level::Degraded, "t-1: under-replicated: broker 3 is behind"));
@@ -414,7 +414,7 @@ mod tests {
             seen.topics[0].partitions[1].isr_nodes = vec![1, 2];
             seen.adding.insert(("t".to_owned(), 1), vec![3]);
         };
-        assert_eq!(after(adding, "t-1"), (Level::Well, String::new()));
+        assert_eq!(after(adding, "t-1"), (Level::Healthy, String::new()));
         let down = |seen: &mut Seen| {
             seen.brokers[2].is_fenced = true;
             seen.topics[0].partitions[0].isr_nodes = vec![3];
@@ -449,20 +449,20 @@ mod tests {
             seen.topics[0].partitions[0].replica_nodes = vec![1];
             seen.topics[0].partitions[0].isr_nodes = vec![1];
         };
-        assert_eq!(after(single, "t-0"), (Level::Well, String::new()));
+        assert_eq!(after(single, "t-0"), (Level::Healthy, String::new()));
     }
 
     #[test]
-    fn troubles_of_nodes_are_named() {
+    fn problems_of_nodes_are_named() {
         let levels = [
             (Kind::Full(false), Level::Failing),
             (Kind::Reported, Level::Failing),
             (Kind::Offline, Level::Degraded),
-            (Kind::Unanswered, Level::Well),
+            (Kind::Unanswered, Level::Healthy),
         ];
         for (kind, level) in levels {
-            let trouble = Trouble { node: 2, kind, text: "a trouble".to_owned() };
-            let found = after(|seen| seen.troubles.push(trouble), "trouble");
+            let problem = Problem { node: 2, kind, text: "a trouble".to_owned() };
+            let found = after(|seen| seen.problems.push(problem), "trouble");
             assert_eq!(found, (level, "node 2        a trouble".to_owned()));
         }
     }

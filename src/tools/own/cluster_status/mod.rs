@@ -1,4 +1,5 @@
-//! `vltava cluster status`: whether a cluster is well, for people and for scripts. Asks the brokers; `health` judges.
+//! `vltava cluster status`: whether a cluster is healthy, for people and for scripts. Asks the brokers; `health`
+//! judges.
 
 mod health;
 
@@ -10,7 +11,7 @@ use crate::kafka::metadata_quorum;
 use crate::{complain, say, tool};
 use health::lacks_replicas;
 pub(crate) use health::{Level, Seen};
-use vltava_client::troubles;
+use vltava_client::problems;
 use vltava_client::{ClientError, Cluster};
 use vltava_protocol::wire::messages::describe_configs::{
     DescribeConfigsRequest, DescribeConfigsResource,
@@ -35,12 +36,12 @@ const BROKER_TIMEOUT: Duration = Duration::from_secs(10);
 const CONTROLLER_TIMEOUT: Duration = Duration::from_secs(5);
 /// The time that running nodes have to catch up with the active controller. They fetch at least twice a second.
 const CATCH_UP_MAX: Duration = Duration::from_secs(3);
-/// The pause between two looks whether they have.
+/// The interval between two checks whether they have caught up.
 const CATCH_UP_PAUSE: Duration = Duration::from_millis(100);
-/// The number of topics in DescribeConfigs.
+/// The config resource type of topics.
 const TOPIC: i8 = 2;
 
-/// Prints the state of a cluster. The process's exit code.
+/// Prints the state of a cluster, and returns the exit code.
 pub(crate) fn run(args: &[String]) -> i32 {
     match TOOL.parse(args) {
         Ok(parsed) => tool::run(watch(&parsed)),
@@ -78,10 +79,10 @@ async fn report(cluster: &mut Cluster, json: bool, clears: bool) -> i32 {
     let late = || ClientError::Timeout("the brokers do not answer in time".to_owned());
     match looked.unwrap_or_else(|_| Err(late())) {
         Ok(seen) => {
-            // Home, and clear to the end of the screen.
+            // Move the cursor home, and clear to the end of the screen.
             let start = if clears { "\x1b[H\x1b[J" } else { "" };
             let (mut value, mut text) = (seen.json(), seen.text());
-            let mirrors = mirror_troubles(cluster, &seen).await;
+            let mirrors = mirror_problems(cluster, &seen).await;
             text.extend(mirrors.iter().map(|line| format!("mirror        {line}\n")));
             if !mirrors.is_empty() {
                 value["mirrors"] = mirrors.into();
@@ -99,30 +100,30 @@ async fn report(cluster: &mut Cluster, json: bool, clears: bool) -> i32 {
     }
 }
 
-/// The mirrored topics that have failed or lag. They leave the exit code alone: the cause is often the other cluster.
-async fn mirror_troubles(cluster: &mut Cluster, seen: &Seen) -> Vec<String> {
-    // The question would wait behind the one that no active controller answers.
+/// The mirrored topics that have failed or lag. They do not affect the exit code: the cause is often the other cluster.
+async fn mirror_problems(cluster: &mut Cluster, seen: &Seen) -> Vec<String> {
+    // Without an active controller this request would queue behind the unanswered DescribeQuorum.
     if seen.quorum.is_none() {
         return Vec::new();
     }
-    let asked = tokio::time::timeout(CATCH_UP_MAX, super::mirrors::troubles(cluster));
+    let asked = tokio::time::timeout(CATCH_UP_MAX, super::mirrors::problems(cluster));
     asked.await.unwrap_or_default()
 }
 
 /// Asks for everything that the report needs, and makes sure that each node works now.
 pub(crate) async fn examine(cluster: &mut Cluster) -> Result<Seen, ClientError> {
-    // First: later answers may wait behind one of the active controller.
-    let troubles = troubles::of_brokers(cluster, Vec::new()).await?;
-    let mut seen = Seen { troubles, ..look(cluster).await? };
+    // Ask this first: later responses may queue behind one that needs the active controller.
+    let problems = problems::of_brokers(cluster, Vec::new()).await?;
+    let mut seen = Seen { problems, ..look(cluster).await? };
     if let Some(quorum) = &seen.quorum {
-        seen.troubles.extend(troubles::reported(quorum.leader_id, &quorum.unknown_tags));
+        seen.problems.extend(problems::reported(quorum.leader_id, &quorum.unknown_tags));
     }
     await_catching_up(cluster, &mut seen).await;
     Ok(seen)
 }
 
-/// Finds the nodes that do not catch up with the metadata from now on. For some seconds after its death a node looks
-/// like any other, and so does one whose disk takes no more metadata.
+/// Finds the nodes that do not catch up with the metadata from now on. A node that has just died, or whose disk accepts
+/// no more metadata, looks healthy for some seconds.
 async fn await_catching_up(cluster: &mut Cluster, seen: &mut Seen) {
     let Some(since) = seen.controller_time() else { return };
     let end = tokio::time::Instant::now() + CATCH_UP_MAX;
@@ -151,7 +152,7 @@ pub(crate) async fn look(cluster: &mut Cluster) -> Result<Seen, ClientError> {
         ..Seen::default()
     };
     read_min_isr(cluster, &mut seen).await?;
-    // Without an active controller the answer is late, and later ones of the connection wait for it.
+    // Without an active controller this response is late, and blocks later ones on the connection.
     seen.quorum = quorum(cluster).await;
     let lacks = |topic: &MetadataResponseTopic| topic.partitions.iter().any(lacks_replicas);
     if seen.quorum.is_some() && seen.topics.iter().any(lacks) {

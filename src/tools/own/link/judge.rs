@@ -1,6 +1,7 @@
 //! Compares the source of a cluster mirror with its destination. Pure.
 //!
-//! An obstacle is something that works at the source and would not after a switch. A difference works in another way.
+//! An obstacle is something that works at the source and would not after a switch. A difference is something that would
+//! work differently.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -15,14 +16,15 @@ use vltava_client::mirrors::state::{Described, Phase, State};
 use vltava_config::master_key;
 use vltava_protocol::types::Millis;
 
-/// Clocks that differ by more are named.
+/// A larger clock skew is reported.
 const SKEW_MAX_MS: Millis = 5_000;
 const DESCRIBE: &str = "vltava cluster-mirrors --describe shows each partition";
 const CONFIGURE: &str = "change the setting at the destination: vltava configs --alter";
-const SETTING: &str = "see the copier in vltava cluster-mirrors --describe; a setting in \
-    mirror.topic.properties.exclude is changed with vltava configs --alter";
+const SETTING: &str = "see the sync status in vltava cluster-mirrors --describe; a setting in mirror.topic.properties.exclude is \
+     changed with vltava configs --alter";
 const UNNEEDED: &str = "nothing, unless clients use them too";
-const COPY: &str = "see the copier in vltava cluster-mirrors --describe, and mirror.groups.include";
+const COPY: &str =
+    "see the sync status in vltava cluster-mirrors --describe, and mirror.groups.include";
 
 /// The differences that a person has accepted.
 pub(super) struct Accepted {
@@ -38,10 +40,10 @@ impl Accepted {
     }
 }
 
-/// A finding without its places: its level, its kind, its cause and the next step.
+/// A finding without the things that it concerns: its level, its kind, its cause and the next step.
 type Rule = (Level, &'static str, String, &'static str);
 
-/// The places of each finding, so that a thousand topics with one fault make one line.
+/// The things that each finding concerns, so that a thousand topics with one fault make one line.
 #[derive(Default)]
 struct Notes(Vec<(Rule, Vec<String>)>);
 
@@ -77,7 +79,7 @@ impl Notes {
     }
 }
 
-/// All that would go wrong. `mirrors` are the topics of the link.
+/// Finds everything that would go wrong after a switch. `mirrors` are the topics of the link.
 pub(super) fn judge(
     source: &Side,
     destination: &Side,
@@ -116,7 +118,7 @@ pub(super) fn judge(
     findings
 }
 
-/// Whether a cluster has not told something that could be an obstacle.
+/// Whether a cluster has withheld information that could hide an obstacle.
 pub(super) fn may_hide_obstacles(findings: &Findings, has_registries: bool) -> bool {
     findings.of(Unchecked).any(|finding| match finding.kind {
         "clocks" | "quotas" => false,
@@ -163,12 +165,12 @@ fn progress(notes: &mut Notes, Described { topic, mirror, partitions }: &Describ
     }
     let lag: i64 = partitions.iter().filter_map(|status| status.lag()).sum();
     if lag > 0 {
-        let cause = "so many records have not arrived yet, and a fail-over would lose them";
+        let cause = "this many records have not arrived yet, and a fail-over would lose them";
         notes.add((Difference, "lag"), format!("{topic} ({lag})"), cause, DESCRIBE);
     }
 }
 
-/// A setting that is a number; one without a limit is the largest.
+/// A numeric setting; an unlimited one counts as the largest value.
 fn limit(topic: &Topic, key: &str) -> Option<u64> {
     let number: i64 = topic.settings.get(key)?.parse().ok()?;
     Some(u64::try_from(number).unwrap_or(u64::MAX))
@@ -204,11 +206,19 @@ fn settings(notes: &mut Notes, name: &str, theirs: &Topic, ours: &Topic) {
         ("retention", "retention.ms", "records are deleted earlier"),
         ("retention", "retention.bytes", "records are deleted earlier"),
         ("compaction", "delete.retention.ms", "tombstones are deleted earlier"),
-        ("compaction", "min.compaction.lag.ms", "former values are deleted earlier"),
+        ("compaction", "min.compaction.lag.ms", "superseded values are deleted earlier"),
         ("message-size", "max.message.bytes", "large records would be refused"),
         ("message-size", "max.decompressed.message.bytes", "large records would be refused"),
-        ("timestamps", "message.timestamp.after.max.ms", "early records would be refused"),
-        ("timestamps", "message.timestamp.before.max.ms", "late records would be refused"),
+        (
+            "timestamps",
+            "message.timestamp.after.max.ms",
+            "records with future timestamps would be refused",
+        ),
+        (
+            "timestamps",
+            "message.timestamp.before.max.ms",
+            "records with old timestamps would be refused",
+        ),
     ];
     let is_compacted = ours.settings.get("cleanup.policy").is_some_and(|it| it.contains("compact"));
     for (kind, key, harm) in limits.into_iter().filter(|it| is_compacted || it.0 != "compaction") {
@@ -234,14 +244,14 @@ fn settings(notes: &mut Notes, name: &str, theirs: &Topic, ours: &Topic) {
     }
 }
 
-/// The settings that the copier leaves to each cluster.
+/// Compares the settings that the sync does not copy.
 fn features(notes: &mut Notes, name: &str, (theirs, ours): (&Topic, &Topic), accepted: &Accepted) {
     if let Some(kind) = remote_kind(|key| theirs.settings.get(key).map(String::as_str)) {
         let cause = format!(
             "{kind} at the source: all records are on the disks here, and there is no way back into the source's topic"
         );
         let (level, next) = match accepted.remote_topics.matches(name) {
-            true => (Difference, "watch the room on the disks"),
+            true => (Difference, "watch the free disk space"),
             false => (Obstacle, "stop the mirror, or accept that in mirror.remote.topics.include"),
         };
         notes.add((level, "remote-storage"), name, cause, next);
@@ -250,7 +260,7 @@ fn features(notes: &mut Notes, name: &str, (theirs, ours): (&Topic, &Topic), acc
         topic.settings.get("encryption.key").is_some_and(|key| master_key(key).is_some())
     };
     if is_encrypted(theirs) && !is_encrypted(ours) {
-        let cause = "only the source has an encryption.key: the records may be in clear here";
+        let cause = "only the source has an encryption.key: the records may be unencrypted here";
         notes.add((Difference, "encryption"), name, cause, CONFIGURE);
     }
     let is_validated = |topic: &Topic| {
@@ -275,8 +285,8 @@ fn groups(notes: &mut Notes, theirs: &Groups, ours: &Groups, mirrored: &BTreeSet
             let cause = "offsets are missing at the destination: auto.offset.reset would decide";
             notes.add((Obstacle, "groups"), group, cause, COPY);
         } else if again > 0 {
-            let cause = "these groups would read so many records again";
-            let next = "lower mirror.sync.interval.ms; a stop in order copies the last offsets";
+            let cause = "these groups would read this many records again";
+            let next = "lower mirror.sync.interval.ms; a graceful stop copies the last offsets";
             notes.add((Difference, "groups"), format!("{group} ({again})"), cause, next);
         }
     }
@@ -290,7 +300,7 @@ fn missing_acl(notes: &mut Notes, acl: &Acl, accepted: &Accepted) {
         (Obstacle, "ACLs that the destination lacks", next)
     } else {
         let next = "add them: vltava acls --add; see --ignore-user";
-        (Obstacle, "ACLs that the destination lacks, and that the copier never brings", next)
+        (Obstacle, "ACLs that the destination lacks, and that the sync never copies", next)
     };
     notes.add((level, "acls"), &acl.text, cause, next);
 }
@@ -342,7 +352,8 @@ fn rights(notes: &mut Notes, source: &Side, destination: &Side, accepted: &Accep
                 );
                 continue;
             }
-            let next = "add them with vltava configs --alter: no cluster tells its passwords";
+            let next =
+                "add them with vltava configs --alter: passwords cannot be read from a cluster";
             notes.add(
                 (Obstacle, "users"),
                 user,
@@ -403,7 +414,7 @@ fn clocks(notes: &mut Notes, both: Option<(Millis, Millis)>) {
         }
         Some(_) => {}
         None => {
-            notes.add((Unchecked, "clocks"), "clocks", "a cluster does not tell its time", next)
+            notes.add((Unchecked, "clocks"), "clocks", "a cluster does not report its time", next)
         }
     }
 }

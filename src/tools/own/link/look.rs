@@ -44,14 +44,14 @@ pub(super) const VALIDATIONS: [&str; 4] = [
     "redpanda.key.schema.id.validation",
     "redpanda.value.schema.id.validation",
 ];
-/// The number of topics in DescribeConfigs.
+/// The config resource type of topics.
 const TOPIC: i8 = 2;
-/// A slower answer says too little about a clock.
+/// The timeout for reading a cluster's clock. A slower response would be too imprecise.
 const CLOCK_TIMEOUT: Duration = Duration::from_secs(2);
 
 /// An answer, or the reason why there is none.
 pub(super) type Asked<T> = Result<T, String>;
-/// Things of one kind, each in words.
+/// The descriptions of things of one kind, such as quotas or users.
 pub(super) type Names = BTreeSet<String>;
 /// The committed offsets of each group.
 pub(super) type Groups = BTreeMap<String, BTreeMap<TopicPartition, Offset>>;
@@ -65,17 +65,17 @@ pub(super) struct Topic {
     /// The fewest replicas of a partition, and the fewest in sync.
     pub(super) replicas: usize,
     pub(super) in_sync: usize,
-    /// Empty if they may not be read.
+    /// The topic's settings; empty if the user may not read them.
     pub(super) settings: BTreeMap<String, String>,
 }
 
 /// An ACL.
 #[derive(Clone, Debug, Default, PartialEq, Eq, PartialOrd, Ord)]
 pub(super) struct Acl {
-    /// All of it, in words.
+    /// The whole ACL as text.
     pub(super) text: String,
     pub(super) principal: String,
-    /// Whether it is of a kind that the copier brings over: of a topic, a group or a transactional id.
+    /// Whether the sync copies this kind of ACL: those of a topic, a group or a transactional id.
     pub(super) is_portable: bool,
     /// Whether its operation is ClusterAction, which only the nodes of its cluster need.
     pub(super) is_of_nodes: bool,
@@ -86,17 +86,17 @@ pub(super) struct Acl {
 pub(super) struct Side {
     pub(super) topics: BTreeMap<String, Topic>,
     pub(super) groups: Asked<Groups>,
-    /// None without an authorizer.
+    /// The ACLs; none without an authorizer.
     pub(super) acls: Asked<Option<BTreeSet<Acl>>>,
     pub(super) quotas: Asked<Names>,
     pub(super) users: Asked<Names>,
-    /// None if no registry was named.
+    /// The schemas; none if no registry was named.
     pub(super) schemas: Option<Asked<Schemas>>,
     /// How far the active controller's clock is ahead of this machine's.
     pub(super) clock_ms: Option<Millis>,
 }
 
-/// All but the schemas. Only the topics must be answered.
+/// Reads everything but the schemas. Only a failure to read the topics is an error.
 pub(super) async fn side(cluster: &mut Cluster) -> Result<Side, ClientError> {
     let why = |error: ClientError| error.to_string();
     Ok(Side {
@@ -139,7 +139,7 @@ async fn topics(cluster: &mut Cluster) -> Result<BTreeMap<String, Topic>, Client
     Ok(topics)
 }
 
-/// Only listed groups are asked: the search for a coordinator would create the topic of the offsets.
+/// Reads the offsets of listed groups only: FindCoordinator would otherwise create the offsets topic.
 async fn groups(cluster: &mut Cluster) -> Result<Groups, ClientError> {
     let mut groups = Groups::new();
     for group in every_group(cluster).await? {
@@ -208,7 +208,7 @@ async fn users(cluster: &mut Cluster) -> Result<Names, ClientError> {
     Ok(names)
 }
 
-/// The active controller gives its own last fetch the time of its answer.
+/// The offset of the active controller's clock. DescribeQuorum reports its current time as its own last fetch.
 async fn clock_ms(cluster: &mut Cluster) -> Option<Millis> {
     let (request, before) = (metadata_quorum::request(), Clock::System.now());
     let answer = tokio::time::timeout(CLOCK_TIMEOUT, cluster.ask(&request)).await.ok()?;

@@ -1,4 +1,4 @@
-//! The judgement finds each planted fault, and none between equal clusters.
+//! The comparison finds each planted fault, and none between equal clusters.
 
 use serde_json::json;
 
@@ -148,7 +148,7 @@ fn the_user_of_the_link_is_no_obstacle() {
 }
 
 #[test]
-fn a_refused_question_is_no_success() {
+fn a_refused_request_is_not_a_success() {
     let is_blind = |source: Side| {
         may_hide_obstacles(&judge(&source, &side(), &[level()], &accepted("")), false)
     };

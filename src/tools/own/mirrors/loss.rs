@@ -1,4 +1,4 @@
-//! Says what a stop waits for, what it has lost, and what a start or a recovery would cut. Pure.
+//! Says what a stop waits for, what it has lost, and what a start or a recovery would truncate. Pure.
 
 use std::collections::BTreeMap;
 
@@ -12,22 +12,22 @@ use vltava_protocol::types::PartitionId;
 /// The most partitions in a list of what a stop waits for.
 const LISTED_MAX: usize = 10;
 
-const ASIDE: &str = "the records that are cut stay on their leader's disk for a day, for dump-log: --describe says where\n";
+const ASIDE: &str = "truncated records stay on their leader's disk for a day, for dump-log: --describe says where\n";
 
-/// The records that a partition has, and its source has not.
+/// The records that a partition has and its source lacks.
 #[derive(Serialize)]
 pub(super) struct Cut {
     pub(super) topic: String,
     pub(super) partition: PartitionId,
     pub(super) records: i64,
-    /// Those of them that are older than all of the source.
+    /// How many of them are older than all records of the source.
     head: i64,
     /// Whether the partition is copied again from its start.
     whole: bool,
 }
 
 impl Cut {
-    /// The cuts in the preview of a topic.
+    /// The truncations in the preview of a topic.
     pub(super) fn all(topic: &str, lost: BTreeMap<PartitionId, Loss>) -> Vec<Self> {
         let cut = |(partition, loss): (PartitionId, Loss)| {
             let (records, head, whole) = (loss.total(), loss.head, loss.is_whole);
@@ -59,20 +59,20 @@ fn cut_lines(cuts: &[Cut], is_allowed: bool) -> String {
     text
 }
 
-/// The cuts of a recovery, which makes them or not.
+/// The text about the truncations of a recovery, depending on whether they are allowed.
 pub(super) fn of_recovery(cuts: &[Cut], is_allowed: bool) -> String {
     let mut text = cut_lines(cuts, is_allowed);
     if !is_allowed && !cuts.is_empty() {
-        text.push_str("save what you need: --recover --truncate cuts them\n");
+        text.push_str("save what you need: --recover --truncate removes them\n");
     }
     text
 }
 
-/// The cuts of a start, which is allowed to make them or not.
+/// The text about the truncations of a start, depending on whether they are allowed.
 pub(super) fn cuts(cuts: &[Cut], is_allowed: bool) -> String {
     let mut text = cut_lines(cuts, is_allowed);
     if !is_allowed {
-        text.push_str("nothing is started or cut: save what you need, then add --truncate\n");
+        text.push_str("nothing is started or truncated: save what you need, then add --truncate\n");
     }
     if !is_allowed && cuts.iter().any(|cut| cut.head > 0) {
         text.push_str(
@@ -87,7 +87,7 @@ pub(super) fn is_writable(topic: &Described) -> bool {
     topic.mirror.phase == Phase::Stopped && topic.partitions.iter().all(|it| it.leader.is_some())
 }
 
-/// Those of `stopped` that are not in order, and were not stopped `before` the command.
+/// The topics of `stopped` that did not stop gracefully, and were not stopped `before` the command.
 pub(super) fn unconfirmed(before: &[Described], stopped: &[Described]) -> Vec<String> {
     let was_running =
         |name: &str| before.iter().any(|it| it.topic == name && it.mirror.phase != Phase::Stopped);
@@ -103,12 +103,12 @@ fn wait(phase: Phase, status: &Status) -> Option<String> {
         (Phase::Stopped, ..) => return None,
         (Phase::Sealing, ..) if stop.is_some_and(|stop| stop.is_sealed) => return None,
         (Phase::Sealing, problem, _) => {
-            problem.unwrap_or("enough replicas must have the markers of the stop").to_owned()
+            problem.unwrap_or("the stop markers are not on enough replicas yet").to_owned()
         }
-        (Phase::Mirroring | Phase::Paused, ..) => "the stop was called off".to_owned(),
+        (Phase::Mirroring | Phase::Paused, ..) => "the stop was cancelled".to_owned(),
         (_, Some(problem), _) => problem.to_owned(),
         (_, None, Some(lag @ 1..)) => format!("its lag is {lag}: do producers still write there?"),
-        (_, None, _) => "the source must confirm its end".to_owned(),
+        (_, None, _) => "the source has not confirmed its end offset yet".to_owned(),
     };
     Some(why)
 }
@@ -130,7 +130,7 @@ pub(super) fn waits(topics: &[Described]) -> String {
     text
 }
 
-/// The offsets that the source is known to have had behind the stop; none if its end was never seen.
+/// The number of offsets that the source is known to have had after the stop offset; none if its end was never seen.
 fn known_lost(topic: &Described, stop: &Stop) -> Option<i64> {
     match topic.mirror.is_in_order {
         true => Some(0),
@@ -170,13 +170,13 @@ pub(super) fn text(topics: &[Described]) -> String {
     let heads =
         ["TOPIC", "PARTITION", "STOPPED-AT", "SOURCE-OFFSET", "KNOWN-LOST", "ABORTED-TRANSACTIONS"];
     let verdict = match topics.iter().all(|topic| topic.mirror.is_in_order) {
-        true => "Stopped in order: the source has confirmed that all its records are here.\n\
-                 What is written there from now on is not copied.\n"
+        true => "Stopped gracefully: the source has confirmed that all its records are here.\nRecords written there from \
+             now on are not copied.\n"
             .to_owned(),
         false => format!(
-            "Failed over. Records known to be lost: {}. Markers of transactions count as records.\n\
-             What the source took after the last contact is unknown, and is lost too: all from STOPPED-AT on.\n\
-             Transactions that were open at STOPPED-AT are aborted here, even if the source has committed them.\n",
+            "Failed over. Records known to be lost: {}. Markers of transactions count as records.\nAny records that \
+             the source accepted after the last contact are lost too: all from STOPPED-AT on.\nTransactions that were \
+             open at STOPPED-AT are aborted here, even if the source has committed them.\n",
             total(topics)
         ),
     };
@@ -197,7 +197,7 @@ fn expired_lines(topic: &Described) -> impl Iterator<Item = String> {
     })
 }
 
-/// The same for programs.
+/// The result of stops, as JSON.
 pub(super) fn json(topics: &[Described]) -> Value {
     let topic = |topic: &Described| {
         let partitions = stops(topic).map(|(partition, stop)| {

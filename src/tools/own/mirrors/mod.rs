@@ -46,22 +46,23 @@ const OWNERS: [(&str, &[&str]); 11] = [
     ("dry-run", &["recover"]),
     ("timeout", &["stop"]),
 ];
-/// The time until all brokers know a change.
+/// The longest wait until all brokers know a change.
 const SPREAD_MAX: Duration = Duration::from_secs(3);
-/// A little more than a broker tries to reach a source.
+/// The wait for a new link's first sync round: a little longer than a broker tries to reach a source.
 const FIRST_ROUND_MAX: Duration = Duration::from_secs(4);
 const PAUSE: Duration = Duration::from_millis(100);
-/// The time after which `cluster status` goes without the copiers. Its own limit is longer, and drops all lines.
-const TROUBLES_MAX: Duration = Duration::from_secs(2);
-/// The time for which requests to the source are repeated.
-const SOURCE_PATIENCE: Duration = Duration::from_secs(10);
+/// The timeout for the sync status in `cluster status`. That command's own timeout is longer, and drops all mirror
+/// lines.
+const PROBLEMS_MAX: Duration = Duration::from_secs(2);
+/// How long requests to the source are retried.
+const SOURCE_TIMEOUT: Duration = Duration::from_secs(10);
 
 /// Runs the command and returns the exit code.
 pub(crate) fn run(args: &[String]) -> i32 {
     command::run(&TOOL, args, async |parsed, cluster| act(parsed, cluster).await.map_err(escaped))
 }
 
-/// A failure that may quote the source.
+/// Escapes the control characters in a failure, which may quote the source.
 pub(super) fn escaped(failure: Failure) -> Failure {
     Failure { why: report::escaped(&failure.why), ..failure }
 }
@@ -71,7 +72,7 @@ pub(super) fn say(text: &str) {
     crate::say(&report::escaped(text));
 }
 
-/// The same for standard error.
+/// Writes a text that may quote the source to standard error.
 fn complain(text: &str) {
     crate::complain(&report::escaped(text));
 }
@@ -127,7 +128,7 @@ async fn act(parsed: &Parsed, cluster: &mut Cluster) -> Result<i32, Failure> {
     Ok(0)
 }
 
-/// Waits a moment for the first round of a new link's copier, which shows a wrong address or password.
+/// Waits a moment for the first sync round of a new link, which reveals a wrong address or password.
 async fn warn_of_first_round(cluster: &mut Cluster, name: &str) {
     let began = Instant::now();
     while began.elapsed() < FIRST_ROUND_MAX {
@@ -186,7 +187,7 @@ pub(super) async fn link(cluster: &mut Cluster, name: &str) -> Result<Link, Fail
     }
 }
 
-/// The source of a link. The brokers show none of its secrets, so the user's own are needed.
+/// A client for the source of a link. The brokers do not reveal the link's secrets, so the user's own are needed.
 pub(super) fn source(parsed: &Parsed, link: &Link) -> Result<Cluster, Failure> {
     let (server, protocol) = (parsed.value("source-server"), link.protocol());
     if protocol != "PLAINTEXT" && server.is_none() && !parsed.has("source-config") {
@@ -197,7 +198,7 @@ pub(super) fn source(parsed: &Parsed, link: &Link) -> Result<Cluster, Failure> {
     let server = server.or(link.get(BOOTSTRAP)).unwrap_or_default();
     let cluster = tool::cluster(server, &properties(parsed, "source-config")?, "adminclient-2");
     let cluster = cluster.map_err(|thrown| Failure::misread(Failure::from(thrown).why))?;
-    Ok(cluster.within(SOURCE_PATIENCE))
+    Ok(cluster.within(SOURCE_TIMEOUT))
 }
 
 /// Whether a topic holds a cluster's own state. Patterns leave such topics out.
@@ -207,7 +208,7 @@ pub(super) fn is_private(topic: &str) -> bool {
 
 /// The topics that `--topics` and `--exclude` name.
 struct Choice {
-    /// Those of `--topics`, if it has no pattern: a stop of `a.b` must not stop `a-b`.
+    /// The names in `--topics`, if it has no pattern: a stop of `a.b` must not stop `a-b`.
     names: Option<BTreeSet<String>>,
     include: Option<IncludeList>,
     exclude: Option<IncludeList>,
@@ -271,14 +272,14 @@ async fn show(parsed: &Parsed, cluster: &mut Cluster) -> Result<i32, Failure> {
     Ok(0)
 }
 
-/// Asks for a change of each topic, also behind one that refuses. Returns those that have accepted it.
+/// Requests a change of each topic, continuing after refusals. Returns the topics that were changed.
 async fn change_each(cluster: &mut Cluster, topics: &[Described], action: Action) -> Vec<String> {
     let names: Vec<_> = topics.iter().map(|one| one.topic.clone()).collect();
     let results = many::change(cluster, &names, action).await;
     accepted(names, &results)
 }
 
-/// Those of `topics` whose results are good. It complains of the others.
+/// The `topics` that succeeded. Prints the errors of the others.
 fn accepted(mut topics: Vec<String>, results: &many::Results) -> Vec<String> {
     topics.retain(|topic| match results.get(topic) {
         Some(Err(error)) => {
@@ -314,22 +315,22 @@ async fn change(
     Ok(if changed.len() == topics.len() { 0 } else { FAILED })
 }
 
-/// A line for each mirrored topic that has failed or lags, and for each failing copier of a link in use. None if
-/// the cluster has no mirrors, or does not tell.
-pub(super) async fn troubles(cluster: &mut Cluster) -> Vec<String> {
-    let end = tokio::time::Instant::now() + TROUBLES_MAX;
+/// A line for each mirrored topic that has failed or lags, and for each link in use whose sync fails. Empty if the
+/// cluster has no mirrors, or does not answer.
+pub(super) async fn problems(cluster: &mut Cluster) -> Vec<String> {
+    let end = tokio::time::Instant::now() + PROBLEMS_MAX;
     let stored = mirrors::stored(cluster, None).await.unwrap_or_default();
     if stored.iter().all(|one| one.mirror.phase == Phase::Stopped) {
         return Vec::new();
     }
     let topics = mirrors::describe(cluster, None).await.unwrap_or(stored);
-    let mut lines: Vec<_> = topics.iter().filter_map(report::trouble).collect();
+    let mut lines: Vec<_> = topics.iter().filter_map(report::problem_line).collect();
     let live = topics.iter().filter(|one| one.mirror.phase != Phase::Stopped);
     let links: BTreeSet<_> = live.map(|one| one.mirror.link.as_str()).collect();
     for link in links {
         let asking = Box::pin(mirrors::copier_status(cluster, link));
         let Ok(Ok(status)) = tokio::time::timeout_at(end, asking).await else { break };
-        lines.extend(report::copier_trouble(link, &status));
+        lines.extend(report::sync_problem(link, &status));
     }
     lines
 }

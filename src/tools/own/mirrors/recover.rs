@@ -20,7 +20,7 @@ pub(super) async fn recover(parsed: &Parsed, cluster: &mut Cluster) -> Result<i3
     }
     if is_dry {
         let json = json!({"retried": [], "truncated": false, "cuts": cuts});
-        print(parsed, &json, "this is a dry run: nothing is retried or cut\n");
+        print(parsed, &json, "this is a dry run: nothing is retried or truncated\n");
         return Ok(if is_whole { 0 } else { FAILED });
     }
     let action = if may_cut { Action::RecoverAndTruncate } else { Action::Recover };
@@ -32,7 +32,7 @@ pub(super) async fn recover(parsed: &Parsed, cluster: &mut Cluster) -> Result<i3
     Ok(if retried.len() == topics.len() { 0 } else { FAILED })
 }
 
-/// The cuts that the topics wait for, and whether all are known. An absent leader does not hold up the others.
+/// The truncations that the topics wait for, and whether all are known. An absent leader does not hold up the others.
 async fn cuts_of(cluster: &mut Cluster, topics: &[Described]) -> (Vec<Cut>, bool) {
     let (mut cuts, mut is_whole) = (Vec::new(), true);
     for Described { topic, partitions, .. } in topics {
@@ -42,7 +42,7 @@ async fn cuts_of(cluster: &mut Cluster, topics: &[Described]) -> (Vec<Cut>, bool
         match mirrors::preview_recovery(cluster, topic).await {
             Ok(lost) => cuts.extend(Cut::all(topic, lost)),
             Err(error) => {
-                complain(&format!("{topic}: the records to cut cannot be counted: {error}\n"));
+                complain(&format!("{topic}: the records to truncate cannot be counted: {error}\n"));
                 is_whole = false;
             }
         }

@@ -6,19 +6,19 @@ use serde_json::{Value, json};
 
 use crate::own::units;
 use crate::tool;
-use vltava_client::mirrors::copier::CopierStatus;
 use vltava_client::mirrors::link::{BOOTSTRAP, Link, is_secret};
+use vltava_client::mirrors::link_sync::SyncStatus;
 use vltava_client::mirrors::state::{Aside, Described, Phase, State, Status};
 use vltava_protocol::types::Millis;
 
-/// A partition that has not had all records of its source for so long lags.
+/// A partition counts as lagging if it has not been caught up with its source for this long.
 pub(in crate::own) const LAGGING_MS: Millis = 60_000;
 
-/// The state of a link's copier, or the reason why it is unknown.
-pub(super) type Copier = Result<CopierStatus, String>;
+/// The sync status of a link, or the reason why it is unknown.
+pub(super) type Copier = Result<SyncStatus, String>;
 
-/// A text whose control characters are written as in JSON, except the ends of lines. Names and errors of the source
-/// must not steer the terminal. JSON keeps its meaning.
+/// Escapes control characters as in JSON, except line ends: names and errors from the source must not control the
+/// terminal. JSON text keeps its meaning.
 pub(in crate::own) fn escaped(text: &str) -> String {
     let mut shown = String::with_capacity(text.len());
     for letter in text.chars() {
@@ -42,7 +42,7 @@ pub(super) fn cell(value: Option<i64>) -> String {
     value.map_or("-".to_owned(), |value| value.to_string())
 }
 
-/// The reason why a partition has failed, or does not get on for now.
+/// The reason why a partition has failed, or makes no progress for now.
 pub(in crate::own) fn problem(status: &Status) -> Option<&str> {
     status.stored.failure.as_deref().or(status.problem.as_deref())
 }
@@ -78,14 +78,14 @@ fn settings(link: &Link) -> BTreeMap<&str, Option<&str>> {
     all.map(|(key, value)| (key.as_str(), (!is_secret(key)).then_some(value.as_str()))).collect()
 }
 
-/// The copier's last rounds, below a heading.
+/// The last sync rounds, below a heading.
 pub(super) fn copier_text(copier: &Copier) -> String {
     let lines = match copier {
         Ok(status) => status.to_string(),
         Err(why) => format!("unknown: {why}"),
     };
     let lines: Vec<_> = lines.lines().map(|line| format!("  {line}\n")).collect();
-    format!("copier\n{}", lines.concat())
+    format!("sync\n{}", lines.concat())
 }
 
 fn copier_json(copier: &Copier) -> Value {
@@ -119,7 +119,7 @@ pub(super) fn text(link: &Link, copier: &Copier, topics: &[&Described]) -> Strin
         rows.extend(partitions.iter().map(|status| {
             let note = match (&status.stored.stop, status.leader) {
                 (Some(stop), _) if mirror.phase == Phase::Stopped => {
-                    let how = if mirror.is_in_order { "stopped in order" } else { "failed over" };
+                    let how = if mirror.is_in_order { "stopped gracefully" } else { "failed over" };
                     format!("{how} at offset {}", stop.at.offset)
                 }
                 (_, None) => problem(status).unwrap_or("its leader does not answer").to_owned(),
@@ -154,18 +154,18 @@ pub(super) fn text(link: &Link, copier: &Copier, topics: &[&Described]) -> Strin
     format!("{text}\n{}{aside}", columns(&heads, &rows))
 }
 
-/// The places of the records that a topic's partitions have cut in the last day.
+/// Lines that say where the records are that a topic's partitions have truncated in the last day.
 fn aside_lines(described: &Described) -> impl Iterator<Item = String> {
     described.partitions.iter().filter_map(|status| {
         let (topic, Aside { broker, path, .. }) = (&described.topic, status.stored.aside.as_ref()?);
         Some(format!(
-            "{topic}-{}: the records that were cut are on broker {broker} in {path}\n",
+            "{topic}-{}: the truncated records are on broker {broker} in {path}\n",
             status.partition
         ))
     })
 }
 
-/// The same for programs.
+/// A link with its topics, as JSON.
 pub(super) fn json(link: &Link, copier: &Copier, topics: &[&Described]) -> Value {
     let topic = |Described { topic, mirror, partitions }: &Described| {
         let partition = |status: &Status| {
@@ -197,19 +197,15 @@ pub(super) fn json(link: &Link, copier: &Copier, topics: &[&Described]) -> Value
     json!({"name": link.name, "settings": settings(link), "copier": copier_json(copier), "topics": topics})
 }
 
-/// A line about the first part of a link's copier that fails. None if all is well.
-pub(super) fn copier_trouble(link: &str, status: &CopierStatus) -> Option<String> {
+/// A line about the first failing part of a link's sync; none if no part fails.
+pub(super) fn sync_problem(link: &str, status: &SyncStatus) -> Option<String> {
     status.parts.iter().find_map(|(part, outcome)| {
-        Some(format!(
-            "the copier of {link} fails for {}: {}",
-            part.name(),
-            outcome.problem.as_ref()?
-        ))
+        Some(format!("the sync of {link} fails for {}: {}", part.name(), outcome.problem.as_ref()?))
     })
 }
 
-/// A line about a topic's first failed partition, or else about the one that lags most. None if all is well.
-pub(super) fn trouble(described: &Described) -> Option<String> {
+/// A line about a topic's first failed partition, or else about the one that lags most; none if the topic is healthy.
+pub(super) fn problem_line(described: &Described) -> Option<String> {
     let Described { topic, mirror, partitions } = described;
     let place = |status: &Status| format!("{topic}-{} from {}", status.partition, mirror.link);
     if let Some(failed) = partitions.iter().find(|it| it.state(mirror.phase) == State::Failed) {

@@ -1,4 +1,4 @@
-//! `cluster-mirrors --stop`: asks for the stops, waits until the topics accept writes, and names the loss.
+//! `cluster-mirrors --stop`: requests the stops, waits until the topics accept writes, and reports any loss.
 
 use std::collections::BTreeSet;
 use std::time::{Duration, Instant};
@@ -32,26 +32,27 @@ pub(super) async fn stop(
     print(parsed, &loss::json(&stopped), &loss::text(&stopped));
     if !waiting.is_empty() && waiting.iter().all(has_failed) {
         return Err(Failure::new(format!(
-            "these topics cannot stop in order:\n{}the stop goes on after --recover; --resume calls it off, --stop --now \
-             keeps the records that are here",
+            "these topics cannot stop gracefully:\n{}the stop continues after --recover; --resume cancels it, --stop \
+             --now keeps the records that are here",
             loss::waits(&waiting)
         )));
     }
     if !waiting.is_empty() {
         let ways = match action {
-            Action::Stop => "; --resume calls it off, --stop --now gives up the rest",
+            Action::Stop => "; --resume cancels it, --stop --now gives up the rest",
             _ => "",
         };
-        // A stop in order also waits for the copier's last round.
+        // A graceful stop also waits for the last sync round.
         let why = loss::waits(&waiting) + &report::copier_text(&super::copier(cluster, name).await);
         return Err(Failure::new(format!(
-            "not all topics are writable after {seconds} s:\n{why}the stop goes on: this command waits again{ways}"
+            "not all topics are writable after {seconds} s:\n{why}the stop continues: run this command again to wait \
+             for it{ways}"
         )));
     }
     let unconfirmed = loss::unconfirmed(&topics, &stopped);
     if action == Action::Stop && !unconfirmed.is_empty() {
         return Err(Failure::new(format!(
-            "not stopped in order: {}. These topics accept writes, but the source may have records that they lack",
+            "not stopped gracefully: {}. These topics accept writes, but the source may have records that they lack",
             command::list(unconfirmed)
         )));
     }
@@ -72,7 +73,7 @@ async fn follow(
 ) -> Result<Vec<Described>, Failure> {
     let (began, mut told) = (Instant::now(), Instant::now());
     loop {
-        // One broker tells the phases. All are asked only when there is something to print.
+        // One broker is enough to learn the phases. All are asked only when there is something to print.
         let stored = mirrors::stored(cluster, None).await.unwrap_or_default();
         let mut asked = stored.iter().filter(|one| topics.contains(&one.topic));
         let may_end = asked.all(|one| one.mirror.phase == Phase::Stopped || has_failed(one));

@@ -4,8 +4,8 @@ use serde_json::json;
 
 use super::{TOOL, action_of, chosen, loss, report, start};
 use crate::argparse::Parsed;
-use vltava_client::mirrors::copier::{CopierStatus, Outcome, Part};
 use vltava_client::mirrors::link::Link;
+use vltava_client::mirrors::link_sync::{Outcome, Part, SyncStatus};
 use vltava_client::mirrors::state::{Described, Loss, Mirror, Phase, Point, Status, Stop};
 
 /// The topic `t` of the link `east`, with one partition that has all records.
@@ -69,7 +69,7 @@ fn a_dot_in_a_plain_name_is_no_pattern() {
 }
 
 #[test]
-fn only_a_new_stop_that_is_not_in_order_is_unconfirmed() {
+fn only_a_new_stop_that_is_not_graceful_is_unconfirmed() {
     let mut after = [stopped(Some(14))];
     assert_eq!(loss::unconfirmed(&[level()], &after), ["t"]);
     assert!(loss::unconfirmed(&after, &after).is_empty());
@@ -81,12 +81,12 @@ fn only_a_new_stop_that_is_not_in_order_is_unconfirmed() {
 fn a_fail_over_names_the_known_loss_and_admits_the_unknown() {
     let topics = [stopped(Some(14)), stopped(None)];
     let (text, json) = (loss::text(&topics), loss::json(&topics));
-    assert!(text.contains("known to be lost: 4.") && text.contains("contact is unknown"), "{text}");
+    assert!(text.contains("known to be lost: 4.") && text.contains("are lost too"), "{text}");
     assert_eq!((&json["known_lost"], &json["is_loss_complete"]), (&json!(4), &json!(false)));
     assert!(json["topics"][1]["partitions"][0]["known_lost"].is_null());
     let mut in_order = [stopped(Some(10))];
     in_order[0].mirror.is_in_order = true;
-    assert!(loss::text(&in_order).contains("Stopped in order"));
+    assert!(loss::text(&in_order).contains("Stopped gracefully"));
     assert_eq!(loss::json(&in_order)["is_loss_complete"], true);
 }
 
@@ -108,22 +108,25 @@ fn a_stop_names_the_reason_of_its_wait() {
 fn a_description_has_states_and_no_secrets() {
     let settings = [("sasl.jaas.config".to_owned(), "hush".to_owned())].into();
     let (link, mut topic) = (Link { name: "east".to_owned(), settings }, level());
-    assert_eq!(report::trouble(&topic), None);
+    assert_eq!(report::problem_line(&topic), None);
     topic.partitions[0].lag_ms = Some(90_000);
-    assert_eq!(report::trouble(&topic).as_deref(), Some("t-0 from east is 90 s behind"));
+    assert_eq!(report::problem_line(&topic).as_deref(), Some("t-0 from east is 90 s behind"));
     topic.partitions[0].stored.failure = Some("Made anew.".to_owned());
-    assert_eq!(report::trouble(&topic).as_deref(), Some("t-0 from east has failed: Made anew."));
+    assert_eq!(
+        report::problem_line(&topic).as_deref(),
+        Some("t-0 from east has failed: Made anew.")
+    );
     let copier: report::Copier = Err("no answer".to_owned());
     let (text, json) =
         (report::text(&link, &copier, &[&topic]), report::json(&link, &copier, &[&topic]));
-    assert!(text.contains("copier\n  unknown: no answer\n"), "{text}");
+    assert!(text.contains("sync\n  unknown: no answer\n"), "{text}");
     assert!(text.ends_with("FAILED  Made anew.\n"), "{text}");
     assert_eq!(json["topics"][0]["partitions"][0]["lag"], 0);
     assert!(!format!("{text}{json}").contains("hush"));
 }
 
 #[test]
-fn texts_of_the_source_steer_no_terminal() {
+fn texts_from_the_source_cannot_control_the_terminal() {
     let name = "g\u{1b}[2J\r\u{9b}\u{e9}\n";
     assert_eq!(report::escaped(name), "g\\u001b[2J\\u000d\\u009b\u{e9}\n");
     let shown = report::escaped(&json!(name).to_string());
@@ -132,7 +135,7 @@ fn texts_of_the_source_steer_no_terminal() {
 }
 
 #[test]
-fn a_recovery_names_its_cuts() {
+fn a_recovery_names_its_truncations() {
     assert_eq!(
         action_of(&parsed("--recover --mirror m --truncate --dry-run")).ok(),
         Some("recover")
@@ -152,12 +155,12 @@ fn a_recovery_names_its_cuts() {
 }
 
 #[test]
-fn a_failing_copier_is_a_trouble() {
-    let mut status = CopierStatus::default();
+fn a_failing_sync_is_a_problem() {
+    let mut status = SyncStatus::default();
     status.parts.insert(Part::Groups, Outcome::default());
-    assert_eq!(report::copier_trouble("east", &status), None);
+    assert_eq!(report::sync_problem("east", &status), None);
     let problem = Some("No right.".to_owned());
     status.parts.insert(Part::Acls, Outcome { problem, ..Outcome::default() });
-    let line = report::copier_trouble("east", &status);
-    assert_eq!(line.as_deref(), Some("the copier of east fails for acls: No right."));
+    let line = report::sync_problem("east", &status);
+    assert_eq!(line.as_deref(), Some("the sync of east fails for acls: No right."));
 }

@@ -26,9 +26,9 @@ use vltava_protocol::wire::messages::describe_quorum::Node;
 const TIMEOUT_S: i64 = 600;
 
 /// The time that each node has, by `--timeout`.
-pub(super) fn patience(parsed: &Parsed) -> Result<Duration, Failure> {
+pub(super) fn time_limit(parsed: &Parsed) -> Result<Duration, Failure> {
     let seconds = command::number(parsed, "timeout")?.unwrap_or(TIMEOUT_S);
-    // An `Instant` cannot be as far away as every number.
+    // Clamp the value: a larger one could overflow an `Instant`.
     Ok(Duration::from_secs(u64::from(u32::try_from(seconds).unwrap_or(u32::MAX))))
 }
 

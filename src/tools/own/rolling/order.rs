@@ -51,13 +51,14 @@ pub(in crate::own) fn next(left: &[Member], active: Option<NodeId>) -> Option<us
     })
 }
 
-/// The command for a node. Hosts come from the cluster: one that is no plain name could be another command.
+/// The shell command for a node. Hosts come from the cluster, so anything but a plain name is refused: it could inject
+/// a command.
 pub(in crate::own) fn command(template: &str, member: &Member) -> Result<String, String> {
     let is_plain = |c: char| c.is_ascii_alphanumeric() || ".-_:".contains(c);
     let Member { id, host, .. } = member;
     let is_host = !host.is_empty() && !host.starts_with('-') && host.chars().all(is_plain);
     if template.contains("{host}") && !is_host {
-        return Err(format!("node {id} has no plain host name, but {host:?}: use {{id}}"));
+        return Err(format!("the host of node {id}, {host:?}, is not a plain name: use {{id}}"));
     }
     Ok(template.replace("{host}", host).replace("{id}", &id.to_string()))
 }

@@ -36,7 +36,8 @@ impl Harm {
         }
         let ids = list(self.0.keys());
         Err(Failure::new(format!(
-            "something does not work while these nodes are down: {ids}. --dry-run says what, --accept-harm goes on"
+            "stopping these nodes would make something unavailable: {ids}. --dry-run says what, --accept-harm \
+             continues anyway"
         )))
     }
 }
@@ -73,13 +74,13 @@ pub(in crate::own) fn since(began: Instant) -> String {
     units::span(i64::try_from(began.elapsed().as_millis()).unwrap_or(i64::MAX))
 }
 
-/// The end of a run.
+/// The result of a run.
 pub(in crate::own) struct Outcome<'a> {
     /// The word for the nodes that are done, such as `restarted`.
     pub(in crate::own) verb: &'static str,
     pub(in crate::own) done: &'a [NodeId],
     pub(in crate::own) left: &'a [Member],
-    /// The surprise at which the run has stopped.
+    /// The problem at which the run has stopped.
     pub(in crate::own) surprise: Option<String>,
 }
 
@@ -100,7 +101,7 @@ impl Outcome<'_> {
             if !nodes.is_empty() {
                 let nodes = nodes.join(",");
                 say(&format!(
-                    "when this is mended, go on with the same command and --nodes {nodes}\n"
+                    "when this is fixed, continue with the same command and --nodes {nodes}\n"
                 ));
             }
         }

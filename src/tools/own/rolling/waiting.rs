@@ -1,4 +1,4 @@
-//! Watches a node go down and come back, and waits until the cluster is well again. Each error is a surprise.
+//! Watches a node go down and come back, and waits until the cluster is healthy again. Any error ends the run.
 
 use std::sync::Arc;
 use std::time::{Duration, Instant};
@@ -9,26 +9,27 @@ use vltava_client::{Cluster, Connection};
 use vltava_protocol::types::NodeId;
 
 const PAUSE: Duration = Duration::from_millis(500);
-/// The time for a connection to a controller, which other machines may not reach.
+/// The timeout for connecting to a controller, which may be unreachable from other machines.
 const CONNECT_MAX: Duration = Duration::from_secs(3);
-/// The pause after the command for a node that cannot be reached from here: it may go a moment later.
+/// The wait after the command for a node that cannot be reached from here: it may stop only a moment later.
 const UNSEEN: Duration = Duration::from_secs(5);
-/// So many looks in a row must show that another broker is gone before this is a surprise.
+/// The number of consecutive checks that must show another broker to be down before the run stops.
 const LOOKS: u32 = 3;
 
 /// The connections to a cluster whose nodes go down in turn.
 pub(in crate::own) struct Watcher<'a> {
     pub(in crate::own) cluster: &'a mut Cluster,
-    /// The client for the controllers' listener, if that is protected in another way than the brokers'.
+    /// The client for the controllers' listener, if its security settings differ from the brokers'.
     pub(in crate::own) controllers: Option<Cluster>,
     /// The time for each node to be back, and for all replicas to be in sync.
-    pub(in crate::own) patience: Duration,
+    pub(in crate::own) time_limit: Duration,
 }
 
-/// A connection that ends with a node's process. Without it, the node that is seen later may be the old process.
+/// A connection whose end shows that a node's process has ended. Without it, a node that answers later may be the old
+/// process.
 pub(in crate::own) struct Witness {
     id: NodeId,
-    /// None for a node that cannot be reached from here.
+    /// The connection; none for a node that cannot be reached from here.
     connection: Option<Arc<Connection>>,
 }
 
@@ -42,7 +43,10 @@ impl Witness {
     pub(in crate::own) async fn await_gone(&self, end: Instant) -> Result<(), String> {
         while self.connection.as_ref().is_some_and(|connection| connection.is_open()) {
             if Instant::now() >= end {
-                return Err(format!("the command is done, and node {} runs on", self.id));
+                return Err(format!(
+                    "the command has finished, but node {} is still running",
+                    self.id
+                ));
             }
             tokio::time::sleep(PAUSE).await;
         }
@@ -52,16 +56,16 @@ impl Witness {
 
 impl Watcher<'_> {
     /// Waits until everything is in sync. The error says what is lacking.
-    pub(in crate::own) async fn await_well(&mut self) -> Result<Seen, String> {
-        let end = Instant::now() + self.patience;
+    pub(in crate::own) async fn await_healthy(&mut self) -> Result<Seen, String> {
+        let end = Instant::now() + self.time_limit;
         loop {
             let why = match cluster_status::examine(self.cluster).await {
-                Ok(seen) if seen.level() == Level::Well => return Ok(seen),
+                Ok(seen) if seen.level() == Level::Healthy => return Ok(seen),
                 Ok(seen) => seen.text(),
                 Err(error) => error.to_string(),
             };
             if Instant::now() >= end {
-                return Err(format!("the cluster is not well:\n{why}"));
+                return Err(format!("the cluster is not healthy:\n{why}"));
             }
             tokio::time::sleep(PAUSE).await;
         }
@@ -81,11 +85,8 @@ impl Watcher<'_> {
         tokio::time::timeout(CONNECT_MAX, client.connect(address)).await.ok()?.ok()
     }
 
-    /// The same for a node that has started again. It may have another address, as containers do.
-    pub(in crate::own) async fn connect_anew(
-        &mut self,
-        member: &Member,
-    ) -> Option<Arc<Connection>> {
+    /// Connects to a node that has restarted. It may have another address, as containers do.
+    pub(in crate::own) async fn reconnect(&mut self, member: &Member) -> Option<Arc<Connection>> {
         self.cluster.node_ids().await.ok()?;
         let mut member = member.clone();
         if member.controller.is_some() {
@@ -95,7 +96,7 @@ impl Watcher<'_> {
         self.connect(&member).await
     }
 
-    /// Waits until a node takes connections: a command may be done before its node is up. For a node that is not
+    /// Waits until a node accepts connections: a command may finish before its node is up. For a node that is not
     /// `reachable` from here it only pauses.
     pub(in crate::own) async fn await_listening(
         &mut self,
@@ -106,7 +107,7 @@ impl Watcher<'_> {
         if !reachable {
             tokio::time::sleep(UNSEEN).await;
         }
-        while reachable && self.connect_anew(member).await.is_none() {
+        while reachable && self.reconnect(member).await.is_none() {
             if Instant::now() >= end {
                 return Err(format!("node {} is not back in time", member.id));
             }
@@ -115,7 +116,7 @@ impl Watcher<'_> {
         Ok(())
     }
 
-    /// Waits until the cluster is well with the node. Another broker that goes meanwhile is a surprise.
+    /// Waits until the node is back and the cluster is healthy. Fails if another broker goes down meanwhile.
     pub(in crate::own) async fn await_back(
         &mut self,
         id: NodeId,
@@ -125,7 +126,7 @@ impl Watcher<'_> {
         loop {
             let since = began.elapsed();
             let (others, why) = match cluster_status::examine(self.cluster).await {
-                Ok(seen) if seen.level() == Level::Well && is_there(&seen, id, since) => {
+                Ok(seen) if seen.level() == Level::Healthy && is_there(&seen, id, since) => {
                     return Ok(());
                 }
                 Ok(seen) => (lost(&seen, id), seen.text()),
@@ -145,7 +146,7 @@ impl Watcher<'_> {
     }
 }
 
-/// Whether the node is known, and the active controller has heard of it within the time `since` its restart. A
+/// Whether the node is known, and the active controller has heard from it within the time `since` its restart. A
 /// controller that is down counts as a follower for some seconds, and the restart of the next one would leave no
 /// majority.
 fn is_there(seen: &Seen, id: NodeId, since: Duration) -> bool {
@@ -178,7 +179,7 @@ mod tests {
     };
 
     fn watcher(cluster: &mut Cluster) -> Watcher<'_> {
-        Watcher { cluster, controllers: None, patience: Duration::from_secs(20) }
+        Watcher { cluster, controllers: None, time_limit: Duration::from_secs(20) }
     }
 
     #[tokio::test]
@@ -205,7 +206,7 @@ mod tests {
         let mut watcher = watcher(&mut cluster);
         assert!(watcher.connect(&member).await.is_none(), "it is down");
         at.store(port(&address), Ordering::Relaxed);
-        assert!(watcher.connect_anew(&member).await.is_some());
+        assert!(watcher.reconnect(&member).await.is_some());
     }
 
     #[tokio::test]
@@ -232,7 +233,7 @@ mod tests {
         let member = Member { id: 3, host, controller: Some(old), votes: true };
         let mut watcher = watcher(&mut cluster);
         assert!(watcher.connect(&member).await.is_none(), "it has gone from there");
-        assert!(watcher.connect_anew(&member).await.is_some());
+        assert!(watcher.reconnect(&member).await.is_some());
     }
 
     #[test]
@@ -248,7 +249,7 @@ mod tests {
             ..Default::default()
         };
         let seen = Seen { quorum: Some(quorum), ..Seen::default() };
-        assert_eq!(seen.level(), Level::Well, "one second is no silence");
+        assert_eq!(seen.level(), Level::Healthy, "one second is no silence");
         assert!(!is_there(&seen, 2, Duration::from_millis(900)), "this was before its restart");
         assert!(is_there(&seen, 2, Duration::from_millis(1_100)));
         assert!(!is_there(&seen, 3, Duration::from_secs(9)), "nobody knows it");

@@ -90,7 +90,7 @@ impl Run<'_> {
             .await
         {
             Err(refusal) if refusal.status == 409 => {
-                // The check has the same reasons in a form that can be read.
+                // The compatibility check gives the same reasons in a more readable form.
                 let checked = self.check_draft(subject, &draft).await.ok();
                 return checked.filter(|outcome| outcome.code != 0).ok_or_else(|| refusal.into());
             }
@@ -131,7 +131,7 @@ impl Run<'_> {
             number => vec![number],
         };
         let (how, noun) = (
-            if permanent { " for good" } else { "" },
+            if permanent { " permanently" } else { "" },
             if numbers.len() == 1 { "version" } else { "versions" },
         );
         let text = format!("{subject}: deleted{how} {noun} {}\n", command::list(&numbers));
@@ -167,7 +167,7 @@ impl Run<'_> {
 
     async fn unset(&self, setting: &Setting, path: &str) -> Result<(), Failure> {
         let Some(own) = optional(self.get(path).await)? else { return Ok(()) };
-        // A deletion would also take the other settings, such as an alias or rules.
+        // A DELETE would also remove the other settings, such as an alias or rules.
         let has_more =
             own.as_object().is_some_and(|own| own.keys().any(|name| name != setting.got));
         match has_more {

@@ -64,7 +64,7 @@ impl Run<'_> {
                 self.get(&format!("/subjects/{}/versions/{number}", escaped(subject))).await,
             )?;
             let mut described = self.catalog.version(subject, number).await?;
-            // In the place of a deleted version, a registry gives that of a subject in another context.
+            // For a deleted version, a registry may return that of a subject in another context.
             let is_deleted = live.is_none_or(|live| live["subject"] != described["subject"]);
             described["deleted"] = is_deleted.into();
             let lines = versions.last().map(|before| diff::between(before, &described));
@@ -93,7 +93,7 @@ impl Run<'_> {
         let name = |described: &Value| format!("{subject}, version {}", described["version"]);
         let (old, new, new_name) = match (self.parsed.value("file"), old) {
             (Some(_), _) if new.is_some() => {
-                return Err(Failure::misread("--file takes the place of NEW"));
+                return Err(Failure::misread("--file replaces NEW: give only one of them"));
             }
             (Some(file), _) => {
                 (old.unwrap_or(-1), self.draft(subject, file).await?, file.to_owned())

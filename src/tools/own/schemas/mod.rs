@@ -94,7 +94,7 @@ pub(super) async fn every_version(
     Ok(run.all("/schemas?subjectPrefix=%3A%2A%3A&deleted=true").await?)
 }
 
-/// A text of other users without the characters that steer a terminal.
+/// Makes text from other users safe to print: without the characters that control a terminal.
 fn harmless(text: &str) -> String {
     text.replace(|letter: char| letter.is_control() && !matches!(letter, '\n' | '\t'), "\u{fffd}")
 }
@@ -132,7 +132,7 @@ fn kind(described: &Value) -> &str {
     described["schemaType"].as_str().unwrap_or("AVRO")
 }
 
-/// None for an answer that says that there is no such thing.
+/// Turns a "not found" response into `None`.
 fn optional(answer: Result<Value, Refusal>) -> Result<Option<Value>, Refusal> {
     match answer {
         Err(refusal) if refusal.is_missing() => Ok(None),
@@ -170,7 +170,7 @@ impl Run<'_> {
             ["mode"] | ["mode", _] => self.setting(&change::MODE, word(1)).await,
             ["export"] | ["export", _] => self.export(word(1)).await,
             ["import", file] => self.import(file).await,
-            _ => Err(Failure::misread("this is no command that it knows: see --help")),
+            _ => Err(Failure::misread("unknown command: see --help")),
         }
     }
 
@@ -184,7 +184,7 @@ impl Run<'_> {
         loop {
             let page = self.get(&format!("{target}&offset={}&limit={PAGE}", all.len())).await?;
             match page {
-                // Some registries know no pages, and begin again.
+                // Some registries ignore paging, and return the list from its start again.
                 Value::Array(page)
                     if page.first().is_some_and(|first| all.first() != Some(first)) =>
                 {

@@ -12,7 +12,7 @@ use crate::complain;
 use crate::own::command::{Failure, counted};
 use vltava_schemas::catalog::{Refusal, Source as _, escaped, referred_subject};
 
-/// The number of the file's layout.
+/// The version of the file format.
 const LAYOUT: u32 = 1;
 /// The fields of a version that make up its content.
 const CONTENT: [&str; 5] = ["schemaType", "schema", "references", "metadata", "ruleSet"];
@@ -53,7 +53,7 @@ impl Version {
     }
 }
 
-/// The versions, each behind those that it refers to. A circle comes last, and the registry refuses it.
+/// The versions, each after those that it refers to. A cycle comes last, and the registry refuses it.
 fn in_order(versions: &[Version]) -> Vec<&Version> {
     let mut waiting: Vec<_> = versions.iter().collect();
     waiting.sort_by_key(|one| (one.version, one.id));
@@ -94,7 +94,7 @@ fn about(name: &str, refusal: Refusal) -> Refusal {
 impl Run<'_> {
     /// All versions of all contexts, and the aliases of their subjects.
     async fn versions(&self) -> Result<(Vec<Version>, BTreeSet<String>), Failure> {
-        // In this order, a version that is registered meanwhile is left out, and not taken for a deleted one.
+        // In this order, a version that is registered meanwhile is left out, and not mistaken for a deleted one.
         let all = self.all("/schemas?subjectPrefix=%3A%2A%3A&deleted=true").await?;
         let live = self.all("/schemas?subjectPrefix=%3A%2A%3A&aliases=true").await?;
         let aliases =
@@ -104,8 +104,9 @@ impl Run<'_> {
         let mut versions = BTreeMap::new();
         for described in all {
             let version = serde_json::from_value::<Version>(described);
-            let mut version = version
-                .map_err(|error| Failure::new(format!("the registry's list is wrong: {error}")))?;
+            let mut version = version.map_err(|error| {
+                Failure::new(format!("the registry's list of schemas is invalid: {error}"))
+            })?;
             version.deleted = !live.contains(&(version.subject.clone(), Some(version.version)));
             version
                 .content
@@ -115,7 +116,7 @@ impl Run<'_> {
         Ok((versions.into_values().collect(), aliases))
     }
 
-    /// The own mode of a subject or a context.
+    /// The mode that is set for a subject or a context itself, not inherited.
     async fn mode_of(&self, name: &str) -> Result<Option<String>, Refusal> {
         Ok(optional(self.get(&format!("/mode/{}", escaped(name))).await)?
             .map(|own| plain(&own["mode"])))
@@ -143,7 +144,7 @@ impl Run<'_> {
             modes,
             versions
         });
-        // Only a terminal would mind these, and `say` must not replace them.
+        // Escape these control characters, which JSON allows, so that `say` does not replace them.
         let escape = |letter: char| match letter {
             '\u{7f}'..='\u{9f}' => format!("\\u{:04x}", u32::from(letter)),
             _ => letter.to_string(),
@@ -152,7 +153,7 @@ impl Run<'_> {
         let Some(file) = file.filter(|file| *file != "-") else {
             return Ok(Outcome::new(export, text));
         };
-        // An earlier export stays whole until the new one is.
+        // Write to a temporary file, so that an earlier export stays intact until the new one is complete.
         let unfinished = format!("{file}.part");
         let written = std::fs::write(&unfinished, text)
             .and_then(|()| std::fs::File::open(&unfinished)?.sync_all())
@@ -166,8 +167,9 @@ impl Run<'_> {
 
     pub(super) async fn import(&self, file: &str) -> Result<Outcome, Failure> {
         let export = serde_json::from_str::<Export>(&read(file)?);
-        let export = export
-            .map_err(|error| Failure::new(format!("{file} is no export of schemas: {error}")))?;
+        let export = export.map_err(|error| {
+            Failure::new(format!("{file} is not an export of schemas: {error}"))
+        })?;
         if export.layout != LAYOUT {
             return Err(Failure::new(format!("{file} is from a later release")));
         }
@@ -188,7 +190,7 @@ impl Run<'_> {
             .rev()
             .filter(|one| one.deleted && !there.get(&one.key()).is_some_and(|it| it.deleted));
         let hidden: Vec<_> = hidden.copied().collect();
-        // Of another text under the same id, the registry knows whether it is only another spelling.
+        // If the same id has a different text, let the registry decide whether it is the same schema.
         missing
             .retain(|one| there.get(&one.key()).is_none_or(|other| other.content != one.content));
         if there.is_empty() {
@@ -208,7 +210,7 @@ impl Run<'_> {
         self.catalog.source.call("PUT", target, Some(body)).await.map(drop)
     }
 
-    /// Sets exported settings. If the registry refuses those that only some registries have, it gets the others.
+    /// Sets exported settings. Those that this registry refuses as unknown are left out.
     async fn configure(&self, path: &str, config: &Value) -> Result<(), Refusal> {
         let mut body = for_request(config);
         loop {

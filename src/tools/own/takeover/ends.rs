@@ -1,4 +1,4 @@
-//! The ends of all partitions before a node is replaced, and the check that none is lower afterwards.
+//! The end offsets of all partitions before a node is replaced, and the check that none is lower afterwards.
 //!
 //! Replicas that are in sync prove nothing about records: a program that starts on the wrong directories leads an empty
 //! log, and its followers are in sync with that.
@@ -14,7 +14,7 @@ use vltava_protocol::types::{Offset, TopicId, TopicPartition};
 /// The most partitions that an error names.
 const NAMED_MAX: usize = 5;
 
-/// The partitions with their topic ids, and their ends if their leaders have told them.
+/// The partitions with their topic ids, and their end offsets if their leaders have answered.
 #[derive(Debug, Default)]
 pub(super) struct Ends(BTreeMap<TopicPartition, (TopicId, Option<Offset>)>);
 
@@ -43,7 +43,7 @@ impl Ends {
         Ok(Self(all))
     }
 
-    /// The ends that are told within `timeout`. The way back must work in a cluster that is not well.
+    /// The end offsets that are reported within `timeout`. Going back must also work in an unhealthy cluster.
     pub(super) async fn read(cluster: &mut Cluster, timeout: Duration) -> Self {
         let mut ends = Self::default();
         let asking = async {
@@ -100,7 +100,7 @@ impl Ends {
                 (Some(before), Some(end)) if end < before => {
                     lines.push(format!("{at} ended at {before}, and now at {end}"));
                 }
-                (Some(_), None) => lines.push(format!("{at} does not tell its end")),
+                (Some(_), None) => lines.push(format!("the end offset of {at} cannot be read")),
                 _ => {}
             }
         }

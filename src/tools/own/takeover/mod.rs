@@ -3,9 +3,9 @@
 //! `check` examines one node beforehand. This file looks at the cluster, `plan` decides, and `replacing` runs the
 //! operator's `commands`. `ends` checks after each node that no partition has lost records.
 //!
-//! The command keeps no state and changes no metadata: each run asks the nodes which program they are. So it can be
-//! interrupted at any moment, and go on or back from there. It stops no node while another one is unwell, unless the
-//! operator forces the way back.
+//! The command keeps no state and changes no metadata: each run asks the nodes which program they run. So it can be
+//! interrupted at any moment, and continue or go back from there. It stops no node while another one is unhealthy,
+//! unless the operator forces the way back.
 
 pub(super) mod check;
 mod commands;
@@ -38,7 +38,7 @@ const TOOL: Program = Program {
     commands: &[],
 };
 
-/// The time for the look at the cluster's obstacles. Without a quorum some requests only wait.
+/// The timeout for finding the cluster's obstacles. Without a quorum some requests hang.
 const LOOK_MAX: Duration = Duration::from_secs(60);
 
 /// Runs the command and returns the exit code.
@@ -51,7 +51,7 @@ pub(crate) fn run(args: &[String]) -> i32 {
 
 async fn take_over(parsed: &Parsed, cluster: &mut Cluster) -> Result<i32, Failure> {
     let target = if parsed.has("back") { Software::Kafka } else { Software::Vltava };
-    let (commands, patience) = (Commands::of(parsed, target)?, rolling::patience(parsed)?);
+    let (commands, time_limit) = (Commands::of(parsed, target)?, rolling::time_limit(parsed)?);
     command::ids(parsed, "nodes")?;
     let client = |file| tool::cluster_of(parsed, Some(file));
     let controllers = parsed.value("controller-config").map(client).transpose();
@@ -62,14 +62,15 @@ async fn take_over(parsed: &Parsed, cluster: &mut Cluster) -> Result<i32, Failur
     }
     let layout = Layout::from(&seen);
     let mut left = rolling::members(parsed, cluster, &layout).await?;
-    let mut watcher = Watcher { cluster, controllers, patience };
+    let mut watcher = Watcher { cluster, controllers, time_limit };
     let survey = survey(&mut watcher, &seen, &left, parsed).await;
     let plan = survey.plan(target).map_err(Failure::new)?;
     left.retain(|member| !plan.kept.contains(&member.id));
     commands.fit(&left)?;
     let obstacles = obstacles(&mut watcher, &commands, &left, target).await?;
-    // A node that is unwell now would make the stop of every other one look harmful. Those wait until it is back.
-    let harm = Harm::of(&layout.with_recovered(&survey.unwell), &plan.running(&left));
+    // Assume that unhealthy nodes have recovered, or stopping any other would look harmful. The others wait for them
+    // anyway.
+    let harm = Harm::of(&layout.with_recovered(&survey.unhealthy), &plan.running(&left));
     if parsed.has("dry-run") {
         let (text, nodes) = report::plan(left, seen.active(), &harm);
         let json = json!({"nodes": nodes, "kept": plan.kept, "obstacles": obstacles});
@@ -81,7 +82,7 @@ async fn take_over(parsed: &Parsed, cluster: &mut Cluster) -> Result<i32, Failur
     }
     complain(&lines(&obstacles));
     if !obstacles.is_empty() && !parsed.has("accept-obstacles") {
-        return Err(Failure::new("nothing was stopped. --accept-obstacles goes on all the same"));
+        return Err(Failure::new("nothing was stopped. --accept-obstacles continues anyway"));
     }
     let accepts_harm = survey.accepts_harm;
     harm.refuse_unless(accepts_harm)?;
@@ -109,7 +110,7 @@ async fn survey(
     }
     Survey {
         software,
-        unwell: seen.unwell_nodes(),
+        unhealthy: seen.unhealthy_nodes(),
         has_quorum: seen.active().is_some(),
         is_named: parsed.has("nodes"),
         accepts_harm: parsed.has("accept-harm"),
@@ -132,7 +133,7 @@ async fn obstacles(
     let Some(template) = &commands.check else { return Ok(found) };
     for member in left {
         let command = order::command(template, member).map_err(Failure::misread)?;
-        if let Err(why) = shell::run(&command, Instant::now() + watcher.patience).await {
+        if let Err(why) = shell::run(&command, Instant::now() + watcher.time_limit).await {
             found.push(format!("node {} fails its check: {why}", member.id));
         }
     }

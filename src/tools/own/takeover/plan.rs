@@ -1,4 +1,4 @@
-//! Decides which nodes are replaced, and which of them cannot wait until the cluster is well. Pure.
+//! Decides which nodes are replaced, and which of them cannot wait until the cluster is healthy. Pure.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::fmt;
@@ -34,10 +34,10 @@ impl fmt::Display for Software {
 /// The state of the cluster at the beginning.
 #[derive(Debug)]
 pub(super) struct Survey {
-    /// The program on each node that is to be looked at; none if the node does not answer.
+    /// The program on each selected node; none if the node does not answer.
     pub(super) software: BTreeMap<NodeId, Option<Software>>,
-    /// The nodes that keep the cluster from being well.
-    pub(super) unwell: BTreeSet<NodeId>,
+    /// The nodes that make the cluster unhealthy.
+    pub(super) unhealthy: BTreeSet<NodeId>,
     /// Whether there is an active controller. Without one the cluster does not know which nodes are down.
     pub(super) has_quorum: bool,
     /// Whether the operator has named the nodes.
@@ -53,15 +53,15 @@ pub(super) struct Plan {
     pub(super) kept: BTreeSet<NodeId>,
     /// The nodes that are down. They are started at once.
     pub(super) down: BTreeSet<NodeId>,
-    /// A running node that is the only thing wrong with the cluster, or that the operator blames. Waiting for it would
-    /// block the way back.
-    pub(super) ailing: Option<NodeId>,
+    /// A running node that is the cluster's only problem, or that the operator forces back. Waiting for it would block
+    /// the way back.
+    pub(super) faulty: Option<NodeId>,
     /// Whether the nodes were listed without an active controller, which alone knows all of them.
     pub(super) is_partial: bool,
 }
 
 impl Plan {
-    /// The nodes whose stop may do harm. One that is down has done it already, and its start ends it.
+    /// The nodes whose stop may do harm. Nodes that are down are left out: starting them can only help.
     pub(super) fn running(&self, members: &[Member]) -> Vec<Member> {
         members.iter().filter(|member| !self.down.contains(&member.id)).cloned().collect()
     }
@@ -74,24 +74,24 @@ impl Survey {
         let is_forced = self.is_named && self.accepts_harm && self.software.len() == 1;
         let mut plan = Plan { is_partial: !self.has_quorum, ..Plan::default() };
         for (&id, &software) in &self.software {
-            let is_unwell = self.unwell.contains(&id);
-            let is_only_unwell = is_unwell && self.unwell.len() == 1 && self.has_quorum;
+            let is_unhealthy = self.unhealthy.contains(&id);
+            let is_only_unhealthy = is_unhealthy && self.unhealthy.len() == 1 && self.has_quorum;
             match software {
                 Some(runs) if runs == target => _ = plan.kept.insert(id),
-                Some(_) if is_back && (is_forced || is_only_unwell) => plan.ailing = Some(id),
+                Some(_) if is_back && (is_forced || is_only_unhealthy) => plan.faulty = Some(id),
                 Some(_) => {}
-                None if is_unwell || !self.has_quorum => _ = plan.down.insert(id),
-                // It takes its turn, and only the cluster tells when it is back.
+                None if is_unhealthy || !self.has_quorum => _ = plan.down.insert(id),
+                // An unreachable node that was named is replaced in turn. Only the cluster can show when it is back.
                 None if self.is_named => {}
                 None => return Err(out_of_reach(id)),
             }
         }
-        if plan.is_partial && plan.down.is_empty() && plan.ailing.is_none() {
+        if plan.is_partial && plan.down.is_empty() && plan.faulty.is_none() {
             return Err(format!(
                 "no controller is active: start {target} on the controllers by hand"
             ));
         }
-        // A node may be down for a good reason. Only the operator knows that a takeover has left it so.
+        // A node may be down for a good reason. Only the operator knows whether an interrupted takeover has left it so.
         match plan.down.first() {
             Some(id) if !is_back && (!self.is_named || plan.down.len() > 1) => Err(format!(
                 "node {id} is down, and nothing was stopped. Start it, or name it in --nodes to start Vltava there \
@@ -105,7 +105,7 @@ impl Survey {
 fn out_of_reach(id: NodeId) -> String {
     format!(
         "node {id} runs, but does not answer here, so its program is unknown. A controller may need \
-         --controller-config. Nodes that --nodes names are replaced without this look"
+         --controller-config. Nodes that --nodes names are replaced without this check"
     )
 }
 
@@ -114,9 +114,10 @@ mod tests {
     use super::Software::{Kafka, Vltava};
     use super::*;
 
-    fn survey(software: [Option<Software>; 3], unwell: &[NodeId]) -> Survey {
-        let (software, unwell) = ((1..).zip(software).collect(), unwell.iter().copied().collect());
-        Survey { software, unwell, has_quorum: true, is_named: false, accepts_harm: false }
+    fn survey(software: [Option<Software>; 3], unhealthy: &[NodeId]) -> Survey {
+        let (software, unhealthy) =
+            ((1..).zip(software).collect(), unhealthy.iter().copied().collect());
+        Survey { software, unhealthy, has_quorum: true, is_named: false, accepts_harm: false }
     }
 
     #[test]
@@ -150,27 +151,28 @@ mod tests {
     }
 
     #[test]
-    fn the_way_back_does_not_wait_for_the_node_that_ails() {
+    fn the_way_back_does_not_wait_for_the_faulty_node() {
         let software = [Some(Vltava), Some(Vltava), Some(Kafka)];
-        let ailing = |unwell, target| survey(software, unwell).plan(target).map(|plan| plan.ailing);
-        assert_eq!(ailing(&[2], Kafka), Ok(Some(2)));
-        assert_eq!(ailing(&[2, 3], Kafka), Ok(None), "its stop could take the last replica");
-        assert_eq!(ailing(&[3], Kafka), Ok(None));
-        assert_eq!(ailing(&[3], Vltava), Ok(None), "the way there can wait");
+        let faulty =
+            |unhealthy, target| survey(software, unhealthy).plan(target).map(|plan| plan.faulty);
+        assert_eq!(faulty(&[2], Kafka), Ok(Some(2)));
+        assert_eq!(faulty(&[2, 3], Kafka), Ok(None), "its stop could take the last replica");
+        assert_eq!(faulty(&[3], Kafka), Ok(None));
+        assert_eq!(faulty(&[3], Vltava), Ok(None), "the way there can wait");
     }
 
     #[test]
     fn the_operator_can_force_one_node_back() {
-        // A faulty leader makes its followers look unwell.
+        // A faulty leader makes its followers look unhealthy.
         let mut blamed = Survey { is_named: true, ..survey([Some(Vltava); 3], &[2, 3]) };
         blamed.software.retain(|id, _| *id == 1);
-        assert_eq!(blamed.plan(Kafka).map(|plan| plan.ailing), Ok(None));
+        assert_eq!(blamed.plan(Kafka).map(|plan| plan.faulty), Ok(None));
         blamed.accepts_harm = true;
-        assert_eq!(blamed.plan(Kafka).map(|plan| plan.ailing), Ok(Some(1)));
+        assert_eq!(blamed.plan(Kafka).map(|plan| plan.faulty), Ok(Some(1)));
     }
 
     #[test]
-    fn lost_controllers_of_their_own_are_left_to_the_operator() {
+    fn lost_dedicated_controllers_are_left_to_the_operator() {
         let lost = Survey { has_quorum: false, ..survey([Some(Vltava); 3], &[]) };
         assert!(lost.plan(Kafka).is_err_and(|why| why.ends_with("on the controllers by hand")));
     }

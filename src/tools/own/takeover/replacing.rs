@@ -14,10 +14,10 @@ use vltava_client::{Connection, identity};
 use vltava_planner::layout::Layout;
 use vltava_protocol::types::NodeId;
 
-/// The time for the leaders to tell the ends of their partitions.
+/// The timeout for the leaders to report the end offsets of their partitions.
 const ENDS_TIMEOUT: Duration = Duration::from_secs(20);
 
-/// A takeover in one direction. The errors of its steps are surprises.
+/// A takeover in one direction. An error in any step ends the run.
 pub(super) struct Takeover<'a> {
     pub(super) watcher: Watcher<'a>,
     pub(super) commands: Commands,
@@ -42,7 +42,7 @@ impl Takeover<'_> {
         let is_down = |member: &&Member| plan.down.contains(&member.id);
         let down: Vec<_> = self.left.iter().filter(is_down).cloned().collect();
         self.start_all(&down).await?;
-        if let Some(member) = self.left.iter().find(|member| plan.ailing == Some(member.id)) {
+        if let Some(member) = self.left.iter().find(|member| plan.faulty == Some(member.id)) {
             self.replace(&member.clone()).await?;
         }
         if plan.is_partial {
@@ -50,9 +50,9 @@ impl Takeover<'_> {
             return Err("the quorum is back: run the same command again for the other nodes".into());
         }
         while !self.left.is_empty() {
-            let seen = self.watcher.await_well().await?;
+            let seen = self.watcher.await_healthy().await?;
             if let Some(index) = order::next(&self.left, seen.active()) {
-                // A takeover may last for hours, in which topics are made and changed.
+                // Compute the harm again: a takeover may last for hours, in which topics are created and changed.
                 let harm =
                     report::Harm::of(&Layout::from(&seen), std::slice::from_ref(&self.left[index]));
                 harm.refuse_unless(self.accepts_harm).map_err(|failure| failure.why)?;
@@ -68,7 +68,7 @@ impl Takeover<'_> {
 
     /// Starts nodes that are down, all before it waits for any: there may be no quorum without them.
     async fn start_all(&mut self, down: &[Member]) -> Result<(), String> {
-        let end = Instant::now() + self.watcher.patience;
+        let end = Instant::now() + self.watcher.time_limit;
         for member in down {
             let Member { id, host, .. } = member;
             complain(&format!("node {id} ({host}) is down: {} starts\n", self.target));
@@ -77,7 +77,7 @@ impl Takeover<'_> {
             shell::run(&order::command(&self.commands.start, member)?, end).await?;
         }
         if !down.is_empty() {
-            self.watcher.await_well().await?;
+            self.watcher.await_healthy().await?;
         }
         for member in down {
             self.confirm(member).await?;
@@ -88,14 +88,14 @@ impl Takeover<'_> {
 
     async fn replace(&mut self, member: &Member) -> Result<(), String> {
         let Member { id, host, .. } = member;
-        let timeout = ENDS_TIMEOUT.min(self.watcher.patience);
+        let timeout = ENDS_TIMEOUT.min(self.watcher.time_limit);
         let ends = Ends::read(self.watcher.cluster, timeout).await;
         if ends.unknown() > 0 {
             let count = counted(ends.unknown(), "partition");
             complain(&format!("the ends of {count} are not known, and will not be checked\n"));
         }
         let (target, began) = (self.target, Instant::now());
-        let end = began + self.watcher.patience;
+        let end = began + self.watcher.time_limit;
         complain(&format!("node {id} ({host}): {} stops, {target} starts\n", target.other()));
         let witness = self.watcher.witness(member).await;
         shell::run(&order::command(&self.commands.stop, member)?, end).await?;
@@ -106,7 +106,7 @@ impl Takeover<'_> {
             self.watcher.await_back(*id, end).await?;
             let checked = ends.check(self.watcher.cluster, timeout).await;
             checked.map_err(|why| {
-                format!("node {id} is back, but {why}. Has it the same log.dirs?")
+                format!("node {id} is back, but {why}. Does it have the same log.dirs?")
             })?;
             self.confirm(member).await
         };
@@ -130,7 +130,7 @@ impl Takeover<'_> {
 
     /// Makes sure that the commands have started the right program. False if the node cannot be asked.
     async fn confirm(&mut self, member: &Member) -> Result<bool, String> {
-        let Some(connection) = self.watcher.connect_anew(member).await else { return Ok(false) };
+        let Some(connection) = self.watcher.reconnect(member).await else { return Ok(false) };
         match software_at(&connection).await {
             Some(runs) if runs != self.target => {
                 Err(format!("node {} is back, but it runs {runs}: look at the commands", member.id))

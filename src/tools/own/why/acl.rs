@@ -10,7 +10,7 @@ use vltava_security::vocabulary::{
     WILDCARD_PRINCIPAL,
 };
 
-/// A question, and all that decides about it.
+/// An authorization question, and all the facts that decide it.
 #[derive(Clone, Debug)]
 pub(crate) struct Facts {
     pub(crate) principal: String,
@@ -25,7 +25,7 @@ pub(crate) struct Facts {
     pub(crate) super_users: Vec<String>,
     /// `allow.everyone.if.no.acl.found`.
     pub(crate) allows_everyone: bool,
-    /// Those of the two settings that the brokers keep secret.
+    /// The names of those of the two settings above that the brokers do not reveal.
     pub(crate) hides: Vec<&'static str>,
     pub(crate) acls: Vec<Acl>,
 }
@@ -125,7 +125,7 @@ fn miss(facts: &Facts, acl: &Acl) -> Option<&'static str> {
             Some("its principal differs in upper and lower case")
         }
         (true, true) if acl.host != WILDCARD && acl.host != facts.host => {
-            Some("it is for another host; --host asks for one")
+            Some("it is for another host; name the client's host with --host")
         }
         (true, true) => Some("it is for another operation"),
         _ => None,
@@ -169,7 +169,7 @@ fn options(acl: &Acl) -> String {
     format!("--{side}-principal {principal}{host} --operation {operation} {resource}{prefixed}")
 }
 
-/// A word for a shell.
+/// Quotes a word for a shell.
 fn quoted(text: &str) -> String {
     let is_plain = |c: char| c.is_ascii_alphanumeric() || "._-:/@=,".contains(c);
     match !text.is_empty() && text.chars().all(is_plain) {
@@ -253,7 +253,7 @@ mod tests {
     }
 
     #[test]
-    fn resources() {
+    fn resources_are_parsed() {
         assert_eq!(resource("topic:a:b"), Some((ResourceType::Topic, "a:b".to_owned())));
         assert_eq!(
             resource("transactional-id:x").map(|one| one.0),

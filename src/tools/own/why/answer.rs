@@ -9,7 +9,7 @@ const EVIDENCE_MAX: usize = 10;
 /// The most partitions in one line of evidence.
 const NAMED_MAX: usize = 50;
 
-/// See the module. Without causes nothing is wrong.
+/// The answer to a question. Without causes nothing is wrong.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub(crate) struct Answer {
     pub(crate) state: String,
@@ -20,7 +20,7 @@ pub(crate) struct Answer {
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub(crate) struct Cause {
     pub(crate) what: String,
-    /// Values, and since when they are so.
+    /// Observed values, and since when they hold.
     pub(crate) evidence: Vec<String>,
     /// Steps to take, or commands.
     pub(crate) next: Vec<String>,
@@ -82,7 +82,7 @@ impl Answer {
         self
     }
 
-    /// For people. Writing to a string cannot fail.
+    /// The answer as text. Writing to a string cannot fail.
     pub(crate) fn text(&self) -> String {
         let mut text = format!("{}\n", self.state);
         for cause in &self.causes {
@@ -101,7 +101,7 @@ impl Answer {
         text
     }
 
-    /// For programs.
+    /// The answer as JSON.
     pub(crate) fn json(&self) -> Value {
         let cause = |cause: &Cause| json!({"cause": cause.what, "evidence": cause.evidence, "next": cause.next});
         json!({

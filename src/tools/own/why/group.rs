@@ -7,18 +7,18 @@ use crate::own::command::counted;
 use crate::own::units::span;
 use vltava_protocol::types::Millis;
 
-/// From so many generations within the window on a group is restless.
-const RESTLESS: usize = 4;
+/// A group with at least this many generations within the window rebalances too often.
+const FREQUENT_REBALANCES: usize = 4;
 
 /// A group and its latest generations.
 #[derive(Clone, Debug, Default)]
 pub(crate) struct Facts {
     pub(crate) group: String,
-    /// As Kafka names it.
+    /// The group's state, as Kafka names it.
     pub(crate) state: String,
     pub(crate) coordinator: i32,
     pub(crate) members: usize,
-    /// The oldest first; none if they cannot be read.
+    /// The generations, the oldest first; none if they cannot be read.
     pub(crate) generations: Option<Vec<Generation>>,
     /// The window that they come from.
     pub(crate) window_ms: Millis,
@@ -28,7 +28,7 @@ pub(crate) struct Facts {
 /// A generation of a classic group, or an epoch of a consumer group.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub(crate) struct Generation {
-    /// Its begin.
+    /// The time at which it began.
     pub(crate) at: Millis,
     /// By member id.
     pub(crate) members: BTreeMap<String, Client>,
@@ -45,11 +45,11 @@ pub(crate) struct Client {
     pub(crate) poll_ms: Millis,
 }
 
-/// The comings and goings of a client.
+/// The joins and leaves of a client.
 #[derive(Debug, Default)]
 struct Moves {
     joined: usize,
-    /// For how long each member that has left was there.
+    /// How long each member that has left was in the group.
     stays: Vec<Millis>,
 }
 
@@ -74,10 +74,10 @@ pub(crate) fn explain(facts: &Facts) -> Answer {
         });
         return answer.because(cause);
     }
-    if generations.len() >= RESTLESS {
+    if generations.len() >= FREQUENT_REBALANCES {
         let count = generations.len();
         let seen = format!("{count} rebalances in {}", span(facts.window_ms));
-        return answer.because(restless(&moves).seen(seen));
+        return answer.because(cause_of_rebalances(&moves).seen(seen));
     }
     if state == "Stable" {
         return answer;
@@ -92,7 +92,7 @@ pub(crate) fn explain(facts: &Facts) -> Answer {
     )
 }
 
-/// The comings and goings between generations, by client.
+/// The joins and leaves between generations, by client.
 fn moves(generations: &[Generation]) -> BTreeMap<&Client, Moves> {
     let mut moves: BTreeMap<&Client, Moves> = BTreeMap::new();
     let mut came: BTreeMap<&str, Millis> = BTreeMap::new();
@@ -115,10 +115,10 @@ fn moves(generations: &[Generation]) -> BTreeMap<&Client, Moves> {
 }
 
 /// The cause of many rebalances: the client that comes and goes most often.
-fn restless(moves: &BTreeMap<&Client, Moves>) -> Cause {
+fn cause_of_rebalances(moves: &BTreeMap<&Client, Moves>) -> Cause {
     let busiest = moves.iter().max_by_key(|(_, moves)| moves.joined + moves.stays.len());
     let Some((client, moves)) = busiest else {
-        return Cause::new("members join again although none comes or goes").next(
+        return Cause::new("members rejoin although none has joined or left").next(
             "look for changes of their subscriptions, and of the partitions of their topics; the logs of the \
              clients name the reason of each rebalance",
         );
@@ -133,7 +133,7 @@ fn restless(moves: &BTreeMap<&Client, Moves>) -> Cause {
     };
     let seen = format!("{seen}, mostly after {}", span(stay));
     let (poll, session) = (client.poll_ms, client.session_ms);
-    // A client that misses its poll interval leaves then, whatever its heartbeats say.
+    // A client that misses its poll interval leaves at that time, even if it sends heartbeats.
     let cause = if poll > 0 && stay >= poll && stay < poll * 3 / 2 {
         Cause::new(format!("{name} needs longer than max.poll.interval.ms for its records"))
             .seen(format!("its max.poll.interval.ms is {poll}"))
@@ -189,14 +189,14 @@ mod tests {
         assert_eq!(cause(60_000), "b is lost again and again, and comes back");
         assert_eq!(cause(2_000), "b leaves and comes back again and again");
         let same: [&[&str]; 4] = [&["a-1"]; 4];
-        assert!(told("Stable", generations(1_000, &same)).what.contains("none comes or goes"));
+        assert!(told("Stable", generations(1_000, &same)).what.contains("members rejoin"));
         let growing: [&[&str]; 4] =
             [&["a-1"], &["a-1", "a-2"], &["a-1", "a-2", "a-3"], &["a-1", "a-2", "a-3", "a-4"]];
         assert!(told("Stable", generations(1_000, &growing)).what.starts_with("new members of a"));
     }
 
     #[test]
-    fn quiet_groups() {
+    fn groups_without_frequent_rebalances() {
         let left = told("Empty", generations(60_000, &[&["a-1"], &[]]));
         assert_eq!(left.what, "the group has no members");
         assert_eq!(left.evidence, ["a has left; it was there for 60 s"]);

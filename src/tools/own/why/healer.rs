@@ -3,9 +3,9 @@
 use super::answer::{Answer, Cause};
 use vltava_client::healer::{Kind, Line};
 
-const SWITCH_ON: &str = "let it: vltava configs --alter --entity-type brokers --entity-default --add-config healer.level=on";
+const SWITCH_ON: &str = "to allow it: vltava configs --alter --entity-type brokers --entity-default --add-config healer.level=on";
 
-/// Past events are part of the state: they are no sign that something is wrong now.
+/// Builds the answer. Past events go into its state, not its causes: they are no sign that something is wrong now.
 pub(super) fn answer(lines: &[Line]) -> Answer {
     let mut answer = Answer::default();
     for Line { kind, reason, detail } in lines {

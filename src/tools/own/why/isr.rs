@@ -21,13 +21,13 @@ pub(crate) struct Missing {
     pub(crate) id: NodeId,
     /// Whether its broker serves.
     pub(crate) serves: bool,
-    /// How long the controller has heard nothing of its broker.
+    /// The time since the controller last heard from its broker.
     pub(crate) silence_ms: Option<Millis>,
     /// Whether its log directory has failed.
     pub(crate) is_offline: bool,
     /// Whether a reassignment adds it.
     pub(crate) is_new: bool,
-    /// The limit of its broker for throttled replicas, in bytes a second, if this is one.
+    /// The replication throttle of its broker, in bytes a second, if this replica is throttled.
     pub(crate) throttle: Option<i64>,
     /// The records that it lacked at two moments; none if its broker or the leader did not say.
     pub(crate) behind: Option<[Offset; 2]>,
@@ -57,7 +57,7 @@ fn cause(facts: &Facts, missing: &Missing) -> Cause {
     let (place, id) = (&facts.place, missing.id);
     if !missing.serves {
         let heard = match missing.silence_ms {
-            Some(silence_ms) => format!("has last heard of broker {id} {} ago", span(silence_ms)),
+            Some(silence_ms) => format!("last heard from broker {id} {} ago", span(silence_ms)),
             None => format!("has fenced broker {id}, or never heard of it"),
         };
         return Cause::new(format!("broker {id} does not serve"))
@@ -70,10 +70,10 @@ fn cause(facts: &Facts, missing: &Missing) -> Cause {
             .next(format!("replace the disk of broker {id}, and restart it"));
     }
     let Some([before, now]) = missing.behind else {
-        return Cause::new(format!("broker {id} does not copy, or nobody says how far it is"))
+        return Cause::new(format!("broker {id} does not replicate, or its progress is unknown"))
             .seen(match facts.leader {
                 Some(leader) => format!("{place}: the leader is broker {leader}"),
-                None => format!("{place}: there is no leader to copy from"),
+                None => format!("{place}: there is no leader to replicate from"),
             })
             .next(format!("vltava why leader {place}"));
     };
@@ -82,14 +82,14 @@ fn cause(facts: &Facts, missing: &Missing) -> Cause {
         lacks.push_str(&format!("; the first of them is {} old", span(since_ms)));
     }
     if let Some(rate) = missing.throttle.filter(|_| now > 0) {
-        return Cause::new(format!("broker {id} copies with a limit of {rate} bytes a second"))
+        return Cause::new(format!("broker {id} replicates with a limit of {rate} bytes a second"))
             .seen(lacks)
             .next(
                 "raise follower.replication.throttled.rate and leader.replication.throttled.rate, \
                  or remove them if no reassignment needs them",
             );
     }
-    let copies = if missing.is_new { "gets its copy" } else { "catches up" };
+    let copies = if missing.is_new { "builds its new replica" } else { "catches up" };
     match before - now {
         _ if now == 0 => Cause::new(format!("broker {id} has just caught up"))
             .seen(lacks)
@@ -100,11 +100,11 @@ fn cause(facts: &Facts, missing: &Missing) -> Cause {
                 .seen(format!("{lacks}; {rest} to go"))
                 .next("wait")
         }
-        0 => Cause::new(format!("broker {id} copies nothing"))
+        0 => Cause::new(format!("broker {id} replicates nothing"))
             .seen(lacks)
             .next(format!("look for errors of the fetcher in the log of broker {id}"))
             .next(format!("check that broker {id} reaches the leader's listener")),
-        _ => Cause::new(format!("broker {id} copies more slowly than producers write"))
+        _ => Cause::new(format!("broker {id} replicates more slowly than producers write"))
             .seen(lacks)
             .next(format!("look at the disk, the network and the processor of broker {id}"))
             .next("spread the load: vltava rebalance"),
@@ -141,14 +141,14 @@ mod tests {
     #[test]
     fn each_cause_has_its_own_explanation() {
         assert_eq!(told(|_| ()), "broker 3 catches up");
-        assert_eq!(told(|one| one.is_new = true), "broker 3 gets its copy");
+        assert_eq!(told(|one| one.is_new = true), "broker 3 builds its new replica");
         assert_eq!(told(|one| one.serves = false), "broker 3 does not serve");
         assert_eq!(told(|one| one.is_offline = true), "a log directory of broker 3 has failed");
-        assert_eq!(told(|one| one.behind = Some([80, 80])), "broker 3 copies nothing");
+        assert_eq!(told(|one| one.behind = Some([80, 80])), "broker 3 replicates nothing");
         assert_eq!(told(|one| one.behind = Some([80, 0])), "broker 3 has just caught up");
         assert!(told(|one| one.behind = Some([80, 90])).contains("more slowly"));
         assert!(told(|one| one.throttle = Some(1_000)).contains("a limit of 1000 bytes"));
-        assert!(told(|one| one.behind = None).contains("does not copy"));
+        assert!(told(|one| one.behind = None).contains("does not replicate"));
     }
 
     #[test]
@@ -183,7 +183,7 @@ mod tests {
             leader: Some(1),
             missing: vec![missing],
         };
-        let expected = "t-0: the controller has last heard of broker 3 90 s ago";
+        let expected = "t-0: the controller last heard from broker 3 90 s ago";
         assert_eq!(explain("t-0", 1, &[facts]).causes[0].evidence, [expected]);
     }
 

@@ -33,7 +33,7 @@ pub(crate) struct Reading {
 }
 
 impl Reading {
-    /// The records that the group has not read. Without a commit these are all.
+    /// The number of records that the group has not read. Without a committed offset, all records count.
     fn lag(&self) -> Offset {
         (self.end[1] - self.committed[1].unwrap_or(self.start)).max(0)
     }
@@ -120,7 +120,7 @@ fn cause(facts: &Facts, place: &TopicPartition, reading: &Reading) -> Cause {
     })
 }
 
-/// The owners of partitions, as evidence.
+/// Formats the owner of a partition for a line of evidence.
 pub(crate) fn owner(client: &str, host: &str) -> String {
     format!("{client} at {}", list([host.trim_start_matches('/')]))
 }

@@ -9,7 +9,7 @@ pub(crate) struct Facts {
     pub(crate) place: TopicPartition,
     pub(crate) leader: Option<NodeId>,
     pub(crate) epoch: i32,
-    /// The preferred leader first.
+    /// The replicas, the preferred leader first.
     pub(crate) replicas: Vec<Replica>,
     /// Whether there is an active controller.
     pub(crate) has_controller: bool,
@@ -159,7 +159,7 @@ mod tests {
     }
 
     #[test]
-    fn partitions_without_one() {
+    fn partitions_without_a_leader() {
         let down = |facts: &mut Facts| {
             facts.replicas[0].serves = false;
             facts.replicas[1].is_complete = false;

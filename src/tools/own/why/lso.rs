@@ -1,4 +1,4 @@
-//! Why do readers of committed records not see the newest ones? Pure.
+//! Why do read_committed consumers not see the newest records? Pure.
 
 use super::answer::{Answer, Cause};
 use crate::own::units::span;
@@ -32,7 +32,7 @@ pub(crate) struct Known {
     pub(crate) id: String,
     pub(crate) coordinator: i32,
     pub(crate) state: String,
-    /// None if none is under way.
+    /// The start time of the transaction; none if none is in progress.
     pub(crate) since: Option<Millis>,
     pub(crate) timeout_ms: Millis,
     /// Whether the coordinator counts the partition among the transaction's.

@@ -10,7 +10,7 @@ mod isr;
 mod lag;
 mod leader;
 mod lso;
-mod trouble;
+mod problem;
 
 use std::time::Duration;
 
@@ -46,7 +46,7 @@ async fn why(parsed: &Parsed, cluster: &mut Cluster) -> Result<i32, Failure> {
         ["acl", principal, operation, resource] => {
             ask::acl(cluster, [principal, operation, resource], host).await?
         }
-        _ => return Err(Failure::misread("this is no question that it knows: see --help")),
+        _ => return Err(Failure::misread("unknown question: see --help")),
     };
     let answer = with_server(answer, parsed);
     say(&match parsed.has("json") {
@@ -56,7 +56,7 @@ async fn why(parsed: &Parsed, cluster: &mut Cluster) -> Result<i32, Failure> {
     Ok(if answer.causes.is_empty() { 0 } else { FAILED })
 }
 
-/// Completes the commands of the next steps, so that they can be copied.
+/// Adds the connection options to the commands in the next steps, so that they can be pasted.
 fn with_server(mut answer: Answer, parsed: &Parsed) -> Answer {
     let mut options =
         format!("--bootstrap-server {}", parsed.value("bootstrap-server").unwrap_or_default());
@@ -69,7 +69,7 @@ fn with_server(mut answer: Answer, parsed: &Parsed) -> Answer {
     answer
 }
 
-/// The step with the options behind the name of its command.
+/// The step with the options inserted after the name of its command.
 fn completed(step: &str, options: &str) -> String {
     let Some((before, command)) = step.split_once("vltava ") else { return step.to_owned() };
     let words = if command.starts_with("cluster status") { 2 } else { 1 };

@@ -19,7 +19,7 @@ export function chart({ title, unit = "", points: all, second = false, room = 60
   const width = Math.max(room, 300);
   const points = all.filter(([, value]) => value !== null);
   const latest = all.at(-1)?.[1];
-  const missing = latest === null ? "unknown while a partition does not answer" : "waits for its first values";
+  const missing = latest === null ? "unknown while a partition does not answer" : "no values yet";
   const caption = typeof latest === "number" ? `${short(latest)}${unit}` : missing;
   const end = all.at(-1)?.[0] ?? Date.now();
   const top = ceiling(Math.max(1, ...points.map(([, value]) => value)));

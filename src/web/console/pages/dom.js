@@ -38,7 +38,7 @@ export function note(text) {
   setTimeout(() => shown.remove(), 6000);
 }
 
-/** Draws a part of the page anew. Who has the focus in there keeps it, at the control of the same name. */
+/** Redraws a part of the page. The focus stays on the control of the same name. */
 export function redraw(place, draw) {
   const name = (element) => element.getAttribute("aria-label") ?? element.textContent;
   const focused = place.contains(document.activeElement) && document.activeElement;

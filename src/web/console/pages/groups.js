@@ -13,7 +13,7 @@ import { integer, moment } from "./typed.js";
 /** No topic has a space in its name. */
 const ALL_TOPICS = "all topics";
 
-/** A group without members is in order as long as no records wait for it. */
+/** A group without members is healthy as long as no records wait for it. */
 function state(text, lag) {
   const kind = { stable: "good", empty: lag > 0 ? "warn" : "faint" }[text.toLowerCase()];
   return h("span", { class: kind ?? "warn" }, text);
@@ -53,7 +53,7 @@ async function reset(group, topics) {
   let shown = "";
   const run = async ({ topic, partition, to, at }) => {
     const value = { offset: integer, shift: integer, time: moment }[to]?.(at) ?? 0;
-    if (to === "offset" && value < 0) throw new Error("An offset is not negative. Choose shift to go back.");
+    if (to === "offset" && value < 0) throw new Error("An offset cannot be negative. Choose shift to go back.");
     const asked = { group, topic: topic === ALL_TOPICS ? null : topic, partition: partition === "" ? null : Number(partition), to, at: value };
     const text = stringify(asked);
     const apply = text === shown;

@@ -9,7 +9,7 @@ import { table } from "./table.js";
 /** The title of each action, and what it does. */
 const ACTIONS = {
   pause: ["Pause", "Nothing is copied until you resume."],
-  resume: ["Resume", "Records are copied again. A stop that still waits is called off."],
+  resume: ["Resume", "Records are copied again. A stop that still waits is cancelled."],
   recover: ["Recover", "Failed partitions try again."],
   stop: ["Stop", "The topic accepts writes once all records have arrived. Stop the source's producers first."],
   "stop-now": ["Fail over", "The topic accepts writes at once. Records that have not arrived are lost, and open transactions are aborted."],
@@ -51,23 +51,23 @@ function states(topic) {
 /** What a fail-over has lost, or why a partition does not get on. */
 function remark(one) {
   if (one.state !== "STOPPED") return one.problem ?? (one.leader === null ? "Its leader does not answer." : "");
-  if (one.inOrder) return `Stopped in order at offset ${number(one.stoppedAt)}.`;
+  if (one.inOrder) return `Stopped gracefully at offset ${number(one.stoppedAt)}.`;
   const lost = one.sourceEnd === null ? 0n : BigInt(one.sourceEnd) - BigInt(one.stoppedAt);
   const loss = one.sourceEnd === null ? "The loss is unknown" : `Known to be lost: ${number(lost > 0 ? lost : 0)}; later records of the source are unknown`;
   return `Failed over at offset ${number(one.stoppedAt)}. ${loss}. Transactions that were open there are aborted.`;
 }
 
 function rounds(name, copier) {
-  if (copier.error) return h("p", { class: "bad" }, `The state of the copier is unknown: ${copier.error}`);
+  if (copier.error) return h("p", { class: "bad" }, `The state of the sync is unknown: ${copier.error}`);
   const columns = [
-    { title: "Copier", value: (one) => one.part },
+    { title: "Sync", value: (one) => one.part },
     { title: "Last round", value: (one) => one.at, show: (one) => time(one.at) },
     { title: "Seen", value: (one) => one.seen, number: true },
     { title: "Copied", value: (one) => one.copied, number: true },
     { title: "Skipped", value: (one) => one.skipped, number: true },
     { title: "Problem", value: (one) => one.problem ?? "" },
   ];
-  return table({ label: `copier of ${name}`, columns, rows: copier.parts, empty: "The copier has had no round yet." });
+  return table({ label: `sync of ${name}`, columns, rows: copier.parts, empty: "The sync has not run yet." });
 }
 
 function mirror({ name, source, copier, topics }, again) {

@@ -1,4 +1,4 @@
-// Whether the cluster is well, its size, and the last hour.
+// Whether the cluster is healthy, its size, and the last hour.
 
 import { call } from "./api.js";
 import { chart } from "./chart.js";
@@ -9,7 +9,7 @@ import * as samples from "./samples.js";
 /** A mirror that is further behind is named, as by `vltava cluster status`. */
 const LAGGING_MS = 60_000;
 
-/** The topics of a link that have failed or lag, and the first part of its copier that fails. */
+/** The topics of a link that have failed or lag, and the first part of its sync that fails. */
 function mirrorProblems({ name, copier, topics }) {
   const live = topics.filter((topic) => topic.phase !== "stopped");
   const found = [];
@@ -21,7 +21,7 @@ function mirrorProblems({ name, copier, topics }) {
     else if (behind >= LAGGING_MS && phase !== "paused") add("warn", `${topic} is ${duration(behind)} behind.`);
   }
   const failing = live.length > 0 && copier.parts?.find((one) => one.problem);
-  if (failing) add("warn", `its copier fails for ${failing.part}. ${failing.problem}`);
+  if (failing) add("warn", `its sync fails for ${failing.part}. ${failing.problem}`);
   return found;
 }
 
@@ -46,7 +46,7 @@ function problems(cluster, topics, troubles) {
 }
 
 function health(found) {
-  if (found.length === 0) return h("p", { class: "good" }, "The cluster is well.");
+  if (found.length === 0) return h("p", { class: "good" }, "The cluster is healthy.");
   const shown = found.slice(0, 20).map(([kind, ...words]) => h("li", { class: kind }, ...words));
   const rest = found.length > 20 && h("li", {}, `and ${number(found.length - 20)} more`);
   return h("ul", {}, shown, rest);

@@ -53,7 +53,7 @@ function details(topic, record, as) {
   };
   const hidden = record.headerCount - record.headers.length;
   place.append(...[
-    pieces.some(isCut) && h("p", {}, "Long values are cut. ", h("button", { onclick: showAll }, "Show all")),
+    pieces.some(isCut) && h("p", {}, "Long values are truncated. ", h("button", { onclick: showAll }, "Show all")),
     record.decoded && [h("h3", {}, "Record of the coordinator"), h("pre", {}, stringify(record.decoded, 2))],
     part("Key", "key"),
     part("Value", "value"),

@@ -48,7 +48,7 @@ function save() {
     const sums = ["records", "lag"].map((name) => [name, series.get(name)]);
     sessionStorage.setItem(KEY, JSON.stringify({ times, sums }));
   } catch {
-    // Without room, a reload begins anew.
+    // If the storage is full, a reload starts over.
   }
 }
 

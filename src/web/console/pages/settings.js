@@ -30,7 +30,7 @@ export async function settings(type, name) {
   }
 
   async function reset(config) {
-    const text = `${config.name} gets the value of the next place that sets it.`;
+    const text = `${config.name} falls back to its inherited or default value.`;
     const run = () => change(config, null);
     if (await ask({ title: "Remove a setting", text, submit: "Remove", run })) note(`${config.name} is removed.`);
   }

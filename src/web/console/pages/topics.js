@@ -33,7 +33,7 @@ async function create() {
 function state(topic) {
   if (topic.leaderless > 0) return h("span", { class: "tag bad" }, `${topic.leaderless} without leader`);
   if (topic.lagging > 0) return h("span", { class: "tag warn" }, `${topic.lagging} lagging`);
-  return h("span", { class: "good" }, "well");
+  return h("span", { class: "good" }, "healthy");
 }
 
 async function list(signal) {

@@ -7,7 +7,7 @@ import { duration, time } from "./format.js";
 import { table } from "./table.js";
 
 async function abort(one, again) {
-  const text = `The records of producer ${one.producerId} since offset ${one.startOffset} of ${one.topic}-${one.partition} are given up.`;
+  const text = `The records of producer ${one.producerId} since offset ${one.startOffset} of ${one.topic}-${one.partition} are aborted.`;
   const run = () => call("transaction-abort", one);
   if (await ask({ title: "Abort the transaction", text, submit: "Abort", danger: true, run })) {
     note("The transaction is aborted.");

@@ -4,7 +4,7 @@
 export function integer(text) {
   const digits = text.trim().replace("−", "-");
   // The pages show numbers with commas, and people copy them.
-  if (!/^[+-]?(\d+|\d{1,3}(,\d{3})+)$/.test(digits)) throw new Error(`"${text}" is no whole number.`);
+  if (!/^[+-]?(\d+|\d{1,3}(,\d{3})+)$/.test(digits)) throw new Error(`"${text}" is not a whole number.`);
   return BigInt(digits.replaceAll(",", ""));
 }
 
@@ -13,7 +13,7 @@ export function moment(text) {
   const [, day, clock = "00:00"] = text.trim().match(/^(\d{4}-\d\d-\d\d)(?:[T ](\d\d:\d\d.*))?$/) ?? [];
   const ms = new Date(`${day}T${clock}`).getTime();
   // Browsers take 30 February for a day in March.
-  if (!(ms >= 0) || !new Date(day).toISOString().startsWith(day)) throw new Error(`"${text}" is no time such as 2026-01-31T12:00.`);
+  if (!(ms >= 0) || !new Date(day).toISOString().startsWith(day)) throw new Error(`"${text}" is not a time such as 2026-01-31T12:00.`);
   return ms;
 }
 

@@ -1,4 +1,4 @@
-//! The calls of consumer instances: they become orders for the task of an instance.
+//! The calls of consumer instances: they become commands for the task of an instance.
 
 use std::cell::RefCell;
 use std::collections::{BTreeSet, HashMap};
@@ -13,15 +13,15 @@ use serde_json::value::RawValue;
 use tokio::sync::{OwnedSemaphorePermit, Semaphore, mpsc, oneshot, watch};
 use tokio::time::{Instant, sleep, timeout};
 
-use crate::door::Door;
-use crate::door::logins::Login;
-use crate::door::rights_differ_by_host;
+use crate::access::Access;
+use crate::access::logins::Login;
+use crate::access::rights_differ_by_host;
+use crate::rest::body_limits::Few;
 use crate::rest::call::{Answer, Call, number};
 use crate::rest::clients::CLIENT_ID;
 use crate::rest::failure::Failure;
 use crate::rest::instance_actor::{Instance, Order, Reply, no_records};
 use crate::rest::payload::Embedded;
-use crate::rest::room::Few;
 use crate::rest::time::Time;
 use vltava_client::cluster::CoordinatorKind;
 use vltava_client::consumer::{Reset, Settings, Start, Subject};
@@ -32,9 +32,9 @@ use vltava_protocol::principal::Principal;
 use vltava_protocol::types::{Offset, PartitionId, TopicPartition, Uuid};
 use vltava_schemas::catalog::escaped;
 
-/// A user with so many instances gets none of the last quarter of the places.
+/// A user with this many instances gets none of the last quarter of the slots.
 const FEW_INSTANCES: usize = 8;
-/// How many orders may wait for an instance.
+/// How many commands may wait for an instance.
 const ORDERS_MAX: usize = 8;
 /// The longest body of a call, and the longest name or pattern. An instance keeps them.
 const BODY_BYTES_MAX: usize = 256 << 10;
@@ -49,7 +49,8 @@ const FETCH_BYTES: i32 = 1 << 20;
 const BUSY_MAX: Duration = Duration::from_secs(10);
 /// How long an instance outlives the token of its latest call: its client comes back with a new one.
 const TOKEN_GRACE: Duration = Duration::from_secs(20);
-/// The memory that a node needs besides its instances, and that which it keeps for each with its fetched records.
+/// The memory that a node needs besides its instances, and the memory reserved for each instance with its fetched
+/// records.
 const OTHER_BYTES: usize = 384 << 20;
 const INSTANCE_BYTES: usize = 4 << 20;
 
@@ -61,7 +62,7 @@ struct Handle {
     orders: mpsc::Sender<(Order, Reply)>,
     form: Embedded,
     wait_ms: u64,
-    /// The address of its creation. All its requests have the rights of that one.
+    /// The client address that created the instance. All its requests have the rights of that address.
     address: IpAddr,
     /// The login of its latest call.
     login: Rc<watch::Sender<Rc<Login>>>,
@@ -70,15 +71,15 @@ struct Handle {
 /// The instances of this broker.
 pub(in crate::rest) struct Instances {
     open: RefCell<HashMap<Key, Handle>>,
-    /// An instance has its place until it has left its group.
+    /// The slots for instances. An instance holds its slot until it has left its group.
     places: Arc<Semaphore>,
-    /// The places that are kept for users with few instances.
+    /// The slots that are reserved for users with few instances.
     reserve: usize,
-    life: Duration,
+    lifetime: Duration,
 }
 
 impl Instances {
-    /// `memory` is that of the node.
+    /// Creates the table of instances. `memory` is that of the node.
     pub(in crate::rest) fn new(config: &Config, memory: usize) -> Self {
         let allowed = usize::try_from(config.rest_consumer_instances_max()).unwrap_or(0);
         let places =
@@ -89,14 +90,14 @@ impl Instances {
                 "the memory allows fewer instances than rest.consumer.instances.max"
             );
         }
-        let life = Duration::from_millis(
+        let lifetime = Duration::from_millis(
             u64::try_from(config.rest_consumer_instance_timeout_ms()).unwrap_or(0),
         );
         let (reserve, places) = (places / 4, Arc::new(Semaphore::new(places)));
-        Self { open: RefCell::default(), places, reserve, life }
+        Self { open: RefCell::default(), places, reserve, lifetime }
     }
 
-    /// A place for a user who has `own` instances. Without logins all clients are one user, who may have all places.
+    /// A slot for a user who has `own` instances. Without logins all clients are one user, who may have all slots.
     fn place(&self, user: &str, own: usize) -> Result<OwnedSemaphorePermit, Failure> {
         let has_many = own >= FEW_INSTANCES && user != Principal::anonymous().as_str();
         let why = if has_many && (1..=self.reserve).contains(&self.places.available_permits()) {
@@ -168,7 +169,8 @@ impl Creation<'_> {
             min_bytes: setting::<i32>("fetch.min.bytes", self.min_bytes)?
                 .unwrap_or(1)
                 .clamp(1, FETCH_BYTES),
-            // An instance is always there to join again, and one of a broker that has died should not be waited for.
+            // Short timeouts: an instance can always rejoin at once, and the group should not wait long for one whose
+            // broker has died.
             heartbeat_interval: Duration::from_secs(1),
             session_timeout_ms: 20_000,
             rebalance_timeout_ms: 60_000,
@@ -198,7 +200,7 @@ pub(super) async fn create(call: &Call<'_>, group: &str) -> Result<Answer, Failu
             "The names of a group and an instance have 1 to {NAME_BYTES_MAX} bytes."
         )));
     }
-    // A user who may not see the group takes no place.
+    // Check the rights first, so that a user who may not see the group takes no slot.
     call.client().await?.cluster().coordinator(CoordinatorKind::Group, group).await?;
     let instances = &call.shared.instances;
     let mut open = instances.open.borrow_mut();
@@ -222,10 +224,10 @@ pub(super) async fn create(call: &Call<'_>, group: &str) -> Result<Answer, Failu
         consumer: None,
     };
     let (orders, mailbox) = mpsc::channel(ORDERS_MAX);
-    actix_rt::spawn(Box::pin(instance.run(mailbox, instances.life, place)));
+    actix_rt::spawn(Box::pin(instance.run(mailbox, instances.lifetime, place)));
     let login = Rc::new(watch::Sender::new(call.login.clone()));
     let handle = Handle { orders, form, wait_ms, address: call.caller.address, login };
-    actix_rt::spawn(handle.clone().close_with_login(call.shared.door.clone()));
+    actix_rt::spawn(handle.clone().close_with_login(call.shared.access.clone()));
     open.insert(key, handle);
     let address =
         format!("{}/consumers/{}/instances/{}", call.base_url, escaped(group), escaped(&name));
@@ -252,7 +254,7 @@ pub(super) async fn route(
     {
         return Err(Failure::new(
             Failure::DENIED,
-            "ACLs of this user name hosts, so an instance serves only the address that has made it.",
+            "The ACLs of this user name hosts, so an instance serves only the address that created it.",
         ));
     }
     handle.login.send_replace(call.login.clone());
@@ -290,7 +292,7 @@ pub(super) async fn route(
     if closes {
         instances.open.borrow_mut().remove(&key);
     }
-    // These are carried out in any case.
+    // These commands are carried out even if the wait times out, so a timeout counts as success.
     match cannot_be_late {
         true => timeout(BUSY_MAX, answer).await.unwrap_or(Ok(Answer::done())),
         false => answer.await,
@@ -298,13 +300,13 @@ pub(super) async fn route(
 }
 
 impl Handle {
-    /// Closes the instance when the login of its latest call counts no more, so that it keeps no partitions.
-    async fn close_with_login(self, door: Rc<Door>) {
+    /// Closes the instance when the login of its latest call is not valid any more, so that it keeps no partitions.
+    async fn close_with_login(self, access: Rc<Access>) {
         let mut logins = self.login.subscribe();
         loop {
             let login = logins.borrow_and_update().clone();
             let ending = async {
-                door.end_of(&login, self.address).await;
+                access.end_of(&login, self.address).await;
                 sleep(if login.is_by_token() { TOKEN_GRACE } else { Duration::ZERO }).await;
             };
             tokio::select! {
@@ -355,8 +357,8 @@ async fn records(call: &Call<'_>, handle: &Handle) -> Result<Answer, Failure> {
         () = call.ticket.peer.gone() => None,
         answer = timeout(wait + BUSY_MAX, answer) => answer.ok(),
     };
-    // The login may have ended during the wait. A dropped answer has the instance keep its records.
-    let holds = call.shared.door.holds(&call.login, call.caller.address).await.is_ok();
+    // The login may have ended during the wait. If the answer is dropped, the instance keeps its records.
+    let holds = call.shared.access.holds(&call.login, call.caller.address).await.is_ok();
     answer.filter(|_| holds).unwrap_or_else(|| Ok(no_records(handle.form)))
 }
 
@@ -377,7 +379,7 @@ fn subscription(asked: Subscription) -> Result<Option<Subject>, Failure> {
             Ok(Some(Subject::Include(pattern)))
         }
         (None, Some(_)) => Err(Failure::wrong(format!(
-            "topic_pattern is no regular expression of at most {NAME_BYTES_MAX} bytes."
+            "topic_pattern is not a regular expression of at most {NAME_BYTES_MAX} bytes."
         ))),
         _ => Err(Failure::new(40903, "A subscription has either topics or a topic_pattern.")),
     }
@@ -418,7 +420,7 @@ fn places(call: &Call<'_>) -> Result<Vec<TopicPartition>, Failure> {
     Ok(places.into_iter().collect())
 }
 
-/// A misspelt field must not turn a commit of some records into one of all.
+/// The body of a commit. Unknown fields are refused: a typo must not turn a commit of some records into one of all.
 #[derive(Default, Deserialize)]
 #[serde(deny_unknown_fields)]
 struct Offsets {
@@ -429,7 +431,8 @@ struct Offsets {
 /// A partition with the offset to keep, and its metadata.
 type Commit = (TopicPartition, Offset, String);
 
-/// A commit names the last record that is done with. Kafka keeps the offset of the next one.
+/// Converts the offsets of a commit: the request names the last processed record, and Kafka stores the offset of the
+/// next one.
 fn commits(asked: Offsets) -> Result<Option<Vec<Commit>>, Failure> {
     if asked.timestamps.is_some() {
         return Err(Failure::wrong("A commit takes offsets, not timestamps."));
@@ -465,10 +468,10 @@ mod tests {
     }
 
     #[test]
-    fn one_user_leaves_places_for_others() {
+    fn one_user_leaves_slots_for_others() {
         let places = Arc::new(Semaphore::new(40));
         let instances =
-            Instances { open: RefCell::default(), places, reserve: 10, life: Duration::ZERO };
+            Instances { open: RefCell::default(), places, reserve: 10, lifetime: Duration::ZERO };
         let take_all = |user: &str| -> Vec<OwnedSemaphorePermit> {
             (0..100).map_while(|own| instances.place(user, own).ok()).collect()
         };

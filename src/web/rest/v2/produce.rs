@@ -8,11 +8,11 @@ use serde_json::json;
 use serde_json::value::RawValue;
 
 use crate::local_registry::Schemas;
+use crate::rest::body_limits::Few;
 use crate::rest::call::{Answer, Call};
 use crate::rest::failure::Failure;
 use crate::rest::payload::{Effort, Embedded, Encoder};
 use crate::rest::producer::{Outgoing, Target, Written};
-use crate::rest::room::Few;
 use vltava_network::http::Job;
 use vltava_protocol::types::{Millis, PartitionId};
 use vltava_schemas::catalog::{Choice, Naming, Part};
@@ -27,7 +27,7 @@ struct Request {
     value_schema_id: Option<i32>,
 }
 
-/// A misspelt field must not turn a record into a tombstone.
+/// A record in a request. Unknown fields are refused: a typo must not turn a record into a tombstone.
 #[derive(Deserialize)]
 #[serde(deny_unknown_fields)]
 struct Record {

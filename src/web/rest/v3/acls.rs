@@ -4,9 +4,9 @@ use serde::Deserialize;
 use serde_json::{Value, json};
 
 use super::links::Links;
+use crate::rest::body_limits::Few;
 use crate::rest::call::{Answer, Call};
 use crate::rest::failure::{Failure, check};
-use crate::rest::room::Few;
 use vltava_protocol::wire::messages::create_acls::{AclCreation, CreateAclsRequest};
 use vltava_protocol::wire::messages::delete_acls::{DeleteAclsFilter, DeleteAclsRequest};
 use vltava_protocol::wire::messages::describe_acls::DescribeAclsRequest;
@@ -50,9 +50,9 @@ pub(super) async fn route(call: &Call<'_>, name: &str) -> Result<Answer, Failure
     }
 }
 
-/// The numbers of the words for a resource, a pattern, an operation and a permission.
+/// The protocol codes of a resource type, a pattern type, an operation and a permission.
 fn codes([resource, pattern, operation, permission]: [&str; 4]) -> Result<[i8; 4], Failure> {
-    let unknown = |word: &str| Failure::wrong(format!("{word} is no word of an ACL."));
+    let unknown = |word: &str| Failure::wrong(format!("{word} is not a valid value in an ACL."));
     Ok([
         ResourceType::from_name(resource).ok_or_else(|| unknown(resource))?.code(),
         PatternType::from_name(pattern).ok_or_else(|| unknown(pattern))?.code(),
@@ -161,7 +161,7 @@ async fn delete(call: &Call<'_>) -> Result<Answer, Failure> {
             .is_some_and(|(name, value)| FIELDS.contains(&name) && !value.is_empty())
     };
     if let Some(pair) = pairs.into_iter().find(|pair| !is_known(pair)) {
-        return Err(Failure::wrong(format!("{pair} is no part of a filter for ACLs.")));
+        return Err(Failure::wrong(format!("{pair} is not a valid parameter of an ACL filter.")));
     }
     if ["resource_type", "pattern_type", "operation", "permission"]
         .iter()

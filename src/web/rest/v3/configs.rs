@@ -7,9 +7,9 @@ use serde_json::{Value, json};
 
 use super::links::{Links, Place};
 use super::topics;
+use crate::rest::body_limits::Few;
 use crate::rest::call::{Answer, Call};
 use crate::rest::failure::{Failure, check};
-use crate::rest::room::Few;
 use vltava_client::{Cluster, Connection};
 use vltava_protocol::types::NodeId;
 use vltava_protocol::wire::messages::describe_configs::{
@@ -57,7 +57,7 @@ impl Owner<'_> {
         }
     }
 
-    /// A broker knows its own settings alone.
+    /// A connection to the broker to ask. Only a broker itself knows its own settings.
     async fn node(self, cluster: &mut Cluster) -> Result<Arc<Connection>, Failure> {
         Ok(match self {
             Self::Broker(id) => cluster.node(id).await?,

@@ -81,7 +81,7 @@ async fn list(links: &Links, cluster: &mut Cluster) -> Result<Answer, Failure> {
     list.with([])
 }
 
-/// `PreparingRebalance` as `PREPARING_REBALANCE`.
+/// Converts `PreparingRebalance` to `PREPARING_REBALANCE`.
 fn constant(word: &str) -> String {
     let letters = word.char_indices().flat_map(|(at, letter)| {
         (at > 0 && letter.is_ascii_uppercase())

@@ -1,4 +1,4 @@
-//! The frame of resources and lists: their kinds, their addresses and their names.
+//! The envelope of resources and lists: their kinds, their URLs and their names.
 
 use std::fmt::Display;
 

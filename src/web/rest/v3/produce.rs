@@ -1,7 +1,8 @@
 //! Producing in version 3: a stream of records with an answer for each, or a batch of them.
 //!
-//! Each record names its own form and schema, and fails alone. The records of a stream that have come together are
-//! written together. A stream reads on only when their answers are on the way, so a slow reader slows its own sender.
+//! Each record names its own form and schema, and fails independently. The records of a stream that arrive together are
+//! written together. A stream reads more only when their answers are being sent, so a client that reads slowly slows
+//! its own sending.
 
 use std::collections::{HashMap, HashSet};
 use std::rc::Rc;
@@ -17,14 +18,14 @@ use tokio::sync::mpsc;
 use tokio::time::{Instant, timeout};
 
 use super::splitter::Splitter;
-use crate::door::logins::Login;
-use crate::door::ticket::{cost, wait_for};
+use crate::access::logins::Login;
+use crate::access::ticket::{cost, wait_for};
 use crate::local_registry::Schemas;
+use crate::rest::body_limits::{self, BODY_MAX, Few};
 use crate::rest::call::{Answer, Call, STREAM_MAX, from_json, no_body};
 use crate::rest::failure::Failure;
 use crate::rest::payload::{BASE64, Effort, Embedded, Encoder};
 use crate::rest::producer::{Outgoing, Target, Written};
-use crate::rest::room::{self, BODY_MAX, Few};
 use crate::rest::time::{self, Time};
 use crate::rest::{CALL_MAX, Shared};
 use vltava_network::http::{Held, Job, Share, Upload, check_start, make_room};
@@ -45,14 +46,14 @@ const SILENCE_MAX: Duration = Duration::from_secs(300);
 /// The longest id of an entry in a batch.
 const ID_BYTES_MAX: usize = 80;
 
-/// A misspelt field must not turn a record into a tombstone.
+/// A record in a request. Unknown fields are refused: a typo must not turn a record into a tombstone.
 #[derive(Deserialize)]
 #[serde(deny_unknown_fields)]
 struct Record {
-    /// Only in a batch.
+    /// The id of the entry; only in a batch.
     id: Option<String>,
     partition_id: Option<PartitionId>,
-    /// They take many times their JSON, so they are read for one record at a time.
+    /// The headers. Parsed, they take many times their JSON, so they are parsed for one record at a time.
     headers: Option<Box<RawValue>>,
     key: Option<Data>,
     value: Option<Data>,
@@ -128,14 +129,14 @@ pub(in crate::rest) async fn stream(
         has_begun: false,
         end: Instant::now() + STREAM_MAX,
     };
-    // A client that has sent `Expect: 100-continue` is told to go on only by a read before the answer.
+    // Read before answering: only a read sends `100 Continue` to a client that expects it.
     let first = stream.group(BODY_MAX).await;
     if first.objects.is_empty() {
         return Err(first.end.and_then(Result::err).unwrap_or_else(no_body));
     }
     let (pieces, answer) = mpsc::channel(GROUPS_AHEAD);
-    let (door, caller) = (call.shared.door.clone(), call.caller.clone());
-    actix_rt::spawn(async move { door.in_turns(&caller, stream.run(first, pieces)).await });
+    let (access, caller) = (call.shared.access.clone(), call.caller.clone());
+    actix_rt::spawn(async move { access.in_turns(&caller, stream.run(first, pieces)).await });
     Ok(Answer::streamed(answer))
 }
 
@@ -157,13 +158,13 @@ struct Stream {
 struct Group {
     objects: Vec<Vec<u8>>,
     room: Held,
-    /// How the stream has ended behind them, if it has.
+    /// How the stream has ended after these records, if it has.
     end: Option<Result<(), Failure>>,
 }
 
 impl Stream {
     async fn run(mut self, mut group: Group, pieces: mpsc::Sender<Vec<u8>>) {
-        // The answers since the client last had taken all, and their memory.
+        // The bytes of answers queued since the client last caught up, and their memory.
         let (mut ahead, mut room) = (0, self.share.answers());
         loop {
             let count = group.objects.len();
@@ -189,7 +190,7 @@ impl Stream {
                 return;
             }
             if has_ended || !has_room {
-                // All places are free when the client has taken all answers.
+                // All slots of the channel are free when the client has taken all answers.
                 let is_taken = pieces.reserve_many(GROUPS_AHEAD).await.is_ok();
                 if has_ended || !is_taken {
                     return;
@@ -200,9 +201,9 @@ impl Stream {
         }
     }
 
-    /// Writes the records of a group, if the login still counts. Otherwise the stream ends with them.
+    /// Writes the records of a group if the login is still valid. Otherwise they fail, and the stream ends.
     async fn write(&self, group: &mut Group) -> Result<Vec<Result<Value, Failure>>, Failure> {
-        if let Err(refusal) = self.shared.door.holds(&self.login, self.caller.address).await {
+        if let Err(refusal) = self.shared.access.holds(&self.login, self.caller.address).await {
             group.end = Some(Ok(()));
             return Err(refusal.into());
         }
@@ -219,11 +220,11 @@ impl Stream {
             .map_err(late)?
     }
 
-    /// Waits for a record, at most for `patience`, and takes those that follow it at once.
-    async fn group(&mut self, patience: Duration) -> Group {
+    /// Waits for a record, at most for `time_limit`, and takes those that follow it at once.
+    async fn group(&mut self, time_limit: Duration) -> Group {
         let mut group = Group { objects: Vec::new(), room: self.share.bodies(), end: None };
         group.end = self
-            .fill(&mut group, patience)
+            .fill(&mut group, time_limit)
             .await
             .map(|has_ended| has_ended.then_some(()))
             .transpose();
@@ -231,13 +232,13 @@ impl Stream {
     }
 
     /// Whether the body has ended.
-    async fn fill(&mut self, group: &mut Group, patience: Duration) -> Result<bool, Failure> {
-        let (mut until, mut bytes) = (self.end.min(Instant::now() + patience), 0);
+    async fn fill(&mut self, group: &mut Group, time_limit: Duration) -> Result<bool, Failure> {
+        let (mut until, mut bytes) = (self.end.min(Instant::now() + time_limit), 0);
         while group.objects.len() < GROUP_RECORDS && bytes < GROUP_BYTES {
             if Instant::now() >= self.end {
                 return Err(Failure::new(
                     408,
-                    "A stream lasts an hour. Send the records without an answer in a new one.",
+                    "A stream lasts at most an hour. Send the unanswered records in a new one.",
                 ));
             }
             let mut rest = &self.unread[..];
@@ -255,7 +256,7 @@ impl Stream {
             if self.splitter.open_bytes() > 0 {
                 until = until.min(Instant::now() + BODY_MAX);
             }
-            match room::piece(&mut self.upload, until).await.transpose()? {
+            match body_limits::piece(&mut self.upload, until).await.transpose()? {
                 Some(Some(piece)) => {
                     if !std::mem::replace(&mut self.has_begun, true) {
                         check_start(&piece)?;
@@ -263,10 +264,10 @@ impl Stream {
                     self.unread = piece;
                 }
                 Some(None) if self.splitter.open_bytes() > 0 => {
-                    return Err(Failure::wrong("The last record is not whole."));
+                    return Err(Failure::wrong("The last record is incomplete."));
                 }
                 Some(None) => return Ok(true),
-                None if group.objects.is_empty() => return Err(room::too_slow()),
+                None if group.objects.is_empty() => return Err(body_limits::too_slow()),
                 None => break,
             }
         }

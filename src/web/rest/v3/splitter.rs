@@ -1,14 +1,14 @@
 //! Cuts a stream of JSON objects into its objects, wherever its pieces end. Pure, and it looks at each byte once.
 
+use crate::rest::body_limits::{BODY_BYTES_MAX, too_long};
 use crate::rest::call::BOM;
 use crate::rest::failure::Failure;
-use crate::rest::room::{BODY_BYTES_MAX, too_long};
 use vltava_schemas::Quoting;
 
-/// See the module.
+/// The state of splitting a stream into JSON objects.
 #[derive(Default)]
 pub(super) struct Splitter {
-    /// The object that has begun.
+    /// The bytes of the incomplete object so far.
     open: Vec<u8>,
     depth: usize,
     quoting: Quoting,

@@ -7,9 +7,9 @@ use serde::Deserialize;
 use serde_json::{Value, json};
 
 use super::links::{Links, Place};
+use crate::rest::body_limits::Few;
 use crate::rest::call::{Answer, Call, number};
 use crate::rest::failure::{Failure, check};
-use crate::rest::room::Few;
 use vltava_client::Cluster;
 use vltava_client::cluster::Pause;
 use vltava_client::offsets::{EARLIEST, LATEST, list_offsets};
@@ -63,7 +63,7 @@ pub(in crate::rest) async fn all(
     Ok(listed(cluster.metadata(None, false).await?.topics))
 }
 
-/// In order, and without Kafka's own, as its admin client lists them.
+/// The topics in order and without internal ones, as Kafka's admin client lists them.
 fn listed(mut topics: Vec<MetadataResponseTopic>) -> Vec<MetadataResponseTopic> {
     topics.retain(|topic| !topic.is_internal);
     topics.sort_by(|one, other| one.name.cmp(&other.name));

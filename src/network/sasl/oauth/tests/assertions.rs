@@ -163,7 +163,7 @@ fn errors_name_the_setting() {
         (&[("sasl.oauthbearer.assertion.algorithm", "ES256")], "cannot be used for ES256"),
         (&[(KEY_FILE, &*locked)], "private.key.passphrase is not set"),
         (&[(RETRIEVER.0, "com.example.Mine")], "com.example.Mine"),
-        (&[(RETRIEVER.0, "FileJwtRetriever")], "no address for the class"),
+        (&[(RETRIEVER.0, "FileJwtRetriever")], "does not suit the class"),
         (&[("sasl.oauthbearer.jwt.validator.class", "com.example.Strict")], "com.example.Strict"),
     ] {
         let mut settings = right.clone();

@@ -1,8 +1,8 @@
 //! Decides which settings of a mirrored topic change. Pure.
 //!
-//! The values in force count, whatever their origin: Kafka calls a `retention.ms` that comes from
-//! `log.retention.hours` a default. The settings that let records go are always set on the topic, so that no default
-//! of this cluster, or of one of its brokers, applies to it.
+//! Effective values count, whatever their origin: Kafka calls a `retention.ms` that comes from `log.retention.hours` a
+//! default. The settings that delete records are always set on the topic, so that no default of this cluster, or of one
+//! of its brokers, applies to it.
 
 use std::collections::BTreeMap;
 
@@ -12,7 +12,7 @@ use vltava_config::{Config, validate_topic_values};
 use vltava_metadata::configs::ConfigMap;
 use vltava_protocol::types::list_items;
 
-/// The settings that decide which records stay.
+/// The settings that decide which records are retained.
 pub(super) const RETAINING: [&str; 6] = [
     "cleanup.policy",
     "delete.retention.ms",
@@ -21,7 +21,8 @@ pub(super) const RETAINING: [&str; 6] = [
     "retention.bytes",
     "retention.ms",
 ];
-/// The other settings that describe a topic's records. The rest belongs to a cluster: to its replicas, disks and keys.
+/// The other settings that describe a topic's records, and so are synced. The rest are specific to a cluster's
+/// replicas, disks and keys.
 pub(super) const PORTABLE: [&str; 15] = [
     "compression.gzip.level",
     "compression.lz4.level",
@@ -41,7 +42,7 @@ pub(super) const PORTABLE: [&str; 15] = [
 ];
 const TIMESTAMP_LIMITS: [&str; 2] =
     ["message.timestamp.after.max.ms", "message.timestamp.before.max.ms"];
-/// The one limit for both directions that Kafka had before 4.0.
+/// Kafka's single limit for past and future timestamps before 4.0.
 pub(super) const TIMESTAMP_DIFFERENCE: &str = "message.timestamp.difference.max.ms";
 
 /// A setting of a topic at the source.
@@ -65,18 +66,18 @@ pub(in crate::api::mirrors) type Theirs = BTreeMap<String, Setting>;
 /// The settings to set, or without a value to delete.
 pub(in crate::api::mirrors) type Changes = Vec<(String, Option<String>)>;
 
-/// How far a topic follows its source.
+/// How far a topic's settings follow its source's.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(in crate::api::mirrors) enum Extent {
-    /// In all settings.
+    /// All settings follow.
     All,
-    /// In all, but never so that it keeps less than now.
+    /// All settings follow, except where the topic would retain less than now.
     NoLoss,
-    /// Only where the source keeps more.
+    /// Only the settings with which the source retains more follow.
     KeepMore,
 }
 
-/// The value of one of [`RETAINING`] that keeps all that either of the two keeps.
+/// The value of a [`RETAINING`] setting that retains everything that either of the two values retains.
 pub(super) fn widest(key: &str, one: &str, other: &str) -> String {
     if key == "cleanup.policy" {
         let is_shared = |word: &&str| list_items(other).any(|it| it == *word);
@@ -124,12 +125,12 @@ impl Rules {
         theirs.iter().filter(move |(key, _)| is_known(key) && self.filter.matches(key))
     }
 
-    /// The first of the source's values that this cluster refuses. It holds up none of the others.
+    /// The first of the source's values that this cluster refuses. It does not block the others.
     pub(in crate::api::mirrors) fn refused(&self, theirs: &Theirs) -> Option<String> {
         self.copied(theirs).find_map(|(key, setting)| refusal(key, &setting.value))
     }
 
-    /// The changes for a topic that has the settings `ours`. A setting that the source does not tell stays.
+    /// The changes for a topic that has the settings `ours`. A setting that the source does not report stays.
     pub(in crate::api::mirrors) fn changes(
         &self,
         theirs: &Theirs,
@@ -154,7 +155,8 @@ impl Rules {
         changes
     }
 
-    /// The settings of a new topic. Even those that the link leaves alone begin so that no record of the source goes.
+    /// The settings of a new topic. Even those that the link does not sync start with values that retain all of the
+    /// source's records.
     pub(in crate::api::mirrors) fn first(&self, theirs: &Theirs) -> Changes {
         let mut first = self.changes(theirs, None, Extent::All);
         for key in RETAINING {
@@ -233,7 +235,7 @@ mod tests {
     }
 
     #[test]
-    fn a_topic_in_doubt_never_keeps_less() {
+    fn a_topic_that_must_not_lose_records_never_retains_less() {
         let source =
             [("cleanup.policy", "compact"), ("max.message.bytes", "9"), ("retention.ms", "1")];
         let ours = [("retention.ms", "-1")];
@@ -244,7 +246,7 @@ mod tests {
     }
 
     #[test]
-    fn the_values_of_an_older_kafka_hold_up_no_other() {
+    fn the_values_of_an_older_kafka_do_not_block_other_settings() {
         let source = [("retention.ms", "-5"), ("segment.bytes", "14"), (TIMESTAMP_DIFFERENCE, "7")];
         let taken = "message.timestamp.after.max.ms=7 message.timestamp.before.max.ms=7";
         assert_eq!(changes(&source, &[], Extent::All), format!("{taken} retention.ms=-1"));

@@ -24,9 +24,9 @@ const DEFAULTS_MAX: Duration = Duration::from_secs(5);
 
 /// The source's settings of some topics.
 pub(super) struct Answer {
-    /// Those of each topic, or the reason why the source does not tell them.
+    /// The settings of each topic, or the reason why the source did not return them.
     pub(super) topics: BTreeMap<String, Result<Theirs, ClientError>>,
-    /// False if a broker has not told its defaults. It may keep more than the others.
+    /// False if a broker has not returned its defaults. It may retain more than the others.
     pub(super) is_complete: bool,
 }
 
@@ -59,7 +59,7 @@ pub(super) async fn ask(source: &mut Cluster, names: &[String]) -> Result<Answer
     let mut topics = BTreeMap::new();
     for some in names.chunks(BATCH) {
         let results = source.ask(&request(some)).await?.results.into_iter();
-        // The source may name any topic.
+        // Ignores topics that were not requested: the source may return any name.
         let results = results.filter(|result| some.contains(&result.resource_name));
         topics.extend(results.map(|result| (result.resource_name.clone(), read(result))));
     }
@@ -81,7 +81,7 @@ pub(super) async fn ask(source: &mut Cluster, names: &[String]) -> Result<Answer
     Ok(Answer { topics, is_complete })
 }
 
-/// Asks each broker about `samples`, topics that have its defaults. Returns whether all have answered.
+/// Asks each source broker about `samples`, topics that use its defaults. Returns whether all brokers have answered.
 async fn widen_defaults(
     source: &mut Cluster,
     samples: &BTreeSet<String>,

@@ -1,7 +1,7 @@
-//! Writes the log of one partition from its copies, and puts it in the place of an empty one.
+//! Writes the log of one partition from its remote segments, and puts it in the place of an empty one.
 //!
-//! The batches stay as they are, but for their leader epoch, which becomes 0: the new topic counts its leaders from 0
-//! again, and a client that has seen a higher epoch takes the cluster's metadata for stale.
+//! The batches stay as they are, except for their leader epoch, which becomes 0: the new topic counts its epochs from 0
+//! again, and a client that has seen a higher epoch would treat the cluster's metadata as stale.
 
 use std::io;
 use std::ops::{ControlFlow, Range};
@@ -35,7 +35,7 @@ pub(super) struct Target<'a> {
     dir: &'a Path,
     at: &'a TopicPartition,
     id: TopicId,
-    /// The master key for its records, and the keys that have it.
+    /// The name of the master key for its records, and the set of keys that holds it.
     pub(super) master: Option<(Arc<str>, MasterKeys)>,
 }
 
@@ -58,13 +58,16 @@ impl<'a> Target<'a> {
         }
         Ok(match partition_metadata::read(&Disk, dir).map_err(failed)? {
             None => Err("it has no topic id"),
-            // Other replicas may have the same offsets, with the real epochs and markers.
-            Some(id) if id == source => Err("it belongs to the topic that has made these copies"),
+            // Refuse the original topic: its other replicas may have the same offsets, with the real epochs and
+            // markers.
+            Some(id) if id == source => {
+                Err("it belongs to the topic that uploaded these remote segments")
+            }
             Some(id) => Ok(Self { dir, at, id, master: None }),
         })
     }
 
-    /// Fills the partition. False if offsets are missing, or may be.
+    /// Fills the partition. Returns false if offsets are missing, or may be.
     pub(super) async fn fill(
         &self,
         archive: &Archive,
@@ -75,7 +78,7 @@ impl<'a> Target<'a> {
         let bytes = survey.plan.bytes();
         if let Some(volume) = Disk.volume(self.dir).filter(|volume| volume.free < bytes) {
             return Err(Failure::new(format!(
-                "{} needs {bytes} bytes, and its disk has {}. --newest-bytes takes less",
+                "{} needs {bytes} bytes, but its disk has {} free. Use --newest-bytes to restore less",
                 self.at, volume.free
             )));
         }
@@ -111,7 +114,7 @@ impl<'a> Target<'a> {
         let user = |path: &Path| std::fs::metadata(path).map(|found| found.uid()).ok();
         if user(aside) != user(self.dir) {
             return Err(Failure::new(format!(
-                "{} belongs to another user: run this as the node's",
+                "{} belongs to another user: run this as the node's user",
                 self.dir.display()
             )));
         }
@@ -135,11 +138,11 @@ impl<'a> Target<'a> {
                 writer.copy(archive, key, &part, plan.copies[part.copy].offsets.end).await?
             {
                 tell(format!(
-                    "the copy {} is left out from offset {} on: {damage}",
+                    "the remote segment {} is left out from offset {} on: {damage}",
                     name(key),
                     writer.next
                 ));
-                // Another copy may have the rest.
+                // Another remote segment may have the rest.
                 plan.ends[part.copy] = 0;
             }
         }
@@ -148,7 +151,7 @@ impl<'a> Target<'a> {
             is_whole = false;
         }
         if writer.log.size() == 0 {
-            tell("stays empty: it has no sound copy".to_owned());
+            tell("stays empty: it has no intact remote segment".to_owned());
             return Ok(is_whole);
         }
         let last = writer.log.log_end_offset() - 1;
@@ -157,14 +160,14 @@ impl<'a> Target<'a> {
         let moved =
             Disk.rename(self.dir, &aside.join("empty")).and_then(|()| Disk.rename(&new, self.dir));
         moved.and_then(|()| Disk.fsync_dir(log_dir)).map_err(about(self.dir))?;
-        tell(format!("offsets {} to {last} are back", plan.start));
+        tell(format!("offsets {} to {last} are restored", plan.start));
         Ok(is_whole)
     }
 }
 
 struct Writer {
     log: Log,
-    /// The offset at which the records go on.
+    /// The next offset to restore.
     next: Offset,
     /// The number of batches in the log.
     batches: u64,
@@ -172,7 +175,8 @@ struct Writer {
 }
 
 impl Writer {
-    /// Appends a part as a segment of its own, up to the first damage, which it returns. The copy ends before `end`.
+    /// Appends a part as a segment of its own, up to the first damage, which it returns. The remote segment ends before
+    /// `end`.
     async fn copy(
         &mut self,
         archive: &Archive,
@@ -197,7 +201,7 @@ impl Writer {
             let (mut taken, mut is_in_order) = (Vec::new(), true);
             for batch in split(&bytes).flatten() {
                 let (first, last) = (batch.header().base_offset, batch.header().last_offset());
-                // A batch cannot be taken in part.
+                // A batch cannot be restored in part.
                 is_in_order = !(first..last).contains(&(self.next - 1));
                 if !is_in_order {
                     break;
@@ -228,7 +232,7 @@ impl Writer {
     }
 
     /// Aborts the open transactions by markers below `limit`. Their real markers may be among the missing records, and
-    /// without any, readers of committed records would wait for ever or get aborted ones.
+    /// without any, read_committed consumers would wait forever or get aborted records.
     fn abort_transactions(&mut self, limit: Offset, tell: Tell<'_>) -> Result<(), Failure> {
         let open = self.log.active_producers().filter_map(|(id, entry)| {
             Some((entry.txn_first_offset?, id, entry.epoch, entry.last_timestamp))
@@ -238,9 +242,10 @@ impl Writer {
         for (first, id, epoch, time) in open {
             let offset = self.log.log_end_offset();
             if offset >= limit {
-                let why =
-                    "more transactions are open before the missing offsets than these can end";
-                return Err(Failure::new(format!("{why}. --newest-bytes can begin behind them")));
+                let why = "the gap of missing offsets has too little room for the abort markers of the open transactions";
+                return Err(Failure::new(format!(
+                    "{why}. Use --newest-bytes to begin after the gap"
+                )));
             }
             let builder = BatchBuilder::new().base_offset(offset).partition_leader_epoch(0);
             let mut builder =
@@ -250,13 +255,14 @@ impl Writer {
             self.log.append_as_follower(&builder.build(), NONE, self.now).map_err(failed)?;
             self.batches += 1;
             tell(format!(
-                "the transaction from offset {first} on is aborted at {offset}: its end is not known"
+                "the transaction from offset {first} on is aborted at {offset}: its outcome is not known"
             ));
         }
         Ok(())
     }
 
-    /// Syncs the log, reads it back, and has it forget its producers: another cluster gives their ids to others.
+    /// Syncs the log, reads it back, and clears its producer state: the new cluster assigns those producer ids to
+    /// others.
     fn finish(mut self, dir: &Path, tell: Tell<'_>) -> Result<(), Failure> {
         self.abort_transactions(Offset::MAX, tell)?;
         self.log.roll(None, self.now).and_then(|()| self.log.close(self.now)).map_err(failed)?;

@@ -1,15 +1,15 @@
-//! `vltava restore --from-tiered`: topics from the copies of their segments alone.
+//! `vltava restore --from-tiered`: restores topics from their remote segments alone.
 //!
-//! No request of Kafka's protocol writes a record at a given offset. So the topics are made in the running cluster, and
-//! their empty partitions are then filled on the disk of a stopped broker.
+//! No request of Kafka's protocol writes a record at a given offset. So the topics are created in the running cluster,
+//! and their empty partitions are then filled on the disk of a stopped broker.
 //!
-//! `survey` reads the facts of the copies, `plan` chooses among them, `fill` writes a log, and `proof`
+//! `survey` reads the metadata of the remote segments, `plan` chooses among them, `fill` writes a log, and `proof`
 //! checks it.
 //!
 //! Invariants:
-//! * Nothing in the bucket changes, and no partition that has ever had a record.
+//! * The bucket is never changed, nor is a partition that has ever had a record.
 //! * A partition is filled as a whole, or stays empty.
-//! * Each copy that is left out or cut, and each range of missing offsets, is named.
+//! * Each remote segment that is left out or truncated, and each range of missing offsets, is reported.
 
 mod fill;
 mod plan;
@@ -40,7 +40,7 @@ use vltava_log::encryption::{KeyFile, MasterKeys};
 use vltava_log::files::disk::Disk;
 use vltava_log::manager::LogManager;
 use vltava_log::names::Directory;
-use vltava_objects::archive::{self, Archive, Settings, Surroundings};
+use vltava_objects::archive::{self, Archive, Dependencies, Settings};
 use vltava_protocol::clock::Clock;
 use vltava_protocol::error::Error;
 use vltava_protocol::types::{PartitionId, TopicId, TopicPartition};
@@ -50,13 +50,13 @@ const PROGRAM: Program = Program {
     help: include_str!("../../../usage/restore-tiered.txt"),
     commands: &[],
 };
-/// The most partitions of a topic that are believed: any folder in the bucket can claim a number.
+/// The largest partition count that is accepted: a folder name in the bucket could claim any number.
 const PARTITIONS_MAX: PartitionId = 100_000;
 const KEYS_LOCATION: &str = "encryption.keys.location";
 
 /// The partitions that have objects, by the names and ids of their topics.
 type Topics = BTreeMap<String, BTreeMap<TopicId, BTreeSet<PartitionId>>>;
-/// The same with one id for each name.
+/// The partitions that have objects, with one topic id chosen for each name.
 type Chosen = BTreeMap<String, (TopicId, BTreeSet<PartitionId>)>;
 
 impl From<archive::Error> for Failure {
@@ -116,8 +116,8 @@ fn settings_in(file: &str) -> Result<BTreeMap<String, String>, Failure> {
     Ok(sources.settings().map_err(failed)?.0)
 }
 
-/// The master key for the restored records. The bucket does not tell which topics had one, so the operator must say
-/// it if any may have: such a topic is tiered only to encrypted copies.
+/// The master key for the restored records. The bucket does not record which topics had one, so the operator must name
+/// it if the remote segments are encrypted: only then can an encrypted topic have been tiered.
 fn key_for_records<'a>(
     named: Option<&'a str>,
     settings: &'a BTreeMap<String, String>,
@@ -151,13 +151,13 @@ fn open(settings: &BTreeMap<String, String>) -> Result<Archive, Failure> {
     let own = settings
         .iter()
         .filter_map(|(key, value)| Some((key.strip_prefix(prefix)?.to_owned(), value.clone())));
-    // Without them, each copy of an encrypted topic names the key that it lacks.
+    // Without master keys, each remote segment of an encrypted topic reports the key that it needs.
     let masters = master_keys(settings).unwrap_or_default();
     let settings = Settings::parse(class, prefix, &own.collect()).map_err(Failure::new)?;
-    // The cache's directory may be that of a node that runs.
-    let surroundings =
-        Surroundings { files: Arc::new(Disk), cache_dir: None, clock: Clock::System, store: None };
-    let archive = Archive::open(&settings, surroundings).map_err(Failure::new)?;
+    // The cache directory may belong to a running node.
+    let dependencies =
+        Dependencies { files: Arc::new(Disk), cache_dir: None, clock: Clock::System, store: None };
+    let archive = Archive::open(&settings, dependencies).map_err(Failure::new)?;
     archive.set_master_keys(masters);
     Ok(archive)
 }
@@ -171,7 +171,9 @@ async fn topics_in(archive: &Archive, parsed: &Parsed) -> Result<Topics, Failure
         }
     }
     match topics.is_empty() {
-        true => Err(Failure::new("the store has no copies of such topics under its key.prefix")),
+        true => Err(Failure::new(
+            "the store has no remote segments of such topics under its key.prefix",
+        )),
         false => Ok(topics),
     }
 }
@@ -233,14 +235,14 @@ async fn list(
     Ok(())
 }
 
-/// Makes the topics with `key` as their `encryption.key`, and has the brokers make their directories.
+/// Creates the topics with `key` as their `encryption.key`, and has the brokers create their directories.
 async fn make(cluster: &mut Cluster, chosen: &Chosen, key: Option<&str>) -> Result<(), Failure> {
     // The old settings are not in the bucket, and the cluster's own might delete the records at once.
     let configs = [("cleanup.policy", "delete"), ("retention.bytes", "-1"), ("retention.ms", "-1")];
     let configs = configs.into_iter().chain(key.map(|name| ("encryption.key", name)));
     let topic = |(name, (_, partitions)): (&String, &(TopicId, BTreeSet<PartitionId>))| Topic {
         name: name.clone(),
-        // A second replica would be empty, and as a leader it would have the filled one cut.
+        // A second replica would be empty, and if it became leader the filled one would be truncated.
         replication_factor: 1,
         configs: configs.clone().map(|(key, value)| (key.to_owned(), value.to_owned())).collect(),
         partitions: vec![
@@ -264,19 +266,23 @@ async fn make(cluster: &mut Cluster, chosen: &Chosen, key: Option<&str>) -> Resu
             });
             brokers.insert(opened.await?);
         }
-        tell(format!("{}: made with {}", topic.name, counted(topic.partitions.len(), "partition")));
+        tell(format!(
+            "{}: created with {}",
+            topic.name,
+            counted(topic.partitions.len(), "partition")
+        ));
     }
     if !brokers.is_empty() {
         tell(format!(
-            "Let nobody write to them yet. On each of the brokers {}: stop it, run this command without \
-             --bootstrap-server, and start it again. At last run it with --bootstrap-server and --verify.",
+            "Do not write to these topics yet. On each of the brokers {}: stop it, run this command without \
+             --bootstrap-server, and start it again. Finally run it with --bootstrap-server and --verify.",
             command::list(brokers)
         ));
     }
     Ok(())
 }
 
-/// Fills the empty partitions of a stopped node. False if offsets are missing, or a partition is left out.
+/// Fills the empty partitions of a stopped node. Returns false if offsets are missing, or a partition is left out.
 async fn fill_node(
     archive: &Archive,
     chosen: &Chosen,
@@ -292,9 +298,9 @@ async fn fill_node(
     let dirs = dirs.ok_or_else(|| Failure::new("the settings lack log.dirs"))?;
     let dirs: Vec<_> = parse_list(dirs).into_iter().map(PathBuf::from).collect();
     if let Some(missing) = dirs.iter().find(|dir| !dir.is_dir()) {
-        return Err(Failure::new(format!("{} of log.dirs is no directory", missing.display())));
+        return Err(Failure::new(format!("{} of log.dirs is not a directory", missing.display())));
     }
-    // It holds the locks of the directories, so that no node starts meanwhile.
+    // The log manager locks the directories, so that no node starts meanwhile.
     let node = LogManager::open(Arc::new(Disk), &dirs, Limits::default());
     let node = node.map_err(|error| Failure::new(format!("{error} The node must be stopped.")))?;
     let (mut is_whole, mut found) = (true, node.discover().map_err(failed)?);
@@ -318,7 +324,7 @@ async fn fill_node(
                 let survey = Survey::read(archive, &at, *id, newest_bytes).await?;
                 let is_filled = proof::is_filled(archive, &survey, &dir.path).await?;
                 let has = if is_filled { "has" } else { "lacks" };
-                tell(format!("left as it is: {why}. It {has} the records of its copies"));
+                tell(format!("left as it is: {why}. It {has} the records of its remote segments"));
                 if survey.lacks_offsets() {
                     tell(proof::INCOMPLETE.to_owned());
                 }
@@ -349,7 +355,8 @@ fn check_nothing_is_due(
     for name in chosen.keys() {
         let Some(topic) = image.topics.by_name(name) else {
             return Err(Failure::new(format!(
-                "this node does not know the topic {name}: make it first, with --bootstrap-server, while the node runs"
+                "this node does not know the topic {name}: create it first, with --bootstrap-server, while the node \
+                 runs"
             )));
         };
         let mut partitions = (0..).map_while(|index| topic.partition(index));
@@ -363,7 +370,7 @@ fn check_nothing_is_due(
     Ok(())
 }
 
-/// Whether the running cluster serves the records of all copies.
+/// Whether the running cluster serves the records of all remote segments.
 async fn verify(
     parsed: &Parsed,
     archive: &Archive,
@@ -385,7 +392,10 @@ async fn verify(
                 false => Some("the cluster has no such partition".to_owned()),
             };
             is_whole &= problem.is_none();
-            tell(format!("{at}: {}", problem.as_deref().unwrap_or("it serves its copies")));
+            tell(format!(
+                "{at}: {}",
+                problem.as_deref().unwrap_or("it serves the records of its remote segments")
+            ));
         }
     }
     Ok(is_whole)

@@ -1,8 +1,8 @@
-//! Chooses among the copies of a partition. Pure.
+//! Chooses among the remote segments of a partition. Pure.
 //!
-//! Copies overlap after a change of leader, and after an unclean election some have records that the log has given up.
-//! Each copy has the epochs of its log. Those of the latest leader are the partition's history, and a copy counts as
-//! far as it agrees with them.
+//! Remote segments overlap after a change of leader, and after an unclean election some have records that the log has
+//! truncated. Each has the leader epochs of its log. Those of the latest leader are the partition's history, and a
+//! segment counts as far as it agrees with them.
 
 use std::cmp::Reverse;
 use std::ops::Range;
@@ -12,7 +12,7 @@ use vltava_protocol::types::{LeaderEpoch, Offset};
 /// The first offset of each epoch, in order.
 pub(super) type Epochs = Vec<(LeaderEpoch, Offset)>;
 
-/// The facts of a complete copy.
+/// The metadata of a complete remote segment.
 #[derive(Clone, Debug)]
 pub(super) struct Facts {
     pub(super) offsets: Range<Offset>,
@@ -20,17 +20,17 @@ pub(super) struct Facts {
     pub(super) bytes: u64,
 }
 
-/// The offsets to take from one copy.
+/// The offsets to take from one remote segment.
 #[derive(Debug, PartialEq, Eq)]
 pub(super) struct Part {
-    /// The copy's index.
+    /// The index of the remote segment.
     pub(super) copy: usize,
     pub(super) offsets: Range<Offset>,
 }
 
 pub(super) struct Plan {
     pub(super) copies: Vec<Facts>,
-    /// For each copy, the end of the offsets that count.
+    /// For each remote segment, the end of the offsets that count.
     pub(super) ends: Vec<Offset>,
     /// The least offset that is wanted.
     pub(super) start: Offset,
@@ -38,7 +38,11 @@ pub(super) struct Plan {
 
 /// The line about a range of offsets without records.
 pub(super) fn missing(gap: &Range<Offset>) -> String {
-    format!("offsets {} to {} are missing: no sound copy has them", gap.start, gap.end - 1)
+    format!(
+        "offsets {} to {} are missing: no intact remote segment has them",
+        gap.start,
+        gap.end - 1
+    )
 }
 
 fn epoch_at(epochs: &Epochs, offset: Offset) -> Option<LeaderEpoch> {
@@ -46,7 +50,7 @@ fn epoch_at(epochs: &Epochs, offset: Offset) -> Option<LeaderEpoch> {
     Some(epochs.get(after.checked_sub(1)?)?.0)
 }
 
-/// The epochs of the latest leader. A log forgets those before its start, so older copies add them.
+/// The epochs of the latest leader. A log forgets those before its start, so they come from older segments.
 fn history(copies: &[Facts]) -> Epochs {
     let mut latest_first: Vec<_> = copies.iter().collect();
     latest_first.sort_by_key(|copy| {
@@ -62,7 +66,7 @@ fn history(copies: &[Facts]) -> Epochs {
     history
 }
 
-/// The first offset at which a copy has another epoch than the history, or else its end.
+/// The first offset at which a remote segment's epoch differs from the history, or else its end.
 fn agreed_end(copy: &Facts, history: &Epochs) -> Offset {
     let changes = copy.epochs.iter().chain(history).map(|(_, start)| *start);
     let differs = |offset: &Offset| {
@@ -73,7 +77,7 @@ fn agreed_end(copy: &Facts, history: &Epochs) -> Offset {
 }
 
 impl Plan {
-    /// With `newest_bytes`, the plan begins at the oldest copy from which on all fit into that size.
+    /// With `newest_bytes`, the plan takes only the newest remote segments that fit into that size.
     pub(super) fn new(copies: Vec<Facts>, newest_bytes: Option<u64>) -> Self {
         let history = history(&copies);
         let ends = copies.iter().map(|copy| agreed_end(copy, &history)).collect();
@@ -89,7 +93,7 @@ impl Plan {
         plan
     }
 
-    /// The part that goes on at `offset`, or behind a gap there. Of several it is the one that reaches furthest.
+    /// The part that continues at `offset`, or after a gap there. Of several it is the one that reaches furthest.
     pub(super) fn part_at(&self, offset: Offset) -> Option<Part> {
         let parts = self.copies.iter().zip(&self.ends).enumerate();
         let parts = parts.map(|(copy, (facts, end))| Part {
@@ -101,13 +105,13 @@ impl Plan {
             .min_by_key(|part| (part.offsets.start, Reverse(part.offsets.end)))
     }
 
-    /// All parts, if no copy turns out to be damaged.
+    /// All parts, assuming that no remote segment turns out to be damaged.
     pub(super) fn parts(&self) -> Vec<Part> {
         std::iter::successors(self.part_at(self.start), |part| self.part_at(part.offsets.end))
             .collect()
     }
 
-    /// The size of the copies of these parts.
+    /// The total size of the remote segments of these parts.
     pub(super) fn bytes(&self) -> u64 {
         self.parts().iter().map(|part| self.copies[part.copy].bytes).sum()
     }
@@ -130,7 +134,7 @@ mod tests {
     }
 
     #[test]
-    fn each_offset_comes_from_one_copy() {
+    fn each_offset_comes_from_one_remote_segment() {
         let (old, new) = (&[(0, 0)][..], &[(0, 0), (1, 250)][..]);
         let copies = [(100..200, old), (150..180, old), (150..300, new), (400..500, new)];
         assert_eq!(parts(&copies, None), [(0, 100..200), (2, 200..300), (3, 400..500)]);
@@ -140,11 +144,11 @@ mod tests {
     }
 
     #[test]
-    fn records_that_an_unclean_election_gave_up_are_left_out() {
+    fn records_that_an_unclean_election_truncated_are_left_out() {
         let (old, new) = (&[(0, 0)][..], &[(0, 0), (2, 150)][..]);
         let copies = [(0..200, old), (200..900, old), (150..300, new)];
         assert_eq!(parts(&copies, None), [(0, 0..150), (2, 150..300)]);
-        // Even if the copy that has replaced them is lost.
+        // They are left out even if the segment that replaced them is lost.
         assert_eq!(parts(&[(0..200, old), (300..400, new)], None), [(0, 0..150), (1, 300..400)]);
         // The latest log has forgotten its older epochs.
         let copies = [(0..400, old), (150..300, new), (300..400, &[(2, 300)][..])];

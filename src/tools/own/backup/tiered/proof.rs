@@ -1,4 +1,5 @@
-//! Checks that a partition has the records of its copies: on the disk of a stopped node, or in the running cluster.
+//! Checks that a partition has the records of its remote segments: on the disk of a stopped node, or in the running
+//! cluster.
 
 use std::ops::ControlFlow;
 use std::path::Path;
@@ -16,7 +17,7 @@ use vltava_objects::archive::Archive;
 use vltava_protocol::types::{Offset, TopicPartition};
 use vltava_protocol::wire::records::{BatchHeader, split};
 
-pub(super) const INCOMPLETE: &str = "copies are damaged or missing: --list names them";
+pub(super) const INCOMPLETE: &str = "remote segments are damaged or missing: --list names them";
 
 /// Calls `see` with each batch in `dir`, from the segment with `from` on. Fails at a damaged one.
 pub(super) fn scan(
@@ -45,8 +46,8 @@ pub(super) fn scan(
     Ok(())
 }
 
-/// The first batch of the last sound copy that is taken. A partition is filled as a whole, so one that has this batch
-/// has all others.
+/// The first batch of the last intact remote segment of the plan. A partition is filled atomically, so if it has this
+/// batch it has all others.
 async fn sample(archive: &Archive, survey: &Survey) -> Result<Option<BatchHeader>, Failure> {
     for part in survey.plan.parts().iter().rev() {
         let (key, mut position) = (&survey.keys[part.copy], 0);
@@ -75,7 +76,7 @@ fn is_same(a: &BatchHeader, b: &BatchHeader) -> bool {
     facts(a) == facts(b)
 }
 
-/// Whether the partition in `dir` was filled from these copies.
+/// Whether the partition in `dir` was filled from these remote segments.
 pub(super) async fn is_filled(
     archive: &Archive,
     survey: &Survey,
@@ -93,7 +94,7 @@ pub(super) async fn is_filled(
     Ok(is_there)
 }
 
-/// The reason why the cluster does not serve the records of these copies; none if it does.
+/// The reason why the cluster does not serve the records of these remote segments; none if it does.
 pub(super) async fn problem_in_cluster(
     cluster: &mut Cluster,
     at: &TopicPartition,
@@ -111,10 +112,10 @@ pub(super) async fn problem_in_cluster(
     };
     let copied = survey.plan.start..parts.last().map_or(0, |last| last.offsets.end);
     Ok(if first.is_none_or(|first| !is_same(&first, &wanted)) {
-        Some("it has other records than its copies".to_owned())
+        Some("its records differ from those of its remote segments".to_owned())
     } else if start > copied.start || end < copied.end {
         Some(format!(
-            "it has the offsets {start} to {}, and its copies {} to {}",
+            "it has the offsets {start} to {}, but its remote segments have {} to {}",
             end - 1,
             copied.start,
             copied.end - 1

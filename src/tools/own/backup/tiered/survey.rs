@@ -1,4 +1,4 @@
-//! Reads the facts of a partition's copies from the store, and their batches.
+//! Reads the metadata and the batches of a partition's remote segments from the store.
 
 use std::ops::Range;
 
@@ -13,34 +13,34 @@ use vltava_protocol::wire::records::{BatchHeader, split};
 
 /// The bytes of one read, unless a batch is larger.
 const READ_BYTES: usize = 1 << 20;
-/// The copies whose facts are read at the same time.
+/// The number of remote segments whose metadata is read concurrently.
 const AT_A_TIME: usize = 16;
 
-/// The copies of a partition.
+/// The remote segments of a partition.
 pub(super) struct Survey {
-    /// In the order of the plan's copies.
+    /// The keys of the segments, in the plan's order.
     pub(super) keys: Vec<SegmentKey>,
     pub(super) plan: Plan,
-    /// A line for each copy that is left out or cut.
+    /// A line for each remote segment that is left out or truncated.
     pub(super) notes: Vec<String>,
-    /// Whether a complete copy could not be read.
+    /// Whether a complete remote segment could not be read.
     pub(super) has_damage: bool,
     /// The time of the newest object.
     pub(super) modified: Millis,
 }
 
-/// The name of a copy's objects, without their folder and ending.
+/// The name of a remote segment's objects, without their folder and suffix.
 pub(super) fn name(key: &SegmentKey) -> String {
     format!("{:020}-{}", key.start_offset, key.id)
 }
 
-/// Whether an error concerns only one copy. After any other the command ends, so that a busy store causes no gap.
+/// Whether an error concerns only one remote segment. Any other ends the command, so that a busy store causes no gap.
 pub(super) const fn is_damage(error: &Error) -> bool {
     matches!(error, Error::Damaged(_) | Error::NotFound(_))
 }
 
 impl Survey {
-    /// The offsets between the copies that none of them has.
+    /// The ranges of offsets between the remote segments that none of them has.
     pub(super) fn gaps(&self) -> Vec<Range<Offset>> {
         let parts = self.plan.parts();
         let between = parts.windows(2).map(|two| two[0].offsets.end..two[1].offsets.start);
@@ -62,7 +62,8 @@ impl Survey {
         let modified = listed.iter().map(|copy| copy.modified).max().unwrap_or(0);
         let (complete, unfinished): (Vec<_>, Vec<_>) =
             listed.into_iter().partition(|copy| copy.is_complete);
-        let note = |key: &SegmentKey, text: &str| format!("the copy {} {text}", name(key));
+        let note =
+            |key: &SegmentKey, text: &str| format!("the remote segment {} {text}", name(key));
         let mut notes: Vec<_> = unfinished
             .iter()
             .map(|copy| note(&copy.key, "is left out: it is not complete"))
@@ -94,7 +95,7 @@ impl Survey {
             keys.iter().zip(&plan.copies).zip(&plan.ends).zip(taken_from)
         {
             if *end < copy.offsets.end {
-                notes.push(note(key, &format!("is left out from offset {end} on: a later leader has given these records up")));
+                notes.push(note(key, &format!("is left out from offset {end} on: a later leader has truncated these records")));
             } else if copy.offsets.start >= plan.start && from != Some(copy.offsets.start) {
                 notes.push(note(key, "overlaps with another: each offset is taken once"));
             }
@@ -120,7 +121,7 @@ async fn facts(archive: Archive, key: SegmentKey) -> Result<Facts, Error> {
     Ok(Facts { offsets: key.start_offset..last + 1, epochs, bytes: archive.size(&key).await? })
 }
 
-/// The last offset in the batches behind the last entry of the index.
+/// The last offset in the batches after the last entry of the index.
 async fn last_offset(archive: &Archive, key: &SegmentKey) -> Result<Option<Offset>, Error> {
     let index = archive.index(key, IndexKind::Offset).await?.unwrap_or_default();
     let mut position = index.last_chunk().map_or(0, |last| u64::from(u32::from_be_bytes(*last)));
@@ -132,7 +133,7 @@ async fn last_offset(archive: &Archive, key: &SegmentKey) -> Result<Option<Offse
     Ok(last)
 }
 
-/// Some sound batches of a copy from `position` on, which must lie within `offsets`. None at its end.
+/// Some valid batches of a remote segment from `position` on, which must lie within `offsets`. None at its end.
 pub(super) async fn batches(
     archive: &Archive,
     key: &SegmentKey,
@@ -144,7 +145,7 @@ pub(super) async fn batches(
         return Ok(None);
     }
     let left = archive.size(key).await? - position;
-    // The next header confirms the offsets of a batch behind a gap.
+    // The next header confirms the offsets of a batch that follows a gap.
     let first = split(&bytes).next_size().filter(|size| *size as u64 <= left);
     if let Some(size) = first.filter(|size| *size + BatchHeader::SIZE > bytes.len()) {
         bytes = archive.read(key, position, size + BatchHeader::SIZE).await?;

@@ -1,4 +1,4 @@
-//! Partitions that are filled from copies in a store in memory.
+//! Tests that fill partitions from remote segments in an in-memory store.
 
 use std::cell::RefCell;
 use std::ops::Range;
@@ -9,7 +9,7 @@ use tempfile::TempDir;
 use super::*;
 use vltava_log::files::Files as _;
 use vltava_log::{names, partition_metadata};
-use vltava_objects::archive::{NewCopy, SegmentKey};
+use vltava_objects::archive::{SegmentKey, SegmentUpload};
 use vltava_objects::object_store::{Faults, Memory};
 use vltava_protocol::types::{LeaderEpoch, Offset, Uuid};
 use vltava_protocol::wire::records::{BatchBuilder, split};
@@ -36,10 +36,10 @@ impl Rig {
     fn new(settings: &Settings) -> Self {
         let (memory, folder) = (Memory::new(Clock::System), tempfile::tempdir().expect("a folder"));
         let store = Some(memory.store());
-        let surroundings =
-            Surroundings { files: Arc::new(Disk), cache_dir: None, clock: Clock::System, store };
+        let dependencies =
+            Dependencies { files: Arc::new(Disk), cache_dir: None, clock: Clock::System, store };
         let rig = Self {
-            archive: Archive::open(settings, surroundings).expect("it opens"),
+            archive: Archive::open(settings, dependencies).expect("it opens"),
             memory,
             folder,
         };
@@ -52,7 +52,7 @@ impl Rig {
         self.folder.path().join("t-0")
     }
 
-    /// Copies these offsets with this value, and returns the key of the log's object.
+    /// Uploads a segment with these offsets and this value, and returns the key of the log's object.
     async fn copy(
         &self,
         offsets: Range<Offset>,
@@ -65,7 +65,7 @@ impl Rig {
         let log = Disk.create(&self.folder.path().join("segment")).expect("a file");
         log.write_at(&bytes, 0).expect("it is written");
         let lines = epochs.iter().map(|(epoch, start)| format!("{epoch} {start}"));
-        let copy = NewCopy {
+        let copy = SegmentUpload {
             key: SegmentKey {
                 topic,
                 topic_id: SOURCE,
@@ -92,7 +92,7 @@ impl Rig {
         keys.into_iter().find(|key| key.ends_with(&format!("{id}.log"))).expect("it is there")
     }
 
-    /// Whether the partition is whole, and the lines about it.
+    /// Fills the partition. Returns whether it is complete, and the printed lines.
     async fn fill(&self) -> Result<(bool, String), Failure> {
         let (at, dir, lines) =
             (TopicPartition::new("t", 0), self.dir(), RefCell::new(String::new()));
@@ -144,7 +144,7 @@ async fn a_partition_gets_the_records_of_its_latest_leader_at_their_offsets() {
             "not complete",
             "left out from offset 130 on",
             "105 on is aborted at 150",
-            "100 to 149 are back",
+            "100 to 149 are restored",
         ] {
             assert!(is_whole && lines.contains(part), "{lines}");
         }
@@ -153,7 +153,7 @@ async fn a_partition_gets_the_records_of_its_latest_leader_at_their_offsets() {
 }
 
 #[tokio::test]
-async fn a_damaged_copy_is_replaced_by_another_or_leaves_a_gap_with_a_name() {
+async fn a_damaged_segment_is_replaced_by_another_or_leaves_a_reported_gap() {
     let rig = Rig::new(&Settings::for_tests(500, false));
     let size = batch(1, 0, "a").len();
     for (offsets, byte) in
@@ -186,7 +186,7 @@ async fn a_batch_with_a_raised_offset_is_not_restored_there() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_store_that_is_away_leaves_the_partition_empty() {
+async fn an_unavailable_store_leaves_the_partition_empty() {
     let rig = Rig::new(&Settings::for_tests(500, false));
     rig.copy(0..20, &[(0, 0)], "a").await;
     let (at, dir) = (TopicPartition::new("t", 0), rig.dir());
@@ -222,7 +222,7 @@ fn a_name_with_several_ids_needs_a_choice() {
 }
 
 #[test]
-fn topics_that_may_have_been_encrypted_need_a_word_about_their_key() {
+fn topics_that_may_have_been_encrypted_need_an_explicit_key() {
     let mut settings = BTreeMap::from([(KEYS_LOCATION.to_owned(), "/keys".to_owned())]);
     assert!(key_for_records(None, &settings, true).is_err());
     assert_eq!(key_for_records(None, &settings, false).ok(), Some(None));

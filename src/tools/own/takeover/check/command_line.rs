@@ -9,9 +9,9 @@ const MAIN: &str = "kafka.Kafka";
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub(crate) struct CommandLine {
     pub(crate) is_vltava: bool,
-    /// Whether it is that of a node at all, as far as that shows.
+    /// Whether it appears to be the command line of a Kafka node.
     pub(crate) is_node: bool,
-    /// The options of the VM. Of equal ones the last counts.
+    /// The options of the JVM. If one is repeated, the last counts.
     pub(crate) options: Vec<String>,
     /// The `server.properties`, perhaps relative to the process's directory.
     pub(crate) file: Option<String>,
@@ -58,7 +58,7 @@ impl CommandLine {
         line
     }
 
-    /// The switches `-DNAME=VALUE`.
+    /// The system properties, `-DNAME=VALUE`.
     pub(crate) fn switches(&self) -> BTreeMap<&str, &str> {
         let all = self.options.iter().filter_map(|option| option.strip_prefix("-D"));
         all.map(|switch| switch.split_once('=').unwrap_or((switch, ""))).collect()

@@ -2,14 +2,14 @@
 //! how long it takes.
 //!
 //! `look` collects facts from files, the node's process and the cluster. `judge` turns them into findings, and is pure.
-//! `settings` does both for the configuration, because each mistake must be put aside before the next one shows.
+//! `settings` does both for the configuration, because each invalid setting must be removed before the next one shows.
 //! `report` prints. Read [`check`] first: it has all steps in their order.
 //!
 //! # What must stay true
 //!
 //! - Nothing is changed: files are opened for reading, no lock is taken, and the cluster is only asked to describe.
 //! - The parsers and loaders of the server decide what it accepts. There is no second list of that here.
-//! - One obstacle does not hide another. A part that cannot be looked at is reported as not checked.
+//! - One obstacle does not hide another. A part that cannot be examined is reported as not checked.
 //! - No finding has the value of a password.
 
 mod command_line;
@@ -46,11 +46,11 @@ const TOOL: Program = Program {
     commands: &[],
 };
 
-/// The time for which requests are repeated.
-const PATIENCE: Duration = Duration::from_secs(5);
+/// How long requests are retried.
+const TIME_LIMIT: Duration = Duration::from_secs(5);
 /// The bytes of records that are read without `--all-records`.
 const SAMPLE_BYTES: u64 = 256_000_000;
-/// The least time between the two looks that show how fast the logs grow.
+/// The least time between the two measurements of how fast the logs grow.
 const GROWTH_TIME: Duration = Duration::from_secs(1);
 
 /// The direction of the replacement.
@@ -72,7 +72,7 @@ impl Way {
     }
 }
 
-/// Runs the command with the arguments behind `check`, and returns the exit code.
+/// Runs the command with the arguments after `check`, and returns the exit code.
 pub(super) fn run(args: &[String]) -> i32 {
     command::execute(&TOOL, args, check)
 }
@@ -93,7 +93,7 @@ pub(super) async fn obstacles_of_cluster(
     judge::cluster::judge(&facts, way, &Settings::new(), &mut findings);
     let line =
         |found: &report::Finding| format!("{}: {}. Next: {}", found.place, found.cause, found.next);
-    // Tiered and encrypted topics would pass unseen.
+    // Without the settings of topics, tiered and encrypted topics would go unnoticed.
     let unseen = facts.unknown.iter().filter(|(part, _)| part == TOPIC_SETTINGS);
     let unseen = unseen.map(|(part, why)| format!("{part} are unknown: {why}"));
     Ok(findings.of(Level::Obstacle).map(line).chain(unseen).collect())
@@ -122,7 +122,7 @@ async fn check(parsed: &Parsed) -> Result<i32, Failure> {
 
     let mut has_answered = true;
     if parsed.has("offline") {
-        findings.unchecked("cluster", "the cluster", "nobody was asked", "leave out --offline");
+        findings.unchecked("cluster", "the cluster", "it was not contacted", "leave out --offline");
     } else {
         let (config, image) = (loaded.config.as_ref(), node.image.as_ref());
         has_answered = look::cluster::visit(named, config, image, way, &mut node.facts).await;
@@ -141,7 +141,7 @@ async fn check(parsed: &Parsed) -> Result<i32, Failure> {
     Ok(exit_code(&report.findings, has_answered))
 }
 
-/// A takeover sees only this code, so it is not 0 if the node's own files were not looked at.
+/// The exit code. `takeover --check` sees only this, so it is not 0 if the node's own files were not examined.
 fn exit_code(findings: &Findings, has_answered: bool) -> i32 {
     const OF_FILES: [&str; 4] = ["setting", "directory", "metadata-log", "records"];
     let is_blind = findings.of(Level::Unchecked).any(|found| OF_FILES.contains(&found.kind));
@@ -230,5 +230,5 @@ fn named_cluster(parsed: &Parsed) -> Result<Option<Cluster>, Failure> {
     }
     let cluster = tool::cluster_of(parsed, parsed.value("command-config"));
     let cluster = cluster.map_err(|thrown| Failure::misread(Failure::from(thrown).why))?;
-    Ok(Some(cluster.within(PATIENCE)))
+    Ok(Some(cluster.within(TIME_LIMIT)))
 }

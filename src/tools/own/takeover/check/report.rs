@@ -15,9 +15,9 @@ const NAMED_MAX: usize = 5;
 pub(crate) enum Level {
     /// The node will not start, or something that works today will not.
     Obstacle,
-    /// It will work, in another way.
+    /// Something will work, but differently.
     Difference,
-    /// A part could not be looked at.
+    /// A part could not be examined.
     Unchecked,
 }
 

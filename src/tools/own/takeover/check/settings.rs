@@ -1,5 +1,5 @@
-//! Loads the configuration as `vltava server` does, and goes on behind each mistake: the setting is reported and put
-//! aside. Settings that only the running node has, by its arguments or its environment, are reported and added.
+//! Loads the configuration as `vltava server` does, but continues after each mistake: the setting is reported and
+//! removed. Settings that only the running node has, by its arguments or its environment, are reported and added.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::path::{Path, PathBuf};
@@ -25,7 +25,7 @@ pub(crate) type Settings = BTreeMap<String, String>;
 
 /// The keys with the directories of a node.
 const DIRECTORIES: [&str; 3] = ["log.dirs", "log.dir", "metadata.log.dir"];
-/// The switches that a setting can stand for while the check runs, each with that setting.
+/// The JVM system properties that the check can replace by a setting, each with that setting.
 const STAND_INS: [(&str, &str); 5] = [
     (JAAS_FILE, JAAS_FILE),
     ("java.security.krb5.conf", "java.security.krb5.conf"),
@@ -39,7 +39,7 @@ pub(crate) struct Written {
     path: PathBuf,
     bytes: Vec<u8>,
     overrides: Vec<String>,
-    /// Of both, without the environment. References are not resolved.
+    /// The settings of the file and the overrides, without the environment. References are not resolved.
     settings: Settings,
 }
 
@@ -78,13 +78,13 @@ impl Written {
 /// The outcome of loading.
 #[derive(Default)]
 pub(crate) struct Loaded {
-    /// All settings, also those that were put aside.
+    /// All settings, including the invalid ones.
     pub(crate) settings: Settings,
-    /// The configuration without them; none if it lacks something that no node can do without.
+    /// The configuration without the invalid settings; none if an essential one is missing.
     pub(crate) config: Option<Config>,
     /// The files that the node reads, besides those in its directories.
     pub(crate) files: BTreeSet<PathBuf>,
-    /// The switches of the running Kafka that Vltava needs too, and that the environment of the check lacks.
+    /// The system properties of the running Kafka that Vltava needs too, and that the environment of the check lacks.
     pub(crate) missing_switches: Settings,
 }
 
@@ -95,7 +95,7 @@ fn own_variables() -> Settings {
     std::env::vars_os().filter_map(text).collect()
 }
 
-/// See the module.
+/// Loads the configuration, and reports each mistake in it.
 pub(crate) fn load(
     written: &Written,
     process: Option<&Process>,
@@ -105,7 +105,7 @@ pub(crate) fn load(
     let mut sources = written.sources(own_variables());
     let place = written.path.display();
     for (name, value) in keys::read_otherwise(&written.bytes, &place, way, findings) {
-        // The directories are where the running node has made them.
+        // Use Kafka's reading of the paths: that is where the running node has created the directories.
         if way == Way::In && DIRECTORIES.contains(&name.as_str()) {
             sources.overrides.insert(0, format!("{name}={value}"));
         }
@@ -147,12 +147,12 @@ pub(crate) fn load(
 }
 
 fn unloaded(loaded: Loaded, findings: &mut Findings) -> Loaded {
-    let cause = "these need settings that are valid";
+    let cause = "they cannot be checked while settings are invalid";
     findings.unchecked(
         "setting",
         "directories, certificates, ports",
         cause,
-        "check again when they are",
+        "correct the settings, and check again",
     );
     loaded
 }
@@ -188,7 +188,7 @@ fn resolve(
 ) -> Option<Settings> {
     let theirs = process.and_then(|process| process.variables.as_ref());
     let mut left_out: Vec<String> = Vec::new();
-    // Each round settles a variable or a setting.
+    // Each round resolves a variable or removes a setting.
     loop {
         let why = match sources.settings() {
             Ok((mut settings, remarks)) => {
@@ -228,12 +228,12 @@ fn resolve(
     }
 }
 
-/// Compares a copy with the file of the running node.
+/// Compares the checked file with that of the running node.
 fn compare_files(written: &Written, process: &Process, findings: &mut Findings) {
     let Some(path) = process.file().filter(|_| !process.has_file(&written.path)) else { return };
     let Ok(theirs) = Written::read(&path, &[]) else { return };
     let (mut theirs, mut ours) = (theirs.settings, written.settings.clone());
-    // They are compared by themselves.
+    // Overrides are compared separately.
     for settings in [&mut theirs, &mut ours] {
         settings.retain(|name, _| !process.line.overrides.contains_key(name));
     }
@@ -260,7 +260,7 @@ fn compare_environments(written: &Written, process: &Process, way: Way, findings
                 "environment",
                 place,
                 cause,
-                "do not pass them on to Vltava, unless you mean them",
+                "do not pass them on to Vltava, unless you intend them",
             );
         }
         Way::Back(_) => {
@@ -295,7 +295,7 @@ fn anchor_paths(
     }
 }
 
-/// The configuration with the switches of the running Kafka. Those that it needs are added to `missing`.
+/// The configuration with the system properties of the running Kafka. Those that it needs are added to `missing`.
 fn with_switches(config: Config, process: &Process, missing: &mut Settings) -> Config {
     let mut settings = config.originals().clone();
     let protocols: Vec<_> = config

@@ -1,4 +1,5 @@
-//! The rules for clusters that the tests of processes cannot make: of other releases, with ZooKeeper, with bad disks.
+//! Tests of the rules for clusters that the process tests cannot set up: of other releases, with ZooKeeper, with bad
+//! disks.
 
 use std::collections::BTreeMap;
 
@@ -184,7 +185,7 @@ fn a_harmless_value_in_the_file_does_not_hide_a_dynamic_master_key() {
 #[test]
 fn a_node_whose_files_were_not_read_does_not_pass() {
     let mut findings = Findings::default();
-    findings.unchecked("cluster", "the cluster", "nobody was asked", "");
+    findings.unchecked("cluster", "the cluster", "it was not contacted", "");
     assert_eq!(exit_code(&findings, true), 0);
     findings.unchecked("directory", "/data", "this user may not read all of it", "");
     assert_eq!(exit_code(&findings, true), UNANSWERED);

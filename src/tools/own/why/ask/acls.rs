@@ -14,7 +14,7 @@ const AUTHORIZER: &str = "authorizer.class.name";
 const SUPER_USERS: &str = "super.users";
 const ALLOW_EVERYONE: &str = "allow.everyone.if.no.acl.found";
 
-/// Answers for a principal, an operation and a resource.
+/// Answers `why acl` for a principal, an operation and a resource.
 pub(in crate::own::why) async fn acl(
     cluster: &mut Cluster,
     [principal, operation, resource]: [&str; 3],
@@ -22,20 +22,20 @@ pub(in crate::own::why) async fn acl(
 ) -> Result<Answer, Failure> {
     let kinds = "topic:NAME, group:NAME, transactional-id:NAME or cluster";
     let (resource_type, name) = acl::resource(resource)
-        .ok_or_else(|| Failure::misread(format!("'{resource}' is no resource: it is {kinds}")))?;
+        .ok_or_else(|| Failure::misread(format!("'{resource}' is not a resource: use {kinds}")))?;
     let operation = Operation::from_name(operation)
         .filter(|operation| resource_type.operations().contains(operation))
         .ok_or_else(|| {
             let known = resource_type.operations().iter().map(|operation| operation.spelled());
             let known = known.collect::<Vec<_>>().join(", ");
             Failure::misread(format!(
-                "'{operation}' is none of the operations of a {}: {known}",
+                "'{operation}' is not one of the operations of a {}: {known}",
                 resource_type.spelled()
             ))
         })?;
     if !principal.contains(':') {
         return Err(Failure::misread(format!(
-            "'{principal}' is no principal, such as User:{principal}"
+            "'{principal}' is not a principal, such as User:{principal}"
         )));
     }
     let id = cluster.node_ids().await?.first().copied().unwrap_or_default();

@@ -14,7 +14,7 @@ use vltava_client::{ClientError, Cluster};
 use vltava_protocol::clock::Clock;
 use vltava_protocol::types::{Millis, Offset, TopicPartition};
 
-/// Answers for a group by its state and its latest generations.
+/// Answers `why group` from the group's state and its latest generations.
 pub(in crate::own::why) async fn group(
     cluster: &mut Cluster,
     name: &str,
@@ -33,7 +33,7 @@ pub(in crate::own::why) async fn group(
     }))
 }
 
-/// Answers for a group by its offsets, which are read twice with `pause` in between.
+/// Answers `why lag` from the group's offsets, which are read twice with `pause` in between.
 pub(in crate::own::why) async fn lag(
     cluster: &mut Cluster,
     name: &str,

@@ -16,7 +16,7 @@ use vltava_protocol::types::{Millis, OFFSETS_TOPIC, Offset, TopicPartition};
 use vltava_protocol::wire::messages::fetch::{FetchPartition, FetchRequest, FetchTopic};
 use vltava_protocol::wire::stored::group::{GroupKey, GroupValue};
 
-/// The time that is looked back.
+/// How far back the history is read.
 pub(super) const WINDOW_MS: Millis = 30 * 60_000;
 /// The most records that are read: a busy coordinator writes many offsets.
 const RECORDS_MAX: Offset = 500_000;
@@ -105,7 +105,7 @@ pub(super) async fn fetch(
     let answer = cluster.node(leader).await?.ask(&request).await?;
     ClientError::check(answer.error_code, None)?;
     let found = answer.responses.into_iter().flat_map(|topic| topic.partitions).next();
-    let found = found.ok_or_else(|| ClientError::Protocol("the answer is empty".to_owned()))?;
+    let found = found.ok_or_else(|| ClientError::Protocol("the response is empty".to_owned()))?;
     ClientError::check(found.error_code, None)?;
     Ok(found.records.unwrap_or_default())
 }
@@ -149,8 +149,8 @@ fn event(group: &str, key: Bytes, value: Option<Bytes>) -> Option<Event> {
     }
 }
 
-/// Puts the members of each generation together. Those of a consumer group that were there before the first record are
-/// the present ones, and those that leave without having joined.
+/// Reconstructs the members of each generation. Before the first record, a consumer group had the present members and
+/// those that leave without having joined.
 fn generations(events: Vec<(Millis, Event)>, present: BTreeMap<String, Client>) -> Vec<Generation> {
     let mut members = present;
     for (_, event) in events.iter().rev() {

@@ -1,4 +1,4 @@
-//! The replicas of partitions: who is in sync, who leads, and how far the others are.
+//! The replicas of partitions: which are in sync, which leads, and how far behind the others are.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::{Duration, Instant};
@@ -9,10 +9,10 @@ use crate::own::command::Failure;
 use crate::own::why::answer::{Answer, Cause};
 use crate::own::why::isr::{self, Missing};
 use crate::own::why::leader::{self, Replica};
-use crate::own::why::trouble;
+use crate::own::why::problem;
 use crate::settings;
 use vltava_client::offsets::LATEST;
-use vltava_client::{ClientError, Cluster, troubles};
+use vltava_client::{ClientError, Cluster, problems};
 use vltava_planner::layout::{Layout, Partition};
 use vltava_protocol::clock::Clock;
 use vltava_protocol::types::{Millis, NodeId, Offset, TopicPartition, by_topic, list_items};
@@ -26,20 +26,20 @@ use vltava_protocol::wire::messages::list_offsets::{
 };
 use vltava_protocol::wire::records::BatchHeader;
 
-/// The time between two looks at the ends of the replicas.
+/// The time between two readings of the replicas' end offsets.
 const PAUSE: Duration = Duration::from_secs(2);
-/// A debugging tool, to which followers answer too, and tell the end of their log.
+/// The replica id of a debugging consumer, to which followers also report their log end offset.
 const DEBUGGER: NodeId = -2;
 const RATE: &str = "follower.replication.throttled.rate";
 const THROTTLED: &str = "follower.replication.throttled.replicas";
 
-/// For how many partitions the first missing record is read.
+/// The most partitions for which the first missing record is read, to find its age.
 const DATED_MAX: usize = 20;
 
 /// The ends of the logs of one broker.
 type Ends = BTreeMap<TopicPartition, Offset>;
 
-/// Answers for a topic, or for one partition.
+/// Answers `why isr` for a topic, or for one partition.
 pub(in crate::own::why) async fn isr(
     cluster: &mut Cluster,
     subject: &str,
@@ -54,7 +54,7 @@ pub(in crate::own::why) async fn isr(
         partitions.extend([found.ok_or_else(|| missing(subject))?]);
     }
     let all = partitions.len();
-    let troubles = troubles_of(cluster, &partitions).await?;
+    let problems = problems_of(cluster, &partitions).await?;
     partitions.retain(|(_, partition)| partition.in_sync.len() < partition.replicas.len());
     let places: BTreeSet<_> = partitions.iter().map(|(place, _)| (*place).clone()).collect();
     let behind = partitions.iter().flat_map(|(_, partition)| absent(partition));
@@ -100,11 +100,11 @@ pub(in crate::own::why) async fn isr(
             missing,
         });
     }
-    Ok(troubles.into_iter().fold(isr::explain(subject, all, &lacking), Answer::because))
+    Ok(problems.into_iter().fold(isr::explain(subject, all, &lacking), Answer::because))
 }
 
-/// The troubles of brokers that concern these partitions, which have one topic.
-async fn troubles_of(
+/// The problems of brokers that concern these partitions, which belong to one topic.
+async fn problems_of(
     cluster: &mut Cluster,
     partitions: &[(&TopicPartition, &Partition)],
 ) -> Result<Vec<Cause>, ClientError> {
@@ -115,8 +115,8 @@ async fn troubles_of(
         ..Default::default()
     };
     let has_replica = |id: NodeId| partitions.iter().any(|(_, one)| one.replicas.contains(&id));
-    let found = troubles::of_brokers(cluster, vec![topic]).await?;
-    Ok(found.iter().filter(|one| has_replica(one.node)).filter_map(trouble::cause).collect())
+    let found = problems::of_brokers(cluster, vec![topic]).await?;
+    Ok(found.iter().filter(|one| has_replica(one.node)).filter_map(problem::cause).collect())
 }
 
 fn missing(subject: &str) -> Failure {
@@ -133,7 +133,7 @@ fn is_new(seen: &Seen, place: &TopicPartition, id: NodeId) -> bool {
     adding.is_some_and(|adding| adding.contains(&id))
 }
 
-/// The limit for a replica, in bytes a second, if it has one.
+/// The throttle of a replica, in bytes a second, if it has one.
 async fn throttle(cluster: &mut Cluster, place: &TopicPartition, id: NodeId) -> Option<i64> {
     let of_topic = settings::of_topic(cluster, &place.topic, &[THROTTLED]).await.ok()?;
     let listed = of_topic.get(THROTTLED)?.clone()?;
@@ -189,7 +189,7 @@ async fn ends(
     ends
 }
 
-/// Answers for one partition.
+/// Answers `why leader` for one partition.
 pub(in crate::own::why) async fn leader(
     cluster: &mut Cluster,
     subject: &str,
@@ -198,7 +198,7 @@ pub(in crate::own::why) async fn leader(
     let seen = cluster_status::look(cluster).await?;
     let layout = Layout::from(&seen);
     let partition = layout.partitions.get(&place).ok_or_else(|| missing(subject))?;
-    let troubles = troubles_of(cluster, &[(&place, partition)]).await?;
+    let problems = problems_of(cluster, &[(&place, partition)]).await?;
     let described = describe(cluster, &place).await?;
     let eligible = described.as_ref().and_then(|one| one.eligible_leader_replicas.as_deref());
     let eligible = eligible.unwrap_or_default();
@@ -215,10 +215,10 @@ pub(in crate::own::why) async fn leader(
         has_controller: seen.quorum.is_some(),
         place,
     });
-    Ok(troubles.into_iter().fold(answer, Answer::because))
+    Ok(problems.into_iter().fold(answer, Answer::because))
 }
 
-/// The partition with its eligible leaders; none if the brokers are older than that.
+/// The partition with its eligible leaders; none if the brokers are too old to report those.
 async fn describe(
     cluster: &mut Cluster,
     place: &TopicPartition,

@@ -15,7 +15,7 @@ use vltava_protocol::types::{Offset, TRANSACTION_TOPIC, TopicPartition};
 use vltava_protocol::wire::messages::describe_producers::ProducerState;
 use vltava_protocol::wire::messages::list_transactions::ListTransactionsRequest;
 
-/// Answers for one partition.
+/// Answers `why lso` for one partition.
 pub(in crate::own::why) async fn lso(
     cluster: &mut Cluster,
     subject: &str,
@@ -25,7 +25,7 @@ pub(in crate::own::why) async fn lso(
     if !cluster.has(&place) {
         return Err(Failure::new(format!("there is no partition {place}")));
     }
-    // The end comes last: it is never before the stable offset then.
+    // Read the end offset last, so that it is never below the stable offset.
     let stable = end(cluster, &place, 1).await?;
     let end = end(cluster, &place, 0).await?;
     let mut open = None;
@@ -35,7 +35,7 @@ pub(in crate::own::why) async fn lso(
         let first = with_start.min_by_key(|state| state.current_txn_start_offset);
         if let Some(state) = first {
             let known = known(cluster, &place, &state).await?;
-            // One that has ended since the first look is unknown to its coordinator, and does not hang.
+            // Check again: a transaction that has ended meanwhile is unknown to its coordinator, but does not hang.
             let now = producers(cluster, &place, None).await?;
             open = is_among(&now, &state).then_some(Open {
                 producer_id: state.producer_id,
@@ -49,7 +49,7 @@ pub(in crate::own::why) async fn lso(
     Ok(lso::explain(&lso::Facts { place, stable, end, open, now }))
 }
 
-/// Whether the open transaction of `state` is among those of another time.
+/// Whether the open transaction of `state` is among those of another reading.
 fn is_among(all: &[ProducerState], state: &ProducerState) -> bool {
     let id = |one: &ProducerState| (one.producer_id, one.current_txn_start_offset);
     all.iter().any(|one| id(one) == id(state))
@@ -62,7 +62,7 @@ async fn end(
 ) -> Result<Offset, ClientError> {
     let times = BTreeMap::from([(place.clone(), LATEST)]);
     let found = list_offsets(cluster, &times, isolation_level).await?;
-    let missing = || Err(ClientError::Protocol("the answer lacks the partition".to_owned()));
+    let missing = || Err(ClientError::Protocol("the response lacks the partition".to_owned()));
     found.into_values().next().unwrap_or_else(missing)
 }
 
@@ -97,7 +97,7 @@ async fn known(
     }))
 }
 
-/// Fails if a coordinator is away: then nobody lists its transactions, and they would seem to hang.
+/// Fails if a coordinator is unavailable: its transactions are then not listed, and would seem to hang.
 async fn check_coordinators(cluster: &mut Cluster) -> Result<(), ClientError> {
     let topics = cluster.metadata(Some(&[TRANSACTION_TOPIC.to_owned()]), false).await?.topics;
     let mut partitions = topics.iter().flat_map(|topic| &topic.partitions);

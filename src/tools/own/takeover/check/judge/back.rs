@@ -1,4 +1,4 @@
-//! The rules for the way back: what Vltava has or accepts, and Kafka does not.
+//! The rules for going back to Kafka: features and settings that Vltava supports and Kafka does not.
 
 use super::super::look::cluster::Facts;
 use super::super::look::disks::Dir;
@@ -9,7 +9,7 @@ use vltava_config::keys::{self, OWN, listener_key};
 use vltava_config::{Config, DISKLESS_ENABLE, JAAS_FILE, is_true, master_key, refused_by_kafka};
 use vltava_metadata::own_settings::{ENCRYPTION_KEY, GROUP_KEYS, TOPIC_KEYS};
 
-/// The way out of encryption.
+/// The advice for ending the encryption of a topic.
 const DECRYPT: &str = "set encryption.key=none, and wait until retention has removed the encrypted segments; or copy the \
                        records to a topic without encryption, and delete this one";
 /// The only folder in a log directory that Kafka accepts besides those of partitions.
@@ -22,7 +22,7 @@ pub(crate) fn of_file(settings: &Settings, findings: &mut Findings) {
         findings.difference(
             "jvm-switch",
             JAAS_FILE,
-            "Kafka takes it as a switch alone",
+            "Kafka accepts it only as a JVM system property",
             format!("put -D{JAAS_FILE}={path} into KAFKA_OPTS"),
         );
     }
@@ -44,7 +44,7 @@ pub(crate) fn of_file(settings: &Settings, findings: &mut Findings) {
     }
 }
 
-/// Reports the settings of a broker that only Vltava has. `owner` follows the key in the place.
+/// Reports the settings of a broker that only Vltava has. `owner` is appended to the key in the finding.
 fn own_keys(settings: &Settings, owner: &str, findings: &mut Findings) {
     for (name, value) in settings.iter().filter(|(_, value)| !value.trim().is_empty()) {
         let key = listener_key(name).unwrap_or(name);
@@ -52,23 +52,23 @@ fn own_keys(settings: &Settings, owner: &str, findings: &mut Findings) {
             _ if keys::find(OWN, key).is_none() => continue,
             "log.encryption.key" if master_key(value).is_some() => (
                 Level::Obstacle,
-                "topics are encrypted by it, and Kafka would store their records in clear",
-                "take it out, and end the encryption of each topic",
+                "it encrypts topics, and Kafka would store their records unencrypted",
+                "remove it, and end the encryption of each topic",
             ),
             "schema.registry.listener" => (
                 Level::Obstacle,
                 "Kafka has no schema registry, and serves no records over HTTP: the clients of this address would fail",
-                "take it out on all brokers, then start another registry on the topic of the schemas, and point the \
+                "remove it on all brokers, then start another registry on the topic of the schemas, and point the \
                  clients to it. Two registries must never write at the same time",
             ),
             "ssl.crl.location" => (
                 Level::Obstacle,
                 "Kafka ignores it, and would accept revoked certificates",
-                "take it out when these have expired, or their users have no rights",
+                "remove it when these have expired, or their users have no rights",
             ),
             "sasl.oauthbearer.allowed.urls" => (
                 Level::Difference,
-                "Kafka takes it as a switch alone",
+                "Kafka accepts it only as a JVM system property",
                 "put -Dorg.apache.kafka.sasl.oauthbearer.allowed.urls into KAFKA_OPTS",
             ),
             _ => (
@@ -106,7 +106,7 @@ pub(crate) fn of_config(config: &Config, pem: &[(String, String)], findings: &mu
         findings.obstacle(
             "protection",
             name,
-            "Kafka reads private keys in the form PKCS#8 alone",
+            "Kafka reads private keys only in PKCS#8 format",
             "convert it by `openssl pkcs8 -topk8`",
         );
     }
@@ -145,7 +145,7 @@ pub(super) fn of_cluster(facts: &Facts, known: &Settings, findings: &mut Finding
         .map(|(name, _)| name)
         .collect();
     if !topics.is_empty() {
-        let cause = "Kafka cannot read encrypted records, and would store new ones in clear";
+        let cause = "Kafka cannot read encrypted records, and would store new ones unencrypted";
         findings.obstacle("encryption", format!("topic {}", some(topics)), cause, DECRYPT);
     }
     if !facts.mirrored.is_empty() {
@@ -179,13 +179,13 @@ pub(super) fn of_cluster(facts: &Facts, known: &Settings, findings: &mut Finding
     let files = facts.files.iter().map(|(id, settings)| (Some(*id), settings));
     for (id, settings) in files.chain(facts.dynamic.iter().map(|(id, settings)| (*id, settings))) {
         let mut new = settings.clone();
-        // The node's own value may be harmless where this one is not.
+        // Skip only values that are reported already: the node's own value may be harmless where this one is not.
         new.retain(|name, value| known.get(name).is_none_or(|own| own.trim() != value.trim()));
         own_keys(&new, &format!(" of {}", super::cluster::brokers(id)), findings);
     }
 }
 
-/// Reports the topics whose logs have references.
+/// Reports the diskless topics, whose logs only refer to records in object storage.
 fn diskless_topics(facts: &Facts, findings: &mut Findings) {
     let is_on =
         |settings: &Settings| settings.get(DISKLESS_ENABLE).is_some_and(|text| is_true(text));

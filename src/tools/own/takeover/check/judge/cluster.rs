@@ -18,7 +18,7 @@ use vltava_objects::archive;
 use vltava_planner::layout::Layout;
 use vltava_protocol::types::NodeId;
 
-/// One broker, or all.
+/// The name of one broker, or "all brokers".
 pub(super) fn brokers(id: Option<NodeId>) -> String {
     id.map_or("all brokers".to_owned(), |id| format!("broker {id}"))
 }
@@ -77,8 +77,8 @@ fn tiered_topics(facts: &Facts, findings: &mut Findings) {
         .map(|(name, _)| name)
         .collect();
     if !topics.is_empty() {
-        let cause = "remote.storage.enable is true. Vltava reads the copies of Aiven's plug-in and of \
-                     LocalTieredStorage, but this check does not try whether it can read those in your store";
+        let cause = "remote.storage.enable is true. Vltava reads the remote segments of Aiven's plug-in and of \
+             LocalTieredStorage, but this check does not test whether it can read those in your store";
         let next = "take over one broker with --nodes and --accept-obstacles, and read the oldest records of a \
                     partition that it leads before you go on";
         findings.obstacle("tiered", format!("topic {}", some(topics)), cause, next);
@@ -93,7 +93,7 @@ fn confluent_tiers(facts: &Facts, findings: &mut Findings) {
     };
     let topics = facts.topics.iter().filter(|(_, settings)| is_on(settings));
     let mut places: Vec<_> = topics.map(|(name, _)| format!("topic {name}")).collect();
-    // That of a broker is the default of its topics.
+    // A broker's value is the default for its topics.
     let files = facts.files.iter().map(|(id, settings)| (Some(*id), settings));
     let all = files.chain(facts.dynamic.iter().map(|(id, settings)| (*id, settings)));
     places.extend(all.filter(|(_, settings)| is_on(settings)).map(|(id, _)| brokers(id)));
@@ -163,7 +163,7 @@ fn broker_settings(facts: &Facts, known: &Settings, findings: &mut Findings) {
             let (place, found) = (format!("{name} of {}", brokers(*id)), plug_ins(name, value));
             for PlugIn { class, .. } in &found {
                 let cause = format!(
-                    "this dynamic setting names {class}, a class of Java, and Vltava runs none"
+                    "this dynamic setting names the Java class {class}, and Vltava cannot run Java classes"
                 );
                 findings.obstacle(
                     "plug-in",
@@ -173,7 +173,7 @@ fn broker_settings(facts: &Facts, known: &Settings, findings: &mut Findings) {
                 );
             }
             if found.is_empty() && !valid.contains_key(name) {
-                let cause = "Vltava would pass over this dynamic setting: its value is invalid, or it may not be set in this way";
+                let cause = "Vltava would ignore this dynamic setting: its value is invalid, or it may not be set in this way";
                 findings.obstacle(
                     "dynamic-setting",
                     place,
@@ -193,13 +193,14 @@ fn broker_settings(facts: &Facts, known: &Settings, findings: &mut Findings) {
         }
     }
     for ((name, PlugIn { class, protects, next }), ids) in in_files {
-        // Vltava may get a file without it. That is the operator's choice, unless clients would gain or lose rights.
+        // The operator may give Vltava a file without the plug-in. That is an obstacle only if clients would gain or
+        // lose rights.
         let level = if protects { Level::Obstacle } else { Level::Difference };
         findings.add(
             level,
             "plug-in",
             format!("{name} of broker {}", some(ids)),
-            format!("{class} is a class of Java, and Vltava runs none"),
+            format!("{class} is a Java class, and Vltava cannot run Java classes"),
             next,
         );
     }
@@ -265,7 +266,7 @@ pub(crate) fn judge_node(
     }
 }
 
-/// Reports the settings that nobody has set, and whose default is another in the running release.
+/// Reports the unset settings whose default differs in the running release.
 fn other_defaults(theirs: &Settings, config: &Config, findings: &mut Findings) {
     let changed = |(name, text): (&String, &String)| {
         let key = keys::find_setting(name)
@@ -280,15 +281,15 @@ fn other_defaults(theirs: &Settings, config: &Config, findings: &mut Findings) {
         findings.difference(
             "default",
             "defaults",
-            format!("Vltava has those of Kafka 4.4: {}", list(changes)),
+            format!("Vltava has the defaults of Kafka 4.4: {}", list(changes)),
             "write the old values into the file to keep them",
         );
     }
 }
 
-/// `has_rights` is false if the cluster has refused other questions.
+/// Judges the cluster's health. `has_rights` is false if the cluster has refused other requests.
 fn health(layout: &Layout, has_rights: bool, findings: &mut Findings) {
-    const NEXT: &str = "wait, or put it right first: `vltava cluster status` shows more";
+    const NEXT: &str = "wait, or fix it first: `vltava cluster status` shows more";
     if layout.voters.is_empty() {
         let level = if has_rights { Level::Obstacle } else { Level::Unchecked };
         findings.add(
@@ -301,7 +302,7 @@ fn health(layout: &Layout, has_rights: bool, findings: &mut Findings) {
     }
     let silent = layout.voters.iter().filter(|(_, follows)| !**follows).map(|(id, _)| *id);
     let fenced = layout.brokers.iter().filter(|(_, broker)| !broker.serves).map(|(id, _)| *id);
-    // A broker that is gone for good stays registered, and harms nobody.
+    // A broker that was removed for good stays registered, and does no harm.
     let away: BTreeSet<_> =
         silent.chain(fenced.filter(|id| layout.hosted(*id).next().is_some())).collect();
     if !away.is_empty() {
@@ -341,13 +342,13 @@ fn stop(layout: &Layout, id: NodeId, findings: &mut Findings) {
                     "replicas",
                     "the controllers",
                     found,
-                    "have three or five that work, or accept the pause",
+                    "run three or five working controllers, or accept the outage",
                 );
             }
         }
     }
     let level = if layout.brokers.len() > 1 { Level::Obstacle } else { Level::Difference };
-    let next = "give them more replicas with `vltava reassign-partitions`, or accept the pause";
+    let next = "give them more replicas with `vltava reassign-partitions`, or accept the outage";
     for (partitions, cause) in [
         (offline, "offline while this node is away, as no other replica is in sync"),
         (unwritable, "below min.insync.replicas while this node is away"),

@@ -1,4 +1,4 @@
-//! Judges the log directories: their identity, their room, the metadata log and the records.
+//! Judges the log directories: their identity, their free space, the metadata log and the records.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::io::ErrorKind;
@@ -16,7 +16,7 @@ use vltava_log::room::RESERVE_MAX;
 use vltava_protocol::error::Error;
 use vltava_protocol::types::{NodeId, TopicPartition};
 
-/// Less free room than this is a matter of hours on a busy node.
+/// A busy node fills less free space than this within hours.
 const FREE_BYTES_LOW: u64 = 1 << 30;
 const AS_OWNER: &str = "run the check as root, or as the node's user";
 
@@ -44,7 +44,8 @@ pub(crate) fn judge(
             findings.unchecked("metadata-log", "the metadata log", error, AS_OWNER);
         }
         Err(error) => {
-            let next = "if it is damaged, let the node copy it anew from the other controllers; if it is of a release beyond 4.4, wait for a newer Vltava";
+            let next = "if it is damaged, let the node fetch it again from the other controllers; if it is of a release \
+                 beyond 4.4, wait for a newer Vltava";
             findings.obstacle(
                 "metadata-log",
                 "the metadata log",
@@ -80,7 +81,7 @@ fn one(config: &Config, dir: &Dir, findings: &mut Findings) {
             "directory",
             &place,
             some(&dir.errors),
-            "bring the files back, or let the node copy the replicas anew under Kafka",
+            "restore the files, or let the node replicate the partitions again under Kafka",
         );
     }
     let is_for_metadata = dir.path == config.metadata_log_dir();
@@ -150,13 +151,13 @@ fn room(dir: &Dir, volume: Volume, findings: &mut Findings) {
             "{cause}: Vltava keeps up to {} of that in the file .reserve, and refuses writes when the rest is used",
             size(RESERVE_MAX)
         );
-        findings.obstacle("disk", place, cause, "make room");
+        findings.obstacle("disk", place, cause, "free up space");
     } else if free < FREE_BYTES_LOW || free < volume.bytes / 50 {
         findings.difference(
             "disk",
             place,
-            format!("{cause}: when it is full, Vltava refuses writes and Kafka ends"),
-            "make room",
+            format!("{cause}: when it is full, Vltava refuses writes and Kafka exits"),
+            "free up space",
         );
     }
 }
@@ -189,7 +190,7 @@ fn together(dirs: &[Dir], findings: &mut Findings) {
                 "directory-id",
                 place,
                 format!("it has the same directory.id as {other}"),
-                "leave out the copy, or the second way to the same directory",
+                "leave out the copy, or the second path to the same directory",
             );
         }
     }
@@ -221,7 +222,7 @@ pub(crate) fn judge_records(records: &Records, way: Way, findings: &mut Findings
             counted(paths.len(), "segment"),
             some(paths)
         );
-        let next = "let retention or `vltava delete-records` remove them, let Kafka 4 compact them, which writes them anew, or mirror the topic";
+        let next = "let retention or `vltava delete-records` remove them, let Kafka 4 compact them, which rewrites them, or mirror the topic";
         findings.obstacle("old-format", format!("topic {topic}"), cause, next);
     }
     if !records.damaged.is_empty() {

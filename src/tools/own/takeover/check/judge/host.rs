@@ -35,7 +35,7 @@ pub(crate) fn judge(
     outside.extend(Some(config.metadata_log_dir()).filter(|dir| !outside.contains(dir)));
     outside.retain(|dir| !dir.starts_with(PACKAGED.1));
     if user.name == PACKAGED.0 && !outside.is_empty() {
-        let cause = format!("the packaged units of systemd may write below {} alone", PACKAGED.1);
+        let cause = format!("the packaged systemd units may write only below {}", PACKAGED.1);
         let next = "if you use one, add ReadWritePaths= with these by `systemctl edit`";
         findings.difference("rights", list(outside.iter().map(|dir| dir.display())), cause, next);
     }
@@ -88,7 +88,12 @@ fn rights(machine: &Host, user: &User, findings: &mut Findings) {
     let other_way = "or run the new node as the user of the old one";
     for dir in &machine.barriers {
         let cause = format!("the user {name} may not enter it, and the node's files are below it");
-        findings.obstacle("rights", dir.display(), cause, format!("let that user in, {other_way}"));
+        findings.obstacle(
+            "rights",
+            dir.display(),
+            cause,
+            format!("give that user access, {other_way}"),
+        );
     }
     for file in &machine.unreadable {
         findings.obstacle(
@@ -110,7 +115,8 @@ fn rights(machine: &Host, user: &User, findings: &mut Findings) {
     }
 }
 
-/// The new node has the limit of this check, or that of the old node if it is started in the same way.
+/// Judges the limit of open files. The new node gets that of this check, or that of the old node if it is started in
+/// the same way.
 fn open_files(machine: &Host, process: Option<&Process>, findings: &mut Findings) {
     let theirs =
         process.and_then(|process| process.files_max).filter(|theirs| *theirs < machine.files_max);

@@ -12,43 +12,43 @@ use vltava_config::keys::{Kind, find_setting, listener_key};
 use vltava_config::{Config, parse_list, parse_properties, parse_value, resolve_references};
 
 const DAY_MS: i64 = 86_400_000;
-/// A certificate that ends sooner is due for renewal.
+/// A certificate that expires within this many days is due for renewal.
 const SOON_DAYS: i64 = 30;
 /// The advice for a migration from ZooKeeper that is not finished.
 pub(super) const FINISH_MIGRATION: &str = "finish the migration with Kafka 3.9 first: restart all brokers in KRaft mode, then \
      the controllers without zookeeper.metadata.migration.enable";
 
-/// A class of Java that Vltava does not have.
+/// A Java class that Vltava does not have.
 #[derive(Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub(super) struct PlugIn {
     pub(super) class: String,
     /// Whether it decides about the identity or the rights of clients.
     pub(super) protects: bool,
-    /// The way to do without it.
+    /// The advice on how to do without it.
     pub(super) next: &'static str,
 }
 
-/// The plug-ins in a setting. Those for references and for tiered storage have their own rules.
+/// The plug-ins in a setting. Config providers and plug-ins for tiered storage have their own rules.
 pub(super) fn plug_ins(name: &str, value: &str) -> Vec<PlugIn> {
     let key = listener_key(name).unwrap_or(name);
     let (protects, next) = match key {
         "authorizer.class.name" => (
             true,
-            "write its rules as ACLs, and go over to org.apache.kafka.metadata.authorizer.StandardAuthorizer under Kafka first",
+            "write its rules as ACLs, and switch to org.apache.kafka.metadata.authorizer.StandardAuthorizer under Kafka first",
         ),
         "principal.builder.class" => (
             true,
             "name users by ssl.principal.mapping.rules or sasl.kerberos.principal.to.local.rules, under Kafka first",
         ),
         "metric.reporters" | "kafka.metrics.reporters" => {
-            (false, "take it out of the settings, and scrape metrics.prometheus.listener instead")
+            (false, "remove it from the settings, and scrape metrics.prometheus.listener instead")
         }
         "replica.selector.class" => (
             false,
-            "use org.apache.kafka.common.replica.RackAwareReplicaSelector, or take it out of the settings",
+            "use org.apache.kafka.common.replica.RackAwareReplicaSelector, or remove it from the settings",
         ),
         _ if key.ends_with(".assignors") => {
-            (false, "take it out of the list, and have its groups use one of Kafka's")
+            (false, "remove it from the list, and have its groups use one of Kafka's assignors")
         }
         _ if key.starts_with("remote.") => return Vec::new(),
         "security.providers" => {
@@ -60,7 +60,7 @@ pub(super) fn plug_ins(name: &str, value: &str) -> Vec<PlugIn> {
             return Vec::new();
         }
         _ if key.starts_with("sasl.") => {
-            (true, "go over to Kafka's own PLAIN, SCRAM, OAUTHBEARER or GSSAPI, under Kafka first")
+            (true, "switch to Kafka's own PLAIN, SCRAM, OAUTHBEARER or GSSAPI, under Kafka first")
         }
         _ if key.contains(".policy.") => {
             (true, "do without it under Kafka first: ACLs can limit who creates and changes topics")
@@ -70,7 +70,8 @@ pub(super) fn plug_ins(name: &str, value: &str) -> Vec<PlugIn> {
     // Kafka's own assignors have short names too.
     let is_foreign = |class: &String| {
         let is_short = key.ends_with(".assignors") && !class.contains('.');
-        // People put classes of their own into Kafka's packages, and the server would only warn of these two.
+        // People put their own classes into Kafka's packages. For these two settings the server would only warn about
+        // that.
         let is_kafkas = match key {
             "principal.builder.class" => class.ends_with(".DefaultKafkaPrincipalBuilder"),
             "ssl.engine.factory.class" => class.ends_with(".DefaultSslEngineFactory"),
@@ -93,7 +94,7 @@ pub(crate) fn configuration(
     way: Way,
     findings: &mut Findings,
 ) -> Option<Config> {
-    // On the way back Kafka gets the file, and Vltava's opinion of it does not count.
+    // When going back, Kafka gets the file, so Vltava's findings about it do not matter.
     let mut ignored = Findings::default();
     let of_vltava = if way == Way::In { &mut *findings } else { &mut ignored };
     let is_whole = each_by_itself(settings, of_vltava);
@@ -128,7 +129,7 @@ pub(crate) fn configuration(
     }
 }
 
-/// Whether a node is another one, or none, without this setting.
+/// Whether the setting defines the node, so that the check cannot continue without it.
 fn is_essential(name: &str) -> bool {
     let of_network = name.ends_with("listeners") && name != "early.start.listeners"
         || name.contains("listener.names");
@@ -148,7 +149,7 @@ fn each_by_itself(settings: &mut Settings, findings: &mut Findings) -> bool {
             findings.obstacle(
                 "plug-in",
                 name,
-                format!("{class} is a class of Java, and Vltava runs none"),
+                format!("{class} is a Java class, and Vltava cannot run Java classes"),
                 next,
             );
         }
@@ -164,7 +165,8 @@ fn each_by_itself(settings: &mut Settings, findings: &mut Findings) -> bool {
     is_whole
 }
 
-/// The setting whose removal ends the error `why`: best all errors, or else one that the error names.
+/// The setting whose removal fixes the error `why`: preferably one that fixes all errors, or else one that the error
+/// names.
 fn culprit(settings: &Settings, why: &str) -> Option<String> {
     let error_without = |name: &String| {
         let others = settings.iter().filter(|(other, _)| *other != name);
@@ -175,10 +177,10 @@ fn culprit(settings: &Settings, why: &str) -> Option<String> {
     let mut names: Vec<_> = settings.keys().filter(|name| !is_essential(name)).collect();
     names.sort_by_key(|name| why.find(name.as_str()).unwrap_or(usize::MAX));
     let is_named = |name: &&&String| why.contains(name.as_str());
-    let mends_all = names.iter().find(|name| error_without(name).is_none());
-    let mends_this =
+    let repairs_all = names.iter().find(|name| error_without(name).is_none());
+    let repairs_this =
         || names.iter().filter(is_named).find(|name| error_without(name).as_deref() != Some(why));
-    mends_all.or_else(mends_this).map(|name| (*name).clone())
+    repairs_all.or_else(repairs_this).map(|name| (*name).clone())
 }
 
 /// Reports settings for ZooKeeper. Returns whether the node runs with it.
@@ -206,7 +208,7 @@ fn zookeeper(settings: &Settings, file: &dyn Display, findings: &mut Findings) -
     runs_with_it
 }
 
-/// Reports the providers of references that Vltava does not have. Each use of one has its own finding.
+/// Reports the config providers that Vltava does not have. Each use of one has its own finding.
 fn providers(settings: &Settings, findings: &mut Findings) {
     let mut trial = settings.clone();
     trial.retain(|name, _| name.starts_with("config.providers"));
@@ -216,11 +218,11 @@ fn providers(settings: &Settings, findings: &mut Findings) {
         if resolve_references(&mut trial, &BTreeMap::new()).is_err_and(|why| why.contains(&key)) {
             let class = settings.get(&key).cloned().unwrap_or_default();
             let next =
-                "take it out of config.providers: Vltava reads files, directories and variables";
+                "remove it from config.providers: Vltava reads files, directories and variables";
             findings.obstacle(
                 "plug-in",
                 key,
-                format!("{class} is a class of Java, and Vltava runs none"),
+                format!("{class} is a Java class, and Vltava cannot run Java classes"),
                 next,
             );
         }
@@ -261,8 +263,8 @@ pub(crate) fn warnings(lines: &[String], place: &dyn Display, findings: &mut Fin
     }
 }
 
-/// Reports the settings that Kafka reads otherwise than Vltava, as it takes every file for Latin-1. Returns them as
-/// Kafka reads them.
+/// Reports the settings that Kafka reads differently from Vltava, because it reads every file as Latin-1. Returns them
+/// as Kafka reads them.
 pub(crate) fn read_otherwise(
     bytes: &[u8],
     file: &dyn Display,
@@ -285,7 +287,7 @@ pub(crate) fn read_otherwise(
     let mut theirs = read(bytes.iter().copied().map(char::from).collect::<String>().as_bytes());
     if way == Way::In && bytes.starts_with(marks[0]) {
         let cause = "Kafka ignores this setting because of the byte-order mark before it, and Vltava would use it";
-        let next = "save the file without the mark, and take the setting out unless you mean it";
+        let next = "save the file without the mark, and remove the setting unless you intend it";
         for name in ours.keys().filter(|name| name.is_ascii() && !theirs.contains_key(*name)) {
             findings.obstacle("encoding", name, cause, next);
         }
@@ -329,7 +331,7 @@ pub(crate) fn overrides(
     pairs
 }
 
-/// Reports how a copy differs from the file of the running node, `original`.
+/// Reports how the checked file differs from the file of the running node, `original`.
 pub(crate) fn copy(
     theirs: &Settings,
     ours: &Settings,
@@ -354,16 +356,16 @@ pub(crate) fn copy(
     if !names.is_empty() {
         let cause =
             format!("the running node has this file, with other values for {}", list(names));
-        findings.difference("copy", original, cause, "nothing, if you mean that");
+        findings.difference("copy", original, cause, "nothing, if that is intended");
     }
 }
 
-/// Reports certificates, logins and keys that the server cannot load, and certificates that end.
+/// Reports certificates, logins and keys that the server cannot load, and certificates that expire.
 pub(crate) fn protection(protection: &Protection, way: Way, findings: &mut Findings) {
     for (why, places) in protection.errors.iter().filter(|_| way == Way::In) {
         let next = match why.contains("LoginModule") {
             true => {
-                "go over to Kafka's own login modules, under Kafka first: Vltava runs no class of Java"
+                "switch to Kafka's own login modules, under Kafka first: Vltava cannot run Java classes"
             }
             false => {
                 "change it under Kafka first: docs/security.md has the stores, keys and logins that Vltava takes"
@@ -383,7 +385,7 @@ pub(crate) fn protection(protection: &Protection, way: Way, findings: &mut Findi
             days @ ..SOON_DAYS => findings.difference(
                 "certificate",
                 place,
-                format!("it ends in {days} days, on {end}"),
+                format!("it expires in {days} days, on {end}"),
                 "renew it",
             ),
             _ => {}

@@ -1,4 +1,4 @@
-//! Judges the running node: the switches and agents of its Java VM, which end with it.
+//! Judges the running node: the system properties and agents of its JVM, which Vltava will not have.
 
 use super::super::Way;
 use super::super::command_line::{CommandLine, is_exporter};
@@ -10,7 +10,7 @@ use vltava_config::{JAAS_FILE, SwitchEffect, switch_effect};
 
 /// The setting that stands in for JMX.
 const METRICS: &str = "metrics.prometheus.listener";
-/// The switches without which the node may not reach others at all.
+/// The system properties without which the node may not reach other hosts at all.
 const ROUTING: [&str; 2] = ["socksProxyHost", "jdk.net.hosts.file"];
 
 pub(crate) fn judge(
@@ -31,7 +31,12 @@ pub(crate) fn judge(
                 "run the check while the node runs, or name it by --pid",
             ),
         };
-        return findings.unchecked("process", "the node's switches and environment", cause, next);
+        return findings.unchecked(
+            "process",
+            "the node's JVM options and environment",
+            cause,
+            next,
+        );
     };
     let place = format!("process {}", process.pid);
     if process.variables.is_none() {
@@ -72,7 +77,7 @@ fn java(process: &Process, loaded: &Loaded, findings: &mut Findings) {
     let (routing, others): (Vec<&&str>, Vec<&&str>) =
         ignored.partition(|name| ROUTING.contains(*name));
     for name in routing {
-        let cause = "Kafka finds or reaches other hosts by it, and Vltava does not";
+        let cause = "Kafka uses it to find or reach other hosts, and Vltava does not";
         findings.obstacle(
             "jvm-switch",
             format!("-D{name}"),
@@ -81,7 +86,7 @@ fn java(process: &Process, loaded: &Loaded, findings: &mut Findings) {
         );
     }
     if !others.is_empty() {
-        let cause = format!("these switches for Java have no effect on Vltava: {}", list(others));
+        let cause = format!("these JVM options have no effect on Vltava: {}", list(others));
         findings.difference("jvm-switch", &place, cause, "make sure that nothing depends on them");
     }
     monitoring(

@@ -1,4 +1,4 @@
-//! Estimates how long a node is away. docs/takeover.md explains the method.
+//! Estimates a node's downtime. docs/takeover.md explains the method.
 
 use std::time::Duration;
 
@@ -11,11 +11,11 @@ use crate::own::command::counted;
 use crate::own::units::{size, span};
 use vltava_config::Config;
 
-/// The microseconds of a start, and those for each partition, as docs/performance.md has measured them.
+/// The start-up time in microseconds, fixed and per partition, as measured in docs/performance.md.
 const VLTAVA_START_US: (u64, u64) = (44_000, 26);
 const KAFKA_START_US: (u64, u64) = (6_429_000, 8_551);
 
-/// See the module.
+/// The estimated downtime of a node.
 #[derive(Debug)]
 pub(crate) struct Estimate {
     way: Way,
@@ -23,12 +23,12 @@ pub(crate) struct Estimate {
     bytes: u64,
     /// The time from the start until the node serves, after a clean stop.
     start_ms: u64,
-    /// The bytes that are checked after any other stop, and the time for that.
+    /// The bytes that are checked after an unclean stop, and the time for that.
     unsynced_bytes: u64,
     recovery_ms: u64,
     /// Whether the node has stopped already, and not cleanly.
     needs_recovery: bool,
-    /// The time for which Kafka's controller keeps the place of a broker that was killed.
+    /// How long Kafka's controller keeps the session of a broker that was killed.
     session_ms: u64,
     /// The bytes of records that the check has read, and those that it has left out.
     sample: (u64, u64),
@@ -43,7 +43,7 @@ fn unsynced_bytes(replica: &Replica) -> u64 {
 }
 
 impl Estimate {
-    /// `metadata` is the time in which the check has replayed the metadata log.
+    /// Makes the estimate. `metadata` is the time that the check took to replay the metadata log.
     pub(crate) fn new(
         config: &Config,
         dirs: &[Dir],

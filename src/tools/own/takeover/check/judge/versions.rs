@@ -16,7 +16,8 @@ use vltava_protocol::wire::api_key::ApiKey;
 
 /// The highest metadata version of Kafka 3.9, the oldest release beside which Vltava runs.
 const OLDEST: i16 = 21;
-/// The feature levels that a release accepts before they become its default, each with a metadata version of it.
+/// The feature levels that a release accepts before they become its default, each with a metadata version of that
+/// release.
 const EARLY: [(&str, i16, i16); 2] = [(ELR_VERSION, 1, 23), (SHARE_VERSION, 1, 27)];
 
 /// The release that knows the metadata versions up to `level`: `4.1`.

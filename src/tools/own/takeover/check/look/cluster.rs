@@ -5,7 +5,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
 use super::super::settings::Settings;
-use super::super::{PATIENCE, Way};
+use super::super::{TIME_LIMIT, Way};
 use super::metadata::Stored;
 use crate::own::cluster_status;
 use vltava_client::mirrors::state::Phase;
@@ -45,7 +45,7 @@ const ANSWER_MAX: Duration = Duration::from_secs(10);
 /// The first and the last version of each API, by its number.
 pub(crate) type Versions = BTreeMap<i16, (i16, i16)>;
 
-/// See the module.
+/// The facts about the cluster.
 #[derive(Debug, Default)]
 pub(crate) struct Facts {
     pub(crate) cluster_id: Option<String>,
@@ -73,7 +73,7 @@ pub(crate) struct Facts {
     pub(crate) layout: Option<Layout>,
     /// The addresses that refuse the node's own certificate or login, each with the reason.
     pub(crate) refusals: Vec<(String, String)>,
-    /// The parts that could not be looked at, each with the reason.
+    /// The parts that could not be examined, each with the reason.
     pub(crate) unknown: Vec<(String, String)>,
 }
 
@@ -155,12 +155,13 @@ pub(crate) async fn visit(
             try_connections("broker", &brokers, &outbound.brokers, facts).await;
         }
         own = (!brokers.is_empty())
-            .then(|| Cluster::new(&brokers.join(","), settings(&outbound.brokers), PATIENCE));
+            .then(|| Cluster::new(&brokers.join(","), settings(&outbound.brokers), TIME_LIMIT));
     }
     let Some(mut cluster) = named.or(own) else {
-        facts
-            .unknown
-            .push(("the cluster".to_owned(), "this node knows no way to a broker".to_owned()));
+        facts.unknown.push((
+            "the cluster".to_owned(),
+            "this node has no address by which to reach a broker".to_owned(),
+        ));
         return false;
     };
     let asked = ask(&mut cluster, facts).await;
@@ -172,7 +173,7 @@ pub(crate) async fn visit(
                 let live = all.into_iter().filter(|one| one.mirror.phase != Phase::Stopped);
                 facts.mirrored = live.map(|one| one.topic).collect();
             }
-            // A broker of Kafka has answered. The metadata log tells as much.
+            // The broker is Kafka, which has no mirrors. The facts from the metadata log are enough.
             Err(ClientError::Unsupported(_)) => {}
             Err(error) => facts.note("the cluster mirrors", Err(error)),
         }
@@ -201,7 +202,8 @@ fn settings(security: &Security) -> vltava_client::Settings {
     }
 }
 
-/// The addresses at which this node reaches brokers. A controller has no settings for that, and needs plain text.
+/// The addresses at which this node reaches brokers. A controller has no settings for that, so it needs a PLAINTEXT
+/// listener.
 fn brokers_of(config: &Config, image: Option<&Image>) -> Vec<String> {
     let name = config.inter_broker_listener_name();
     let serving =
@@ -231,13 +233,13 @@ fn controllers_of(config: &Config, image: Option<&Image>) -> Vec<String> {
     let registered = image.iter().flat_map(|image| image.cluster.controllers.values());
     let registered =
         registered.filter_map(|it| it.endpoint(&name)).map(|it| host_port(&it.host, it.port));
-    // Fixed voters are reached at the addresses in the file alone.
+    // Static voters are reached only at the addresses in the file.
     let is_fixed = !config.controller_quorum_voters().is_empty();
     let all: BTreeSet<_> = voters.chain(servers).chain(registered.filter(|_| !is_fixed)).collect();
     all.into_iter().collect()
 }
 
-/// Connects to nodes of one `kind`. A single node that is away is a matter of the cluster's health.
+/// Connects to nodes of one `kind`. A single unreachable node is left to the health check.
 async fn try_connections(kind: &str, addresses: &[String], security: &Security, facts: &mut Facts) {
     let (mut is_reached, mut last) = (false, Ok(()));
     for address in addresses.iter().take(TRIED_MAX) {
@@ -308,7 +310,7 @@ pub(crate) async fn ask(cluster: &mut Cluster, facts: &mut Facts) -> Result<(), 
         resource_types: vec![ResourceType::GROUP.0],
         ..Default::default()
     };
-    // Kafka before 4.1 cannot list them, and has none that would matter.
+    // Kafka before 4.1 cannot list the settings of groups, and has none that would matter.
     if let Ok(answer) = cluster.ask(&request).await {
         let groups: Vec<_> =
             answer.config_resources.into_iter().map(|group| group.resource_name).collect();

@@ -22,9 +22,9 @@ pub(crate) struct Dir {
     pub(crate) path: PathBuf,
     /// None if it is not formatted, or if there is an error.
     pub(crate) properties: Option<MetaProperties>,
-    /// The reasons why it, or files in it, cannot be read.
+    /// The reasons why the directory, or files in it, cannot be read.
     pub(crate) errors: Vec<String>,
-    /// Whether the user of the check may not look into it.
+    /// Whether the user of the check may not read the directory.
     pub(crate) is_closed: bool,
     pub(crate) is_locked: bool,
     /// Whether it has the marker of a clean stop.
@@ -54,7 +54,7 @@ pub(crate) struct Replica {
     pub(crate) path: PathBuf,
     /// The first offset and the size of each segment, the oldest first.
     pub(crate) segments: Vec<(Offset, u64)>,
-    /// The records below it are known to be on the disk.
+    /// The recovery point: the records below it are known to be synced.
     pub(crate) recovery_point: Offset,
     pub(crate) has_data_keys: bool,
 }

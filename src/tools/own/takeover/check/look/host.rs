@@ -18,9 +18,9 @@ pub(crate) struct Port {
     /// The setting that names it.
     pub(crate) key: String,
     pub(crate) number: u16,
-    /// Whether Kafka does not open it.
+    /// Whether only Vltava opens this port.
     pub(crate) is_own: bool,
-    /// Whether the running node has it, and so gives it back when it stops.
+    /// Whether the running node holds the port, and so frees it when it stops.
     pub(crate) is_held: bool,
     pub(crate) refusal: Option<io::Error>,
 }

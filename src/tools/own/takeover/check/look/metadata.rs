@@ -1,4 +1,4 @@
-//! Replays the metadata log of a running node as the server does: its latest snapshot, then the records behind it.
+//! Replays the metadata log of a running node as the server does: its latest snapshot, then the records after it.
 
 use std::io;
 use std::path::Path;
@@ -17,7 +17,7 @@ use vltava_protocol::error::Error;
 use vltava_protocol::types::{METADATA_TOPIC, Offset};
 use vltava_protocol::wire::stored::metadata::MetadataRecord;
 
-/// The most bytes of one batch when it is unpacked. Kafka's have at most 8 MiB.
+/// The most bytes of one decompressed batch. Kafka's have at most 8 MiB.
 const BATCH_BYTES_MAX: usize = 256 << 20;
 
 /// The contents of a metadata log.

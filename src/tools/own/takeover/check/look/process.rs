@@ -72,7 +72,7 @@ pub(crate) fn find(
     }))
 }
 
-/// The lock that a process holds on a log directory. Only asks the system.
+/// The lock that a process holds on a log directory. Only queries it, and takes no lock.
 pub(super) fn lock_of(dir: &Path) -> Option<Flock> {
     let file = fs::File::open(dir.join(LOCK)).ok()?;
     fcntl_getlk(&file, &Flock::from(FlockType::WriteLock)).ok()?

@@ -8,7 +8,7 @@ use crate::user_file;
 use vltava_config::Config;
 use vltava_log::encryption::KeyFile;
 use vltava_log::files::disk::Disk;
-use vltava_objects::archive::{self, Archive, Surroundings};
+use vltava_objects::archive::{self, Archive, Dependencies};
 use vltava_protocol::clock::Clock;
 use vltava_protocol::types::Millis;
 use vltava_security::listener::ListenerSecurity;
@@ -19,7 +19,7 @@ use vltava_security::outbound::Outbound;
 pub(crate) struct Protection {
     /// Each error with the listeners or other places that have it.
     pub(crate) errors: BTreeMap<String, Vec<String>>,
-    /// The certificate of each listener that ends first: the time that is left, its subject, its end.
+    /// For each listener, the certificate that expires first: the time left, its subject, its expiry date.
     pub(crate) endings: BTreeSet<(Millis, String, String)>,
 }
 
@@ -57,10 +57,10 @@ pub(crate) fn closed_store(config: &Config) -> Option<String> {
     let prefix = config.remote_log_storage_manager_impl_prefix();
     let settings =
         archive::Settings::parse(class, prefix, &config.remote_storage_settings()).ok()?;
-    // With a directory for the cache, it would remove the files of a node that runs.
-    let surroundings =
-        Surroundings { files: Arc::new(Disk), cache_dir: None, clock: Clock::System, store: None };
-    Archive::open(&settings, surroundings).err()
+    // No cache directory: opening one would remove the files of a running node.
+    let dependencies =
+        Dependencies { files: Arc::new(Disk), cache_dir: None, clock: Clock::System, store: None };
+    Archive::open(&settings, dependencies).err()
 }
 
 /// The settings with a private key in PEM, each with the text that has it.

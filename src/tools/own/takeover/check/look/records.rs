@@ -12,7 +12,7 @@ use vltava_log::{names, old_format};
 use vltava_protocol::types::{Offset, TopicPartition};
 use vltava_protocol::wire::records::RecordsError;
 
-/// From so many bytes on, a segment is read in large pieces.
+/// The size from which a segment is read in large pieces.
 const LARGE_BYTES: u64 = 1 << 20;
 
 /// The outcome of reading.
@@ -52,7 +52,7 @@ pub(crate) fn read(dirs: &[Dir], mut budget: u64) -> Records {
             Segment { at: &replica.at, path, base, size, is_last: last == Some(base) }
         }));
     }
-    // The large ones get what the small ones leave.
+    // Smallest first, so that large segments get the budget that small ones leave unused.
     all.sort_by_key(|segment| segment.size);
     let began = Instant::now();
     for (done, segment) in all.iter().enumerate() {
@@ -69,7 +69,7 @@ pub(crate) fn read(dirs: &[Dir], mut budget: u64) -> Records {
 impl Records {
     fn note(&mut self, path: &Path, error: &io::Error) {
         match error.kind() {
-            // Retention or compaction has removed it, or a follower has cut it.
+            // Retention or compaction has removed the segment, or a follower has truncated it.
             io::ErrorKind::NotFound | io::ErrorKind::UnexpectedEof => {}
             io::ErrorKind::PermissionDenied => self.closed.push(path.to_owned()),
             _ => self.damaged.push(format!("{}: {error}", path.display())),
@@ -109,7 +109,7 @@ fn scan(segment: &Segment<'_>, share: u64, records: &mut Records) -> io::Result<
         _ if old_format::is_record(&*file, position, end)? => {
             records.old.push((segment.at.clone(), segment.path.clone()))
         }
-        // Zeros are the room that `preallocate` reserves.
+        // Zeros are the space that `preallocate` reserves.
         Bad::Short | Bad::Records(RecordsError::Length(0)) if segment.is_last => {}
         bad => {
             records.damaged.push(format!("{} at byte {position}: {bad}", segment.path.display()))

@@ -31,7 +31,7 @@ pub(crate) fn find(name: Option<&str>, process: Option<&Process>) -> Result<User
             .collect()
     };
     if let Some(name) = name {
-        // A container's user often has a number alone.
+        // A container's user often has only a numeric id.
         let id = ask("-u", name).as_deref().unwrap_or(name).parse();
         let id = id.map_err(|_| Failure::misread(format!("there is no user {name}")))?;
         return Ok(User { name: name.to_owned(), id, groups: groups_of(name) });

@@ -1,0 +1,149 @@
+//! Asks brokers for problems that keep them from serving: full or failed log directories, and everything that a Vltava
+//! node reports beyond Kafka's protocol.
+//!
+//! Such a report is a tagged field with one line for each problem. It is present only while something is wrong, and
+//! other clients ignore it.
+
+use std::time::Duration;
+
+use tokio::time::{Instant, timeout_at};
+
+use crate::{ClientError, Cluster};
+use vltava_protocol::types::NodeId;
+use vltava_protocol::wire::codec::UnknownTags;
+use vltava_protocol::wire::messages::describe_log_dirs::{
+    DescribableLogDirTopic, DescribeLogDirsRequest, DescribeLogDirsResponse, DescribeLogDirsResult,
+};
+
+/// The number of the tagged field. Kafka counts its own up from 0.
+const TAG: u32 = 30_303;
+/// The suffix of [`does_not_answer`], by which tools recognise that kind of problem.
+const HANGS: &str = " does not answer";
+/// The time that one broker has to answer, and the time for all of them.
+const ANSWER_MAX: [Duration; 2] = [Duration::from_secs(2), Duration::from_secs(6)];
+
+/// Something that is wrong with a node.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct Problem {
+    /// The node.
+    pub node: NodeId,
+    /// Its kind.
+    pub kind: Kind,
+    /// A description that does not name the node.
+    pub text: String,
+}
+
+/// The kinds of problems.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Kind {
+    /// A log directory is full. The flag says whether it holds any of the requested partitions.
+    Full(bool),
+    /// A log directory has failed.
+    Offline,
+    /// The disk of a log directory hangs, or has only just recovered.
+    Hung,
+    /// The node itself reports that a part of it does not work.
+    Reported,
+    /// The broker has not responded. It may be healthy but unreachable from here.
+    Unanswered,
+}
+
+/// The sentence for a full directory.
+pub fn no_room(path: &str) -> String {
+    format!("the directory {path} has no room")
+}
+
+/// The sentence for a failed directory.
+pub fn has_failed(path: &str) -> String {
+    format!("the directory {path} has failed")
+}
+
+/// The sentence for a directory whose disk hangs.
+pub fn does_not_answer(path: &str) -> String {
+    format!("the disk of the directory {path}{HANGS}")
+}
+
+/// Adds a node's report to the tagged fields of a response, if there is something to report.
+pub fn attach(tags: &mut UnknownTags, lines: &[String]) {
+    if !lines.is_empty() {
+        tags.push(TAG, lines.join("\n").as_bytes());
+    }
+}
+
+/// The report of `node` in the tagged fields of its response.
+pub fn reported(node: NodeId, tags: &UnknownTags) -> Vec<Problem> {
+    let Some((_, body)) = tags.iter().find(|(tag, _)| *tag == TAG) else { return Vec::new() };
+    let problem = |line: &str| {
+        let is_hung = line.starts_with("the disk of") && line.ends_with(HANGS);
+        Problem {
+            node,
+            kind: if is_hung { Kind::Hung } else { Kind::Reported },
+            text: line.to_owned(),
+        }
+    };
+    String::from_utf8_lossy(body).lines().map(problem).collect()
+}
+
+/// The problems of all unfenced brokers. Empty for a user who may not describe the cluster.
+pub async fn of_brokers(
+    cluster: &mut Cluster,
+    partitions: Vec<DescribableLogDirTopic>,
+) -> Result<Vec<Problem>, ClientError> {
+    let request = DescribeLogDirsRequest { topics: Some(partitions), ..Default::default() };
+    let (nodes, mut problems) = (cluster.node_ids().await?, Vec::new());
+    let end = Instant::now() + ANSWER_MAX[1];
+    for node in nodes {
+        let asked = async { cluster.node(node).await?.ask(&request).await };
+        match timeout_at(end.min(Instant::now() + ANSWER_MAX[0]), asked).await {
+            Ok(Ok(answer)) => problems.extend(in_answer(node, &answer)),
+            _ => {
+                let text = "does not answer here, so its disks are unknown".to_owned();
+                problems.push(Problem { node, kind: Kind::Unanswered, text });
+            }
+        }
+    }
+    Ok(problems)
+}
+
+fn in_answer(node: NodeId, answer: &DescribeLogDirsResponse) -> Vec<Problem> {
+    let of_dir = |dir: &DescribeLogDirsResult| {
+        if dir.error_code != 0 {
+            return Some(Problem { node, kind: Kind::Offline, text: has_failed(&dir.log_dir) });
+        }
+        let kind = Kind::Full(dir.topics.iter().any(|topic| !topic.partitions.is_empty()));
+        (dir.total_bytes > 0 && dir.usable_bytes == 0).then(|| Problem {
+            node,
+            kind,
+            text: no_room(&dir.log_dir),
+        })
+    };
+    answer.results.iter().filter_map(of_dir).chain(reported(node, &answer.unknown_tags)).collect()
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn full_and_failed_directories_and_reports_are_problems() {
+        let dir = |path: &str, error_code, total_bytes, usable_bytes| DescribeLogDirsResult {
+            log_dir: path.to_owned(),
+            error_code,
+            total_bytes,
+            usable_bytes,
+            ..Default::default()
+        };
+        let results = vec![
+            dir("/a", 0, 9, 1),
+            dir("/b", 0, 9, 0),
+            dir("/c", 56, -1, -1),
+            dir("/d", 0, -1, -1),
+        ];
+        let mut answer = DescribeLogDirsResponse { results, ..Default::default() };
+        attach(&mut answer.unknown_tags, &[]);
+        assert!(answer.unknown_tags.is_empty());
+        attach(&mut answer.unknown_tags, &["one".to_owned(), "two".to_owned()]);
+        let texts: Vec<_> = in_answer(1, &answer).into_iter().map(|one| one.text).collect();
+        assert_eq!(texts, [&*no_room("/b"), &*has_failed("/c"), "one", "two"]);
+    }
+}

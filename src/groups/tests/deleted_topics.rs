@@ -1,0 +1,80 @@
+//! Offsets of topics that were deleted while their shard did not run.
+
+use std::sync::Arc;
+
+use super::shard::Shard;
+use crate::request::{GroupReply, GroupRequest};
+use crate::settings::GroupSettings;
+use vltava_metadata::Image;
+use vltava_metadata::topics::TopicImage;
+use vltava_protocol::types::{OFFSETS_TOPIC, TopicId, Uuid};
+use vltava_protocol::wire::messages::offset_commit::{
+    OffsetCommitRequest, OffsetCommitRequestPartition, OffsetCommitRequestTopic,
+};
+use vltava_protocol::wire::messages::offset_fetch::OffsetFetchRequestGroup;
+
+fn id(number: u8) -> TopicId {
+    Uuid::from_bytes([number; 16])
+}
+
+/// A cluster in which `topic` was created for the nth time; 0 for never.
+fn cluster(topic: u8) -> Arc<Image> {
+    let mut image = Image::default();
+    image.topics.insert(TopicImage::new(OFFSETS_TOPIC, id(99)));
+    if topic > 0 {
+        image.topics.insert(TopicImage::new("topic", id(topic)));
+    }
+    Arc::new(image)
+}
+
+/// A shard with two offsets for the first topic: partition 0 was committed by the topic's name, partition 1 by its id.
+fn shard() -> Shard {
+    let mut shard = Shard::new(GroupSettings::default());
+    for (partition_index, topic_id) in [(0, TopicId::ZERO), (1, id(1))] {
+        let partition = OffsetCommitRequestPartition { partition_index, ..Default::default() };
+        let topic = OffsetCommitRequestTopic {
+            name: "topic".into(),
+            topic_id,
+            partitions: vec![partition],
+            ..Default::default()
+        };
+        let request = OffsetCommitRequest {
+            group_id: "g".into(),
+            generation_id_or_member_epoch: -1,
+            retention_time_ms: -1,
+            topics: vec![topic],
+            ..Default::default()
+        };
+        shard.ask(GroupRequest::CommitOffsets { request, version: 10 });
+    }
+    shard
+}
+
+/// The partitions that still have offsets after the shard was restarted in the cluster `now`.
+fn left(since: &Image, now: Arc<Image>) -> Vec<i32> {
+    let mut shard = shard();
+    shard.ground.image = now;
+    shard.reload_since(since);
+    let request =
+        OffsetFetchRequestGroup { group_id: "g".into(), topics: None, ..Default::default() };
+    let replies = shard.ask(GroupRequest::FetchOffsets { request, require_stable: false });
+    let [(_, GroupReply::FetchOffsets(reply))] = &replies[..] else { panic!("{replies:?}") };
+    let partitions = reply.topics.iter().flat_map(|topic| &topic.partitions);
+    partitions.map(|partition| partition.partition_index).collect()
+}
+
+#[test]
+fn an_idle_shard_misses_no_topic_deletion() {
+    assert_eq!(left(&cluster(1), cluster(1)), [0, 1]);
+    assert_eq!(left(&cluster(1), cluster(2)), [0i32; 0]);
+    assert_eq!(left(&cluster(1), cluster(0)), [0i32; 0]);
+}
+
+#[test]
+fn topics_deleted_while_the_node_was_down_are_recognized_by_id() {
+    let unseen = Image::default();
+    assert_eq!(left(&unseen, cluster(1)), [0, 1]);
+    assert_eq!(left(&unseen, cluster(2)), [0], "it may be of the second topic");
+    assert_eq!(left(&unseen, cluster(0)), [0i32; 0]);
+    assert_eq!(left(&unseen, Arc::new(Image::default())), [0, 1], "these metadata are too old");
+}

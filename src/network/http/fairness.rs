@@ -1,0 +1,90 @@
+//! Shares the thread of a listener between users, however many requests each of them has.
+
+use std::future::poll_fn;
+use std::pin::pin;
+use std::sync::Arc;
+use std::task::Poll;
+use std::time::Duration;
+
+use tokio::sync::Mutex;
+use tokio::time::{Instant, sleep_until};
+
+use super::pool::PerKey;
+
+/// After a poll that takes at least this long, its user yields the thread to the others for the same time.
+const LONG_STEP: Duration = Duration::from_millis(1);
+
+/// See the module.
+#[derive(Default)]
+pub struct FairScheduler {
+    users: PerKey<Turn>,
+    /// Each user with requests has a clone, so its count tells whether there are others.
+    present: Arc<()>,
+}
+
+struct Turn {
+    /// The time before which the user's next step does not begin.
+    next: Mutex<Instant>,
+    _present: Arc<()>,
+}
+
+impl FairScheduler {
+    /// Polls `work` on behalf of `user`. Between two polls for one user, every other ready task gets to run.
+    pub async fn take<T>(&self, user: &str, work: impl Future<Output = T>) -> T {
+        let new = || Turn { next: Mutex::new(Instant::now()), _present: self.present.clone() };
+        let (turn, mut work) = (self.users.of(user, new), pin!(work));
+        loop {
+            let next = turn.next.lock().await;
+            match *next > Instant::now() {
+                true => sleep_until(*next).await,
+                false => tokio::task::yield_now().await,
+            }
+            // A second poll means that `work` was woken up, and it must queue again.
+            let mut held = Some(next);
+            let step = poll_fn(|cx| {
+                let Some(mut next) = held.take() else { return Poll::Ready(None) };
+                let began = Instant::now();
+                let polled = work.as_mut().poll(cx);
+                let took = began.elapsed();
+                if took >= LONG_STEP && Arc::strong_count(&self.present) > 2 {
+                    *next = began + 2 * took;
+                }
+                polled.map(Some)
+            });
+            if let Some(done) = step.await {
+                return done;
+            }
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use std::cell::RefCell;
+    use std::rc::Rc;
+
+    use tokio::task::{LocalSet, spawn_local};
+
+    use super::*;
+
+    #[tokio::test]
+    async fn a_request_does_not_wait_for_all_those_of_another_user() {
+        let (turns, order) = (Rc::new(FairScheduler::default()), Rc::new(RefCell::new(Vec::new())));
+        let tasks = LocalSet::new();
+        let all = tasks.run_until(async {
+            let start = |user: &'static str| {
+                let (turns, order) = (turns.clone(), order.clone());
+                spawn_local(async move {
+                    turns.take(user, async { order.borrow_mut().push(user) }).await;
+                })
+            };
+            let started: Vec<_> = ["many"; 500].into_iter().chain(["one"]).map(start).collect();
+            for task in started {
+                task.await.expect("no panic");
+            }
+        });
+        all.await;
+        let place = order.borrow().iter().position(|user| *user == "one");
+        assert!(place.is_some_and(|place| place < 20), "{place:?}");
+    }
+}

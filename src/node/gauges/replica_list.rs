@@ -1,0 +1,125 @@
+//! The list of the node's replicas, with the facts that change only with the metadata. Cached between scrapes.
+//!
+//! A node may have ten thousand replicas, and nearly every scrape finds the same ones as the scrape before.
+
+use std::cell::Cell;
+use std::collections::HashMap;
+use std::sync::{Arc, Weak};
+
+use vltava_log::manager::LogManager;
+use vltava_metadata::topics::{PartitionRegistration, TopicsImage};
+use vltava_metrics::labels;
+use vltava_protocol::clock::Clock;
+use vltava_protocol::types::{Millis, NodeId, TopicIdPartition};
+use vltava_replicas::partition::replica::Replica;
+use vltava_replicas::partition::table::PartitionTable;
+
+/// How long a scrape may read sizes from the disk: after a restart all logs are closed, and a disk may be busy.
+const READ_MS: Millis = 10;
+
+/// One replica, as the metadata has it.
+pub(super) struct Known {
+    id: TopicIdPartition,
+    /// A weak reference, so that a deleted replica and its files are freed before the next scrape.
+    pub(super) replica: Weak<Replica>,
+    /// Its topic and number as labels, which many series have.
+    pub(super) labels: String,
+    /// The length of the label for the topic.
+    topic_bytes: usize,
+    pub(super) leader: NodeId,
+    pub(super) is_led_as_preferred: bool,
+    pub(super) replicas: usize,
+    pub(super) in_sync: usize,
+    pub(super) is_reassigning: bool,
+    /// Bytes of records while the log is closed, if they have been read.
+    size_at_rest: Cell<Option<u64>>,
+}
+
+impl Known {
+    fn new(replica: &Arc<Replica>, state: &PartitionRegistration, size: Option<u64>) -> Self {
+        let mut text = labels(&[("topic", &replica.name.topic)]);
+        let topic_bytes = text.len();
+        text.push(',');
+        text.push_str(&labels(&[("partition", &replica.name.partition)]));
+        Self {
+            id: replica.id,
+            replica: Arc::downgrade(replica),
+            labels: text,
+            topic_bytes,
+            leader: state.leader,
+            is_led_as_preferred: state.leader == state.preferred_replica(),
+            replicas: state.replicas.len(),
+            in_sync: state.isr.len(),
+            is_reassigning: state.is_reassigning(),
+            size_at_rest: Cell::new(size),
+        }
+    }
+
+    /// The same labels as KMinion calls them: `topic_name` and `partition_id`.
+    pub(super) fn kminion_labels(&self) -> [&str; 4] {
+        let (topic, partition) = self.labels.split_at(self.topic_bytes);
+        let (topic, partition) = (&topic["topic".len()..], &partition[",partition".len()..]);
+        ["topic_name", topic, ",partition_id", partition]
+    }
+}
+
+/// The replicas by topic and partition.
+#[derive(Default)]
+pub(super) struct ReplicaList {
+    /// The topics image from which the replicas were read.
+    topics: TopicsImage,
+    /// How many replicas the node had then, with those that the metadata does not have.
+    pub(super) count: usize,
+    pub(super) known: Vec<Known>,
+}
+
+impl ReplicaList {
+    /// Reads the replicas again if they have changed.
+    pub(super) fn update(&mut self, table: &PartitionTable, topics: &TopicsImage) {
+        let count = table.len();
+        if self.count == count && self.topics.is_same(topics) {
+            return;
+        }
+        let sizes = self.known.drain(..).map(|one| (one.id, one.size_at_rest.get()));
+        let sizes: HashMap<_, _> = sizes.collect();
+        for topic in topics.iter() {
+            for (partition, state) in topic.partitions.iter() {
+                let id = TopicIdPartition { topic_id: topic.id, partition };
+                let Some(replica) = table.get(&id) else { continue };
+                let size = sizes.get(&id).copied().flatten();
+                self.known.push(Known::new(&replica, state, size));
+            }
+        }
+        (self.topics, self.count) = (topics.clone(), count);
+    }
+}
+
+/// Reads the sizes of closed logs during one scrape. They do not change, so each is read once.
+pub(super) struct Sizes<'a> {
+    logs: &'a LogManager,
+    clock: &'a Clock,
+    until: Millis,
+}
+
+impl<'a> Sizes<'a> {
+    pub(super) fn new(logs: &'a LogManager, clock: &'a Clock) -> Self {
+        Self { logs, clock, until: clock.monotonic() + READ_MS }
+    }
+
+    /// Bytes of records of a replica whose log is closed; none if there has been no time yet to read them.
+    pub(super) fn at_rest(&self, one: &Known, replica: &Replica) -> Option<u64> {
+        if one.size_at_rest.get().is_none()
+            && self.clock.monotonic() < self.until
+            && !replica.device().is_stuck()
+        {
+            let size = self.logs.size_at_rest(replica.log_dir(), &replica.name);
+            one.size_at_rest.set(size.ok());
+        }
+        one.size_at_rest.get()
+    }
+
+    /// Forgets the cached size, because the log is open and its size changes from now on.
+    pub(super) fn forget(&self, one: &Known) {
+        one.size_at_rest.set(None);
+    }
+}

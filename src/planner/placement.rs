@@ -1,0 +1,330 @@
+//! The replicas on their brokers, and the moves that even them out.
+
+use std::cmp::Reverse;
+use std::collections::{BTreeMap, BTreeSet};
+
+use crate::layout::Layout;
+use crate::racks::{Rack, Racks, Shift};
+use vltava_protocol::types::{NodeId, TopicPartition};
+
+/// Smaller differences of bytes between two brokers are not worth a move.
+const GAP_MIN: u64 = 64 << 20;
+/// Nor are differences below the average divided by this number.
+const GAP_PART: u64 = 5;
+
+/// The racks to which no replica of a broker can go. Without this, each move would search all brokers of other racks.
+type Closed = BTreeMap<NodeId, Vec<Option<Rack>>>;
+
+/// A partition with its planned replicas.
+#[derive(Debug)]
+pub(super) struct Placed<'a> {
+    pub(super) name: &'a TopicPartition,
+    pub(super) replicas: Vec<NodeId>,
+    /// The replicas that are not in sync.
+    lagging: Vec<NodeId>,
+    /// The most replicas that one rack may get, by the placement before the first move.
+    limit: usize,
+    bytes: u64,
+    /// The index of its topic.
+    topic: usize,
+}
+
+/// The replicas of one broker.
+#[derive(Debug, Default)]
+struct Load {
+    /// The indices of their partitions.
+    held: BTreeSet<usize>,
+    bytes: u64,
+    /// The number of replicas, by topic index.
+    of_topic: BTreeMap<usize, usize>,
+}
+
+/// The planned placement of all replicas, with each broker's load.
+#[derive(Debug)]
+pub struct Placement<'a> {
+    partitions: Vec<Placed<'a>>,
+    /// The brokers that replicas may move to.
+    open: BTreeSet<NodeId>,
+    racks: Racks,
+    /// The bytes that brokers can still take, as far as that is known.
+    room: BTreeMap<NodeId, u64>,
+    loads: BTreeMap<NodeId, Load>,
+}
+
+impl<'a> Placement<'a> {
+    /// The placement of `layout`. Replicas may move to the brokers in `open`.
+    pub fn new(layout: &'a Layout, open: BTreeSet<NodeId>) -> Self {
+        let racks = Racks::new(layout);
+        // The partitions of a topic follow each other.
+        let (mut topic, mut latest) = (0, "");
+        let mut placed = Vec::with_capacity(layout.partitions.len());
+        for (name, partition) in &layout.partitions {
+            topic += usize::from(name.topic != latest);
+            latest = &name.topic;
+            let (replicas, bytes) = (partition.replicas.clone(), partition.bytes);
+            let (lagging, limit) = (partition.lagging(), racks.limit(&replicas));
+            placed.push(Placed { name, replicas, lagging, limit, bytes, topic });
+        }
+        let mut board = Self {
+            partitions: placed,
+            loads: open.iter().map(|id| (*id, Load::default())).collect(),
+            open,
+            racks,
+            room: layout.room.clone(),
+        };
+        for index in 0..board.partitions.len() {
+            for id in board.partitions[index].replicas.clone() {
+                board.hold(index, id);
+            }
+        }
+        board
+    }
+
+    pub(super) fn into_partitions(self) -> Vec<Placed<'a>> {
+        self.partitions
+    }
+
+    fn hold(&mut self, index: usize, id: NodeId) {
+        let Placed { bytes, topic, .. } = self.partitions[index];
+        let load = self.loads.entry(id).or_default();
+        load.held.insert(index);
+        load.bytes += bytes;
+        *load.of_topic.entry(topic).or_default() += 1;
+    }
+
+    fn release(&mut self, index: usize, id: NodeId) {
+        let Placed { bytes, topic, .. } = self.partitions[index];
+        let load = self.loads.entry(id).or_default();
+        load.held.remove(&index);
+        load.bytes -= bytes;
+        *load.of_topic.entry(topic).or_default() -= 1;
+    }
+
+    /// Moves the replica of a partition. The new one has the place of the old one in the order.
+    pub fn replace(&mut self, index: usize, from: NodeId, to: NodeId) {
+        for id in &mut self.partitions[index].replicas {
+            if *id == from {
+                *id = to;
+            }
+        }
+        self.release(index, from);
+        self.hold(index, to);
+        // The replica that leaves makes no room: it stays until its move has ended.
+        let bytes = self.partitions[index].bytes;
+        self.room.entry(to).and_modify(|room| *room = room.saturating_sub(bytes));
+    }
+
+    /// The indices of a broker's partitions, in the order of the layout's partitions.
+    pub fn indices(&self, id: NodeId) -> Vec<usize> {
+        self.loads.get(&id).map(|load| load.held.iter().copied().collect()).unwrap_or_default()
+    }
+
+    /// The number of replicas on a broker.
+    pub fn held(&self, id: NodeId) -> usize {
+        self.loads.get(&id).map_or(0, |load| load.held.len())
+    }
+
+    fn bytes(&self, id: NodeId) -> u64 {
+        self.loads.get(&id).map_or(0, |load| load.bytes)
+    }
+
+    fn shift(&self, index: usize, from: NodeId, to: NodeId) -> Shift<'_> {
+        let Placed { replicas, lagging, .. } = &self.partitions[index];
+        Shift { replicas, lagging, from, to }
+    }
+
+    fn has(&self, index: usize, id: NodeId) -> bool {
+        self.partitions[index].replicas.contains(&id)
+    }
+
+    fn can_take(&self, index: usize, to: NodeId) -> bool {
+        !self.has(index, to)
+            && self.room.get(&to).is_none_or(|room| self.partitions[index].bytes <= *room)
+    }
+
+    /// Whether a replica may move for the sake of balance.
+    pub fn may_move(&self, index: usize, from: NodeId, to: NodeId) -> bool {
+        self.can_take(index, to) && self.racks.keeps_spread(self.shift(index, from, to))
+    }
+
+    /// Whether `to` may get a replica that is lost, or must leave.
+    pub fn may_replace(&self, index: usize, from: NodeId, to: NodeId) -> bool {
+        let limit = self.partitions[index].limit;
+        self.can_take(index, to) && self.racks.keeps_limit(self.shift(index, from, to), limit)
+    }
+
+    /// Empties brokers, the largest replicas first. Returns the partitions that no other broker can take.
+    pub(super) fn leave(&mut self, off: &BTreeSet<NodeId>, ignores_racks: bool) -> BTreeSet<usize> {
+        let held = |id: &NodeId| self.loads.get(id).map(|load| (*id, &load.held));
+        let leaving = off.iter().filter_map(held);
+        let mut leaving: Vec<(usize, NodeId)> =
+            leaving.flat_map(|(id, held)| held.iter().map(move |index| (*index, id))).collect();
+        leaving.sort_by_key(|(index, id)| (Reverse(self.partitions[*index].bytes), *index, *id));
+        let mut stuck = BTreeSet::new();
+        for (index, from) in leaving {
+            let fits = |to| match ignores_racks {
+                true => self.can_take(index, to),
+                false => self.may_replace(index, from, to),
+            };
+            match self.destination(index, from, fits) {
+                Some(to) => self.replace(index, from, to),
+                None => {
+                    stuck.insert(index);
+                }
+            }
+        }
+        stuck
+    }
+
+    /// The best broker for a replica that must leave `from`, among those that `admits`: its rack has the fewest
+    /// replicas of the partition, and it has the fewest of all.
+    pub fn destination(
+        &self,
+        index: usize,
+        from: NodeId,
+        admits: impl Fn(NodeId) -> bool,
+    ) -> Option<NodeId> {
+        let others = self.open.iter().copied().filter(|to| !self.has(index, *to) && admits(*to));
+        others.min_by_key(|to| {
+            let beside = self.racks.beside(&self.partitions[index].replicas, from, *to);
+            (beside, self.held(*to), self.bytes(*to), *to)
+        })
+    }
+
+    /// Moves replicas that share a rack to racks with fewer of them.
+    pub(super) fn spread_racks(&mut self) {
+        for index in 0..self.partitions.len() {
+            while let Some((from, to)) = self.move_to_emptier_rack(index) {
+                self.replace(index, from, to);
+            }
+        }
+    }
+
+    fn move_to_emptier_rack(&self, index: usize) -> Option<(NodeId, NodeId)> {
+        let replicas = &self.partitions[index].replicas;
+        let beside = |from: NodeId, id: NodeId| self.racks.beside(replicas, from, id);
+        let crowded = replicas.iter().filter(|id| !self.racks.is_empty() && beside(**id, **id) > 0);
+        let moves = crowded.flat_map(|from| self.open.iter().map(move |to| (*from, *to)));
+        let better = moves.filter(|(from, to)| {
+            beside(*from, *to) < beside(*from, *from) && self.may_move(index, *from, *to)
+        });
+        better.min_by_key(|(from, to)| (self.held(*to), Reverse(self.held(*from)), *to, *from))
+    }
+
+    /// Moves replicas to the brokers `onto` until these have as many as the others, or an average share.
+    pub(super) fn balance_counts(&mut self, onto: &BTreeSet<NodeId>) {
+        let all: usize = self.open.iter().map(|id| self.held(*id)).sum();
+        let share = all.div_ceil(self.open.len().max(1));
+        // Moves may open a rack that was closed, so the search ends only after a round without any.
+        let mut is_changed = true;
+        while std::mem::take(&mut is_changed) {
+            let mut closed = Closed::new();
+            while let Some((index, from, to)) = self.levelling_move(onto, share, &mut closed) {
+                self.replace(index, from, to);
+                is_changed = true;
+            }
+        }
+    }
+
+    fn levelling_move(
+        &self,
+        onto: &BTreeSet<NodeId>,
+        share: usize,
+        closed: &mut Closed,
+    ) -> Option<(usize, NodeId, NodeId)> {
+        let mut sources: Vec<_> = self.open.iter().map(|id| (self.held(*id), *id)).collect();
+        sources.sort_by_key(|(count, id)| (Reverse(*count), *id));
+        let is_target = |(count, id): &&(usize, NodeId)| *count < share && onto.contains(id);
+        let targets = sources.iter().rev().filter(is_target);
+        let targets: Vec<_> =
+            targets.map(|(count, id)| (*count, *id, self.racks.of(*id))).collect();
+        for &(most, from) in &sources {
+            let closed = closed.entry(from).or_default();
+            for &(_, to, rack) in targets.iter().take_while(|(least, ..)| least + 2 <= most) {
+                if closed.contains(&rack) {
+                    continue;
+                }
+                if let Some(index) = self.choose(from, to, |_| true) {
+                    return Some((index, from, to));
+                }
+                let loses = |index| !self.racks.keeps_spread(self.shift(index, from, to));
+                if self.indices(from).into_iter().all(loses) {
+                    closed.push(rack);
+                }
+            }
+        }
+        None
+    }
+
+    /// The replica whose move evens out the bytes best. Among similar ones, that of the topic with the most replicas at
+    /// the source, and then the smallest.
+    pub fn choose(
+        &self,
+        from: NodeId,
+        to: NodeId,
+        admits: impl Fn(usize) -> bool,
+    ) -> Option<usize> {
+        let bytes: u64 = self.open.iter().map(|id| self.bytes(*id)).sum();
+        let average = bytes / self.open.len().max(1) as u64;
+        let (source, target) = (self.loads.get(&from)?, self.loads.get(&to)?);
+        let mut best: Option<(u64, Reverse<usize>, u64, usize)> = None;
+        for &index in &source.held {
+            let Placed { bytes, topic, .. } = self.partitions[index];
+            let uneven =
+                (source.bytes - bytes).abs_diff(average) + (target.bytes + bytes).abs_diff(average);
+            let on = |load: &Load| load.of_topic.get(&topic).copied().unwrap_or(0);
+            let crowded = Reverse((on(source) + 1).saturating_sub(on(target)));
+            let key = (uneven / (average / 20 + 1), crowded, bytes, index);
+            // The racks cost the most, so they are counted only for a better candidate.
+            let is_better = best.is_none_or(|best| key < best);
+            if is_better && self.may_move(index, from, to) && admits(index) {
+                best = Some(key);
+            }
+        }
+        best.map(|(.., index)| index)
+    }
+
+    /// Exchanges large replicas for small ones until no two brokers differ much. Returns whether there were any.
+    pub(super) fn balance_bytes(&mut self) -> bool {
+        let mut is_changed = false;
+        while let Some((large, heavy, small, light)) = self.exchange() {
+            self.replace(large, heavy, light);
+            self.replace(small, light, heavy);
+            is_changed = true;
+        }
+        is_changed
+    }
+
+    fn exchange(&self) -> Option<(usize, NodeId, usize, NodeId)> {
+        let mut brokers: Vec<_> = self.open.iter().map(|id| (self.bytes(*id), *id)).collect();
+        brokers.sort_unstable();
+        let bytes: u64 = brokers.iter().map(|(bytes, _)| bytes).sum();
+        let gap_min = GAP_MIN.max(bytes / brokers.len().max(1) as u64 / GAP_PART);
+        brokers.iter().rev().find_map(|(most, heavy)| {
+            let lighter = brokers.iter().take_while(|(least, _)| least + gap_min < *most);
+            lighter.into_iter().find_map(|(least, light)| {
+                let (large, small) = self.pair(*heavy, *light, most - least)?;
+                Some((large, *heavy, small, *light))
+            })
+        })
+    }
+
+    /// A replica of the broker `heavy` and a smaller one of `light` whose exchange closes much of the gap.
+    fn pair(&self, heavy: NodeId, light: NodeId, gap: u64) -> Option<(usize, usize)> {
+        let size = |index: &usize| self.partitions[*index].bytes;
+        let movable = |from: NodeId, to: NodeId| {
+            let held = self.loads.get(&from).map(|load| load.held.iter().copied());
+            held.into_iter().flatten().filter(move |index| self.may_move(*index, from, to))
+        };
+        let small = movable(light, heavy).min_by_key(|index| (size(index), *index))?;
+        // Half of the gap would be best. At a tenth or nine tenths of it the exchange is not worth its bytes.
+        let gains = |index: &usize| {
+            let moved = size(index).saturating_sub(size(&small));
+            moved > gap / 10 && moved < gap - gap / 10
+        };
+        let large = movable(heavy, light).filter(gains);
+        let large =
+            large.min_by_key(|index| (((size(index) - size(&small)) * 2).abs_diff(gap), *index))?;
+        Some((large, small))
+    }
+}

@@ -1,0 +1,109 @@
+//! Repairs a damaged local segment, with batches from remote segments in place of the damaged ones.
+//!
+//! The replica keeps its role and goes on with its work: its actor is needed only at the beginning and at the end. No
+//! other replica is needed. If the repair fails, `partition::damage` takes over for a while.
+
+use std::collections::BTreeMap;
+use std::sync::Arc;
+use std::sync::atomic::Ordering;
+
+use bytes::Bytes;
+
+use super::readers::Readers;
+use super::{Remote, aside};
+use vltava_log::Log;
+use vltava_protocol::error::{Error, ErrorCode};
+use vltava_protocol::types::{Millis, Offset, TopicIdPartition};
+
+/// Bytes that are taken from a remote segment for each damaged place.
+const STEP_BYTES: usize = 1 << 20;
+/// The backoff after a failed repair.
+const PAUSE_MS: Millis = 30_000;
+/// The most segments that a node repairs at once.
+const RUNNING_MAX: usize = 2;
+
+/// For each partition under repair, none; for each whose repair has failed, the time of the failure.
+pub(super) type Repairs = BTreeMap<TopicIdPartition, Option<Millis>>;
+
+/// Records the end of a repair, however it ends.
+struct Running {
+    readers: Arc<Readers>,
+    remote: Remote,
+    is_whole: bool,
+}
+
+impl Drop for Running {
+    fn drop(&mut self) {
+        let (mut repairs, id) = (self.readers.repairs.lock(), self.remote.replica.id);
+        match self.is_whole {
+            true => repairs.remove(&id),
+            false => repairs.insert(id, Some(self.remote.tier.clock.monotonic())),
+        };
+    }
+}
+
+impl Readers {
+    /// Starts to repair the segment with the damaged batch at `offset` from remote segments. False if that is
+    /// impossible; otherwise the reader should retry.
+    pub fn repair(self: &Arc<Self>, remote: Remote, offset: Offset) -> bool {
+        if remote.piece(offset).is_err() {
+            return false;
+        }
+        let (mut repairs, now) = (self.repairs.lock(), remote.tier.clock.monotonic());
+        repairs.retain(|_, failed| failed.is_none_or(|at| now < at + PAUSE_MS));
+        if let Some(failed) = repairs.get(&remote.replica.id) {
+            return failed.is_none();
+        }
+        if repairs.values().filter(|failed| failed.is_none()).count() < RUNNING_MAX {
+            repairs.insert(remote.replica.id, None);
+            drop(repairs);
+            let running = Running { readers: self.clone(), remote, is_whole: false };
+            tokio::task::spawn_local(running.run(offset));
+        }
+        true
+    }
+}
+
+impl Running {
+    async fn run(mut self, offset: Offset) {
+        let partition = &self.remote.replica.name;
+        tracing::warn!(%partition, offset, "damaged records: repairing the segment from remote storage");
+        match self.remote.repair(offset).await {
+            Ok(()) => {
+                self.remote.tier.metrics.tiering.repaired_segments.fetch_add(1, Ordering::Relaxed);
+                self.is_whole = true;
+            }
+            // Retention has deleted the segment.
+            Err(_) if offset < self.remote.view.local_start_offset() => self.is_whole = true,
+            Err(error) => {
+                tracing::warn!(%partition, offset, %error, "cannot repair a segment from remote storage");
+            }
+        }
+    }
+}
+
+impl Remote {
+    async fn repair(&self, offset: Offset) -> Result<(), Error> {
+        let in_the_way = || Error::from(ErrorCode::OperationNotAttempted);
+        let begun = self.replica.with_log_aside(move |log| log.begin_repair(offset)).await??;
+        let mut repairing = begun.ok_or_else(in_the_way)?;
+        let (mut records, mut asked) = (Bytes::new(), None);
+        loop {
+            let needed;
+            (repairing, needed) =
+                aside(move || repairing.advance(&records).map(|needed| (repairing, needed)))
+                    .await?;
+            let Some(from) = needed else { break };
+            if asked.replace(from) == Some(from) {
+                return Err(Error::Corrupt(format!(
+                    "the remote segment has no batch at the offset {from}"
+                )));
+            }
+            let piece = self.piece(from)?;
+            records = self.batches_in(&piece, (from, Offset::MAX), STEP_BYTES).await?;
+        }
+        let now = self.tier.clock.now();
+        let finish = move |log: &mut Log| log.finish_repair(repairing, now);
+        self.replica.with_log_aside(finish).await??.then_some(()).ok_or_else(in_the_way)
+    }
+}

@@ -1,0 +1,43 @@
+//! The topics that lack partitions of the source, because the controller refuses to add them. Pure.
+
+use std::collections::BTreeMap;
+
+use vltava_protocol::types::TopicId;
+
+/// The number of partitions that each such topic had, and the controller's reason.
+#[derive(Default)]
+pub(super) struct Refused(BTreeMap<TopicId, (usize, String)>);
+
+impl Refused {
+    /// Notes the latest refusal for a topic, or that there was none.
+    pub(super) fn note(&mut self, topic: TopicId, partitions: usize, why: Option<String>) {
+        self.0.remove(&topic);
+        self.0.extend(why.map(|why| (topic, (partitions, why))));
+    }
+
+    pub(super) fn retain(&mut self, is_mirrored: impl Fn(TopicId) -> bool) {
+        self.0.retain(|topic, _| is_mirrored(*topic));
+    }
+
+    /// The reason for the refusal; none if the topic has grown since, because a duplicate report is refused too.
+    pub(super) fn reason(&self, topic: TopicId, partitions: usize) -> Option<&str> {
+        self.0.get(&topic).filter(|(had, _)| *had == partitions).map(|(_, why)| why.as_str())
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_refusal_counts_until_the_topic_has_grown() {
+        let (topic, mut refused) = (TopicId::default(), Refused::default());
+        refused.note(topic, 2, Some("No brokers.".to_owned()));
+        assert_eq!(
+            (refused.reason(topic, 2), refused.reason(topic, 3)),
+            (Some("No brokers."), None)
+        );
+        refused.note(topic, 2, None);
+        assert_eq!(refused.reason(topic, 2), None);
+    }
+}

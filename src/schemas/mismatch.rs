@@ -1,0 +1,70 @@
+//! The error for a value that does not fit its schema, with the place in the value.
+
+use crate::{ErrorKind, SchemaError};
+
+/// A mismatch between a value and its schema. Boxed, because recursive functions return it and their frames must stay
+/// small.
+#[derive(Debug)]
+pub(super) struct Mismatch(Box<(SchemaError, Vec<String>)>);
+
+impl Mismatch {
+    pub(super) fn new(message: impl Into<String>) -> Self {
+        SchemaError::invalid(message).into()
+    }
+
+    /// An error that ends the whole work: no other branch of a union is tried.
+    pub(super) fn fatal(message: impl Into<String>) -> Self {
+        SchemaError::too_large(message).into()
+    }
+
+    pub(super) fn is_fatal(&self) -> bool {
+        self.0.0.kind == ErrorKind::TooLarge
+    }
+
+    /// The number of steps from the value that was tried to the place of the error.
+    pub(super) fn depth(&self) -> usize {
+        self.0.1.len()
+    }
+
+    /// Adds a field name or an index to the error's path, while the recursion unwinds.
+    pub(super) fn within(mut self, step: &str) -> Self {
+        self.0.1.push(short(step).to_owned());
+        self
+    }
+}
+
+impl From<SchemaError> for Mismatch {
+    fn from(error: SchemaError) -> Self {
+        Self(Box::new((error, Vec::new())))
+    }
+}
+
+impl From<Mismatch> for SchemaError {
+    fn from(mismatch: Mismatch) -> Self {
+        let (mut error, mut steps) = *mismatch.0;
+        if !steps.is_empty() {
+            steps.reverse();
+            error.message = format!("at /{}: {}", short(&steps.join("/")), error.message);
+        }
+        error
+    }
+}
+
+/// The start of a user's text, for a message.
+pub(super) fn short(text: &str) -> &str {
+    text.char_indices().nth(300).map_or(text, |(end, _)| &text[..end])
+}
+
+/// Names a value in a message. Its content is left out: it may be large, or private.
+pub(super) fn kind_of(value: &serde_json::Value) -> &'static str {
+    use serde_json::Value;
+    match value {
+        Value::Null => "null",
+        Value::Bool(_) => "a boolean",
+        Value::Number(number) if number.is_f64() => "a number with a fraction",
+        Value::Number(_) => "an integer",
+        Value::String(_) => "a string",
+        Value::Array(_) => "an array",
+        Value::Object(_) => "an object",
+    }
+}

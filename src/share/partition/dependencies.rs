@@ -1,0 +1,101 @@
+//! The parts of the node that share partitions use.
+
+use std::future::Future;
+use std::pin::Pin;
+use std::sync::Arc;
+
+use arc_swap::ArcSwap;
+
+use super::machine::DeadLetter;
+use super::partition::SharePartition;
+use super::runs::Cause;
+use crate::coordinator::persister::Persister;
+use vltava_config::Config;
+use vltava_metadata::Image;
+use vltava_protocol::clock::Clock;
+use vltava_protocol::error::ErrorCode;
+use vltava_protocol::types::{Offset, TopicIdPartition, TopicPartition};
+use vltava_replicas::partition::table::PartitionTable;
+
+/// Undeliverable records of one partition, for the dead-letter queue of their group (KIP-1191).
+#[derive(Clone, Debug)]
+pub struct DeadLetters {
+    /// The share group.
+    pub group: Arc<str>,
+    /// The partition of the records.
+    pub name: TopicPartition,
+    /// The partition of the records, by the id of its topic.
+    pub id: TopicIdPartition,
+    /// The records, in the order of their offsets.
+    pub given_up: Vec<GivenUp>,
+}
+
+/// Consecutive records that go to the dead-letter queue for the same reason.
+#[derive(Clone, Copy, Debug)]
+pub struct GivenUp {
+    /// The first record.
+    pub first: Offset,
+    /// The last record.
+    pub last: Offset,
+    /// How often the records were delivered.
+    pub deliveries: i16,
+    /// The reason, in Kafka's words.
+    pub why: &'static str,
+}
+
+impl DeadLetters {
+    pub(super) fn new(partition: &SharePartition, letters: &[DeadLetter]) -> Self {
+        let given_up = |letter: &DeadLetter| GivenUp {
+            first: letter.records.first,
+            last: letter.records.last,
+            deliveries: letter.deliveries,
+            why: match letter.cause {
+                Cause::Rejected => "Offset rejected by client.",
+                Cause::DeliveredTooOften => "Offset delivery count exceeded the threshold.",
+            },
+        };
+        let mut given_up: Vec<_> = letters.iter().map(given_up).collect();
+        given_up.sort_by_key(|some| some.first);
+        Self {
+            group: partition.group.clone(),
+            name: partition.replica.name.clone(),
+            id: partition.replica.id,
+            given_up,
+        }
+    }
+
+    /// The first range of dead letters at or after `from`.
+    pub fn next(&self, from: Offset) -> Option<GivenUp> {
+        let at = self.given_up.partition_point(|some| some.last < from);
+        self.given_up.get(at).map(|some| GivenUp { first: some.first.max(from), ..*some })
+    }
+}
+
+type Writing = Pin<Box<dyn Future<Output = Result<(), ErrorCode>>>>;
+/// Writes dead letters. It tries for a while, and answers when they are in the queue, or cannot be.
+pub type WriteLetters = dyn Fn(DeadLetters) -> Writing + Send + Sync;
+
+/// The parts of the node that share partitions use.
+pub struct Dependencies {
+    /// This node's replicas.
+    pub table: Arc<PartitionTable>,
+    /// The cluster's metadata.
+    pub image: Arc<ArcSwap<Image>>,
+    /// The node's configuration, dynamic values included.
+    pub config: Arc<ArcSwap<Config>>,
+    /// Keeps the state of share partitions.
+    pub persister: Persister,
+    /// The clock.
+    pub clock: Clock,
+    /// Writes dead letters. Without it, undeliverable records are archived silently.
+    pub letters: Option<Box<WriteLetters>>,
+}
+
+impl Dependencies {
+    pub(super) async fn write_letters(&self, letters: DeadLetters) -> Result<(), ErrorCode> {
+        match &self.letters {
+            Some(write) => write(letters).await,
+            None => Err(ErrorCode::UnknownServerError),
+        }
+    }
+}

@@ -1,0 +1,258 @@
+//! The progress of each tiered partition that this broker leads: for its next round, for metrics, and for warnings.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use parking_lot::Mutex;
+
+use crate::machine::backlog::Waiting;
+use vltava_metrics::{Column, Family, Page, Table};
+use vltava_protocol::types::{
+    Millis, Offset, TRANSACTION_TIMEOUT_MAX_MS, TopicIdPartition, TopicPartition, Uuid,
+};
+use vltava_replicas::remote_log::{RemoteSegment, Tier};
+
+/// With this many failed uploads that cannot even be deleted, the store is down. Each new attempt would add three
+/// records to the topic, so the next one waits this long.
+const GIVEN_UP_MAX: (usize, Millis) = (3, 10 * 60_000);
+
+/// A number of segments, and their bytes.
+type Amount = (u64, u64);
+
+/// The number and the bytes of some remote segments.
+pub(super) fn count(copies: &[RemoteSegment]) -> Amount {
+    (copies.len() as u64, copies.iter().map(|copy| u64::from(copy.size)).sum())
+}
+
+/// Failures in a row.
+#[derive(Clone, Debug)]
+pub(super) struct Failing {
+    pub(super) times: u32,
+    pub(super) since: Millis,
+    /// The reason of the last one.
+    pub(super) why: String,
+}
+
+impl Failing {
+    /// Adds a failure to those `before`.
+    pub(super) fn after(before: Option<Self>, why: String, now: Millis) -> Self {
+        let (times, since) = before.map_or((0, now), |before| (before.times, before.since));
+        Self { times: times.saturating_add(1), since, why }
+    }
+}
+
+/// The progress of one partition.
+#[derive(Debug, Default)]
+pub(super) struct Progress {
+    /// The closed segments that are not uploaded yet.
+    pub(super) copy_lag: Amount,
+    pub(super) waiting: Waiting,
+    /// The first offset of the open transaction that keeps the next segment from being uploaded, and since when.
+    pub(super) held: Option<(Offset, Millis)>,
+    pub(super) copy_failure: Option<Failing>,
+    /// When the last upload began.
+    pub(super) attempted_at: Millis,
+    /// The uploads that were begun here, will never be finished, and are not deleted yet.
+    pub(super) given_up: BTreeSet<Uuid>,
+    /// The remote segments that are to be deleted.
+    pub(super) delete_lag: Amount,
+    pub(super) delete_failure: Option<Failing>,
+    /// The number of remote segments in all states, and the bytes of the finished ones.
+    pub(super) stored: Amount,
+    /// How long the last retention decision took.
+    pub(super) planning_ms: Millis,
+    /// The size in percent of `retention.bytes`, and the local size in percent of `local.retention.bytes`.
+    pub(super) percents: [u64; 2],
+    /// The time of the next sweep.
+    pub(super) sweep_at: Option<Millis>,
+}
+
+impl Progress {
+    /// The failed uploads since the last one that succeeded.
+    pub(super) fn failures(&self) -> u32 {
+        self.copy_failure.as_ref().map_or(0, |failing| failing.times)
+    }
+
+    /// Whether the next upload must wait. Never after a success: a store may accept objects and refuse deletions.
+    pub(super) fn waits_for_store(&self, now: Millis) -> bool {
+        self.copy_failure.is_some()
+            && self.given_up.len() >= GIVEN_UP_MAX.0
+            && now - self.attempted_at < GIVEN_UP_MAX.1
+    }
+
+    /// Records that remote segments are deleted.
+    pub(super) fn deleted(&mut self, copies: &[RemoteSegment]) {
+        let (segments, bytes) = count(copies);
+        self.delete_lag =
+            (self.delete_lag.0.saturating_sub(segments), self.delete_lag.1.saturating_sub(bytes));
+        self.given_up.retain(|id| copies.iter().all(|copy| copy.id != *id));
+    }
+}
+
+/// Kafka's gauges, as sums over the partitions of a topic; and the longest wait among them.
+#[rustfmt::skip]
+const OF_TOPICS: &[Column] = &[
+    ("kafka_server_brokertopicmetrics_remotecopylagsegments", "Closed segments that are not in remote storage yet."),
+    ("kafka_server_brokertopicmetrics_remotecopylagbytes", "Bytes of closed segments that are not in remote storage yet."),
+    ("kafka_server_brokertopicmetrics_remotedeletelagsegments", "Remote segments that wait for their deletion."),
+    ("kafka_server_brokertopicmetrics_remotedeletelagbytes", "Bytes of remote segments that wait for their deletion."),
+    ("kafka_server_brokertopicmetrics_remotelogmetadatacount", "Remote segments, finished or not."),
+    ("kafka_server_brokertopicmetrics_remotelogsizebytes", "Bytes of records in remote segments."),
+    ("kafka_server_brokertopicmetrics_remotelogsizecomputationtime", "How long the last decisions about retention took, in ms."),
+    ("vltava_remote_copy_wait_seconds", "The longest time that a due segment has waited for its upload."),
+];
+
+#[rustfmt::skip]
+const OF_PARTITIONS: &[Column] = &[
+    ("kafka_log_remote_remotelogmanager_retentionsizeinpercent", "The local and remote size together, in percent of retention.bytes."),
+    ("kafka_log_remote_remotelogmanager_localretentionsizeinpercent", "The local size, in percent of local.retention.bytes."),
+];
+
+/// The progress of all partitions.
+#[derive(Debug, Default)]
+pub(super) struct ProgressTable(Mutex<BTreeMap<TopicIdPartition, (TopicPartition, Progress)>>);
+
+impl ProgressTable {
+    /// Adds a partition that this broker leads, unless it is there.
+    pub(super) fn add(&self, id: TopicIdPartition, name: &TopicPartition) {
+        self.0.lock().entry(id).or_insert_with(|| (name.clone(), Progress::default()));
+    }
+
+    pub(super) fn clear(&self) {
+        self.0.lock().clear();
+    }
+
+    pub(super) fn remove(&self, id: &TopicIdPartition) {
+        self.0.lock().remove(id);
+    }
+
+    /// Changes a partition's progress; none if this broker does not lead it any more.
+    pub(super) fn change<T>(
+        &self,
+        id: &TopicIdPartition,
+        change: impl FnOnce(&mut Progress) -> T,
+    ) -> Option<T> {
+        self.0.lock().get_mut(id).map(|(_, progress)| change(progress))
+    }
+
+    /// The messages about uploads and deletions that have made no progress for `limit_ms`, if there are any.
+    pub(super) fn problems(&self, limit_ms: Millis, now: Millis) -> [Option<String>; 2] {
+        let all = self.0.lock();
+        let is_long = |failing: &Option<Failing>| {
+            failing.as_ref().is_some_and(|one| now - one.since >= limit_ms)
+        };
+        let why = |failing: &Option<Failing>| {
+            failing.as_ref().map(|one| format!(": {}", one.why)).unwrap_or_default()
+        };
+        let lags = |progress: &Progress| {
+            progress.waiting.for_ms(now) >= limit_ms || is_long(&progress.copy_failure)
+        };
+        let lagging: Vec<_> = all.values().filter(|(_, progress)| lags(progress)).collect();
+        let longest = lagging.iter().max_by_key(|(_, progress)| progress.waiting.for_ms(now));
+        let copying = longest.map(|(name, progress)| {
+            let bytes: u64 = lagging.iter().map(|(_, progress)| progress.copy_lag.1).sum();
+            let (count, seconds) = (lagging.len(), progress.waiting.for_ms(now) / 1_000);
+            format!(
+                "copying to remote storage lags: local segments stay, and the disk fills. {bytes} bytes of {count} \
+                 partitions wait, {name} for {seconds} s{}",
+                why(&progress.copy_failure)
+            )
+        });
+        let copying = copying.or_else(|| {
+            all.values().find_map(|(name, progress)| {
+                let (offset, since) = progress.held?;
+                (now - since >= TRANSACTION_TIMEOUT_MAX_MS).then(|| {
+                    format!(
+                        "copying to remote storage lags: local segments stay, and the disk fills. {name} waits for \
+                         the transaction that begins at offset {offset}"
+                    )
+                })
+            })
+        });
+        let deleting = all.values().find(|(_, progress)| is_long(&progress.delete_failure));
+        let deleting = deleting.map(|(name, progress)| {
+            format!(
+                "segments cannot be deleted from remote storage, such as those of {name}{}",
+                why(&progress.delete_failure)
+            )
+        });
+        [copying, deleting]
+    }
+
+    /// The gauges.
+    pub(super) fn page(&self, now: Millis) -> Page {
+        let (all, mut partitions) = (self.0.lock(), Table::new(OF_PARTITIONS));
+        let (mut total, mut by_topic) = ([0; 8], BTreeMap::<&str, [u64; 8]>::new());
+        for (name, progress) in all.values() {
+            let Progress { copy_lag, delete_lag, stored, planning_ms, .. } = *progress;
+            let summed = [
+                copy_lag.0,
+                copy_lag.1,
+                delete_lag.0,
+                delete_lag.1,
+                stored.0,
+                stored.1,
+                planning_ms.unsigned_abs(),
+            ];
+            for sums in [&mut total, by_topic.entry(&name.topic).or_default()] {
+                sums.iter_mut().zip(summed).for_each(|(sum, value)| *sum += value);
+                sums[7] = sums[7].max(progress.waiting.for_ms(now).unsigned_abs() / 1_000);
+            }
+            let percents = progress.percents.map(|percent| Some(percent as f64));
+            partitions.add(&[("topic", &name.topic), ("partition", &name.partition)], percents);
+        }
+        let (mut topics, cells) =
+            (Table::new(OF_TOPICS), |sums: [u64; 8]| sums.map(|sum| Some(sum as f64)));
+        topics.add(&[], cells(total));
+        by_topic
+            .into_iter()
+            .for_each(|(topic, sums)| topics.add(&[("topic", &topic)], cells(sums)));
+        Page { families: Vec::new(), tables: vec![topics, partitions] }
+    }
+}
+
+/// The series of the store and its cache, and the number of problems.
+#[rustfmt::skip]
+pub(super) fn of_node(tier: &Tier) -> Vec<Family> {
+    let store = tier.storage.statistics();
+    let gauges = [
+        ("vltava_remote_troubles", "Kinds of problems that `vltava status` reports about tiered storage.", tier.problems().len() as u64),
+        ("vltava_remote_cache_memory_bytes", "Bytes of remote segments in the memory cache.", store.memory_bytes),
+        ("vltava_remote_cache_disk_bytes", "Bytes of remote segments in the disk cache.", store.disk_bytes),
+        ("vltava_remote_downloads_running", "Downloads from remote storage that are running.", store.downloads_running),
+        ("vltava_remote_downloads_waiting", "Downloads from remote storage that are queued.", store.downloads_waiting),
+    ];
+    let counters = [
+        ("vltava_remote_cache_hits_total", "Reads of remote segments that the cache could answer.", store.hits),
+        ("vltava_remote_cache_misses_total", "Reads of remote segments that needed a download.", store.misses),
+        ("vltava_remote_cache_disk_errors_total", "Errors of the cache's disk.", store.disk_errors),
+        ("vltava_remote_store_requests_total", "Requests to remote storage.", store.requests),
+        ("vltava_remote_store_retries_total", "Requests to remote storage that were retried.", store.retries),
+    ];
+    let gauges = gauges.map(|(name, help, value)| Family::gauge(name, help, value as f64));
+    gauges.into_iter().chain(counters.map(|(name, help, value)| Family::counter(name, help, value as f64))).collect()
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn unfinished_uploads_that_cannot_be_deleted_slow_down_only_attempts_that_fail() {
+        let given_up = [1, 2, 3].map(|name| Uuid::from_bytes([name; 16])).into();
+        let mut progress = Progress { given_up, ..Progress::default() };
+        assert!(!progress.waits_for_store(1));
+        progress.copy_failure = Some(Failing::after(None, String::new(), 0));
+        assert!(progress.waits_for_store(1) && !progress.waits_for_store(GIVEN_UP_MAX.1));
+    }
+
+    #[test]
+    fn a_transaction_that_hangs_is_a_problem() {
+        let (board, id) =
+            (ProgressTable::default(), TopicIdPartition { topic_id: Uuid::ZERO, partition: 0 });
+        board.add(id, &TopicPartition::new("t", 0));
+        board.change(&id, |progress| progress.held = Some((7, 0)));
+        assert_eq!(board.problems(1, TRANSACTION_TIMEOUT_MAX_MS - 1), [None, None]);
+        let [copying, _] = board.problems(1, TRANSACTION_TIMEOUT_MAX_MS);
+        assert!(copying.is_some_and(|text| text.ends_with("offset 7")));
+    }
+}

@@ -1,0 +1,143 @@
+//! HTTP access to the node, shared by the console, the schema registry and records over HTTP.
+//!
+//! ```text
+//! client ─► actor: a thread ─► http::Listener ─► the service ─► logins: who is it? ─► ticket: the user's share
+//!                                                                                       │
+//!                       api::schemas, and Kafka's protocol with the user and the address of the client ◄─┘
+//! ```
+//!
+//! # Invariants
+//!
+//! - Users, passwords, tokens and session expiry are those of a listener of Kafka's protocol, and are checked by its
+//!   code.
+//! - Rights are those of the user at the address of each request.
+//! - Everything that outlives a request checks [`Access::holds`] repeatedly: a session, a stream, a consumer instance.
+//! - No large body is read before the login. Then a request takes memory and threads only from its user's share, and
+//!   ends when its client goes.
+//! - A password is kept in memory only for those checks, and is never written, logged or sent back.
+//! - Each listener has a thread of its own, so that no request slows the clients of Kafka's protocol.
+
+pub mod actor;
+pub mod logins;
+pub(crate) mod ticket;
+
+use std::net::IpAddr;
+use std::rc::Rc;
+use std::sync::Arc;
+use std::time::Duration;
+
+use tokio::sync::watch;
+use tokio::time::{sleep, timeout};
+
+use logins::{Login, Logins, Refusal, Users};
+use vltava_network::http::{FairScheduler, Limits, Listener};
+use vltava_network::tls;
+use vltava_network::transport::Admission;
+use vltava_requests::api::authentication::direct::Credentials;
+use vltava_requests::api::schemas::{Caller, Registry};
+
+const LIMITS: Limits = Limits {
+    // Tokens with many claims are long.
+    head_bytes_max: 32 * 1024,
+    idle_max: Some(Duration::from_secs(60)),
+    head_max: Duration::from_secs(30),
+    piece_max: Duration::from_secs(10),
+};
+/// How long a request waits for the broker to start.
+const START_MAX: Duration = Duration::from_secs(4);
+/// How often a login is checked while a task waits for it to end.
+const LOOK_EVERY: Duration = Duration::from_secs(1);
+
+/// The parts of one listener.
+#[derive(Clone)]
+pub struct HttpListenerSpec {
+    /// The bound socket, listening already.
+    pub socket: Arc<std::net::TcpListener>,
+    /// The certificate that clients see; none for plain HTTP.
+    pub tls: Option<Arc<tls::Server>>,
+    /// The source of users with passwords and tokens; none if the listener has no logins.
+    pub users: Option<Users>,
+    /// The host names that browsers may use, besides IP addresses.
+    pub host_names: Vec<String>,
+    /// The broker's schema registry, which also gives access to the cluster.
+    pub registry: Registry,
+    /// Tells when the broker serves. Before that it may not know its users.
+    pub admission: watch::Receiver<Admission>,
+}
+
+/// Whether an ACL for the user names a host. Other users may change their address, as behind a proxy.
+pub(crate) fn rights_differ_by_host(registry: &Registry, caller: &Caller) -> bool {
+    let (image, user) = (registry.context().image(), caller.principal.as_str());
+    let mut acls = image.acls.by_id().values();
+    acls.any(|acl| acl.host != "*" && (acl.principal == user || acl.principal == "User:*"))
+}
+
+/// One run of an HTTP listener. It stays on its thread.
+pub(crate) struct Access {
+    pub(crate) spec: HttpListenerSpec,
+    name: &'static str,
+    logins: Option<Logins>,
+    turns: FairScheduler,
+}
+
+impl Access {
+    /// `name` is that of the listener in logs and metrics.
+    pub(crate) fn new(name: &'static str, spec: HttpListenerSpec) -> Rc<Self> {
+        let logins = spec.users.clone().map(|users| Logins::new(name, users));
+        Rc::new(Self { spec, name, logins, turns: FairScheduler::default() })
+    }
+
+    /// Its listener. One address may have half of the connections: it may be a proxy with many clients behind it.
+    pub(crate) fn listener(&self, connections_max: usize) -> Listener {
+        Listener {
+            name: self.name,
+            socket: self.spec.socket.clone(),
+            tls: self.spec.tls.clone(),
+            connections_max,
+            per_address_max: connections_max / 2,
+            limits: LIMITS,
+        }
+    }
+
+    /// Whether clients can log in with passwords or tokens.
+    pub(crate) const fn has_users(&self) -> bool {
+        self.logins.is_some()
+    }
+
+    /// Whether the broker serves, at the latest after a short wait.
+    pub(crate) async fn is_served(&self) -> bool {
+        let mut admission = self.spec.admission.clone();
+        let serving = admission.wait_for(|now| *now == Admission::Serve);
+        timeout(START_MAX, serving).await.is_ok_and(|served| served.is_ok())
+    }
+
+    /// Logs a client in. A refusal comes after the listener's delay for failed logins.
+    pub(crate) async fn log_in(
+        &self,
+        credentials: Credentials,
+        address: IpAddr,
+    ) -> Result<Login, Refusal> {
+        let logins = self.logins.as_ref().ok_or(Refusal::Wrong)?;
+        logins.log_in(self.spec.registry.context(), credentials, address).await
+    }
+
+    /// Refuses a login that is not valid any more. When its session has ended, it logs in again, as Kafka's clients do.
+    pub(crate) async fn holds(&self, login: &Login, address: IpAddr) -> Result<(), Refusal> {
+        login.renew(self.logins.as_ref(), self.spec.registry.context(), address).await
+    }
+
+    /// Waits until a login is not valid any more.
+    pub(crate) async fn end_of(&self, login: &Login, address: IpAddr) {
+        loop {
+            sleep(LOOK_EVERY).await;
+            if self.holds(login, address).await == Err(Refusal::Wrong) {
+                return;
+            }
+        }
+    }
+
+    /// Runs `work` in `caller`'s fair share of this thread's time.
+    pub(crate) async fn in_turns<T>(&self, caller: &Caller, work: impl Future<Output = T>) -> T {
+        self.turns.take(&self.spec.registry.share(caller).user, Box::pin(work)).await
+    }
+}

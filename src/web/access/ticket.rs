@@ -1,0 +1,100 @@
+//! The resources that one request takes from its user's share: a slot, and memory for its body, its work and its
+//! response.
+
+use std::cell::RefCell;
+use std::time::Duration;
+
+use tokio::time::{sleep, timeout};
+
+use vltava_network::http::{Body, Held, Peer, Share, Unread, Upload};
+
+/// How long a request waits for each resource while its user's other requests hold it.
+const WAIT_MAX: Duration = Duration::from_secs(30);
+/// How long a request goes on after its client has closed its side. Some do that and then wait for the answer.
+const GRACE: Duration = Duration::from_secs(1);
+/// The memory for each byte of a body: its parsed strings, their copies, and the request to the cluster.
+const PER_BYTE: usize = 3;
+/// The memory for each JSON value, with its part of the response, and the most values that count. Lists are limited, so
+/// any further values are inside records, which are not parsed here.
+const PER_VALUE: usize = 1 << 10;
+const COUNTED_VALUES_MAX: usize = 16_000;
+
+/// The memory for the work on a body of so many bytes and values.
+pub(crate) fn cost(bytes: usize, values: usize) -> usize {
+    PER_BYTE * bytes + PER_VALUE * values.min(COUNTED_VALUES_MAX)
+}
+
+/// Waits for a part of a share; false if that takes too long.
+pub(crate) async fn wait_for(held: &mut Held, amount: usize) -> bool {
+    timeout(WAIT_MAX, held.wait_for(amount)).await.is_ok()
+}
+
+async fn while_there<T>(peer: &Peer, work: impl Future<Output = T>) -> Option<T> {
+    let gone = async {
+        peer.gone().await;
+        sleep(GRACE).await;
+    };
+    tokio::select! {
+        biased;
+        done = work => Some(done),
+        () = gone => None,
+    }
+}
+
+/// The slot and the memory that one request holds.
+pub(crate) struct Ticket {
+    pub(crate) share: Share,
+    pub(crate) peer: Peer,
+    place: RefCell<Held>,
+    body: Held,
+    parsed: Held,
+}
+
+impl Ticket {
+    /// Waits for a slot; none if the user has too many requests for too long.
+    pub(crate) async fn take(share: Share, peer: Peer) -> Option<Self> {
+        let mut place = share.requests();
+        wait_for(&mut place, 1).await.then(|| {
+            let (body, parsed) = (share.bodies(), share.parsed());
+            Self { share, peer, place: RefCell::new(place), body, parsed }
+        })
+    }
+
+    /// Reads the body, which is JSON.
+    pub(crate) async fn read(
+        &mut self,
+        upload: Upload,
+        bytes_max: usize,
+        time_max: Duration,
+    ) -> Result<Vec<u8>, Unread> {
+        upload.read_json(&mut self.body, bytes_max, time_max).await
+    }
+
+    /// Waits for the memory of its work; false if that takes too long, or the client goes. The body must be read.
+    pub(crate) async fn reserve(&mut self, bytes: usize) -> bool {
+        while_there(&self.peer, wait_for(&mut self.parsed, bytes)).await == Some(true)
+    }
+
+    /// Gives up the slot, for a request that only waits from now on and is limited in another way.
+    pub(crate) fn leave_place(&self) {
+        self.place.borrow_mut().shrink_to(0);
+    }
+
+    /// The result of `work`, or none if the client goes before. The whole body must have been read.
+    pub(crate) async fn while_wanted<T>(&self, work: impl Future<Output = T>) -> Option<T> {
+        while_there(&self.peer, work).await
+    }
+
+    /// The response as a body that holds its memory until it is sent; none if there is not enough memory.
+    pub(crate) fn send(mut self, mut answer: Vec<u8>) -> Option<Body> {
+        answer.shrink_to_fit();
+        // The response to a change fits into the memory reserved for its work, so it is never lost for lack of memory.
+        let mut room = self.share.answers();
+        let is_covered = room.try_grow_to(answer.len());
+        if !is_covered && answer.len() > self.parsed.amount() {
+            return None;
+        }
+        self.parsed.shrink_to(if is_covered { 0 } else { answer.len() });
+        Some(Body::whole(answer).holding((room, self.parsed, self.place)))
+    }
+}

@@ -1,0 +1,163 @@
+//! The sync of a cluster mirror between two clusters of real processes: new topics, settings, and the offsets of groups
+//! through a graceful stop and the way back.
+
+use std::collections::BTreeMap;
+use std::time::Duration;
+
+use vltava_client::ClientError;
+use vltava_client::mirrors::link::Link;
+use vltava_client::mirrors::link_sync::Part;
+use vltava_client::mirrors::state::Phase;
+use vltava_client::mirrors::{self, Action, Start, many};
+use vltava_client::offsets::{self, Committer};
+use vltava_protocol::types::TopicPartition;
+
+use super::cluster::Cluster;
+use super::live::until;
+
+fn ask<T>(
+    cluster: &Cluster,
+    work: impl AsyncFnOnce(&mut vltava_client::Cluster) -> Result<T, ClientError>,
+) -> Result<T, ClientError> {
+    actix_rt::System::new().block_on(async {
+        let (settings, deadline) = (vltava_client::Settings::default(), Duration::from_secs(30));
+        let mut admin = vltava_client::Cluster::new(&cluster.bootstrap(), settings, deadline);
+        work(&mut admin).await
+    })
+}
+
+fn link(cluster: &Cluster, source: &Cluster, more: &[(&str, &str)]) {
+    let mut settings = BTreeMap::from([("bootstrap.servers".to_owned(), source.bootstrap())]);
+    settings.extend(more.iter().map(|(key, value)| ((*key).to_owned(), (*value).to_owned())));
+    let link = Link { name: "other".to_owned(), settings };
+    ask(cluster, async |it| mirrors::create(it, &link).await).expect("a link");
+}
+
+fn produce(cluster: &Cluster, records: &str) {
+    let load =
+        ["--topic", "t", "--num-records", records, "--throughput", "-1", "--record-size", "9"];
+    let said = cluster.tool("producer-perf-test", &load, "");
+    assert!(said.contains(&format!("{records} records sent")), "{said}");
+}
+
+fn commit(cluster: &Cluster, group: &str, offset: i64) {
+    let (all, tool) =
+        (BTreeMap::from([(TopicPartition::new("t", 0), offset)]), Committer::default());
+    ask(cluster, async |it| offsets::commit(it, group, &tool, &all).await).expect("a commit");
+}
+
+fn committed(cluster: &Cluster, group: &str) -> Option<i64> {
+    let found = ask(cluster, async |it| offsets::committed(it, group, None).await);
+    found.expect("an answer").into_values().next().map(|one| one.offset)
+}
+
+fn stop_in_order(cluster: &Cluster) {
+    ask(cluster, async |it| mirrors::change(it, "t", Action::Stop).await).expect("a stop");
+    until("the stop is finished", || {
+        let all = ask(cluster, async |it| mirrors::stored(it, Some("t")).await);
+        all.unwrap_or_default().pop().is_some_and(|it| it.mirror.phase == Phase::Stopped)
+    });
+}
+
+#[test]
+fn topics_settings_and_offsets_follow_a_link_there_and_back() {
+    let small = ["offsets.topic.replication.factor=1", "offsets.topic.num.partitions=2"];
+    let (east, west) = (Cluster::combined(1, &small), Cluster::combined(1, &small));
+    east.create("t", 1, 1);
+    produce(&east, "10");
+    let topic = ["--entity-type", "topics", "--entity-name", "t"];
+    let change = ["--alter", "--add-config", "segment.ms=7654321"];
+    east.tool("configs", &[&topic[..], &change].concat(), "");
+    commit(&east, "g", 4);
+    commit(&east, "far", 99);
+    let often = ("mirror.sync.interval.ms", "100");
+    link(&west, &east, &[often, ("mirror.topics.include", "t"), ("mirror.acls.include", ".*")]);
+    until("the offsets arrive, clamped", || {
+        (committed(&west, "g"), committed(&west, "far")) == (Some(4), Some(10))
+    });
+    until("the setting arrives", || {
+        west.tool("configs", &[&topic[..], &["--describe"]].concat(), "").contains("7654321")
+    });
+    // The source has no authorizer. That stops no other part.
+    until("the failure is told", || {
+        let status = ask(&west, async |it| mirrors::copier_status(it, "other").await);
+        status.expect("a status").parts.get(&Part::Acls).is_some_and(|it| it.problem.is_some())
+    });
+
+    commit(&west, "ahead", 8);
+    commit(&east, "ahead", 2);
+    commit(&east, "g", 7);
+    stop_in_order(&west);
+    assert_eq!((committed(&west, "g"), committed(&west, "ahead")), (Some(7), Some(8)));
+
+    // Both clusters continue separately. The old source's offsets after the stop are of records that the way back
+    // removes.
+    produce(&east, "5");
+    commit(&east, "g", 15);
+    produce(&west, "20");
+    commit(&west, "g", 12);
+    link(&east, &west, &[("mirror.sync.interval.ms", "3600000")]);
+    let options = Start { truncate: true, ..Start::default() };
+    until("the way back", || {
+        ask(&east, async |it| mirrors::start(it, "other", "t", options).await).is_ok()
+    });
+    stop_in_order(&east);
+    assert_eq!(committed(&east, "g"), Some(12));
+    assert_eq!(committed(&east, "far"), Some(10));
+}
+
+fn configure(cluster: &Cluster, of: &[&str], change: &str) {
+    cluster.tool("configs", &[of, &["--alter", "--add-config", change]].concat(), "");
+}
+
+/// Whether the topic itself has the setting.
+fn has(cluster: &Cluster, topic: &str, setting: &str) -> bool {
+    let described = cluster.tool("configs", &["--describe", "--topic", topic], "");
+    described.lines().any(|line| line.split_whitespace().next() == Some(setting))
+}
+
+#[test]
+fn a_mirror_keeps_records_as_long_as_the_defaults_of_its_source_do() {
+    let east = Cluster::combined(1, &["log.retention.hours=720"]);
+    let west = Cluster::combined(1, &["log.cleanup.policy=compact"]);
+    east.create("t", 1, 1);
+    east.create("old", 1, 1);
+    west.create("old", 1, 1);
+    // No sync round runs between the start and the check of the settings.
+    link(&west, &east, &[("mirror.sync.interval.ms", "3600000")]);
+    let topics = ["t", "old", "absent"].map(str::to_owned);
+    until("the topics start", || {
+        let all =
+            ask(&west, async |it| Ok(many::start(it, "other", &topics, Start::default()).await));
+        all.expect("results").values().map(Result::is_ok).eq([false, true, true])
+    });
+    let month = "retention.ms=2592000000";
+    assert!(has(&west, "t", month) && has(&west, "t", "cleanup.policy=delete"));
+    assert!(has(&west, "old", month));
+    until("the existing topic follows", || has(&west, "old", "cleanup.policy=delete"));
+
+    // A paused mirror keeps its records when the retention gets shorter, and still picks up a longer one.
+    ask(&west, async |it| mirrors::change(it, "t", Action::Pause).await).expect("a pause");
+    let often = [("mirror.sync.interval.ms".to_owned(), Some("100".to_owned()))].into();
+    ask(&west, async |it| mirrors::alter(it, "other", often).await).expect("a change");
+    let brokers = ["--entity-type", "brokers", "--entity-default"];
+    configure(&east, &brokers, "log.retention.ms=5000,log.cleaner.min.compaction.lag.ms=77");
+    until("the running topic follows", || has(&west, "old", "retention.ms=5000"));
+    until("the paused topic keeps more", || has(&west, "t", "min.compaction.lag.ms=77"));
+    assert!(has(&west, "t", month));
+}
+
+#[test]
+fn a_source_with_different_brokers_counts_by_its_longest_retention() {
+    let (east, west) = (Cluster::split(1, 2, &[]), Cluster::combined(1, &[]));
+    east.create("t", 1, 1);
+    link(&west, &east, &[("mirror.sync.interval.ms", "100"), ("mirror.topics.include", "t")]);
+    for (id, ms) in [("1", "3000000001"), ("2", "3000000002")] {
+        let broker = ["--entity-type", "brokers", "--entity-name", id];
+        configure(&east, &broker, &format!("log.retention.ms={ms}"));
+        until("the topic exists", || {
+            west.tool("topics", &["--list"], "").lines().any(|it| it == "t")
+        });
+        until("the retention follows", || has(&west, "t", &format!("retention.ms={ms}")));
+    }
+}
