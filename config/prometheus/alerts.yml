@@ -89,7 +89,7 @@ groups:
         for: 15m
         labels: {severity: warning}
         annotations:
-          summary: "Tiered storage does not get on with its work on {{ $labels.instance }}"
+          summary: "Tiered storage makes no progress on {{ $labels.instance }}"
           description: "It cannot copy, delete, or read the remote log metadata. `vltava cluster status` says which, and why."
 
       - alert: VltavaDisklessWritesFail
@@ -98,7 +98,7 @@ groups:
         labels: {severity: critical}
         annotations:
           summary: "Producers of diskless topics get errors from {{ $labels.instance }}"
-          description: "The store is away, refuses the broker, or is too slow. Look for errors in the broker's log."
+          description: "The store is unreachable, refuses the broker, or is too slow. Look for errors in the broker's log."
 
       - alert: VltavaDisklessReadsFail
         expr: rate(vltava_diskless_download_errors_total[2m]) > 0
@@ -106,7 +106,7 @@ groups:
         labels: {severity: critical}
         annotations:
           summary: "{{ $labels.instance }} cannot read records of diskless topics"
-          description: "The store is away, or an object is missing. Consumers stay at their offsets."
+          description: "The store is unreachable, or an object is missing. Consumers stay at their offsets."
 
       - alert: VltavaDiskFills
         expr: >-
@@ -132,7 +132,7 @@ groups:
         labels: {severity: critical}
         annotations:
           summary: "The disk of {{ $labels.log_dir }} on {{ $labels.instance }} does not answer"
-          description: "Its replicas hand over where others are in sync, and return when it answers again. Look at the volume."
+          description: "Its replicas give up leadership where others are in sync, and return when it answers again. Look at the volume."
 
       - alert: VltavaGroupLags
         expr: max by (group) (kafka_consumergroup_group_max_lag_seconds) > 600
@@ -162,15 +162,15 @@ groups:
         for: 15m
         labels: {severity: warning}
         annotations:
-          summary: "The healer cannot mend a lost broker or a full disk"
-          description: "`vltava why healer` has the reason. Usually the cluster needs another broker, or more room."
+          summary: "The healer cannot repair a lost broker or a full disk"
+          description: "`vltava why healer` has the reason. Usually the cluster needs another broker, or more disk space."
 
       - alert: VltavaHealerSuggestsMoves
         expr: max(vltava_healer_suggested_moves) > 0
         for: 1h
         labels: {severity: warning}
         annotations:
-          summary: "The healer would move replicas, and may not"
+          summary: "The healer proposes moves of replicas, but is not allowed to make them"
           description: "`vltava why healer` lists the moves. It makes them with healer.level=on."
 
       - alert: VltavaMirrorLagsInRecords
@@ -178,7 +178,7 @@ groups:
         for: 15m
         labels: {severity: warning}
         annotations:
-          summary: "A fail-over would lose {{ $value | humanize }} records of {{ $labels.topic }}"
+          summary: "A failover would lose {{ $value | humanize }} records of {{ $labels.topic }}"
           description: "`vltava cluster-mirrors --describe` shows the partitions. Look at the network and the throttle."
 
       - alert: VltavaMirrorLagsInSeconds
@@ -187,7 +187,7 @@ groups:
         labels: {severity: warning}
         annotations:
           summary: "The cluster mirror {{ $labels.mirror }} is {{ $value | humanizeDuration }} behind its source"
-          description: "`vltava cluster-mirrors --describe` has the reason. The source may be away, or a topic paused."
+          description: "`vltava cluster-mirrors --describe` has the reason. The source may be unreachable, or a topic paused."
 
       - alert: VltavaMirrorHasFailed
         expr: sum by (mirror) (vltava_mirror_partitions{state="FAILED"}) > 0
@@ -201,7 +201,7 @@ groups:
         expr: sum by (mirror, topic) (increase(vltava_mirror_cut_records_total[1h])) > 0
         labels: {severity: warning}
         annotations:
-          summary: "The cluster mirror {{ $labels.mirror }} has cut records of {{ $labels.topic }}"
+          summary: "The cluster mirror {{ $labels.mirror }} has truncated records of {{ $labels.topic }}"
           description: "They stay on the leader's disk for a day. `vltava cluster-mirrors --describe` says where."
 
       - alert: VltavaMirrorHasMissedRecords
@@ -217,7 +217,7 @@ groups:
         labels: {severity: warning}
         annotations:
           summary: "The cluster mirror {{ $labels.mirror }} does not copy its {{ $labels.part }}"
-          description: "`vltava cluster status` has the reason. A fail-over would find them out of date."
+          description: "`vltava cluster status` has the reason. A failover would find them out of date."
 
       - alert: VltavaActorsDie
         expr: sum by (instance) (increase(vltava_actor_restarts_total[15m])) > 3

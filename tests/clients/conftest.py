@@ -5,9 +5,9 @@ import tempfile
 from collections.abc import Callable, Generator, Iterator
 
 import pytest
-from node import Node
 
-from web import RegistryNode
+from support.node import Node
+from support.web import RegistryNode
 
 
 def fail_if_skipped(report: pytest.TestReport | pytest.CollectReport) -> None:

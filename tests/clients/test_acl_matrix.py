@@ -6,12 +6,14 @@ from collections.abc import Iterator
 from pathlib import Path
 
 import pytest
-from acl_cases import served, settings
-from acl_matrix import Matrix
-from acl_requests import NOWHERE, requests
-from node import Server, free_ports
 
-KAFKAS = Path(__file__).with_name("acl_matrix.txt")
+from support import TOP
+from support.acl_cases import served, settings
+from support.acl_matrix import Matrix
+from support.acl_requests import NOWHERE, requests
+from support.node import Server, free_ports
+
+KAFKAS = TOP / "tests/clients/support/acl_matrix.txt"
 # They concern connections, not resources; clients' metrics are off, and topologies are described to plug-ins only.
 NOT_ASKED = {
     "ApiVersions",
@@ -21,7 +23,7 @@ NOT_ASKED = {
     "PushTelemetry",
     "StreamsGroupTopologyDescriptionUpdate",
 }
-# The rows of docs/differences.md that show here: the requests, what Kafka answers, and what is said instead.
+# The rows of docs/differences.md that show here: the requests, Kafka's response, and ours.
 DIFFERENCES = [
     (r"Metadata .* creates", r"t-own: UNKNOWN_TOPIC_OR_PARTITION", "t-own: NONE (NONE)"),
     (r"DescribeUserScramCredentials .* of all users", r"timed out", "CLUSTER_AUTHORIZATION_FAILED"),

@@ -12,13 +12,13 @@ from pathlib import Path
 import pytest
 from confluent_kafka import Consumer, ConsumerGroupTopicPartitions, Producer, TopicPartition
 from confluent_kafka.admin import AdminClient, NewTopic
-from node import Node, binary, free_ports, stored_records, until
-from released_offers import call
-from s3_server import S3Server
-from test_transactions import read, send, transactional
-from tiered_cluster import Cluster, values
 
-from web import tool
+from support.node import Node, binary, free_ports, stored_records, until
+from support.released_offers import call
+from support.s3_server import S3Server
+from support.tiered_cluster import Cluster, values
+from support.web import tool
+from test_transactions import read, send, transactional
 
 GROUP = "readers"
 DAY_MS = 86_400_000

@@ -14,11 +14,11 @@ from http.server import BaseHTTPRequestHandler, HTTPServer
 from pathlib import Path
 from typing import Any
 
-from node import Server, free_ports, until
+from support import TOP
+from support.node import Server, free_ports, until
+from support.web import tool
 
-from web import tool
-
-STORES = Path(__file__).parents[2] / "src/network/tls/tests/stores"
+STORES = TOP / "src/network/tls/tests/stores"
 API_VERSIONS, SASL_HANDSHAKE, SASL_AUTHENTICATE = 18, 17, 36
 
 

@@ -13,17 +13,17 @@ from collections.abc import Callable, Iterator
 from contextlib import ExitStack, closing
 from pathlib import Path
 
-import apache_kafka
 import pytest
 from confluent_kafka import AcknowledgeType, ShareConsumer
-from node import until
-from tiered_cluster import BROKER, EARLIEST_LOCAL, LATEST
-from tiered_takeover import CLASS, PLUG_IN
-from topic_kinds import ABORTED, COUNT, KINDS, SETTINGS, Refused, Site, expected, value
 
-from web import tool
+from drills.tiered_takeover import CLASS, PLUG_IN
+from support import TOP, apache_kafka
+from support.node import until
+from support.tiered_cluster import BROKER, EARLIEST_LOCAL, LATEST
+from support.topic_kinds import ABORTED, COUNT, KINDS, SETTINGS, Refused, Site, expected, value
+from support.web import tool
 
-PAGE = (Path(__file__).parents[2] / "docs/combinations.md").read_text()
+PAGE = (TOP / "docs/combinations.md").read_text()
 CORRUPT_MESSAGE = 2
 WITH_REMOTE = "mirror.remote.topics.include=.*"
 Check = Callable[[str], None]

@@ -11,7 +11,6 @@ from urllib.parse import quote
 import pytest
 from confluent_kafka import Consumer, Producer
 from confluent_kafka.admin import AdminClient, NewTopic
-from node import Node, Server, free_ports, until
 from selenium.common.exceptions import ElementNotInteractableException, StaleElementReferenceException
 from selenium.webdriver import Chrome, ChromeOptions
 from selenium.webdriver.chrome.service import Service
@@ -20,15 +19,16 @@ from selenium.webdriver.common.keys import Keys
 from selenium.webdriver.remote.webelement import WebElement
 from selenium.webdriver.support.ui import Select
 
-from web import RegistryNode, tool
+from support.node import Node, Server, free_ports, until
+from support.web import RegistryNode, tool
 
 CHROMIUM, DRIVER = shutil.which("chromium"), shutil.which("chromedriver")
 pytestmark = pytest.mark.skipif(not (CHROMIUM and DRIVER), reason="there is no Chromium")
 
 TOPICS = 1000
-# The driver gives one of these when the page draws an element anew between the driver's own steps: the element is gone,
+# The driver gives one of these when the page redraws an element between the driver's own steps: the element is gone,
 # or the focus has moved to the new one.
-DRAWN_ANEW = (StaleElementReferenceException, ElementNotInteractableException)
+REDRAWN = (StaleElementReferenceException, ElementNotInteractableException)
 PAGES = ["", "topics", "groups", "brokers", "brokers/1", "brokers/1/loggers", "security", "transactions", "actors"]
 PAGES += ["schemas", "mirrors"]
 MARKUP = "<img src=x onerror=\"document.title='caught'\"><script>document.title='caught'</script>&amp;"
@@ -38,7 +38,7 @@ NANOSECONDS = 1_700_000_000_123_456_789
 
 
 class Element:
-    """An element of a page, found again if the page has drawn it anew."""
+    """An element of a page, found again if the page has redrawn it."""
 
     def __init__(self, find: Callable[[], WebElement]) -> None:
         self.find = find
@@ -52,7 +52,7 @@ class Element:
         for _ in range(50):
             try:
                 return use(self.find())
-            except DRAWN_ANEW:
+            except REDRAWN:
                 pass
         return use(self.find())
 
@@ -223,7 +223,7 @@ def test_schemas_decode_records_and_are_compared_and_checked(browser: Browser, t
         records = [{"value": {"item": "tea" * 1000, "note": None}}, {"value": {"item": MARKUP, "note": "hot"}}]
         node.web.ok("POST", "/topics/orders", {"value_schema": schema, "records": records}, "avro")
 
-        # Those of earlier tests do not count.
+        # Errors of earlier tests do not count.
         browser.complaints()
         browser.open("topics/orders")
         browser.shows('{"item":"teatea')
@@ -376,7 +376,7 @@ def test_a_mirror_is_paused_and_failed_over(tmp_path: Path, node: Node, browser:
     try:
         assert west.process.stdout
         browser.url = str(west.process.stdout.readline()).split(": ")[1].strip()
-        # Those of earlier tests.
+        # Drops the errors of earlier tests.
         browser.complaints()
         settings = tmp_path / "east.properties"
         settings.write_text(f"bootstrap.servers={node.address}\n")
@@ -384,19 +384,19 @@ def test_a_mirror_is_paused_and_failed_over(tmp_path: Path, node: Node, browser:
             done = tool("cluster-mirrors", "--bootstrap-server", west.address, "--mirror", "east", *action)
             assert done.returncode == 0, done.stderr
 
-        def shows_anew(text: str) -> None:
+        def shows_after_reload(text: str) -> None:
             def has_it() -> bool:
                 browser.open("mirrors")
                 return text in browser.text()
 
             until(f"the page shows {text!r}", has_it)
 
-        shows_anew("MIRRORING")
+        shows_after_reload("MIRRORING")
         for button, result in (("Pause", "PAUSED"), ("Fail over", "Failed over at offset")):
             browser.button(button).click()
             browser.button(button, "dialog").click()
             until("the dialog is closed", lambda: not browser.text("dialog"))
-            shows_anew(result)
+            shows_after_reload(result)
         assert browser.complaints() == []
     finally:
         browser.driver.get("about:blank")

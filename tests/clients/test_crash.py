@@ -3,7 +3,7 @@
 import re
 from pathlib import Path
 
-import crash
+from drills import crash
 
 
 def test_nothing_acknowledged_is_lost_by_kill_under_load(tmp_path: Path) -> None:

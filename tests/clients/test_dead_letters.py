@@ -5,10 +5,9 @@ import os
 from collections.abc import Callable
 from pathlib import Path
 
-from node import Node, stored_records, until
+from support.node import Node, stored_records, until
+from support.web import tool
 from test_backup import on, write
-
-from web import tool
 
 
 def test_records_of_an_encrypted_topic_reach_no_plain_queue(own_node_with: Callable[..., Node], tmp_path: Path) -> None:

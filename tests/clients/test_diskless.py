@@ -4,10 +4,11 @@ from collections.abc import Iterator
 from pathlib import Path
 
 import pytest
-from diskless import is_shared
-from node import until
-from s3_server import S3Server
-from tiered_cluster import BEGIN, EARLIEST_LOCAL, NEWEST, TIERED, TOPIC, Cluster, value, values
+
+from drills.diskless import is_shared
+from support.node import until
+from support.s3_server import S3Server
+from support.tiered_cluster import BEGIN, EARLIEST_LOCAL, NEWEST, TIERED, TOPIC, Cluster, value, values
 
 INVALID_CONFIG = 40
 DISKLESS = {"diskless.enable": "true"}

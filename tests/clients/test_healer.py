@@ -2,7 +2,7 @@
 
 from pathlib import Path
 
-from healer_drill import drill
+from drills.healer_drill import drill
 
 
 def test_a_lost_broker_is_replaced_and_a_new_one_gets_its_share(tmp_path: Path) -> None:

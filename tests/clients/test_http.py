@@ -9,9 +9,9 @@ from typing import Any
 
 import pytest
 from confluent_kafka import Consumer, Producer, TopicPartition
-from node import Server, free_ports, until
 
-from web import RegistryNode, Web
+from support.node import Server, free_ports, until
+from support.web import RegistryNode, Web
 
 SCHEMAS = {
     "avro": '{"type": "record", "name": "Item", "fields": [{"name": "name", "type": "string"}]}',

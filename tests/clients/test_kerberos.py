@@ -6,8 +6,9 @@ from collections.abc import Iterator
 from pathlib import Path
 
 import pytest
-from kdc import REALM, Kdc, is_installed
-from node import Server, binary, free_ports
+
+from support.kdc import REALM, Kdc, is_installed
+from support.node import Server, binary, free_ports
 
 pytestmark = pytest.mark.skipif(not is_installed(), reason="needs Debian's krb5-kdc, krb5-admin-server, krb5-user")
 

@@ -1,12 +1,13 @@
-"""The copier of a mirror between clusters with an authorizer. Its users have only the rights that the docs name."""
+"""The sync of a mirror between clusters with an authorizer. Its users have only the rights that the docs name."""
 
 from pathlib import Path
 
 from confluent_kafka import Producer, TopicPartition
-from crash_txn import client
-from mirror_cluster import PATIENCE, Cluster, Link, Stage, output_of, stage_in
-from mixed_cluster import write_properties
-from node import binary
+
+from drills.crash_txn import client
+from drills.mirror_cluster import TIMEOUT, Cluster, Link, Stage, output_of, stage_in
+from support.mixed_cluster import write_properties
+from support.node import binary
 
 PLAIN = "org.apache.kafka.common.security.plain.PlainLoginModule required"
 # The test itself is anonymous, and may do all. The link's user and its owner come in by the listener LINK.
@@ -62,7 +63,7 @@ class OwnedLink(Link):
         return [binary(), "cluster-mirrors", *where, "--mirror", self.name, *arguments]
 
     def await_problems(self, **wanted: tuple[str, ...]) -> None:
-        """Waits until just these parts of the copier fail, each with a text that has the given words."""
+        """Waits until just these parts of the sync fail, each with a text that has the given words."""
         found: dict[str, str] = {}
 
         def holds() -> bool:
@@ -85,7 +86,7 @@ def filled_source(stage: Stage) -> Cluster:
     producer = Producer(client(source.address))
     for number in range(10):
         producer.produce("orders", b"%d" % number)
-    assert producer.flush(PATIENCE) == 0
+    assert producer.flush(TIMEOUT) == 0
     commit(source, 4)
     tool(source, f"configs --alter {TOPIC} --add-config segment.ms=7654321")
     tool(source, "configs --alter --user shop --add-config producer_byte_rate=123456")

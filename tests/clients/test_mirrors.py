@@ -3,15 +3,16 @@
 import socket
 from pathlib import Path
 
-import apache_kafka
 import pytest
 from confluent_kafka import Producer, TopicPartition
-from crash_txn import client
-from mirror_cluster import PATIENCE, Cluster, Link, output_of, run, stage_in
-from mirror_load import PARTITIONS, TOPIC, Writer, assert_same, stored_at
-from mirror_moves import switch
-from mixed_cluster import KAFKA, PASSWORD, jaas
-from node import binary
+
+from drills.crash_txn import client
+from drills.mirror_cluster import TIMEOUT, Cluster, Link, output_of, run, stage_in
+from drills.mirror_load import PARTITIONS, TOPIC, Writer, assert_same, stored_at
+from drills.mirror_moves import switch
+from support import TOP, apache_kafka
+from support.mixed_cluster import KAFKA, PASSWORD, jaas
+from support.node import binary
 
 
 @pytest.mark.skipif(bool(apache_kafka.missing()), reason=apache_kafka.missing())
@@ -22,7 +23,7 @@ def test_a_planned_switch_from_kafka_loses_nothing_and_repeats_nothing(tmp_path:
 
 def test_a_link_logs_in_with_scram_over_tls(tmp_path: Path) -> None:
     tls = tmp_path / "tls"
-    output_of(str(Path(__file__).parents[2] / "scripts" / "make-certs"), str(tls), "node")
+    output_of(str(TOP / "scripts" / "make-certs"), str(tls), "node")
     protection = {
         "listener.security.protocol.map": "BROKER:PLAINTEXT,LINK:SASL_SSL,CONTROLLER:PLAINTEXT",
         "sasl.enabled.mechanisms": "SCRAM-SHA-512",
@@ -47,8 +48,8 @@ def test_a_link_logs_in_with_scram_over_tls(tmp_path: Path) -> None:
         stage.start(writer)
 
         wrong = login | {"sasl.jaas.config": jaas("scram").replace(PASSWORD, "mistaken")}
-        stranger = Link("stranger", source, destination).configure("--create", wrong)
-        refused = run(*stranger.command("--start", "--topics", TOPIC))
+        unauthorized = Link("unauthorized", source, destination).configure("--create", wrong)
+        refused = run(*unauthorized.command("--start", "--topics", TOPIC))
         assert refused.returncode == 1 and "The request to the source failed" in refused.stderr
         assert "mistaken" not in refused.stdout + refused.stderr
 
@@ -69,7 +70,7 @@ def test_a_paused_topic_has_a_lag_after_a_restart_and_fails_over_past_a_dead_add
         source.create(TOPIC, 1)
         producer = Producer(client(source.address))
         producer.produce(TOPIC, b"one")
-        assert producer.flush(PATIENCE) == 0
+        assert producer.flush(TIMEOUT) == 0
         link = Link("there", source, destination).configure("--create", {"mirror.sync.interval.ms": 3_600_000})
         link.start(TOPIC)
         link.until(TOPIC, "the record arrives", lambda found: found[0]["destination_offset"] == 1)

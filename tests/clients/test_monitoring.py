@@ -17,10 +17,12 @@ from typing import Any
 import pytest
 from confluent_kafka import Consumer, Producer
 from confluent_kafka.admin import AdminClient, NewTopic
-from node import Node, Process, binary, free_ports, until
 
-TOP = Path(__file__).parents[2]
+from support import TOP
+from support.node import Node, Process, binary, free_ports, until
+
 ALERTS = TOP / "config/prometheus/alerts.yml"
+ALERT_TESTS = TOP / "tests/clients/support/alerts.test.yml"
 DASHBOARDS = sorted((TOP / "config/grafana").glob("*.json"))
 
 needs_prometheus = pytest.mark.skipif(
@@ -134,7 +136,10 @@ def until_answered(prometheus: Prometheus, expression: str) -> None:
 
 @needs_prometheus
 def test_rules_are_sound() -> None:
-    for command in (["check", "rules", str(ALERTS)], ["test", "rules", str(TOP / "tests/clients/alerts.test.yml")]):
+    for command in (
+        ["check", "rules", str(ALERTS)],
+        ["test", "rules", str(ALERT_TESTS)],
+    ):
         done = subprocess.run(["promtool", *command], check=False, capture_output=True, text=True)
         assert done.returncode == 0, done.stdout + done.stderr
 

@@ -10,9 +10,11 @@ import pytest
 from confluent_kafka import Consumer, KafkaException, Producer, TopicPartition
 from confluent_kafka.admin import AdminClient, NewTopic
 from kafka import KafkaProducer
-from node import Server, binary, free_ports, until
 
-STOP = Path(__file__).parents[2] / "scripts/kafka-server-stop.sh"
+from support import TOP
+from support.node import Server, binary, free_ports, until
+
+STOP = TOP / "scripts/kafka-server-stop.sh"
 SINGLE = {
     "controller.listener.names": "CONTROLLER",
     "offsets.topic.replication.factor": 1,

@@ -14,10 +14,11 @@ from collections.abc import Iterator
 from pathlib import Path
 
 import pytest
-from node import Node, binary, until
 
-ROOT = Path(__file__).parents[2]
-PAGE = (ROOT / "docs/queues.md").read_text()
+from support import TOP
+from support.node import Node, binary, until
+
+PAGE = (TOP / "docs/queues.md").read_text()
 CLIENT = ["org.apache.kafka:kafka-clients:4.4.0", "org.slf4j:slf4j-api:1.7.36"]
 
 
@@ -27,7 +28,7 @@ def libraries() -> str:
         pytest.skip("there is no JDK")
     if given := os.environ.get("KAFKA_LIBS"):
         return given
-    folder = ROOT / "target/clients/java"
+    folder = TOP / "target/clients/java"
     for artifact in CLIENT:
         _, name, version = artifact.split(":")
         if (folder / f"{name}-{version}.jar").exists():

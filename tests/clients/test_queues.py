@@ -1,9 +1,10 @@
-"""What share groups have beyond Kafka, through an unmodified client."""
+"""The features of share groups that Kafka lacks, through an unmodified client."""
 
 import time
 
 from confluent_kafka import AcknowledgeType, Producer
-from node import Node
+
+from support.node import Node
 from test_share_groups import consumer, create, group, produce, take
 
 

@@ -16,7 +16,8 @@ from confluent_kafka.admin import (
     UserScramCredentialDeletion,
     UserScramCredentialUpsertion,
 )
-from node import Node, binary, until
+
+from support.node import Node, binary, until
 
 RATE = 200_000
 
@@ -85,7 +86,7 @@ def test_credentials_are_kept(node: Node) -> None:
     admin.alter_user_scram_credentials([UserScramCredentialUpsertion(user, info, b"secret")])[user].result(60)
 
     def held() -> list[tuple[Any, int]] | None:
-        """What is told of the user; none where there is no such user. The node may take a moment to know."""
+        """The description of the user; none where there is no such user. The node may take a moment to know."""
         try:
             described = admin.describe_user_scram_credentials([user])[user].result(60)
             return [(one.mechanism, one.iterations) for one in described.scram_credential_infos]

@@ -1,4 +1,4 @@
-"""The offers of each release in tests/released still work, and its data opens whole. scripts/record-release adds one.
+"""The interfaces of each release in tests/released still work, and its data opens. scripts/record-release adds one.
 
 A release's `withdrawn.txt` is written by hand. It has the lines that were given up on purpose, with the reasons.
 """
@@ -10,13 +10,11 @@ from contextlib import closing
 from pathlib import Path
 
 import pytest
-import released_cluster
-import released_commands
-import released_data
-import released_offers
-from released_cluster import DataCluster
-from released_data import DataNode
-from released_offers import RELEASES, TOP, Controller, Offers, lacking, lines_of, offers_of, read_lines
+
+from support import released_cluster, released_commands, released_data, released_offers
+from support.released_cluster import DataCluster
+from support.released_data import DataNode
+from support.released_offers import RELEASES, TOP, Controller, Offers, lacking, lines_of, offers_of, read_lines
 
 
 @pytest.fixture(scope="module", params=sorted(folder.name for folder in RELEASES.iterdir()))

@@ -25,9 +25,10 @@ from confluent_kafka.schema_registry.protobuf import ProtobufDeserializer, Proto
 from confluent_kafka.serialization import MessageField, SerializationContext
 from google.protobuf import descriptor_pb2, descriptor_pool, json_format, message_factory, text_format
 
-from web import RegistryNode, tool
+from support import TOP
+from support.web import RegistryNode, tool
 
-PROGRAMS = Path(__file__).parent / "schema_clients"
+PROGRAMS = TOP / "tests/clients/support/schema_clients"
 NEEDS = {"go": ["go"], "node": ["node", "npm"], "java": ["javac", "mvn"]}
 # Maven Central lacks Confluent's own jars. Flink's has Confluent's client 7.5.3 inside.
 JARS = ["org.apache.flink:flink-sql-avro-confluent-registry:2.1.0", "org.slf4j:slf4j-api:1.7.36"]

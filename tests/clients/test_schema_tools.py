@@ -6,7 +6,7 @@ from typing import Any
 
 import pytest
 
-from web import RegistryNode, tool
+from support.web import RegistryNode, tool
 
 MONEY = {"type": "record", "name": "shop.Money", "fields": [{"name": "cents", "type": "int"}]}
 PRICE = {"name": "price", "type": "shop.Money"}

@@ -1,4 +1,4 @@
-"""TLS and logins with real clients: every mechanism, in clear text and over TLS, and what refused clients are told."""
+"""TLS and logins with real clients: every mechanism, in clear text and over TLS, and the errors of refused clients."""
 
 import subprocess
 import uuid
@@ -10,16 +10,17 @@ import pytest
 from confluent_kafka import Consumer, KafkaError, KafkaException, Producer
 from confluent_kafka.admin import AdminClient
 from kafka import KafkaConsumer, KafkaProducer
-from node import Server, binary, free_ports
 
-ROOT = Path(__file__).parents[2]
+from support import TOP
+from support.node import Server, binary, free_ports
+
 PLAIN = "org.apache.kafka.common.security.plain.PlainLoginModule required"
 SCRAM = "org.apache.kafka.common.security.scram.ScramLoginModule required"
 MECHANISMS = ["PLAIN", "SCRAM-SHA-256", "SCRAM-SHA-512"]
 
 
 def make_certificates(directory: Path, days: int = 30) -> None:
-    command = [str(ROOT / "scripts/make-certs"), str(directory), "node"]
+    command = [str(TOP / "scripts/make-certs"), str(directory), "node"]
     subprocess.run(command, check=True, stdout=subprocess.DEVNULL, env={"PATH": "/usr/bin:/bin", "DAYS": str(days)})
 
 
@@ -102,7 +103,7 @@ def round_trip(settings: dict[str, Any]) -> None:
 
 
 def refusal(settings: dict[str, Any]) -> str:
-    """What librdkafka says of a connection that fails."""
+    """The errors of librdkafka for a connection that fails."""
     told: list[KafkaError] = []
     client = AdminClient({**settings, "error_cb": told.append})
     with pytest.raises(KafkaException):

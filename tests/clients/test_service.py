@@ -5,10 +5,11 @@ import threading
 import time
 from pathlib import Path
 
-import crash
 import pytest
 from confluent_kafka.admin import AdminClient, NewTopic
-from node import Node, until
+
+from drills import crash
+from support.node import Node, until
 
 # A node alone has nobody to hand its partitions to: it only answers what it has received, and closes its logs.
 STOP_SECONDS_MAX = 20

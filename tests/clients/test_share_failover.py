@@ -13,7 +13,8 @@ from typing import Self
 import pytest
 from confluent_kafka import AcknowledgeType, KafkaException, Message, Producer, ShareConsumer
 from confluent_kafka.admin import AdminClient, NewTopic
-from node import Process, binary, overrides, until
+
+from support.node import Process, binary, overrides, until
 
 TOPIC, STATES, GROUP = "orders", "__share_group_state", "packers"
 SETTINGS = [
@@ -44,7 +45,7 @@ class Cluster(Process):
         return self
 
     def end(self) -> None:
-        """Its nodes end only if it ends in order."""
+        """Its nodes end only if it stops gracefully."""
         self.process.send_signal(signal.SIGTERM)
         self.process.wait(timeout=60)
 
@@ -66,7 +67,7 @@ class Cluster(Process):
         except (KafkaException, KeyError):
             return -1
 
-    def is_well(self) -> bool:
+    def is_healthy(self) -> bool:
         """Whether all replicas are in sync."""
         try:
             topics = self.admin.list_topics(timeout=5).topics.values()
@@ -80,7 +81,7 @@ class Cluster(Process):
         self.tell(f"kill {killed}", f"node {killed} has ended")
         until("another node leads", lambda: self.leader(topic) not in (-1, killed))
         self.tell(f"start {killed}", f"node {killed} ")
-        until("all replicas are in sync", self.is_well)
+        until("all replicas are in sync", self.is_healthy)
 
 
 @pytest.fixture

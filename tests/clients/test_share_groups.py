@@ -9,7 +9,8 @@ from typing import Any
 
 from confluent_kafka import AcknowledgeType, Message, Producer, ShareConsumer
 from confluent_kafka.admin import AdminClient, NewTopic
-from node import Node, binary, until
+
+from support.node import Node, binary, until
 
 LOCK_MS = 1_000
 

@@ -4,7 +4,7 @@ import json
 import re
 import subprocess
 
-from node import Node, binary
+from support.node import Node, binary
 
 TOPIC = "shared"
 

@@ -8,8 +8,9 @@ from pathlib import Path
 from typing import Any
 
 import pytest
-from messages import Connection, Fields
-from node import Node, until
+
+from support.messages import Connection, Fields
+from support.node import Node, until
 
 GROUP, SOURCE = "application", "lines"
 COPIED, COUNTS = "application-words-repartition", "application-counts-changelog"

@@ -5,12 +5,13 @@ import shutil
 import subprocess
 from pathlib import Path
 
-import apache_kafka
 import pytest
-from mixed_cluster import KAFKA, VLTAVA, Shape
-from node import binary, until
-from takeover import Drill, Size
-from tiered_cluster import Cluster
+
+from drills.takeover import Drill, Size
+from support import apache_kafka
+from support.mixed_cluster import KAFKA, VLTAVA, Shape
+from support.node import binary, until
+from support.tiered_cluster import Cluster
 
 
 @pytest.mark.skipif(bool(apache_kafka.missing()), reason=apache_kafka.missing())

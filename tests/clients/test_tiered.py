@@ -16,9 +16,10 @@ from typing import Any
 
 import pytest
 from confluent_kafka import AcknowledgeType, KafkaError, ShareConsumer, TopicPartition
-from node import binary, until
-from s3_server import S3Server
-from tiered_cluster import (
+
+from support.node import binary, until
+from support.s3_server import S3Server
+from support.tiered_cluster import (
     BEGIN,
     BROKER,
     EARLIEST,

@@ -7,12 +7,12 @@ from pathlib import Path
 
 from confluent_kafka import Consumer, Producer, TopicPartition
 from confluent_kafka.admin import AdminClient, NewTopic
-from node import Node, binary, until
-from s3_server import S3Server
-from test_transactions import read, send, transactional
-from tiered_cluster import Cluster, Topic
 
-from web import tool
+from support.node import Node, binary, until
+from support.s3_server import S3Server
+from support.tiered_cluster import Cluster, Topic
+from support.web import tool
+from test_transactions import read, send, transactional
 
 FIRST = 5_000_000_000
 

@@ -5,7 +5,6 @@ import uuid
 from collections.abc import Callable
 from typing import Any
 
-import crash_txn
 import pytest
 from confluent_kafka import (
     Consumer,
@@ -16,7 +15,9 @@ from confluent_kafka import (
     TopicPartition,
 )
 from confluent_kafka.admin import AdminClient, NewTopic, OffsetSpec
-from node import Node
+
+from drills import crash_txn
+from support.node import Node
 
 
 def topic_of(node: Node, partitions: int = 1) -> str:

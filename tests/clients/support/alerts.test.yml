@@ -1,0 +1,143 @@
+# Each alert of config/prometheus/alerts.yml fires when it should:
+# `promtool test rules tests/clients/support/alerts.test.yml`.
+rule_files:
+  - ../../../config/prometheus/alerts.yml
+evaluation_interval: 1m
+tests:
+  - name: everything is healthy
+    interval: 1m
+    input_series:
+      - {series: 'up{job="vltava",instance="a"}', values: "1x60"}
+      - {series: 'kafka_controller_kafkacontroller_activecontrollercount{instance="a"}', values: "1x60"}
+      - {series: 'kafka_controller_kafkacontroller_activecontrollercount{instance="b"}', values: "0x60"}
+      - {series: 'kafka_controller_kafkacontroller_fencedbrokercount{instance="a"}', values: "0x60"}
+      - {series: 'vltava_log_dir_free_bytes{instance="a",log_dir="/d"}', values: "50x60"}
+      - {series: 'vltava_log_dir_total_bytes{instance="a",log_dir="/d"}', values: "100x60"}
+    promql_expr_test:
+      - {expr: 'ALERTS', eval_time: 30m, exp_samples: []}
+
+  - name: nothing is healthy
+    interval: 1m
+    input_series:
+      - {series: 'up{job="vltava",instance="a"}', values: "0x60"}
+      - {series: 'kafka_controller_kafkacontroller_activecontrollercount{instance="a"}', values: "0x60"}
+      - {series: 'kafka_controller_kafkacontroller_fencedbrokercount{instance="a"}', values: "1x60"}
+      - {series: 'kafka_controller_kafkacontroller_offlinepartitionscount{instance="a"}', values: "4x60"}
+      - {series: 'kafka_server_replicamanager_underminisrpartitioncount{instance="a"}', values: "2x60"}
+      - {series: 'kafka_server_replicamanager_underreplicatedpartitions{instance="a"}', values: "3x60"}
+      - {series: 'kafka_controller_controllerstats_uncleanleaderelections_total{instance="a"}', values: "0x25 1x35"}
+      - {series: 'vltava_log_dir_free_bytes{instance="a",log_dir="/d"}', values: "5x60"}
+      - {series: 'vltava_log_dir_total_bytes{instance="a",log_dir="/d"}', values: "100x60"}
+      - {series: 'kafka_log_logmanager_offlinelogdirectorycount{instance="a"}', values: "1x60"}
+      - {series: 'vltava_log_dir_hung{instance="a",log_dir="/d"}', values: "0x28 1 0x30"}
+      - {series: 'kafka_consumergroup_group_max_lag_seconds{instance="a",group="g"}', values: "3600x60"}
+      - {series: 'vltava_tls_certificate_expiry_timestamp_seconds{instance="a",listener="SSL"}', values: "88200x60"}
+      - {series: 'vltava_actor_restarts_total{instance="a",supervisor="node"}', values: "0+1x60"}
+    promql_expr_test:
+      - expr: count by (alertname) (ALERTS{alertstate="firing"})
+        eval_time: 30m
+        exp_samples:
+          - {labels: '{alertname="VltavaActorsDie"}', value: 1}
+          - {labels: '{alertname="VltavaBelowMinInSync"}', value: 1}
+          - {labels: '{alertname="VltavaBrokerFenced"}', value: 1}
+          - {labels: '{alertname="VltavaCertificateExpires"}', value: 1}
+          - {labels: '{alertname="VltavaDiskFills"}', value: 1}
+          - {labels: '{alertname="VltavaDiskHangs"}', value: 1}
+          - {labels: '{alertname="VltavaGroupLags"}', value: 1}
+          - {labels: '{alertname="VltavaLogDirectoryFailed"}', value: 1}
+          - {labels: '{alertname="VltavaNoActiveController"}', value: 1}
+          - {labels: '{alertname="VltavaNodeDown"}', value: 1}
+          - {labels: '{alertname="VltavaPartitionOffline"}', value: 1}
+          - {labels: '{alertname="VltavaReplicaLags"}', value: 1}
+          - {labels: '{alertname="VltavaUncleanElection"}', value: 1}
+
+  - name: one node of several is cut off
+    interval: 1m
+    input_series:
+      - {series: 'kafka_controller_kafkacontroller_activecontrollercount{instance="a"}', values: "1x60"}
+      - {series: 'kafka_server_raft_metrics_high_watermark{instance="a"}', values: "0+120x60"}
+      - {series: 'kafka_server_raft_metrics_high_watermark{instance="b"}', values: "7x60"}
+      - {series: 'vltava_consumergroup_lag_incomplete{instance="a",consumergroup="g"}', values: "1x60"}
+    promql_expr_test:
+      - expr: count by (alertname, instance) (ALERTS{alertstate="firing"})
+        eval_time: 30m
+        exp_samples:
+          - {labels: '{alertname="VltavaGroupLagIncomplete"}', value: 1}
+          - {labels: '{alertname="VltavaNodeGetsNoMetadata", instance="b"}', value: 1}
+
+  - name: the healer is stuck, and has suggested moves for a short time only
+    interval: 1m
+    input_series:
+      - {series: 'vltava_healer_stuck{instance="a"}', values: "0x5 3x55"}
+      - {series: 'vltava_healer_stuck{instance="standby"}', values: "0x60"}
+      - {series: 'vltava_healer_suggested_moves{instance="a"}', values: "0x5 8x55"}
+    promql_expr_test:
+      - expr: count by (alertname) (ALERTS{alertstate="firing", alertname=~"VltavaHealer.*"})
+        eval_time: 30m
+        exp_samples:
+          - {labels: '{alertname="VltavaHealerIsStuck"}', value: 1}
+
+  - name: cluster mirrors that are slow, cut off, failed and healthy
+    interval: 1m
+    input_series:
+      - {series: 'vltava_mirror_lag_records{mirror="slow",topic="t",partition="0"}', values: "60000x60"}
+      - {series: 'vltava_mirror_lag_records{mirror="slow",topic="t",partition="1"}', values: "60000x60"}
+      - {series: 'vltava_mirror_lag_records{mirror="healthy",topic="u",partition="0"}', values: "0x25 200000x2 0x30"}
+      - {series: 'vltava_mirror_lag_seconds{mirror="away",topic="v",partition="0"}', values: "0+60x60"}
+      - {series: 'vltava_mirror_lag_seconds{mirror="healthy",topic="u",partition="0"}', values: "1x60"}
+      - {series: 'vltava_mirror_partitions{mirror="failed",state="FAILED"}', values: "2x60"}
+      - {series: 'vltava_mirror_partitions{mirror="healthy",state="MIRRORING"}', values: "1x60"}
+      - {series: 'vltava_mirror_cut_records_total{mirror="cut",topic="w",partition="0"}', values: "0x20 5x40"}
+      - {series: 'vltava_mirror_cut_records_total{mirror="healthy",topic="u",partition="0"}', values: "0x60"}
+      - {series: 'vltava_mirror_missed_records_total{mirror="late",topic="x",partition="0"}', values: "0x20 5x40"}
+    promql_expr_test:
+      - expr: count by (alertname, mirror) (ALERTS{alertstate="firing", alertname=~"VltavaMirror.*"})
+        eval_time: 27m
+        exp_samples:
+          - {labels: '{alertname="VltavaMirrorLagsInRecords", mirror="slow"}', value: 1}
+          - {labels: '{alertname="VltavaMirrorLagsInSeconds", mirror="away"}', value: 1}
+          - {labels: '{alertname="VltavaMirrorHasFailed", mirror="failed"}', value: 1}
+          - {labels: '{alertname="VltavaMirrorHasCutRecords", mirror="cut"}', value: 1}
+          - {labels: '{alertname="VltavaMirrorHasMissedRecords", mirror="late"}', value: 1}
+
+  - name: remote storage is away
+    interval: 1m
+    input_series:
+      - {series: 'vltava_remote_copy_wait_seconds{instance="a"}', values: "0+60x60"}
+      - {series: 'vltava_remote_copy_wait_seconds{instance="a",topic="t"}', values: "0+60x60"}
+      - {series: 'vltava_remote_copy_wait_seconds{instance="a",topic="idle"}', values: "0x60"}
+      - {series: 'vltava_remote_troubles{instance="a"}', values: "0x5 1x55"}
+    promql_expr_test:
+      - expr: count by (alertname, topic) (ALERTS{alertstate="firing", alertname=~"VltavaRemote.*"})
+        eval_time: 30m
+        exp_samples:
+          - {labels: '{alertname="VltavaRemoteCopyLags", topic="t"}', value: 1}
+          - {labels: '{alertname="VltavaRemoteStorageTrouble"}', value: 1}
+
+  - name: the store of diskless topics fails, for long or only once
+    interval: 1m
+    input_series:
+      - {series: 'vltava_diskless_upload_errors_total{instance="away"}', values: "0+9x20"}
+      - {series: 'vltava_diskless_upload_errors_total{instance="once"}', values: "0x8 1x11"}
+      - {series: 'vltava_diskless_refused_batches_total{instance="slow"}', values: "0+9x20"}
+      - {series: 'vltava_diskless_download_errors_total{instance="away"}', values: "0+9x20"}
+    promql_expr_test:
+      - expr: count by (alertname, instance) (ALERTS{alertstate="firing", alertname=~"VltavaDiskless.*"})
+        eval_time: 10m
+        exp_samples:
+          - {labels: '{alertname="VltavaDisklessWritesFail", instance="away"}', value: 1}
+          - {labels: '{alertname="VltavaDisklessWritesFail", instance="slow"}', value: 1}
+          - {labels: '{alertname="VltavaDisklessReadsFail", instance="away"}', value: 1}
+
+  - name: a disk that has been filling for hours, and one that is only new
+    interval: 1m
+    input_series:
+      - {series: 'vltava_log_dir_free_bytes{instance="a",log_dir="/d"}', values: "38000-25x300"}
+      - {series: 'vltava_log_dir_total_bytes{instance="a",log_dir="/d"}', values: "100000x300"}
+      - {series: 'vltava_log_dir_free_bytes{instance="new",log_dir="/d"}', values: "_x270 38000-100x29"}
+      - {series: 'vltava_log_dir_total_bytes{instance="new",log_dir="/d"}', values: "_x270 100000x29"}
+    promql_expr_test:
+      - expr: sum by (alertname, instance) (ALERTS{alertstate="firing", alertname="VltavaDiskFills"})
+        eval_time: 295m
+        exp_samples:
+          - {labels: '{alertname="VltavaDiskFills", instance="a"}', value: 1}
