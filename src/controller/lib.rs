@@ -26,8 +26,12 @@
 //!                          ╰──▶ the response, held back until the records, and all before them, are committed
 //! ```
 //!
-//! Kafka's `QuorumController` does the same, and keeps old versions of its state to go back when a proposal fails. Here
-//! the machine is dropped instead: a new one starts from the committed state, and all waiting callers get
+//! A handler passes the request to `api::forward`, and `client` to the active controller, on another node in an
+//! envelope. Each node's `broker::publisher_actor` makes an image of the committed records, so other nodes may show a
+//! change a moment after its response.
+//!
+//! Kafka's `QuorumController` works in the same way, and keeps old versions of its state to go back when a proposal
+//! fails. Here the machine is dropped instead: a new one starts from the committed state, and all waiting callers get
 //! `NOT_CONTROLLER`.
 //!
 //! # The life of a broker, as the controller sees it

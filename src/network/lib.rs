@@ -1,4 +1,4 @@
-//! Connections to other processes: TLS, logins, HTTP, and the client of Kafka's protocol.
+//! Connections to other processes: TCP, TLS, logins and HTTP. The client of Kafka's protocol is the crate `client`.
 
 // Certificates, keys and settings of TLS.
 pub mod tls;

@@ -1,4 +1,4 @@
-//! The services of a process: its settings, log levels, metrics and supervisors.
+//! The services of a process: supervisors, threads that may wait for a disk, log levels, and planted faults.
 
 // Work that waits for disks, on threads of its own.
 pub mod blocking;

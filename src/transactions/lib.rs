@@ -11,13 +11,15 @@
 //! does not contain. Otherwise it adds the partitions. `client_version` is 2 for clients that leave adding to the
 //! leader (Produce from version 12, TxnOffsetCommit from 5), else 0.
 //!
-//! The machine never reads a clock, never waits, and never touches a file or a socket. Only the marker sender is an
-//! actor.
+//! The life of a batch: the first of a transaction waits in `partition::actor::verifying` until `api::verification` has
+//! asked the coordinator (KIP-890). The marker moves the last stable offset, and an abort enters `.txnindex`. Questions
+//! and markers for other brokers are combined by `coordinator_runtime::broker_batches`. Markers for
+//! `__consumer_offsets` go through the groups' shard, which applies the offsets once the partition has accepted them.
 //!
 //! # In which order to read
 //!
 //! 1. [`state`]: the state of one transactional id.
-//! 2. [`request`], then [`machine`]: the requests, and the indexes that are kept in memory beside the ids.
+//! 2. [`request`], then the pure [`machine`]: the requests, and the indexes that are kept in memory beside the ids.
 //! 3. `init`, `add`, `end`: a producer's lifecycle, one file each. `markers`: how ended transactions are completed.
 //! 4. [`marker_actor`]: the only part that communicates with others.
 //! 5. [`list`]; `records`; [`settings`].

@@ -13,13 +13,14 @@
 //!           ╰──── compacted, in groups   ────╯
 //! ```
 //!
-//! 1. [`candidate`] computes the three bounds from the checkpoint of the last round and the settings.
+//! 1. `partition::cleaner_actor` picks the open log with the largest dirty share, unless it is moving to another disk.
+//!    [`candidate`] computes the three bounds from the checkpoint of the last round and the settings.
 //!    In a diskless topic, [`Inlining`] then puts the real batches into the segments before the last bound.
 //! 2. [`Work::begin`] reads the dirty part, and adds each key's last offset to the [`OffsetMap`](offset_map). If the
 //!    map is full before the end, the round ends there, and the next one continues: that is correct, only slower.
 //! 3. [`Work::next`] writes group by group: a record of the clean *or* the dirty part stays if the map has no later one
 //!    of its key (`filter`).
-//! 4. The log's owner replaces the segments (`log::replace`), and checkpoints [`Work::end`].
+//! 4. The log's owner swaps in the `.cleaned` files (`log::replace`), and checkpoints [`Work::end`].
 //!
 //! # What must stay true
 //!

@@ -9,7 +9,7 @@
 //! producer's batch    epoch ≥ the last one, sequence = the last one's + 1     else INVALID_PRODUCER_EPOCH,
 //!                                                                             OUT_OF_ORDER_SEQUENCE_NUMBER
 //!   the same again    one of the last five of this epoch, and of the same transaction: answered, not written again
-//!   begins a txn      somebody vouches for it ([`VerificationGuard`])                   else INVALID_TXN_STATE
+//!   begins a txn      the coordinator confirms ([`VerificationGuard`])                  else INVALID_TXN_STATE
 //! coordinator's       epoch ≥ the last one (above it in version 2), and no
 //!   marker            older coordinator                                       else TRANSACTION_COORDINATOR_FENCED
 //! replication         nothing: the leader has checked

@@ -1,4 +1,4 @@
-//! THE TABLE OF ROUTES, and the parts that all of them use. `reading` and `listing` answer from the state;
+//! The table of routes, and the parts that all of them use. `reading` and `listing` answer from the state;
 //! `registering`, `copying`, `deleting` and `configuring` also make records.
 
 mod configuring;

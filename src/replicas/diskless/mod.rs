@@ -1,12 +1,13 @@
 //! Diskless topics: the records are in objects that many partitions share, and the logs have references to them
 //! (`log::reference`).
 //!
-//! # In which order to read
+//! # The life of a batch
 //!
-//! 1. `collector` gathers the batches of all partitions, uploads them, and appends their references. `gaps` keeps a
-//!    producer's later batches out after one has failed.
-//! 2. `resolving` turns references into batches, with the objects in `cache`.
-//! 3. `tiering::sweeping` deletes the objects that no replica needs.
+//! 1. `collector` gathers the batches of all partitions, uploads them, and appends their references, which followers
+//!    replicate. `gaps` keeps a producer's later batches out after one has failed.
+//! 2. For `api::handlers::fetch_diskless`, `resolving` turns references into batches, with the objects in `cache`.
+//! 3. A reference leaves the log by retention, or when tiered storage or the cleaner has stored the real batch.
+//!    `tiering::sweeping` then deletes the objects that no replica needs.
 //!
 //! # What must stay true
 //!

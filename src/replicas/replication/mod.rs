@@ -1,7 +1,10 @@
 //! The follower's side of replication: fetches the partitions that other brokers lead.
 //!
-//! The leader's side is in `api::handlers::fetch` and `partition`: it answers the fetches, and learns from them how far
-//! each follower is.
+//! The life of a replicated batch: with `acks=all` it waits in the leader's `partition::actor::committing`. The
+//! follower fetches and appends it. Its next fetch tells the leader's `partition::machine`, through
+//! `api::handlers::fetch_follower`, and the high watermark moves when all in-sync replicas have the batch. If a
+//! follower lags or catches up, that machine proposes another in-sync set, and `broker::in_sync_actor` sends it to the
+//! controller. Until the answer, the high watermark waits for both sets. Damaged batches: see `partition::damage`.
 //!
 //! # In which order to read
 //!

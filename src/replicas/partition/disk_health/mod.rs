@@ -7,6 +7,10 @@
 //!                                      followers leave the in-sync sets     that doubles with each hang
 //! ```
 //!
+//! `runtime::device` registers each call of the file system. One that waits for a second causes a probe write, which a
+//! busy disk answers. Requests for a hung disk's partitions fail at once, and its followers stop fetching. If it has
+//! the metadata log, the broker asks to be fenced, and `api::outdated` sends clients to other brokers.
+//!
 //! `machine` judges one disk, and [`actor`] does that for all and acts on it. A replica steps aside as a damaged one
 //! does: it reports its directory as lost, which Kafka's controller understands too, and the manager reports the true
 //! directory afterwards. No record is touched. It returns as any follower that has caught up.

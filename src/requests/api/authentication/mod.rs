@@ -4,8 +4,11 @@
 //! of the login are accepted until it succeeds. Where sessions end (`connections.max.reauth.ms`, or a token's end), the
 //! client logs in again on the same connection before that, as the same user and by the same mechanism (KIP-368).
 //!
-//! This file has the state of one connection; [`sasl`](super::handlers::sasl) handles the requests. [`direct`] is the
-//! same login for HTTP clients, and `report` logs the outcome of both.
+//! The life of a login: `security::listener` loads the certificate and the users, and `node::listeners_actor` reloads
+//! them. `net::handshake` takes the principal from the peer's certificate; its revocation ends the connection. This
+//! file has the state of one connection, and [`sasl`](super::handlers::sasl) passes the login's messages to
+//! `network::sasl`, which finds users by `security::users`. [`direct`] is the same login for HTTP clients, and `report`
+//! logs the outcome of both. The other side is `client::security`.
 
 pub mod direct;
 mod report;
