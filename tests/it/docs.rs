@@ -5,10 +5,11 @@ use std::path::{Path, PathBuf};
 
 use crate::tidy::crates;
 
-const PAGES: [&str; 24] = [
+const PAGES: [&str; 27] = [
     "README.md",
     "CONTRIBUTING.md",
     "ARCHITECTURE.md",
+    "SECURITY.md",
     "docs/combinations.md",
     "docs/configuration.md",
     "docs/console.md",
@@ -16,11 +17,12 @@ const PAGES: [&str; 24] = [
     "docs/development.md",
     "docs/differences.md",
     "docs/diskless.md",
+    "docs/guarantees.md",
     "docs/healer.md",
     "docs/http.md",
     "docs/install.md",
     "docs/metrics.md",
-    "docs/mirror-copier.md",
+    "docs/mirror-sync.md",
     "docs/mirrors.md",
     "docs/operations.md",
     "docs/performance.md",
@@ -30,6 +32,7 @@ const PAGES: [&str; 24] = [
     "docs/security.md",
     "docs/takeover.md",
     "docs/tiered-storage.md",
+    "docs/upgrading.md",
 ];
 
 fn read(path: impl AsRef<Path>) -> String {
@@ -92,7 +95,12 @@ fn files_and_modules_in_the_documentation_exist() {
     let mut checked = 0;
     for page in PAGES {
         let text = read(page);
-        for (number, name) in quoted(&text) {
+        // The rows of the map have a test of their own.
+        let is_in_map = |number: usize| {
+            page == "ARCHITECTURE.md"
+                && text.lines().nth(number - 1).is_some_and(|line| line.starts_with("| `"))
+        };
+        for (number, name) in quoted(&text).filter(|(number, _)| !is_in_map(*number)) {
             let is_module = name.contains("::")
                 && name.chars().all(|c| c.is_ascii_lowercase() || "_:".contains(c))
                 && !name.starts_with("vltava::");
@@ -123,7 +131,7 @@ fn links_between_pages_lead_somewhere() {
                         .trim_start_matches('#')
                         .trim()
                         .to_lowercase()
-                        .replace('\'', "")
+                        .replace(['\'', ','], "")
                         .replace(' ', "-")
                         == anchor
             };
@@ -141,6 +149,22 @@ fn every_crate_is_in_the_map() {
     let mut missing = crates();
     missing.retain(|name| !architecture.contains(&format!("\n| `{name}` |")));
     assert!(missing.is_empty(), "crates without a row: {missing:?}");
+}
+
+/// A row of the map begins with a folder below `src`, and names files in that folder.
+#[test]
+fn files_in_the_map_are_in_the_folder_of_their_row() {
+    let architecture = read("ARCHITECTURE.md");
+    let mut paths = Vec::new();
+    for row in architecture.lines().filter(|line| line.starts_with("| `")) {
+        let mut names = quoted(row).map(|(_, name)| name);
+        let folder = Path::new("src").join(names.next().expect("the row begins with a name"));
+        let files = names.filter(|name| name.ends_with(".rs") || name.ends_with('/'));
+        paths.extend(files.map(|file| folder.join(file)));
+    }
+    assert!(paths.len() > 100, "the test finds only {} files", paths.len());
+    paths.retain(|path| !path.exists());
+    assert!(paths.is_empty(), "the map names missing files: {paths:?}");
 }
 
 #[test]
