@@ -19,7 +19,7 @@ use vltava_protocol::wire::stored::metadata::{
     MetadataRecord, RemoveUserScramCredentialRecord, UserScramCredentialRecord,
 };
 use vltava_raft::events::VersionedRecord;
-use vltava_security::scram::Mechanism;
+use vltava_network::sasl::scram::Mechanism;
 
 /// Each user succeeds or fails on its own, and may appear once.
 pub(crate) fn alter(

@@ -280,11 +280,11 @@ impl Machine for GroupMachine {
                 self.commit_offsets(ticket, &request, version, &mut step);
                 return step.out;
             }
-            GroupRequest::CommitInTransaction { request, version, verification_guard } => {
+            GroupRequest::CommitInTransaction { request, version, verification_guard: guard } => {
                 self.commit_in_transaction(
                     ticket,
                     (&request, version),
-                    verification_guard,
+                    guard,
                     &mut step,
                 );
                 return step.out;

@@ -174,6 +174,7 @@ pub mod room;
 mod roll;
 
 // Reads and checks a directory after a stop.
+mod epoch_recovery;
 mod recovery;
 
 // Rebuilds the state of the producers.

@@ -27,7 +27,8 @@ use std::sync::Arc;
 
 use crate::OpenOptions;
 use crate::encryption::{is_encrypted, key_id};
-use crate::epochs::{self, Epochs};
+use crate::epoch_recovery::{read_epochs, with_earlier_epochs};
+use crate::epochs::Epochs;
 use crate::files::{Durability, remove_if_there, replace};
 use crate::making;
 use crate::names;
@@ -74,7 +75,7 @@ pub(super) fn load(
 ) -> Result<Loaded, Error> {
     let Some(found) = tidy::tidy(place)? else { return making::make(place, at, options) };
     let segments = existing_segments(place, &found.logs)?;
-    let (epochs, epochs_sound) = read_epochs(place, &segments, found.has_epochs)?;
+    let (epochs, epochs_intact) = read_epochs(place, &segments, found.has_epochs)?;
     let mut loading = Loading {
         place,
         settings,
@@ -118,7 +119,7 @@ pub(super) fn load(
     } else {
         options.recovery_point.min(log_end_offset)
     };
-    let epochs_stored = epochs_sound && before == epochs;
+    let epochs_stored = epochs_intact && before == epochs;
     // Close the files: a node may have ten thousand partitions.
     segments.iter().for_each(|segment| segment.close_file());
     Ok(Loaded {
@@ -164,78 +165,6 @@ fn existing_segments(
         place.files.release_reserve(&path).map_err(Error::io(path.display()))?;
     }
     Ok(segments)
-}
-
-/// The leader epochs: from their file (true), or from the batches if the file is missing, empty or damaged (false).
-fn read_epochs(
-    place: &Place,
-    segments: &[Arc<Segment>],
-    has_file: bool,
-) -> Result<(Epochs, bool), Error> {
-    let why = match epochs::read(&*place.files, &place.dir()) {
-        Err(Error::Corrupt(what)) => what,
-        Ok(_) if !has_file => format!("{} has no leader epoch file", place.dir().display()),
-        other => return Ok((other?, true)),
-    };
-    let epochs = epochs_of_batches(segments, Offset::MAX)?;
-    // Kafka leaves the file empty as long as a log has no records.
-    if epochs.latest().is_some() {
-        tracing::warn!(%why, "rebuilding the leader epochs from the batches");
-    }
-    Ok((epochs, false))
-}
-
-/// The leader epochs that the batches below `end` show.
-fn epochs_of_batches(segments: &[Arc<Segment>], end: Offset) -> Result<Epochs, Error> {
-    let mut epochs = Epochs::default();
-    for segment in segments.iter().filter(|segment| segment.size() > 0) {
-        let file = segment.file()?;
-        let mut scanner = Scanner::headers(&*file, 0, segment.size(), segment.base_offset());
-        loop {
-            let header = match scanner.next_header() {
-                Ok(Some(found)) => found.header,
-                Err(Bad::Io(error)) => {
-                    return Err(Error::io(segment.path(names::LOG).display())(error));
-                }
-                // Recovery deals with damaged batches later.
-                Ok(None) | Err(_) => break,
-            };
-            if header.base_offset >= end {
-                return Ok(epochs);
-            }
-            if epochs.latest().is_none_or(|latest| latest.epoch < header.partition_leader_epoch) {
-                epochs.assign(header.partition_leader_epoch, header.base_offset);
-            }
-        }
-    }
-    Ok(epochs)
-}
-
-/// Adds the epochs of deleted records that have reappeared because the log start offset was not checkpointed before a
-/// crash. Without them, a leader would tell a follower that the epoch before the first known one includes these
-/// offsets.
-fn with_earlier_epochs(
-    known: Epochs,
-    segments: &[Arc<Segment>],
-    start: Offset,
-    end: Offset,
-) -> Result<Epochs, Error> {
-    if known.earliest().is_none() && start < end {
-        return epochs_of_batches(segments, end);
-    }
-    let Some(first) = known.earliest().filter(|first| first.start_offset > start) else {
-        return Ok(known);
-    };
-    let mut all = epochs_of_batches(segments, first.start_offset)?;
-    if all.latest().is_none_or(|last| last.epoch > first.epoch) {
-        return Ok(known);
-    }
-    for entry in known.entries() {
-        if all.latest().is_some_and(|last| last.epoch < entry.epoch) {
-            all.assign(entry.epoch, entry.start_offset);
-        }
-    }
-    Ok(all)
 }
 
 struct Loading<'a> {

@@ -12,7 +12,6 @@ pub mod filter;
 pub mod listener;
 // The TLS and SASL configuration of connections to other nodes.
 pub mod outbound;
-pub use vltava_network::sasl::scram;
 // Users, as logins need them.
 pub mod users;
 // Kinds of resources, patterns, operations, permissions.

@@ -247,7 +247,7 @@ mod tests {
         while let Some(folder) = folders.pop() {
             for entry in std::fs::read_dir(&folder).expect("a source folder can be read") {
                 let path = entry.expect("an entry").path();
-                let config = path.strip_prefix("../runtime/config").map(Path::to_path_buf);
+                let config = path.strip_prefix("../config").map(Path::to_path_buf);
                 let only_defines = config.is_ok_and(|path| {
                     let first = path.iter().next().and_then(|first| first.to_str());
                     let defining =
@@ -255,7 +255,7 @@ mod tests {
                     first.is_some_and(|first| defining.contains(&first))
                 });
                 if only_defines
-                    || ["tests", "tests.rs", "sim", "cli"].iter().any(|it| path.ends_with(it))
+                    || ["tests", "tests.rs", "simulator", "tools", "cli"].iter().any(|it| path.ends_with(it))
                 {
                     continue;
                 }

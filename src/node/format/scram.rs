@@ -8,7 +8,7 @@ use base64::engine::{DecodePaddingMode, GeneralPurpose, GeneralPurposeConfig};
 
 use super::Failure;
 use vltava_protocol::wire::stored::metadata::{MetadataRecord, UserScramCredentialRecord};
-use vltava_security::scram::Mechanism;
+use vltava_network::sasl::scram::Mechanism;
 
 /// Decodes like Java: the padding may be missing.
 const BASE64: GeneralPurpose = GeneralPurpose::new(

@@ -8,7 +8,7 @@
 //!  assigned ─▶ Busy ── position known ──▶ Ready ── records, or logs differ ──▶ Busy (append, truncate) ─▶ Ready
 //!               ▲                          │ │
 //!               │                          │ ╰─ OFFSET_OUT_OF_RANGE ──▶ Busy (ask for the leader's range, realign)
-//!               │                          ├─ OFFSET_MOVED_TO_TIERED_STORAGE ──▶ Moved (find a remote segment) ─▶ Busy (begin)
+//!               │                          ├─ OFFSET_MOVED_TO_TIERED_STORAGE ──▶ Moved (look up) ─▶ Busy (begin)
 //!               ╰── Delayed ◀── any error ─┤
 //!                                          ╰─ FENCED_LEADER_EPOCH ──▶ Outdated, until the metadata is newer
 //! ```

@@ -14,7 +14,7 @@ use vltava_protocol::wire::messages::create_acls::{AclCreation, CreateAclsReques
 use vltava_protocol::wire::messages::delete_acls::{DeleteAclsFilter, DeleteAclsRequest};
 use vltava_protocol::wire::messages::describe_acls::DescribeAclsRequest;
 use vltava_protocol::wire::messages::describe_user_scram_credentials::DescribeUserScramCredentialsRequest;
-use vltava_security::scram::Mechanism;
+use vltava_network::sasl::scram::Mechanism;
 use vltava_security::vocabulary::{Operation, PatternType, PermissionType, ResourceType};
 
 /// The number of iterations for hashing a password.

@@ -218,6 +218,6 @@ impl Runner for Script {
 }
 
 scripts! {
-    "share_coordinator/tests/scripts", Script::new();
+    "coordinator/tests/scripts", Script::new();
     life fencing snapshots batches deleted_topics upkeep wrong history
 }

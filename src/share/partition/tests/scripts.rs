@@ -209,6 +209,6 @@ impl Runner for Script {
 }
 
 scripts!(
-    "share_partition/tests/scripts", Script::new();
+    "partition/tests/scripts", Script::new();
     acknowledging acquiring dead_letters expiry failures limits loading often_delivered
 );

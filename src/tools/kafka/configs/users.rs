@@ -22,7 +22,7 @@ use vltava_protocol::wire::messages::describe_user_scram_credentials::{
     DescribeUserScramCredentialsRequest, UserName,
 };
 use vltava_quotas::keys;
-use vltava_security::scram::Mechanism;
+use vltava_network::sasl::scram::Mechanism;
 
 /// The match types of DescribeClientQuotas.
 const MATCH_EXACT: i8 = 0;

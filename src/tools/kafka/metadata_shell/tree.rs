@@ -15,7 +15,7 @@ use vltava_metadata::quotas::{QuotaEntity, QuotaMap};
 use vltava_metadata::topics::{LeaderRecoveryState, PartitionRegistration, TopicImage};
 use vltava_protocol::types::Uuid;
 use vltava_quotas::keys;
-use vltava_security::scram::Mechanism;
+use vltava_network::sasl::scram::Mechanism;
 
 /// A directory or a file.
 #[derive(Debug)]

@@ -19,7 +19,7 @@ use vltava_protocol::wire::messages::describe_configs::{
     DescribeConfigsRequest, DescribeConfigsResource,
 };
 use vltava_protocol::wire::messages::describe_user_scram_credentials::DescribeUserScramCredentialsRequest;
-use vltava_security::scram::Mechanism;
+use vltava_network::sasl::scram::Mechanism;
 use vltava_security::vocabulary::{Operation, PatternType, PermissionType, ResourceType};
 
 /// The settings of topics that are compared.
