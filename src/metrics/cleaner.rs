@@ -138,18 +138,11 @@ impl State {
     }
 
     fn of_dirs(&self) -> [Family; 2] {
-        let of = |name: &str, help, value: fn(&(String, u64, u64)) -> u64| Family {
-            name: format!("kafka_log_logcleanermanager_{name}"),
-            help,
-            is_counter: false,
-            samples: self
-                .uncleanable
-                .iter()
-                .map(|dir| Sample {
-                    labels: vec![("logDirectory", dir.0.clone())],
-                    value: value(dir) as f64,
-                })
-                .collect(),
+        let of = |name: &str, help, value: fn(&(String, u64, u64)) -> u64| {
+            let sample =
+                |dir: &(String, u64, u64)| Sample::of("logDirectory", &dir.0, value(dir) as f64);
+            let name = format!("kafka_log_logcleanermanager_{name}");
+            Family::gauges(&name, help, self.uncleanable.iter().map(sample))
         };
         [
             of(

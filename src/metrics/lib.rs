@@ -73,6 +73,11 @@ impl Sample {
     pub fn plain(value: f64) -> Self {
         Self { labels: Vec::new(), value }
     }
+
+    /// A value with one label.
+    pub fn of(label: &'static str, text: impl ToString, value: f64) -> Self {
+        Self { labels: vec![(label, text.to_string())], value }
+    }
 }
 
 /// One series name and its values.
@@ -89,14 +94,32 @@ pub struct Family {
 }
 
 impl Family {
+    /// Gauges of one name.
+    pub fn gauges(
+        name: &str,
+        help: &'static str,
+        samples: impl IntoIterator<Item = Sample>,
+    ) -> Self {
+        Self { name: name.to_owned(), help, is_counter: false, samples: Vec::from_iter(samples) }
+    }
+
+    /// Counters of one name.
+    pub fn counters(
+        name: &str,
+        help: &'static str,
+        samples: impl IntoIterator<Item = Sample>,
+    ) -> Self {
+        Self { is_counter: true, ..Self::gauges(name, help, samples) }
+    }
+
     /// A gauge with one value and no labels.
     pub fn gauge(name: &str, help: &'static str, value: f64) -> Self {
-        Self { name: name.to_owned(), help, is_counter: false, samples: vec![Sample::plain(value)] }
+        Self::gauges(name, help, [Sample::plain(value)])
     }
 
     /// A counter with one value and no labels.
     pub fn counter(name: &str, help: &'static str, value: f64) -> Self {
-        Self { name: name.to_owned(), help, is_counter: true, samples: vec![Sample::plain(value)] }
+        Self::counters(name, help, [Sample::plain(value)])
     }
 }
 

@@ -1,7 +1,7 @@
 //! The metadata quorum: how fast its log grows, how long commits and elections take, and the vote of this node.
 
 use std::collections::BTreeMap;
-use std::sync::atomic::{AtomicI32, AtomicU64, Ordering};
+use std::sync::atomic::{AtomicU64, Ordering};
 
 use parking_lot::Mutex;
 
@@ -19,9 +19,9 @@ pub struct Leading {
 }
 
 /// The numbers of this node's part in the quorum.
-#[derive(Debug)]
+#[derive(Debug, Default)]
 pub struct QuorumMetrics {
-    vote: AtomicI32,
+    vote: Mutex<Option<NodeId>>,
     /// When the proposals were made that are not committed yet, by their numbers.
     proposed: Mutex<BTreeMap<u64, Millis>>,
     commits: Mutex<Recent>,
@@ -39,33 +39,15 @@ pub struct QuorumMetrics {
     fetched: Meter,
 }
 
-impl Default for QuorumMetrics {
-    fn default() -> Self {
-        Self {
-            vote: AtomicI32::new(NONE),
-            proposed: Mutex::default(),
-            commits: Mutex::default(),
-            election_since: Mutex::default(),
-            elections: Mutex::default(),
-            leaders: AtomicU64::new(0),
-            leading: Mutex::default(),
-            snapshot: Mutex::default(),
-            end: Mutex::default(),
-            appended: Meter::default(),
-            fetched: Meter::default(),
-        }
-    }
-}
-
 impl QuorumMetrics {
     /// This node votes for `candidate` in the present epoch; −1 for nobody.
     pub fn set_vote(&self, candidate: NodeId) {
-        self.vote.store(candidate, Ordering::Relaxed);
+        *self.vote.lock() = Some(candidate);
     }
 
     /// The vote in the present epoch; −1 for none.
     pub fn vote(&self) -> NodeId {
-        self.vote.load(Ordering::Relaxed)
+        self.vote.lock().unwrap_or(NONE)
     }
 
     /// A proposal begins to wait for its commit.

@@ -151,17 +151,11 @@ impl ReplicationMetrics {
             let name = format!("kafka_server_replicafetchermanager_{name}");
             Family { name, help, is_counter: false, samples: vec![Sample { labels, value }] }
         };
-        let by_fetcher = |name: &str, help, count: fn(&FetcherCounts) -> u64| Family {
-            name: format!("kafka_server_fetcherstats_{name}_total"),
-            help,
-            is_counter: true,
-            samples: fetchers
+        let by_fetcher = |name: &str, help, count: fn(&FetcherCounts) -> u64| {
+            let samples = fetchers
                 .iter()
-                .map(|(&id, counts)| Sample {
-                    labels: vec![("clientId", client_id(id))],
-                    value: count(counts) as f64,
-                })
-                .collect(),
+                .map(|(&id, one)| Sample::of("clientId", client_id(id), count(one) as f64));
+            Family::counters(&format!("kafka_server_fetcherstats_{name}_total"), help, samples)
         };
         let mut families = vec![
             manager(

@@ -36,7 +36,7 @@ impl Shown<'_> {
     }
 
     fn sample(&self, value: f64) -> Sample {
-        Sample { labels: vec![("request", self.name.to_owned())], value }
+        Sample::of("request", self.name, value)
     }
 
     fn versions(&self) -> impl Iterator<Item = Sample> {

@@ -52,7 +52,7 @@ pub struct Took {
 }
 
 /// The counts of one API.
-#[derive(Debug)]
+#[derive(Debug, Default)]
 pub(super) struct ApiCounts {
     pub(super) name: &'static str,
     versions: [AtomicU64; VERSIONS],
@@ -114,22 +114,6 @@ pub(super) const STAGES: [(&str, Stage, &str); 6] = [
 ];
 
 impl ApiCounts {
-    fn new(name: &'static str) -> Self {
-        Self {
-            name,
-            versions: array::from_fn(|_| AtomicU64::new(0)),
-            at_once: Histogram::default(),
-            total_time: Histogram::default(),
-            local_time: Histogram::default(),
-            remote_time: Histogram::default(),
-            queue_time: Histogram::default(),
-            response_queue_time: Histogram::default(),
-            response_send_time: Histogram::default(),
-            failed: AtomicU64::new(0),
-            errors: OnceLock::new(),
-        }
-    }
-
     /// `waited` with the requests that did not wait.
     fn with_at_once(&self, waited: &Histogram) -> (Counts, f64) {
         let (mut counts, at_once) = (waited.counts(), self.at_once.counts());
@@ -185,7 +169,8 @@ impl Default for RequestMetrics {
 
 impl RequestMetrics {
     fn of(&self, slot: ApiSlot) -> &ApiCounts {
-        self.slots[slot.at].get_or_init(|| Box::new(ApiCounts::new(slot.name)))
+        self.slots[slot.at]
+            .get_or_init(|| Box::new(ApiCounts { name: slot.name, ..ApiCounts::default() }))
     }
 
     /// The APIs that have had a request.

@@ -127,17 +127,15 @@ impl ShardMetrics {
             }
         }
         let average = if number > 0 { sum as f64 / f64::from(number) } else { 0.0 };
-        let in_state = |(state, count): (&str, &AtomicUsize)| Sample {
-            labels: vec![("state", state.to_owned())],
-            value: count.load(Ordering::Relaxed) as f64,
+        let in_state = |(state, count): (&str, &AtomicUsize)| {
+            Sample::of("state", state, count.load(Ordering::Relaxed) as f64)
         };
         let mut families = vec![
-            Family {
-                name: name("num_partitions"),
-                help: "Partitions of the coordinator's topic that are in use here.",
-                is_counter: false,
-                samples: STATES.into_iter().zip(&self.by_state).map(in_state).collect(),
-            },
+            Family::gauges(
+                &name("num_partitions"),
+                "Partitions of the coordinator's topic that are in use here.",
+                STATES.into_iter().zip(&self.by_state).map(in_state),
+            ),
             Family::gauge(
                 &name("partition_load_time_max"),
                 "The longest time to read a partition in the last 30 seconds, in ms.",

@@ -45,12 +45,9 @@ impl SoftwareMetrics {
             ],
             value: (Arc::strong_count(mark) - 1) as f64,
         };
-        vec![Family {
-            name: "kafka_server_socket_server_metrics_connections".to_owned(),
-            help: "Connections by the software of their clients.",
-            is_counter: false,
-            samples: kinds.iter().map(sample).collect(),
-        }]
+        let name = "kafka_server_socket_server_metrics_connections";
+        let help = "Connections by the software of their clients.";
+        vec![Family::gauges(name, help, kinds.iter().map(sample))]
     }
 }
 

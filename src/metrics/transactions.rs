@@ -17,11 +17,11 @@ const QUANTILES: [&str; 6] = ["0.5", "0.75", "0.95", "0.98", "0.99", "0.999"];
 type Moments = [(Millis, Counts); 2];
 
 /// The counts of all transactions together.
-#[derive(Debug)]
+#[derive(Debug, Default)]
 pub struct TransactionMetrics {
     verifications: Histogram,
     failures: AtomicU64,
-    moments: Mutex<Moments>,
+    moments: Mutex<Option<Moments>>,
     /// Transactions with a marker that a partition has refused for now.
     retried: AtomicUsize,
     /// Transactions with a partition that has no leader.
@@ -29,20 +29,6 @@ pub struct TransactionMetrics {
     /// Transactions whose markers are being written.
     under_way: AtomicUsize,
     markers: AtomicU64,
-}
-
-impl Default for TransactionMetrics {
-    fn default() -> Self {
-        Self {
-            verifications: Histogram::default(),
-            failures: AtomicU64::new(0),
-            moments: Mutex::new([(0, [0; 128]); 2]),
-            retried: AtomicUsize::new(0),
-            without_leader: AtomicUsize::new(0),
-            under_way: AtomicUsize::new(0),
-            markers: AtomicU64::new(0),
-        }
-    }
 }
 
 /// The waiting transactions of one delivery of markers, by reason.
@@ -82,14 +68,18 @@ impl TransactionMetrics {
     /// The quantiles since the older of two earlier scrapes. Also advances the stored scrapes.
     fn quantiles(&self, counts: &Counts, now: Millis) -> Vec<Sample> {
         let mut moments = self.moments.lock();
+        let moments = moments.get_or_insert([(0, [0; histogram::BUCKETS]); 2]);
         let lately = histogram::since(&moments[0].1, counts);
         if now.saturating_sub(moments[1].0) >= WINDOW_MS {
             moments.swap(0, 1);
             moments[1] = (now, *counts);
         }
-        let sample = |quantile: &str| Sample {
-            labels: vec![("quantile", quantile.to_owned())],
-            value: histogram::quantile_ms(&lately, quantile.parse().unwrap_or(0.5)),
+        let sample = |quantile: &str| {
+            Sample::of(
+                "quantile",
+                quantile,
+                histogram::quantile_ms(&lately, quantile.parse().unwrap_or(0.5)),
+            )
         };
         QUANTILES.into_iter().map(sample).collect()
     }
@@ -103,6 +93,7 @@ impl TransactionMetrics {
         let waits = |name: String, help, count: &AtomicUsize| {
             Family::gauge(&name, help, count.load(Ordering::Relaxed) as f64)
         };
+        let took = "How long coordinators took to confirm a transaction's partition, in ms.";
         vec![
             Family::counter(
                 &verification("verificationfailurerate_count"),
@@ -116,15 +107,10 @@ impl TransactionMetrics {
             ),
             Family::counter(
                 &verification("verificationtimems_sum"),
-                "How long coordinators took to confirm a transaction's partition, in ms.",
+                took,
                 self.verifications.sum_ms(),
             ),
-            Family {
-                name: verification("verificationtimems"),
-                help: "How long coordinators took to confirm a transaction's partition, in ms.",
-                is_counter: false,
-                samples: self.quantiles(&counts, now),
-            },
+            Family::gauges(&verification("verificationtimems"), took, self.quantiles(&counts, now)),
             waits(
                 channel("unknowndestinationqueuesize"),
                 "Ended transactions with a partition that has no leader.",

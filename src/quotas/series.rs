@@ -36,12 +36,8 @@ impl Quotas {
                     labels: vec![("user", user.clone()), ("client_id", client_id.clone())],
                     value: value(reading),
                 };
-                Family {
-                    name: format!("kafka_server_{prefix}_{name}"),
-                    help,
-                    is_counter: false,
-                    samples: readings.iter().map(sample).collect(),
-                }
+                let name = format!("kafka_server_{prefix}_{name}");
+                Family::gauges(&name, help, readings.iter().map(sample))
             };
             families.push(family(rate, help, |reading| reading.rate));
             let help = "How long a client is throttled on average, in ms.";

@@ -87,14 +87,12 @@ fn broker_states(image: &Image) -> Family {
         false if broker.in_controlled_shutdown => 20.0,
         false => 30.0,
     };
-    let samples = image.cluster.brokers.iter().map(|(id, broker)| Sample {
-        labels: vec![("broker", id.to_string())],
-        value: number(broker),
-    });
-    super::family(
+    let samples =
+        image.cluster.brokers.iter().map(|(id, broker)| Sample::of("broker", id, number(broker)));
+    Family::gauges(
         "kafka_controller_kafkacontroller_brokerregistrationstate",
         "10 for a broker that does not serve, 20 for one that is about to stop, and else 30.",
-        samples.collect(),
+        samples,
     )
 }
 
@@ -163,7 +161,7 @@ pub(super) fn topics(here: &Here<'_>, image: &Image, reporter: Reporter) -> Page
     let own = image.topics.iter().filter(|topic| reporter.has(topic));
     let partitions = own.map(|topic| (&topic.name, topic.partitions.len() as f64));
     let mut families =
-        vec![super::family("kafka_topic_partitions", "Partitions.", by("topic", partitions))];
+        vec![Family::gauges("kafka_topic_partitions", "Partitions.", by("topic", partitions))];
     if reporter.has_rest {
         let brokers = image.cluster.alive_brokers().count() as f64;
         families.push(Family::gauge("kafka_brokers", "Brokers that serve.", brokers));
@@ -174,7 +172,7 @@ pub(super) fn topics(here: &Here<'_>, image: &Image, reporter: Reporter) -> Page
         let address = format!("{}:{}", at.host, at.port);
         let labels = vec![("id", node_id.to_string()), ("address", address)];
         let help = "1 for each broker, reported by that broker.";
-        super::family("kafka_broker_info", help, vec![Sample { labels, value: 1.0 }])
+        Family::gauges("kafka_broker_info", help, vec![Sample { labels, value: 1.0 }])
     }));
     Page { families, tables: vec![table] }
 }

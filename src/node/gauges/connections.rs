@@ -38,11 +38,9 @@ impl Rates {
             let name = format!("kafka_server_socket_server_metrics_{name}");
             Family { name, help, is_counter, samples: listeners.iter().map(sample).collect() }
         };
-        let of = |one: &Listener| vec![("listener", one.name.clone())];
-        let expires = |one: &Listener| {
-            Some(Sample { labels: of(one), value: one.certificate_expires_at? as f64 })
-        };
-        let paused = |one: &Listener| Sample { labels: of(one), value: one.paused_ns as f64 };
+        let of = |one: &Listener, value| Sample::of("listener", &one.name, value);
+        let expires = |one: &Listener| Some(of(one, one.certificate_expires_at? as f64));
+        let paused = |one: &Listener| of(one, one.paused_ns as f64);
         let mut families = vec![
             sockets("connection_count", "Open connections.", false, |one| one.count as f64),
             sockets("connection_creation_total", "Connections accepted.", true, |one| {
@@ -57,16 +55,15 @@ impl Rates {
             sockets("connection_close_rate", "Connections closed per second.", false, |one| {
                 one.rates[1]
             }),
-            Family {
-                name: "kafka_network_acceptor_acceptorblockedpercent".to_owned(),
-                help: "How long a limit has kept a listener from accepting connections, in ns.",
-                is_counter: true,
-                samples: listeners.iter().map(paused).collect(),
-            },
-            super::family(
+            Family::counters(
+                "kafka_network_acceptor_acceptorblockedpercent",
+                "How long a limit has kept a listener from accepting connections, in ns.",
+                listeners.iter().map(paused),
+            ),
+            Family::gauges(
                 "vltava_tls_certificate_expiry_timestamp_seconds",
                 "When a listener's certificate expires, in seconds since 1970.",
-                listeners.iter().filter_map(expires).collect(),
+                listeners.iter().filter_map(expires),
             ),
             Family::gauge(
                 "kafka_network_requestchannel_requestqueuesize",

@@ -4,7 +4,6 @@
 //! An exporter reports the whole cluster. Here each node reports itself and the partitions that it leads.
 
 use super::cluster::Reporter;
-use super::family;
 use super::replicas::{Here, One};
 use crate::parts::NodeParts;
 use vltava_config::LogConfig;
@@ -72,7 +71,7 @@ pub(super) fn topics(
     let bytes = here.all.iter().filter_map(|one| one.size).sum::<u64>() as f64;
     let mut families = kminion(parts, image, bytes);
     let infos = topic_infos(parts, image, reporter);
-    families.push(family("kminion_kafka_topic_info", "1 for each topic.", infos));
+    families.push(Family::gauges("kminion_kafka_topic_info", "1 for each topic.", infos));
     Page { families, tables: tables.into() }
 }
 
@@ -86,7 +85,8 @@ fn add(sum: &mut Option<f64>, value: Option<f64>) {
 fn kminion(parts: &NodeParts, image: &Image, bytes: f64) -> Vec<Family> {
     let node_id = parts.config.node_id();
     let active = parts.quorum.leader_and_epoch().leader_id;
-    let named = |name: &str, help, samples| family(&format!("kminion_kafka_{name}"), help, samples);
+    let named =
+        |name: &str, help, samples| Family::gauges(&format!("kminion_kafka_{name}"), help, samples);
     let mut families = Vec::new();
     if let Some(broker) = image.cluster.broker(node_id) {
         let id = ("broker_id", node_id.to_string());

@@ -5,7 +5,7 @@ use std::fmt::Display;
 use std::sync::Arc;
 
 use super::lags::{Group, Lag, NoLag, Position};
-use super::{by, family, flag};
+use super::{by, flag};
 use vltava_groups::request::Surveyed;
 use vltava_metrics::{Column, Family, Page, Sample, Table};
 
@@ -85,7 +85,7 @@ pub(super) fn page(
     let groups = || groups.iter().map(|group| &group.surveyed);
     let members =
         by("consumergroup", groups().map(|group| (&group.group_id, group.members as f64)));
-    let mut families = vec![family("kafka_consumergroup_members", "Members.", members)];
+    let mut families = vec![Family::gauges("kafka_consumergroup_members", "Members.", members)];
     let count = |name: &str, help, value: usize| {
         let name = format!("kafka_coordinator_group_groupmetadatamanager_{name}");
         Family::gauge(&name, help, value as f64)
@@ -102,12 +102,9 @@ pub(super) fn page(
             in_state,
         )
     }));
-    let sample = |label, value: &str, count: usize| Sample {
-        labels: vec![(label, value.to_owned())],
-        value: count as f64,
-    };
+    let sample = |label, value: &str, count: usize| Sample::of(label, value, count as f64);
     let named = |name: &str, help, samples| {
-        family(&format!("kafka_server_group_coordinator_metrics_{name}"), help, samples)
+        Family::gauges(&format!("kafka_server_group_coordinator_metrics_{name}"), help, samples)
     };
     let by_protocol = PROTOCOLS.map(|name| sample("protocol", name, of(name).count()));
     families.push(named("group_count", "Groups by their protocol.", by_protocol.into()));

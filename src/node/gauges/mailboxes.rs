@@ -13,7 +13,7 @@ use tokio::time::{Instant, timeout_at};
 
 use crate::parts::NodeParts;
 use vltava_controller::actor::Controller;
-use vltava_metrics::{Found, Metrics, Page, Sample};
+use vltava_metrics::{Family, Found, Metrics, Page, Sample};
 use vltava_raft::actor::QuorumActor;
 use vltava_replicas::partition::manager_actor::PartitionManager;
 use vltava_replicas::replication::manager_actor::FetcherManager;
@@ -74,7 +74,7 @@ pub(super) fn install(metrics: &Metrics, parts: &Arc<NodeParts>) {
             }
             let help =
                 "How long a probe message waited for an actor at this scrape, at most a second.";
-            let family = super::family("vltava_actor_mailbox_wait_seconds", help, samples);
+            let family = Family::gauges("vltava_actor_mailbox_wait_seconds", help, samples);
             Box::new(move || Page::from(vec![family])) as Found
         })
     });

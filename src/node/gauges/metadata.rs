@@ -3,7 +3,7 @@
 
 use std::sync::atomic::Ordering;
 
-use super::{family, flag};
+use super::flag;
 use crate::parts::NodeParts;
 use vltava_metadata::Image;
 use vltava_metadata::cluster::VersionRange;
@@ -81,10 +81,8 @@ fn progress(parts: &NodeParts, image: &Image) -> Vec<Family> {
 }
 
 fn levels(image: &Image) -> [Family; 4] {
-    let sample = |label: &'static str, name: String, level: i16| Sample {
-        labels: vec![(label, name)],
-        value: f64::from(level),
-    };
+    let sample =
+        |label: &'static str, name: String, level: i16| Sample::of(label, name, f64::from(level));
     let finalized = image.features.iter();
     let finalized = finalized.map(|(name, level)| sample("featureName", camel_case(name), level));
     let supported = |level: fn(VersionRange) -> i16| -> Vec<Sample> {
@@ -99,17 +97,17 @@ fn levels(image: &Image) -> [Family; 4] {
             "The level of metadata.version.",
             f64::from(image.features.level(METADATA_VERSION)),
         ),
-        family(
+        Family::gauges(
             "kafka_server_metadataloader_finalizedlevel",
             "The cluster's level of a feature.",
-            finalized.collect(),
+            finalized,
         ),
-        family(
+        Family::gauges(
             "kafka_server_node_metrics_minimum_supported_level",
             "The lowest level of a feature that this node supports.",
             supported(|range| range.min),
         ),
-        family(
+        Family::gauges(
             "kafka_server_node_metrics_maximum_supported_level",
             "The highest level of a feature that this node supports.",
             supported(|range| range.max),

@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 
 use vltava_client::mirrors::state::Phase;
-use vltava_metrics::{Column, Page, Sample, Table, labels};
+use vltava_metrics::{Column, Family, Page, Sample, Table, labels};
 use vltava_requests::api::context::Context;
 use vltava_requests::api::mirrors::described;
 
@@ -63,9 +63,8 @@ pub(super) fn page(context: &Context) -> Page {
         labels: vec![("mirror", link), ("state", state.to_owned())],
         value: f64::from(count),
     };
-    let (help, samples) =
-        ("Mirrored partitions by state.", states.into_iter().map(sample).collect());
-    let family = super::family("vltava_mirror_partitions", help, samples);
+    let help = "Mirrored partitions by state.";
+    let family = Family::gauges("vltava_mirror_partitions", help, states.into_iter().map(sample));
     tables.extend([lags, bytes]);
     Page { families: vec![family], tables }
 }

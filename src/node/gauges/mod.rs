@@ -116,16 +116,12 @@ fn node(parts: &NodeParts) -> Vec<Family> {
 }
 
 fn restarts(status: &StatusTree) -> Family {
-    let samples = status.restarts().into_iter().map(|(supervisor, restarts)| Sample {
-        labels: vec![("supervisor", supervisor)],
-        value: restarts as f64,
-    });
-    Family {
-        name: "vltava_actor_restarts_total".to_owned(),
-        help: "Actors that have died and were started again, by their supervisor.",
-        is_counter: true,
-        samples: samples.collect(),
-    }
+    let samples = status
+        .restarts()
+        .into_iter()
+        .map(|(supervisor, restarts)| Sample::of("supervisor", supervisor, restarts as f64));
+    let help = "Actors that have died and were started again, by their supervisor.";
+    Family::counters("vltava_actor_restarts_total", help, samples)
 }
 
 /// Series of the coordinators, which come from the actors of their shards.
@@ -179,18 +175,11 @@ fn committed_end(replica: &Replica, logs: &LogManager) -> Option<Offset> {
     open.or_else(|| logs.high_watermark_at_rest(replica.log_dir(), &replica.name))
 }
 
-/// Gauges of one name.
-fn family(name: &str, help: &'static str, samples: Vec<Sample>) -> Family {
-    Family { name: name.to_owned(), help, is_counter: false, samples }
-}
-
 fn flag(is: bool) -> f64 {
     f64::from(u8::from(is))
 }
 
 /// One sample for each key.
 fn by<'a>(label: &'static str, values: impl Iterator<Item = (&'a Arc<str>, f64)>) -> Vec<Sample> {
-    let sample =
-        |(key, value): (&Arc<str>, f64)| Sample { labels: vec![(label, key.to_string())], value };
-    values.map(sample).collect()
+    values.map(|(key, value)| Sample::of(label, key, value)).collect()
 }

@@ -2,7 +2,6 @@
 
 use std::sync::OnceLock;
 
-use super::family;
 use vltava_config::Config;
 use vltava_log::manager::LogManager;
 use vltava_metrics::{Family, Sample};
@@ -91,9 +90,8 @@ fn disk_traffic() -> Vec<Family> {
 
 /// The state and the free space of log directories. Kafka does not report the space, but dashboards want it.
 fn disks(logs: &LogManager) -> Vec<Family> {
-    let labelled = |label: &'static str, path: &std::path::Path, value: f64| Sample {
-        labels: vec![(label, path.display().to_string())],
-        value,
+    let labelled = |label: &'static str, path: &std::path::Path, value: f64| {
+        Sample::of(label, path.display(), value)
     };
     let (mut offline, mut free, mut total) = (Vec::new(), Vec::new(), Vec::new());
     let (mut hung, mut waits) = (Vec::new(), Vec::new());
@@ -117,17 +115,17 @@ fn disks(logs: &LogManager) -> Vec<Family> {
             "Log directories that have failed.",
             count,
         ),
-        family(
+        Family::gauges(
             "kafka_log_logmanager_logdirectoryoffline",
             "1 when the log directory has failed.",
             offline,
         ),
-        family(
+        Family::gauges(
             "vltava_log_dir_hung",
             "1 while the disk of a log directory does not answer, or is recovering from that.",
             hung,
         ),
-        family(
+        Family::gauges(
             "vltava_log_dir_wait_seconds",
             "The age of the oldest call that waits for the disk of a log directory.",
             waits,
@@ -137,8 +135,16 @@ fn disks(logs: &LogManager) -> Vec<Family> {
             "Calls that may wait for a disk, made by a thread that serves sockets. It should stay at 0.",
             logs.devices().iter().map(|device| device.serving_calls()).sum::<u64>() as f64,
         ),
-        family("vltava_log_dir_free_bytes", "Free space on the disk of a log directory.", free),
-        family("vltava_log_dir_total_bytes", "The size of the disk of a log directory.", total),
+        Family::gauges(
+            "vltava_log_dir_free_bytes",
+            "Free space on the disk of a log directory.",
+            free,
+        ),
+        Family::gauges(
+            "vltava_log_dir_total_bytes",
+            "The size of the disk of a log directory.",
+            total,
+        ),
     ]
 }
 
@@ -148,9 +154,8 @@ fn cordoned(logs: &LogManager, config: &Config) -> [Family; 2] {
     let paths = logs.dirs().iter().map(|dir| dir.path());
     // A directory for the metadata log alone never takes partitions.
     let paths = paths.filter(|path| own.iter().any(|one| one == path));
-    let sample = |path: &std::path::Path| Sample {
-        labels: vec![("logDirectory", path.display().to_string())],
-        value: super::flag(config.is_cordoned(path)),
+    let sample = |path: &std::path::Path| {
+        Sample::of("logDirectory", path.display(), super::flag(config.is_cordoned(path)))
     };
     let samples: Vec<_> = paths.map(sample).collect();
     [
@@ -159,7 +164,7 @@ fn cordoned(logs: &LogManager, config: &Config) -> [Family; 2] {
             "Log directories that take no new partitions.",
             samples.iter().map(|sample| sample.value).sum(),
         ),
-        family(
+        Family::gauges(
             "kafka_log_logmanager_logdirectorycordoned",
             "1 when the log directory takes no new partitions.",
             samples,

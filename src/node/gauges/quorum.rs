@@ -1,6 +1,6 @@
 //! The metadata quorum in this node's view, under both prefixes that dashboards use.
 
-use super::{family, flag};
+use super::flag;
 use crate::parts::NodeParts;
 use vltava_metrics::{Family, QuorumMetrics, Sample};
 use vltava_protocol::types::{Millis, NONE};
@@ -60,7 +60,7 @@ pub(super) fn families(parts: &NodeParts) -> Vec<Family> {
     ] {
         let labels = vec![(label, quorum.role().to_owned())];
         let samples = vec![Sample { labels, value: 1.0 }];
-        families.push(family(name, "The role of the node in the quorum.", samples));
+        families.push(Family::gauges(name, "The role of the node in the quorum.", samples));
     }
     families.extend(channel(parts));
     families

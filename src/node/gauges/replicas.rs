@@ -114,11 +114,12 @@ impl<'a> Here<'a> {
     /// The waiting fetches: the purgatory, in the words of Kafka.
     fn waits(&self) -> Family {
         let waiting = |one: &One<'_>| one.view.as_ref().map_or(0, |view| view.waiters().len());
-        let sample = Sample {
-            labels: vec![("delayedOperation", "Fetch".to_owned())],
-            value: self.all.iter().map(waiting).sum::<usize>() as f64,
-        };
-        super::family(
+        let sample = Sample::of(
+            "delayedOperation",
+            "Fetch",
+            self.all.iter().map(waiting).sum::<usize>() as f64,
+        );
+        Family::gauges(
             "kafka_server_delayedoperationpurgatory_purgatorysize",
             "Partitions that fetches wait for, counted once for each fetch.",
             vec![sample],

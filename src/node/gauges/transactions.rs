@@ -5,16 +5,19 @@ use vltava_transactions::state::Status;
 
 /// `counts` has the numbers of each shard, in the order of the states' numbers.
 pub(super) fn families(counts: &[[usize; 6]]) -> Vec<Family> {
-    let sample = |(at, status): (usize, Status)| Sample {
-        labels: vec![("state", status.name().to_owned())],
-        value: counts.iter().map(|counts| counts[at]).sum::<usize>() as f64,
+    let sample = |(at, status): (usize, Status)| {
+        Sample::of(
+            "state",
+            status.name(),
+            counts.iter().map(|counts| counts[at]).sum::<usize>() as f64,
+        )
     };
     let ids: usize = counts.iter().flatten().sum();
     vec![
-        super::family(
+        Family::gauges(
             "vltava_transaction_coordinator_transactions",
             "Transactional ids, by the state of their latest transaction.",
-            Status::ALL.into_iter().enumerate().map(sample).collect(),
+            Status::ALL.into_iter().enumerate().map(sample),
         ),
         Family::gauge(
             "kafka_server_transaction_coordinator_metrics_transactional_id_count",
