@@ -29,6 +29,7 @@ use crate::records;
 use crate::request::{GroupReply, RequestContext};
 use crate::step::Step;
 use vltava_coordinator::Ticket;
+use vltava_protocol::encoding::hex;
 use vltava_protocol::error::ErrorCode;
 use vltava_protocol::types::Millis;
 use vltava_protocol::wire::messages::join_group::{JoinGroupRequest, JoinGroupResponse};
@@ -137,7 +138,7 @@ impl GroupMachine {
         let mut bytes = (self.randomness)();
         bytes[6] = bytes[6] & 0x0f | 0x40;
         bytes[8] = bytes[8] & 0x3f | 0x80;
-        let hex: String = bytes.iter().map(|byte| format!("{byte:02x}")).collect();
+        let hex = hex(&bytes);
         let prefix = request.group_instance_id.as_deref().unwrap_or(&context.client_id);
         let (a, b, c, d, e) = (&hex[..8], &hex[8..12], &hex[12..16], &hex[16..20], &hex[20..]);
         format!("{prefix}-{a}-{b}-{c}-{d}-{e}").into()

@@ -4,6 +4,7 @@
 
 use std::fmt::Write;
 
+use vltava_protocol::encoding::hex;
 use vltava_protocol::types::{Offset, TopicPartition, Uuid};
 
 /// Records.
@@ -125,11 +126,7 @@ pub fn future(at: &TopicPartition, unique: Uuid) -> String {
 }
 
 fn with_suffix(at: &TopicPartition, unique: Uuid, suffix: &str, shorten: bool) -> String {
-    let mut hex = String::with_capacity(32);
-    for byte in unique.as_bytes() {
-        write!(hex, "{byte:02x}").expect("writing to a String cannot fail");
-    }
-    let end = format!("-{}.{hex}{suffix}", at.partition);
+    let end = format!("-{}.{}{suffix}", at.partition, hex(unique.as_bytes()));
     // The topic's name is shortened if necessary: nobody needs the whole name of a deleted directory. Topic names are
     // ASCII; any other is kept whole.
     let room = NAME_MAX.saturating_sub(end.len());

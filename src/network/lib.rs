@@ -1,5 +1,8 @@
 //! Connections to other processes: TCP, TLS, logins and HTTP. The client of Kafka's protocol is the crate `client`.
 
+// The fields of binary files.
+mod fields;
+
 // Certificates, keys and settings of TLS.
 pub mod tls;
 

@@ -1,4 +1,4 @@
-//! The text of files that people have saved: UTF-8, or UTF-16 as Windows programs write it.
+//! Bytes as text. The files that people have saved are UTF-8, or UTF-16 as Windows programs write it.
 
 /// The text of `bytes`, without its byte-order mark; none where it is neither UTF-8 nor UTF-16.
 pub fn decode(bytes: &[u8]) -> Option<String> {
@@ -25,6 +25,21 @@ pub fn decode(bytes: &[u8]) -> Option<String> {
     }
 }
 
+/// Like [`decode`], for files whose comments may be in yet another encoding.
+pub fn decode_lossy(bytes: &[u8]) -> String {
+    decode(bytes).unwrap_or_else(|| String::from_utf8_lossy(bytes).into_owned())
+}
+
+/// Two hexadecimal digits in lower case for each byte.
+pub fn hex(bytes: &[u8]) -> String {
+    format!("{:x}", base16ct::HexDisplay(bytes))
+}
+
+/// The bytes of hexadecimal digits in either case.
+pub fn from_hex(digits: &str) -> Option<Vec<u8>> {
+    base16ct::mixed::decode(digits, &mut vec![0; digits.len() / 2]).ok().map(Vec::from)
+}
+
 fn utf16(bytes: &[u8], unit: fn([u8; 2]) -> u16) -> Option<String> {
     let (pairs, []) = bytes.as_chunks::<2>() else { return None };
     let units: Vec<u16> = pairs.iter().map(|pair| unit(*pair)).collect();
@@ -33,7 +48,13 @@ fn utf16(bytes: &[u8], unit: fn([u8; 2]) -> u16) -> Option<String> {
 
 #[cfg(test)]
 mod tests {
-    use super::decode;
+    use super::*;
+
+    #[test]
+    fn hexadecimal_has_two_digits_for_each_byte() {
+        assert_eq!((hex(&[10, 255]), from_hex("0aFf")), ("0aff".to_owned(), Some(vec![10, 255])));
+        assert_eq!(["abc", "+1", "é"].map(from_hex), [None, None, None]);
+    }
 
     #[test]
     fn encodings() {

@@ -15,13 +15,19 @@ pub mod error;
 // The wall clock and the monotonic clock. No other module reads the time.
 pub mod clock;
 
+// Dates and times of day.
+pub mod calendar;
+
+// The delays between retries.
+pub mod backoff;
+
 // The regular expressions that clients send, in RE2's syntax.
 pub mod re2;
 
 // Numbers, durations, lists and regular expressions as Java reads them.
 pub mod java;
 
-// Text files that people have saved.
+// Bytes as text: files that people have saved, and hexadecimal.
 pub mod encoding;
 
 // The encoding of certificates, of keys, and of Kerberos.

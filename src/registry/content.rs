@@ -164,15 +164,3 @@ impl Version {
         Self { is_deleted: true, ..self.clone() }
     }
 }
-
-/// A guid as a UUID.
-pub(super) fn show_guid(guid: &Hash) -> String {
-    let hex = format!("{:032x}", u128::from_be_bytes(*guid));
-    [&hex[..8], &hex[8..12], &hex[12..16], &hex[16..20], &hex[20..]].join("-")
-}
-
-/// Reads a guid, with its hyphens or without.
-pub(super) fn read_guid(text: &str) -> Option<Hash> {
-    let hex = Some(text.replace('-', "")).filter(|hex| hex.len() == 32)?;
-    u128::from_str_radix(&hex, 16).ok().map(u128::to_be_bytes)
-}

@@ -134,13 +134,10 @@ impl Target {
 }
 
 fn unescape(text: &str) -> Result<String, Fault> {
-    let broken = || Fault::malformed("The URL has an invalid escape, or is not UTF-8");
-    let mut pieces = text.split('%');
-    let mut bytes = pieces.next().unwrap_or_default().as_bytes().to_vec();
-    for piece in pieces {
-        let (code, rest) = piece.split_at_checked(2).ok_or_else(broken)?;
-        bytes.push(u8::from_str_radix(code, 16).map_err(|_| broken())?);
-        bytes.extend(rest.as_bytes());
+    // The crate leaves an invalid escape as it is.
+    let is_escape = |piece: &str| piece.bytes().take(2).filter(u8::is_ascii_hexdigit).count() == 2;
+    match percent_encoding::percent_decode_str(text).decode_utf8() {
+        Ok(plain) if text.split('%').skip(1).all(is_escape) => Ok(plain.into_owned()),
+        _ => Err(Fault::malformed("The URL has an invalid escape, or is not UTF-8")),
     }
-    String::from_utf8(bytes).map_err(|_| broken())
 }

@@ -5,11 +5,12 @@
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
-use crate::content::{Version, show_guid};
+use crate::content::Version;
 use crate::names;
 use crate::parsing::parse_stored;
 use crate::scope::Scope;
 use crate::state::State;
+use vltava_schemas::framing::show_guid;
 use vltava_schemas::framing::{self, Frame, KEY_HEADER, SchemaId, VALUE_HEADER};
 
 /// How many accepted ids a validator remembers.

@@ -73,6 +73,18 @@ impl<'a> Frame<'a> {
     }
 }
 
+/// Sixteen bytes in the usual form of a UUID.
+pub fn show_guid(guid: &[u8; 16]) -> String {
+    let hex = format!("{:032x}", u128::from_be_bytes(*guid));
+    [&hex[..8], &hex[8..12], &hex[12..16], &hex[16..20], &hex[20..]].join("-")
+}
+
+/// Reads a guid, with its hyphens or without.
+pub fn read_guid(text: &str) -> Option<[u8; 16]> {
+    let hex = Some(text.replace('-', "")).filter(|hex| hex.len() == 32)?;
+    u128::from_str_radix(&hex, 16).ok().map(u128::to_be_bytes)
+}
+
 fn read_indexes(bytes: &mut &[u8]) -> Option<Vec<i32>> {
     let mut next = || i32::try_from(read_zigzag(bytes)?).ok().filter(|number| *number >= 0);
     match usize::try_from(next()?).ok()? {
@@ -121,7 +133,10 @@ pub(super) fn read_zigzag(bytes: &mut &[u8]) -> Option<i64> {
 }
 
 pub(super) fn write_zigzag(number: i64, out: &mut Vec<u8>) {
-    let mut rest = ((number << 1) ^ (number >> 63)) as u64;
+    write_varint(((number << 1) ^ (number >> 63)) as u64, out);
+}
+
+pub(super) fn write_varint(mut rest: u64, out: &mut Vec<u8>) {
     while rest >= 0x80 {
         out.push(rest as u8 | 0x80);
         rest >>= 7;

@@ -14,6 +14,7 @@
 
 // The client's side of a registry: schemas by id or by subject, with their references.
 mod avro;
+mod calendar;
 pub mod catalog;
 mod comparison;
 mod decimal;

@@ -12,10 +12,10 @@ use actix::fut::{ActorFutureExt, wrap_future};
 use actix::{Actor, ActorContext, AsyncContext, Context, Handler};
 
 use crate::copying::Failure;
-use crate::machine::pace::backoff;
 use crate::machine::schedule::Schedule;
 use crate::progress::Failing;
 use crate::{Tiering, chance, duration};
+use vltava_protocol::backoff::Backoff;
 use vltava_protocol::types::{LeaderEpoch, Millis, TopicIdPartition};
 use vltava_replicas::partition::replica::Replica;
 use vltava_runtime::supervision::{DeathWatch, Stop};
@@ -271,11 +271,11 @@ impl Uploader {
         let config = self.tiering.tier().config.load_full();
         let max_ms = config.remote_log_manager_task_retry_backoff_max_ms();
         let lasting_ms = max_ms.saturating_mul(LASTING_PAUSES);
-        let (why, pauses) = match failure {
+        let (why, backoff) = match failure {
             Failure::Passing(why) | Failure::Refused(why) => {
-                (why, (config.remote_log_manager_task_retry_backoff_ms(), max_ms))
+                (why, Backoff::new(config.remote_log_manager_task_retry_backoff_ms(), max_ms))
             }
-            Failure::Lasting(why) => (why, (lasting_ms, lasting_ms)),
+            Failure::Lasting(why) => (why, Backoff::new(lasting_ms, lasting_ms)),
         };
         if self.may_warn("copy") {
             tracing::warn!(partition = %replica.name, why, "cannot upload a segment to remote storage");
@@ -284,12 +284,9 @@ impl Uploader {
             progress.copy_failure = Some(Failing::after(progress.copy_failure.take(), why, now));
             progress.failures()
         });
-        backoff(
-            failures.unwrap_or(u32::MAX),
-            pauses,
-            config.remote_log_manager_task_retry_jitter(),
-            chance(),
-        )
+        let jitter = config.remote_log_manager_task_retry_jitter();
+        let backoff = backoff.after(failures.unwrap_or(u32::MAX).saturating_sub(1));
+        backoff.jittered_ms(1.0 - jitter..1.0 + jitter, chance())
     }
 
     fn expire(&mut self, id: TopicIdPartition, ctx: &mut Context<Self>) {

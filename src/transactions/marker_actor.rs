@@ -38,6 +38,7 @@ use crate::machine::TransactionMachine;
 use crate::request::{Markers, TransactionReply, TransactionRequest, Written};
 use vltava_metadata::Image;
 use vltava_metrics::{Metrics, Waiting};
+use vltava_protocol::backoff::Backoff;
 use vltava_protocol::error::ErrorCode;
 use vltava_protocol::types::{LeaderEpoch, NodeId, PartitionId};
 use vltava_protocol::wire::messages::write_txn_markers::{
@@ -53,8 +54,8 @@ pub(super) const UNDER_WAY_MAX: usize = if cfg!(test) { 64 } else { 4_096 };
 const BATCH_MAX: usize = 256;
 /// The most completed transactions in one report to a shard: ids may be long, and batches are limited.
 const REPORT_MAX: usize = 8;
-/// The first and the longest backoff before a retry.
-const BACKOFF_MS: (u64, u64) = (20, 1_000);
+/// The backoff before a retry.
+const BACKOFF: Backoff = Backoff::new(20, 1_000);
 /// The round of a delivery after which the operator is warned: about half a minute.
 const LASTING_ROUNDS: u64 = 35;
 /// The time limit of a leader's response.
@@ -165,7 +166,7 @@ impl MarkerSender {
         let under_way = link.under_way.lock().len();
         let max = room(under_way, link.held_up.load(Ordering::Relaxed)).min(BATCH_MAX);
         if max == 0 {
-            let pause = Duration::from_millis(BACKOFF_MS.0);
+            let pause = BACKOFF.delay();
             ctx.run_later(pause, move |sender, ctx| sender.poll_again(shard, ctx));
             return;
         }
@@ -265,7 +266,7 @@ async fn run_deliveries(mut receiver: mpsc::Receiver<Delivery>) {
 /// wants another one at once.
 pub(super) fn pause_after(answer: &Result<TransactionReply, ErrorCode>) -> Duration {
     let has_taken_it = matches!(answer, Ok(TransactionReply::Done));
-    Duration::from_millis(if has_taken_it { 0 } else { BACKOFF_MS.1 })
+    if has_taken_it { Duration::ZERO } else { BACKOFF.after(u32::MAX).delay() }
 }
 
 fn written(one: &Markers) -> Written {
@@ -355,7 +356,7 @@ impl Delivery {
 
     /// Sends all markers, and repeats them for as long as it takes, or until another shard has the work.
     async fn run(mut self) {
-        let mut pause_ms = BACKOFF_MS.0;
+        let mut backoff = BACKOFF;
         let mut rounds = 0;
         loop {
             let (partition, leader_epoch) = self.shard;
@@ -371,9 +372,9 @@ impl Delivery {
             }
             // Some transactions have no partitions to mark, and are complete at once.
             self.report_to_shard();
-            self.await_answers(Duration::from_millis(pause_ms)).await;
-            self.count_waiting(without_leader, pause_ms == BACKOFF_MS.1);
-            pause_ms = (pause_ms * 2).min(BACKOFF_MS.1);
+            let is_longest = backoff.is_longest();
+            self.await_answers(backoff.next_delay()).await;
+            self.count_waiting(without_leader, is_longest);
         }
     }
 

@@ -26,6 +26,7 @@ use ring::aead::{Aad, LessSafeKey, NONCE_LEN, Nonce};
 use super::data_key::cipher;
 use super::provider::{KEY_BYTES, KeyProvider};
 use vltava_config::parse_properties;
+use vltava_protocol::encoding::from_hex;
 use vltava_protocol::random;
 
 /// The largest file that is read, in bytes.
@@ -201,10 +202,7 @@ fn parse_key(text: &str) -> Option<Key> {
     let quoted = |mark| text.strip_prefix(mark).and_then(|rest: &str| rest.strip_suffix(mark));
     let text = quoted('"').or_else(|| quoted('\'')).unwrap_or(text);
     if text.len() == 2 * KEY_BYTES {
-        let byte = |at| u8::from_str_radix(text.get(at..at + 2)?, 16).ok();
-        let is_hex = text.bytes().all(|byte| byte.is_ascii_hexdigit());
-        let bytes = (0..text.len()).step_by(2).map(byte).collect::<Option<Vec<u8>>>();
-        return bytes.filter(|_| is_hex)?.try_into().ok();
+        return from_hex(text)?.try_into().ok();
     }
     let alphabet = match text.contains(['-', '_']) {
         true => &alphabet::URL_SAFE,

@@ -9,6 +9,8 @@
 //! Only the newest batch of each producer is kept. A torn file is recognized by its crc, and an older snapshot is used
 //! instead.
 
+use bytes::{Buf, TryGetError};
+
 use super::entry::{AppendedBatch, ProducerEntry};
 use vltava_protocol::wire::records::checksum;
 
@@ -43,35 +45,35 @@ pub fn encode<'a>(producers: impl ExactSizeIterator<Item = (i64, &'a ProducerEnt
 
 /// Decodes a snapshot. Error: a description of the damage.
 pub fn decode(bytes: &[u8]) -> Result<Vec<(i64, ProducerEntry)>, String> {
-    let mut head = Fields(bytes);
-    let (Some(version), Some(crc)) = (head.i16(), head.i32()) else {
+    let mut head = bytes;
+    let (Ok(version), Ok(crc)) = (head.try_get_i16(), head.try_get_u32()) else {
         return Err("cut short".into());
     };
     if version != VERSION {
         return Err(format!("version {version} is unknown"));
     }
-    if checksum(head.0) != crc as u32 {
+    if checksum(head) != crc {
         return Err("the crc does not match".into());
     }
-    let count = head.i32().and_then(|count| usize::try_from(count).ok()).ok_or("no count")?;
-    if head.0.len() != count.saturating_mul(ENTRY_SIZE) {
-        return Err(format!("{} bytes for {count} producers", head.0.len()));
+    let count =
+        head.try_get_i32().ok().and_then(|count| usize::try_from(count).ok()).ok_or("no count")?;
+    if head.len() != count.saturating_mul(ENTRY_SIZE) {
+        return Err(format!("{} bytes for {count} producers", head.len()));
     }
-    let entries = head
-        .0
-        .chunks_exact(ENTRY_SIZE)
-        .map(|chunk| entry(Fields(chunk)).ok_or_else(|| "cut short".into()));
-    entries.collect()
+    head.chunks_exact(ENTRY_SIZE)
+        .map(|chunk| entry(chunk).map_err(|_| "cut short".into()))
+        .collect()
 }
 
-fn entry(mut fields: Fields<'_>) -> Option<(i64, ProducerEntry)> {
-    let id = fields.i64()?;
+fn entry(mut fields: &[u8]) -> Result<(i64, ProducerEntry), TryGetError> {
+    let id = fields.try_get_i64()?;
     let mut entry = ProducerEntry::default();
-    entry.epoch = fields.i16()?;
-    let (last_sequence, last_offset, offset_delta) = (fields.i32()?, fields.i64()?, fields.i32()?);
-    entry.last_timestamp = fields.i64()?;
-    entry.coordinator_epoch = fields.i32()?;
-    entry.txn_first_offset = Some(fields.i64()?).filter(|offset| *offset >= 0);
+    entry.epoch = fields.try_get_i16()?;
+    let (last_sequence, last_offset, offset_delta) =
+        (fields.try_get_i32()?, fields.try_get_i64()?, fields.try_get_i32()?);
+    entry.last_timestamp = fields.try_get_i64()?;
+    entry.coordinator_epoch = fields.try_get_i32()?;
+    entry.txn_first_offset = Some(fields.try_get_i64()?).filter(|offset| *offset >= 0);
     if last_offset >= 0 {
         entry.remember(AppendedBatch {
             last_sequence,
@@ -80,28 +82,5 @@ fn entry(mut fields: Fields<'_>) -> Option<(i64, ProducerEntry)> {
             timestamp: entry.last_timestamp,
         });
     }
-    Some((id, entry))
-}
-
-/// Reads big-endian integers one by one.
-struct Fields<'a>(&'a [u8]);
-
-impl Fields<'_> {
-    fn take<const N: usize>(&mut self) -> Option<[u8; N]> {
-        let (field, rest) = self.0.split_first_chunk()?;
-        self.0 = rest;
-        Some(*field)
-    }
-
-    fn i16(&mut self) -> Option<i16> {
-        self.take().map(i16::from_be_bytes)
-    }
-
-    fn i32(&mut self) -> Option<i32> {
-        self.take().map(i32::from_be_bytes)
-    }
-
-    fn i64(&mut self) -> Option<i64> {
-        self.take().map(i64::from_be_bytes)
-    }
+    Ok((id, entry))
 }

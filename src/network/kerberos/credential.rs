@@ -1,10 +1,10 @@
 //! Tickets of a client, and the files that `kinit` keeps them in (ticket caches of the type FILE).
 
-use std::fs;
 use std::path::Path;
 
 use super::crypto::{Encryption, Key};
 use super::principal::Principal;
+use crate::fields::Fields;
 use vltava_protocol::types::Millis;
 
 /// The size limit of a ticket cache.
@@ -38,22 +38,18 @@ impl Credential {
 pub(super) fn read_cache(path: &Path) -> Result<Credential, String> {
     let failed =
         |cause: String| format!("cannot read the ticket cache {}: {cause}", path.display());
-    let length = fs::metadata(path).map_err(|error| failed(error.to_string()))?.len();
-    if length > FILE_BYTES_MAX {
-        return Err(failed("it is too long".to_owned()));
-    }
-    let bytes = super::read_up_to(path, FILE_BYTES_MAX);
-    parse_cache(&bytes.map_err(|error| failed(error.to_string()))?).map_err(failed)
+    let (_, bytes) =
+        super::read_file(path, FILE_BYTES_MAX).map_err(|error| failed(error.to_string()))?;
+    parse_cache(&bytes).map_err(failed)
 }
 
 pub(super) fn parse_cache(bytes: &[u8]) -> Result<Credential, String> {
-    let mut rest = Cursor(bytes);
+    let mut rest = Fields(bytes);
     let damaged = || "it is damaged".to_owned();
     match rest.take(2).unwrap_or_default() {
         [5, 4] => {
             // A header, which tells how far the KDC's clock is ahead.
-            let length = rest.number16().ok_or_else(damaged)?;
-            rest.take(length.into()).ok_or_else(damaged)?;
+            rest.counted16().ok_or_else(damaged)?;
         }
         [5, 3] => {}
         _ => return Err("it is not a ticket cache of version 3 or 4".to_owned()),
@@ -69,32 +65,10 @@ pub(super) fn parse_cache(bytes: &[u8]) -> Result<Credential, String> {
     Err(format!("it has no ticket for {granting}"))
 }
 
-/// Reads numbers and texts one after the other.
-struct Cursor<'a>(&'a [u8]);
-
-impl<'a> Cursor<'a> {
-    fn take(&mut self, length: usize) -> Option<&'a [u8]> {
-        let (taken, rest) = self.0.split_at_checked(length)?;
-        self.0 = rest;
-        Some(taken)
-    }
-
-    fn number16(&mut self) -> Option<u16> {
-        Some(u16::from_be_bytes(*self.take(2)?.first_chunk()?))
-    }
-
-    fn number32(&mut self) -> Option<u32> {
-        Some(u32::from_be_bytes(*self.take(4)?.first_chunk()?))
-    }
-
-    /// Bytes with their length before them.
-    fn counted(&mut self) -> Option<&'a [u8]> {
-        let length = self.number32()?;
-        self.take(usize::try_from(length).ok()?)
-    }
-
+/// The fields of a ticket cache.
+impl Fields<'_> {
     fn text(&mut self) -> Option<String> {
-        String::from_utf8(self.counted()?.to_vec()).ok()
+        String::from_utf8(self.counted32()?.to_vec()).ok()
     }
 
     fn time(&mut self) -> Option<Millis> {
@@ -119,7 +93,7 @@ impl<'a> Cursor<'a> {
         if has_type_twice {
             self.number16()?;
         }
-        let key = self.counted()?;
+        let key = self.counted32()?;
         let (authenticated_at_ms, starts_at_ms) = (self.time()?, self.time()?);
         let (ends_at_ms, renewable_until_ms) = (self.time()?, self.time()?);
         // Skips the user-to-user marker and the ticket flags.
@@ -128,11 +102,11 @@ impl<'a> Cursor<'a> {
         for _ in 0..2 {
             for _ in 0..self.number32()? {
                 self.number16()?;
-                self.counted()?;
+                self.counted32()?;
             }
         }
-        let ticket = self.counted()?.to_vec();
-        let _second_ticket = self.counted()?;
+        let ticket = self.counted32()?.to_vec();
+        let _second_ticket = self.counted32()?;
         let key = Encryption::from_number(encryption.into())
             .and_then(|encryption| Key::new(encryption, key));
         let credential = key.map(|key| Credential {

@@ -4,9 +4,7 @@
 
 use aes::cipher::{BlockDecrypt, BlockEncrypt, KeyInit};
 use aes::{Aes128, Aes256, Block};
-use hmac::{Hmac, Mac};
-use sha1::Sha1;
-use sha2::{Sha256, Sha384};
+use ring::hmac;
 use subtle::ConstantTimeEq;
 
 const BLOCK: usize = 16;
@@ -87,13 +85,16 @@ impl Encryption {
 
     /// The HMAC of `parts`, truncated to this type's length.
     fn hash(self, key: &[u8], parts: &[&[u8]]) -> Vec<u8> {
-        let mut hash = match self {
-            Self::Aes128Sha1 | Self::Aes256Sha1 => full_hash::<Hmac<Sha1>>(key, parts),
-            Self::Aes128Sha256 => full_hash::<Hmac<Sha256>>(key, parts),
-            Self::Aes256Sha384 => full_hash::<Hmac<Sha384>>(key, parts),
+        self.full_hash(key, parts).as_ref()[..self.checksum_length()].to_vec()
+    }
+
+    fn full_hash(self, key: &[u8], parts: &[&[u8]]) -> hmac::Tag {
+        let algorithm = match self {
+            Self::Aes128Sha1 | Self::Aes256Sha1 => hmac::HMAC_SHA1_FOR_LEGACY_USE_ONLY,
+            Self::Aes128Sha256 => hmac::HMAC_SHA256,
+            Self::Aes256Sha384 => hmac::HMAC_SHA384,
         };
-        hash.truncate(self.checksum_length());
-        hash
+        hmac::sign(&hmac::Key::new(algorithm, key), &parts.concat())
     }
 }
 
@@ -111,12 +112,6 @@ fn name_of(number: i64) -> String {
         _ => return number.to_string(),
     };
     format!("{name} ({number})")
-}
-
-fn full_hash<H: Mac + KeyInit>(key: &[u8], parts: &[&[u8]]) -> Vec<u8> {
-    let mut hash = <H as Mac>::new_from_slice(key).expect("an hmac takes a key of any length");
-    parts.iter().for_each(|part| hash.update(part));
-    hash.finalize().into_bytes().to_vec()
 }
 
 /// A key with its encryption type.
@@ -173,10 +168,7 @@ impl Key {
             Encryption::Aes128Sha256 | Encryption::Aes256Sha384 => {
                 let bits = u32::try_from(length * 8).expect("a key has few bits").to_be_bytes();
                 let parts: [&[u8]; 4] = [&[0, 0, 0, 1], &label, &[0], &bits];
-                match self.encryption {
-                    Encryption::Aes128Sha256 => full_hash::<Hmac<Sha256>>(&self.bytes, &parts),
-                    _ => full_hash::<Hmac<Sha384>>(&self.bytes, &parts),
-                }
+                self.encryption.full_hash(&self.bytes, &parts).as_ref().to_vec()
             }
         };
         derived.truncate(length);
@@ -358,13 +350,16 @@ mod tests {
     fn ciphertext_is_stolen_as_the_standard_says() {
         let cipher = Cipher::new(b"chicken teriyaki");
         let text = b"I would like the General Gau's Chicken, please,";
-        let hex = |bytes: &[u8]| bytes.iter().map(|byte| format!("{byte:02x}")).collect::<String>();
+
         for (length, expected) in [
             (17, "c6353568f2bf8cb4d8a580362da7ff7f97"),
             (31, "fc00783e0efdb2c1d445d4c8eff7ed2297687268d6ecccc0c07b25e25ecfe5"),
             (32, "39312523a78662d5be7fcbcc98ebf5a897687268d6ecccc0c07b25e25ecfe584"),
         ] {
-            assert_eq!(hex(&cipher.encrypt_all(&text[..length])), expected);
+            assert_eq!(
+                vltava_protocol::encoding::hex(&cipher.encrypt_all(&text[..length])),
+                expected
+            );
         }
     }
 

@@ -10,6 +10,7 @@ use parking_lot::Mutex;
 use super::crypto::{Encryption, Key};
 use super::messages::{Sealed, usage};
 use super::principal::Principal;
+use crate::fields::Fields;
 
 /// The most keys that are tried for one ticket.
 const TRIED_KEYS_MAX: usize = 4;
@@ -44,44 +45,27 @@ pub(super) fn parse(bytes: &[u8]) -> Result<Vec<Entry>, String> {
         }
         let (entry, behind) = behind.split_at_checked(size).ok_or("it is cut off")?;
         if length > 0 {
-            entries.push(parse_entry(entry).ok_or("it has a damaged entry")?);
+            entries.push(parse_entry(Fields(entry)).ok_or("it has a damaged entry")?);
         }
         rest = behind;
     }
     Ok(entries)
 }
 
-fn parse_entry(mut rest: &[u8]) -> Option<Entry> {
-    let count = number(&mut rest)?;
-    let mut text = || {
-        let length = number(&mut rest)?;
-        let text = take(&mut rest, usize::from(length))?;
-        String::from_utf8(text.to_vec()).ok()
-    };
+fn parse_entry(mut rest: Fields<'_>) -> Option<Entry> {
+    let count = rest.number16()?;
+    let mut text = || String::from_utf8(rest.counted16()?.to_vec()).ok();
     let realm = text()?;
     let parts = (0..count).map(|_| text()).collect::<Option<Vec<_>>>()?;
     // The type of the name and the time are of no use.
-    take(&mut rest, 8)?;
-    let short_version = take(&mut rest, 1)?[0];
-    let encryption = i64::from(number(&mut rest)?);
-    let length = number(&mut rest)?;
-    let bytes = take(&mut rest, usize::from(length))?;
-    let long_version = rest.first_chunk().map(|version| u32::from_be_bytes(*version));
+    rest.take(8)?;
+    let short_version = rest.take(1)?[0];
+    let (encryption, bytes) = (i64::from(rest.number16()?), rest.counted16()?);
+    let long_version = rest.number32();
     let version = long_version.filter(|version| *version != 0).unwrap_or(short_version.into());
     let key =
         Encryption::from_number(encryption).and_then(|encryption| Key::new(encryption, bytes));
     Some(Entry { principal: Principal { parts, realm }, version, key })
-}
-
-fn take<'a>(rest: &mut &'a [u8], length: usize) -> Option<&'a [u8]> {
-    let (taken, behind) = rest.split_at_checked(length)?;
-    *rest = behind;
-    Some(taken)
-}
-
-fn number(rest: &mut &[u8]) -> Option<u16> {
-    let bytes = take(rest, 2)?;
-    Some(u16::from_be_bytes([bytes[0], bytes[1]]))
 }
 
 /// Changes when the file does.
@@ -106,14 +90,7 @@ impl Keytab {
 
     /// The keys of a principal that can be used, the newest ones first.
     pub(super) fn keys(&self, principal: &Principal) -> Vec<Key> {
-        let entries = self.entries();
-        let mut keys: Vec<_> = entries
-            .iter()
-            .filter(|entry| entry.principal == *principal)
-            .filter_map(|entry| Some((entry.version, entry.key.as_ref().ok()?)))
-            .collect();
-        keys.sort_by_key(|(version, _)| std::cmp::Reverse(*version));
-        keys.into_iter().map(|(_, key)| key.clone()).collect()
+        usable(&self.entries(), principal).into_iter().map(|(_, key)| key.clone()).collect()
     }
 
     /// Reads the file again if it has changed. True: there are new entries.
@@ -143,27 +120,28 @@ impl Keytab {
 
 fn read(path: &Path) -> Result<(Stamp, Arc<[Entry]>), String> {
     let failed = |cause: String| format!("cannot read the keytab {}: {cause}", path.display());
-    let file = fs::metadata(path).map_err(|error| failed(error.to_string()))?;
-    if file.len() > FILE_BYTES_MAX {
-        return Err(failed("it is too long".to_owned()));
-    }
-    let bytes =
-        super::read_up_to(path, FILE_BYTES_MAX).map_err(|error| failed(error.to_string()))?;
+    let (file, bytes) =
+        super::read_file(path, FILE_BYTES_MAX).map_err(|error| failed(error.to_string()))?;
     Ok(((file.modified().ok(), file.len()), parse(&bytes).map_err(failed)?.into()))
+}
+
+/// The keys of a principal that can be used, with their versions, the newest ones first.
+fn usable<'a>(entries: &'a [Entry], principal: &Principal) -> Vec<(u32, &'a Key)> {
+    let own = entries.iter().filter(|entry| entry.principal == *principal);
+    let mut keys: Vec<_> =
+        own.filter_map(|entry| Some((entry.version, entry.key.as_ref().ok()?))).collect();
+    keys.sort_by_key(|(version, _)| std::cmp::Reverse(*version));
+    keys
 }
 
 fn open(entries: &[Entry], principal: &Principal, ticket: &Sealed<'_>) -> Result<Vec<u8>, String> {
     let encryption = Encryption::from_number(ticket.encryption)?;
-    let mut keys: Vec<(u32, &Key)> = entries
-        .iter()
-        .filter(|entry| entry.principal == *principal)
-        .filter_map(|entry| Some((entry.version, entry.key.as_ref().ok()?)))
-        .filter(|(_, key)| key.encryption() == encryption)
-        .collect();
+    let mut keys = usable(entries, principal);
+    keys.retain(|(_, key)| key.encryption() == encryption);
     // Try the key version that the ticket names first, then the newest. Some KDCs send no version, or only its last
     // byte.
     let wanted = ticket.key_version.unwrap_or_default();
-    keys.sort_by_key(|(version, _)| (i64::from(*version) != wanted, std::cmp::Reverse(*version)));
+    keys.sort_by_key(|(version, _)| i64::from(*version) != wanted);
     let opened =
         keys.iter().take(TRIED_KEYS_MAX).find_map(|(_, key)| ticket.open(key, usage::TICKET));
     opened.ok_or_else(|| {

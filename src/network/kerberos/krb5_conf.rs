@@ -68,9 +68,7 @@ impl Krb5Conf {
             return Err(failed("files include each other"));
         }
         let bytes = fs::read(path).map_err(|error| failed(&error.to_string()))?;
-        // Comments are often in another encoding.
-        let text = encoding::decode(&bytes)
-            .unwrap_or_else(|| String::from_utf8_lossy(&bytes).into_owned());
+        let text = encoding::decode_lossy(&bytes);
         self.parse(&text, &mut |conf, directive, path| match directive {
             "include" => conf.read(path, depth + 1),
             _ => conf.read_folder(path, depth + 1),

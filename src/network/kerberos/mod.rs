@@ -17,7 +17,24 @@
 //! All bytes from the network may be hostile: reading them never panics, and costs what their length justifies.
 //! Times are passed in.
 //!
-//! No crate does this: `picky-krb` only has the messages, and would bring thirty other crates.
+//! # Why not a crate
+//!
+//! `sspi` 0.23.1 is the nearest: it has both sides of an exchange, wrapped messages, and referrals between realms. This
+//! verdict comes from its source and its resolved dependencies; it was not built. It cannot replace this module:
+//!
+//! * Its acceptor reports `kafka/host@REALM` as `kafka@realm`. Kafka's rules for names need all parts, and the realm's
+//!   case.
+//! * It lacks AES with SHA-2 (RFC 8009), which some sites have as their only type, and it accepts triple DES.
+//! * It reads neither keytabs nor ticket caches, and renews no ticket. It takes one raw key for each principal, so
+//!   tickets for the previous key would fail after a change of keys.
+//! * Its replay cache belongs to one exchange, and nothing in it expires.
+//! * Of a realm in `krb5.conf` it uses only the first KDC, and it follows no `include`. Its own variables
+//!   `SSPI_KDC_URL…` come first, and DNS last: by default on macOS, and on Linux with a feature.
+//! * It has no SASL, and its acceptor reads the system's clock and randomness.
+//! * It needs Rust 1.93 and about a hundred more crates, of which three are release candidates.
+//!
+//! `picky-krb` 0.13.1, below it, has messages and ciphers. It lacks RFC 8009 too, so `crypto` would stay, and its
+//! messages would bring over 30 crates, among them second versions of our ciphers.
 
 mod acceptor;
 mod credential;
@@ -38,7 +55,7 @@ mod replays;
 mod tests;
 
 use std::collections::BTreeMap;
-use std::fs::File;
+use std::fs::{self, File, Metadata};
 use std::io::{self, Read};
 use std::path::Path;
 
@@ -56,11 +73,14 @@ pub type Lookup<'a> = &'a dyn Fn(&str) -> Option<String>;
 /// The options of `Krb5LoginModule` in JAAS configuration.
 pub type Options = BTreeMap<String, String>;
 
-/// The first `bytes_max` bytes of a file. The settings of a cluster mirror may name a device, which has no length.
-fn read_up_to(path: &Path, bytes_max: u64) -> io::Result<Vec<u8>> {
-    let mut bytes = Vec::new();
+/// A file of at most `bytes_max`. The settings of a cluster mirror may name a device, which has no length.
+fn read_file(path: &Path, bytes_max: u64) -> io::Result<(Metadata, Vec<u8>)> {
+    let (file, mut bytes) = (fs::metadata(path)?, Vec::new());
+    if file.len() > bytes_max {
+        return Err(io::Error::other("it is too long"));
+    }
     File::open(path)?.take(bytes_max).read_to_end(&mut bytes)?;
-    Ok(bytes)
+    Ok((file, bytes))
 }
 
 fn is_on(options: &Options, name: &str) -> bool {

@@ -6,7 +6,7 @@
 
 use std::collections::{BTreeSet, HashMap, HashSet};
 
-use sha2::{Digest, Sha256};
+use ring::digest::{SHA256, digest};
 
 use vltava_protocol::types::Millis;
 
@@ -18,7 +18,7 @@ const CLIENT_REQUESTS_MAX: u32 = 100_000;
 type Fingerprint = [u8; 16];
 
 fn fingerprint(bytes: &[u8]) -> Fingerprint {
-    *Sha256::digest(bytes).first_chunk().expect("the hash has 32 bytes")
+    *digest(&SHA256, bytes).as_ref().first_chunk().expect("the hash has 32 bytes")
 }
 
 /// The reason why a request is refused.

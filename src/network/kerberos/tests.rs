@@ -9,6 +9,7 @@ use std::io::Write;
 use super::{Acceptor, AcceptorExchange, Options, Rejection, Step};
 use vltava_protocol::random;
 
+use vltava_protocol::encoding::from_hex;
 use vltava_protocol::types::Millis;
 
 const PRINCIPAL: &str = "kafka/localhost@TEST.VLTAVA";
@@ -23,8 +24,7 @@ struct Login {
 }
 
 fn bytes(digits: &str) -> Vec<u8> {
-    let digit = |at: usize| u8::from_str_radix(&digits[at..at + 2], 16).expect("the file is right");
-    (0..digits.len()).step_by(2).map(digit).collect()
+    from_hex(digits).expect("the file is right")
 }
 
 /// The lines of a recording, each as a keyword and its value.

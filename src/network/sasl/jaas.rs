@@ -117,9 +117,7 @@ fn load_file(
     if let Some(path) = &path {
         let read = std::fs::read(path)
             .map_err(|error| format!("cannot read the JAAS file {path}: {error}"))?;
-        // Comments are often in another encoding.
-        let text =
-            encoding::decode(&read).unwrap_or_else(|| String::from_utf8_lossy(&read).into_owned());
+        let text = encoding::decode_lossy(&read);
         let found =
             parse_file(&text, &names).map_err(|error| format!("the JAAS file {path}: {error}"))?;
         if let Some(mut modules) = found {

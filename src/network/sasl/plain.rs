@@ -5,8 +5,7 @@
 
 use std::collections::HashMap;
 
-use hmac::{Hmac, Mac};
-use sha2::Sha256;
+use ring::hmac;
 
 use super::jaas::Module;
 use super::{Identity, PLAIN_MODULE, Refusal};
@@ -14,27 +13,20 @@ use super::{Identity, PLAIN_MODULE, Refusal};
 /// The users of one listener.
 pub(super) struct Accounts {
     /// The key of the digests. It differs from one start to the next.
-    key: [u8; 16],
+    key: hmac::Key,
     /// The digests of the passwords, by user.
-    digests: HashMap<String, [u8; 32]>,
-}
-
-fn digest(key: &[u8], password: &str) -> Hmac<Sha256> {
-    Hmac::<Sha256>::new_from_slice(key)
-        .expect("an hmac takes a key of any length")
-        .chain_update(password)
+    digests: HashMap<String, hmac::Tag>,
 }
 
 impl Accounts {
     pub(super) fn new(modules: &[Module]) -> Self {
-        let key = vltava_protocol::random::entropy();
+        let key = hmac::Key::new(hmac::HMAC_SHA256, &vltava_protocol::random::entropy());
         let mut digests = HashMap::new();
         // The first module that names a user counts, as in Kafka.
         for module in modules.iter().rev().filter(|module| module.class == PLAIN_MODULE) {
             for (option, password) in &module.options {
                 if let Some(user) = option.strip_prefix("user_") {
-                    let digest = digest(&key, password).finalize().into_bytes();
-                    digests.insert(user.to_owned(), digest.into());
+                    digests.insert(user.to_owned(), hmac::sign(&key, password.as_bytes()));
                 }
             }
         }
@@ -58,7 +50,8 @@ impl Accounts {
             return Err(Refusal::told("Authentication failed: password not specified"));
         }
         let known = self.digests.get(user);
-        let is_right = digest(&self.key, password).verify_slice(known.unwrap_or(&[0; 32])).is_ok();
+        let digest = known.map_or(&[0; 32][..], AsRef::as_ref);
+        let is_right = hmac::verify(&self.key, password.as_bytes(), digest).is_ok();
         if !is_right || known.is_none() {
             let why = if known.is_none() { "an unknown user" } else { "a wrong password" };
             return Err(Refusal {
@@ -86,10 +79,10 @@ mod tests {
             options: [("user_bob".to_owned(), right.clone())].into(),
         };
         let accounts = Accounts::new(&[module]);
-        let known = accounts.digests["bob"];
+        let known = accounts.digests["bob"].as_ref();
         let common = |password: &str| {
-            let digest = digest(&accounts.key, password).finalize().into_bytes();
-            known.iter().zip(digest).take_while(|(one, other)| **one == *other).count()
+            let digest = hmac::sign(&accounts.key, password.as_bytes());
+            known.iter().zip(digest.as_ref()).take_while(|(one, other)| one == other).count()
         };
         assert_eq!(common(&right), known.len());
         assert!(common(&format!("{}b", &right[1..])) < 8);

@@ -8,7 +8,7 @@ use rustls::ClientConfig;
 use rustls::pki_types::ServerName;
 
 use super::identity::Identities;
-use super::server::{Time, trust};
+use super::server::trust;
 use super::settings::{Files, Settings};
 use super::verifier::ServerCheck;
 use super::{Lookup, store, suites};
@@ -87,15 +87,8 @@ impl Loaded {
         let identities = Identities::new(store::key_entries(settings, &mut files)?)
             .map_err(|error| format!("the key store: {error}"))?;
         let trust = Arc::new(trust(settings, &mut files, clock)?);
-        let builder = ClientConfig::builder_with_details(
-            suites::provider(settings)?,
-            Arc::new(Time(clock.clone())),
-        );
-        let builder = builder.with_protocol_versions(&suites::versions(settings)?);
-        let builder = builder.map_err(
-            |_| "ssl.cipher.suites has no suite for the versions in ssl.enabled.protocols",
-        )?;
-        let builder = builder.dangerous();
+        let builder =
+            suites::builder(ClientConfig::builder_with_details, settings, clock)?.dangerous();
         let builder =
             builder.with_custom_certificate_verifier(Arc::new(ServerCheck { trust, checks_names }));
         let config = if identities.is_empty() {

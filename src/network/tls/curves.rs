@@ -58,7 +58,7 @@ impl Curve {
 }
 
 /// A number with zeros before it; none if it is longer than `length`.
-fn padded(number: &[u8], length: usize) -> Option<Vec<u8>> {
+pub(crate) fn padded(number: &[u8], length: usize) -> Option<Vec<u8>> {
     Some([&vec![0; length.checked_sub(number.len())?], number].concat())
 }
 

@@ -10,7 +10,7 @@ use rustls::server::{ClientHello, ResolvesServerCert};
 use rustls::sign::{CertifiedKey, SigningKey};
 
 use super::certificate::Certificate;
-use super::curves::P521Key;
+use super::curves::{P521Key, padded};
 use super::name::{self, Name, numbers};
 use super::store::KeyEntry;
 use vltava_protocol::der::{self, Element, Reader};
@@ -201,8 +201,7 @@ fn completed(key: &PrivateKeyDer<'_>, certificate: &Certificate<'_>) -> Option<V
     }
     // A point is a byte and two coordinates, each as long as the private number.
     let length = public.bits()?.len() / 2;
-    let padding = vec![0; length.checked_sub(number.len())?];
-    let number = der::element(der::OCTET_STRING, &[&padding, number]);
+    let number = der::element(der::OCTET_STRING, &[&padded(number, length)?]);
     let public = der::element(der::field(1), &[public.whole]);
     let private = der::element(der::SEQUENCE, &[private_version.whole, &number, &public]);
     let private = der::element(der::OCTET_STRING, &[&private]);

@@ -5,6 +5,7 @@ use ring::digest::{Context, SHA1_FOR_LEGACY_USE_ONLY, digest};
 use rustls::pki_types::{CertificateDer, PrivatePkcs8KeyDer};
 
 use super::store::{KeyEntry, Keys, Store};
+use crate::fields::Fields;
 use vltava_protocol::der::{self, Reader};
 
 pub(super) const MAGIC: [u8; 4] = [0xfe, 0xed, 0xfe, 0xed];
@@ -30,21 +31,21 @@ pub(super) fn read(bytes: &[u8], password: Option<&str>, keys: Keys<'_>) -> Resu
             return Err("the password of the key store is wrong, or the file is damaged".to_owned());
         }
     }
-    let mut input = Input(body.get(MAGIC.len()..).ok_or(DAMAGED)?);
-    let version = input.number().ok_or(DAMAGED)?;
-    let count = input.number().ok_or(DAMAGED)?;
+    let mut input = Fields(body.get(MAGIC.len()..).ok_or(DAMAGED)?);
+    let version = input.number32().ok_or(DAMAGED)?;
+    let count = input.number32().ok_or(DAMAGED)?;
     let mut store = Store::default();
     for _ in 0..count {
-        let kind = input.number().ok_or(DAMAGED)?;
-        let alias = input.text().ok_or(DAMAGED)?;
+        let kind = input.number32().ok_or(DAMAGED)?;
+        let alias = String::from_utf8_lossy(input.counted16().ok_or(DAMAGED)?).into_owned();
         input.take(8).ok_or(DAMAGED)?;
         match kind {
             KEY => {
-                let key = input.block().ok_or(DAMAGED)?;
-                let length = input.number().ok_or(DAMAGED)?;
+                let key = input.counted32().ok_or(DAMAGED)?;
+                let length = input.number32().ok_or(DAMAGED)?;
                 let mut certificates = Vec::new();
                 for _ in 0..length {
-                    certificates.push(input.certificate(version).ok_or(DAMAGED)?);
+                    certificates.push(certificate(&mut input, version).ok_or(DAMAGED)?);
                 }
                 let Keys::Read(passwords) = keys else {
                     store.trusted.extend(certificates.into_iter().next());
@@ -59,7 +60,7 @@ pub(super) fn read(bytes: &[u8], password: Option<&str>, keys: Keys<'_>) -> Resu
                 });
             }
             CERTIFICATE => {
-                store.trusted.push(input.certificate(version).ok_or(DAMAGED)?);
+                store.trusted.push(certificate(&mut input, version).ok_or(DAMAGED)?);
             }
             _ => return Err(DAMAGED.to_owned()),
         }
@@ -92,36 +93,9 @@ fn unprotect(key: &[u8], password: &str) -> Option<Vec<u8>> {
     (hash(&plain).as_ref() == check).then_some(plain)
 }
 
-/// Fields as Java's `DataOutputStream` writes them.
-struct Input<'a>(&'a [u8]);
-
-impl<'a> Input<'a> {
-    fn take(&mut self, length: usize) -> Option<&'a [u8]> {
-        let (taken, rest) = self.0.split_at_checked(length)?;
-        self.0 = rest;
-        Some(taken)
+fn certificate(input: &mut Fields<'_>, version: u32) -> Option<CertificateDer<'static>> {
+    if version > 1 {
+        input.counted16()?;
     }
-
-    fn number(&mut self) -> Option<u32> {
-        let (number, rest) = self.0.split_first_chunk()?;
-        self.0 = rest;
-        Some(u32::from_be_bytes(*number))
-    }
-
-    fn block(&mut self) -> Option<&'a [u8]> {
-        let length = self.number()?;
-        self.take(usize::try_from(length).ok()?)
-    }
-
-    fn text(&mut self) -> Option<String> {
-        let length = self.take(2)?.iter().fold(0, |sum, byte| sum << 8 | usize::from(*byte));
-        self.take(length).map(|text| String::from_utf8_lossy(text).into_owned())
-    }
-
-    fn certificate(&mut self, version: u32) -> Option<CertificateDer<'static>> {
-        if version > 1 {
-            self.text()?;
-        }
-        self.block().map(|bytes| CertificateDer::from(bytes.to_vec()))
-    }
+    input.counted32().map(|bytes| CertificateDer::from(bytes.to_vec()))
 }

@@ -41,17 +41,10 @@ mod tests;
 
 pub use cause::{Cause, cause, explain};
 pub use client::Client;
-pub(crate) use curves::is_es512_signature;
+pub(crate) use curves::{is_es512_signature, padded};
+pub(crate) use pem::private_key;
 pub use revoked_peer::PeerChain;
 pub use server::{Ending, Server};
-
-/// The private key in a PEM text, decrypted by `password` if it is encrypted.
-pub(crate) fn private_key(
-    text: &str,
-    password: Option<&str>,
-) -> Result<rustls::pki_types::PrivateKeyDer<'static>, String> {
-    pem::private_key(text, password)
-}
 
 /// The text of a setting by Kafka's name (`ssl.keystore.location`); none if it is not set. The caller has resolved the
 /// prefixes of listeners.

@@ -1,9 +1,8 @@
 //! Certificate subject names as text. Kafka's ACLs use the form of Java's `X500Principal.getName`:
 //! `CN=orders,OU=Shop,C=CZ`, with the certificate's last component first.
 
-use std::fmt::Write;
-
 use vltava_protocol::der::{self, Element};
+use vltava_protocol::encoding::hex;
 
 const COMMON_NAME: &[u8] = &[0x55, 4, 3];
 const MAIL_ADDRESS: &[u8] = &[0x2a, 0x86, 0x48, 0x86, 0xf7, 0x0d, 1, 9, 1];
@@ -88,12 +87,7 @@ fn attribute_text(attribute: &Element<'_>) -> Option<String> {
             format!("{short}={}", escaped(&String::from_utf8_lossy(value.content)))
         }
         _ => {
-            let mut text = short.map_or_else(|| numbers(kind), str::to_owned);
-            text.push_str("=#");
-            for byte in value.whole {
-                let _ = write!(text, "{byte:02x}");
-            }
-            text
+            format!("{}=#{}", short.map_or_else(|| numbers(kind), str::to_owned), hex(value.whole))
         }
     };
     Some(text)

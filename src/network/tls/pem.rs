@@ -70,7 +70,7 @@ pub(super) fn certificates(text: &str) -> Result<Vec<CertificateDer<'static>>, S
 }
 
 /// The private key of a text, which must have exactly one.
-pub(super) fn private_key(
+pub(crate) fn private_key(
     text: &str,
     password: Option<&str>,
 ) -> Result<PrivateKeyDer<'static>, String> {

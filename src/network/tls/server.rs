@@ -185,14 +185,7 @@ impl Loaded {
         }
         let identities = Arc::new(identities);
         let trust = Arc::new(trust(settings, &mut files, clock)?);
-        let builder = ServerConfig::builder_with_details(
-            suites::provider(settings)?,
-            Arc::new(Time(clock.clone())),
-        );
-        let builder = builder.with_protocol_versions(&suites::versions(settings)?);
-        let builder = builder.map_err(
-            |_| "ssl.cipher.suites has no suite for the versions in ssl.enabled.protocols",
-        )?;
+        let builder = suites::builder(ServerConfig::builder_with_details, settings, clock)?;
         let builder =
             match settings.filled("ssl.client.auth").unwrap_or("none") {
                 mode if mode.eq_ignore_ascii_case("none") => builder.with_no_client_auth(),

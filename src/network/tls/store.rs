@@ -6,7 +6,7 @@ use rustls::pki_types::{CertificateDer, PrivateKeyDer};
 
 use super::settings::{Files, Settings};
 use super::{jks, pem, pkcs12};
-use vltava_protocol::encoding;
+use vltava_protocol::encoding::decode_lossy;
 
 /// The contents of a store.
 #[derive(Default)]
@@ -82,7 +82,7 @@ pub(super) fn key_entries(settings: &Settings, files: &mut Files) -> Result<Vec<
         if password.is_some() {
             return Err(no_pem_password("ssl.keystore"));
         }
-        let text = text(&files.read("ssl.keystore.location", location)?);
+        let text = decode_lossy(&files.read("ssl.keystore.location", location)?);
         let key = pem::private_key(&text, key_password).map_err(explain)?;
         let certificates = pem::certificates(&text).map_err(explain)?;
         return Ok(vec![KeyEntry { alias: "kafka".to_owned(), key, certificates }]);
@@ -141,7 +141,7 @@ pub(super) fn trusted(
     let explain = |error| format!("ssl.truststore.location={location}: {error}");
     let bytes = files.read("ssl.truststore.location", location)?;
     if is_pem {
-        return pem::certificates(&text(&bytes)).map(Some).map_err(explain);
+        return pem::certificates(&decode_lossy(&bytes)).map(Some).map_err(explain);
     }
     let store = read(kind, &bytes, password, Keys::Skip).map_err(explain)?;
     if store.trusted.is_empty() {
@@ -155,10 +155,6 @@ fn no_pem_password(store: &str) -> String {
     format!("{store}.password is set, but a PEM store has no password{hint}")
 }
 
-fn text(bytes: &[u8]) -> String {
-    encoding::decode(bytes).unwrap_or_else(|| String::from_utf8_lossy(bytes).into_owned())
-}
-
 fn read(kind: &str, bytes: &[u8], password: Option<&str>, keys: Keys<'_>) -> Result<Store, String> {
     if !["JKS", "PKCS12", "P12"].iter().any(|known| kind.eq_ignore_ascii_case(known)) {
         return Err(format!(
@@ -169,7 +165,7 @@ fn read(kind: &str, bytes: &[u8], password: Option<&str>, keys: Keys<'_>) -> Res
         jks::read(bytes, password, keys)
     } else if bytes.first() == Some(&vltava_protocol::der::SEQUENCE) {
         pkcs12::read(bytes, password, keys)
-    } else if text(bytes).contains("-----BEGIN ") {
+    } else if decode_lossy(bytes).contains("-----BEGIN ") {
         Err(format!("this is a PEM file, but the store's type is {kind}: set it to PEM"))
     } else {
         Err("this is neither a PKCS12 nor a JKS key store".to_owned())

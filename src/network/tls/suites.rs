@@ -3,10 +3,16 @@
 use std::sync::Arc;
 
 use rustls::crypto::CryptoProvider;
-use rustls::{SupportedCipherSuite, SupportedProtocolVersion};
+use rustls::time_provider::TimeProvider;
+use rustls::{
+    ConfigBuilder, ConfigSide, SupportedCipherSuite, SupportedProtocolVersion, WantsVerifier,
+    WantsVersions,
+};
 
+use super::server::Time;
 use super::settings::Settings;
 use super::signature;
+use vltava_protocol::clock::Clock;
 
 /// The protocol names that Java knows. Obsolete ones are accepted only alongside newer ones.
 const VERSIONS: [(&str, Option<&SupportedProtocolVersion>); 6] = [
@@ -18,10 +24,20 @@ const VERSIONS: [(&str, Option<&SupportedProtocolVersion>); 6] = [
     ("SSLv2Hello", None),
 ];
 
-/// The versions of `ssl.enabled.protocols`. If that is empty, those up to `ssl.protocol`, as in Java.
-pub(super) fn versions(
+/// Begins the configuration of either side, with the suites and versions of the settings.
+pub(super) fn builder<S: ConfigSide>(
+    begin: fn(Arc<CryptoProvider>, Arc<dyn TimeProvider>) -> ConfigBuilder<S, WantsVersions>,
     settings: &Settings,
-) -> Result<Vec<&'static SupportedProtocolVersion>, String> {
+    clock: &Clock,
+) -> Result<ConfigBuilder<S, WantsVerifier>, String> {
+    let builder = begin(provider(settings)?, Arc::new(Time(clock.clone())));
+    let none =
+        |_| "ssl.cipher.suites has no suite for the versions in ssl.enabled.protocols".to_owned();
+    builder.with_protocol_versions(&versions(settings)?).map_err(none)
+}
+
+/// The versions of `ssl.enabled.protocols`. If that is empty, those up to `ssl.protocol`, as in Java.
+fn versions(settings: &Settings) -> Result<Vec<&'static SupportedProtocolVersion>, String> {
     let highest = settings.filled("ssl.protocol").unwrap_or("TLSv1.3");
     if !["TLS", "SSL", "Default"].contains(&highest)
         && !VERSIONS.iter().any(|(name, _)| *name == highest)
@@ -58,7 +74,7 @@ pub(super) fn versions(
 }
 
 /// The cryptography of *ring*, with the suites of `ssl.cipher.suites`, or all that are safe.
-pub(super) fn provider(settings: &Settings) -> Result<Arc<CryptoProvider>, String> {
+fn provider(settings: &Settings) -> Result<Arc<CryptoProvider>, String> {
     let mut provider = signature::provider();
     let wanted = settings.list("ssl.cipher.suites");
     if !wanted.is_empty() {

@@ -10,6 +10,7 @@ use bytes::Bytes;
 use super::{Error, IndexKind, SegmentKey, damaged};
 use vltava_protocol::types::{Offset, PartitionId, TopicId, Uuid};
 use vltava_protocol::wire::codec::{Reader, Writer};
+use vltava_protocol::wire::varint::write_varlong;
 
 pub(super) const LOG: &str = ".log";
 pub(super) const INDEXES: &str = ".indexes";
@@ -142,12 +143,8 @@ pub fn with_masters(custom_metadata: Option<&Bytes>, masters: &[String]) -> Opti
 
 /// A number that is not negative, in zigzag form.
 fn varlong(number: u64) -> Bytes {
-    let (mut rest, mut bytes) = (number << 1, Vec::new());
-    while rest >= 0x80 {
-        bytes.push(rest as u8 | 0x80);
-        rest >>= 7;
-    }
-    bytes.push(rest as u8);
+    let mut bytes = Vec::new();
+    write_varlong(&mut bytes, number as i64);
     bytes.into()
 }
 

@@ -11,6 +11,7 @@ use ring::digest::{SHA256, digest};
 
 use super::backend::{Attempt, Backend, Failure, Found};
 use super::{Error, aside};
+use vltava_protocol::encoding::hex;
 use vltava_runtime::faults;
 
 /// The largest body whose checksums are computed on the caller's thread.
@@ -69,7 +70,7 @@ impl Receipt {
                 false => Err(not_stored("its checksum differs from that of the bytes sent")),
             };
         }
-        let md5: String = Md5::digest(body).iter().map(|byte| format!("{byte:02x}")).collect();
+        let md5 = hex(&Md5::digest(body));
         Ok(match tag.trim_matches('"').eq_ignore_ascii_case(&md5) {
             true => Proof::Complete,
             false if self.is_encrypted => Proof::NeedsSize,

@@ -7,6 +7,7 @@ use tokio::time::{Instant, sleep, timeout_at};
 
 use super::Error;
 use super::backend::{Attempt, Backend, Failure};
+use vltava_protocol::backoff::Backoff;
 use vltava_protocol::random::entropy;
 
 /// The slowest transfer rate that is tolerated, in bytes per second.
@@ -23,8 +24,8 @@ pub struct RetryPolicy {
     pub attempt: Duration,
     /// Whether both grow by the time that the request's bytes take on a slow line.
     pub grows_with_size: bool,
-    /// The initial backoff, which doubles up to the maximum.
-    pub pauses: [Duration; 2],
+    /// The backoff between two attempts.
+    pub backoff: Backoff,
     /// The most attempts at a store that has never answered.
     pub first_tries: u32,
     /// Receives the key and the reason when a request has failed several times.
@@ -37,7 +38,7 @@ impl RetryPolicy {
         total: Duration::from_secs(60),
         attempt: Duration::from_secs(10),
         grows_with_size: true,
-        pauses: [Duration::from_millis(50), Duration::from_secs(3)],
+        backoff: Backoff::new(50, 3_000),
         first_tries: u32::MAX,
         tell: None,
     };
@@ -45,8 +46,7 @@ impl RetryPolicy {
     /// The backoff after this many failed attempts. It has jitter, so that the clients of a busy store do not retry
     /// together.
     pub(super) fn pause(&self, tries: u32) -> Duration {
-        let [first, longest] = self.pauses;
-        let pause = first.saturating_mul(1 << tries.saturating_sub(1).min(20)).min(longest);
+        let pause = self.backoff.after(tries.saturating_sub(1)).delay();
         pause.mul_f64(0.5 + f64::from(entropy()[0]) / 512.0)
     }
 }

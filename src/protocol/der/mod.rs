@@ -2,7 +2,7 @@
 //!
 //! A damaged element ends its reader. Nothing here recurses, or allocates on the basis of an unchecked length.
 
-// Times, and the calendar behind them.
+// Times.
 pub mod time;
 
 /// The tag of ASN.1's `BOOLEAN`.

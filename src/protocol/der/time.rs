@@ -1,8 +1,7 @@
 //! The times of DER as seconds since 1970, and as text for people.
 
 use super::{Element, GENERALIZED_TIME, UTC_TIME, element};
-
-const DAY: i64 = 86_400;
+use crate::calendar;
 
 /// Seconds since 1970 of `991231235959Z` or `20991231235959Z`.
 pub fn read(element: &Element<'_>) -> Option<i64> {
@@ -19,49 +18,21 @@ pub fn read(element: &Element<'_>) -> Option<i64> {
         _ => return None,
     };
     let part = |from: usize| rest.get(from..from + 2)?.parse::<i64>().ok();
-    let (month, day) = (part(0)?, part(2)?);
-    let (hour, minute, second) = (part(4)?, part(6)?, part(8)?);
-    let is_time = (1..=12).contains(&month)
-        && (1..=31).contains(&day)
-        && hour < 24
-        && minute < 60
-        // There are leap seconds.
-        && second <= 60;
-    is_time.then(|| days(year, month, day) * DAY + (hour * 60 + minute) * 60 + second)
+    let (day, second) = (part(2)?, part(8)?);
+    // There are leap seconds. A day that its month lacks is one of the next month.
+    let start = calendar::seconds([year, part(0)?, 1, part(4)?, part(6)?, 0])?;
+    ((1..=31).contains(&day) && second <= 60).then(|| start + (day - 1) * 86_400 + second)
 }
 
 /// The time as `20991231235959Z`, with its tag and length.
 pub fn write(seconds: i64) -> Vec<u8> {
-    let [year, month, day, hour, minute, second] = parts(seconds);
-    let text = format!("{year:04}{month:02}{day:02}{hour:02}{minute:02}{second:02}Z");
+    let text = calendar::iso(seconds).replace(['-', 'T', ':'], "") + "Z";
     element(GENERALIZED_TIME, &[text.as_bytes()])
 }
 
 /// `2026-12-18 10:41:31 UTC`.
 pub fn show(seconds: i64) -> String {
-    let [year, month, day, hour, minute, second] = parts(seconds);
-    format!("{year:04}-{month:02}-{day:02} {hour:02}:{minute:02}:{second:02} UTC")
-}
-
-/// The days from 1970 to a date. Years begin in March here, so that a leap day is the last day of its year.
-pub const fn days(year: i64, month: i64, day: i64) -> i64 {
-    let year = if month > 2 { year } else { year - 1 };
-    let of_year = (153 * ((month + 9) % 12) + 2) / 5 + day - 1;
-    year * 365 + year.div_euclid(4) - year.div_euclid(100) + year.div_euclid(400) + of_year
-        - 719_468
-}
-
-/// The year, month, day, hour, minute and second of a time.
-pub const fn parts(seconds: i64) -> [i64; 6] {
-    const DAYS_IN_400_YEARS: i64 = 146_097;
-    let (days, second) = (seconds.div_euclid(DAY) + 719_468, seconds.rem_euclid(DAY));
-    let (era, days) = (days.div_euclid(DAYS_IN_400_YEARS), days.rem_euclid(DAYS_IN_400_YEARS));
-    let year = (days - days / 1_460 + days / 36_524 - days / 146_096) / 365;
-    let of_year = days - (365 * year + year / 4 - year / 100);
-    let month = (5 * of_year + 2) / 153;
-    let day = of_year - (153 * month + 2) / 5 + 1;
-    let (month, next) = if month < 10 { (month + 3, 0) } else { (month - 9, 1) };
-    [year + era * 400 + next, month, day, second / 3600, second / 60 % 60, second % 60]
+    calendar::iso(seconds).replace('T', " ") + " UTC"
 }
 
 #[cfg(test)]
@@ -93,14 +64,6 @@ mod tests {
         for text in ["20261231245959Z", "20261231236059Z", "2026123123595Z", "+0261231235959Z"] {
             let element = Element { tag: GENERALIZED_TIME, content: text.as_bytes(), whole: &[] };
             assert_eq!(read(&element), None, "{text}");
-        }
-    }
-
-    #[test]
-    fn every_day_round_trips() {
-        for day in -800_000..800_000 {
-            let [year, month, of_month, ..] = parts(day * DAY);
-            assert_eq!(days(year, month, of_month), day);
         }
     }
 }

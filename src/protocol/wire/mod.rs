@@ -29,3 +29,6 @@ pub mod records;
 
 // Records and files of the internal topics and of the metadata log.
 pub mod stored;
+
+// Numbers of variable length.
+pub mod varint;

@@ -6,9 +6,10 @@ use std::sync::Arc;
 use serde_json::{Value, json};
 
 use super::{Call, Need, reading};
-use crate::content::{Version, read_guid};
+use crate::content::Version;
 use crate::fault::Fault;
 use crate::names;
+use vltava_schemas::framing::read_guid;
 
 /// The most schemas in one answer, as in Confluent's registry, and their size together.
 const SCHEMAS_MAX: usize = 1_000;

@@ -12,7 +12,7 @@ use std::cell::Cell;
 
 use serde_json::{Value, json};
 
-use crate::content::{AVRO, LATEST, Version, show_guid};
+use crate::content::{AVRO, LATEST, Version};
 use crate::fault::Fault;
 use crate::json::{self, Object};
 use crate::names::{self, GLOBAL};
@@ -22,6 +22,7 @@ use crate::request::{Answer, Request, Target};
 use crate::scope::{Scope, Sender};
 use crate::settings::Settings;
 use crate::state::State;
+use vltava_schemas::framing::show_guid;
 
 /// The most values in a body. Each takes hundreds of bytes when it is parsed.
 const BODY_VALUES_MAX: usize = 50_000;

@@ -5,9 +5,10 @@ use std::sync::Arc;
 use serde_json::{Value, json};
 
 use super::{Call, Need, version_number};
-use crate::content::{Version, read_guid};
+use crate::content::Version;
 use crate::fault::Fault;
 use crate::{json, names};
+use vltava_schemas::framing::read_guid;
 
 /// The first of `holders` that the sender may read. All of them have the same schema.
 fn readable<'a>(

@@ -82,7 +82,9 @@ fn broken_requests_are_refused_and_a_byte_order_mark_is_read() {
     assert_refused(&send(b"{}"), 42201, "Empty schema");
     assert_eq!(send(b"\xef\xbb\xbf{\"schema\": \"\\\"int\\\"\"}\r\n")["id"], 1);
     assert_refused(&registry.register("a%0Ab", &record("A", &[])), 42208, "not valid");
-    assert_refused(&registry.ask("GET /subjects/%ff/versions"), 400, "escape");
+    for name in ["%ff", "%f", "%+f"] {
+        assert_refused(&registry.ask(&format!("GET /subjects/{name}/versions")), 400, "escape");
+    }
     assert_refused(&registry.ask("GET /subjects/s/versions/0"), 42202, "latest");
 }
 

@@ -132,7 +132,8 @@ fn a_record_that_cannot_be_read_is_skipped_but_keeps_its_id() {
 #[test]
 #[ignore = "needs a checkout of another project"]
 fn confluents_guids() {
-    use crate::content::{Content, show_guid};
+    use crate::content::Content;
+    use vltava_schemas::framing::show_guid;
     let root = std::env::var("SCHEMA_VECTORS").expect("the place of the checkout");
     let file = std::fs::read(format!("{root}/core/src/test/resources/schema-md5-golden-data.json"))
         .unwrap();

@@ -3,8 +3,8 @@
 use serde_json::json;
 
 use super::{Registry, record};
-use crate::content::read_guid;
 use crate::{Strategy, Validator};
+use vltava_schemas::framing::read_guid;
 
 #[test]
 fn an_id_must_be_registered_under_the_subject_of_the_topic() {

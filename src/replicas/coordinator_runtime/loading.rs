@@ -16,6 +16,7 @@ use crate::partition::replica::Replica;
 use vltava_coordinator::{Machine, StoredRecord};
 use vltava_metadata::Image;
 use vltava_metrics::ShardState;
+use vltava_protocol::backoff::Backoff;
 use vltava_protocol::error::ErrorCode;
 use vltava_protocol::types::Offset;
 use vltava_protocol::wire::records::{self, Batch, ControlType, RecordsError};
@@ -25,8 +26,8 @@ const CHUNK_BYTES: usize = 1 << 20;
 /// The largest size that one batch may have uncompressed.
 const UNPACKED_BYTES_MAX: usize = 256 << 20;
 
-/// The initial and the maximum backoff between two checks of the high watermark.
-const COMMIT_CHECK_MS: (u64, u64) = (1, 64);
+/// The backoff between two checks of the high watermark.
+const COMMIT_CHECK: Backoff = Backoff::new(1, 64);
 
 /// How long requests wait while a shard loads. Later ones get COORDINATOR_LOAD_IN_PROGRESS at once.
 const LOAD_WAIT: Duration = Duration::from_secs(1);
@@ -147,11 +148,10 @@ async fn replay<M: Machine>(spec: &ShardSpec<M>, machine: &mut M) -> Result<Offs
         tokio::task::yield_now().await;
     }
     let view = replica.view().await?;
-    let mut pause_ms = COMMIT_CHECK_MS.0;
+    let mut backoff = COMMIT_CHECK;
     while view.high_watermark() < next.min(end) {
         check(spec)?;
-        tokio::time::sleep(Duration::from_millis(pause_ms)).await;
-        pause_ms = (pause_ms * 2).min(COMMIT_CHECK_MS.1);
+        tokio::time::sleep(backoff.next_delay()).await;
     }
     // The log may have been truncated and filled again under another leader.
     check(spec)?;

@@ -6,12 +6,11 @@
 use std::collections::{HashMap, HashSet};
 
 use vltava_log::cleaner::Candidate;
+use vltava_protocol::backoff::Backoff;
 use vltava_protocol::types::{Millis, TopicIdPartition};
 
-/// The backoff before the first retry of a failed compaction. It doubles with each failure.
-const RETRY_MS: Millis = 60_000;
-/// The maximum backoff before a retry.
-const RETRY_MAX_MS: Millis = 60 * 60_000;
+/// The backoff before a failed compaction is retried.
+const BACKOFF: Backoff = Backoff::new(60_000, 60 * 60_000);
 /// The bytes that may be read and written at once, as ms of the allowed rate.
 const BURST_MS: f64 = 300.0;
 
@@ -74,7 +73,7 @@ impl Registry {
         now: Millis,
     ) -> Millis {
         let failures = self.uncleanable.get(&id).map_or(0, |before| before.failures + 1);
-        let wait_ms = RETRY_MS.saturating_mul(1 << failures.min(16)).min(RETRY_MAX_MS);
+        let wait_ms = BACKOFF.after(failures).delay_ms();
         let retry_at = now.saturating_add(wait_ms);
         self.uncleanable.insert(id, Uncleanable { log_dir, bytes, failures, retry_at });
         wait_ms

@@ -3,18 +3,17 @@
 //! The leader deletes at once, and the followers when they hear of it with their next fetch. A follower that is elected
 //! before that would serve the records again.
 
-use std::time::Duration;
-
 use tokio::time::{Instant, sleep};
 
 use super::leadership_check::Running;
 use super::replica::Replica;
 use vltava_log::waiters::Watch;
+use vltava_protocol::backoff::Backoff;
 use vltava_protocol::error::ErrorCode;
 use vltava_protocol::types::{NONE, NodeId, Offset};
 
-/// The initial and the maximum backoff between two checks of the followers.
-const PAUSES: [Duration; 2] = [Duration::from_millis(1), Duration::from_millis(250)];
+/// The backoff between two checks of the followers.
+const BACKOFF: Backoff = Backoff::new(1, 250);
 
 impl Replica {
     /// Waits until no replica on a live node has records before `offset`, which this leader has deleted. Gives the
@@ -37,7 +36,7 @@ impl Replica {
         if low_watermark() < offset {
             self.machine.lock().await_fetches();
         }
-        let [mut pause, longest] = PAUSES;
+        let mut backoff = BACKOFF;
         loop {
             self.check_leader(NONE)?;
             let deleted = low_watermark();
@@ -48,8 +47,7 @@ impl Replica {
                 return Err(ErrorCode::RequestTimedOut);
             }
             self.shared_view().waiters().wake_tasks(Watch::LogEnd);
-            sleep(pause).await;
-            pause = longest.min(pause * 2);
+            sleep(backoff.next_delay()).await;
         }
     }
 }

@@ -10,13 +10,14 @@ use tokio::time::{Instant, sleep};
 
 use super::replica::Replica;
 use vltava_log::waiters::Watch;
+use vltava_protocol::backoff::Backoff;
 use vltava_protocol::types::NodeId;
 
 /// How long a leader waits for its followers. A client that is then rejected looks up the leader, and retries here if
 /// it is still this node.
 const CHECK_MAX: Duration = Duration::from_secs(3);
-/// The initial and the maximum backoff between two checks of the followers.
-const PAUSES: [Duration; 2] = [Duration::from_millis(1), Duration::from_millis(16)];
+/// The backoff between two checks of the followers.
+const BACKOFF: Backoff = Backoff::new(1, 16);
 
 /// Counts a check as running until it is dropped.
 pub(super) struct Running<'a>(&'a AtomicUsize);
@@ -43,7 +44,7 @@ impl Replica {
         }
         let _running = Running::new(&self.leadership_checks);
         let Some(check) = self.machine.lock().check_leadership() else { return false };
-        let (begun, [mut pause, longest]) = (Instant::now(), PAUSES);
+        let (begun, mut backoff) = (Instant::now(), BACKOFF);
         loop {
             if let Some(has_led) = self.machine.lock().has_led_at(&check) {
                 return has_led;
@@ -53,8 +54,7 @@ impl Replica {
             }
             // Each time, because a fetch may have begun to wait in the meantime.
             self.shared_view().waiters().wake_tasks(Watch::LogEnd);
-            sleep(pause).await;
-            pause = longest.min(pause * 2);
+            sleep(backoff.next_delay()).await;
         }
     }
 

@@ -13,6 +13,7 @@ use super::targets::FetcherId;
 use vltava_client::{ClientError, Connection, Route};
 use vltava_config::Config;
 use vltava_network::transport::Buffers;
+use vltava_protocol::backoff::Backoff;
 use vltava_protocol::types::Millis;
 use vltava_protocol::wire::messages::fetch::{FetchRequest, FetchResponse};
 
@@ -183,10 +184,9 @@ impl Link {
             0 => tracing::info!(leader, number, why, "cannot fetch from a leader; retrying"),
             _ => tracing::debug!(leader, number, why, "cannot fetch from a leader; retrying"),
         }
-        let pause_ms = FIRST_PAUSE_MS << self.failures.min(10);
+        let longest_ms = Millis::from(self.config.load().replica_fetch_backoff_ms());
+        self.rest(Backoff::new(FIRST_PAUSE_MS, longest_ms).after(self.failures.min(10)).delay_ms());
         self.failures += 1;
-        let backoff_ms = Millis::from(self.config.load().replica_fetch_backoff_ms());
-        self.rest(pause_ms.min(backoff_ms));
     }
 
     /// Waits for the end of the step under way; for ever without one. Cancellation safe.

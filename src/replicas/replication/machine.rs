@@ -29,6 +29,7 @@ use super::position::{
     EpochEnd, Failure, Followed, Job, LeaderOffsets, LeaderRange, Moved, Position, Task,
 };
 use super::session::{Asked, Outline, Session};
+use vltava_protocol::backoff::Backoff;
 use vltava_protocol::error::ErrorCode;
 use vltava_protocol::types::{LeaderEpoch, Millis, Offset, TopicIdPartition};
 use vltava_protocol::wire::messages::fetch::{
@@ -232,9 +233,9 @@ impl Machine {
     /// Retries a partition after a backoff, which grows with each error.
     fn delay(&mut self, id: TopicIdPartition, now: Millis) {
         let Some(partition) = self.partitions.get_mut(&id) else { return };
-        let delay_ms = FIRST_DELAY_MS << partition.errors.min(10);
+        let backoff = Backoff::new(FIRST_DELAY_MS, self.backoff_ms).after(partition.errors.min(10));
         partition.errors += 1;
-        self.enter(id, Phase::Delayed(now + delay_ms.min(self.backoff_ms)));
+        self.enter(id, Phase::Delayed(now + backoff.delay_ms()));
     }
 
     /// Makes all logs report their positions again, because some may have failed. Otherwise a leader without new

@@ -13,6 +13,7 @@ use super::context::{Call, Context};
 use super::forward;
 use vltava_controller::internal_topics::new_topic;
 use vltava_controller::requests::RequestContext;
+use vltava_protocol::backoff::Backoff;
 use vltava_protocol::error::ErrorCode;
 use vltava_protocol::wire::messages::create_topics::{CreateTopicsRequest, CreateTopicsResponse};
 use vltava_quotas::Mutations;
@@ -23,8 +24,8 @@ const CREATE_TIMEOUT_MS: i64 = 5_000;
 const CREATE_TIMEOUT: Duration = Duration::from_millis(CREATE_TIMEOUT_MS as u64);
 /// The version of the CreateTopics request.
 const CREATE_VERSION: i16 = 7;
-/// The longest backoff between two checks of the metadata.
-const PAUSE_MS_MAX: u64 = 16;
+/// The backoff between two checks of the metadata.
+const BACKOFF: Backoff = Backoff::new(1, 16);
 
 /// Rate-limits the log line, because refused clients retry at once.
 static REFUSED: LogRateLimit = LogRateLimit::new();
@@ -122,9 +123,8 @@ pub(crate) async fn wait_until_known(
         })
     };
     let deadline = context.clock.monotonic() + CREATE_TIMEOUT_MS;
-    let mut pause_ms = 1;
+    let mut backoff = BACKOFF;
     while !there() && context.clock.monotonic() < deadline {
-        tokio::time::sleep(Duration::from_millis(pause_ms)).await;
-        pause_ms = (pause_ms * 2).min(PAUSE_MS_MAX);
+        tokio::time::sleep(backoff.next_delay()).await;
     }
 }

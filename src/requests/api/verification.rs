@@ -25,14 +25,13 @@
 //! ended. If the producer epoch was raised, the partition refuses the batch. Before version 12 the epoch stays the
 //! same, and the last marker reveals the problem: it has the epoch of the coordinator that sent it.
 
-use std::time::Duration;
-
 use tokio::time::Instant;
 
 use super::context::Context;
 use super::transactions::ask_here;
 use vltava_log::producers::Beginning;
 use vltava_metadata::topics::PartitionRegistration;
+use vltava_protocol::backoff::Backoff;
 use vltava_protocol::error::{ApiError, ErrorCode};
 use vltava_protocol::types::{LeaderEpoch, NONE, NodeId, TRANSACTION_TOPIC, TopicPartition};
 use vltava_protocol::wire::messages::add_partitions_to_txn::{
@@ -246,11 +245,11 @@ pub(crate) async fn add_or_verify_with_retries(
     ended_by: LeaderEpoch,
 ) -> Result<(), ApiError> {
     let config = context.config.load_full();
-    let longest_ms = config.add_partitions_to_txn_retry_backoff_ms().max(1).unsigned_abs();
-    let mut pause_ms = 1;
+    let mut backoff =
+        Backoff::new(1, config.add_partitions_to_txn_retry_backoff_ms().max(1).into());
     let limit_ms = config.add_partitions_to_txn_retry_backoff_max_ms();
     let begun = context.clock.monotonic();
-    // The backoff starts at 1 ms and doubles.
+
     loop {
         let partition = partition.clone();
         let answer =
@@ -264,10 +263,7 @@ pub(crate) async fn add_or_verify_with_retries(
                 ErrorCode::ConcurrentTransactions
                 | ErrorCode::UnknownTopicOrPartition
                 | ErrorCode::OperationNotAttempted,
-            ) if may_wait => {
-                tokio::time::sleep(Duration::from_millis(u64::from(pause_ms))).await;
-                pause_ms = longest_ms.min(pause_ms * 2);
-            }
+            ) if may_wait => tokio::time::sleep(backoff.next_delay()).await,
             answer => return answer.map_err(|code| client_error(code, supports)),
         }
     }

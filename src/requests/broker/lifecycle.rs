@@ -6,6 +6,7 @@
 //! something: the metadata shows the registration, the partitions are ready, a directory has failed, or the broker
 //! wants to stop.
 
+use vltava_protocol::backoff::Backoff;
 use vltava_protocol::error::ErrorCode;
 use vltava_protocol::types::{Millis, Offset, Uuid};
 
@@ -296,8 +297,8 @@ impl Lifecycle {
             if standing.should_shut_down {
                 self.enter(State::ShuttingDown, effects);
             } else {
-                let pause = SHUTDOWN_RETRY_MS << self.stops_refused.min(16);
-                self.next_at = now + pause.min(self.settings.heartbeat_interval_ms);
+                let backoff = Backoff::new(SHUTDOWN_RETRY_MS, self.settings.heartbeat_interval_ms);
+                self.next_at = now + backoff.after(self.stops_refused).delay_ms();
                 self.stops_refused += 1;
             }
         }
@@ -307,13 +308,12 @@ impl Lifecycle {
         self.in_flight = false;
         self.last_error = code;
         let first = if code.is_some() { BACKOFF_MS } else { UNANSWERED_BACKOFF_MS };
-        let backoff = first.saturating_mul(1 << self.failures.min(16));
         // Heartbeats without a response keep the session alive too, if they continue.
         let longest = match self.registered {
             true => self.settings.heartbeat_interval_ms,
             false => REGISTRATION_BACKOFF_MAX_MS,
         };
-        self.next_at = now + backoff.min(longest);
+        self.next_at = now + Backoff::new(first, longest).after(self.failures).delay_ms();
         self.failures += 1;
         self.urgent = false;
     }

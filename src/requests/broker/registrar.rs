@@ -7,12 +7,11 @@
 //! ```
 
 use vltava_metadata::Image;
+use vltava_protocol::backoff::Backoff;
 use vltava_protocol::types::{Millis, NodeId, Uuid};
 
-/// The backoff after the first failure. It doubles with every further one.
-const BACKOFF_MS: Millis = 100;
-/// The longest backoff.
-const BACKOFF_MAX_MS: Millis = 60_000;
+/// The backoff after a failure.
+const BACKOFF: Backoff = Backoff::new(100, 60_000);
 
 /// An input of the state machine.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -76,7 +75,7 @@ impl Registrar {
             Event::Accepted => (self.in_flight, self.accepted, self.failures) = (false, true, 0),
             Event::Failed => {
                 self.in_flight = false;
-                self.next_at = now + (BACKOFF_MS << self.failures.min(16)).min(BACKOFF_MAX_MS);
+                self.next_at = now + BACKOFF.after(self.failures).delay_ms();
                 self.failures += 1;
             }
             Event::Tick => {}

@@ -3,6 +3,10 @@
 //!
 //! The field numbers are those of opentelemetry-proto 1.x, `metrics/v1/metrics.proto`.
 
+use bytes::Buf;
+
+use vltava_protocol::wire::varint::take_unsigned;
+
 /// One number of one metric.
 #[derive(Clone, Debug, PartialEq)]
 pub(super) struct Point {
@@ -28,50 +32,26 @@ enum Field<'a> {
     Bytes(&'a [u8]),
 }
 
-/// The fields of a message, by number. Ends with none if the bytes are malformed.
-struct Fields<'a>(&'a [u8]);
-
-impl<'a> Fields<'a> {
-    fn varint(&mut self) -> Option<u64> {
-        let mut value = 0_u64;
-        for shift in (0..64).step_by(7) {
-            let (&byte, rest) = self.0.split_first()?;
-            self.0 = rest;
-            value |= u64::from(byte & 0x7f) << shift;
-            if byte < 0x80 {
-                return Some(value);
-            }
+/// Takes the next field with its number off the front; none if the bytes are malformed.
+fn take_field<'a>(rest: &mut &'a [u8]) -> Option<(u64, Field<'a>)> {
+    let key = take_unsigned(rest)?;
+    let field = match key & 7 {
+        0 => Field::Varint(take_unsigned(rest)?),
+        1 => Field::Fixed64(rest.try_get_u64_le().ok()?),
+        2 => {
+            let length = usize::try_from(take_unsigned(rest)?).ok()?;
+            Field::Bytes(rest.split_off(..length)?)
         }
-        None
-    }
-
-    fn read_bytes(&mut self, count: usize) -> Option<&'a [u8]> {
-        let (taken, rest) = self.0.split_at_checked(count)?;
-        self.0 = rest;
-        Some(taken)
-    }
-
-    fn next(&mut self) -> Option<(u64, Field<'a>)> {
-        let key = self.varint()?;
-        let field = match key & 7 {
-            0 => Field::Varint(self.varint()?),
-            1 => Field::Fixed64(u64::from_le_bytes(*self.read_bytes(8)?.first_chunk()?)),
-            2 => {
-                let length = usize::try_from(self.varint()?).ok()?;
-                Field::Bytes(self.read_bytes(length)?)
-            }
-            5 => Field::Fixed64(u64::from(u32::from_le_bytes(*self.read_bytes(4)?.first_chunk()?))),
-            _ => return None,
-        };
-        Some((key >> 3, field))
-    }
+        5 => Field::Fixed64(rest.try_get_u32_le().ok()?.into()),
+        _ => return None,
+    };
+    Some((key >> 3, field))
 }
 
 /// Calls `see` for every field of a message; none if the bytes are malformed, or if `see` returns none.
-fn each<'a>(bytes: &'a [u8], mut see: impl FnMut(u64, Field<'a>) -> Option<()>) -> Option<()> {
-    let mut fields = Fields(bytes);
-    while !fields.0.is_empty() {
-        let (number, field) = fields.next()?;
+fn each<'a>(mut bytes: &'a [u8], mut see: impl FnMut(u64, Field<'a>) -> Option<()>) -> Option<()> {
+    while !bytes.is_empty() {
+        let (number, field) = take_field(&mut bytes)?;
         see(number, field)?;
     }
     Some(())

@@ -7,6 +7,7 @@ use serde_json::{Value, json};
 use tokio::time::Instant;
 
 use super::Span;
+use vltava_protocol::encoding::hex;
 use vltava_protocol::random::Random;
 use vltava_protocol::types::Millis;
 
@@ -50,10 +51,6 @@ pub(super) fn encode(
 
 fn attribute(key: &str, text: &str) -> Value {
     json!({"key": key, "value": {"stringValue": text}})
-}
-
-fn hex(bytes: &[u8]) -> String {
-    bytes.iter().map(|byte| format!("{byte:02x}")).collect()
 }
 
 fn of_request(span: &Span, now: Now, random: &mut Random) -> Vec<Value> {

@@ -2,6 +2,9 @@
 
 use serde_json::Value;
 
+use vltava_protocol::encoding::from_hex;
+use vltava_protocol::wire::varint::{take_unsigned, write_unsigned};
+
 /// The wire types of protobuf.
 const VARINT: u64 = 0;
 const FIXED_64: u64 = 1;
@@ -54,13 +57,15 @@ fn message(outer: &str, json: &Value) -> Vec<u8> {
             let (wire_type, content) = match kind {
                 Kind::Message => (BYTES, message(name, value)),
                 Kind::Text => (BYTES, text.into()),
-                Kind::Id => (BYTES, unhex(text)),
-                Kind::Number => (VARINT, varint(integer() as u64)),
+                Kind::Id => (BYTES, from_hex(text).unwrap_or_default()),
+                Kind::Number => (VARINT, Vec::new()),
                 Kind::Time => (FIXED_64, integer().to_le_bytes().into()),
             };
-            out.extend(varint(number << 3 | wire_type));
-            if wire_type == BYTES {
-                out.extend(varint(content.len() as u64));
+            write_unsigned(&mut out, number << 3 | wire_type);
+            match wire_type {
+                BYTES => write_unsigned(&mut out, content.len() as u64),
+                VARINT => write_unsigned(&mut out, integer() as u64),
+                _ => {}
             }
             out.extend(content);
         }
@@ -68,35 +73,14 @@ fn message(outer: &str, json: &Value) -> Vec<u8> {
     out
 }
 
-fn unhex(text: &str) -> Vec<u8> {
-    let byte = |at| u8::from_str_radix(text.get(at..at + 2)?, 16).ok();
-    (0..text.len()).step_by(2).filter_map(byte).collect()
-}
-
-fn varint(mut number: u64) -> Vec<u8> {
-    let mut out = Vec::new();
-    while number >= 0x80 {
-        out.push(number as u8 | 0x80);
-        number >>= 7;
-    }
-    out.push(number as u8);
-    out
-}
-
-fn read_varint(rest: &mut &[u8]) -> Option<u64> {
-    let last = rest.iter().take(10).position(|byte| *byte < 0x80)?;
-    let bytes = rest.split_off(..=last)?;
-    Some(bytes.iter().rev().fold(0, |number, byte| number << 7 | u64::from(byte & 0x7f)))
-}
-
 /// The number of spans that the collector has refused, and its reason, from the answer to an export.
 pub(super) fn refused(answer: &[u8]) -> Option<(u64, String)> {
     let mut rest = answer.strip_prefix(&[0x0a])?;
-    read_varint(&mut rest)?;
+    take_unsigned(&mut rest)?;
     let mut rest = rest.strip_prefix(&[0x08])?;
-    let count = read_varint(&mut rest)?;
+    let count = take_unsigned(&mut rest)?;
     let why = rest.strip_prefix(&[0x12]).and_then(|mut rest| {
-        let length = usize::try_from(read_varint(&mut rest)?).ok()?;
+        let length = usize::try_from(take_unsigned(&mut rest)?).ok()?;
         rest.get(..length)
     });
     Some((count, String::from_utf8_lossy(why.unwrap_or_default()).into_owned()))
@@ -121,7 +105,10 @@ mod tests {
         }]});
         let attribute = "080a016b120318ac02";
         let span = format!("0a020a0b2a016e30024101000000000000004a{attribute}7a021802");
-        assert_eq!(export(&all), unhex(&format!("0a350a0a0a{attribute}12270a030a01761220{span}")));
+        assert_eq!(
+            Some(export(&all)),
+            from_hex(&format!("0a350a0a0a{attribute}12270a030a01761220{span}"))
+        );
     }
 
     #[test]

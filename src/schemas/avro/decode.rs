@@ -2,11 +2,11 @@
 //!
 //! No length in a payload is trusted: nothing is reserved for it, and each value is paid for from a budget.
 
-use serde_json::{Map, Number, Value};
+use serde_json::{Map, Value};
 
 use super::{AvroSchema, Id, Kind, Logical, Primitive, Record, Type};
 use crate::SchemaError;
-use crate::document::{java_double, widen};
+use crate::document::{double_value, widen};
 use crate::framing::read_zigzag;
 use crate::limits::{Budget, VALUE_DEPTH_MAX};
 use crate::mismatch::Mismatch;
@@ -41,11 +41,6 @@ struct Decoder<'a> {
 
 fn cut_off() -> Mismatch {
     Mismatch::new("the record is cut off, or was not written with this schema")
-}
-
-/// JSON has no numbers for NaN and the infinities.
-fn double(number: f64) -> Value {
-    Number::from_f64(number).map_or_else(|| Value::String(java_double(number)), Value::Number)
 }
 
 impl<'a> Decoder<'a> {
@@ -99,8 +94,8 @@ impl<'a> Decoder<'a> {
                 let text = logical.and_then(|logical| logical.show_number(number));
                 text.map_or(number.into(), Value::String)
             }
-            Primitive::Float => double(widen(f32::from_le_bytes(self.chunk()?))),
-            Primitive::Double => double(f64::from_le_bytes(self.chunk()?)),
+            Primitive::Float => double_value(widen(f32::from_le_bytes(self.chunk()?))),
+            Primitive::Double => double_value(f64::from_le_bytes(self.chunk()?)),
             Primitive::Bytes => {
                 let length = self.length()?;
                 self.bytes(length, logical)?

@@ -7,6 +7,7 @@ use serde_json::{Map, Value};
 
 use super::{AvroSchema, Field, Id, Kind, Primitive, Record, Type};
 use crate::SchemaError;
+use crate::document::double_in;
 use crate::framing::{read_zigzag, write_zigzag};
 use crate::limits::{Budget, VALUE_DEPTH_MAX};
 use crate::mismatch::{Mismatch, kind_of, short};
@@ -102,14 +103,14 @@ impl Encoder<'_> {
                 write_zigzag(number, self.out);
             }
             (Kind::Primitive(Primitive::Float), _) => {
-                let number = double(value).ok_or_else(wrong)?;
+                let number = double_in(value).ok_or_else(wrong)?;
                 if number.is_finite() && (number as f32).is_infinite() {
                     return Err(Mismatch::new("the number is too large for a float"));
                 }
                 self.out.extend((number as f32).to_le_bytes());
             }
             (Kind::Primitive(Primitive::Double), _) => {
-                self.out.extend(double(value).ok_or_else(wrong)?.to_le_bytes());
+                self.out.extend(double_in(value).ok_or_else(wrong)?.to_le_bytes());
             }
             (Kind::Primitive(Primitive::String), Value::String(text)) => {
                 self.sized(text.as_bytes())
@@ -250,13 +251,4 @@ impl Encoder<'_> {
 fn integer(value: &Value) -> Option<i64> {
     let is_whole = |number: &f64| number.fract() == 0.0 && number.abs() < 2_f64.powi(53);
     value.as_i64().or_else(|| value.as_f64().filter(is_whole).map(|number| number as i64))
-}
-
-fn double(value: &Value) -> Option<f64> {
-    match value.as_str() {
-        Some("NaN") => Some(f64::NAN),
-        Some("Infinity") => Some(f64::INFINITY),
-        Some("-Infinity") => Some(f64::NEG_INFINITY),
-        _ => value.as_f64(),
-    }
 }

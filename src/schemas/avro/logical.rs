@@ -5,11 +5,12 @@
 use serde_json::Value;
 
 use super::{Kind, Primitive};
+use crate::calendar::{self, DAY_SECONDS, show_clock, show_date};
 use crate::decimal::Decimal;
 use crate::document::Json;
+use crate::framing::{read_guid, show_guid};
 use crate::spelling::Rounded;
 
-const DAY_SECONDS: i64 = 86_400;
 /// A JSON number with more digits does not survive a reader that makes it a double.
 const NUMBER_DIGITS_MAX: usize = 15;
 
@@ -115,11 +116,7 @@ impl Logical {
                 let is_exact = decimal.significant_digits() <= NUMBER_DIGITS_MAX && scale < 300;
                 Some(if is_exact { Json::Number(text).into_value() } else { Value::String(text) })
             }
-            Self::Uuid => {
-                let hex = format!("{:032x}", u128::from_be_bytes(bytes.try_into().ok()?));
-                let groups = [&hex[..8], &hex[8..12], &hex[12..16], &hex[16..20], &hex[20..]];
-                Some(Value::String(groups.join("-")))
-            }
+            Self::Uuid => Some(Value::String(show_guid(bytes.try_into().ok()?))),
             _ => None,
         }
     }
@@ -133,9 +130,7 @@ impl Logical {
     ) -> Result<Option<Vec<u8>>, String> {
         let (precision, scale, text) = match (self, value) {
             (Self::Uuid, Value::String(text)) if text.len() == 36 => {
-                let hex = Some(text.replace('-', "")).filter(|hex| hex.len() == 32);
-                let number = hex.and_then(|hex| u128::from_str_radix(&hex, 16).ok());
-                return Ok(number.map(|number| number.to_be_bytes().to_vec()));
+                return Ok(read_guid(text).map(Vec::from));
             }
             (Self::Decimal { precision, scale }, Value::Number(number)) => {
                 (precision, scale, number.to_string())
@@ -181,31 +176,12 @@ fn unscaled(bytes: &[u8]) -> Option<i128> {
     rest.iter().try_fold(i128::from(*first as i8), append)
 }
 
-/// The days from 1970 to the first of a month. Month 13 is January of the next year.
-fn days_before(year: i64, month: i64) -> i64 {
-    // With March as the first month, a leap day is the last day of its year.
-    let (year, month) = if month < 3 { (year - 1, month + 9) } else { (year, month - 3) };
-    let leap_days = year.div_euclid(4) - year.div_euclid(100) + year.div_euclid(400);
-    year * 365 + leap_days + (153 * month + 2) / 5 - 719_468
-}
-
-fn show_date(days: i64) -> Option<String> {
-    if !(days_before(0, 1)..days_before(10_000, 1)).contains(&days) {
-        return None;
-    }
-    let guess = 1970 + (days * 400).div_euclid(146_097);
-    let year = (guess - 1..=guess + 1).rfind(|year| days_before(*year, 1) <= days)?;
-    let month = (1..=12).rfind(|month| days_before(year, *month) <= days)?;
-    Some(format!("{year:04}-{month:02}-{:02}", days - days_before(year, month) + 1))
-}
-
 fn show_time(number: i64, digits: u32) -> Option<String> {
     let unit = 10_i64.pow(digits);
     let (seconds, fraction, width) = (number.div_euclid(unit), number % unit, digits as usize);
-    let (hour, minute, second) = (seconds / 3600, seconds / 60 % 60, seconds % 60);
     (0..DAY_SECONDS)
         .contains(&seconds)
-        .then(|| format!("{hour:02}:{minute:02}:{second:02}.{fraction:0width$}"))
+        .then(|| format!("{}.{fraction:0width$}", show_clock(seconds)))
 }
 
 fn read_digits(text: &str, count: usize) -> Option<i64> {
@@ -216,9 +192,7 @@ fn read_digits(text: &str, count: usize) -> Option<i64> {
 fn read_date(text: &str) -> Option<i64> {
     let (year, rest) = text.split_once('-')?;
     let (month, day) = rest.split_once('-')?;
-    let (year, month, day) = (read_digits(year, 4)?, read_digits(month, 2)?, read_digits(day, 2)?);
-    let days = days_before(year, month) + day - 1;
-    ((1..=12).contains(&month) && day > 0 && days < days_before(year, month + 1)).then_some(days)
+    calendar::days(read_digits(year, 4)?, read_digits(month, 2)?, read_digits(day, 2)?)
 }
 
 /// `HH:MM`, `HH:MM:SS` or `HH:MM:SS.fff`. A fraction that would be rounded is refused.

@@ -16,9 +16,10 @@ mod tests;
 mod writer;
 
 use std::collections::{HashMap, HashSet};
-use std::fmt::{self, Write as _};
+use std::fmt;
 use std::sync::{Arc, Mutex, PoisonError};
 
+use percent_encoding::{AsciiSet, NON_ALPHANUMERIC, utf8_percent_encode};
 use serde_json::Value;
 
 use crate::framing::{KEY_HEADER, SchemaId, VALUE_HEADER};
@@ -114,15 +115,9 @@ pub fn answer(status: u16, body: &[u8]) -> Result<Value, Refusal> {
 
 /// A name as one segment of a path, or as a value in a query.
 pub fn escaped(name: &str) -> String {
-    let mut text = String::with_capacity(name.len());
-    for byte in name.bytes() {
-        if byte.is_ascii_alphanumeric() || b"-._~".contains(&byte) {
-            text.push(char::from(byte));
-        } else {
-            let _ = write!(text, "%{byte:02X}");
-        }
-    }
-    text
+    const ESCAPED: &AsciiSet =
+        &NON_ALPHANUMERIC.remove(b'-').remove(b'.').remove(b'_').remove(b'~');
+    utf8_percent_encode(name, ESCAPED).to_string()
 }
 
 /// The subject that a reference of `referrer` means: a name without a context belongs to the referrer's.

@@ -7,6 +7,7 @@ use std::collections::{HashMap, HashSet};
 use std::sync::Arc;
 
 use super::{Catalog, HELD_BYTES_MAX, Part, Refusal, Source};
+use crate::framing::show_guid;
 use crate::framing::{Frame, SchemaId};
 use crate::{Format, JsonText, Schema};
 
@@ -112,9 +113,6 @@ impl Readers {
 pub fn id_text(id: SchemaId) -> String {
     match id {
         SchemaId::Id(id) => id.to_string(),
-        SchemaId::Guid(bytes) => {
-            let hex = format!("{:032x}", u128::from_be_bytes(bytes));
-            [&hex[..8], &hex[8..12], &hex[12..16], &hex[16..20], &hex[20..]].join("-")
-        }
+        SchemaId::Guid(guid) => show_guid(&guid),
     }
 }

@@ -4,6 +4,8 @@ use std::collections::HashMap;
 use std::hash::{DefaultHasher, Hash, Hasher};
 use std::rc::Rc;
 
+use percent_encoding::percent_decode_str;
+
 use crate::document::Json;
 
 /// The length limit of an `$id`. A longer one is ignored, because every `$id` below it would repeat it.
@@ -131,7 +133,7 @@ impl<'a> Index<'a> {
             "" => scope.top,
             _ => relative_to(&scope.uri).or_else(|| relative_to(""))?,
         };
-        let fragment = unescape(fragment);
+        let fragment = percent_decode_str(fragment).decode_utf8_lossy();
         if !fragment.is_empty() && !fragment.starts_with('/') {
             return Some((self.anchor(top, &fragment)?, draft));
         }
@@ -175,17 +177,6 @@ impl<'a> Index<'a> {
             _ => None,
         })
     }
-}
-
-fn unescape(fragment: &str) -> String {
-    let mut pieces = fragment.split('%');
-    let mut bytes = pieces.next().unwrap_or_default().as_bytes().to_vec();
-    for piece in pieces {
-        let byte = piece.get(..2).and_then(|hex| u8::from_str_radix(hex, 16).ok());
-        bytes.push(byte.unwrap_or(b'%'));
-        bytes.extend(piece.bytes().skip(if byte.is_some() { 2 } else { 0 }));
-    }
-    String::from_utf8_lossy(&bytes).into_owned()
 }
 
 /// A URI without a fragment, seen from `base`. The base may be relative too, as the names of references often are.

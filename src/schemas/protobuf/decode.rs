@@ -12,6 +12,7 @@ use super::table::{Column, Special, Table};
 use super::tree::{Scalar, camel_case};
 use super::wire::{self, Input, Raw};
 use super::{Result, invalid, time};
+use crate::document::double_value;
 use crate::limits::{Budget, VALUE_DEPTH_MAX};
 
 /// The memory of a value of JSON, without its text.
@@ -203,9 +204,11 @@ fn scalar(scalar: Scalar, raw: Raw<'_>) -> Result<Value> {
     let bits = raw.bits();
     let zigzag = |bits: u64| (bits >> 1) as i64 ^ -((bits & 1) as i64);
     Ok(match scalar {
-        Scalar::Double => float(f64::from_bits(bits)),
+        Scalar::Double => double_value(f64::from_bits(bits)),
         // Converts through the decimal digits, so that 0.1 does not become 0.10000000149011612.
-        Scalar::Float => float(f32::from_bits(bits as u32).to_string().parse().unwrap_or(f64::NAN)),
+        Scalar::Float => {
+            double_value(f32::from_bits(bits as u32).to_string().parse().unwrap_or(f64::NAN))
+        }
         Scalar::Int32 | Scalar::Sfixed32 => (bits as i32).into(),
         Scalar::Uint32 | Scalar::Fixed32 => (bits as u32).into(),
         Scalar::Sint32 => zigzag(u64::from(bits as u32)).into(),
@@ -216,15 +219,6 @@ fn scalar(scalar: Scalar, raw: Raw<'_>) -> Result<Value> {
         Scalar::String => wire::text(raw)?.into(),
         Scalar::Bytes => STANDARD.encode(raw.bytes()).into(),
     })
-}
-
-fn float(number: f64) -> Value {
-    match number {
-        f64::INFINITY => "Infinity".into(),
-        f64::NEG_INFINITY => "-Infinity".into(),
-        _ if number.is_nan() => "NaN".into(),
-        _ => number.into(),
-    }
 }
 
 /// A time that is out of range keeps its two fields, so that the rest of the record can still be read.

@@ -12,6 +12,7 @@ use super::tree::Scalar;
 use super::wire::Raw;
 use super::{Result, invalid, time};
 use crate::SchemaError;
+use crate::document::double_in;
 use crate::limits::VALUE_DEPTH_MAX;
 
 pub(super) fn record(scope: Scope<'_>, value: &Value) -> Result<Vec<u8>> {
@@ -260,13 +261,8 @@ fn whole(value: &Value) -> Option<i128> {
 }
 
 fn float(value: &Value) -> Option<f64> {
-    match value.as_str() {
-        Some("NaN") => Some(f64::NAN),
-        Some("Infinity") => Some(f64::INFINITY),
-        Some("-Infinity") => Some(f64::NEG_INFINITY),
-        Some(text) => text.parse().ok().filter(|number: &f64| number.is_finite()),
-        None => value.as_f64(),
-    }
+    double_in(value)
+        .or_else(|| value.as_str()?.parse().ok().filter(|number: &f64| number.is_finite()))
 }
 
 /// Bytes in either alphabet of base64, with or without padding.

@@ -2,35 +2,20 @@
 
 use std::ops::RangeInclusive;
 
+use crate::calendar::{self, DAY_SECONDS, show_clock, show_date};
+
 /// The years 1 to 9999.
 const TIMESTAMP_SECONDS: RangeInclusive<i64> = -62_135_596_800..=253_402_300_799;
 /// 10,000 years in each direction.
 const DURATION_SECONDS: RangeInclusive<i64> = -315_576_000_000..=315_576_000_000;
 const NANOS_MAX: i64 = 999_999_999;
-const DAY: i64 = 86_400;
-
-/// The days from 1970 to the first of a month. The month after December is 13.
-fn days_before(year: i64, month: i64) -> i64 {
-    // Years that begin in March have their leap day at the end.
-    let (year, month) = if month < 3 { (year - 1, month + 9) } else { (year, month - 3) };
-    year * 365 + year / 4 - year / 100 + year / 400 + (153 * month + 2) / 5 - 719_468
-}
 
 pub(super) fn print_timestamp((seconds, nanos): (i64, i64)) -> Option<String> {
     if !TIMESTAMP_SECONDS.contains(&seconds) || !(0..=NANOS_MAX).contains(&nanos) {
         return None;
     }
-    let (days, time) = (seconds.div_euclid(DAY), seconds.rem_euclid(DAY));
-    // 400 years have 146,097 days, so the guess is off by one year at most.
-    let guess = 1970 + (days * 400).div_euclid(146_097);
-    let year = (1..=guess + 1).rev().find(|year| days_before(*year, 1) <= days)?;
-    let month = (1..=12).rev().find(|month| days_before(year, *month) <= days)?;
-    let day = days - days_before(year, month) + 1;
-    let (hour, minute, second) = (time / 3600, time / 60 % 60, time % 60);
-    Some(format!(
-        "{year:04}-{month:02}-{day:02}T{hour:02}:{minute:02}:{second:02}{}Z",
-        fraction(nanos)
-    ))
+    let date = show_date(seconds.div_euclid(DAY_SECONDS))?;
+    Some(format!("{date}T{}{}Z", show_clock(seconds.rem_euclid(DAY_SECONDS)), fraction(nanos)))
 }
 
 pub(super) fn print_duration((seconds, nanos): (i64, i64)) -> Option<String> {
@@ -62,10 +47,9 @@ pub(super) fn parse_timestamp(text: &str) -> Option<(i64, i64)> {
         }
         _ => return None,
     };
-    let days = days_before(year, month) + day - 1;
-    let seconds = days * DAY + hour * 3600 + minute * 60 + second - offset;
-    let is_valid = days < days_before(year, month + 1) && TIMESTAMP_SECONDS.contains(&seconds);
-    is_valid.then_some((seconds, nanos))
+    let midnight = calendar::days(year, month, day)? * DAY_SECONDS;
+    let seconds = midnight + hour * 3600 + minute * 60 + second - offset;
+    TIMESTAMP_SECONDS.contains(&seconds).then_some((seconds, nanos))
 }
 
 pub(super) fn parse_duration(text: &str) -> Option<(i64, i64)> {

@@ -2,6 +2,7 @@
 
 use super::tree::{NUMBER_MAX, Scalar};
 use super::{Result, invalid};
+use crate::framing::write_varint;
 use crate::limits::VALUE_DEPTH_MAX;
 
 const GROUP_START: u64 = 3;
@@ -63,34 +64,26 @@ impl<'a> Raw<'a> {
     /// Appends the value as a field.
     pub(super) fn put(self, number: i32, out: &mut Vec<u8>) {
         let tag = u64::from(number.unsigned_abs()) << 3;
-        put_varint(tag | self.wire_type(), out);
+        write_varint(tag | self.wire_type(), out);
         self.put_bare(out);
         if matches!(self, Self::Group(_)) {
-            put_varint(tag | GROUP_END, out);
+            write_varint(tag | GROUP_END, out);
         }
     }
 
     /// Appends the value without a tag, as packed fields have it.
     pub(super) fn put_bare(self, out: &mut Vec<u8>) {
         match self {
-            Self::Varint(bits) => put_varint(bits, out),
+            Self::Varint(bits) => write_varint(bits, out),
             Self::Fixed64(bits) => out.extend(bits.to_le_bytes()),
             Self::Fixed32(bits) => out.extend(bits.to_le_bytes()),
             Self::Group(bytes) => out.extend_from_slice(bytes),
             Self::Bytes(bytes) => {
-                put_varint(bytes.len() as u64, out);
+                write_varint(bytes.len() as u64, out);
                 out.extend_from_slice(bytes);
             }
         }
     }
-}
-
-fn put_varint(mut bits: u64, out: &mut Vec<u8>) {
-    while bits >= 0x80 {
-        out.push(bits as u8 | 0x80);
-        bits >>= 7;
-    }
-    out.push(bits as u8);
 }
 
 /// The bytes of a message that are not read yet.

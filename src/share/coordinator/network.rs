@@ -16,6 +16,7 @@ use super::service::ShareCoordinator;
 use super::state::SharePartition;
 use vltava_metadata::Image;
 use vltava_metadata::topics::PartitionRegistration;
+use vltava_protocol::backoff::Backoff;
 use vltava_protocol::error::ErrorCode;
 use vltava_protocol::java::partition_for;
 use vltava_protocol::types::{NodeId, PartitionId, SHARE_TOPIC, TopicId};
@@ -30,8 +31,8 @@ use vltava_runtime::together::together;
 
 /// After this time a request is not sent again. A new coordinator is usually elected before.
 const TRIES_MAX: Duration = Duration::from_secs(15);
-/// The first and the longest backoff between two tries.
-const PAUSES: (Duration, Duration) = (Duration::from_millis(50), Duration::from_secs(2));
+/// The backoff between two tries.
+const BACKOFF: Backoff = Backoff::new(50, 2_000);
 
 /// Creates `__share_group_state`, and returns when this node knows it.
 pub type CreateTopic = Arc<dyn Fn() -> Pin<Box<dyn Future<Output = ()>>> + Send + Sync>;
@@ -162,7 +163,7 @@ impl Network {
         };
         let mut open: BTreeMap<Key, R::Partition> = topics.into_iter().flat_map(keyed).collect();
         let mut results: BTreeMap<Key, R::Result> = BTreeMap::new();
-        let (deadline, mut pause) = (Instant::now() + TRIES_MAX, PAUSES.0);
+        let (deadline, mut backoff) = (Instant::now() + TRIES_MAX, BACKOFF);
         loop {
             for (key, result) in self.try_once::<R>(&group_id, &open).await {
                 if !self.may_pass(key, R::outcome(&result).1) {
@@ -170,11 +171,10 @@ impl Network {
                 }
                 results.insert(key, result);
             }
-            if open.is_empty() || Instant::now() + pause >= deadline {
+            if open.is_empty() || Instant::now() + backoff.delay() >= deadline {
                 break;
             }
-            tokio::time::sleep(pause).await;
-            pause = (pause * 2).min(PAUSES.1);
+            tokio::time::sleep(backoff.next_delay()).await;
         }
         let result = |key: Key| {
             let missing = || R::refused(key.1, ErrorCode::CoordinatorNotAvailable.into());

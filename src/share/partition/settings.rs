@@ -11,6 +11,7 @@ use vltava_groups::share::settings::ShareSettings;
 use vltava_metadata::Image;
 use vltava_metadata::configs::{ConfigMap, ResourceType};
 use vltava_metadata::features::SHARE_VERSION;
+use vltava_protocol::backoff::Backoff;
 use vltava_protocol::types::Millis;
 
 /// The setting of a group that names the topic of its dead letters.
@@ -47,8 +48,10 @@ impl DeliverySettings {
 
     /// The backoff of a record after `deliveries` deliveries. It doubles with each delivery.
     pub(super) fn pause(&self, deliveries: i16) -> Millis {
-        let doublings = u32::try_from(deliveries - 1).unwrap_or(0).min(30);
-        self.retry_ms.saturating_mul(1 << doublings).min(self.retry_max_ms.max(self.retry_ms))
+        let doublings = u32::try_from(deliveries - 1).unwrap_or(0);
+        Backoff::new(self.retry_ms, self.retry_max_ms.max(self.retry_ms))
+            .after(doublings)
+            .delay_ms()
     }
 
     /// The settings with those that only the group itself can have.

@@ -1,4 +1,4 @@
-//! A broker's upload quota, and the backoff after failures.
+//! A broker's upload quota, and the time limit of an upload.
 
 use vltava_protocol::types::Millis;
 
@@ -29,18 +29,6 @@ impl Pace {
     }
 }
 
-/// The backoff after `failures` failures in a row: it doubles from `first_ms` up to `max_ms`, and varies by the
-/// fraction `jitter`. `chance` is a random number from 0 to 1.
-pub(crate) fn backoff(
-    failures: u32,
-    (first_ms, max_ms): (Millis, Millis),
-    jitter: f64,
-    chance: f64,
-) -> Millis {
-    let pause_ms = first_ms.saturating_mul(1 << failures.saturating_sub(1).min(30)).min(max_ms);
-    (pause_ms as f64 * (1.0 + jitter * (2.0 * chance - 1.0))) as Millis
-}
-
 /// How long the upload of `bytes` may take after so many `failures`: five minutes, and a second for each MiB. It
 /// doubles with the failures, so that a slow line gets there in the end.
 pub(crate) fn deadline_ms(bytes: u64, failures: u32) -> Millis {
@@ -62,12 +50,5 @@ mod tests {
         }
         assert!((1_000_000..1_020_000).contains(&copied), "{copied}");
         assert!((0..9).all(|_| pace.take(u64::from(u32::MAX), (i64::MAX, 10_000), now).is_ok()));
-    }
-
-    #[test]
-    fn backoffs_double_up_to_their_limit_and_never_end() {
-        let pause = |failures| backoff(failures, (500, 30_000), 0.25, 0.5);
-        assert_eq!([1, 2, 3, 7, u32::MAX].map(pause), [500, 1_000, 2_000, 30_000, 30_000]);
-        assert_eq!([0.0, 1.0].map(|chance| backoff(1, (500, 500), 0.25, chance)), [375, 625]);
     }
 }

@@ -6,7 +6,7 @@ use regex::Regex;
 use serde::de::{Error, Unexpected};
 use serde::{Deserialize, Deserializer};
 
-use vltava_protocol::der::time::{days, parts};
+use vltava_protocol::calendar;
 use vltava_protocol::types::Millis;
 
 /// A time since 1970 in a request: a text, or a number of milliseconds.
@@ -29,23 +29,11 @@ fn parse(text: &str) -> Option<Millis> {
         let pattern = r"(?-u)^(\d{4})-(\d\d)-(\d\d)[Tt ]([01]\d|2[0-3]):([0-5]\d):([0-5]\d)(?:\.(\d+))?(?:[Zz]|([+-])(\d\d):?([0-5]\d))$";
         Regex::new(pattern).expect("the pattern is a constant")
     });
-    let found = PATTERN.captures(text)?;
-    let part = |group: usize| found.get(group).map_or("0", |part| part.as_str());
-    let number = |group: usize| part(group).parse::<i64>().ok();
-    let date = [number(1)?, number(2)?, number(3)?];
-    let midnight = days(date[0], date[1], date[2]) * 86_400;
-    let zone = (number(9)? * 60 + number(10)?) * if part(8) == "-" { -60 } else { 60 };
-    let seconds = midnight + (number(4)? * 60 + number(5)?) * 60 + number(6)? - zone;
-    let millis: i64 = format!("{:0<3}", part(7)).get(..3)?.parse().ok()?;
-    parts(midnight).starts_with(&date).then_some(seconds * 1000 + millis)
+    calendar::captured(&PATTERN.captures(text)?)
 }
 
 pub(super) fn text(time: Millis) -> String {
-    let [year, month, day, hour, minute, second] = parts(time.div_euclid(1000));
-    format!(
-        "{year:04}-{month:02}-{day:02}T{hour:02}:{minute:02}:{second:02}.{:03}Z",
-        time.rem_euclid(1000)
-    )
+    format!("{}.{:03}Z", calendar::iso(time.div_euclid(1000)), time.rem_euclid(1000))
 }
 
 #[cfg(test)]

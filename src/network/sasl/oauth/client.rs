@@ -11,6 +11,7 @@ use std::time::Duration;
 use base64::Engine;
 use base64::engine::general_purpose::STANDARD;
 use parking_lot::Mutex;
+use percent_encoding::{AsciiSet, NON_ALPHANUMERIC, utf8_percent_encode};
 use serde_json::Value;
 use tokio::sync::OwnedMutexGuard;
 use tokio::task::JoinHandle;
@@ -23,6 +24,7 @@ use super::{PACKAGE, is_extension, is_token, unsecured};
 use crate::http::{self, Request, Url};
 use crate::sasl::jaas::Module;
 use crate::sasl::{Lookup, Mechanism};
+use vltava_protocol::backoff::Backoff;
 use vltava_protocol::clock::Clock;
 use vltava_protocol::types::Millis;
 use vltava_runtime::logging::LogRateLimit;
@@ -63,8 +65,9 @@ struct Credentials {
     form: Form,
     /// The connect timeout and the response timeout.
     timeouts: [Duration; 2],
-    /// The initial and the maximum retry backoff.
-    retry: [Duration; 2],
+    backoff: Backoff,
+    /// How long a request is retried, which Kafka calls the maximum backoff.
+    retry_max: Duration,
     last: Mutex<Option<Held>>,
     /// Locked while a token is fetched.
     turn: Arc<tokio::sync::Mutex<()>>,
@@ -247,6 +250,7 @@ impl Credentials {
     fn load(url: Url, form: Form, module: &Module, settings: Lookup<'_>) -> Result<Self, String> {
         let time =
             |key: &str, default: u64| number(settings, key, default).map(Duration::from_millis);
+        let first_ms = number(settings, "sasl.login.retry.backoff.ms", 100)?.max(1);
         let default_ms = http::TIMEOUT.as_secs() * 1000;
         Ok(Self {
             endpoint: http::Endpoint::new(url, &module.options)?.for_logins(),
@@ -255,10 +259,8 @@ impl Credentials {
                 time("sasl.login.connect.timeout.ms", default_ms)?,
                 time("sasl.login.read.timeout.ms", default_ms)?,
             ],
-            retry: [
-                time("sasl.login.retry.backoff.ms", 100)?,
-                time("sasl.login.retry.backoff.max.ms", 10_000)?,
-            ],
+            backoff: Backoff::new(first_ms.try_into().unwrap_or(Millis::MAX), Millis::MAX),
+            retry_max: time("sasl.login.retry.backoff.max.ms", 10_000)?,
             last: Mutex::default(),
             turn: Arc::default(),
         })
@@ -320,19 +322,17 @@ impl Credentials {
 
     /// Retries the request until the response is final, or the maximum backoff has passed.
     async fn fetch(&self, now_ms: Millis) -> Result<String, String> {
-        let [mut pause, longest] = self.retry;
-        let end = Instant::now() + longest;
+        let (mut backoff, end) = (self.backoff, Instant::now() + self.retry_max);
         loop {
             let error = match self.ask(now_ms).await {
                 Ok(token) => return Ok(token),
                 Err((error, true)) => return Err(error),
                 Err((error, false)) => error,
             };
-            if Instant::now() + pause > end {
+            if Instant::now() + backoff.delay() > end {
                 return Err(error);
             }
-            tokio::time::sleep(pause).await;
-            pause = (pause * 2).max(Duration::from_millis(1));
+            tokio::time::sleep(backoff.next_delay()).await;
         }
     }
 
@@ -379,17 +379,9 @@ fn checked(token: &str) -> Result<String, String> {
 
 /// `URLEncoder.encode`.
 fn encode(text: &str) -> String {
-    let mut encoded = String::new();
-    for byte in text.bytes() {
-        match byte {
-            b' ' => encoded.push('+'),
-            b'.' | b'-' | b'*' | b'_' | b'0'..=b'9' | b'a'..=b'z' | b'A'..=b'Z' => {
-                encoded.push(byte.into())
-            }
-            _ => encoded.push_str(&format!("%{byte:02X}")),
-        }
-    }
-    encoded
+    const ESCAPED: &AsciiSet =
+        &NON_ALPHANUMERIC.remove(b'.').remove(b'-').remove(b'*').remove(b'_');
+    utf8_percent_encode(text, ESCAPED).to_string().replace("%20", "+")
 }
 
 #[cfg(test)]
@@ -413,7 +405,8 @@ mod tests {
                 end: String::new(),
             },
             timeouts: [http::TIMEOUT; 2],
-            retry: [http::TIMEOUT; 2],
+            backoff: Backoff::new(10_000, 10_000),
+            retry_max: http::TIMEOUT,
             last: Mutex::new(Some(held)),
             turn: Arc::default(),
         });

@@ -13,6 +13,7 @@ use serde_json::Value;
 
 use super::jwt::{BASE64, Jwt};
 use crate::tls;
+use vltava_protocol::der::significant;
 
 /// The most keys that are tried for one token. Each costs a tenth of a millisecond, or a few for P-521.
 const TRIES_MAX: usize = 8;
@@ -98,7 +99,8 @@ impl Key {
         }
         let public = match text("kty")? {
             "RSA" => {
-                let [modulus, exponent] = ["n", "e"].map(|name| number(name).map(without_zeros));
+                let [modulus, exponent] =
+                    ["n", "e"].map(|name| number(name).map(|number| significant(&number).to_vec()));
                 Public::Rsa { modulus: modulus?, exponent: exponent? }
             }
             "EC" => {
@@ -111,9 +113,7 @@ impl Key {
                 };
                 let mut point = vec![4];
                 for name in ["x", "y"] {
-                    let number = without_zeros(number(name)?);
-                    point.extend(std::iter::repeat_n(0, length.checked_sub(number.len())?));
-                    point.extend(number);
+                    point.extend(tls::padded(significant(&number(name)?), length)?);
                 }
                 Public::Curve(curve.to_owned(), point)
             }
@@ -126,10 +126,6 @@ impl Key {
             public,
         })
     }
-}
-
-fn without_zeros(number: Vec<u8>) -> Vec<u8> {
-    number.into_iter().skip_while(|byte| *byte == 0).collect()
 }
 
 enum Algorithm {

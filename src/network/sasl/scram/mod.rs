@@ -1,9 +1,10 @@
 //! SCRAM (RFC 5802, RFC 7677). This file has its arithmetic, which derives from a password the keys that a broker
 //! stores; `server` and `client` have the two sides of an exchange.
 
+use std::num::NonZeroU32;
+
 use bytes::Bytes;
-use hmac::{Hmac, Mac};
-use sha2::{Digest, Sha256, Sha512};
+use ring::{digest, hmac, pbkdf2};
 
 pub(super) mod client;
 pub(super) mod server;
@@ -85,30 +86,30 @@ impl Mechanism {
 
     /// The hash of the password, salted and iterated: `Hi` of RFC 5802.
     pub fn salted_password(self, password: &str, salt: &[u8], iterations: u32) -> Vec<u8> {
-        let password = password.as_bytes();
+        let (algorithm, mut salted) = match self {
+            Self::Sha256 => (pbkdf2::PBKDF2_HMAC_SHA256, vec![0; 32]),
+            Self::Sha512 => (pbkdf2::PBKDF2_HMAC_SHA512, vec![0; 64]),
+        };
+        let iterations = NonZeroU32::new(iterations).unwrap_or(NonZeroU32::MIN);
+        pbkdf2::derive(algorithm, iterations, salt, password.as_bytes(), &mut salted);
+        salted
+    }
+
+    fn algorithm(self) -> hmac::Algorithm {
         match self {
-            Self::Sha256 => {
-                pbkdf2::pbkdf2_hmac_array::<Sha256, 32>(password, salt, iterations).to_vec()
-            }
-            Self::Sha512 => {
-                pbkdf2::pbkdf2_hmac_array::<Sha512, 64>(password, salt, iterations).to_vec()
-            }
+            Self::Sha256 => hmac::HMAC_SHA256,
+            Self::Sha512 => hmac::HMAC_SHA512,
         }
     }
 
     /// `HMAC` of RFC 5802.
     pub fn hmac(self, key: &[u8], text: &[u8]) -> Vec<u8> {
-        let mut running = RunningHmac::new(self, key);
-        running.update(text);
-        running.finish()
+        hmac::sign(&hmac::Key::new(self.algorithm(), key), text).as_ref().to_vec()
     }
 
     /// `H` of RFC 5802.
     pub fn hash(self, bytes: &[u8]) -> Vec<u8> {
-        match self {
-            Self::Sha256 => Sha256::digest(bytes).to_vec(),
-            Self::Sha512 => Sha512::digest(bytes).to_vec(),
-        }
+        digest::digest(self.algorithm().digest_algorithm(), bytes).as_ref().to_vec()
     }
 
     /// The credential that a broker stores for a salted password.
@@ -131,36 +132,6 @@ impl Mechanism {
 /// The secret of a delegation token. `key` is `delegation.token.secret.key`.
 pub fn secret_of_token(key: &str, token_id: &str) -> Vec<u8> {
     Mechanism::Sha512.hmac(key.as_bytes(), token_id.as_bytes())
-}
-
-/// An HMAC of a text that comes in parts.
-enum RunningHmac {
-    Sha256(Hmac<Sha256>),
-    Sha512(Hmac<Sha512>),
-}
-
-impl RunningHmac {
-    fn new(mechanism: Mechanism, key: &[u8]) -> Self {
-        const ANY: &str = "an hmac takes a key of any length";
-        match mechanism {
-            Mechanism::Sha256 => Self::Sha256(Hmac::new_from_slice(key).expect(ANY)),
-            Mechanism::Sha512 => Self::Sha512(Hmac::new_from_slice(key).expect(ANY)),
-        }
-    }
-
-    fn update(&mut self, text: &[u8]) {
-        match self {
-            Self::Sha256(hmac) => hmac.update(text),
-            Self::Sha512(hmac) => hmac.update(text),
-        }
-    }
-
-    fn finish(self) -> Vec<u8> {
-        match self {
-            Self::Sha256(hmac) => hmac.finalize().into_bytes().to_vec(),
-            Self::Sha512(hmac) => hmac.finalize().into_bytes().to_vec(),
-        }
-    }
 }
 
 #[cfg(test)]

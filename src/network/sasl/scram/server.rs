@@ -10,8 +10,10 @@ use std::collections::HashMap;
 use base64::Engine;
 use base64::engine::general_purpose::{STANDARD, URL_SAFE_NO_PAD};
 use parking_lot::Mutex;
+use ring::hmac;
+use subtle::ConstantTimeEq;
 
-use super::{Mechanism, RunningHmac, ScramCredential, TOKEN_AUTH, secret_of_token};
+use super::{Mechanism, ScramCredential, TOKEN_AUTH, secret_of_token};
 use crate::sasl::{Identity, OTHER_AUTHORIZATION_ID, Refusal, Users};
 use vltava_protocol::types::Millis;
 
@@ -43,7 +45,7 @@ pub(in crate::sasl) struct Begun {
     /// The hash of both nonces.
     nonce: Vec<u8>,
     /// The signatures of the client and of the server over what was said so far.
-    signatures: [RunningHmac; 2],
+    signatures: [hmac::Context; 2],
     stored_key: Vec<u8>,
     /// The identity, or why there is none.
     outcome: Result<Identity, String>,
@@ -160,7 +162,8 @@ impl Keys {
         let salt = STANDARD.encode(&credential.salt);
         let answer = format!("r={nonce},s={salt},i={}", credential.iterations);
         let signatures = [&credential.stored_key, &credential.server_key].map(|key| {
-            let mut signature = RunningHmac::new(mechanism, key);
+            let mut signature =
+                hmac::Context::with_key(&hmac::Key::new(mechanism.algorithm(), key));
             [first.bare, ",", &answer, ","]
                 .iter()
                 .for_each(|part| signature.update(part.as_bytes()));
@@ -192,14 +195,14 @@ impl Begun {
         }
         let [client, server] = self.signatures.map(|mut signature| {
             signature.update(signed.as_bytes());
-            signature.finish()
+            signature.sign().as_ref().to_vec()
         });
         if proof.len() != client.len() {
             return Err(Refusal::hidden("the proof of SCRAM has a wrong length"));
         }
         let client_key: Vec<u8> =
             proof.iter().zip(&client).map(|(proof, signature)| proof ^ signature).collect();
-        let is_right = equal(&mechanism.hash(&client_key), &self.stored_key);
+        let is_right = bool::from(mechanism.hash(&client_key).ct_eq(&self.stored_key));
         let identity = self.outcome.map_err(Refusal::hidden)?;
         if !is_right {
             let who = &identity.principal;
@@ -207,12 +210,6 @@ impl Begun {
         }
         Ok((identity, format!("v={}", STANDARD.encode(server)).into_bytes()))
     }
-}
-
-/// Compares in constant time.
-fn equal(one: &[u8], other: &[u8]) -> bool {
-    let difference = one.iter().zip(other).fold(0, |all, (one, other)| all | (one ^ other));
-    one.len() == other.len() && std::hint::black_box(difference) == 0
 }
 
 impl<'a> First<'a> {

@@ -9,6 +9,7 @@ use super::certificate::Certificate;
 use super::{Cause, Client, Server, cause, explain, name, pem, trial};
 use vltava_protocol::clock::Clock;
 use vltava_protocol::der::Reader;
+use vltava_protocol::encoding::from_hex;
 use vltava_protocol::types::Millis;
 
 mod authorities;
@@ -102,12 +103,7 @@ fn connect(server: &Server, client: &Client, host: &str) -> Result<String, (Caus
 fn names_as_java_writes_them() {
     for line in include_str!("names.txt").lines() {
         let (hex, expected) = line.split_once('\t').expect("there are two columns");
-        let digits = hex
-            .as_bytes()
-            .chunks(2)
-            .map(|pair| std::str::from_utf8(pair).expect("it is hexadecimal"));
-        let bytes: Vec<u8> =
-            digits.map(|pair| u8::from_str_radix(pair, 16).expect("it is hexadecimal")).collect();
+        let bytes = from_hex(hex).expect("it is hexadecimal");
         let element = Reader::new(&bytes).next().expect("it is an element");
         let text = name::java_text(&element).expect("it is a name");
         let text = text.replace('\0', "\\u0000").replace('\r', "\\u000d").replace('\n', "\\u000a");

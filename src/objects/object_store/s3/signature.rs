@@ -2,12 +2,16 @@
 
 use std::fmt::Write as _;
 
+use percent_encoding::{AsciiSet, NON_ALPHANUMERIC, utf8_percent_encode};
 use ring::digest::{SHA256, digest};
 use ring::hmac;
 
 use super::Keys;
-use vltava_protocol::der;
+use vltava_protocol::calendar;
+use vltava_protocol::encoding::hex;
 use vltava_protocol::types::Millis;
+
+const ESCAPED: &AsciiSet = &NON_ALPHANUMERIC.remove(b'-').remove(b'.').remove(b'_').remove(b'~');
 
 /// Names in lower case, and values.
 pub(super) type Headers = Vec<(&'static str, String)>;
@@ -27,10 +31,7 @@ pub(super) struct Unsigned<'a> {
 /// The headers of the request, with its signature.
 pub(super) fn signed(request: Unsigned<'_>, keys: &Keys, region: &str, now: Millis) -> Headers {
     let Unsigned { method, path, query, mut headers, hash } = request;
-    // `20130524000000Z`, after a tag and a length.
-    let time = der::time::write(now / 1_000);
-    let time = String::from_utf8_lossy(&time[2..]);
-    let (time, content) = (format!("{}T{}", &time[..8], &time[8..]), hex(hash));
+    let (time, content) = (calendar::iso(now / 1_000).replace(['-', ':'], "") + "Z", hex(hash));
     headers.extend([("x-amz-content-sha256", content.clone()), ("x-amz-date", time.clone())]);
     headers.extend(keys.token.clone().map(|token| ("x-amz-security-token", token)));
     headers.sort();
@@ -57,19 +58,10 @@ fn mac(key: &[u8], text: &str) -> Vec<u8> {
     hmac::sign(&hmac::Key::new(hmac::HMAC_SHA256, key), text.as_bytes()).as_ref().to_vec()
 }
 
-fn hex(bytes: &[u8]) -> String {
-    bytes.iter().map(|byte| format!("{byte:02x}")).collect()
-}
-
 /// A path with the escapes that the signature demands.
 pub(super) fn encoded(path: &str) -> String {
-    let escaped = |byte: u8| match byte {
-        b'A'..=b'Z' | b'a'..=b'z' | b'0'..=b'9' | b'-' | b'.' | b'_' | b'~' | b'/' => {
-            char::from(byte).to_string()
-        }
-        _ => format!("%{byte:02X}"),
-    };
-    path.bytes().map(escaped).collect()
+    const IN_PATH: &AsciiSet = &ESCAPED.remove(b'/');
+    utf8_percent_encode(path, IN_PATH).to_string()
 }
 
 /// Parameters in the order and with the escapes that the signature demands.
@@ -77,7 +69,7 @@ pub(super) fn query(parameters: &[(&str, String)]) -> String {
     let mut sorted: Vec<_> = parameters.iter().collect();
     sorted.sort();
     let pair =
-        |(name, value): &(&str, String)| format!("{name}={}", encoded(value).replace('/', "%2F"));
+        |(name, value): &(&str, String)| format!("{name}={}", utf8_percent_encode(value, ESCAPED));
     sorted.into_iter().map(pair).collect::<Vec<_>>().join("&")
 }
 

@@ -11,10 +11,11 @@ use tokio::time::Instant;
 use super::*;
 use crate::object_store::{RetryPolicy, Store, Upload};
 use vltava_network::http::{self, Body, Head, Limits, Reply};
+use vltava_protocol::backoff::Backoff;
 
 const LONG: Duration = Duration::from_secs(60);
 const QUICK: RetryPolicy =
-    RetryPolicy { pauses: [Duration::from_millis(1); 2], first_tries: 3, ..RetryPolicy::NODE };
+    RetryPolicy { backoff: Backoff::new(1, 1), first_tries: 3, ..RetryPolicy::NODE };
 const KEYS: [(&str, &str); 2] =
     [("AWS_ACCESS_KEY_ID", "me"), ("AWS_SECRET_ACCESS_KEY", "very secret")];
 

@@ -4,6 +4,7 @@ use std::fmt;
 
 use super::error::EncodeError;
 use super::writer::Writer;
+use crate::wire::varint::{take_unsigned, write_unsigned};
 
 /// Unknown tagged fields, kept as they came in one piece of memory.
 #[derive(Clone, Default, PartialEq, Eq)]
@@ -31,8 +32,8 @@ impl UnknownTags {
     pub fn push(&mut self, tag: u32, body: &[u8]) {
         let raw = self.0.get_or_insert_default();
         raw.count += 1;
-        push_uvarint(&mut raw.bytes, tag);
-        push_uvarint(&mut raw.bytes, body.len() as u32);
+        write_unsigned(&mut raw.bytes, tag.into());
+        write_unsigned(&mut raw.bytes, body.len() as u64);
         raw.bytes.extend_from_slice(body);
     }
 
@@ -40,11 +41,8 @@ impl UnknownTags {
     pub fn iter(&self) -> impl Iterator<Item = (u32, &[u8])> {
         let mut rest = self.0.as_ref().map_or(&[][..], |raw| &raw.bytes[..]);
         std::iter::from_fn(move || {
-            let tag = split_uvarint(&mut rest)?;
-            let size = split_uvarint(&mut rest)?;
-            let (body, after) = rest.split_at_checked(size as usize)?;
-            rest = after;
-            Some((tag, body))
+            let (tag, size) = (take_unsigned(&mut rest)?, take_unsigned(&mut rest)?);
+            Some((tag as u32, rest.split_off(..size as usize)?))
         })
     }
 
@@ -74,25 +72,4 @@ impl fmt::Debug for UnknownTags {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.debug_map().entries(self.iter()).finish()
     }
-}
-
-fn push_uvarint(bytes: &mut Vec<u8>, mut value: u32) {
-    while value >= 0x80 {
-        bytes.push(value as u8 | 0x80);
-        value >>= 7;
-    }
-    bytes.push(value as u8);
-}
-
-fn split_uvarint(bytes: &mut &[u8]) -> Option<u32> {
-    let mut value = 0;
-    for shift in [0, 7, 14, 21, 28] {
-        let (byte, rest) = bytes.split_first()?;
-        *bytes = rest;
-        value |= u32::from(byte & 0x7f) << shift;
-        if byte & 0x80 == 0 {
-            return Some(value);
-        }
-    }
-    None
 }

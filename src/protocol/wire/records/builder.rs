@@ -6,9 +6,9 @@ use bytes::Bytes;
 
 use super::header::{BatchHeader, NO_TIMESTAMP, TimestampType, checksum};
 use super::record::RecordHeader;
-use super::varint::{varint_size, varlong_size, write_varint, write_varlong};
 use crate::types::{LeaderEpoch, Millis, Offset};
 use crate::wire::compression::{Codec, Compression, Compressor};
+use crate::wire::varint::{varint_size, varlong_size, write_varint, write_varlong};
 
 const MEMORY: &str = "writing to memory cannot fail, and every compression level is accepted";
 

@@ -27,7 +27,6 @@ mod mutate;
 mod record;
 mod stream;
 mod validate;
-mod varint;
 
 #[cfg(test)]
 mod tests;

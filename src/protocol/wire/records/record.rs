@@ -4,8 +4,8 @@ use std::borrow::Cow;
 
 use super::error::RecordsError;
 use super::header::{BatchHeader, NO_SEQUENCE, TimestampType, increment_sequence};
-use super::varint::{VarintError, read_varint, read_varlong};
 use crate::types::{Millis, Offset};
+use crate::wire::varint::{VarintError, read_varint, read_varlong};
 
 /// One record.
 #[derive(Clone, Copy, Debug)]

@@ -10,8 +10,8 @@ use std::io::{BufRead, Read};
 use super::error::RecordsError;
 use super::header::BatchHeader;
 use super::record::{Base, EOF, PartialRecord, REMAINING, Record, STRUCTURE, invalid, size_error};
-use super::varint::{VarintError, read_varint, read_varlong};
 use crate::wire::compression::{Decompressor, skip};
+use crate::wire::varint::{VarintError, read_varint, read_varlong};
 
 /// See [`super::Batch::stream`].
 pub struct RecordStream<'a> {

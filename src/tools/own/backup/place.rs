@@ -22,6 +22,7 @@ use crate::complain;
 use crate::options::Exception;
 use crate::tool::terse;
 use vltava_objects::object_store::{Found, RetryPolicy, Store};
+use vltava_protocol::backoff::Backoff;
 use vltava_runtime::together::together;
 
 /// The file that lists the names of all backups.
@@ -34,7 +35,7 @@ pub(super) const TIME_LIMIT: RetryPolicy = RetryPolicy {
     total: Duration::from_secs(10 * 60),
     attempt: Duration::from_secs(300),
     grows_with_size: false,
-    pauses: [Duration::from_millis(200), Duration::from_secs(20)],
+    backoff: Backoff::new(200, 20_000),
     first_tries: 5,
     tell: Some(|name, why| complain(&format!("{name}: {why}; trying again for some minutes\n"))),
 };

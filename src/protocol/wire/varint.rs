@@ -1,4 +1,4 @@
-//! Zig-zag varints, the number format of records and of protocol buffers.
+//! Varints, the number format of records, tagged fields and protocol buffers. Signed numbers are in zig-zag form.
 
 /// An error of a varint.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -44,17 +44,25 @@ fn read_raw(bytes: &[u8], length_max: usize) -> Result<(u64, usize), VarintError
     Err(if bytes.len() < length_max { VarintError::Eof } else { VarintError::TooLong(raw) })
 }
 
+/// Takes a number without a sign, of up to 10 bytes, off the front.
+pub fn take_unsigned(bytes: &mut &[u8]) -> Option<u64> {
+    let (raw, length) = read_raw(bytes, 10).ok()?;
+    *bytes = &bytes[length..];
+    Some(raw)
+}
+
 /// Appends `value`, in 1 to 5 bytes.
 pub(crate) fn write_varint(out: &mut Vec<u8>, value: i32) {
-    write_raw(out, u64::from((value << 1 ^ value >> 31) as u32));
+    write_unsigned(out, u64::from((value << 1 ^ value >> 31) as u32));
 }
 
 /// Appends `value`, in 1 to 10 bytes.
-pub(crate) fn write_varlong(out: &mut Vec<u8>, value: i64) {
-    write_raw(out, (value << 1 ^ value >> 63) as u64);
+pub fn write_varlong(out: &mut Vec<u8>, value: i64) {
+    write_unsigned(out, (value << 1 ^ value >> 63) as u64);
 }
 
-fn write_raw(out: &mut Vec<u8>, mut raw: u64) {
+/// Appends a number without a sign, in 1 to 10 bytes.
+pub fn write_unsigned(out: &mut Vec<u8>, mut raw: u64) {
     while raw >= 0x80 {
         out.push(raw as u8 | 0x80);
         raw >>= 7;
@@ -79,6 +87,12 @@ const fn raw_size(raw: u64) -> usize {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn unsigned_numbers_are_taken_off_the_front() {
+        let mut rest = &[0xac, 0x02, 0x80][..];
+        assert_eq!([take_unsigned(&mut rest), take_unsigned(&mut rest)], [Some(300), None]);
+    }
 
     #[test]
     fn varints_round_trip() {
