@@ -10,6 +10,7 @@ use std::collections::BTreeMap;
 
 use crate::requests::{Decision, code_and_message};
 use vltava_metadata::Image;
+use vltava_network::sasl::scram::Mechanism;
 use vltava_protocol::error::{ApiError, ErrorCode};
 use vltava_protocol::wire::messages::alter_user_scram_credentials::{
     AlterUserScramCredentialsRequest, AlterUserScramCredentialsResponse,
@@ -19,7 +20,6 @@ use vltava_protocol::wire::stored::metadata::{
     MetadataRecord, RemoveUserScramCredentialRecord, UserScramCredentialRecord,
 };
 use vltava_raft::events::VersionedRecord;
-use vltava_network::sasl::scram::Mechanism;
 
 /// Each user succeeds or fails on its own, and may appear once.
 pub(crate) fn alter(

@@ -281,12 +281,7 @@ impl Machine for GroupMachine {
                 return step.out;
             }
             GroupRequest::CommitInTransaction { request, version, verification_guard: guard } => {
-                self.commit_in_transaction(
-                    ticket,
-                    (&request, version),
-                    guard,
-                    &mut step,
-                );
+                self.commit_in_transaction(ticket, (&request, version), guard, &mut step);
                 return step.out;
             }
             GroupRequest::Heartbeat(request) => {

@@ -255,7 +255,9 @@ mod tests {
                     first.is_some_and(|first| defining.contains(&first))
                 });
                 if only_defines
-                    || ["tests", "tests.rs", "simulator", "tools", "cli"].iter().any(|it| path.ends_with(it))
+                    || ["tests", "tests.rs", "simulator", "tools", "cli"]
+                        .iter()
+                        .any(|it| path.ends_with(it))
                 {
                     continue;
                 }

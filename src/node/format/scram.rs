@@ -7,8 +7,8 @@ use base64::alphabet::STANDARD;
 use base64::engine::{DecodePaddingMode, GeneralPurpose, GeneralPurposeConfig};
 
 use super::Failure;
-use vltava_protocol::wire::stored::metadata::{MetadataRecord, UserScramCredentialRecord};
 use vltava_network::sasl::scram::Mechanism;
+use vltava_protocol::wire::stored::metadata::{MetadataRecord, UserScramCredentialRecord};
 
 /// Decodes like Java: the padding may be missing.
 const BASE64: GeneralPurpose = GeneralPurpose::new(

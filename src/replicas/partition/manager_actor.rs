@@ -46,7 +46,7 @@ use super::writers::Writers;
 use vltava_config::Config;
 use vltava_log::manager::LogManager;
 use vltava_metadata::Image;
-use vltava_metadata::topics::{PartitionRegistration, TopicImage};
+use vltava_metadata::topics::{PartitionRegistration, TopicImage, TopicsImage};
 use vltava_metrics::Metrics;
 use vltava_protocol::clock::Clock;
 use vltava_protocol::error::Error;
@@ -120,6 +120,8 @@ pub struct PartitionManager {
     pub(super) unknown: HashSet<TopicIdPartition>,
     /// The number of log failures at the manager's last check.
     log_failures: u64,
+    /// The topics at the last comparison, if all replicas were online and where the metadata has them.
+    pub(super) agreed: Option<TopicsImage>,
     pub(super) watch: DeathWatch,
 }
 
@@ -142,6 +144,7 @@ impl PartitionManager {
             replaced: HashSet::new(),
             unknown: HashSet::new(),
             log_failures: 0,
+            agreed: None,
             watch,
         }
     }
@@ -275,8 +278,8 @@ impl PartitionManager {
 
     /// Replaces the offline replicas whose records others have ([`PartitionManager::is_replaceable`]).
     fn replace_offline(&mut self, image: &Image) {
-        let offline = self.spec.table.all().into_iter().filter(|replica| replica.is_offline());
-        let topics: BTreeSet<_> = offline.map(|replica| replica.id.topic_id).collect();
+        let offline = self.spec.table.filtered(Replica::is_offline);
+        let topics: BTreeSet<_> = offline.iter().map(|replica| replica.id.topic_id).collect();
         for topic in topics.into_iter().filter_map(|id| image.topics.by_id(id)) {
             self.topic_changed(image, topic, None);
         }
@@ -336,6 +339,7 @@ impl PartitionManager {
             });
             replica.update(self.spec.node_id, self.spec.clock.monotonic(), registration);
             self.report_directory(&replica, registration);
+            self.agreed = None;
         }
         self.start_replicas(started);
     }
@@ -438,7 +442,7 @@ impl Actor for PartitionManager {
         }
         ctx.run_interval(CHECK_EVERY, |manager, _| {
             manager.replace_failed();
-            manager.report_directories(&manager.image);
+            manager.report_directories(&manager.image.clone());
         });
     }
 }

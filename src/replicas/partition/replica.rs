@@ -6,7 +6,7 @@
 //! objects, so a caller can keep them as long as the metadata has the partition on this node.
 
 use std::sync::Arc;
-use std::sync::atomic::{AtomicBool, AtomicI32, AtomicUsize, Ordering};
+use std::sync::atomic::{AtomicBool, AtomicI32, AtomicI64, AtomicUsize, Ordering};
 
 use arc_swap::{ArcSwap, Guard};
 use bytes::Bytes;
@@ -48,6 +48,8 @@ pub struct Replica {
     /// Whether the log is open. Otherwise the view is empty or out of date.
     open: AtomicBool,
     view: Arc<PartitionView>,
+    /// The high watermark at the last call of [`Replica::take_high_watermark_change`].
+    checkpointed: AtomicI64,
     settings: ArcSwap<ReplicaSettings>,
     traffic: Arc<PartitionCounts>,
     actor: Handle<PartitionActor>,
@@ -99,6 +101,7 @@ impl Replica {
             leader: AtomicI32::new(NONE),
             last_leader: Mutex::new((NONE, NONE)),
             open: AtomicBool::new(false),
+            checkpointed: AtomicI64::new(-1),
             settings: ArcSwap::from_pointee(settings),
             traffic: Arc::new(PartitionCounts::new(traffic)),
             actor: Handle::default(),
@@ -206,6 +209,12 @@ impl Replica {
 
     pub(super) fn is_homeless(&self) -> bool {
         self.is_homeless.load(Ordering::Acquire)
+    }
+
+    /// Whether the log is open, and its high watermark has moved since the last call.
+    pub(super) fn take_high_watermark_change(&self) -> bool {
+        let now = self.open.load(Ordering::Acquire).then(|| self.view.high_watermark());
+        now.is_some_and(|now| self.checkpointed.swap(now, Ordering::Relaxed) != now)
     }
 
     pub(super) fn set_open(&self, open: bool) {

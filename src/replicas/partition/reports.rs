@@ -57,17 +57,28 @@ pub(super) fn directory_to_report(
 
 impl PartitionManager {
     /// Reports all replicas that the metadata has wrong.
-    pub(super) fn report_directories(&self, image: &Image) {
-        for replica in self.spec.table.all() {
+    pub(super) fn report_directories(&mut self, image: &Image) {
+        let table = &self.spec.table;
+        // Only these two can make a replica differ from metadata that it has agreed with.
+        let mut agrees = table.move_count() == 0 && table.filtered(Replica::is_offline).is_empty();
+        if agrees && self.agreed.as_ref().is_some_and(|topics| topics.is_same(&image.topics)) {
+            return;
+        }
+        for replica in table.all() {
             let id = replica.id;
             if let Some(registration) = image.topics.partition_by_id(id.topic_id, id.partition) {
-                self.report_directory(&replica, registration);
+                agrees &= !self.report_directory(&replica, registration);
             }
         }
+        self.agreed = agrees.then(|| image.topics.clone());
     }
 
-    /// Reports the log directory of a replica, or its loss, unless the metadata has that.
-    pub(super) fn report_directory(&self, replica: &Replica, registration: &PartitionRegistration) {
+    /// Reports the log directory of a replica, or its loss, unless the metadata has that. True if it reports.
+    pub(super) fn report_directory(
+        &self,
+        replica: &Replica,
+        registration: &PartitionRegistration,
+    ) -> bool {
         let named = registration.directory(self.spec.node_id);
         let directory = match replica.is_offline() {
             true => self.must_report_loss(replica, registration).then(|| self.lost_in(replica)),
@@ -78,6 +89,7 @@ impl PartitionManager {
             // If the queue is full, the next comparison finds the difference again.
             let _ = self.spec.placed.try_send(Placed { id: replica.id, directory });
         }
+        directory.is_some()
     }
 
     /// The directory to report for an offline replica. `LOST` says that there was a log, and later starts wait for it.

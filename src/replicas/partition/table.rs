@@ -122,6 +122,11 @@ impl PartitionTable {
         self.replicas.load().by_id.values().cloned().collect()
     }
 
+    /// The replicas that pass `filter`, in no particular order. Cheaper than [`PartitionTable::all`] if few do.
+    pub fn filtered(&self, filter: impl Fn(&Replica) -> bool) -> Vec<Arc<Replica>> {
+        self.replicas.load().by_id.values().filter(|replica| filter(replica)).cloned().collect()
+    }
+
     /// The number of replicas.
     pub fn len(&self) -> usize {
         self.replicas.load().by_id.len()

@@ -147,7 +147,9 @@ impl Upkeep {
     /// Sets the offsets of open logs, and writes the checkpoint `name`. No replica leaves the table meanwhile, because
     /// the manager runs on this thread.
     fn checkpoint(&self, name: &'static str) {
-        for replica in self.spec.table.all() {
+        // High watermarks are written every few seconds, so idle logs must cost little there.
+        let is_due = |one: &Replica| name != HIGH_WATERMARKS || one.take_high_watermark_change();
+        for replica in self.spec.table.filtered(is_due) {
             let Some(view) = replica.open_view() else { continue };
             let log_dir = replica.log_dir();
             self.spec.logs.note(log_dir, &replica.name, || view.offsets());
@@ -238,8 +240,7 @@ struct Turn {
 
 impl Round {
     async fn run(self: Rc<Self>) -> Vec<(TopicIdPartition, Millis)> {
-        let mut replicas = self.spec.table.all();
-        replicas.retain(|replica| self.may_concern(replica));
+        let mut replicas = self.spec.table.filtered(|replica| self.may_concern(replica));
         replicas.sort_by(|one, other| one.name.cmp(&other.name));
         let mut by_dir: BTreeMap<usize, Vec<Arc<Replica>>> = BTreeMap::new();
         replicas.into_iter().for_each(|one| by_dir.entry(one.log_dir()).or_default().push(one));

@@ -44,6 +44,8 @@ use vltava_runtime::supervision::{DeathWatch, Stop};
 
 /// How often the metrics of the partitions are updated, at most.
 const REPORT_MS: Millis = 1_000;
+/// A fetcher of many partitions updates them less often: no more than this many in a second.
+const REPORTED_PER_S: Millis = 2_000;
 
 /// The longest pause of a throttled replica before it checks the quota again: the rate may have been raised.
 const PAUSE_MAX_MS: Millis = 1_000;
@@ -304,7 +306,8 @@ impl Fetching {
 
     /// Updates the metrics of the partitions, now and then.
     fn report(&mut self, now: Millis) {
-        if now - self.reported < REPORT_MS {
+        let interval_ms = self.machine.partition_count() as Millis * 1_000 / REPORTED_PER_S;
+        if now - self.reported < interval_ms.max(REPORT_MS) {
             return;
         }
         self.reported = now;

@@ -507,6 +507,11 @@ impl Machine {
         self.partitions.iter().filter_map(|(id, one)| Some((id, &one.followed, one.lag?)))
     }
 
+    /// The number of partitions that it follows.
+    pub fn partition_count(&self) -> usize {
+        self.partitions.len()
+    }
+
     /// The number of partitions that get no records because of errors.
     pub fn failed(&self) -> usize {
         let is_failed = |one: &&Partition| one.errors > 0 || one.phase == Phase::Outdated;

@@ -5,6 +5,7 @@ use serde_json::{Value, json};
 
 use super::fault::{Fault, check};
 use vltava_client::Cluster;
+use vltava_network::sasl::scram::Mechanism;
 use vltava_protocol::error::ErrorCode;
 use vltava_protocol::types::Uuid;
 use vltava_protocol::wire::messages::alter_user_scram_credentials::{
@@ -14,7 +15,6 @@ use vltava_protocol::wire::messages::create_acls::{AclCreation, CreateAclsReques
 use vltava_protocol::wire::messages::delete_acls::{DeleteAclsFilter, DeleteAclsRequest};
 use vltava_protocol::wire::messages::describe_acls::DescribeAclsRequest;
 use vltava_protocol::wire::messages::describe_user_scram_credentials::DescribeUserScramCredentialsRequest;
-use vltava_network::sasl::scram::Mechanism;
 use vltava_security::vocabulary::{Operation, PatternType, PermissionType, ResourceType};
 
 /// The number of iterations for hashing a password.

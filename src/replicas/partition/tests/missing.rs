@@ -124,6 +124,34 @@ fn a_loss_is_reported_until_the_replica_is_neither_in_sync_nor_eligible() {
     }
 }
 
+#[test]
+fn a_replica_that_agreed_with_the_metadata_is_reported_when_either_changes() {
+    let (Fixture { logs, replica }, (placed, reports)) =
+        (Fixture::new(MemoryFiles::new()), reports());
+    let own = logs.directory_id(0).unwrap();
+    let table = Arc::new(PartitionTable::default());
+    table.change(|table| table.insert(replica.clone()));
+    let naming = |directory| {
+        changed(&replica, |partition| {
+            (partition.directories[0], partition.leader) = (directory, 2);
+            replica.update(1, 0, partition);
+        })
+    };
+    let (right, wrong) = (naming(own), naming(DIRECTORY_UNASSIGNED));
+    System::new().block_on(async {
+        let spec = ManagerSpec { placed, ..manager_spec(&table, Arc::new(logs)) };
+        let mut manager = PartitionManager::new(spec, DeathWatch::nobody());
+        for image in [&right, &right, &wrong, &wrong, &right] {
+            manager.report_directories(image);
+        }
+        assert!(manager.agreed.is_some(), "idle replicas are not compared again");
+        replica.set_log_unusable();
+        replica.set_offline();
+        manager.report_directories(&right);
+    });
+    assert_eq!(*reports.lock(), [own, own, DIRECTORY_LOST]);
+}
+
 /// Starts node 1 as the only one in sync, with `named` in the metadata. Gives whether the replica is offline, and the
 /// directory that is reported for it then.
 async fn start_with(files: &MemoryFiles, has_failed: bool, named: Uuid) -> (bool, Option<Uuid>) {

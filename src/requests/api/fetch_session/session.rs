@@ -181,7 +181,9 @@ impl Session {
     /// Begins a request: puts the partitions that are due to be read into its plan.
     pub(super) fn begin(&mut self, request: SessionRequest, plan: &mut Plan, now: Millis) {
         let len = self.partitions.len();
-        let share = (now - self.last_used).max(0) as f64 / request.review_ms.max(1) as f64;
+        // A large session takes up to twice as long, so that its idle partitions cost less.
+        let review_ms = (len as Millis).clamp(request.review_ms, 2 * request.review_ms);
+        let share = (now - self.last_used).max(0) as f64 / review_ms.max(1) as f64;
         let (next, owed) = (self.review.0, self.review.1 + share * len as f64);
         let is_outdated =
             std::mem::take(&mut self.is_outdated) || !request.reads_like(&self.request);

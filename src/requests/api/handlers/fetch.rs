@@ -55,7 +55,7 @@ use vltava_quotas::Kind;
 /// The high watermark of a partition that was not read.
 const NO_OFFSET: Offset = -1;
 
-/// The longest time for which a session skips an idle partition.
+/// The longest time for which a session skips an idle partition. Twice that in large sessions.
 const REVIEW_MS: Millis = 5_000;
 /// How long a new high watermark for a follower is held back, to be sent together with records. Sent alone, it costs as
 /// much as a record.

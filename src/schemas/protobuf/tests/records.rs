@@ -109,7 +109,10 @@ fn a_payload_is_read_as_leniently_as_the_wire_format_asks() {
     );
     assert_refused(encode(&schema, &json!({"g": {}})), "in 'g': the required field 'g' is missing");
     assert_refused(encode(&schema, &json!({"x": 1, "y": 2})), "'x' and 'y' are in one oneof");
-    assert_refused(schema.decode(&[], b"\x12\x05\0"), "not a valid 'M': the data ends inside a field");
+    assert_refused(
+        schema.decode(&[], b"\x12\x05\0"),
+        "not a valid 'M': the data ends inside a field",
+    );
     assert_refused(schema.decode(&[], b"\0\0"), "no field can have the number 0");
     assert_refused(schema.decode(&[], b"\x2b\x34"), "the group 6 ends");
 }

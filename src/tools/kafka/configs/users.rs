@@ -6,6 +6,7 @@ use crate::tool::{self, Properties};
 use crate::{hash_order, say};
 use vltava_client::{ClientError, Cluster};
 use vltava_config::java_double;
+use vltava_network::sasl::scram::Mechanism;
 use vltava_protocol::error::ErrorCode;
 use vltava_protocol::java;
 use vltava_protocol::types::Uuid;
@@ -22,7 +23,6 @@ use vltava_protocol::wire::messages::describe_user_scram_credentials::{
     DescribeUserScramCredentialsRequest, UserName,
 };
 use vltava_quotas::keys;
-use vltava_network::sasl::scram::Mechanism;
 
 /// The match types of DescribeClientQuotas.
 const MATCH_EXACT: i8 = 0;

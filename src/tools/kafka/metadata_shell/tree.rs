@@ -13,9 +13,9 @@ use vltava_metadata::configs::{ConfigMap, ResourceType};
 use vltava_metadata::features::METADATA_VERSION;
 use vltava_metadata::quotas::{QuotaEntity, QuotaMap};
 use vltava_metadata::topics::{LeaderRecoveryState, PartitionRegistration, TopicImage};
+use vltava_network::sasl::scram::Mechanism;
 use vltava_protocol::types::Uuid;
 use vltava_quotas::keys;
-use vltava_network::sasl::scram::Mechanism;
 
 /// A directory or a file.
 #[derive(Debug)]

@@ -11,6 +11,7 @@ use crate::kafka::metadata_quorum;
 use vltava_client::mirrors::link::REMOTE_SWITCHES;
 use vltava_client::offsets::committed;
 use vltava_client::{ClientError, Cluster};
+use vltava_network::sasl::scram::Mechanism;
 use vltava_protocol::clock::Clock;
 use vltava_protocol::error::ErrorCode;
 use vltava_protocol::types::{Millis, Offset, TopicPartition};
@@ -19,7 +20,6 @@ use vltava_protocol::wire::messages::describe_configs::{
     DescribeConfigsRequest, DescribeConfigsResource,
 };
 use vltava_protocol::wire::messages::describe_user_scram_credentials::DescribeUserScramCredentialsRequest;
-use vltava_network::sasl::scram::Mechanism;
 use vltava_security::vocabulary::{Operation, PatternType, PermissionType, ResourceType};
 
 /// The settings of topics that are compared.
