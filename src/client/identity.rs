@@ -5,15 +5,12 @@
 //! controller of Kafka skips.
 
 use crate::{ClientError, Connection};
+use vltava_protocol::extensions::tag;
 use vltava_protocol::wire::codec::UnknownTags;
 use vltava_protocol::wire::messages::api_versions::ApiVersionsRequest;
 
 /// The name of this software in ApiVersions (KIP-511).
 pub(super) const SOFTWARE: &str = "vltava";
-/// The number of the tagged field. Kafka counts its own up from 0.
-const TAG: u32 = 30_304;
-/// The number of a second empty field, from a broker that can serve diskless topics.
-const DISKLESS_TAG: u32 = 30_305;
 /// The ApiVersions version to use. Every KRaft node knows it, and it has tagged fields.
 const VERSION: i16 = 3;
 
@@ -25,9 +22,9 @@ pub fn is_own(software: &str) -> bool {
 /// Marks the response to a client with this `software` as Vltava's.
 pub fn attach(tags: &mut UnknownTags, software: &str, serves_diskless: bool) {
     if is_own(software) {
-        tags.push(TAG, &[]);
+        tags.push(tag::VLTAVA, &[]);
         if serves_diskless {
-            tags.push(DISKLESS_TAG, &[]);
+            tags.push(tag::SERVES_DISKLESS, &[]);
         }
     }
 }
@@ -41,17 +38,17 @@ pub fn mark() -> UnknownTags {
 
 /// Whether a message with these tagged fields is Vltava's.
 pub fn is_marked(tags: &UnknownTags) -> bool {
-    tags.iter().any(|(tag, _)| tag == TAG)
+    tags.get(tag::VLTAVA).is_some()
 }
 
 /// Whether Vltava is at the other end.
 pub async fn is_vltava(connection: &Connection) -> Result<bool, ClientError> {
-    has_tag(connection, TAG).await
+    has_tag(connection, tag::VLTAVA).await
 }
 
 /// Whether the other end knows diskless topics, and has a store for them.
 pub async fn serves_diskless(connection: &Connection) -> Result<bool, ClientError> {
-    has_tag(connection, DISKLESS_TAG).await
+    has_tag(connection, tag::SERVES_DISKLESS).await
 }
 
 async fn has_tag(connection: &Connection, wanted: u32) -> Result<bool, ClientError> {
@@ -62,5 +59,5 @@ async fn has_tag(connection: &Connection, wanted: u32) -> Result<bool, ClientErr
     };
     let answer = connection.send(&request, VERSION).await?;
     ClientError::check(answer.error_code, None)?;
-    Ok(answer.unknown_tags.iter().any(|(tag, _)| tag == wanted))
+    Ok(answer.unknown_tags.get(wanted).is_some())
 }

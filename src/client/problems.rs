@@ -9,14 +9,13 @@ use std::time::Duration;
 use tokio::time::{Instant, timeout_at};
 
 use crate::{ClientError, Cluster};
+use vltava_protocol::extensions::tag;
 use vltava_protocol::types::NodeId;
 use vltava_protocol::wire::codec::UnknownTags;
 use vltava_protocol::wire::messages::describe_log_dirs::{
     DescribableLogDirTopic, DescribeLogDirsRequest, DescribeLogDirsResponse, DescribeLogDirsResult,
 };
 
-/// The number of the tagged field. Kafka counts its own up from 0.
-const TAG: u32 = 30_303;
 /// The suffix of [`does_not_answer`], by which tools recognise that kind of problem.
 const HANGS: &str = " does not answer";
 /// The time that one broker has to answer, and the time for all of them.
@@ -66,13 +65,13 @@ pub fn does_not_answer(path: &str) -> String {
 /// Adds a node's report to the tagged fields of a response, if there is something to report.
 pub fn attach(tags: &mut UnknownTags, lines: &[String]) {
     if !lines.is_empty() {
-        tags.push(TAG, lines.join("\n").as_bytes());
+        tags.push(tag::PROBLEMS, lines.join("\n").as_bytes());
     }
 }
 
 /// The report of `node` in the tagged fields of its response.
 pub fn reported(node: NodeId, tags: &UnknownTags) -> Vec<Problem> {
-    let Some((_, body)) = tags.iter().find(|(tag, _)| *tag == TAG) else { return Vec::new() };
+    let Some(body) = tags.get(tag::PROBLEMS) else { return Vec::new() };
     let problem = |line: &str| {
         let is_hung = line.starts_with("the disk of") && line.ends_with(HANGS);
         Problem {

@@ -5,8 +5,8 @@ use std::collections::{BTreeMap, HashMap};
 
 use vltava_metadata::configs::ResourceType;
 use vltava_metadata::own_settings::{
-    self, ENCRYPTION_KEY, FORMER_ENCRYPTION_KEY, GROUP_KEYS, NO_MASTER_KEY, TOPIC_KEYS, of_group,
-    of_topic,
+    self, ENCRYPTION_KEY, FORMER_ENCRYPTION_KEY, NO_MASTER_KEY, is_own, of_group, of_topic,
+    own_keys,
 };
 use vltava_metadata::{Image, mirrors};
 use vltava_protocol::types::TopicId;
@@ -43,9 +43,8 @@ pub(super) fn with_copies(
                 created.insert(topic.name.clone(), topic.topic_id);
                 Vec::new()
             }
-            MetadataRecord::RemoveTopic(topic) => [ENCRYPTION_KEY, FORMER_ENCRYPTION_KEY]
-                .into_iter()
-                .chain(TOPIC_KEYS)
+            MetadataRecord::RemoveTopic(topic) => own_keys(ResourceType::TOPIC)
+                .chain([FORMER_ENCRYPTION_KEY])
                 .map(|key| (of_topic(key, topic.topic_id), None))
                 .chain(
                     mirrors::keys_of_topic(image, topic.topic_id).into_iter().map(|it| (it, None)),
@@ -68,12 +67,8 @@ fn changes_by(
 ) -> Vec<Change> {
     let (resource, key, value) = (&*config.resource_name, &*config.name, &config.value);
     match ResourceType(config.resource_type) {
-        ResourceType::GROUP if GROUP_KEYS.contains(&key) => {
+        ResourceType::GROUP if is_own(ResourceType::GROUP, key) => {
             of_group(key, resource).map(|name| (name, value.clone())).into_iter().collect()
-        }
-        ResourceType::TOPIC if TOPIC_KEYS.contains(&key) => {
-            let id = created.get(resource).copied().or_else(|| image.topics.id(resource));
-            id.map(|id| (of_topic(key, id), value.clone())).into_iter().collect()
         }
         ResourceType::TOPIC if key == ENCRYPTION_KEY => {
             let id = created.get(resource).copied().or_else(|| image.topics.id(resource));
@@ -87,6 +82,10 @@ fn changes_by(
             let former = (of_topic(FORMER_ENCRYPTION_KEY, id), former.map(str::to_owned));
             vec![(of_topic(key, id), value.clone()), former]
         }
+        ResourceType::TOPIC if is_own(ResourceType::TOPIC, key) => {
+            let id = created.get(resource).copied().or_else(|| image.topics.id(resource));
+            id.map(|id| (of_topic(key, id), value.clone())).into_iter().collect()
+        }
         _ => Vec::new(),
     }
 }
@@ -99,18 +98,16 @@ pub(super) fn catch_up(image: &Image) -> Vec<VersionedRecord> {
     let mut wanted: BTreeMap<_, _> = present.map(|name| (name.clone(), None)).collect();
     for topic in image.topics.iter() {
         let own = image.configs.value(ResourceType::TOPIC, &topic.name, ENCRYPTION_KEY);
-        let former = || own_settings::former_master_key(image, &topic.name);
-        let key = if own.is_some() { ENCRYPTION_KEY } else { FORMER_ENCRYPTION_KEY };
-        if let Some(value) = own.or_else(former) {
-            wanted.insert(of_topic(key, topic.id), Some(value.to_owned()));
+        if let (None, Some(former)) = (own, own_settings::former_master_key(image, &topic.name)) {
+            wanted.insert(of_topic(FORMER_ENCRYPTION_KEY, topic.id), Some(former.to_owned()));
         }
         let settings = image.configs.topic(&topic.name).into_iter().flat_map(|all| all.iter());
-        let own = settings.filter(|(key, _)| TOPIC_KEYS.contains(&key.as_str()));
+        let own = settings.filter(|(key, _)| is_own(ResourceType::TOPIC, key));
         wanted.extend(own.map(|(key, value)| (of_topic(key, topic.id), Some(value.clone()))));
     }
     for (group, settings) in image.configs.of_kind(ResourceType::GROUP) {
-        let copy = |key: &&str| Some((of_group(key, group)?, Some(settings.get(*key)?.clone())));
-        wanted.extend(GROUP_KEYS.iter().filter_map(copy));
+        let copy = |key: &str| Some((of_group(key, group)?, Some(settings.get(key)?.clone())));
+        wanted.extend(own_keys(ResourceType::GROUP).filter_map(copy));
     }
     records_of(image, wanted.into_iter().collect()).collect()
 }
@@ -121,6 +118,8 @@ mod tests {
     use vltava_metadata::Delta;
     use vltava_protocol::types::Uuid;
     use vltava_protocol::wire::stored::metadata::{RemoveTopicRecord, TopicRecord};
+
+    const DELAY: &str = "share.delivery.delay.ms";
 
     fn topic(id: u8) -> VersionedRecord {
         let (name, topic_id) = ("t".to_owned(), Uuid::from_bytes([id; 16]));
@@ -171,13 +170,9 @@ mod tests {
     }
 
     fn settings() -> Vec<VersionedRecord> {
-        let validated = set(ResourceType::TOPIC, "t", TOPIC_KEYS[2], Some("true"));
-        vec![
-            topic(1),
-            key(Some("k")),
-            validated,
-            set(ResourceType::GROUP, "a:b", GROUP_KEYS[0], Some("5")),
-        ]
+        let validated =
+            set(ResourceType::TOPIC, "t", "confluent.value.schema.validation", Some("true"));
+        vec![topic(1), key(Some("k")), validated, set(ResourceType::GROUP, "a:b", DELAY, Some("5"))]
     }
 
     #[test]
@@ -185,7 +180,7 @@ mod tests {
         let image = decided(&Image::default(), settings());
         assert_eq!(through_kafka(&image).configs, image.configs);
         assert_eq!(image.configs.get(ResourceType::BROKER, ""), None);
-        let image = decided(&image, vec![set(ResourceType::GROUP, "a:b", GROUP_KEYS[0], None)]);
+        let image = decided(&image, vec![set(ResourceType::GROUP, "a:b", DELAY, None)]);
         assert_eq!(through_kafka(&image).configs.get(ResourceType::GROUP, "a:b"), None);
         assert!(decided(&image, vec![removal(1)]).configs.copies().is_empty());
     }

@@ -15,17 +15,19 @@ use std::sync::Arc;
 
 use crate::configs;
 use crate::machine::Machine;
+use crate::mirror_settings::check_effect;
 use crate::names;
 use crate::requests::{Decision, code_and_message};
-use vltava_client::mirrors::link::Link;
-use vltava_client::mirrors::many::{SEND_ALONE, TOPICS_MAX};
-use vltava_client::mirrors::state::{Mirror, Phase, Stored};
-use vltava_client::mirrors::{ACTION, LINK, REPORT, TOPIC, TRUNCATE, entry_of, is_of_mirrors};
 use vltava_metadata::configs::ResourceType;
 use vltava_metadata::features::ELR_VERSION;
 use vltava_metadata::topics::TopicImage;
 use vltava_metadata::{Image, mirrors, own_settings, records};
 use vltava_protocol::error::{ApiError, ErrorCode};
+use vltava_protocol::extensions::mirror_resource::{LINK, REPORT, TOPIC};
+use vltava_protocol::extensions::setting;
+use vltava_protocol::mirrors::link::Link;
+use vltava_protocol::mirrors::state::{Mirror, Phase, Stored};
+use vltava_protocol::mirrors::{ACTION, SEND_ALONE, TOPICS_MAX, TRUNCATE, entry_of, is_of_mirrors};
 use vltava_protocol::types::{LeaderEpoch, PartitionId, TopicId};
 use vltava_protocol::wire::messages::create_partitions::CreatePartitionsTopic;
 use vltava_protocol::wire::messages::create_topics::{
@@ -121,7 +123,7 @@ fn excluded(topic: &str, key: &str) -> ApiError {
 pub(super) fn check_settings(image: &Image, records: Vec<VersionedRecord>) -> Decided {
     for (record, _) in &records {
         // As a cluster-wide setting, such a key could change a link's owner, whose permissions the mirror's sync uses.
-        if matches!(record, MetadataRecord::Config(it) if it.name.starts_with(mirrors::MIRROR)) {
+        if matches!(record, MetadataRecord::Config(it) if it.name.starts_with(setting::MIRROR)) {
             return Err(invalid("The state of cluster mirrors cannot be changed as a setting."));
         }
         if let MetadataRecord::Config(config) = record
@@ -174,7 +176,7 @@ fn decide_link(image: &Image, resource: &AlterConfigsResource, action: &str) -> 
     } else {
         let given: Vec<_> = resource.configs.iter().map(|config| config.name.as_str()).collect();
         let change = || before.as_ref().map_or(Ok(()), |before| after.check_change(before, &given));
-        let checked = after.check().and_then(|()| after.check_effect(before.as_ref()));
+        let checked = after.check().and_then(|()| check_effect(&after, before.as_ref()));
         let checked = checked.and_then(|()| change());
         checked.map_err(|why| ApiError::new(ErrorCode::InvalidConfig, why))?;
     }

@@ -6,15 +6,12 @@
 //! disk:orders:7:2:5       because of a disk, the replica of orders-7 moves from broker 2 to broker 5
 //! ```
 //!
-//! The next active controller continues from it. Brokers throttle the replicas that it names.
+//! The next active controller continues from it. Brokers throttle the replicas that it names
+//! (`metadata::healer_journal`).
 
 use std::collections::BTreeSet;
 
-use vltava_config::Config;
 use vltava_protocol::types::{NodeId, TopicPartition};
-
-/// The name of the setting.
-pub const KEY: &str = "healer.journal";
 
 /// The trigger of a move.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -107,46 +104,10 @@ impl Journal {
     }
 }
 
-/// Whether the entries have a move of the partition to `broker`. Allocates nothing: fetchers ask for each response.
-pub fn moves_to(entries: &[String], place: &TopicPartition, broker: NodeId) -> bool {
-    entries.iter().any(|entry| {
-        let mut parts = entry.split(':').skip(1);
-        parts.next() == Some(place.topic.as_str())
-            && parts.next().and_then(|text| text.parse::<i32>().ok()) == Some(place.partition)
-            && parts.nth(1).and_then(|text| text.parse::<NodeId>().ok()) == Some(broker)
-    })
-}
-
-/// Whether two configurations differ in the journal and in no other dynamic setting.
-pub fn is_only_change(before: &Config, after: &Config) -> bool {
-    let (old, new) = (before.overlay_given(), after.overlay_given());
-    let is_other = |(key, _): &(&String, &String)| key.as_str() != KEY;
-    old.default.get(KEY) != new.default.get(KEY)
-        && old.broker == new.broker
-        && old.default.iter().filter(is_other).eq(new.default.iter().filter(is_other))
-}
-
 #[cfg(test)]
 mod tests {
-    use std::collections::BTreeMap;
-
     use super::*;
-    use vltava_config::Overlay;
-
-    #[test]
-    fn a_change_of_only_the_journal_is_recognized() {
-        let with = |journal: &str, bytes: &str| {
-            let settings = [(KEY, journal), ("log.retention.bytes", bytes)];
-            let settings =
-                BTreeMap::from(settings.map(|(key, value)| (key.to_owned(), value.to_owned())));
-            Config::combined([("log.dirs", "/data")])
-                .with_overlay(Overlay::new(Some(&settings), None))
-        };
-        let before = with("gone:1", "5");
-        assert!(is_only_change(&before, &with("gone:2", "5")));
-        assert!(!is_only_change(&before, &with("gone:2", "6")));
-        assert!(!is_only_change(&before, &with("gone:1", "6")));
-    }
+    use vltava_metadata::healer_journal::moves_to;
 
     #[test]
     fn a_journal_round_trips_and_names_the_throttled_replicas() {

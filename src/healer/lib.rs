@@ -1,16 +1,17 @@
 //! The healer: moves replicas when a broker is gone, a disk is too full or has failed, a broker has too few replicas,
-//! or the load is uneven. These are its decisions; `node::healer_actor` carries them out beside the active controller.
+//! or the load is uneven. It runs beside the active controller.
 //!
 //! ```text
-//! broker: load ── heartbeat ──▶ shared ──▶ view ──▶ machine ──▶ journal, reassignments ──▶ controller
+//! broker: load ── heartbeat ──▶ actor ───▶ view ──▶ machine ──▶ journal, reassignments ──▶ controller
 //!                                image ──────╯          ╰──▶ status ──▶ `vltava why`, the console, metrics
 //! ```
 //!
 //! # In which order to read
 //!
-//! 1. [`settings`]; [`load`]: a broker's report; [`journal`]: the state that outlives a controller.
+//! 1. [`settings`]; [`load`]: a broker's report; `journal`: the state that outlives a controller.
 //! 2. [`view`]: the cluster at one moment. [`machine`]: follows moves, waits, and chooses new ones.
-//! 3. [`shared`]: the values that a node's parts pass to each other. [`example`]: a large cluster for measuring.
+//! 3. [`load_actor`] measures each broker, and [`actor`] carries the decisions out. They meet heartbeats and tools in
+//!    `broker::healer_reports`. [`example`]: a large cluster for measuring.
 //!
 //! # What must stay true
 //!
@@ -21,12 +22,13 @@
 //! * No move raises the number of a partition's replicas in its fullest rack (`planner::racks`).
 //! * Moves that are not in the journal are never touched.
 
+pub mod actor;
 pub mod example;
-pub mod journal;
+mod journal;
 pub mod load;
+pub mod load_actor;
 pub mod machine;
 pub mod settings;
-pub mod shared;
 pub mod view;
 
 #[cfg(test)]

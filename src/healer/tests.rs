@@ -8,9 +8,9 @@ use crate::load::{Load, ReplicaLoad};
 use crate::machine::{Healer, Step};
 use crate::settings::{Level, Settings};
 use crate::view::{Moving, View};
-use vltava_client::healer::Kind;
 use vltava_planner::layout::Layout;
 use vltava_planner::{Goal, plan};
+use vltava_protocol::healer::Kind;
 use vltava_protocol::random::Random;
 use vltava_protocol::types::{Millis, NodeId, TopicPartition};
 

@@ -3,10 +3,11 @@
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
-use crate::journal::{self, Journal};
+use crate::journal::Journal;
 use crate::load::Load;
 use vltava_metadata::Image;
 use vltava_metadata::configs::ResourceType;
+use vltava_metadata::healer_journal::journal_of;
 use vltava_planner::layout::{Broker, Layout, Partition};
 use vltava_protocol::types::{NodeId, TopicPartition};
 
@@ -27,11 +28,6 @@ pub struct View {
     pub(super) moving: BTreeMap<TopicPartition, Moving>,
     pub(super) loads: BTreeMap<NodeId, Load>,
     pub(super) journal: Journal,
-}
-
-/// The text of the journal in an image.
-pub fn journal_of(image: &Image) -> &str {
-    image.configs.value(ResourceType::BROKER, "", journal::KEY).unwrap_or_default()
 }
 
 impl View {

@@ -43,6 +43,8 @@ pub mod configs;
 pub mod delta;
 // Metadata versions and features: the levels that Kafka defines, and those that this build supports.
 pub mod features;
+// The healer's moves in progress.
+pub mod healer_journal;
 // The metadata at one offset.
 pub mod image;
 // Builds images from committed records.

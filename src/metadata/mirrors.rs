@@ -13,12 +13,10 @@ use std::sync::Arc;
 
 use crate::image::Image;
 use crate::topics::TopicImage;
-use vltava_client::mirrors::link::Link;
-use vltava_client::mirrors::state::{Mirror, Phase, Stored};
+use vltava_protocol::extensions::setting::MIRROR;
+use vltava_protocol::mirrors::link::Link;
+use vltava_protocol::mirrors::state::{Mirror, Phase, Stored};
 use vltava_protocol::types::{Offset, PartitionId, TopicId};
-
-/// The prefix of all mirror entries.
-pub const MIRROR: &str = "vltava.mirror:";
 
 /// The name of a link's setting.
 pub fn link_key(link: &str, key: &str) -> String {

@@ -13,6 +13,8 @@
 
 use crate::configs::{ConfigResource, ResourceType};
 use crate::image::Image;
+use vltava_config::keys::{self, Key, Mark};
+use vltava_protocol::extensions::setting::{GROUP, MIRROR, TOPIC};
 use vltava_protocol::types::TopicId;
 use vltava_protocol::wire::stored::metadata::ConfigRecord;
 
@@ -26,31 +28,23 @@ pub const FORMER_ENCRYPTION_KEY: &str = "former.encryption.key";
 /// The value that stands for unencrypted records.
 pub const NO_MASTER_KEY: &str = "none";
 
-/// The other Vltava-only settings of topics.
-pub const TOPIC_KEYS: [&str; 9] = [
-    "confluent.key.schema.validation",
-    "confluent.key.subject.name.strategy",
-    "confluent.value.schema.validation",
-    "confluent.value.subject.name.strategy",
-    "diskless.enable",
-    "redpanda.key.schema.id.validation",
-    "redpanda.key.subject.name.strategy",
-    "redpanda.value.schema.id.validation",
-    "redpanda.value.subject.name.strategy",
-];
+fn table(kind: ResourceType) -> &'static [Key] {
+    match kind {
+        ResourceType::TOPIC => keys::TOPIC,
+        ResourceType::GROUP => keys::GROUP,
+        _ => &[],
+    }
+}
 
-/// The Vltava-only settings of groups.
-pub const GROUP_KEYS: [&str; 6] = [
-    "share.delivery.delay.ms",
-    "share.filter",
-    "share.key.order",
-    "share.priority.header",
-    "share.retry.backoff.max.ms",
-    "share.retry.backoff.ms",
-];
+/// The Vltava-only settings of topics or of groups: those that `config::keys` marks as `Own`.
+pub fn own_keys(kind: ResourceType) -> impl Iterator<Item = &'static str> {
+    keys::marked(table(kind), Mark::Own)
+}
 
-const TOPIC: &str = "vltava.topic:";
-const GROUP: &str = "vltava.group:";
+/// Whether `key` is one of the [`own_keys`].
+pub fn is_own(kind: ResourceType, key: &str) -> bool {
+    keys::is_marked(table(kind), key, Mark::Own)
+}
 
 /// The name of the duplicate of a topic's setting.
 pub fn of_topic(key: &str, id: TopicId) -> String {
@@ -69,7 +63,7 @@ pub fn record(name: String, value: Option<String>) -> ConfigRecord {
 
 /// Whether a setting of all brokers with this name is one that only the controller writes.
 pub fn is_reserved(name: &str) -> bool {
-    [TOPIC, GROUP, crate::mirrors::MIRROR].iter().any(|prefix| name.starts_with(prefix))
+    [TOPIC, GROUP, MIRROR].iter().any(|prefix| name.starts_with(prefix))
 }
 
 pub(super) fn is_copy(record: &ConfigRecord) -> bool {
@@ -82,14 +76,14 @@ pub(super) fn is_copy(record: &ConfigRecord) -> bool {
 pub(super) fn missing<'a>(image: &Image, name: &'a str) -> Option<(ConfigResource, &'a str)> {
     let (resource, key) = match name.strip_prefix(TOPIC) {
         Some(rest) => {
-            let is_own = |key: &str| key == ENCRYPTION_KEY || TOPIC_KEYS.contains(&key);
-            let (key, id) = rest.split_once(':').filter(|(key, _)| is_own(key))?;
+            let (key, id) =
+                rest.split_once(':').filter(|(key, _)| is_own(ResourceType::TOPIC, key))?;
             let topic = image.topics.by_id(id.parse().ok()?)?;
             (ConfigResource::new(ResourceType::TOPIC, &*topic.name), key)
         }
         None => {
             let named = name.strip_prefix(GROUP)?.split_once(':');
-            let (key, group) = named.filter(|(key, _)| GROUP_KEYS.contains(key))?;
+            let (key, group) = named.filter(|(key, _)| is_own(ResourceType::GROUP, key))?;
             (ConfigResource::new(ResourceType::GROUP, group), key)
         }
     };

@@ -52,7 +52,7 @@ fn handle_failures(parts: &NodeParts) {
     }
     parts.table.take_offline(|log_dir| logs.dirs().get(log_dir).is_none_or(LogDir::is_offline));
     // If the lifecycle actor is down, it reads the failures when it starts.
-    let _ = parts.lifecycle.try_send(DirsFailed);
+    let _ = parts.features.broker.lifecycle.try_send(DirsFailed);
     let metadata_dir = parts.config.metadata_log_dir();
     let is_metadata = |dir: &LogDir| dir.path() == metadata_dir && dir.is_offline();
     let own = parts.config.log_dirs();

@@ -18,34 +18,28 @@
 //! 5. A log directory whose logs were all closed is marked as clean, and the next start trusts its logs. Otherwise the
 //!    next start recovers them; nothing else depends on the mark.
 //!
-//! `parts` has the values that several actors share, and makes each actor; `wiring` has the longer pieces of that;
+//! `parts` has the values that several features share. `wiring` makes the actors, in one file for each feature.
 //! [`tree`] lists all actors with their supervisors. Nothing here decides anything about Kafka's state.
 
 mod binding;
 mod connection_bounds;
 mod connections;
-mod console;
 mod directories;
 pub mod embedded;
 pub mod format;
-mod gateway;
 mod gauges;
-mod healer_actor;
 mod health;
 mod io_threads;
 mod known_names;
 mod listeners_actor;
-mod load_actor;
 mod notify;
 mod opening;
 mod parts;
 mod redirection;
 mod rehearsal;
-mod share_state;
 mod signals;
 #[cfg(test)]
 mod tests;
-mod tiering;
 pub mod tree;
 mod wiring;
 
@@ -56,7 +50,6 @@ use std::time::Duration;
 use actix::{Actor, Addr};
 use tokio::sync::oneshot;
 
-pub use gateway::check_logins;
 use notify::Notifier;
 pub use parts::Environment;
 use parts::NodeParts;
@@ -69,6 +62,7 @@ use vltava_protocol::error::Error;
 use vltava_requests::broker::lifecycle::State;
 use vltava_requests::broker::lifecycle_actor::BeginShutdown;
 use vltava_runtime::supervision::{End, Stop, Supervisor};
+pub use wiring::registry::check_logins;
 
 /// How long a controlled shutdown may take.
 const CONTROLLED_SHUTDOWN_MAX: Duration = Duration::from_secs(30);
@@ -136,7 +130,7 @@ async fn live(
 ) -> Result<(), Error> {
     survive_large_files();
     let quit = quit_signal();
-    wiring::look_up_host_name(&config);
+    wiring::listeners::look_up_host_name(&config);
     let parts = Arc::new(NodeParts::prepare(config, Environment::default())?);
     let (version, node_id) = (env!("CARGO_PKG_VERSION"), parts.config.node_id());
     let (cluster_id, log_dirs) = (&parts.cluster_id, parts.config.log_dirs());
@@ -153,9 +147,13 @@ async fn live(
     });
     let running = Running {
         addresses: parts.addresses(),
-        metrics_address: parts.metrics_address(),
-        console_url: parts.console_url(),
-        registry_url: parts.gateway.as_ref().and_then(gateway::Gateway::url),
+        metrics_address: parts
+            .features
+            .metrics
+            .as_ref()
+            .and_then(|socket| socket.local_addr().ok()),
+        console_url: parts.features.console.as_ref().and_then(|console| console.endpoint.url()),
+        registry_url: parts.features.registry.as_ref().and_then(|gateway| gateway.endpoint.url()),
     };
     tokio::select! {
         () = parts.serving() => {
@@ -203,7 +201,7 @@ async fn shut_down(
     tracing::info!("shutting down");
     let is_controlled = parts.config.is_broker() && parts.config.controlled_shutdown_enable();
     let mut is_released = false;
-    if is_controlled && parts.lifecycle.try_send(BeginShutdown).is_ok() {
+    if is_controlled && parts.features.broker.lifecycle.try_send(BeginShutdown).is_ok() {
         let mut standing = parts.standing.subscribe();
         let released = standing.wait_for(|(state, _)| *state == State::ShuttingDown);
         is_released = tokio::time::timeout(CONTROLLED_SHUTDOWN_MAX, released).await.is_ok();
@@ -235,7 +233,7 @@ async fn hand_over_control(parts: &NodeParts) {
     if leader() != Some(me) || parts.quorum.voters().len() < 2 {
         return;
     }
-    retire(&parts.controller).await;
+    retire(&parts.features.controller.actor).await;
     parts.quorum.resign();
     while leader().is_none_or(|leader| leader == me) {
         tokio::time::sleep(SUCCESSION_CHECK).await;

@@ -15,6 +15,7 @@ use actix::{Actor, ActorContext, Addr, AsyncContext, Context, Handler, Message};
 
 use crate::binding::bind_one;
 use crate::parts::NodeParts;
+use crate::wiring::listeners::child_of;
 use vltava_config::Config;
 use vltava_requests::api::context::ListenerKind;
 use vltava_runtime::blocking::spawn_blocking;
@@ -89,10 +90,10 @@ async fn apply_listeners(parts: Arc<NodeParts>, config: Arc<Config>, supervisor:
         if parts.bound.lock().iter().any(|one| one.listener.name == listener.name) {
             continue;
         }
-        match bind_one(listener, &config, &parts.transport) {
+        match bind_one(listener, &config, &parts.routes.brokers.transport) {
             Ok(bound) => {
                 tracing::info!(listener = listener.name, address = %bound.address, "opening a listener");
-                supervisor.do_send(AddChild(parts.child_of(&bound)));
+                supervisor.do_send(AddChild(child_of(&parts, &bound)));
                 parts.bound.lock().push(bound);
             }
             Err(error) => {

@@ -4,9 +4,10 @@
 use std::net::{IpAddr, SocketAddr};
 use std::sync::Arc;
 
-use crate::console::Console;
-use crate::gateway::Gateway;
-use crate::{opening, tiering};
+use crate::opening;
+use crate::wiring::console::Console;
+use crate::wiring::registry::Gateway;
+use crate::wiring::tiering;
 use vltava_config::Config;
 use vltava_log::files::disk::Disk;
 use vltava_objects::archive::{self, Archive};
@@ -50,9 +51,7 @@ pub fn rehearse(config: &Config, resolve: &dyn Fn(&str) -> Option<IpAddr>) -> Re
 
 /// The warnings about the settings of a store that opens.
 fn open_store(config: &Config) -> Result<Vec<String>, String> {
-    let class = config.remote_log_storage_manager_class_name().unwrap_or_default();
-    let prefix = config.remote_log_storage_manager_impl_prefix();
-    let settings = archive::Settings::parse(class, prefix, &config.remote_storage_settings())?;
+    let settings = tiering::store_settings(config)?;
     // No cache directory is given, or the store would remove the cache files of a running node.
     let dependencies = archive::Dependencies {
         files: Arc::new(Disk),

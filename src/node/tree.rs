@@ -19,6 +19,10 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use crate::parts::NodeParts;
+use crate::wiring::{
+    audit, broker, console, controller, groups, healer, listeners, metrics, mirrors, publisher,
+    quorum, registry, replicas, share, tiering, transactions,
+};
 use vltava_config::Config;
 use vltava_runtime::supervision::{Child, Handle, Intensity, Supervisor};
 
@@ -72,66 +76,46 @@ const ROOT_INTENSITY: Intensity = Intensity::per_minute(3);
 /// The children of the root, in the order of their start.
 fn children(shape: &Shape<'_>) -> Vec<Entry> {
     let config = shape.config;
-    let mut all = vec![actor("quorum", "raft: the metadata log", NodeParts::quorum_child)];
+    let mut all = vec![actor("quorum", "raft: the metadata log", quorum::actor)];
     if config.is_controller() {
         all.extend([
             actor(
                 "controller",
                 "controller: decides on topics, brokers, leaders",
-                NodeParts::controller_child,
+                controller::actor,
             ),
-            actor("registrar", "broker: registers this controller", NodeParts::registrar_child),
-            actor("healer", "node: moves replicas where needed", NodeParts::healer_child),
+            actor("registrar", "broker: registers this controller", controller::registrar),
+            actor("healer", "healer: moves replicas where needed", healer::actor),
         ]);
     }
     if config.is_broker() {
         all.push(supervisor("broker", "", 3, broker));
     }
-    if crate::tiering::is_on(config) {
+    if tiering::is_on(config) {
         all.push(supervisor("tiering", "", 10, |_| {
             vec![
-                actor(
-                    "metadata",
-                    "tiering: reads __remote_log_metadata",
-                    NodeParts::remote_metadata_child,
-                ),
-                actor(
-                    "copier",
-                    "tiering: uploads and deletes remote segments",
-                    NodeParts::copier_child,
-                ),
+                actor("metadata", "tiering: reads __remote_log_metadata", tiering::metadata),
+                actor("copier", "tiering: uploads and deletes remote segments", tiering::uploader),
             ]
         }));
     }
     if config.is_broker() && !config.audit_log_topic().is_empty() {
-        all.push(actor(
-            "audit",
-            "audit: writes access decisions to a topic",
-            NodeParts::audit_child,
-        ));
+        all.push(actor("audit", "audit: writes access decisions to a topic", audit::writer));
     }
     if config.is_broker() {
-        all.push(actor(
-            "schemas",
-            "api: the state of the schema registry",
-            NodeParts::schemas_child,
-        ));
+        all.push(actor("schemas", "registry: reads and writes the schemas", registry::actor));
     }
     if config.is_broker() && config.schema_registry_listener().is_some() {
-        all.push(actor(
-            "gateway",
-            "gateway: the schema registry over HTTP",
-            NodeParts::gateway_child,
-        ));
+        all.push(actor("gateway", "gateway: the schema registry over HTTP", registry::listener));
     }
     if config.metrics_listener().is_some() {
-        all.push(actor("metrics", "net: metrics, status and health", NodeParts::metrics_child));
+        all.push(actor("metrics", "net: metrics, status and health", metrics::endpoint));
     }
     if config.console_listener().is_some() {
-        all.push(actor("console", "console: the cluster in a browser", NodeParts::console_child));
+        all.push(actor("console", "console: the cluster in a browser", console::listener));
     }
     all.extend([
-        actor("publisher", "broker: committed metadata to images", NodeParts::publisher_child),
+        actor("publisher", "broker: committed metadata to images", publisher::actor),
         supervisor("listeners", "started last, stopped first", 30, listeners),
     ]);
     all
@@ -141,7 +125,7 @@ fn broker(_: &Shape<'_>) -> Vec<Entry> {
     vec![
         supervisor("partitions", "", 10, |_| {
             vec![
-                actor("manager", "partition: metadata to replicas", NodeParts::partitions_child),
+                actor("manager", "partition: metadata to replicas", replicas::manager),
                 added(
                     "<topic>-<n>",
                     "3 a minute, then offline alone",
@@ -149,52 +133,40 @@ fn broker(_: &Shape<'_>) -> Vec<Entry> {
                 ),
             ]
         }),
-        actor("disks", "partition: finds disks that do not answer", NodeParts::disks_child),
-        actor("upkeep", "partition: retention, syncs, checkpoints", NodeParts::upkeep_child),
-        actor("cleaner", "partition: compaction", NodeParts::cleaner_child),
-        actor("mover", "partition: replicas to other log directories", NodeParts::mover_child),
-        actor("load", "node: disks and traffic for the healer", NodeParts::load_child),
-        actor(
-            "assignments",
-            "broker: reports replicas' log directories",
-            NodeParts::assignments_child,
-        ),
+        actor("disks", "partition: finds disks that do not answer", replicas::disks),
+        actor("upkeep", "partition: retention, syncs, checkpoints", replicas::upkeep),
+        actor("cleaner", "partition: compaction", replicas::cleaner),
+        actor("mover", "partition: replicas to other log directories", replicas::mover),
+        actor("load", "healer: measures disks and traffic", healer::load),
+        actor("assignments", "broker: reports replicas' log directories", broker::assignments),
         supervisor("replication", "", 10, |_| {
             vec![
-                actor("manager", "replication: metadata to fetchers", NodeParts::fetchers_child),
+                actor("manager", "replication: metadata to fetchers", replicas::fetchers),
                 added("<leader>-<n>", SHARD_RESTARTS, "replication: copies one leader's records"),
             ]
         }),
-        actor("mirrors", "api: copies topics from other clusters", NodeParts::mirrors_child),
-        actor("in-sync", "broker: tells which replicas are in sync", NodeParts::in_sync_child),
+        actor("mirrors", "mirrors: copies topics from other clusters", mirrors::actor),
+        actor("in-sync", "broker: tells which replicas are in sync", broker::in_sync),
         supervisor("groups", "", 10, |_| {
             vec![
-                actor("manager", "coordinator: which shards are here", NodeParts::groups_child),
+                actor("manager", "coordinator: which shards are here", groups::manager),
                 added("__consumer_offsets-<n>", SHARD_RESTARTS, "group: one shard each"),
             ]
         }),
         supervisor("transactions", "", 10, |_| {
             vec![
-                actor(
-                    "manager",
-                    "coordinator: which shards are here",
-                    NodeParts::transactions_child,
-                ),
+                actor("manager", "coordinator: which shards are here", transactions::manager),
                 added("__transaction_state-<n>", SHARD_RESTARTS, "transaction: one shard each"),
                 actor(
                     "markers",
                     "transaction: writes commit and abort markers",
-                    NodeParts::markers_child,
+                    transactions::markers,
                 ),
             ]
         }),
         supervisor("share-state", "", 10, |_| {
             vec![
-                actor(
-                    "manager",
-                    "coordinator: which shards are here",
-                    NodeParts::share_state_child,
-                ),
+                actor("manager", "coordinator: which shards are here", share::manager),
                 added(
                     "__share_group_state-<n>",
                     SHARD_RESTARTS,
@@ -202,19 +174,18 @@ fn broker(_: &Shape<'_>) -> Vec<Entry> {
                 ),
             ]
         }),
-        actor("lifecycle", "broker: registration and heartbeats", NodeParts::lifecycle_child),
+        actor("lifecycle", "broker: registration and heartbeats", broker::lifecycle),
     ]
 }
 
 const SHARD_RESTARTS: &str = "10 a minute, then after a minute";
 
 fn listeners(shape: &Shape<'_>) -> Vec<Entry> {
-    let listener = |name: &String| {
-        actor(name, "net: accepts, owns its connections", NodeParts::listener_child)
-    };
+    let listener =
+        |name: &String| actor(name, "net: accepts, owns its connections", listeners::listener);
     let mut all: Vec<_> = shape.listeners.iter().map(listener).collect();
     let task = "node: changes of listeners and certificates";
-    all.push(actor("manager", task, NodeParts::listeners_child));
+    all.push(actor("manager", task, listeners::manager));
     all
 }
 

@@ -35,3 +35,12 @@ pub mod der;
 
 // Encoding and decoding: messages, record batches, compression. No state, no input or output.
 pub mod wire;
+
+// The list of everything that Vltava adds to Kafka's protocol.
+pub mod extensions;
+
+// The links and states of cluster mirrors, as values and texts.
+pub mod mirrors;
+
+// The state of the healer, as values and text.
+pub mod healer;

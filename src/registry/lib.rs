@@ -7,7 +7,8 @@
 //!
 //! Read `content` and `records`, then `state`. `routes` has the table of requests, and a file for each kind. They share
 //! `names` (contexts), `settings` (levels and modes), `contract` (metadata and rules), `parsing` (references),
-//! `scope` (rights and budget) and `compatibility`. The broker's side is `api::schemas`.
+//! `scope` (rights and budget) and `compatibility`. The broker's side, which reads and writes the topic, is
+//! `requests::registry`.
 //!
 //! # Invariants
 //!

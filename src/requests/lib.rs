@@ -16,5 +16,8 @@ pub mod broker;
 // The handlers of Kafka's APIs, one file each, and the table of all of them.
 pub mod api;
 
+// The schema registry in a broker: its actor, which reads and writes the topic, and its interface for HTTP.
+pub mod registry;
+
 // Listeners, connections and frames.
 pub mod net;

@@ -19,6 +19,7 @@ use crate::cidr;
 use crate::vocabulary::{
     OnOneLine, Operation, PermissionType, ResourceType, WILDCARD, WILDCARD_PRINCIPAL, bits,
 };
+use vltava_config::Config;
 use vltava_metadata::Image;
 use vltava_metadata::acls::{Acl, AclsImage, Patterns, Rules};
 
@@ -118,6 +119,12 @@ struct Search<'a> {
 }
 
 impl Authorizer {
+    /// The authorizer that a node's configuration names; none if everything is allowed.
+    pub fn of(config: &Config) -> Option<Self> {
+        let users = config.super_users().map(str::to_owned);
+        config.has_authorizer().then(|| Self::new(users, config.allow_everyone_if_no_acl_found()))
+    }
+
     /// An authorizer with the values of `super.users` and `allow.everyone.if.no.acl.found`.
     pub fn new(super_users: impl IntoIterator<Item = String>, allow_everyone: bool) -> Self {
         Self {

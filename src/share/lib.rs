@@ -5,3 +5,6 @@ pub mod coordinator;
 
 // Share partitions: the records that members of share groups hold or have accepted.
 pub mod partition;
+
+// Writes the records that a group has given up to its dead-letter queue.
+pub mod dead_letters;

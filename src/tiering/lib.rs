@@ -11,9 +11,9 @@
 //! 2. [`reader_actor`] follows the topic (`reading`), and keeps what it has read in files (`snapshot`). `writing` adds
 //!    records, and waits until they are read back.
 //! 3. [`actor`] schedules the work of the partitions: `comparing` on every replica, `copying`, `expiring` and
-//!    `rekeying` on leaders, `deleting` for topics that are gone or not tiered any more. It also runs `sweeping`, which
-//!    deletes the shared objects of diskless topics by the reports of `reporting`, with the needs of `strays`, and
-//!    keeps the files of `notes`.
+//!    `rekeying` on leaders, `deleting` for topics that are gone or not tiered any more. It also runs
+//!    `diskless_deleting`, which deletes the shared objects of diskless topics by the reports of `reporting`, with the
+//!    needs of `strays`, and keeps the files of `notes`.
 //! 4. `progress` has each leader's progress, for metrics and warnings.
 //!
 //! # The life of a segment
@@ -40,6 +40,7 @@ pub mod actor;
 mod comparing;
 mod copying;
 mod deleting;
+mod diskless_deleting;
 mod expiring;
 mod machine;
 mod notes;
@@ -51,7 +52,6 @@ mod reporting;
 mod settings;
 mod snapshot;
 mod strays;
-mod sweeping;
 mod writing;
 
 use std::collections::{BTreeMap, BTreeSet};

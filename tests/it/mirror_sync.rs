@@ -5,11 +5,11 @@ use std::collections::BTreeMap;
 use std::time::Duration;
 
 use vltava_client::ClientError;
-use vltava_client::mirrors::link::Link;
-use vltava_client::mirrors::link_sync::Part;
-use vltava_client::mirrors::state::Phase;
 use vltava_client::mirrors::{self, Action, Start, many};
 use vltava_client::offsets::{self, Committer};
+use vltava_protocol::mirrors::link::Link;
+use vltava_protocol::mirrors::link_sync::Part;
+use vltava_protocol::mirrors::state::Phase;
 use vltava_protocol::types::TopicPartition;
 
 use super::cluster::Cluster;

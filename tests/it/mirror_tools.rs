@@ -3,7 +3,8 @@
 use std::time::Duration;
 
 use serde_json::Value;
-use vltava_client::mirrors::{TOPIC, resource_with};
+use vltava_protocol::extensions::mirror_resource::TOPIC;
+use vltava_protocol::mirrors::resource_with;
 use vltava_protocol::wire::messages::incremental_alter_configs::IncrementalAlterConfigsRequest;
 
 use super::cluster::{Cluster, text};

@@ -4,11 +4,11 @@ use std::collections::BTreeMap;
 use std::time::Duration;
 
 use vltava_client::cluster::CoordinatorKind;
-use vltava_client::mirrors::link::Link;
-use vltava_client::mirrors::state::{Described, Loss, Phase, State};
 use vltava_client::mirrors::{self, Action, Start};
 use vltava_client::{ClientError, requests};
 use vltava_protocol::error::ErrorCode;
+use vltava_protocol::mirrors::link::Link;
+use vltava_protocol::mirrors::state::{Described, Loss, Phase, State};
 use vltava_protocol::wire::messages::init_producer_id::InitProducerIdRequest;
 use vltava_protocol::wire::records::BatchBuilder;
 

@@ -2,10 +2,12 @@
 
 use std::collections::{BTreeMap, VecDeque};
 
-use super::state::Loss;
-use super::{Action, PREVIEW, Start, change_of, question, start_of};
+use super::{Action, Start, change_of, question, start_of};
 use crate::{ClientError, Cluster, Connection};
 use vltava_protocol::error::ErrorCode;
+use vltava_protocol::extensions::mirror_resource::PREVIEW;
+use vltava_protocol::mirrors::state::Loss;
+use vltava_protocol::mirrors::{ASK_ALONE, SEND_ALONE, TOPICS_MAX};
 use vltava_protocol::types::PartitionId;
 use vltava_protocol::wire::messages::describe_configs::{
     DescribeConfigsRequest, DescribeConfigsResult,
@@ -14,15 +16,8 @@ use vltava_protocol::wire::messages::incremental_alter_configs::{
     AlterConfigsResource, IncrementalAlterConfigsRequest,
 };
 
-/// The most topics in one request.
-pub const TOPICS_MAX: usize = 1_000;
 /// The most starts or previews that are sent in one request: the broker asks the source about them before it answers.
 const STARTS_MAX: usize = 100;
-/// The error for a topic that must be sent again in a request of its own. Earlier releases return it for every request
-/// with several topics.
-pub const SEND_ALONE: &str = "A request changes one cluster mirror or one topic.";
-/// The error for a preview that must be requested on its own.
-pub const ASK_ALONE: &str = "A request describes one resource of cluster mirrors.";
 
 /// The result of each topic.
 pub type Results<T = ()> = BTreeMap<String, Result<T, ClientError>>;

@@ -1,45 +1,23 @@
 //! Controls the cluster mirrors (KIP-1279) of a cluster of Vltava, for the tools, the console and the brokers.
-//!
-//! The requests of KIP-1279 are not final, so these are IncrementalAlterConfigs and DescribeConfigs, with kinds of
-//! resources that Kafka does not have. [`link`] has the settings of a link, [`state`] those of topics and partitions.
 
-mod effect;
-pub mod link;
-pub mod link_sync;
 pub mod many;
-pub mod state;
 
 use std::collections::BTreeMap;
 
-use self::link::Link;
-use self::link_sync::{Outcome, Part, SyncStatus};
-use self::state::{Described, Loss, Mirror, Status};
 use crate::{ClientError, Cluster};
 use vltava_protocol::error::ErrorCode;
+use vltava_protocol::extensions::mirror_resource::{LINK, REPORT, TOPIC};
+use vltava_protocol::mirrors::link::Link;
+use vltava_protocol::mirrors::link_sync::{Outcome, Part, SyncStatus};
+use vltava_protocol::mirrors::state::{Described, Loss, Mirror, Status};
+use vltava_protocol::mirrors::{SOURCE_USER, TRUNCATE, resource_with};
 use vltava_protocol::types::PartitionId;
 use vltava_protocol::wire::messages::describe_configs::{
     DescribeConfigsRequest, DescribeConfigsResource, DescribeConfigsResponse,
 };
 use vltava_protocol::wire::messages::incremental_alter_configs::{
-    AlterConfigsResource, AlterableConfig, IncrementalAlterConfigsRequest,
+    AlterConfigsResource, IncrementalAlterConfigsRequest,
 };
-
-/// The resource type of a link, addressed by name.
-pub const LINK: i8 = 100;
-/// The resource type of a mirrored topic, addressed by name.
-pub const TOPIC: i8 = 101;
-/// The resource type of a broker's report on a topic (by id) or a partition (by `id:number`). Describing it with a
-/// link's name returns that link's last sync round.
-pub const REPORT: i8 = 102;
-/// The resource type for previewing the records that a start (`link:topic`) or a recovery (`:topic`) would remove.
-pub const PREVIEW: i8 = 103;
-
-/// The entry that names the change.
-pub const ACTION: &str = "action";
-/// The entry that allows the removal of records.
-pub const TRUNCATE: &str = "truncate";
-/// The entry of a sync status that holds the link's user name at the source.
-pub const SOURCE_USER: &str = "source.user";
 
 /// A change of a mirrored topic.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -65,34 +43,6 @@ pub struct Start {
     pub truncate: bool,
     /// The replicas of a new topic; none for the cluster's default.
     pub replication_factor: Option<i16>,
-}
-
-/// Whether `kind` is one of the resource types of mirrors.
-pub const fn is_of_mirrors(kind: i8) -> bool {
-    matches!(kind, LINK..=PREVIEW)
-}
-
-/// A resource with its action and further entries. An entry without a value is deleted.
-pub fn resource_with<K: Into<String>>(
-    (resource_type, name): (i8, &str),
-    action: &str,
-    entries: impl IntoIterator<Item = (K, Option<String>)>,
-) -> AlterConfigsResource {
-    let config = |name: String, value: Option<String>| AlterableConfig {
-        name,
-        config_operation: i8::from(value.is_none()),
-        value,
-        ..Default::default()
-    };
-    let mut configs = vec![config(ACTION.to_owned(), Some(action.to_owned()))];
-    configs.extend(entries.into_iter().map(|(name, value)| config(name.into(), value)));
-    let resource_name = name.to_owned();
-    AlterConfigsResource { resource_type, resource_name, configs, ..Default::default() }
-}
-
-/// The value of a resource's entry.
-pub fn entry_of<'a>(resource: &'a AlterConfigsResource, name: &str) -> Option<&'a str> {
-    resource.configs.iter().find(|config| config.name == name)?.value.as_deref()
 }
 
 async fn send(cluster: &mut Cluster, resource: AlterConfigsResource) -> Result<(), ClientError> {

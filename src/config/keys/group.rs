@@ -1,9 +1,9 @@
 //! The settings of one group.
 //!
-//! Six are Vltava's own, for share group features beyond Kafka's. `docs/queues.md` describes them, and
-//! `metadata::own_settings` must list them too.
+//! Those with the mark `Own` are for share group features beyond Kafka's. `docs/queues.md` describes them.
 //!
-//! A table and nothing else: `name: type = default, allowed values, importance, how it may change, documentation`.
+//! A table and nothing else: `name: type = default, allowed values, importance, how it may change, [marks],
+//! documentation`.
 
 use super::Validator::*;
 use super::{Key, keys};
@@ -30,27 +30,27 @@ pub static GROUP: &[Key] = keys! {
         "Start position of this share group: latest, earliest, or by_duration:P… before now.";
     "share.delivery.count.limit": Int = "5", AtLeast(2), Medium, ClusterWide,
         "Most delivery attempts of a record to this share group.";
-    "share.delivery.delay.ms": Long = "0", AtLeast(0), Internal, ClusterWide,
+    "share.delivery.delay.ms": Long = "0", AtLeast(0), Internal, ClusterWide, [Own],
         "How long after its timestamp a record is delivered to this share group for the first time.";
-    "share.filter": String = "", RecordFilter, Internal, ClusterWide,
+    "share.filter": String = "", RecordFilter, Internal, ClusterWide, [Own],
         "A filter on record headers. This share group receives only matching records.";
     "share.heartbeat.interval.ms": Int = "5000", AtLeast(1), Medium, ClusterWide,
         "How often members of this share group are told to send heartbeats.";
     "share.isolation.level": String = "read_uncommitted", OneOf(&["read_committed", "read_uncommitted"]), Medium, ClusterWide,
         "Whether this share group sees records of transactions before they are committed.";
-    "share.key.order": Boolean = "false", Any, Internal, ClusterWide,
+    "share.key.order": Boolean = "false", Any, Internal, ClusterWide, [Own],
         "Whether this share group gets records with the same key in order, one at a time.";
     "share.partition.max.record.locks": Int = "2000", AtLeast(100), Medium, ClusterWide,
         "Most records of a partition that this share group may hold at once.";
-    "share.priority.header": String = "", Any, Internal, ClusterWide,
+    "share.priority.header": String = "", Any, Internal, ClusterWide, [Own],
         "The header with the priority of a record. This share group gets records with a higher one first.";
     "share.record.lock.duration.ms": Int = "30000", AtLeast(1_000), Medium, ClusterWide,
         "How long a member of this share group may hold a record.";
     "share.renew.acknowledge.enable": Boolean = "true", Any, Medium, ClusterWide,
         "Whether members of this share group may ask to hold a record for longer.";
-    "share.retry.backoff.max.ms": Long = "60000", AtLeast(0), Internal, ClusterWide,
+    "share.retry.backoff.max.ms": Long = "60000", AtLeast(0), Internal, ClusterWide, [Own],
         "Maximum backoff before a released record is redelivered to this share group.";
-    "share.retry.backoff.ms": Long = "0", AtLeast(0), Internal, ClusterWide,
+    "share.retry.backoff.ms": Long = "0", AtLeast(0), Internal, ClusterWide, [Own],
         "Initial backoff before a released record is redelivered to this share group. It doubles with each delivery.";
     "share.session.timeout.ms": Int = "45000", AtLeast(1), Medium, ClusterWide,
         "Without a heartbeat for this long a member leaves this share group.";

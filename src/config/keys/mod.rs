@@ -157,6 +157,18 @@ pub enum UpdateMode {
     ClusterWide,
 }
 
+/// A property of a topic's or a group's key that other features act on. None of them has a list of its own.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Mark {
+    /// Kafka does not have the key, and its nodes would drop it. So it is also stored in a form that they keep.
+    Own,
+    /// It describes a topic's records, so a mirror syncs it. Other keys belong to a cluster's replicas, disks and keys.
+    Mirrored,
+    /// By it a topic could refuse its own old records: these may predate the setting, or their schemas may not be
+    /// restored yet. So a restore from backup sets it after the records are written.
+    Guard,
+}
+
 /// One setting.
 #[derive(Clone, Copy, Debug)]
 pub struct Key {
@@ -172,6 +184,8 @@ pub struct Key {
     pub importance: Importance,
     /// How it may change.
     pub mode: UpdateMode,
+    /// Its properties for other features.
+    pub marks: &'static [Mark],
     /// Its meaning.
     pub documentation: &'static str,
 }
@@ -193,7 +207,7 @@ macro_rules! keys {
     (@default required) => { $crate::keys::Fallback::Required };
     (@default null) => { $crate::keys::Fallback::Null };
     (@default $value:literal) => { $crate::keys::Fallback::Value($value) };
-    ($($name:literal: $kind:ident = $default:tt, $validator:expr, $importance:ident, $mode:ident, $doc:literal;)*) => {
+    ($($name:literal: $kind:ident = $default:tt, $validator:expr, $importance:ident, $mode:ident, $([$($mark:ident),*],)? $doc:literal;)*) => {
         &[$(Key {
             name: $name,
             kind: $crate::keys::Kind::$kind,
@@ -201,6 +215,7 @@ macro_rules! keys {
             validator: $validator,
             importance: $crate::keys::Importance::$importance,
             mode: $crate::keys::UpdateMode::$mode,
+            marks: &[$($($crate::keys::Mark::$mark),*)?],
             documentation: $doc,
         }),*]
     };
@@ -210,6 +225,16 @@ use keys;
 /// The key called `name` in a table sorted by name.
 pub fn find(table: &'static [Key], name: &str) -> Option<&'static Key> {
     position(table, name).and_then(|at| table.get(at))
+}
+
+/// The names of the keys in a table that have a mark, in order.
+pub fn marked(table: &'static [Key], mark: Mark) -> impl Iterator<Item = &'static str> {
+    table.iter().filter(move |key| key.marks.contains(&mark)).map(|key| key.name)
+}
+
+/// Whether a table sorted by name has a key called `name` with a mark.
+pub fn is_marked(table: &'static [Key], name: &str, mark: Mark) -> bool {
+    find(table, name).is_some_and(|key| key.marks.contains(&mark))
 }
 
 /// The position of the key called `name` in a table sorted by name.
@@ -354,9 +379,9 @@ mod tests {
 
     #[test]
     fn the_tables_are_sorted_and_whole() {
-        // Ten of a topic's keys and six of a group's are our own.
-        for (table, count) in [(BROKER, 379), (TOPIC, 48), (GROUP, 33), (CLIENT_METRICS, 3)] {
-            assert_eq!(table.len(), count);
+        for (table, count) in [(BROKER, 379), (TOPIC, 38), (GROUP, 27), (CLIENT_METRICS, 3)] {
+            let of_kafka = table.len() - marked(table, Mark::Own).count();
+            assert_eq!(of_kafka, count, "a key that Kafka does not have needs the mark Own");
             assert!(table.is_sorted_by_key(|key| key.name));
         }
         for table in [QUOTA, OWN] {

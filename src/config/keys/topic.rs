@@ -1,9 +1,10 @@
 //! The settings of one topic.
 //!
-//! A table and nothing else: `name: type = default, allowed values, importance, how it may change, documentation`.
+//! A table and nothing else: `name: type = default, allowed values, importance, how it may change, [marks],
+//! documentation`.
 //!
-//! Our own keys are `Internal`, so that DescribeConfigs lists them only where they are set, and otherwise matches
-//! Kafka's output.
+//! A key of our own is declared here and nowhere else, with the mark `Own`. It is `Internal`, so that DescribeConfigs
+//! lists it only where it is set, and otherwise matches Kafka's output.
 
 use super::Validator::*;
 use super::{Key, keys};
@@ -20,29 +21,29 @@ const NAME_STRATEGIES: &[&str] = &[
 
 /// The settings of one topic. By name.
 pub static TOPIC: &[Key] = keys! {
-    "cleanup.policy": List = "delete", ListOf(&["compact", "delete"]), Medium, ClusterWide,
+    "cleanup.policy": List = "delete", ListOf(&["compact", "delete"]), Medium, ClusterWide, [Mirrored],
         "What happens to old segments: delete, compact, both, or nothing at all.";
-    "compression.gzip.level": Int = "-1", GzipLevel, Medium, ClusterWide,
+    "compression.gzip.level": Int = "-1", GzipLevel, Medium, ClusterWide, [Mirrored],
         "Level of gzip where the broker compresses. -1 is the codec's own choice.";
-    "compression.lz4.level": Int = "9", Between(1, 17), Medium, ClusterWide,
+    "compression.lz4.level": Int = "9", Between(1, 17), Medium, ClusterWide, [Mirrored],
         "Level of LZ4 where the broker compresses.";
-    "compression.type": String = "producer", OneOf(&["uncompressed", "zstd", "lz4", "snappy", "gzip", "producer"]), Medium, ClusterWide,
+    "compression.type": String = "producer", OneOf(&["uncompressed", "zstd", "lz4", "snappy", "gzip", "producer"]), Medium, ClusterWide, [Mirrored],
         "Codec in which batches are stored. \"producer\" keeps what the producer chose.";
-    "compression.zstd.level": Int = "3", Between(-131_072, 22), Medium, ClusterWide,
+    "compression.zstd.level": Int = "3", Between(-131_072, 22), Medium, ClusterWide, [Mirrored],
         "Level of Zstandard where the broker compresses.";
-    "confluent.key.schema.validation": Boolean = "false", Any, Internal, ClusterWide,
+    "confluent.key.schema.validation": Boolean = "false", Any, Internal, ClusterWide, [Own, Guard],
         "Whether the broker refuses a record whose key does not name a schema of the right subject. Not Kafka's.";
-    "confluent.key.subject.name.strategy": String = "TopicNameStrategy", OneOf(NAME_STRATEGIES), Internal, ClusterWide,
+    "confluent.key.subject.name.strategy": String = "TopicNameStrategy", OneOf(NAME_STRATEGIES), Internal, ClusterWide, [Own],
         "The rule that gives the subject of a key's schema. Not Kafka's.";
-    "confluent.value.schema.validation": Boolean = "false", Any, Internal, ClusterWide,
+    "confluent.value.schema.validation": Boolean = "false", Any, Internal, ClusterWide, [Own, Guard],
         "Whether the broker refuses a record whose value does not name a schema of the right subject. Not Kafka's.";
-    "confluent.value.subject.name.strategy": String = "TopicNameStrategy", OneOf(NAME_STRATEGIES), Internal, ClusterWide,
+    "confluent.value.subject.name.strategy": String = "TopicNameStrategy", OneOf(NAME_STRATEGIES), Internal, ClusterWide, [Own],
         "The rule that gives the subject of a value's schema. Not Kafka's.";
-    "delete.retention.ms": Long = "86400000", AtLeast(0), Medium, ClusterWide,
+    "delete.retention.ms": Long = "86400000", AtLeast(0), Medium, ClusterWide, [Mirrored],
         "How long tombstones stay in a compacted topic.";
-    "diskless.enable": Boolean = "false", Any, Internal, ClusterWide,
+    "diskless.enable": Boolean = "false", Any, Internal, ClusterWide, [Own],
         "Whether the records are in object storage alone. Set when the topic is created. Vltava's own.";
-    "encryption.key": String = "", Any, Internal, ClusterWide,
+    "encryption.key": String = "", Any, Internal, ClusterWide, [Own],
         "The name of the master key for new segments. Empty or \"none\": they are not encrypted. An encrypted topic \
          keeps its key if this setting disappears without being deleted explicitly. Vltava's own.";
     "errors.deadletterqueue.group.enable": Boolean = "false", Any, Medium, ClusterWide,
@@ -55,7 +56,7 @@ pub static TOPIC: &[Key] = keys! {
         "Time after which the log is synced to disk. Unsynced messages may be lost in a power failure.";
     "follower.replication.throttled.replicas": List = "", Throttled, Medium, ClusterWide,
         "Replicas whose followers are throttled, as partition:broker entries, or *.";
-    "index.interval.bytes": Int = "4096", AtLeast(0), Medium, ClusterWide,
+    "index.interval.bytes": Int = "4096", AtLeast(0), Medium, ClusterWide, [Mirrored],
         "Bytes of the log between two entries of its index.";
     "internal.segment.bytes": Int = null, Any, Internal, ClusterWide,
         "Size of segments below the usual minimum. For tests.";
@@ -65,33 +66,33 @@ pub static TOPIC: &[Key] = keys! {
         "Bytes of a partition that stay local with remote storage. -2 means retention.bytes.";
     "local.retention.ms": Long = "-2", AtLeast(-2), Medium, ClusterWide,
         "How long records stay local with remote storage. -2 means retention.ms.";
-    "max.compaction.lag.ms": Long = "9223372036854775807", AtLeast(1), Medium, ClusterWide,
+    "max.compaction.lag.ms": Long = "9223372036854775807", AtLeast(1), Medium, ClusterWide, [Mirrored],
         "How long a record may go uncompacted at most.";
-    "max.decompressed.message.bytes": Int = "2147483639", Between(1, 2_147_483_639), Medium, ClusterWide,
+    "max.decompressed.message.bytes": Int = "2147483639", Between(1, 2_147_483_639), Medium, ClusterWide, [Mirrored],
         "Largest record after decompression.";
-    "max.message.bytes": Int = "1048588", AtLeast(0), Medium, ClusterWide,
+    "max.message.bytes": Int = "1048588", AtLeast(0), Medium, ClusterWide, [Mirrored],
         "Largest batch of records, after compression.";
-    "message.timestamp.after.max.ms": Long = "3600000", AtLeast(0), Medium, ClusterWide,
+    "message.timestamp.after.max.ms": Long = "3600000", AtLeast(0), Medium, ClusterWide, [Mirrored],
         "How far a record's timestamp may lie in the future.";
-    "message.timestamp.before.max.ms": Long = "9223372036854775807", AtLeast(0), Medium, ClusterWide,
+    "message.timestamp.before.max.ms": Long = "9223372036854775807", AtLeast(0), Medium, ClusterWide, [Mirrored, Guard],
         "How far a record's timestamp may lie in the past.";
-    "message.timestamp.type": String = "CreateTime", OneOf(&["CreateTime", "LogAppendTime"]), Medium, ClusterWide,
+    "message.timestamp.type": String = "CreateTime", OneOf(&["CreateTime", "LogAppendTime"]), Medium, ClusterWide, [Mirrored],
         "Whose clock a record's timestamp is: the producer's or the broker's.";
-    "min.cleanable.dirty.ratio": Double = "0.5", BetweenFloats(0.0, 1.0), Medium, ClusterWide,
+    "min.cleanable.dirty.ratio": Double = "0.5", BetweenFloats(0.0, 1.0), Medium, ClusterWide, [Mirrored],
         "Share of a log that must be uncompacted before it is compacted.";
-    "min.compaction.lag.ms": Long = "0", AtLeast(0), Medium, ClusterWide,
+    "min.compaction.lag.ms": Long = "0", AtLeast(0), Medium, ClusterWide, [Mirrored],
         "How long a record stays uncompacted at least.";
     "min.insync.replicas": Int = "1", AtLeast(1), Medium, ClusterWide,
         "Minimum number of in-sync replicas for a write with acks=all to succeed.";
     "preallocate": Boolean = "false", Any, Medium, ClusterWide,
         "Whether the file of a new segment gets its full size at once.";
-    "redpanda.key.schema.id.validation": Boolean = "false", Any, Internal, ClusterWide,
+    "redpanda.key.schema.id.validation": Boolean = "false", Any, Internal, ClusterWide, [Own, Guard],
         "Redpanda's name for confluent.key.schema.validation.";
-    "redpanda.key.subject.name.strategy": String = "TopicNameStrategy", OneOf(NAME_STRATEGIES), Internal, ClusterWide,
+    "redpanda.key.subject.name.strategy": String = "TopicNameStrategy", OneOf(NAME_STRATEGIES), Internal, ClusterWide, [Own],
         "Redpanda's name for confluent.key.subject.name.strategy.";
-    "redpanda.value.schema.id.validation": Boolean = "false", Any, Internal, ClusterWide,
+    "redpanda.value.schema.id.validation": Boolean = "false", Any, Internal, ClusterWide, [Own, Guard],
         "Redpanda's name for confluent.value.schema.validation.";
-    "redpanda.value.subject.name.strategy": String = "TopicNameStrategy", OneOf(NAME_STRATEGIES), Internal, ClusterWide,
+    "redpanda.value.subject.name.strategy": String = "TopicNameStrategy", OneOf(NAME_STRATEGIES), Internal, ClusterWide, [Own],
         "Redpanda's name for confluent.value.subject.name.strategy.";
     "remote.copy.lag.bytes": Long = "-1", AtLeast(-1), Medium, ClusterWide,
         "Bytes of newer data that a partition must have before a segment is uploaded to remote storage. -1 follows \
@@ -104,17 +105,17 @@ pub static TOPIC: &[Key] = keys! {
         "Whether the remote segments are deleted when remote storage is disabled.";
     "remote.storage.enable": Boolean = "false", Any, Medium, ClusterWide,
         "Whether old segments go to remote storage.";
-    "retention.bytes": Long = "-1", Any, Medium, ClusterWide,
+    "retention.bytes": Long = "-1", Any, Medium, ClusterWide, [Mirrored],
         "Bytes of a partition that are kept. -1 means all.";
-    "retention.ms": Long = "604800000", AtLeast(-1), Medium, ClusterWide,
+    "retention.ms": Long = "604800000", AtLeast(-1), Medium, ClusterWide, [Mirrored],
         "How long records are kept. -1 means for ever.";
-    "segment.bytes": Int = "1073741824", AtLeast(1_048_576), Medium, ClusterWide,
+    "segment.bytes": Int = "1073741824", AtLeast(1_048_576), Medium, ClusterWide, [Mirrored],
         "Size at which a segment is closed.";
-    "segment.index.bytes": Int = "10485760", AtLeast(4), Medium, ClusterWide,
+    "segment.index.bytes": Int = "10485760", AtLeast(4), Medium, ClusterWide, [Mirrored],
         "Largest index of a segment.";
-    "segment.jitter.ms": Long = "0", AtLeast(0), Medium, ClusterWide,
+    "segment.jitter.ms": Long = "0", AtLeast(0), Medium, ClusterWide, [Mirrored],
         "By how much segments may be closed earlier, at random.";
-    "segment.ms": Long = "604800000", AtLeast(1), Medium, ClusterWide,
+    "segment.ms": Long = "604800000", AtLeast(1), Medium, ClusterWide, [Mirrored],
         "Age at which a segment is closed.";
     "unclean.leader.election.enable": Boolean = "false", Any, Medium, ClusterWide,
         "Whether a replica that is not in sync may lead when no other can. Records may be lost.";

@@ -12,9 +12,9 @@ use super::traffic::Traffic;
 use crate::journal::{Cause, Move};
 use crate::settings::Settings;
 use crate::view::View;
-use vltava_client::healer::{Kind, Line};
 use vltava_planner::layout::Partition;
 use vltava_planner::placement::Placement;
+use vltava_protocol::healer::{Kind, Line};
 use vltava_protocol::types::{NodeId, TopicPartition};
 
 /// How many of the quietest brokers are tried as targets for traffic.

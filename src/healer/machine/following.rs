@@ -5,8 +5,8 @@ use super::memory::Past;
 use super::{Healer, Step};
 use crate::journal::{Cause, Move};
 use crate::view::View;
-use vltava_client::healer::{Kind, Line};
 use vltava_planner::racks::{Racks, Shift};
+use vltava_protocol::healer::{Kind, Line};
 use vltava_protocol::types::{Millis, NodeId};
 
 /// A move that has made no progress for this long is reported, or cancelled if it is only for balance.

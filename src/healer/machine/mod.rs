@@ -19,7 +19,7 @@ use following::Progress;
 use memory::Memory;
 use shares::Shares;
 use traffic::Traffic;
-use vltava_client::healer::{Kind, Line};
+use vltava_protocol::healer::{Kind, Line, Status};
 use vltava_protocol::types::{Millis, NodeId, TopicPartition};
 
 /// The most moves that are suggested at once, and the most problems that are listed.
@@ -28,17 +28,6 @@ const LISTED_MAX: usize = 100;
 const EVENTS_MAX: usize = 50;
 /// The wait after a broker's return: in a rolling restart the next one follows.
 const CALM_MS: Millis = 120_000;
-
-/// The healer's state, for people and for metrics.
-#[derive(Clone, Debug, Default)]
-pub struct Status {
-    /// The state in a sentence, then each decision with its reason.
-    pub lines: Vec<Line>,
-    /// The moves that this healer has completed.
-    pub done: u64,
-    /// The moves that it has cancelled.
-    pub cancelled: u64,
-}
 
 /// The outcome of a step. Its parts are carried out in this order, and none after one that has failed.
 #[derive(Debug, Default)]

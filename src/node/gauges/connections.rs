@@ -68,7 +68,7 @@ impl Rates {
             Family::gauge(
                 "kafka_network_requestchannel_requestqueuesize",
                 "Requests that wait for memory (queued.max.request.bytes).",
-                parts.limits.waiting() as f64,
+                parts.features.listeners.limits.waiting() as f64,
             ),
         ];
         families.extend(sessions(parts));
@@ -80,7 +80,10 @@ impl Rates {
         let (mut rates, bound) = (self.0.lock(), parts.bound.lock());
         let read = |bound: &crate::binding::Bound| {
             let name = bound.listener.name.clone();
-            let (count, totals) = (parts.limits.count_of(&name), parts.limits.totals_of(&name));
+            let (count, totals) = (
+                parts.features.listeners.limits.count_of(&name),
+                parts.features.listeners.limits.totals_of(&name),
+            );
             let closed = totals.accepted.saturating_sub(count as u64);
             let [accepting, closing] = rates.entry(name.clone()).or_default();
             Listener {

@@ -1,8 +1,8 @@
 //! Series of the healer. They are 0 on controllers that are not active.
 
 use crate::parts::NodeParts;
-use vltava_client::healer::Kind;
 use vltava_metrics::Family;
+use vltava_protocol::healer::Kind;
 
 pub(super) fn families(parts: &NodeParts) -> Vec<Family> {
     if !parts.config.is_controller() {

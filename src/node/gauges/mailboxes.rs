@@ -83,11 +83,11 @@ pub(super) fn install(metrics: &Metrics, parts: &Arc<NodeParts>) {
 fn waits(parts: &NodeParts) -> [(&'static str, Waited); 6] {
     let until = Instant::now() + WAIT_MAX;
     [
-        ("controller", wait(&parts.controller, until)),
-        ("fetchers", wait(&parts.fetchers, until)),
+        ("controller", wait(&parts.features.controller.actor, until)),
+        ("fetchers", wait(&parts.features.replicas.fetchers, until)),
         ("in-sync", wait(&parts.context.in_sync, until)),
-        ("lifecycle", wait(&parts.lifecycle, until)),
-        ("partitions", wait(&parts.manager, until)),
+        ("lifecycle", wait(&parts.features.broker.lifecycle, until)),
+        ("partitions", wait(&parts.features.replicas.manager, until)),
         ("quorum", wait(parts.quorum.actor(), until)),
     ]
 }

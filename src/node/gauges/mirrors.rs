@@ -2,10 +2,10 @@
 
 use std::collections::BTreeMap;
 
-use vltava_client::mirrors::state::Phase;
 use vltava_metrics::{Column, Family, Page, Sample, Table, labels};
+use vltava_mirrors::{Mirrors, described};
+use vltava_protocol::mirrors::state::Phase;
 use vltava_requests::api::context::Context;
-use vltava_requests::api::mirrors::described;
 
 const COLUMNS: &[Column] = &[
     (
@@ -50,7 +50,8 @@ pub(super) fn page(context: &Context) -> Page {
             }
         }
     }
-    let (failures, mut copier) = (context.mirrors.copier_failures(), Table::of_counters(COPIER));
+    let (failures, mut copier) =
+        (Mirrors::of(context).copier_failures(), Table::of_counters(COPIER));
     for (link, part, count) in &failures {
         let labels = labels(&[("mirror", link), ("part", part)]);
         copier.add_text(&[&labels], [Some(*count as f64)]);

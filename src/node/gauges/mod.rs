@@ -29,6 +29,7 @@ use vltava_log::manager::LogManager;
 use vltava_metrics::{Family, Found, Metrics, Page, Sample};
 use vltava_protocol::types::{Millis, Offset};
 use vltava_replicas::partition::replica::Replica;
+use vltava_requests::registry::Registry;
 use vltava_runtime::supervision::StatusTree;
 use vltava_transactions::request::{TransactionReply, TransactionRequest};
 
@@ -44,7 +45,7 @@ pub(super) fn install(metrics: &Metrics, parts: &Arc<NodeParts>) {
         metrics.on_scrape(move || telemetry.families(clock.monotonic()));
     }
     metrics.on_scrape(reading(parts, |parts| {
-        parts.tiering.as_ref().map(|tiering| tiering.shared.page()).unwrap_or_default()
+        parts.features.tiering.as_ref().map(|tiering| tiering.shared.page()).unwrap_or_default()
     }));
     let (replica_list, connections) = (Mutex::default(), connections::Rates::default());
     let threads = threads::Threads::watch(&parts.threads, &parts.clock);
@@ -53,7 +54,7 @@ pub(super) fn install(metrics: &Metrics, parts: &Arc<NodeParts>) {
     metrics.on_scrape(reading(parts, move |parts| threads.families(parts.clock.monotonic())));
     metrics.on_scrape(reading(parts, node));
     metrics.on_scrape(reading(parts, healer::families));
-    metrics.on_scrape(reading(parts, |parts| parts.registry().families()));
+    metrics.on_scrape(reading(parts, |parts| Registry::of(parts.context.clone()).families()));
     metrics
         .on_scrape(reading(parts, |parts| share_partitions::page(&parts.context.share_partitions)));
     metrics.on_scrape(reading(parts, |parts| mirrors::page(&parts.context)));
@@ -127,7 +128,7 @@ fn restarts(status: &StatusTree) -> Family {
 /// Series of the coordinators, which come from the actors of their shards.
 fn coordinators(metrics: &Metrics, parts: &Arc<NodeParts>) {
     let (groups, transactions) =
-        (parts.shards.metrics().clone(), parts.context.transactions.metrics().clone());
+        (parts.context.groups.metrics().clone(), parts.context.transactions.metrics().clone());
     let share_state = parts.context.share_coordinator.shards.metrics().clone();
     let (clock, table) = (parts.clock.clone(), parts.table.clone());
     metrics.on_scrape(move || {
@@ -151,7 +152,7 @@ fn coordinators(metrics: &Metrics, parts: &Arc<NodeParts>) {
             Box::new(move || transactions::families(&surveyed).into()) as Found
         })
     });
-    let (shards, lags) = (parts.shards.clone(), lags::Lags::new(parts));
+    let (shards, lags) = (parts.context.groups.clone(), lags::Lags::new(parts));
     let parts = Arc::downgrade(parts);
     metrics.on_scrape_ask(move || {
         let (shards, parts, lags) = (shards.clone(), parts.clone(), lags.clone());

@@ -104,7 +104,7 @@ fn latencies(metrics: &QuorumMetrics, now: Millis) -> Vec<Row> {
 
 /// Requests of this node to other nodes of the quorum.
 fn channel(parts: &NodeParts) -> impl Iterator<Item = Family> {
-    let (all, _) = parts.quorum_traffic.counts();
+    let (all, _) = parts.features.quorum.traffic.counts();
     let rows = [
         ("request", "Requests to the quorum's nodes.", all.requests.count()),
         ("response", "Responses from the quorum's nodes.", all.responses.count()),

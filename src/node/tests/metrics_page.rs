@@ -9,16 +9,16 @@ use super::harness::Node;
 use super::lags::{certificate, commit_start, find_coordinator};
 use super::requests::{CREATE, PRODUCE, batch, create, produce};
 use crate::gauges;
-use vltava_client::mirrors::link::{BOOTSTRAP, Link, SYNC_MS};
 use vltava_client::mirrors::{self, Start};
 use vltava_client::{Cluster, Settings};
 use vltava_metrics::{Lag, Page, RemoteEvent};
+use vltava_mirrors::described;
+use vltava_protocol::mirrors::link::{BOOTSTRAP, Link, SYNC_MS};
 use vltava_protocol::types::{SHARE_TOPIC, TopicIdPartition, TopicPartition};
 use vltava_protocol::wire::messages::alter_client_quotas::{
     AlterClientQuotasRequest, EntityData, EntryData, OpData,
 };
 use vltava_quotas::{Client, Kind, keys};
-use vltava_requests::api::mirrors::described;
 use vltava_testing::{repository_file, until};
 
 const PAGE: &str = "docs/metrics.md";
@@ -136,7 +136,7 @@ async fn use_everything(node: &Node) {
         .await
         .expect("an answer");
     context.metrics.tiering.count("r", RemoteEvent::CopyRequest, 1);
-    let tiering = node.parts.tiering.as_ref().expect("it is on");
+    let tiering = node.parts.features.tiering.as_ref().expect("it is on");
     until(|| tiering.shared.page().to_text().contains("partition=")).await;
     node.ask(&find_coordinator(), 4).await.expect("an answer");
     commit_start(node, 0).await;

@@ -205,9 +205,9 @@ fn shards_outlive_their_manager() {
         let image = node.parts.image.load_full();
         let id = image.topics.id(OFFSETS_TOPIC).expect("it was made");
         plant("shards", id.to_string(), 1);
-        assert!(node.parts.groups.ask(ImageChanged(image.clone())).await.is_err());
+        assert!(node.parts.features.groups.ask(ImageChanged(image.clone())).await.is_err());
         node.until(&["broker", "groups", "manager"], |manager| manager.restarts > 0).await;
-        node.parts.groups.ask(ImageChanged(image)).await.expect("there is another");
+        node.parts.features.groups.ask(ImageChanged(image)).await.expect("there is another");
         commit_until_done(&node, 8).await;
         assert_eq!(committed_offset(&node).await, 8);
         node.stop().await;
@@ -224,7 +224,7 @@ fn a_recreated_topic_has_new_shards() {
         image.topics.insert(TopicImage { partitions, ..TopicImage::new(OFFSETS_TOPIC, other.id) });
         let image = Arc::new(image);
         node.parts.image.store(image.clone());
-        node.parts.groups.ask(ImageChanged(image)).await.expect("it is there");
+        node.parts.features.groups.ask(ImageChanged(image)).await.expect("it is there");
         commit_until_done(&node, 8).await;
         let replica = node.parts.table.find(&TopicPartition::new("other", 0)).expect("it is there");
         assert!(replica.view().await.expect("it can be read").high_watermark() > 0);

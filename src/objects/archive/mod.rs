@@ -42,7 +42,6 @@ use crate::object_store::Store;
 use cache::Cache;
 pub use layout::{masters_in, with_masters};
 use sealing::KeyRing;
-use settings::Place;
 pub use settings::Settings;
 pub use shared::Names;
 use vltava_log::encryption::MasterKeys;
@@ -206,18 +205,9 @@ impl Archive {
     /// Reads the files that the settings name, and empties the cache's directory. It sends nothing.
     pub fn open(settings: &Settings, dependencies: Dependencies) -> Result<Self, String> {
         let keys = settings.key_pairs.as_ref().map(KeyRing::read).transpose()?;
-        let (store, worker) = match (&dependencies.store, &settings.place) {
-            (Some(store), _) => (store.clone(), Worker::of_caller()),
-            (None, Place::Bucket(bucket)) => {
-                let variables = Arc::new(|name: &str| std::env::var(name).ok());
-                (Store::s3(bucket, variables, settings.retry_policy)?, Worker::start()?)
-            }
-            (None, Place::Directory { root, must_exist }) => {
-                if *must_exist && !root.is_dir() {
-                    return Err(format!("the store {} is not a directory", root.display()));
-                }
-                (Store::directory(root.clone(), settings.retry_policy), Worker::start()?)
-            }
+        let (store, worker) = match &dependencies.store {
+            Some(store) => (store.clone(), Worker::of_caller()),
+            None => (Store::open(&settings.place, settings.retry_policy)?, Worker::start()?),
         };
         let cache = Cache::new(&settings.cache, dependencies, worker.clone());
         let (settings, uploads_free_at) = (settings.clone(), Mutex::default());

@@ -9,8 +9,8 @@ use super::cache::Limits;
 use super::chunks::CHUNK_BYTES_MAX;
 use super::layout::{FIELDS, Layout};
 use super::sealing::KeyFiles;
-use crate::object_store::RetryPolicy;
 use crate::object_store::s3::{self, Keys, Origin, Source};
+use crate::object_store::{Place, RetryPolicy};
 use vltava_network::http::Url;
 
 const AIVEN: &str = "io.aiven.kafka.tieredstorage.RemoteStorageManager";
@@ -36,13 +36,6 @@ const IDLE: [&str; 11] = [
     "broker.id",
     "node.id",
 ];
-
-/// The store.
-#[derive(Clone, Debug)]
-pub(super) enum Place {
-    Bucket(s3::Settings),
-    Directory { root: PathBuf, must_exist: bool },
-}
 
 /// Which remote segments are compressed.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]

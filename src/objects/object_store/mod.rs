@@ -28,6 +28,7 @@ pub use backend::Found;
 pub use memory::{Faults, Memory};
 pub use retry::RetryPolicy;
 pub use s3::Variables;
+pub(crate) use store::Place;
 pub use store::Store;
 pub(crate) use upload::Upload;
 

@@ -34,10 +34,30 @@ impl fmt::Debug for Store {
     }
 }
 
+/// The kinds of stores that a broker's settings can name.
+#[derive(Clone, Debug)]
+pub(crate) enum Place {
+    Bucket(s3::Settings),
+    Directory { root: PathBuf, must_exist: bool },
+}
+
 impl Store {
     pub(super) fn new(backend: impl Backend + 'static, retry_policy: RetryPolicy) -> Self {
         let backend = Box::new(backend);
         Self(Arc::new(Retrying { backend, retry_policy, requests: 0.into(), retries: 0.into() }))
+    }
+
+    /// The store at `place`. It reads files, and sends nothing.
+    pub(crate) fn open(place: &Place, retry_policy: RetryPolicy) -> Result<Self, String> {
+        match place {
+            Place::Bucket(bucket) => {
+                Self::s3(bucket, Arc::new(|name: &str| std::env::var(name).ok()), retry_policy)
+            }
+            Place::Directory { root, must_exist: true } if !root.is_dir() => {
+                Err(format!("the store {} is not a directory", root.display()))
+            }
+            Place::Directory { root, .. } => Ok(Self::directory(root.clone(), retry_policy)),
+        }
     }
 
     /// The files below `root`, which is made when the first one is written.

@@ -7,7 +7,7 @@ use super::manager_actor::PartitionManager;
 use super::replica::Replica;
 use super::settings::ReplicaSettings;
 use vltava_config::Config;
-use vltava_healer::journal;
+use vltava_metadata::healer_journal;
 use vltava_metadata::{Image, mirrors, own_settings};
 
 impl PartitionManager {
@@ -36,8 +36,8 @@ impl PartitionManager {
     pub(super) fn apply_configs(&mut self, before: &Image, image: &Image) {
         let config = self.spec.config.load_full();
         // The healer writes its journal every few seconds while it works, and no log depends on that.
-        let broker_changed =
-            !Arc::ptr_eq(&config, &self.config) && !journal::is_only_change(&self.config, &config);
+        let broker_changed = !Arc::ptr_eq(&config, &self.config)
+            && !healer_journal::is_only_change(&self.config, &config);
         let same_mirrors = image.configs.copies().ptr_eq(before.configs.copies());
         if !broker_changed && same_mirrors && image.configs.is_same(&before.configs) {
             return;

@@ -32,10 +32,10 @@ use crate::partition::replica::Replica;
 use crate::partition::table::PartitionTable;
 use vltava_client::{ClientError, Connection, Route};
 use vltava_config::Config;
-use vltava_healer::journal;
 use vltava_log::Log;
 use vltava_log::manager::LogManager;
 use vltava_log::settings::LogSettings;
+use vltava_metadata::healer_journal;
 use vltava_metrics::{FetcherCounts, Lag, Metrics};
 use vltava_protocol::clock::Clock;
 use vltava_protocol::error::{Error, ErrorCode};
@@ -363,7 +363,7 @@ fn pause_after(spec: &FetcherSpec, replica: &Replica, bytes: usize) -> Millis {
         .then(|| config.follower_replication_throttled_rate());
     let moves = config.healer_journal();
     let rate = match named {
-        _ if journal::moves_to(moves, &replica.name, config.node_id()) => {
+        _ if healer_journal::moves_to(moves, &replica.name, config.node_id()) => {
             config.healer_bytes_per_second().min(named.unwrap_or(i64::MAX))
         }
         // A throttle list that is left without a rate would otherwise clear the quota debt of the healer's moves.

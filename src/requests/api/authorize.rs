@@ -7,7 +7,7 @@ use super::context::Call;
 use super::permissions::{AuditLevel, Permission};
 use crate::audit::Event;
 use vltava_protocol::error::{ApiError, ErrorCode};
-use vltava_security::authorizer::{Action, Authorizer, Rule, Subject};
+use vltava_security::authorizer::{Action, Rule, Subject};
 use vltava_security::vocabulary::{CLUSTER_NAME, OnOneLine, Operation, ResourceType, bits};
 
 /// The log target of decisions, named like Kafka's logger: denials at info, grants at debug, probes at trace.
@@ -43,17 +43,17 @@ impl Call {
     }
 
     /// Whether the caller has the given permission for the cluster.
-    pub(crate) fn may_cluster(&self, permission: &Permission) -> bool {
+    pub fn may_cluster(&self, permission: &Permission) -> bool {
         self.may(permission, CLUSTER_NAME)
     }
 
     /// Fails with the permission's error code if the caller lacks the permission for `name`.
-    pub(crate) fn check(&self, permission: &Permission, name: &str) -> Result<(), ErrorCode> {
+    pub fn check(&self, permission: &Permission, name: &str) -> Result<(), ErrorCode> {
         if self.may(permission, name) { Ok(()) } else { Err(permission.error) }
     }
 
     /// Fails with the permission's error code if the caller lacks the permission for the cluster.
-    pub(crate) fn check_cluster(&self, permission: &Permission) -> Result<(), ErrorCode> {
+    pub fn check_cluster(&self, permission: &Permission) -> Result<(), ErrorCode> {
         self.check(permission, CLUSTER_NAME)
     }
 
@@ -164,14 +164,6 @@ impl std::fmt::Display for Line<'_> {
             self.rule,
         )
     }
-}
-
-/// The authorizer of this configuration.
-pub fn authorizer(config: &vltava_config::Config) -> Option<Authorizer> {
-    config.has_authorizer().then(|| {
-        let users = config.super_users().map(str::to_owned);
-        Authorizer::new(users, config.allow_everyone_if_no_acl_found())
-    })
 }
 
 /// An address in Java's notation, which ACLs use: IPv6 has eight parts, without `::`.

@@ -5,7 +5,9 @@
 //! Configuration and metadata change while the node runs and are kept in an `ArcSwap`: a handler loads them where it
 //! needs them, and uses one load for everything that must be consistent.
 
+use std::any::Any;
 use std::net::SocketAddr;
+use std::pin::Pin;
 use std::sync::Arc;
 use std::sync::OnceLock;
 use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
@@ -18,20 +20,19 @@ use tokio::time::Instant;
 
 use super::authentication::Authentication;
 use super::fetch_session::FetchSessions;
-use super::mirrors::Mirrors;
 use super::producer_ids::ProducerIds;
 use super::schemas::Store;
 use super::share_session::ShareSessions;
 use super::throttle::Meter;
 use super::verification::PartitionOfTransaction;
 use crate::audit::Audit;
+use crate::broker::healer_reports::HealerReports;
 use crate::broker::in_sync_actor::InSync;
 use crate::telemetry::Telemetry;
 use vltava_config::Config;
 use vltava_controller::client::ControllerClient;
 use vltava_controller::requests::RequestContext;
 use vltava_groups::machine::GroupMachine;
-use vltava_healer::shared::Shared;
 use vltava_log::manager::LogManager;
 use vltava_metadata::Image;
 use vltava_metadata::features::{GROUP_VERSION, SHARE_VERSION, STREAMS_VERSION};
@@ -41,6 +42,12 @@ use vltava_protocol::error::ErrorCode;
 use vltava_protocol::principal::Principal;
 use vltava_protocol::types::{Millis, NodeId, Offset, TopicIdPartition};
 use vltava_protocol::wire::codec::{DecodeError, replace_invalid_utf8};
+use vltava_protocol::wire::messages::describe_configs::{
+    DescribeConfigsRequest, DescribeConfigsResponse,
+};
+use vltava_protocol::wire::messages::incremental_alter_configs::{
+    IncrementalAlterConfigsRequest, IncrementalAlterConfigsResponse,
+};
 use vltava_protocol::wire::messages::write_txn_markers::WritableTxnMarker;
 use vltava_quotas::Quotas;
 use vltava_raft::Quorum;
@@ -256,6 +263,26 @@ impl Call {
     }
 }
 
+/// A response that is not ready yet.
+pub type Answering<'a, R> = Pin<Box<dyn Future<Output = R> + 'a>>;
+
+/// Answers the requests for the resources of cluster mirrors. `src/mirrors` implements it, above this crate.
+pub trait MirrorService: Any + Send + Sync {
+    /// Describes links, mirrored topics, or the effect of a start.
+    fn describe<'a>(
+        &self,
+        call: &'a Call,
+        request: DescribeConfigsRequest,
+    ) -> Answering<'a, DescribeConfigsResponse>;
+
+    /// Changes links or mirrored topics.
+    fn alter<'a>(
+        &self,
+        call: &'a Call,
+        request: IncrementalAlterConfigsRequest,
+    ) -> Answering<'a, IncrementalAlterConfigsResponse>;
+}
+
 /// The parts of the node that handlers reach.
 pub struct Context {
     /// This node's id.
@@ -315,15 +342,15 @@ pub struct Context {
     /// Quotas of clients.
     pub quotas: Arc<Quotas>,
     /// The brokers' reports to the healer, and the healer's state.
-    pub healer: Arc<Shared>,
+    pub healer: Arc<HealerReports>,
     /// The quota on records that this node sends to followers.
     pub leader_quota: ReplicationQuota,
     /// Receives the metrics that clients push, if that is enabled.
     pub telemetry: Option<Arc<Telemetry>>,
     /// This broker's in-memory state of the schema registry.
     pub schemas: Store,
-    /// The progress of the mirrored partitions that this broker leads.
-    pub mirrors: Mirrors,
+    /// The broker's cluster mirrors.
+    pub mirrors: Box<dyn MirrorService>,
 }
 
 impl Context {

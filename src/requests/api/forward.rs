@@ -23,7 +23,7 @@ const TIMEOUT_MS: i32 = 30_000;
 const SHOWN_WITHIN: Duration = Duration::from_millis(500);
 
 /// Asks the active controller, for as long as `timeout_ms`.
-pub(crate) async fn ask<E>(
+pub async fn ask<E>(
     call: &Call,
     request: E,
     timeout_ms: Option<i32>,

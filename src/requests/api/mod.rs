@@ -27,7 +27,7 @@
 //!
 //! # Reading order
 //!
-//! Start with [`table`] and [`context`], then [`answer`]. Every handler uses `permissions` with [`authorize`], and
+//! Start with [`table`] and [`context`], then [`answer`]. Every handler uses [`permissions`] with [`authorize`], and
 //! `throttle`. `produce` and `fetch` (with `fetch_session`, `fetch_read` and `fetch_answer`) are the hot paths. The
 //! other handlers follow three patterns: `metadata` is answered from the image, `join_group` by a shard, and
 //! `create_topics` by the controller through `forward`. The transaction APIs share [`transactions`] and `verification`.
@@ -56,17 +56,16 @@ pub mod table;
 pub mod auto_create;
 mod config_changes;
 mod coordinating;
-pub mod dead_letters;
 mod deadline;
 mod dedup;
 pub mod fetch_session;
-mod forward;
+pub mod forward;
 mod isolation;
 mod latest_offsets;
-pub mod mirrors;
+pub mod node_topics;
 mod only_vltava;
 mod outdated;
-mod permissions;
+pub mod permissions;
 pub(crate) mod producer_ids;
 mod quorum;
 mod rope;

@@ -24,7 +24,7 @@ pub(crate) enum AuditLevel {
 
 /// One permission.
 #[derive(Clone, Copy, Debug)]
-pub(crate) struct Permission {
+pub struct Permission {
     /// The API, for the audit log.
     pub(crate) api: ApiKey,
     /// The operation.
@@ -46,7 +46,8 @@ impl Permission {
 
 macro_rules! permissions {
     ($($name:ident: $api:ident, $operation:ident, $resource:ident, $error:ident, $audit:ident;)*) => {
-        $(pub(crate) const $name: Permission = Permission {
+        $(#[doc = concat!(stringify!($api), ": ", stringify!($operation), " on the ", stringify!($resource))]
+        pub const $name: Permission = Permission {
             api: ApiKey::$api,
             operation: Operation::$operation,
             resource_type: ResourceType::$resource,

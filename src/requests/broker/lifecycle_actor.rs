@@ -14,8 +14,8 @@ use tokio::sync::watch;
 
 use super::lifecycle::{Effect, Event, Lifecycle, Settings, Standing, State};
 use super::publisher_actor::Published;
+use crate::broker::healer_reports::HealerReports;
 use vltava_controller::client::ControllerClient;
-use vltava_healer::shared::Shared;
 use vltava_metadata::Image;
 use vltava_network::transport::Admission;
 use vltava_protocol::clock::Clock;
@@ -61,7 +61,7 @@ pub struct LifecycleSpec {
     /// The log directories that take no new partitions.
     pub cordoned_dirs: CordonedDirs,
     /// The report for the healer, which is attached to the next heartbeat.
-    pub healer: Arc<Shared>,
+    pub healer: Arc<HealerReports>,
     /// The clock.
     pub clock: Clock,
 }

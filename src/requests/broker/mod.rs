@@ -42,6 +42,9 @@
 // Reports the log directories of replicas to the controller.
 pub mod assignments_actor;
 
+// The reports of brokers for the healer, and its status.
+pub mod healer_reports;
+
 // Proposes in-sync sets to the controller.
 pub mod in_sync_actor;
 

@@ -47,6 +47,7 @@ mod child;
 mod handle;
 mod status;
 mod supervisor;
+mod task;
 #[cfg(test)]
 mod tests;
 
@@ -54,3 +55,4 @@ pub use child::{Child, Host, Intensity, Restart, Stop};
 pub use handle::{DeathWatch, Down, Handle, Port, Refused};
 pub use status::{State, Status, StatusTree};
 pub use supervisor::{AddChild, End, NotAdded, RemoveChild, Settle, Supervisor};
+pub use task::Task;

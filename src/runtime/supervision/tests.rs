@@ -142,6 +142,27 @@ fn a_panic_restarts_with_fresh_state_behind_the_same_handle() {
     });
 }
 
+#[test]
+fn a_task_is_started_again_when_it_ends_and_dropped_when_it_is_stopped() {
+    System::new().block_on(async {
+        let runs = Arc::new(AtomicUsize::new(0));
+        let shared = Arc::downgrade(&runs);
+        let task = Child::new("t", 16, &Handle::default(), move |watch| {
+            let runs = shared.upgrade().expect("the test holds the counter");
+            let work = async move {
+                if runs.fetch_add(1, Ordering::SeqCst) > 0 {
+                    std::future::pending::<()>().await;
+                }
+            };
+            Task::new(work, watch)
+        });
+        let (top, _, _) = watched(supervisor(3).child(task));
+        until(|| runs.load(Ordering::SeqCst) == 2).await;
+        top.do_send(Stop);
+        until(|| Arc::strong_count(&runs) == 1).await;
+    });
+}
+
 impl PartialEq for Add {
     fn eq(&self, other: &Self) -> bool {
         self.0 == other.0

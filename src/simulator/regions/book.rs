@@ -11,8 +11,8 @@ use super::TOPIC;
 use crate::counts::Event;
 use crate::event_log::EventLog;
 use crate::home::BEGINNING;
-use vltava_client::mirrors::state::Stop;
 use vltava_protocol::clock::Clock;
+use vltava_protocol::mirrors::state::Stop;
 use vltava_protocol::types::{Millis, Offset, PartitionId};
 use vltava_protocol::wire::records::BatchBuilder;
 
@@ -272,7 +272,7 @@ mod tests {
     use std::time::Duration;
 
     use super::*;
-    use vltava_client::mirrors::state::Point;
+    use vltava_protocol::mirrors::state::Point;
 
     fn stop(offset: Offset, aborted: Vec<(i64, Offset)>) -> Stop {
         let (at, aborted_count) = (Point { offset, epoch: 0 }, aborted.len());

@@ -10,10 +10,10 @@ use crate::counts::Event;
 use crate::home::NODES;
 use crate::replicas::Committed;
 use crate::world::World;
-use vltava_client::mirrors::link::FOLLOW_LOSSES;
-use vltava_client::mirrors::state::{Phase, Stop, Stored};
 use vltava_log::view::PartitionView;
 use vltava_metadata::{Image, mirrors};
+use vltava_protocol::mirrors::link::FOLLOW_LOSSES;
+use vltava_protocol::mirrors::state::{Phase, Stop, Stored};
 use vltava_protocol::types::{
     NodeId, Offset, PartitionId, TopicId, TopicIdPartition, TopicPartition,
 };

@@ -13,7 +13,7 @@ use crate::counts::Event;
 use crate::metadata::Metadata;
 use crate::replicas::Replicas;
 use vltava_client::mirrors::Action;
-use vltava_client::mirrors::state::Phase;
+use vltava_protocol::mirrors::state::Phase;
 use vltava_protocol::types::Offset;
 
 impl Regions {

@@ -71,9 +71,9 @@ use crate::event_log::EventLog;
 use crate::home::Site;
 use crate::world::World;
 use vltava_client::mirrors::Action;
-use vltava_client::mirrors::state::{Phase, Stop};
 use vltava_metadata::Image;
 use vltava_network::transport::memory::Network;
+use vltava_protocol::mirrors::state::{Phase, Stop};
 use vltava_protocol::random::Random;
 use vltava_protocol::types::{Offset, PartitionId};
 

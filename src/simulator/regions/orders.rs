@@ -5,10 +5,10 @@ use super::{PARTITIONS, Regions, TOPIC};
 use crate::clients::{Client, topics};
 use crate::world::World;
 use vltava_client::ClientError;
-use vltava_client::mirrors::link::{BOOTSTRAP, FOLLOW_LOSSES, Link};
 use vltava_client::mirrors::{self, Action, Start};
 use vltava_client::requests::create;
 use vltava_metadata::configs::ResourceType;
+use vltava_protocol::mirrors::link::{BOOTSTRAP, FOLLOW_LOSSES, Link};
 use vltava_protocol::wire::messages::elect_leaders::{ElectLeadersRequest, TopicPartitions};
 
 /// The name of each cluster's link to the other.

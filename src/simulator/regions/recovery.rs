@@ -5,7 +5,7 @@ use super::orders::Order;
 use super::{LATE, PARTITIONS, Regions};
 use crate::counts::Event;
 use vltava_client::mirrors::Action;
-use vltava_client::mirrors::state::Phase;
+use vltava_protocol::mirrors::state::Phase;
 use vltava_protocol::types::Offset;
 
 impl Regions {

@@ -12,9 +12,9 @@ use crate::counts::Event;
 use crate::course::Step;
 use vltava_client::ClientError;
 use vltava_client::mirrors;
-use vltava_client::mirrors::state::Phase;
 use vltava_network::transport::memory;
 use vltava_protocol::error::ErrorCode;
+use vltava_protocol::mirrors::state::Phase;
 use vltava_protocol::types::{Offset, PartitionId};
 
 /// How long a goal may take after the last fault.

@@ -3,7 +3,7 @@
 //! ```text
 //! client ─► actor: a thread ─► http::Listener ─► the service ─► logins: who is it? ─► ticket: the user's share
 //!                                                                                       │
-//!                       api::schemas, and Kafka's protocol with the user and the address of the client ◄─┘
+//!                       the registry, and Kafka's protocol with the user and the address of the client ◄─┘
 //! ```
 //!
 //! # Invariants
@@ -34,7 +34,7 @@ use vltava_network::http::{FairScheduler, Limits, Listener};
 use vltava_network::tls;
 use vltava_network::transport::Admission;
 use vltava_requests::api::authentication::direct::Credentials;
-use vltava_requests::api::schemas::{Caller, Registry};
+use vltava_requests::registry::{Caller, Registry};
 
 const LIMITS: Limits = Limits {
     // Tokens with many claims are long.

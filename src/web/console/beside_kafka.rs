@@ -17,7 +17,7 @@ use vltava_network::sasl;
 use vltava_network::tls;
 use vltava_network::transport::Transport;
 use vltava_protocol::types::{Millis, NodeId, host_port};
-use vltava_requests::api::schemas::Caller;
+use vltava_requests::registry::Caller;
 use vltava_runtime::together::together;
 
 /// How long requests that may succeed later are repeated.

@@ -6,8 +6,9 @@ use serde_json::{Value, json};
 
 use super::fault::{Fault, check};
 use super::service::Node;
-use vltava_client::healer::{self, Line};
+use vltava_client::healer;
 use vltava_client::{Cluster, problems};
+use vltava_protocol::healer::Line;
 use vltava_protocol::types::METADATA_TOPIC;
 use vltava_protocol::wire::codec::Wire;
 use vltava_protocol::wire::messages::describe_cluster::DescribeClusterRequest;

@@ -5,9 +5,9 @@ use serde_json::{Value, json};
 
 use super::fault::Fault;
 use vltava_client::Cluster;
-use vltava_client::mirrors::link::BOOTSTRAP;
-use vltava_client::mirrors::state::{Described, Status};
 use vltava_client::mirrors::{self, Action};
+use vltava_protocol::mirrors::link::BOOTSTRAP;
+use vltava_protocol::mirrors::state::{Described, Status};
 
 /// A change of one mirrored topic.
 #[derive(Deserialize)]

@@ -24,7 +24,7 @@ use vltava_network::http::{self, AcceptedConnection, Body, Head, Unread, Upload}
 use vltava_protocol::clock::Clock;
 use vltava_protocol::types::NodeId;
 use vltava_requests::api::authentication::direct::Credentials;
-use vltava_requests::api::schemas::{Caller, Registry};
+use vltava_requests::registry::{Caller, Registry};
 use vltava_runtime::supervision::StatusTree;
 use vltava_schemas::values_in;
 

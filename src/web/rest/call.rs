@@ -16,7 +16,7 @@ use super::failure::Failure;
 use crate::access::logins::Login;
 use crate::access::ticket::Ticket;
 use vltava_network::http::{Body, Head, Reply, unescaped};
-use vltava_requests::api::schemas::Caller;
+use vltava_requests::registry::Caller;
 
 /// The media types of version 3 and of version 2.
 const JSON: &str = "application/json";

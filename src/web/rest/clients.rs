@@ -15,7 +15,7 @@ use tokio::time::{Instant, sleep, timeout};
 use super::failure::Failure;
 use super::producer::Producer;
 use vltava_client::Cluster;
-use vltava_requests::api::schemas::{Caller, Registry};
+use vltava_requests::registry::{Caller, Registry};
 
 /// The client id of all requests, for quotas and logs.
 pub(super) const CLIENT_ID: &str = "rest";

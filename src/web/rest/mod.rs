@@ -43,7 +43,7 @@ use v2::consumers::Instances;
 use vltava_config::Config;
 use vltava_network::http::{Head, Reply, Upload};
 use vltava_protocol::clock::Clock;
-use vltava_requests::api::schemas::{Caller, Registry};
+use vltava_requests::registry::{Caller, Registry};
 use vltava_schemas::values_in;
 
 /// How long a call may take after its body has come.

@@ -3,8 +3,8 @@
 use std::path::Path;
 use std::process::Command;
 
-use vltava_client::mirrors::link::FOLLOW_LOSSES;
 use vltava_client::offsets::{self, EARLIEST, LATEST};
+use vltava_protocol::mirrors::link::FOLLOW_LOSSES;
 use vltava_protocol::types::TopicPartition;
 use vltava_protocol::wire::messages::delete_records::{
     DeleteRecordsPartition, DeleteRecordsRequest, DeleteRecordsTopic,

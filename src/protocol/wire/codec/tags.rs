@@ -37,6 +37,11 @@ impl UnknownTags {
         raw.bytes.extend_from_slice(body);
     }
 
+    /// The body of the field with this number.
+    pub fn get(&self, tag: u32) -> Option<&[u8]> {
+        self.iter().find(|(number, _)| *number == tag).map(|(_, body)| body)
+    }
+
     /// Number and body of each, in order.
     pub fn iter(&self) -> impl Iterator<Item = (u32, &[u8])> {
         let mut rest = self.0.as_ref().map_or(&[][..], |raw| &raw.bytes[..]);

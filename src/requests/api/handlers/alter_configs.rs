@@ -8,7 +8,7 @@ use crate::api::config_changes;
 use crate::api::context::Call;
 use crate::api::forward;
 use crate::api::permissions;
-use crate::api::schemas::topic::check_policy;
+use crate::api::schemas::protection::check_policy;
 use vltava_config::Config;
 use vltava_config::dynamic::Settings;
 use vltava_metadata::configs::ResourceType;

@@ -25,7 +25,7 @@ pub(crate) async fn handle(
 ) -> CreatePartitionsResponse {
     let mut request = request;
     let mut denied = take_denied(&call, &mut request);
-    if let Some((protected, error)) = schemas::topic::protected(&call.context) {
+    if let Some((protected, error)) = schemas::protection::protected(&call.context) {
         let taken = request.topics.extract_if(.., |topic| *topic.name == *protected.name);
         denied.extend(taken.map(|topic| CreatePartitionsTopicResult {
             name: topic.name,

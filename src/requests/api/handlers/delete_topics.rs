@@ -10,7 +10,7 @@ use std::collections::BTreeMap;
 use crate::api::context::Call;
 use crate::api::forward;
 use crate::api::permissions;
-use crate::api::schemas::topic;
+use crate::api::schemas::protection;
 use vltava_metadata::Image;
 use vltava_protocol::error::ErrorCode;
 use vltava_protocol::types::Uuid;
@@ -44,7 +44,7 @@ pub(crate) async fn handle(call: Call, request: DeleteTopicsRequest) -> DeleteTo
 
 /// Removes the topic of the schema registry, and returns its error.
 fn take_protected(call: &Call, request: &mut DeleteTopicsRequest) -> Option<DeletableTopicResult> {
-    let (schemas, error) = topic::protected(&call.context)?;
+    let (schemas, error) = protection::protected(&call.context)?;
     let count = |request: &DeleteTopicsRequest| request.topic_names.len() + request.topics.len();
     let before = count(request);
     request.topic_names.retain(|name| **name != *schemas.name);

@@ -13,7 +13,6 @@ use std::collections::HashSet;
 use crate::api::config_changes::{check_granted, current_config, meant};
 use crate::api::context::Call;
 use crate::api::{dedup, permissions};
-use vltava_client::mirrors::is_of_mirrors;
 use vltava_config::describe::{self, ConfigSource, Entry};
 use vltava_config::dynamic::Settings;
 use vltava_config::keys::Kind;
@@ -23,6 +22,7 @@ use vltava_metadata::Image;
 use vltava_metadata::configs::ResourceType;
 use vltava_metadata::own_settings::{ENCRYPTION_KEY, former_master_key};
 use vltava_protocol::error::{ApiError, ErrorCode};
+use vltava_protocol::mirrors::is_of_mirrors;
 use vltava_protocol::types::NodeId;
 use vltava_protocol::wire::messages::describe_configs::{
     DescribeConfigsRequest, DescribeConfigsResource, DescribeConfigsResourceResult,
@@ -36,7 +36,7 @@ const UNSET_MAX: usize = 2_000;
 
 pub(crate) async fn handle(call: Call, request: DescribeConfigsRequest) -> DescribeConfigsResponse {
     if request.resources.iter().any(|resource| is_of_mirrors(resource.resource_type)) {
-        return Box::pin(crate::api::mirrors::requests::describe(&call, request)).await;
+        return call.context.mirrors.describe(&call, request).await;
     }
     let image = call.context.image();
     let config = current_config(&call.context, &image);

@@ -7,10 +7,10 @@
 
 use crate::api::context::{Call, ListenerKind};
 use crate::api::{forward, permissions, problems};
-use vltava_client::healer::{self, Kind, Line};
 use vltava_client::problems::attach;
 use vltava_controller::handle::ControllerHandle;
 use vltava_protocol::error::ErrorCode;
+use vltava_protocol::healer::{self, Kind, Line};
 use vltava_protocol::types::{METADATA_TOPIC, NONE};
 use vltava_protocol::wire::messages::describe_quorum::{
     DescribeQuorumRequest, DescribeQuorumResponse, Listener, Node, PartitionDataResponse,

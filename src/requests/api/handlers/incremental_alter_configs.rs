@@ -10,13 +10,13 @@ use crate::api::config_changes::{self, Change, invalid_request};
 use crate::api::context::Call;
 use crate::api::forward;
 use crate::api::permissions;
-use crate::api::schemas::topic::check_policy;
-use vltava_client::mirrors::is_of_mirrors;
+use crate::api::schemas::protection::check_policy;
 use vltava_config::Config;
 use vltava_config::dynamic::Operation;
 use vltava_metadata::Image;
 use vltava_metadata::configs::ResourceType;
 use vltava_protocol::error::ApiError;
+use vltava_protocol::mirrors::is_of_mirrors;
 use vltava_protocol::wire::messages::incremental_alter_configs::{
     AlterConfigsResource, AlterConfigsResourceResponse, AlterableConfig,
     IncrementalAlterConfigsRequest, IncrementalAlterConfigsResponse,
@@ -35,7 +35,7 @@ pub(crate) async fn handle(
     request: IncrementalAlterConfigsRequest,
 ) -> IncrementalAlterConfigsResponse {
     if request.resources.iter().any(|resource| is_of_mirrors(resource.resource_type)) {
-        return Box::pin(crate::api::mirrors::requests::alter(&call, request)).await;
+        return call.context.mirrors.alter(&call, request).await;
     }
     let image = call.context.image();
     let config = config_changes::current_config(&call.context, &image);

@@ -23,7 +23,7 @@ use std::time::Duration;
 use tokio::time::Instant;
 
 use crate::api::context::Call;
-use crate::api::schemas::topic::CLIENT_PREFIX;
+use crate::api::schemas::CLIENT_PREFIX;
 use crate::api::{deadline, isolation, permissions};
 use vltava_log::lookup::{SearchError, TimedOffset};
 use vltava_log::view::PartitionView;

@@ -4,35 +4,26 @@
 //! listener between brokers also takes it, from a principal with `ClusterAction`, if its content begins with a number
 //! that is no API. So the brokers need no other address, login or certificate. ApiVersions does not list it, and a
 //! Kafka node closes the connection.
-//!
-//! ```text
-//! ff ff 00                                    all further requests of this connection are the client's
-//! ff ff 01, a line of JSON, the body          a change for the writer; the response has offset, status and body
-//! ```
 
 use std::net::IpAddr;
 use std::sync::Arc;
 
 use bytes::{Buf, Bytes};
 
-use super::topic::Place;
-use super::writer::{Failure, Written};
-use super::{Asked, Caller};
+use super::Caller;
+use super::change::{Asked, Failure, Written};
 use crate::api::answer::Pending;
 use crate::api::context::{Call, Context, Session};
 use crate::api::table::{Row, decode};
 use crate::api::{Refusal, frame, handlers, permissions};
-use vltava_client::{Connection, Pool};
-use vltava_protocol::error::ErrorCode;
+use vltava_protocol::error::{ApiError, ErrorCode};
+use vltava_protocol::extensions::envelope::{ACT, CHANGE};
 use vltava_protocol::wire::api_key::ApiKey;
 use vltava_protocol::wire::codec::Reader;
 use vltava_protocol::wire::message::Message;
 use vltava_protocol::wire::messages::envelope::{EnvelopeRequest, EnvelopeResponse};
 use vltava_protocol::wire::stored::principal::DefaultPrincipalData;
 use vltava_registry::{Answer, Request};
-
-const ACT: &[u8] = b"\xff\xff\x00";
-const CHANGE: &[u8] = b"\xff\xff\x01";
 
 /// The API table row for a request that this listener does not normally serve, if it may be one of these two.
 pub(in crate::api) fn row(
@@ -66,18 +57,20 @@ fn enclose(caller: &Caller, content: Vec<u8>) -> EnvelopeRequest {
 }
 
 /// The request that gives a connection the identity of `caller`.
-pub(super) fn acting_for(caller: &Caller) -> EnvelopeRequest {
+pub(crate) fn acting_for(caller: &Caller) -> EnvelopeRequest {
     enclose(caller, ACT.to_vec())
 }
 
-/// Has the leader decide and write a change.
-pub(super) async fn forward(context: &Context, pool: &Pool, place: Place, call: &Asked) -> Written {
+/// The request that has the leader decide and write a change.
+pub(crate) fn change(call: &Asked) -> EnvelopeRequest {
     let Request { method, target, body, takes_new_fields } = &call.request;
     let head = serde_json::json!([method, target, takes_new_fields]).to_string();
-    let envelope = enclose(&call.caller, [CHANGE, head.as_bytes(), b"\n", body].concat());
-    let asked =
-        place.ask(context, pool, async |leader: &Connection| leader.send(&envelope, 0).await);
-    let response = asked.await.map_err(|error| Failure {
+    enclose(&call.caller, [CHANGE, head.as_bytes(), b"\n", body].concat())
+}
+
+/// The result of a [`change`], from the leader's response.
+pub(crate) fn written(response: Result<EnvelopeResponse, ApiError>) -> Written {
+    let response = response.map_err(|error| Failure {
         is_uncertain: error.code != ErrorCode::LeaderNotAvailable,
         error,
     })?;

@@ -1,36 +1,11 @@
-//! The schema registry in a broker: its state in memory, and the path by which changes reach its topic.
-//!
-//! ```text
-//! Registry::call ─► a read ──────────────────────────────────► state ◄─ reader ◄─ the topic, here or by Fetch
-//!                └► a change ─► actor ─► writer, if this broker leads the topic ─► append ─┘
-//!                                     └► envelope to the leader ─► its actor ─► its writer
-//! Produce ─► validation ─► state
-//! ```
-//!
-//! The module `registry` makes the decisions; this one does the I/O and the waiting. Read this file, then [`actor`]
-//! with `reader` and `writer`. `envelope` forwards requests between brokers, `rights` maps subjects to ACLs, `effort`
-//! bounds the work, and `topic` creates and protects the topic.
-//!
-//! # Invariants
-//!
-//! - The state has only committed records. No request is answered from it before it has reached the end of the topic,
-//!   also when the topic is read again.
-//! - Only the leader of the topic writes, in its leader epoch, one change at a time, based on a state that includes its
-//!   whole log.
-//! - A broker that has acknowledged a change includes it in later reads. Every broker catches up before it reports that
-//!   something is missing.
-//! - Schemas are parsed within their user's share of threads, and only while somebody waits for the answer. The writer
-//!   is held only for light changes, and by one change of a user at a time.
-//! - A broker whose registry nobody uses reads nothing.
+//! The parts of the schema registry that handlers use: the state in memory, the `validation` of produced batches, the
+//! `protection` of the topic, and the envelopes between brokers. [`crate::registry`] fills the state, and has the
+//! picture of the whole.
 
-pub mod actor;
-mod effort;
-pub(super) mod envelope;
-mod reader;
-mod rights;
-pub(super) mod topic;
+pub(crate) mod change;
+pub(crate) mod envelope;
+pub(super) mod protection;
 pub(super) mod validation;
-mod writer;
 
 use std::net::IpAddr;
 use std::sync::Arc;
@@ -40,26 +15,19 @@ use std::time::Duration;
 use tokio::sync::{Mutex, Notify, mpsc, oneshot, watch};
 use tokio::time::timeout;
 
-use super::context::Context;
-use actor::Job;
-use effort::Effort;
-use rights::Acls;
-use vltava_client::{Cluster, Route, Settings};
-use vltava_metrics::Family;
-use vltava_network::http::{self, Budget, Pool, Share, Workers};
+use change::{Asked, Job, Written};
+use vltava_client::Route;
+use vltava_network::http::{Budget, Pool, Workers};
 use vltava_protocol::principal::Principal;
 use vltava_protocol::types::{Offset, TopicId};
-use vltava_registry::{Answer, Outcome, Request, Setup, State};
+use vltava_registry::State;
 
-/// The memory limit of the state, or an eighth of the node's memory if that is less. Above it, changes that add to the
-/// state are refused.
-const STATE_BYTES_MAX: usize = 512 << 20;
+/// The prefix of the client ids that brokers use for requests to the topic's leader.
+pub(crate) const CLIENT_PREFIX: &str = "vltava-schemas-";
 /// How many changes may wait for the actor, and how many more it works on.
-const JOBS_MAX: usize = 256;
+pub(crate) const JOBS_MAX: usize = 256;
 /// How long a request waits for this broker to catch up with the topic.
-const CATCH_UP_MAX: Duration = Duration::from_secs(4);
-/// How long the requests of a [`Registry::cluster`] are retried.
-const CLUSTER_TIMEOUT: Duration = Duration::from_secs(8);
+pub(crate) const CATCH_UP_MAX: Duration = Duration::from_secs(4);
 
 /// The sender of a request.
 #[derive(Clone, Debug)]
@@ -72,46 +40,46 @@ pub struct Caller {
 
 /// The registry's state, with the offset in the topic up to which it is loaded.
 #[derive(Clone, Default)]
-struct Loaded {
+pub(crate) struct Loaded {
     /// None while there is no topic.
-    topic: Option<TopicId>,
-    next: Offset,
-    state: State,
+    pub(crate) topic: Option<TopicId>,
+    pub(crate) next: Offset,
+    pub(crate) state: State,
     /// Whether this pass over the topic has reached the end at least once. All states of one pass share the flag.
-    is_whole: Arc<AtomicBool>,
+    pub(crate) is_whole: Arc<AtomicBool>,
 }
 
 /// The counts for the metrics.
 #[derive(Default)]
-struct Counts {
-    succeeded: AtomicU64,
-    failed: AtomicU64,
-    registered: AtomicU64,
-    deleted: AtomicU64,
-    unreadable: AtomicU64,
-    refused_batches: AtomicU64,
+pub(crate) struct Counts {
+    pub(crate) succeeded: AtomicU64,
+    pub(crate) failed: AtomicU64,
+    pub(crate) registered: AtomicU64,
+    pub(crate) deleted: AtomicU64,
+    pub(crate) unreadable: AtomicU64,
+    pub(crate) refused_batches: AtomicU64,
 }
 
 /// The part of the registry that outlives its actor.
 pub struct Store {
-    loaded: watch::Sender<Arc<Loaded>>,
+    pub(crate) loaded: watch::Sender<Arc<Loaded>>,
     /// Counts the requests to catch up. All waiters share one end offset query to the leader.
-    catch_up_requests: watch::Sender<u64>,
+    pub(crate) catch_up_requests: watch::Sender<u64>,
     /// The number of the last catch-up request that is fulfilled.
-    fulfilled: watch::Sender<u64>,
+    pub(crate) fulfilled: watch::Sender<u64>,
     /// Wakes the reader of a replica on this broker.
-    appended: Notify,
-    jobs: mpsc::Sender<Job>,
-    queue: Mutex<mpsc::Receiver<Job>>,
+    pub(crate) appended: Notify,
+    pub(crate) jobs: mpsc::Sender<Job>,
+    pub(crate) queue: Mutex<mpsc::Receiver<Job>>,
     /// The memory and the threads for all requests over HTTP.
-    budget: Budget,
+    pub(crate) budget: Budget,
     /// The slots for pending changes: one for each user.
-    changes: Pool,
+    pub(crate) changes: Pool,
     /// The thread of the writer.
-    writer: Workers,
+    pub(crate) writer: Workers,
     /// How to connect to other brokers.
-    route: Route,
-    counts: Counts,
+    pub(crate) route: Route,
+    pub(crate) counts: Counts,
 }
 
 impl Store {
@@ -133,27 +101,27 @@ impl Store {
         }
     }
 
-    fn loaded(&self) -> Arc<Loaded> {
+    pub(crate) fn loaded(&self) -> Arc<Loaded> {
         self.loaded.borrow().clone()
     }
 
     /// The state, if it has reached the end of the topic once.
-    fn whole(&self) -> Option<Arc<Loaded>> {
+    pub(crate) fn whole(&self) -> Option<Arc<Loaded>> {
         Some(self.loaded()).filter(|loaded| loaded.is_whole.load(Ordering::Acquire))
     }
 
-    fn is_ready(&self) -> bool {
+    pub(crate) fn is_ready(&self) -> bool {
         self.whole().is_some()
     }
 
     /// Forgets the state, to read `topic` from `next` on.
-    fn reset(&self, topic: Option<TopicId>, next: Offset) {
+    pub(crate) fn reset(&self, topic: Option<TopicId>, next: Offset) {
         self.loaded.send_replace(Arc::new(Loaded { topic, next, ..Loaded::default() }));
         self.request_catch_up();
     }
 
     /// Asks the actor to catch up. Returns the number of this request.
-    fn request_catch_up(&self) -> u64 {
+    pub(crate) fn request_catch_up(&self) -> u64 {
         let mut number = 0;
         self.catch_up_requests.send_modify(|catch_up_requests| {
             *catch_up_requests += 1;
@@ -163,12 +131,12 @@ impl Store {
     }
 
     /// Waits until the state has all that is committed now. False if that takes too long.
-    async fn catch_up(&self) -> bool {
+    pub(crate) async fn catch_up(&self) -> bool {
         self.latest().await.is_some()
     }
 
     /// A state with all that is committed now. None if that takes too long.
-    async fn latest(&self) -> Option<Arc<Loaded>> {
+    pub(crate) async fn latest(&self) -> Option<Arc<Loaded>> {
         let waiting = async {
             loop {
                 let (request_catch_up, mut fulfilled) =
@@ -185,7 +153,7 @@ impl Store {
     }
 
     /// Waits until the state has the records of `topic` before `end`, and returns that state.
-    async fn reach(&self, topic: Option<TopicId>, end: Offset) -> Arc<Loaded> {
+    pub(crate) async fn reach(&self, topic: Option<TopicId>, end: Offset) -> Arc<Loaded> {
         self.appended.notify_one();
         let mut loaded = self.loaded.subscribe();
         let found = loaded.wait_for(|loaded| loaded.topic == topic && loaded.next >= end).await;
@@ -193,214 +161,13 @@ impl Store {
     }
 
     /// Hands a change to the actor. None if too many wait.
-    fn submit(
+    pub(crate) fn submit(
         &self,
         call: Arc<Asked>,
         may_forward: bool,
-    ) -> Option<oneshot::Receiver<writer::Written>> {
+    ) -> Option<oneshot::Receiver<Written>> {
         let (reply, written) = oneshot::channel();
         self.jobs.try_send(Job { call, may_forward, reply }).ok().map(|()| written)
-    }
-}
-
-/// A request with its sender.
-struct Asked {
-    caller: Caller,
-    request: Request,
-    /// Whether an earlier attempt has shown that the request is expensive to decide.
-    is_heavy: AtomicBool,
-}
-
-impl Asked {
-    const fn new(caller: Caller, request: Request) -> Self {
-        Self { caller, request, is_heavy: AtomicBool::new(false) }
-    }
-
-    /// Decides the request against this state. Unless the request is quick, this must run on a worker thread.
-    fn decide(&self, context: &Context, state: &State, effort: Effort<'_>) -> Outcome {
-        let config = context.config.load_full();
-        let level = config.schema_registry_compatibility_level();
-        let bytes_max = STATE_BYTES_MAX.min(context.schemas.budget.memory() / 8);
-        let setup = Setup { cluster_id: &context.cluster_id, level, bytes_max };
-        vltava_registry::answer(state, setup, &Acls::new(context, self, effort), &self.request)
-    }
-}
-
-fn behind() -> Answer {
-    let why = "This broker cannot catch up with the schemas topic right now: try again, or ask another broker";
-    Answer::error(50002, why)
-}
-
-fn broken() -> Answer {
-    Answer::error(50001, "The registry failed to process this request: see the broker's log")
-}
-
-/// The schema registry as the listener and the console use it.
-#[derive(Clone)]
-pub struct Registry(Arc<Context>);
-
-impl Registry {
-    /// The registry of a broker.
-    pub const fn of(context: Arc<Context>) -> Self {
-        Self(context)
-    }
-
-    /// The context of the registry's broker.
-    pub fn context(&self) -> &Context {
-        &self.0
-    }
-
-    /// The id of the cluster.
-    pub fn cluster_id(&self) -> &str {
-        &self.0.cluster_id
-    }
-
-    /// Whether this broker has the listener, or the cluster has the topic.
-    pub fn is_used(&self) -> bool {
-        let has_listener = self.0.config.load().schema_registry_listener().is_some();
-        has_listener || topic::Place::of(&self.0).is_some()
-    }
-
-    /// A state with all that is committed now. None if that takes too long.
-    pub(crate) async fn state(&self) -> Option<State> {
-        self.0.schemas.latest().await.map(|loaded| loaded.state.clone())
-    }
-
-    /// The memory and the threads for all requests over HTTP.
-    pub fn budget(&self) -> &Budget {
-        &self.0.schemas.budget
-    }
-
-    /// The share of `caller` in the memory and the threads for HTTP requests.
-    pub fn share(&self, caller: &Caller) -> Share {
-        caller.share(&self.0)
-    }
-
-    /// The memory that one schema with its references may take when it is parsed.
-    pub fn weight_max(&self) -> usize {
-        self.budget().scaled(effort::WEIGHT_MAX)
-    }
-
-    /// Runs `work` within the share and the quota of `caller`. None if it has panicked.
-    pub async fn work<T: Send + 'static>(
-        &self,
-        caller: &Caller,
-        work: impl FnOnce(&http::Job) -> T + Send + 'static,
-    ) -> Option<T> {
-        caller.work(&self.0, work).await
-    }
-
-    /// Whether `caller` may read the records of a topic now. For records that were fetched a while ago.
-    pub fn may_read(&self, caller: &Caller, topic: &str) -> bool {
-        rights::may_read(&self.0, caller, topic)
-    }
-
-    /// Answers a request with the rights of `caller`.
-    pub async fn call(&self, caller: &Caller, request: Request) -> Answer {
-        let call = Arc::new(Asked::new(caller.clone(), request));
-        let answer = match call.request.is_change() {
-            true => self.change(call).await,
-            false => self.read(&call).await,
-        };
-        let answer = answer.unwrap_or_else(|failure| failure);
-        let counts = &self.0.schemas.counts;
-        let count = if answer.status < 400 { &counts.succeeded } else { &counts.failed };
-        count.fetch_add(1, Ordering::Relaxed);
-        answer
-    }
-
-    async fn read(&self, call: &Arc<Asked>) -> Result<Answer, Answer> {
-        let store = &self.0.schemas;
-        let before = match store.whole() {
-            Some(loaded) => loaded,
-            None => store.latest().await.ok_or_else(behind)?,
-        };
-        let outcome = call.work_out(&self.0, before.clone()).await?;
-        if !outcome.is_miss {
-            return Ok(outcome.answer);
-        }
-        // Catches up first, because clients treat "not found" as final.
-        let latest = store.latest().await.ok_or_else(behind)?;
-        match latest {
-            now if Arc::ptr_eq(&now, &before) => Ok(outcome.answer),
-            now => Ok(call.work_out(&self.0, now).await?.answer),
-        }
-    }
-
-    async fn change(&self, call: Arc<Asked>) -> Result<Answer, Answer> {
-        let store = &self.0.schemas;
-        // Each producer registers its schema when it starts. That needs no writer, and works without a leader.
-        if call.request.method == "POST" {
-            let is_current = store.catch_up().await;
-            if let Some(loaded) = store.whole() {
-                let Outcome { answer, records, .. } = call.work_out(&self.0, loaded).await?;
-                if records.is_empty() && (is_current || answer.status == 200) {
-                    return Ok(answer);
-                }
-            }
-        }
-        let busy =
-            || Answer::error(50002, "Too many changes are waiting for the registry: try again");
-        let mut place = store.changes.empty(&call.caller.share(&self.0).user);
-        place.wait_for(1).await;
-        let written = store.submit(call, true).ok_or_else(busy)?.await.map_err(|_| broken())?;
-        written.map(|(answer, _)| answer).map_err(|failure| failure.answer())
-    }
-
-    /// The cluster as `caller` sees it. Each connection goes to the listener between brokers, and then takes on the
-    /// identity of the caller.
-    pub fn cluster(&self, caller: &Caller, client_id: String) -> Cluster {
-        let config = self.0.config.load();
-        let protocol = config.security_protocol(&config.inter_broker_listener_name());
-        // Then the connection already has the caller's identity. It needs no envelope, so Kafka nodes serve it too.
-        let is_same = caller.principal == Principal::anonymous()
-            && self.0.authorizer.is_none()
-            && self.0.audit.is_none()
-            && protocol.is_some_and(|protocol| !protocol.has_sasl() && !protocol.has_tls());
-        let settings = Settings {
-            client_id,
-            connect_timeout_ms: 4_000,
-            request_timeout_ms: 40_000,
-            route: self.0.schemas.route.clone(),
-            acts_for: (!is_same).then(|| Arc::new(envelope::acting_for(caller))),
-            ..Settings::default()
-        };
-        let address = topic::address_of(&self.0, self.0.node_id).unwrap_or_default();
-        Cluster::new(&address, settings, CLUSTER_TIMEOUT)
-    }
-
-    /// The metrics, under the names that the usual exporter uses for Confluent's registry. None while the registry is
-    /// not used.
-    pub fn families(&self) -> Vec<Family> {
-        let (store, counts) = (&self.0.schemas, &self.0.schemas.counts);
-        if *store.catch_up_requests.borrow() == 0 {
-            return Vec::new();
-        }
-        let leads = topic::Place::of(&self.0).is_some_and(|place| place.leader == self.0.node_id);
-        let (role, loaded) = (f64::from(u8::from(leads)), store.loaded());
-        let (subjects, schemas) = (loaded.state.subject_count(), loaded.state.schema_count());
-        #[rustfmt::skip]
-        let gauges = [
-            ("kafka_schema_registry_master_slave_role", "1 on the broker that writes the schemas, else 0.", role),
-            ("kafka_schema_registry_node_count", "1 on each broker that reads the schemas.", 1.0),
-            ("vltava_schema_registry_offset", "The offset up to which this broker has read the schemas topic.", loaded.next as f64),
-            ("vltava_schema_registry_schemas", "Distinct schemas that this broker knows.", schemas as f64),
-            ("vltava_schema_registry_subjects", "Subjects that this broker knows.", subjects as f64),
-        ];
-        #[rustfmt::skip]
-        let counters = [
-            ("kafka_schema_registry_api_failure_count", "Requests that got an error.", &counts.failed),
-            ("kafka_schema_registry_api_success_count", "Requests that succeeded.", &counts.succeeded),
-            ("kafka_schema_registry_deleted_count", "Versions that this broker has soft-deleted.", &counts.deleted),
-            ("kafka_schema_registry_registered_count", "Versions that this broker has written.", &counts.registered),
-            ("vltava_schema_registry_refused_batches_total", "Batches refused for their schema ids.", &counts.refused_batches),
-            ("vltava_schema_registry_unreadable_records_total", "Unreadable records of the schemas topic that were skipped.", &counts.unreadable),
-        ];
-        let gauges = gauges.map(|(name, help, value)| Family::gauge(name, help, value));
-        let counters = counters.map(|(name, help, count)| {
-            Family::counter(name, help, count.load(Ordering::Relaxed) as f64)
-        });
-        gauges.into_iter().chain(counters).collect()
     }
 }
 

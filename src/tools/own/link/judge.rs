@@ -11,9 +11,9 @@ use crate::own::mirrors::report::{LAGGING_MS, problem};
 use crate::own::takeover::check::report::Level::{Difference, Obstacle, Unchecked};
 use crate::own::takeover::check::report::{Findings, Level, some};
 use crate::own::units;
-use vltava_client::mirrors::link::{Filter, remote_kind};
-use vltava_client::mirrors::state::{Described, Phase, State};
 use vltava_config::master_key;
+use vltava_protocol::mirrors::link::{Filter, remote_kind};
+use vltava_protocol::mirrors::state::{Described, Phase, State};
 use vltava_protocol::types::Millis;
 
 /// A larger clock skew is reported.

@@ -8,12 +8,12 @@ use serde_json::Value;
 use crate::kafka::acls::describe_all;
 use crate::kafka::groups::every_group;
 use crate::kafka::metadata_quorum;
-use vltava_client::mirrors::link::REMOTE_SWITCHES;
 use vltava_client::offsets::committed;
 use vltava_client::{ClientError, Cluster};
 use vltava_network::sasl::scram::Mechanism;
 use vltava_protocol::clock::Clock;
 use vltava_protocol::error::ErrorCode;
+use vltava_protocol::mirrors::link::REMOTE_SWITCHES;
 use vltava_protocol::types::{Millis, Offset, TopicPartition};
 use vltava_protocol::wire::messages::describe_client_quotas::DescribeClientQuotasRequest;
 use vltava_protocol::wire::messages::describe_configs::{

@@ -16,7 +16,7 @@ use crate::clients::registry;
 use judge::Accepted;
 use look::{Asked, Schemas};
 use vltava_client::Cluster;
-use vltava_client::mirrors::link::BOOTSTRAP;
+use vltava_protocol::mirrors::link::BOOTSTRAP;
 
 const TOOL: Program =
     Program { name: "vltava link", help: include_str!("../../usage/link.txt"), commands: &[] };

@@ -6,8 +6,8 @@ use super::judge::{Accepted, judge, may_hide_obstacles};
 use super::look::{self, Acl, Groups, Names, Side, Topic};
 use crate::own::mirrors::tests::level;
 use crate::own::takeover::check::report::Level::{self, Difference, Obstacle, Unchecked};
-use vltava_client::mirrors::link::{Link, REMOTE_TOPICS};
-use vltava_client::mirrors::state::{Described, Phase};
+use vltava_protocol::mirrors::link::{Link, REMOTE_TOPICS};
+use vltava_protocol::mirrors::state::{Described, Phase};
 use vltava_protocol::types::TopicPartition;
 
 fn with_schema(side: &mut Side, id: i64, text: &str) {

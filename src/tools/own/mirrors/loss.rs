@@ -6,7 +6,7 @@ use serde::Serialize;
 use serde_json::{Value, json};
 
 use super::report::{cell, columns, problem};
-use vltava_client::mirrors::state::{Described, Loss, Phase, Status, Stop};
+use vltava_protocol::mirrors::state::{Described, Loss, Phase, Status, Stop};
 use vltava_protocol::types::PartitionId;
 
 /// The most partitions in a list of what a stop waits for.

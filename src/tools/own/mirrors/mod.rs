@@ -19,9 +19,9 @@ use super::command::{self, FAILED, Failure};
 use crate::argparse::{Parsed, Program};
 use crate::tool::{self, IncludeList, Properties};
 use vltava_client::Cluster;
-use vltava_client::mirrors::link::{BOOTSTRAP, Link};
-use vltava_client::mirrors::state::{Described, Phase};
 use vltava_client::mirrors::{self, Action, many};
+use vltava_protocol::mirrors::link::{BOOTSTRAP, Link};
+use vltava_protocol::mirrors::state::{Described, Phase};
 
 const TOOL: Program = Program {
     name: "vltava cluster-mirrors",

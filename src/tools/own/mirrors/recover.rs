@@ -7,8 +7,8 @@ use super::{change_each, complain, live_topics, print, say};
 use crate::argparse::Parsed;
 use crate::own::command::{FAILED, Failure};
 use vltava_client::Cluster;
-use vltava_client::mirrors::state::Described;
 use vltava_client::mirrors::{self, Action};
+use vltava_protocol::mirrors::state::Described;
 
 pub(super) async fn recover(parsed: &Parsed, cluster: &mut Cluster) -> Result<i32, Failure> {
     let (may_cut, is_dry) = (parsed.has("truncate"), parsed.has("dry-run"));

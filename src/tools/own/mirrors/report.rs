@@ -6,9 +6,9 @@ use serde_json::{Value, json};
 
 use crate::own::units;
 use crate::tool;
-use vltava_client::mirrors::link::{BOOTSTRAP, Link, is_secret};
-use vltava_client::mirrors::link_sync::SyncStatus;
-use vltava_client::mirrors::state::{Aside, Described, Phase, State, Status};
+use vltava_protocol::mirrors::link::{BOOTSTRAP, Link, is_secret};
+use vltava_protocol::mirrors::link_sync::SyncStatus;
+use vltava_protocol::mirrors::state::{Aside, Described, Phase, State, Status};
 use vltava_protocol::types::Millis;
 
 /// A partition counts as lagging if it has not been caught up with its source for this long.

@@ -9,11 +9,11 @@ use super::loss::{self, Cut};
 use super::{Choice, PAUSE, SPREAD_MAX, accepted, is_private, print};
 use crate::argparse::Parsed;
 use crate::own::command::{self, FAILED, Failure};
-use vltava_client::mirrors::link::Link;
-use vltava_client::mirrors::state::{Described, Phase};
 use vltava_client::mirrors::{self, Start, many};
 use vltava_client::{ClientError, Cluster};
 use vltava_protocol::error::ErrorCode;
+use vltava_protocol::mirrors::link::Link;
+use vltava_protocol::mirrors::state::{Described, Phase};
 
 pub(super) async fn start(
     parsed: &Parsed,

@@ -7,8 +7,8 @@ use super::{PAUSE, change_each, chosen, complain, loss, print, report};
 use crate::argparse::Parsed;
 use crate::own::command::{self, FAILED, Failure};
 use vltava_client::Cluster;
-use vltava_client::mirrors::state::{Described, Phase, State};
 use vltava_client::mirrors::{self, Action};
+use vltava_protocol::mirrors::state::{Described, Phase, State};
 
 const TIMEOUT_SECONDS: u64 = 120;
 /// The time between two reports of what a stop waits for.

@@ -4,9 +4,9 @@ use serde_json::json;
 
 use super::{TOOL, action_of, chosen, loss, report, start};
 use crate::argparse::Parsed;
-use vltava_client::mirrors::link::Link;
-use vltava_client::mirrors::link_sync::{Outcome, Part, SyncStatus};
-use vltava_client::mirrors::state::{Described, Loss, Mirror, Phase, Point, Status, Stop};
+use vltava_protocol::mirrors::link::Link;
+use vltava_protocol::mirrors::link_sync::{Outcome, Part, SyncStatus};
+use vltava_protocol::mirrors::state::{Described, Loss, Mirror, Phase, Point, Status, Stop};
 
 /// The topic `t` of the link `east`, with one partition that has all records.
 pub(in crate::own) fn level() -> Described {

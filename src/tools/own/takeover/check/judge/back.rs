@@ -7,7 +7,8 @@ use super::super::settings::Settings;
 use crate::own::command::list;
 use vltava_config::keys::{self, OWN, listener_key};
 use vltava_config::{Config, DISKLESS_ENABLE, JAAS_FILE, is_true, master_key, refused_by_kafka};
-use vltava_metadata::own_settings::{ENCRYPTION_KEY, GROUP_KEYS, TOPIC_KEYS};
+use vltava_metadata::configs::ResourceType;
+use vltava_metadata::own_settings::{self, ENCRYPTION_KEY};
 
 /// The advice for ending the encryption of a topic.
 const DECRYPT: &str = "set encryption.key=none, and wait until retention has removed the encrypted segments; or copy the \
@@ -158,7 +159,7 @@ pub(super) fn of_cluster(facts: &Facts, known: &Settings, findings: &mut Finding
     }
     validated_topics(facts, findings);
     diskless_topics(facts, findings);
-    for key in GROUP_KEYS {
+    for key in own_settings::own_keys(ResourceType::GROUP) {
         let groups: Vec<_> = facts
             .groups
             .iter()
@@ -203,7 +204,9 @@ fn diskless_topics(facts: &Facts, findings: &mut Findings) {
 
 /// Reports the topics that refuse records without a schema.
 fn validated_topics(facts: &Facts, findings: &mut Findings) {
-    for key in TOPIC_KEYS.into_iter().filter(|key| key.ends_with(".validation")) {
+    for key in
+        own_settings::own_keys(ResourceType::TOPIC).filter(|key| key.ends_with(".validation"))
+    {
         let is_on = |settings: &Settings| {
             settings.get(key).is_some_and(|value| value.trim().eq_ignore_ascii_case("true"))
         };

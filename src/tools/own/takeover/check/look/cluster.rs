@@ -8,7 +8,6 @@ use super::super::settings::Settings;
 use super::super::{TIME_LIMIT, Way};
 use super::metadata::Stored;
 use crate::own::cluster_status;
-use vltava_client::mirrors::state::Phase;
 use vltava_client::{ClientError, Cluster, Connection, Route, Security};
 use vltava_config::Config;
 use vltava_metadata::Image;
@@ -16,6 +15,7 @@ use vltava_metadata::configs::ResourceType;
 use vltava_metadata::features::METADATA_VERSION;
 use vltava_metadata::own_settings::{ENCRYPTION_KEY, former_master_key};
 use vltava_planner::layout::Layout;
+use vltava_protocol::mirrors::state::Phase;
 use vltava_protocol::types::{NodeId, TopicPartition, Uuid, host_port};
 use vltava_protocol::wire::messages::api_versions::ApiVersionsRequest;
 use vltava_protocol::wire::messages::describe_configs::{

@@ -1,0 +1,228 @@
+//! Runs the healer while this node is the active controller, and hands its decisions to the controller as any
+//! administrator would. It decides on the blocking pool: the controller's thread never waits for a plan.
+
+use std::collections::BTreeMap;
+use std::sync::Arc;
+use std::time::Duration;
+
+use crate::machine::{Healer, Step};
+use crate::settings::{Level, Settings};
+use crate::view::View;
+use vltava_controller::requests::{Exchange, RequestContext};
+use vltava_metadata::Image;
+use vltava_metadata::configs::ResourceType;
+use vltava_metadata::healer_journal::journal_of;
+use vltava_protocol::clock::Clock;
+use vltava_protocol::error::ErrorCode;
+use vltava_protocol::extensions::setting::HEALER_JOURNAL;
+use vltava_protocol::healer::{Kind, Line};
+use vltava_protocol::types::{LeaderEpoch, Millis, TopicPartition};
+use vltava_protocol::wire::messages::alter_partition_reassignments::{
+    AlterPartitionReassignmentsRequest, ReassignablePartition, ReassignableTopic,
+};
+use vltava_protocol::wire::messages::elect_leaders::{ElectLeadersRequest, TopicPartitions};
+use vltava_protocol::wire::messages::incremental_alter_configs::{
+    AlterConfigsResource, AlterableConfig, IncrementalAlterConfigsRequest,
+};
+use vltava_requests::api::context::Context;
+use vltava_runtime::blocking::spawn_blocking;
+
+/// The longest interval between two steps while moves are under way.
+const BUSY_MS: Millis = 2_000;
+/// A report is valid for three intervals plus this time, because it has to wait for a heartbeat.
+const REPORT_SLACK_MS: Millis = 10_000;
+/// The longest wait until the image shows the changes of a step, and the pause between two looks.
+const SHOWN_MAX: Duration = Duration::from_secs(60);
+const SHOWN_PAUSE: Duration = Duration::from_millis(20);
+
+/// The current settings. Nobody reads suggestions in a simulation, and they would change the run of each seed.
+pub(super) fn settings_of(context: &Context) -> Settings {
+    let mut settings = Settings::of(&context.config.load());
+    if settings.level == Level::Suggest && matches!(context.clock, Clock::Simulated(_)) {
+        settings.level = Level::Off;
+    }
+    settings
+}
+
+/// The quorum's epoch, if this node leads it.
+fn active_epoch(context: &Context) -> Option<LeaderEpoch> {
+    let leader = context.quorum.leader_and_epoch();
+    (leader.leader_id == Some(context.node_id)).then_some(leader.epoch)
+}
+
+/// The work of the healer's actor. It ends only if the state machine panics.
+pub async fn run(context: Arc<Context>) {
+    let (mut healer, mut epoch, mut is_busy) = (Healer::default(), None, false);
+    let shared = context.healer.clone();
+    loop {
+        let interval_ms = settings_of(&context).interval_ms;
+        let is_soon = is_busy || epoch.is_some() && shared.status.lock().is_none();
+        let pause_ms = if is_soon { interval_ms.min(BUSY_MS) } else { interval_ms };
+        tokio::time::sleep(Duration::from_millis(pause_ms.unsigned_abs())).await;
+        let (settings, now) = (settings_of(&context), context.clock.monotonic());
+        let (active, image) = (active_epoch(&context), context.image.load_full());
+        let oldest = now - 3 * settings.interval_ms - REPORT_SLACK_MS;
+        let reports =
+            shared.reports_since(oldest, |id| image.cluster.broker(id).map(|known| known.epoch));
+        if active != epoch {
+            (healer, epoch, is_busy) = (Healer::default(), active, false);
+            *shared.status.lock() = None;
+            // By the next step the image has all that the former controller has written.
+            continue;
+        }
+        if active.is_none() {
+            continue;
+        }
+        let is_idle = settings.level == Level::Off || image.cluster.brokers.len() < 2;
+        let mut step = if is_idle && journal_of(&image).is_empty() {
+            healer.step(&View::default(), &settings, now)
+        } else {
+            let seen = image.clone();
+            let deciding = spawn_blocking(move || {
+                let step = healer.step(&View::of(&seen, &reports), &settings, now);
+                (healer, step)
+            });
+            let Ok((same, step)) = deciding.await else { return };
+            healer = same;
+            step
+        };
+        if let Err(code) = carry_out(&context, &image, &step, &mut healer).await {
+            tracing::debug!(?code, "the controller has not accepted the healer's changes");
+            healer.interrupted(&step);
+            if code == ErrorCode::InvalidConfig {
+                let reason =
+                    "the controller refuses to store the healer's journal, so no move begins";
+                step.status.lines.push(Line::new(
+                    Kind::Stuck,
+                    reason,
+                    "see the controller's log for the reason",
+                ));
+                step.is_busy = false;
+            }
+        }
+        for event in &step.events {
+            tracing::info!("the healer {event}");
+        }
+        is_busy = step.is_busy;
+        *shared.status.lock() = Some(std::mem::take(&mut step.status));
+    }
+}
+
+/// Carries a step out, and waits until the image shows it.
+async fn carry_out(
+    context: &Context,
+    before: &Image,
+    step: &Step,
+    healer: &mut Healer,
+) -> Result<(), ErrorCode> {
+    // A new controller's image may have lacked the latest moves. A journal based on it would lose track of them.
+    if journal_of(&context.image.load()) != journal_of(before) {
+        return Err(ErrorCode::InvalidUpdateVersion);
+    }
+    if let Some(text) = &step.journal {
+        write_journal(context, text).await?;
+    }
+    let epoch_of = |image: &Image, place: &TopicPartition| {
+        image.topics.partition(&place.topic, place.partition).map(|known| known.partition_epoch)
+    };
+    let is_unchanged =
+        |place: &TopicPartition| epoch_of(&context.image.load(), place) == epoch_of(before, place);
+    // Somebody may have begun a move while the healer was deciding.
+    let (mut changed, mut topics) = (Vec::new(), BTreeMap::<&str, Vec<_>>::new());
+    for (place, replicas) in &step.reassign {
+        if is_unchanged(place) {
+            let (partition_index, replicas) = (place.partition, replicas.clone());
+            let wanted = ReassignablePartition { partition_index, replicas, ..Default::default() };
+            topics.entry(&place.topic).or_default().push(wanted);
+            changed.push(place);
+        } else {
+            healer.skipped(place);
+        }
+    }
+    for (place, why) in reassign(context, topics).await? {
+        changed.retain(|one| **one != place);
+        healer.refused(&place, &why);
+    }
+    let shown = async {
+        while changed.iter().any(|place| is_unchanged(place))
+            || step.journal.as_ref().is_some_and(|text| journal_of(&context.image.load()) != text)
+        {
+            tokio::time::sleep(SHOWN_PAUSE).await;
+        }
+    };
+    tokio::time::timeout(SHOWN_MAX, shown).await.map_err(|_| ErrorCode::RequestTimedOut)?;
+    elect(context, &step.elect).await
+}
+
+async fn ask<E: Exchange>(context: &Context, request: E) -> Result<E::Reply, ErrorCode> {
+    let asker = RequestContext { version: 1, ..Default::default() };
+    context.controller.local.exchange(request, asker).await
+}
+
+async fn write_journal(context: &Context, text: &str) -> Result<(), ErrorCode> {
+    let change = AlterableConfig {
+        name: HEALER_JOURNAL.to_owned(),
+        // 0 sets a value, and 1 deletes it.
+        config_operation: i8::from(text.is_empty()),
+        value: (!text.is_empty()).then(|| text.to_owned()),
+        ..Default::default()
+    };
+    let resource = AlterConfigsResource {
+        resource_type: ResourceType::BROKER.0,
+        configs: vec![change],
+        ..Default::default()
+    };
+    let request =
+        IncrementalAlterConfigsRequest { resources: vec![resource], ..Default::default() };
+    let answer = ask(context, request).await?;
+    match answer.responses.iter().find(|one| one.error_code != 0) {
+        Some(refusal) => {
+            tracing::warn!(why = ?refusal.error_message, "the healer cannot write its journal");
+            Err(ErrorCode::InvalidConfig)
+        }
+        None => Ok(()),
+    }
+}
+
+/// Returns the partitions that the controller refuses, with its reasons.
+async fn reassign(
+    context: &Context,
+    topics: BTreeMap<&str, Vec<ReassignablePartition>>,
+) -> Result<Vec<(TopicPartition, String)>, ErrorCode> {
+    let mut refused = Vec::new();
+    if topics.is_empty() {
+        return Ok(refused);
+    }
+    let topics = topics.into_iter().map(|(name, partitions)| ReassignableTopic {
+        name: name.to_owned(),
+        partitions,
+        ..Default::default()
+    });
+    let request = AlterPartitionReassignmentsRequest {
+        allow_replication_factor_change: false,
+        topics: topics.collect(),
+        ..Default::default()
+    };
+    for topic in ask(context, request).await?.responses {
+        for one in topic.partitions.into_iter().filter(|one| one.error_code != 0) {
+            let place = TopicPartition::new(topic.name.clone(), one.partition_index);
+            refused.push((place, one.error_message.unwrap_or_default()));
+        }
+    }
+    Ok(refused)
+}
+
+/// Has preferred leaders elected. One that is not in sync now is left to the controller's own elections.
+async fn elect(context: &Context, places: &[TopicPartition]) -> Result<(), ErrorCode> {
+    if places.is_empty() {
+        return Ok(());
+    }
+    let topics = places.iter().map(|place| TopicPartitions {
+        topic: place.topic.clone(),
+        partitions: vec![place.partition],
+        ..Default::default()
+    });
+    let request =
+        ElectLeadersRequest { topic_partitions: Some(topics.collect()), ..Default::default() };
+    ask(context, request).await.map(drop)
+}

@@ -1,0 +1,112 @@
+//! Measures a broker's disks and replicas for the healer, and leaves the report for the next heartbeat.
+//! It opens no log.
+
+use std::collections::HashMap;
+use std::sync::Arc;
+use std::time::Duration;
+
+use crate::actor::settings_of;
+use crate::load::{Load, ReplicaLoad, Smoothed};
+use crate::settings::Level;
+use vltava_log::manager::LogManager;
+use vltava_metadata::healer_journal::journal_of;
+use vltava_protocol::clock::Clock;
+use vltava_protocol::types::{Millis, TopicIdPartition};
+use vltava_requests::api::context::Context;
+use vltava_runtime::blocking::spawn_blocking;
+
+/// A closed log changes only if it is opened between two reports. Its files are measured again after this long.
+const AT_REST_MS: Millis = 900_000;
+
+/// The latest readings of a replica.
+#[derive(Clone, Copy, Default)]
+struct Readings {
+    /// The replica's size, and when it was measured.
+    size: Option<(u64, Millis)>,
+    rate_in: Smoothed,
+    rate_out: Smoothed,
+}
+
+type Known = HashMap<TopicIdPartition, Readings>;
+
+/// The work of a broker's actor `load`.
+pub async fn run(context: Arc<Context>) {
+    let mut known = Known::new();
+    loop {
+        let pause_ms = settings_of(&context).interval_ms.unsigned_abs();
+        tokio::time::sleep(Duration::from_millis(pause_ms)).await;
+        let (settings, image) = (settings_of(&context), context.image.load_full());
+        let is_wanted = settings.level != Level::Off || !journal_of(&image).is_empty();
+        if !is_wanted || image.cluster.brokers.len() < 2 {
+            known.clear();
+            continue;
+        }
+        // A weak reference: the blocking pool must not keep a stopped node alive, with the locks of its directories.
+        let weak = Arc::downgrade(&context);
+        let measuring = spawn_blocking(move || {
+            let context = weak.upgrade()?;
+            Some(report(&context, context.logs.as_ref()?, &known, settings.window_ms))
+        });
+        known = measuring.await.ok().flatten().unwrap_or_default();
+    }
+}
+
+/// Leaves a report for the next heartbeat, and returns its readings.
+fn report(context: &Context, logs: &LogManager, before: &Known, window_ms: Millis) -> Known {
+    let (now, fullest) = (context.clock.monotonic(), fullest(context, logs));
+    let (_, total, used) = fullest.unwrap_or_default();
+    let (mut load, mut known) = (Load { total, used, ..Load::default() }, Known::new());
+    for replica in context.partitions.all().iter().filter(|replica| !replica.is_offline()) {
+        let mut readings = before.get(&replica.id).copied().unwrap_or_default();
+        let size = match replica.open_view() {
+            Some(view) => Some((view.size(), now)),
+            None => readings.size.filter(|(_, at)| now - at < AT_REST_MS),
+        };
+        readings.size = size.or_else(|| {
+            if replica.device().is_stuck() {
+                return readings.size;
+            }
+            Some((logs.size_at_rest(replica.log_dir(), &replica.name).ok()?, now))
+        });
+        let (bytes_in, bytes_out) = match replica.traffic().bytes_in_and_out() {
+            // Followers replicate only references, so all traffic is counted as outgoing: like that of consumers, it
+            // loads only the leader.
+            (bytes_in, bytes_out) if replica.is_diskless() => (0, bytes_in + bytes_out),
+            both => both,
+        };
+        let one = ReplicaLoad {
+            bytes: readings.size.map_or(0, |(bytes, _)| bytes),
+            rate_in: readings.rate_in.read(bytes_in, now, window_ms),
+            rate_out: readings.rate_out.read(bytes_out, now, window_ms),
+            is_on_fullest: fullest.is_some_and(|(index, ..)| index == replica.log_dir()),
+        };
+        if one.bytes + one.rate_in + one.rate_out > 0 {
+            load.replicas.insert(replica.name.clone(), one);
+        }
+        known.insert(replica.id, readings);
+    }
+    context.healer.offer_report(context.node_id, &load.encode(), now);
+    known
+}
+
+/// The index of the log directory on the fullest volume, with the volume's size and used bytes.
+fn fullest(context: &Context, logs: &LogManager) -> Option<(usize, u64, u64)> {
+    // The directories of a simulation are not those of this machine.
+    if matches!(context.clock, Clock::Simulated(_)) {
+        return None;
+    }
+    let (own, mut volumes) = (context.config.load().log_dirs(), Vec::new());
+    for (index, dir) in logs.dirs().iter().enumerate() {
+        if dir.is_offline() || dir.device().is_stuck() || own.iter().all(|one| one != dir.path()) {
+            continue;
+        }
+        let Ok(volume) = rustix::fs::statvfs(dir.path()) else { continue };
+        let bytes = |blocks: u64| blocks.saturating_mul(volume.f_frsize);
+        let free = if dir.room().look_whether_full() { 0 } else { bytes(volume.f_bavail) };
+        // As df counts: the blocks that only root may use are neither used nor free.
+        let total =
+            bytes(volume.f_blocks.saturating_sub(volume.f_bfree.saturating_sub(volume.f_bavail)));
+        volumes.push((index, total, total.saturating_sub(free)));
+    }
+    volumes.into_iter().max_by_key(|(_, total, used)| used / (total / 1000).max(1))
+}

@@ -1,0 +1,63 @@
+//! The actor of a broker's mirrors: runs the tasks of each link, and replaces them when the link's settings change.
+
+use std::collections::BTreeMap;
+use std::sync::Arc;
+
+use tokio::task::{AbortHandle, JoinSet};
+
+use crate::{Mirrors, cutting, dispatching, link_coordinator, settling};
+use vltava_metadata::mirrors;
+use vltava_protocol::mirrors::link::Link;
+use vltava_requests::api::context::Context;
+
+/// Waits for the end of a task, and passes its panic on, so that the supervisor starts the actor again.
+pub(super) async fn watch_over(tasks: &mut JoinSet<()>) {
+    match tasks.join_next().await {
+        Some(Err(error)) if error.is_panic() => std::panic::resume_unwind(error.into_panic()),
+        Some(_) => {}
+        None => std::future::pending().await,
+    }
+}
+
+/// The work of the actor: runs the tasks of all links on this broker.
+pub async fn run(context: Arc<Context>) {
+    let (mut shown, mut tasks) = (context.shown.subscribe(), JoinSet::new());
+    let mut running: BTreeMap<String, (Link, [AbortHandle; 2])> = BTreeMap::new();
+    tasks.spawn_local(settling::run(context.clone()));
+    tasks.spawn_local(cutting::remove_expired(context.clone()));
+    loop {
+        follow(&context, &mut running, &mut tasks);
+        tokio::select! {
+            biased;
+            () = watch_over(&mut tasks) => {}
+            changed = shown.changed() => if changed.is_err() { return },
+        }
+    }
+}
+
+fn follow(
+    context: &Arc<Context>,
+    running: &mut BTreeMap<String, (Link, [AbortHandle; 2])>,
+    tasks: &mut JoinSet<()>,
+) {
+    let image = context.image();
+    let links = mirrors::links(&image);
+    running.retain(|_, (link, handles)| {
+        let stays = links.contains(link);
+        handles.iter().filter(|_| !stays).for_each(AbortHandle::abort);
+        stays
+    });
+    for link in links {
+        running.entry(link.name.clone()).or_insert_with(|| {
+            let handles = [
+                tasks.spawn_local(dispatching::run(context.clone(), link.clone())),
+                tasks.spawn_local(link_coordinator::run(context.clone(), link.clone())),
+            ];
+            (link, handles)
+        });
+    }
+    Mirrors::of(context).progress.lock().retain(|id, _| {
+        let replica = context.partitions.get(id).filter(|replica| replica.leads());
+        replica.is_some_and(|replica| replica.settings().is_mirrored)
+    });
+}

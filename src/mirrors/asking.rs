@@ -1,0 +1,182 @@
+//! A fetcher's requests to its source broker, other than the fetches of its session.
+
+use std::collections::BTreeMap;
+
+use bytes::Bytes;
+
+use crate::checking::OFFSETS;
+use crate::fetching::Job;
+use crate::leading::Halt;
+use crate::retention::Retention;
+use vltava_client::{ClientError, Connection};
+use vltava_protocol::error::ErrorCode;
+use vltava_protocol::types::{Millis, Offset};
+use vltava_protocol::wire::messages::fetch::{FetchPartition, FetchRequest, FetchTopic};
+use vltava_protocol::wire::messages::list_offsets::{
+    ListOffsetsPartition, ListOffsetsRequest, ListOffsetsTopic,
+};
+use vltava_protocol::wire::records::{Batch, split};
+
+const WAIT_MS: i32 = 100;
+const RESPONSE_BYTES_MAX: i32 = 16 << 20;
+/// The last version of Fetch with the names of topics.
+const VERSION_MAX: i16 = 12;
+/// The most attempts to fetch one batch. A response is empty while the source loads the batch from remote storage.
+const ATTEMPTS: usize = 10;
+
+impl From<ClientError> for Halt {
+    fn from(error: ClientError) -> Self {
+        Self::Problem(error.to_string())
+    }
+}
+
+/// The problem that an error code of the source stands for.
+pub(super) fn check(code: i16) -> Result<(), Halt> {
+    match ErrorCode::from_code(code).unwrap_or(ErrorCode::UnknownServerError) {
+        ErrorCode::None => Ok(()),
+        code => Err(Halt::Problem(format!("The source returned {}.", code.name()))),
+    }
+}
+
+/// The problem to report when a response lacks the batch at `offset`.
+pub(super) fn no_batch(offset: Offset) -> Halt {
+    Halt::Problem(format!(
+        "Waiting for the source's batch at offset {offset}, to compare the logs."
+    ))
+}
+
+/// The offset for a `time` of ListOffsets.
+pub(super) async fn offset(
+    connection: &Connection,
+    job: &Job,
+    time: Millis,
+) -> Result<Offset, Halt> {
+    let name = &job.led.replica.name;
+    let partition = ListOffsetsPartition {
+        partition_index: name.partition,
+        current_leader_epoch: job.source_epoch,
+        timestamp: time,
+        ..Default::default()
+    };
+    let (name, partitions) = (name.topic.clone(), vec![partition]);
+    let topics = vec![ListOffsetsTopic { name, partitions, ..Default::default() }];
+    let request = ListOffsetsRequest { replica_id: -1, topics, ..Default::default() };
+    let response = connection.ask(&request).await?;
+    let answer = response.topics.first().and_then(|topic| topic.partitions.first());
+    let answer = answer.ok_or(ErrorCode::UnknownServerError)?;
+    check(answer.error_code)?;
+    match OFFSETS.contains(&answer.offset) {
+        true => Ok(answer.offset),
+        false => {
+            Err(Halt::Problem(format!("The source returned the invalid offset {}.", answer.offset)))
+        }
+    }
+}
+
+/// The retention settings of a topic; none if the source does not report them.
+pub(super) async fn retention(
+    connection: &Connection,
+    topic: &str,
+) -> Result<Option<Retention>, Halt> {
+    Ok(Retention::of_answer(connection.ask(&Retention::question(topic)).await?))
+}
+
+/// A batch to ask for.
+pub(super) struct Wanted<'a> {
+    pub(super) job: &'a Job,
+    /// An offset within the batch.
+    pub(super) offset: Offset,
+    /// Its expected size in bytes.
+    pub(super) size: usize,
+}
+
+/// Fetches one batch of each partition. `see` gets the index in `wanted` with the batch or the error code; it is not
+/// called for a partition for which the source returns nothing.
+pub(super) async fn batches(
+    connection: &Connection,
+    wanted: &[Wanted<'_>],
+    mut see: impl FnMut(usize, Result<Batch<'_>, i16>),
+) -> Result<(), ClientError> {
+    let place =
+        |it: &Wanted<'_>| (it.job.led.replica.name.topic.clone(), it.job.led.replica.id.partition);
+    let mut open: BTreeMap<_, _> = wanted.iter().map(place).zip(0..).collect();
+    // Each answer has at least one batch, however large it is.
+    while !open.is_empty() {
+        let request = request(open.values().map(|at: &usize| &wanted[*at]));
+        let version = connection.version_up_to::<FetchRequest>(VERSION_MAX)?;
+        let (response, before) = (connection.send(&request, version).await?, open.len());
+        ClientError::check(response.error_code, None)?;
+        for topic in response.responses {
+            for data in topic.partitions {
+                let records = data.records.unwrap_or_default();
+                let answer = match (data.error_code, split(&records).next()) {
+                    (0, None) => continue,
+                    (0, Some(batch)) => batch
+                        .and_then(|batch| batch.check_crc().map(|()| batch))
+                        .map_err(|error| error.code().code()),
+                    (code, _) => Err(code),
+                };
+                if let Some(at) = open.remove(&(topic.topic.clone(), data.partition_index)) {
+                    see(at, answer);
+                }
+            }
+        }
+        if open.len() == before {
+            break;
+        }
+    }
+    Ok(())
+}
+
+fn request<'a>(wanted: impl Iterator<Item = &'a Wanted<'a>>) -> FetchRequest {
+    let mut topics: Vec<FetchTopic> = Vec::new();
+    for Wanted { job, offset, size } in wanted {
+        let name = &job.led.replica.name;
+        if topics.last().is_none_or(|last| last.topic != name.topic) {
+            topics.push(FetchTopic { topic: name.topic.clone(), ..Default::default() });
+        }
+        if let Some(last) = topics.last_mut() {
+            last.partitions.push(FetchPartition {
+                partition: name.partition,
+                current_leader_epoch: job.source_epoch,
+                fetch_offset: *offset,
+                partition_max_bytes: i32::try_from(*size).unwrap_or(i32::MAX),
+                ..Default::default()
+            });
+        }
+    }
+    FetchRequest {
+        max_wait_ms: WAIT_MS,
+        min_bytes: 1,
+        max_bytes: RESPONSE_BYTES_MAX,
+        session_epoch: -1,
+        topics,
+        ..Default::default()
+    }
+}
+
+/// The first batch that ends at `offset` or later. An empty answer is never taken for a gap.
+pub(super) async fn batch(
+    connection: &Connection,
+    job: &Job,
+    offset: Offset,
+) -> Result<Bytes, Halt> {
+    for _ in 0..ATTEMPTS {
+        let mut found = None;
+        let see = |_, answer: Result<Batch<'_>, i16>| {
+            found = Some(answer.map(|batch| Bytes::copy_from_slice(batch.bytes())));
+        };
+        batches(connection, &[Wanted { job, offset, size: 1 }], see).await?;
+        match found {
+            Some(Ok(bytes)) => return Ok(bytes),
+            Some(Err(code)) => check(code)?,
+            None => {}
+        }
+    }
+    Err(no_batch(offset))
+}
+
+/// The first batch of `bytes`.
+pub(super) fn first(bytes: &[u8]) -> Option<Batch<'_>> {
+    Batch::parse(bytes).ok().flatten()
+}

@@ -1,0 +1,244 @@
+//! Decides which of the batches that a source has sent may be appended, and whether two batches are the same. Pure.
+//!
+//! A follower trusts its leader, but a source is another cluster, and the CRC covers neither the offset nor the epoch
+//! of a batch. The log checks the CRC itself.
+
+use std::collections::BTreeMap;
+use std::hash::{DefaultHasher, Hash, Hasher};
+use std::ops::Range;
+
+use vltava_protocol::mirrors::state::Point;
+use vltava_protocol::types::Offset;
+use vltava_protocol::wire::records::{Batch, BatchHeader, RecordsError, split};
+
+/// The range of offsets that is accepted from a source. No sum of two of them overflows.
+pub(super) const OFFSETS: Range<Offset> = 0..Offset::MAX / 2;
+/// The largest decompressed size of a batch for a comparison.
+const UNPACKED_MAX: usize = 64 << 20;
+
+/// The reason why a batch is not appended.
+#[derive(Debug)]
+pub(super) enum Flaw {
+    /// Transient: the next response may be valid.
+    Transient(String),
+    /// Permanent: the defect is in the source's log.
+    Permanent(String),
+}
+
+/// The first header and the total size of the valid batches at the start of `records`; none without a whole batch. The
+/// local log ends at `at`, and the source's at `source_end`. Fails if the first batch is invalid.
+pub(super) fn valid_prefix(
+    records: &[u8],
+    mut at: Point,
+    source_end: Offset,
+) -> Result<Option<(BatchHeader, usize)>, Flaw> {
+    let (mut first, mut size) = (None, 0);
+    for batch in split(records) {
+        let header = batch.map(|batch| *batch.header()).map_err(|it| unreadable(&it, at.offset));
+        match header.and_then(|header| check(&header, at, source_end).map(|()| header)) {
+            Err(flaw) if first.is_none() => return Err(flaw),
+            // Only the first batch may begin before the local log's end.
+            Ok(header) if first.is_none() || header.base_offset >= at.offset => {
+                first.get_or_insert(header);
+                size += header.size_in_bytes();
+                let epoch = at.epoch.max(header.partition_leader_epoch);
+                at = Point { offset: header.next_offset(), epoch };
+            }
+            // The next response begins with this batch, and it is handled then.
+            _ => break,
+        }
+    }
+    Ok(first.map(|first| (first, size)))
+}
+
+fn unreadable(error: &RecordsError, end: Offset) -> Flaw {
+    match error {
+        RecordsError::OldMagic(magic) => Flaw::Permanent(format!(
+            "The source has records of the old format {magic} from about offset {end} on."
+        )),
+        _ => Flaw::Transient(format!("Invalid records from the source: {error}")),
+    }
+}
+
+fn check(header: &BatchHeader, at: Point, source_end: Offset) -> Result<(), Flaw> {
+    let (base, epoch) = (header.base_offset, header.partition_leader_epoch);
+    if !OFFSETS.contains(&base) || header.last_offset_delta < 0 || header.records_count < 0 {
+        let text = format!("A batch after offset {} has invalid offsets.", at.offset);
+        return Err(Flaw::Permanent(text));
+    }
+    // This also refuses this cluster's internal batch formats. A diskless reference would be served with another
+    // topic's records.
+    if header.codec().is_err() {
+        return Err(Flaw::Permanent(format!("The batch at {base} has a codec that Kafka lacks.")));
+    }
+    // A lower epoch would make the log forget its earlier epochs, and the followers would truncate committed records.
+    if (0..at.epoch).contains(&epoch) {
+        return Err(Flaw::Permanent(format!(
+            "The batch at {base} has the epoch {epoch}, below {} of the records before it.",
+            at.epoch
+        )));
+    }
+    // Kafka may send records that were committed after it has noted its high watermark. They follow without a gap.
+    if base > at.offset && base >= source_end {
+        let text = format!("The source sent offset {base}, but its log ends at {source_end}.");
+        return Err(Flaw::Transient(text));
+    }
+    Ok(())
+}
+
+/// Whether compaction has removed records from batches that were fetched for the offset `end`, or before them.
+pub(super) fn has_gaps(records: &[u8], mut end: Offset) -> bool {
+    split(records).map_while(Result::ok).any(|batch| {
+        let header = batch.header();
+        let expected = std::mem::replace(&mut end, behind(header));
+        header.base_offset > expected || header.records_count <= header.last_offset_delta
+    })
+}
+
+/// The offset after a batch whose header is not validated yet.
+pub(super) fn behind(header: &BatchHeader) -> Offset {
+    header.base_offset.saturating_add(Offset::from(header.last_offset_delta) + 1)
+}
+
+/// The result of a comparison of two batches.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) enum BatchComparison {
+    Same,
+    Different,
+    /// Compaction has left no record that both batches have.
+    Unknown,
+}
+
+/// Whether two batches have the same offsets and the same bytes.
+pub(super) fn is_copy(ours: &BatchHeader, theirs: &BatchHeader) -> bool {
+    (ours.base_offset, ours.crc) == (theirs.base_offset, theirs.crc)
+}
+
+/// Compares two batches. Each cluster compacts by itself, which keeps a batch's offsets and producer, but not its crc.
+pub(super) fn likeness(ours: &Batch<'_>, theirs: &Batch<'_>) -> BatchComparison {
+    let (one, other) = (ours.header(), theirs.header());
+    if is_copy(one, other) {
+        return BatchComparison::Same;
+    }
+    if behind(one) <= other.base_offset || behind(other) <= one.base_offset {
+        return BatchComparison::Unknown;
+    }
+    let lasting = |it: &BatchHeader| {
+        (it.base_offset, it.last_offset_delta, it.producer_id, it.producer_epoch, it.is_control())
+    };
+    let is_untouched =
+        |it: &BatchHeader| it.records_count > it.last_offset_delta && !it.has_delete_horizon();
+    if lasting(one) != lasting(other) || is_untouched(one) && is_untouched(other) {
+        return BatchComparison::Different;
+    }
+    let (Ok(ours), Ok(theirs)) = (digests(ours), digests(theirs)) else {
+        return BatchComparison::Unknown;
+    };
+    let common: Vec<_> = ours.iter().filter_map(|(at, it)| Some(theirs.get(at)? == it)).collect();
+    match (common.is_empty(), common.contains(&false)) {
+        (true, _) => BatchComparison::Unknown,
+        (_, true) => BatchComparison::Different,
+        _ => BatchComparison::Same,
+    }
+}
+
+/// A hash of each record, by its offset.
+fn digests(batch: &Batch<'_>) -> Result<BTreeMap<Offset, u64>, RecordsError> {
+    let (payload, mut all) = (batch.payload(UNPACKED_MAX)?, BTreeMap::new());
+    for record in payload.records() {
+        let (record, mut hasher) = (record?, DefaultHasher::new());
+        (record.timestamp, record.key, record.value).hash(&mut hasher);
+        record.headers.for_each(|header| (header.key, header.value).hash(&mut hasher));
+        all.insert(record.offset, hasher.finish());
+    }
+    Ok(all)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use vltava_protocol::types::LeaderEpoch;
+    use vltava_protocol::wire::records::BatchBuilder;
+
+    const AT: Point = Point { offset: 10, epoch: 5 };
+
+    fn batch(offset: Offset, epoch: LeaderEpoch) -> Vec<u8> {
+        let mut batch = BatchBuilder::new().base_offset(offset).partition_leader_epoch(epoch);
+        batch.append(0, None, Some(b"a"));
+        batch.build().to_vec()
+    }
+
+    /// The number of valid batches, if the source's log ends at 20.
+    fn count(batches: &[Vec<u8>]) -> Result<usize, Flaw> {
+        let found = valid_prefix(&batches.concat(), AT, 20)?;
+        Ok(found.map_or(0, |(first, size)| size / first.size_in_bytes()))
+    }
+
+    #[test]
+    fn references_and_encrypted_batches_are_refused() {
+        for codec in 5..=7 {
+            let mut odd = batch(10, 5);
+            odd[BatchHeader::ATTRIBUTES_AT + 1] |= codec;
+            assert!(matches!(count(&[odd]), Err(Flaw::Permanent(_))), "codec {codec}");
+        }
+    }
+
+    /// A batch of the offsets 10 to 12, of which compaction has left `kept`.
+    fn compacted(value: &[u8], kept: &[Offset]) -> Vec<u8> {
+        let mut whole = BatchBuilder::new().base_offset(10);
+        (0..3).for_each(|time| whole.append(time, Some(b"k"), Some(value)));
+        let whole = whole.build();
+        let whole = Batch::parse(&whole).unwrap().unwrap();
+        let codec = whole.header().codec().unwrap();
+        let mut rest = BatchBuilder::like(whole.header(), codec.into()).last_offset(12);
+        for record in whole.payload(usize::MAX).unwrap().records().map(Result::unwrap) {
+            if kept.contains(&record.offset) {
+                rest.append_record(&record);
+            }
+        }
+        rest.build().to_vec()
+    }
+
+    #[test]
+    fn compacted_batches_are_compared_by_their_common_records() {
+        let ours = compacted(b"a", &[10, 11]);
+        let ours = Batch::parse(&ours).unwrap().unwrap();
+        let with = |theirs: Vec<u8>| likeness(&ours, &Batch::parse(&theirs).unwrap().unwrap());
+        assert_eq!(with(compacted(b"a", &[10, 11, 12])), BatchComparison::Same);
+        assert_eq!(with(compacted(b"b", &[11])), BatchComparison::Different);
+        assert_eq!(with(compacted(b"b", &[12])), BatchComparison::Unknown);
+        assert_eq!(with(batch(11, 5)), BatchComparison::Different);
+        assert_eq!(with(batch(13, 5)), BatchComparison::Unknown);
+    }
+
+    #[test]
+    fn gaps_are_found_before_between_and_within_batches() {
+        let whole = compacted(b"a", &[10, 11, 12]);
+        assert!(!has_gaps(&[whole.clone(), batch(13, 5)].concat(), 10));
+        assert!(has_gaps(&whole, 9) && has_gaps(&[whole, batch(14, 5)].concat(), 10));
+        assert!(has_gaps(&compacted(b"a", &[10, 12]), 10));
+    }
+
+    #[test]
+    fn epochs_do_not_decrease() {
+        assert!(matches!(count(&[batch(10, 4)]), Err(Flaw::Permanent(_))));
+        assert_eq!(count(&[batch(10, 5), batch(11, -1), batch(12, 7), batch(13, 6)]).unwrap(), 3);
+    }
+
+    #[test]
+    fn gaps_end_within_the_log_of_the_source() {
+        assert_eq!(count(&[batch(19, 5), batch(20, 5), batch(4_000, 5)]).unwrap(), 2);
+        assert!(matches!(count(&[batch(4_000, 5)]), Err(Flaw::Transient(_))));
+        assert!(matches!(count(&[batch(Offset::MAX, 5)]), Err(Flaw::Permanent(_))));
+    }
+
+    #[test]
+    fn valid_batches_before_an_invalid_one_are_accepted() {
+        let mut old = batch(11, 5);
+        old[BatchHeader::CRC_AT - 1] = 1;
+        assert_eq!(count(&[batch(10, 5), old.clone()]).unwrap(), 1);
+        assert!(matches!(count(&[old]), Err(Flaw::Permanent(_))));
+        assert_eq!(count(&[batch(10, 5), batch(10, 5)]).unwrap(), 1);
+        assert_eq!(count(&[batch(10, 5)[..30].to_vec()]).unwrap(), 0);
+    }
+}

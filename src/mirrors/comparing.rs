@@ -1,0 +1,310 @@
+//! Compares logs with the source's before they are fetched: by their leader epochs, and by their last batches.
+//!
+//! Epochs alone prove nothing, because a source that was restored reuses its old epochs. A log that has more records
+//! than its source, or different ones, may be the only place where they exist: the partition fails, unless the link is
+//! set to follow such losses.
+
+use std::collections::BTreeMap;
+
+use crate::asking::{self, Wanted, check, first};
+use crate::checking::{BatchComparison, behind, is_copy, likeness};
+use crate::copying::locate;
+use crate::fetching::Job;
+use crate::leading::Halt;
+use crate::machine;
+use crate::source::{self, Missing};
+use vltava_client::offsets::{EARLIEST, LATEST};
+use vltava_client::{ClientError, Connection};
+use vltava_protocol::error::ErrorCode;
+use vltava_protocol::mirrors::link::FOLLOW_LOSSES;
+use vltava_protocol::mirrors::state::Point;
+use vltava_protocol::types::{LeaderEpoch, Millis, NONE, Offset, PartitionId, TopicIdPartition};
+use vltava_protocol::wire::messages::metadata::{MetadataRequest, MetadataRequestTopic};
+use vltava_protocol::wire::messages::offset_for_leader_epoch::{
+    EpochEndOffset, OffsetForLeaderEpochRequest, OffsetForLeaderPartition, OffsetForLeaderTopic,
+};
+use vltava_protocol::wire::records::BatchHeader;
+use vltava_requests::api::context::Context;
+use vltava_runtime::faults::is_planted;
+
+/// How long a source leader with an epoch below that of the mirrored records is assumed to be a stale leader, cut off
+/// from its controller. After that, the source is assumed to have been restored.
+const FORMER_LEADER_MS: Millis = 60_000;
+/// The longest gap between two responses of such a stale leader. After a longer gap, its timer restarts.
+const BREAK_MS: Millis = 10_000;
+
+/// The source's answer for the last batch of a log.
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum Last {
+    /// The source has the same batch, or the local log has no records.
+    Same,
+    /// The source has a different batch, which compaction may explain, or the local log ends in a gap.
+    Other,
+    Error(i16),
+    Silent,
+}
+
+/// A log that is being compared.
+struct Pending {
+    job: Job,
+    at: Point,
+    header: Option<BatchHeader>,
+    last: Last,
+}
+
+impl Pending {
+    async fn of(job: Job, cluster: Option<&str>, now: Millis) -> Result<Self, Halt> {
+        let at = locate(&job, cluster).await?;
+        let (led, mut header, mut last) = (&job.led, None, Last::Same);
+        if led.replica.view().await?.log_start_offset() < at.offset {
+            let bytes = led.replica.read_bytes(at.offset - 1, 0).await?;
+            header = first(&bytes).map(|batch| *batch.header());
+            // A producer may have chosen a time in the future.
+            let written_at = header.map(|it| it.max_timestamp).filter(|at| (0..=now).contains(at));
+            let written_at = written_at.unwrap_or(0);
+            led.progress.lock().caught_up.begin(led.stored.caught_up_at.unwrap_or(written_at));
+            last = if header.is_some() { Last::Silent } else { Last::Other };
+        }
+        if is_planted("mirror-trusts-epochs") {
+            (header, last) = (None, Last::Same);
+        }
+        Ok(Self { job, at, header, last })
+    }
+}
+
+/// The offset from which each log may be fetched. `cluster` is the id that the source's broker has named.
+pub(super) async fn compare(
+    context: &Context,
+    connection: &Connection,
+    cluster: Option<&str>,
+    jobs: Vec<Job>,
+) -> Result<Vec<(TopicIdPartition, Result<Offset, Halt>)>, ClientError> {
+    let (mut results, mut all) = (Vec::new(), Vec::new());
+    for job in jobs {
+        let id = job.led.replica.id;
+        match Pending::of(job, cluster, context.clock.now()).await {
+            Ok(pending) => all.push(pending),
+            Err(halt) => results.push((id, Err(halt))),
+        }
+    }
+    let mut ends = epoch_ends(connection, &all).await?;
+    ask_last_batches(connection, &mut all).await?;
+    for one in all {
+        let replica = &one.job.led.replica;
+        let answer = ends.remove(&(replica.name.topic.clone(), replica.name.partition));
+        let agreed = agree(context, connection, &one, answer).await;
+        results.push((replica.id, agreed.map(|()| one.at.offset)));
+    }
+    Ok(results)
+}
+
+/// Asks where the last epoch of each log ends at the source (OffsetForLeaderEpoch, which Kafka has from 2.1 on).
+async fn epoch_ends(
+    connection: &Connection,
+    all: &[Pending],
+) -> Result<BTreeMap<(String, PartitionId), EpochEndOffset>, ClientError> {
+    let (mut topics, mut ends) = (Vec::<OffsetForLeaderTopic>::new(), BTreeMap::new());
+    for Pending { job, at, .. } in all.iter().filter(|one| one.at.epoch != NONE) {
+        let name = &job.led.replica.name;
+        if topics.last().is_none_or(|last| last.topic != name.topic) {
+            topics.push(OffsetForLeaderTopic { topic: name.topic.clone(), ..Default::default() });
+        }
+        if let Some(last) = topics.last_mut() {
+            last.partitions.push(OffsetForLeaderPartition {
+                partition: name.partition,
+                current_leader_epoch: job.source_epoch,
+                leader_epoch: at.epoch,
+                ..Default::default()
+            });
+        }
+    }
+    if !topics.is_empty() {
+        let request = OffsetForLeaderEpochRequest { replica_id: -1, topics, ..Default::default() };
+        for topic in connection.ask(&request).await?.topics {
+            let answers = topic.partitions.into_iter();
+            ends.extend(answers.map(|answer| ((topic.topic.clone(), answer.partition), answer)));
+        }
+    }
+    Ok(ends)
+}
+
+async fn ask_last_batches(connection: &Connection, all: &mut [Pending]) -> Result<(), ClientError> {
+    let (mut wanted, mut asked) = (Vec::new(), Vec::new());
+    for Pending { job, at, header, last } in all {
+        let Some(header) = *header else { continue };
+        wanted.push(Wanted { job, offset: at.offset - 1, size: header.size_in_bytes() });
+        asked.push((header, last));
+    }
+    let asking = asking::batches(connection, &wanted, |index, answer| {
+        let (ours, last) = &mut asked[index];
+        **last = match answer {
+            Ok(theirs) if is_copy(ours, theirs.header()) => Last::Same,
+            Ok(_) => Last::Other,
+            Err(code) => Last::Error(code),
+        };
+    });
+    asking.await
+}
+
+/// Succeeds if the source has the same records as the local log, at all offsets that the source still has.
+async fn agree(
+    context: &Context,
+    connection: &Connection,
+    one: &Pending,
+    answer: Option<EpochEndOffset>,
+) -> Result<(), Halt> {
+    let Pending { job, at, last, .. } = one;
+    let mut shared = shared_by_epochs(job, *at, answer).await?;
+    let is_former = is_former_leader(context, job, at.epoch);
+    if shared >= at.offset {
+        match *last {
+            Last::Same => return Ok(()),
+            Last::Silent => return Err(asking::no_batch(at.offset - 1)),
+            // Either the source has deleted that offset, or its log is shorter.
+            Last::Error(code) if code == ErrorCode::OffsetOutOfRange.code() => {
+                shared = shared.min(asking::offset(connection, job, LATEST).await?);
+            }
+            Last::Error(code) => check(code)?,
+            Last::Other => {}
+        }
+    }
+    let differs = match first_difference(connection, job, shared).await {
+        // The log is truncated anyway, and compared again afterwards.
+        Err(_) if shared < at.offset => None,
+        found => found?,
+    };
+    match differs {
+        Some(offset) => {
+            let why = format!("The source has other records from about offset {offset} on.");
+            Err(lose(context, connection, job, offset, &why).await?)
+        }
+        None if shared >= at.offset => Ok(()),
+        None if is_former => {
+            let text = "The source's leader has an older epoch than the mirrored records.";
+            Err(Halt::Problem(text.to_owned()))
+        }
+        None => Err(lose_tail(context, connection, job, shared..at.offset).await?),
+    }
+}
+
+/// The offset up to which a log that ends at `at` agrees with the source, judging by leader epochs alone.
+async fn shared_by_epochs(
+    job: &Job,
+    at: Point,
+    answer: Option<EpochEndOffset>,
+) -> Result<Offset, Halt> {
+    if at.epoch == NONE {
+        return Ok(at.offset);
+    }
+    let answer = answer.ok_or(ErrorCode::UnknownServerError)?;
+    check(answer.error_code)?;
+    if job.source_epoch < at.epoch && job.led.mirror.source_topic.is_zero() {
+        return Err(job.led.fail(format!(
+            "The source's leader epoch {} is below {} of the mirrored records: its topic is another one.",
+            job.source_epoch, at.epoch
+        )));
+    }
+    let keep = match answer.end_offset < 0 || answer.leader_epoch < 0 {
+        // The source does not know the epoch.
+        true => Point { offset: at.offset, epoch: job.source_epoch },
+        false => Point { offset: answer.end_offset, epoch: answer.leader_epoch },
+    };
+    if keep.offset >= at.offset && keep.epoch >= at.epoch {
+        return Ok(at.offset);
+    }
+    let looking = job.led.with_log(move |_, log| {
+        Ok(machine::cut_point(&log.view().epochs(), log.log_end_offset(), keep))
+    });
+    looking.await
+}
+
+/// Whether the source's leader has an epoch below `epoch`, and is still assumed to be a stale leader.
+fn is_former_leader(context: &Context, job: &Job, epoch: LeaderEpoch) -> bool {
+    let (now, mut progress) = (context.clock.monotonic(), job.led.progress.lock());
+    let known = progress.older_leader.take().filter(|seen| now - seen.end <= BREAK_MS);
+    let since = known.map_or(now, |seen| seen.start);
+    progress.older_leader = (job.source_epoch < epoch).then_some(since..now);
+    job.source_epoch < epoch && now - since < FORMER_LEADER_MS
+}
+
+/// The end of the last batch that both logs have, if a batch before `end` differs. Two logs that have diverged never
+/// agree again, so this is a binary search. It begins with the last batch.
+async fn first_difference(
+    connection: &Connection,
+    job: &Job,
+    end: Offset,
+) -> Result<Option<Offset>, Halt> {
+    if is_planted("mirror-trusts-epochs") {
+        return Ok(None);
+    }
+    let start = job.led.replica.view().await?.log_start_offset();
+    let mut low = start.max(asking::offset(connection, job, EARLIEST).await?);
+    if low >= end {
+        return Ok(None);
+    }
+    let mut high = end.min(asking::offset(connection, job, LATEST).await?);
+    let (mut shared, mut differs, mut offset) = (low, false, high - 1);
+    while low < high {
+        let bytes = asking::batch(connection, job, offset).await?;
+        let theirs = first(&bytes).filter(|batch| behind(batch.header()) > offset);
+        let theirs = theirs.ok_or_else(|| asking::no_batch(offset))?;
+        let (base, next) = (theirs.header().base_offset, behind(theirs.header()));
+        if base >= high {
+            // Compaction at the source has removed all records in the range from `offset` on.
+            high = offset;
+        } else {
+            let ours = job.led.replica.read_bytes(base.max(offset), 0).await?;
+            match first(&ours).map_or(BatchComparison::Unknown, |ours| likeness(&ours, &theirs)) {
+                BatchComparison::Same => (low, shared) = (next, next),
+                BatchComparison::Different => (high, differs) = (base.min(offset), true),
+                BatchComparison::Unknown if next >= high => high = base.min(offset),
+                BatchComparison::Unknown => low = next,
+            }
+        }
+        offset = low.midpoint(high).min(high.saturating_sub(1));
+    }
+    Ok(differs.then_some(shared.min(end)))
+}
+
+/// The report for a log whose last `offsets` the source has lost.
+pub(super) async fn lose_tail(
+    context: &Context,
+    connection: &Connection,
+    job: &Job,
+    offsets: std::ops::Range<Offset>,
+) -> Result<Halt, Halt> {
+    let why = format!(
+        "The source has lost the records of the offsets {} to {}.",
+        offsets.start,
+        offsets.end - 1
+    );
+    lose(context, connection, job, offsets.start, &why).await
+}
+
+/// The report for a log that agrees with the source only below `offset`.
+async fn lose(
+    context: &Context,
+    connection: &Connection,
+    job: &Job,
+    offset: Offset,
+    why: &str,
+) -> Result<Halt, Halt> {
+    let led = &job.led;
+    if is_planted("mirror-follows-losses") {
+        return Ok(led.move_end(context, offset).await);
+    }
+    // The requests used the topic's name, which may belong to another topic by now.
+    let name = &led.replica.name.topic;
+    let topics =
+        Some(vec![MetadataRequestTopic { name: Some(name.clone()), ..Default::default() }]);
+    let request =
+        MetadataRequest { topics, allow_auto_topic_creation: false, ..Default::default() };
+    match source::find(&connection.ask(&request).await?, name, &led.mirror) {
+        Err(Missing::Transient(why)) => Err(Halt::Problem(why)),
+        Err(Missing::Permanent(why)) => Ok(led.fail(why)),
+        Ok(_) => {
+            let keep = Point { offset, epoch: led.leader_epoch };
+            Ok(led.must_cut(keep, why, led.link(context).is_on(FOLLOW_LOSSES)))
+        }
+    }
+}

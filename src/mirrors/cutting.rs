@@ -1,0 +1,167 @@
+//! A truncation that an operator or the link's settings have allowed: its extent, and the backup of the removed
+//! records, which is kept for a day.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use crate::leading::{Halt, Led};
+use crate::machine;
+use vltava_log::Log;
+use vltava_log::aside::KEPT_MS;
+use vltava_metadata::{Image, mirrors};
+use vltava_protocol::mirrors::state::{Aside, Loss, Point};
+use vltava_protocol::types::{Millis, Offset, TopicIdPartition};
+use vltava_requests::api::context::Context;
+
+/// The shortest and the longest interval between checks for expired backups of truncated records.
+const CHECK_INTERVALS_MS: [Millis; 2] = [1_000, 3_600_000];
+
+/// The extent of a truncation.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) struct Cut {
+    /// The log's new start.
+    pub(super) head: Offset,
+    /// Its new end.
+    pub(super) tail: Offset,
+    /// Its present end.
+    pub(super) end: Offset,
+    pub(super) loss: Loss,
+    /// The log's truncation count. It distinguishes this truncation from an earlier one of the same offsets.
+    truncations: u64,
+}
+
+impl Cut {
+    /// The truncation that keeps only the part `keep` of `log`, from the offset `keep_from` on. `is_alone`: see
+    /// [`is_alone`].
+    pub(super) fn of(log: &Log, keep: Point, keep_from: Option<Offset>, is_alone: bool) -> Self {
+        let (start, end) = (log.log_start_offset(), log.log_end_offset());
+        let mut tail = machine::cut_point(&log.view().epochs(), end, keep);
+        // If a removed record is in a closed segment, the cleaner may have dropped an earlier value of its key, which
+        // is still the latest at the source. Other replicas roll their segments at other offsets.
+        let active = log.view().segments().last().map_or(start, |segment| segment.base_offset());
+        if log.settings().compact && tail < end && (tail < active || !is_alone) {
+            tail = 0;
+        }
+        Self::at(log, keep_from.unwrap_or(start), tail)
+    }
+
+    /// The truncation that keeps the offsets from `head` to `tail`.
+    pub(super) fn at(log: &Log, head: Offset, tail: Offset) -> Self {
+        let (start, end) = (log.log_start_offset(), log.log_end_offset());
+        let head = head.min(tail).max(start);
+        let is_whole = tail <= start && start < end;
+        let loss = Loss { head: head - start, tail: end - tail.max(start), is_whole };
+        Self { head, tail, end, loss, truncations: log.truncations() }
+    }
+}
+
+/// Whether a partition has only one replica.
+pub(super) fn is_alone(image: &Image, id: TopicIdPartition) -> bool {
+    image.topics.partition_by_id(id.topic_id, id.partition).is_some_and(|it| it.replicas.len() == 1)
+}
+
+/// Backs up the records that `cut` removes, and deletes those at the log's head. The caller may truncate the tail only
+/// if this succeeds.
+pub(super) async fn begin(context: &Context, led: &Led, cut: Cut) -> Result<(), Halt> {
+    // The backup may exist already, if truncating the tail failed after it.
+    if cut.loss.total() == 0 || led.progress.lock().begun == Some(cut) {
+        return Ok(());
+    }
+    let (broker, now) = (context.node_id, context.clock.now());
+    let cutting = led.with_log_aside(move |led, log| {
+        if cut.head > log.view().high_watermark() {
+            return Err(Halt::Problem(
+                "Waiting until enough replicas have the partition's records.".into(),
+            ));
+        }
+        let folder = log.keep_aside(cut.head, cut.tail, now).map_err(|error| {
+            Halt::Problem(format!(
+                "Nothing is truncated until the records can be backed up: {error}"
+            ))
+        })?;
+        log.delete_records(cut.head)?;
+        let mut progress = led.progress.lock();
+        progress.cut += cut.loss.total();
+        progress.begun = Some(Cut::at(log, cut.head, cut.tail));
+        if let Some(path) = folder.map(|folder| folder.display().to_string()) {
+            tracing::warn!(partition = %led.replica.name, start = cut.head, end = cut.tail, %path,
+                "the mirror truncates records, and keeps a backup of them for a day");
+            progress.aside = Some(Aside { until: now.saturating_add(KEPT_MS), broker, path });
+        }
+        Ok(())
+    });
+    cutting.await
+}
+
+/// Removes backups of truncated records after a day, also for topics whose mirrors are stopped.
+pub(super) async fn remove_expired(context: Arc<Context>) {
+    let Some(logs) = context.logs.clone() else { return };
+    loop {
+        let pause_ms = context.config.load().log_retention_check_interval_ms();
+        let pause_ms = pause_ms.clamp(CHECK_INTERVALS_MS[0], CHECK_INTERVALS_MS[1]);
+        tokio::time::sleep(Duration::from_millis(pause_ms.unsigned_abs())).await;
+        let (image, logs, now) = (context.image(), logs.clone(), context.clock.now());
+        let ids = mirrors::mirrors(&image).flat_map(|(topic, _)| topic.registrations());
+        let replicas: Vec<_> = ids.filter_map(|(id, _)| context.partitions.get(&id)).collect();
+        if replicas.is_empty() {
+            continue;
+        }
+        let removing = vltava_runtime::blocking::spawn_blocking(move || {
+            for replica in replicas.iter().filter(|replica| !replica.is_offline()) {
+                if let Err(error) = logs.remove_expired_cuts(replica.log_dir(), &replica.name, now)
+                {
+                    tracing::warn!(partition = %replica.name, %error, "cannot remove the expired backup of truncated records; will retry");
+                }
+            }
+        });
+        let _ = removing.await;
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use std::path::Path;
+
+    use super::*;
+    use vltava_log::OpenOptions;
+    use vltava_log::files::memory::MemoryFiles;
+    use vltava_log::settings::LogSettings;
+    use vltava_protocol::types::TopicPartition;
+    use vltava_protocol::wire::records::BatchBuilder;
+
+    /// The loss of a log with the offsets 0 to 9, two in each segment.
+    fn loss(
+        compact: bool,
+        offset: Offset,
+        keep_from: Option<Offset>,
+        is_alone: bool,
+    ) -> (i64, i64, bool) {
+        let (files, name) = (Arc::new(MemoryFiles::new()), TopicPartition::new("t", 0));
+        let settings = Arc::new(LogSettings { compact, segment_bytes: 150, ..Default::default() });
+        let options = OpenOptions::default();
+        let mut log = Log::open(files, Path::new("/t-0"), name, settings, &options).unwrap();
+        for offset in 0..10 {
+            let mut batch = BatchBuilder::new().base_offset(offset).partition_leader_epoch(4);
+            batch.append(0, Some(b"k"), Some(b"a"));
+            log.append_as_follower(&batch.build(), 4, 0).unwrap();
+        }
+        let loss = Cut::of(&log, Point { offset, epoch: 4 }, keep_from, is_alone).loss;
+        (loss.head, loss.tail, loss.is_whole)
+    }
+
+    #[test]
+    fn head_and_tail_are_counted_once() {
+        assert_eq!(loss(false, 7, Some(3), false), (3, 3, false));
+        assert_eq!(loss(false, 7, Some(50), false), (7, 3, false));
+        assert_eq!(loss(false, 0, Some(3), false), (0, 10, true));
+        assert_eq!(loss(false, 12, None, false), (0, 0, false));
+    }
+
+    #[test]
+    fn a_compacted_log_is_mirrored_again_if_a_cleaner_could_see_its_tail() {
+        assert_eq!(loss(true, 8, None, true), (0, 2, false));
+        assert_eq!(loss(true, 8, None, false), (0, 10, true));
+        assert_eq!(loss(true, 10, None, false), (0, 0, false));
+        assert_eq!(loss(true, 7, None, true), (0, 10, true));
+    }
+}

@@ -1,0 +1,558 @@
+//! Copies partitions from one broker of the source, over one connection and in one fetch session.
+//!
+//! It asks as a consumer does, so it gets only committed records, also those of open transactions. A partition is first
+//! compared with the source's leader, on each new connection. Each fetch names that leader's epoch, so the next leader
+//! refuses it, and is compared in turn.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Arc;
+use std::time::Duration;
+
+use bytes::Bytes;
+use tokio::sync::{Notify, watch};
+use tokio::time::{Instant, sleep, sleep_until, timeout};
+
+use crate::asking::check;
+use crate::checking::OFFSETS;
+use crate::comparing;
+use crate::copying::append;
+use crate::leading::{self, Halt, Led};
+use crate::starts::{Policies, Start};
+use crate::tombstones::Guard;
+use vltava_client::{ClientError, Connection};
+use vltava_log::Log;
+use vltava_protocol::error::ErrorCode;
+use vltava_protocol::mirrors::state::{Phase, Stored};
+use vltava_protocol::types::{LeaderEpoch, Millis, NONE, Offset, TopicId, TopicIdPartition};
+use vltava_protocol::wire::messages::fetch::{
+    FetchPartition, FetchRequest, FetchTopic, ForgottenTopic, PartitionData,
+};
+use vltava_protocol::wire::messages::incremental_alter_configs::AlterConfigsResource;
+use vltava_protocol::wire::messages::metadata::MetadataRequest;
+use vltava_replicas::replication::quota::ReplicationQuota;
+use vltava_replicas::replication::session::{Asked, Outline, Session};
+use vltava_requests::api::context::Context;
+use vltava_runtime::together::together;
+
+/// How long a fetch waits for records.
+const WAIT_MS: i32 = 500;
+const RESPONSE_BYTES_MAX: i32 = 16 << 20;
+const PARTITION_BYTES_MAX: i32 = 4 << 20;
+/// The backoff of a partition after a problem, and of the fetcher after a lost connection.
+const PAUSE: Duration = Duration::from_millis(250);
+/// The backoff of a partition whose records could not be appended. Longer, since each attempt fetches them again.
+const RECORDS_PAUSE: Duration = Duration::from_secs(2);
+/// The least time from a fetch without progress to the next one. A source may answer without waiting.
+const IDLE_FETCH_MIN: Duration = Duration::from_millis(20);
+/// The backoff after a refused login, so that retries do not lock the user out.
+const LOGIN_PAUSE: Duration = Duration::from_secs(5);
+/// How long a partition must have received no records before it reports that it is ready for a graceful stop.
+const QUIET: Duration = Duration::from_millis(400);
+/// The minimum interval between sweeps over all partitions, per partition. So idle partitions take a bounded share of a
+/// thread, however often a busy one is fetched.
+const SWEEP_EACH: Duration = Duration::from_micros(50);
+/// The most appends that run concurrently.
+const APPENDS_MAX: usize = 64;
+
+/// The parts that all fetchers of a link share.
+pub(super) struct Shared {
+    pub(super) context: Arc<Context>,
+    pub(super) settings: vltava_client::Settings,
+    /// Signals that the source's leaders may have changed.
+    pub(super) doubt: Notify,
+    pub(super) quota: ReplicationQuota,
+    /// The link's throttle in bytes per second; `i64::MAX` for no limit.
+    pub(super) rate: i64,
+}
+
+/// A partition, with its state in the source's metadata.
+#[derive(Clone)]
+pub(super) struct Job {
+    pub(super) led: Led,
+    pub(super) source_topic: TopicId,
+    pub(super) source_epoch: LeaderEpoch,
+}
+
+impl Job {
+    pub(super) fn is_same(&self, other: &Self) -> bool {
+        self.led.is_same(&other.led)
+            && (self.source_topic, self.source_epoch) == (other.source_topic, other.source_epoch)
+    }
+}
+
+struct Slot {
+    job: Job,
+    /// The next offset to fetch; none until the log is compared with the source's.
+    end: Option<Offset>,
+    /// The source's high watermark, once a fetch at `end` has returned one.
+    source_end: Option<Offset>,
+    start: Start,
+    guard: Guard,
+    retry_at: Instant,
+    records_at: Instant,
+}
+
+/// Records that may be appended.
+struct Received {
+    led: Led,
+    /// The offset that they were fetched for, and the source's high watermark.
+    offsets: (Offset, Offset),
+    records: Bytes,
+}
+
+struct Fetcher {
+    shared: Arc<Shared>,
+    slots: BTreeMap<TopicIdPartition, Slot>,
+    /// The partitions whose next offset may differ from the one in the session.
+    changed: BTreeSet<TopicIdPartition>,
+    /// The ids of the topics here, by their ids at the source and by their names.
+    by_id: BTreeMap<TopicId, TopicId>,
+    by_name: BTreeMap<String, TopicId>,
+    /// The time of the next sweep over all partitions.
+    sweep_at: Instant,
+    session: Session,
+    /// The partitions of the last request, with the ids of their topics at the source.
+    asked: BTreeMap<TopicIdPartition, TopicId>,
+    /// The version of the session's requests.
+    version: i16,
+    /// The number of full requests so far.
+    turn: usize,
+    reports: Vec<AlterConfigsResource>,
+}
+
+pub(super) async fn run(shared: Arc<Shared>, address: String, mut jobs: watch::Receiver<Vec<Job>>) {
+    let mut fetcher = Fetcher {
+        shared: shared.clone(),
+        slots: BTreeMap::new(),
+        changed: BTreeSet::new(),
+        by_id: BTreeMap::new(),
+        by_name: BTreeMap::new(),
+        sweep_at: Instant::now(),
+        session: Session::default(),
+        asked: BTreeMap::new(),
+        version: 0,
+        turn: 0,
+        reports: Vec::new(),
+    };
+    loop {
+        fetcher.adopt(&mut jobs);
+        let Err(error) = fetcher.serve(&address, &mut jobs).await else { continue };
+        fetcher.session.failed(None);
+        let ids: Vec<_> = fetcher.slots.keys().copied().collect();
+        for id in ids {
+            fetcher.halt(id, Halt::Problem(format!("Source broker {address}: {error}")));
+        }
+        let is_refusal = matches!(error, ClientError::Login(_) | ClientError::Tls(_));
+        sleep(if is_refusal { LOGIN_PAUSE } else { PAUSE }).await;
+        if is_refusal {
+            // Reloads the certificates, which may have been renewed. If not, the next attempt reports the error.
+            let security = shared.settings.route.security.clone();
+            let _ = vltava_runtime::blocking::spawn_blocking(move || security.reload()).await;
+        }
+    }
+}
+
+impl Fetcher {
+    fn adopt(&mut self, jobs: &mut watch::Receiver<Vec<Job>>) {
+        let (mut before, now) = (std::mem::take(&mut self.slots), Instant::now());
+        for job in jobs.borrow_and_update().iter() {
+            let id = job.led.replica.id;
+            let slot = match before.remove(&id) {
+                Some(slot) if slot.job.is_same(job) => slot,
+                other => Slot {
+                    job: job.clone(),
+                    end: None,
+                    source_end: None,
+                    start: other
+                        .filter(|slot| slot.job.source_epoch == job.source_epoch)
+                        .map_or_else(Start::default, |slot| slot.start),
+                    guard: Guard::default(),
+                    retry_at: now,
+                    records_at: now,
+                },
+            };
+            self.slots.insert(id, slot);
+        }
+        self.changed.extend(self.asked.keys().chain(self.slots.keys()));
+        let each = || self.slots.iter().map(|(id, slot)| (&slot.job, id.topic_id));
+        self.by_id = each().map(|(job, ours)| (job.source_topic, ours)).collect();
+        self.by_name =
+            each().map(|(job, ours)| (job.led.replica.name.topic.clone(), ours)).collect();
+        self.sweep_at = now;
+    }
+
+    /// Takes a partition out of the fetches for a while. It is compared again before the next one.
+    fn halt(&mut self, id: TopicIdPartition, halt: Halt) {
+        let Some(slot) = self.slots.get_mut(&id) else { return };
+        if matches!(halt, Halt::Problem(_)) {
+            self.shared.doubt.notify_one();
+        }
+        (slot.end, slot.source_end, slot.retry_at) = (None, None, Instant::now() + PAUSE);
+        self.changed.insert(id);
+        slot.job.led.note(halt, &mut self.reports);
+    }
+
+    /// Fetches over one connection, until it fails or its login expires.
+    async fn serve(
+        &mut self,
+        address: &str,
+        jobs: &mut watch::Receiver<Vec<Job>>,
+    ) -> Result<(), ClientError> {
+        let connection = Connection::open(address, self.shared.settings.clone()).await?;
+        // Another cluster may have this address by now.
+        let cluster = connection.ask(&MetadataRequest::default()).await?.cluster_id;
+        self.session.failed(None);
+        // The broker may have restarted with other records, in the same leader epoch.
+        for slot in self.slots.values_mut() {
+            (slot.end, slot.source_end, slot.start) = (None, None, Start::default());
+        }
+        loop {
+            if jobs.has_changed().unwrap_or(false) {
+                self.adopt(jobs);
+            }
+            let mut sweeps = Instant::now() >= self.sweep_at;
+            if sweeps {
+                self.sweep_at = Instant::now() + SWEEP_EACH * self.slots.len().min(10_000) as u32;
+                self.compare(&connection, cluster.as_deref()).await?;
+                self.report().await;
+            }
+            if self.slots.values().all(|slot| slot.end.is_none()) {
+                if timeout(PAUSE, jobs.changed()).await.is_ok() {
+                    self.adopt(jobs);
+                }
+            } else {
+                let asked_at = self.shared.context.clock.now();
+                self.fetch(&connection).await?;
+                sweeps |= Instant::now() >= self.sweep_at;
+                if sweeps {
+                    self.adopt_starts(&connection).await;
+                    self.note_contact(&connection, asked_at).await;
+                }
+                self.report().await;
+            }
+            if !connection.is_open() || connection.is_late() {
+                sleep(PAUSE).await;
+                return Ok(());
+            }
+        }
+    }
+
+    async fn report(&mut self) {
+        leading::send(&self.shared.context, std::mem::take(&mut self.reports)).await;
+    }
+
+    /// Compares the logs that are not being fetched with the source's.
+    async fn compare(
+        &mut self,
+        connection: &Connection,
+        cluster: Option<&str>,
+    ) -> Result<(), ClientError> {
+        let now = Instant::now();
+        let due = self.slots.values().filter(|slot| slot.end.is_none() && slot.retry_at <= now);
+        let due = due.filter(|slot| !slot.job.led.replica.device().is_stuck());
+        let due = due.map(|slot| slot.job.clone()).collect();
+        for (id, end) in comparing::compare(&self.shared.context, connection, cluster, due).await? {
+            match end {
+                Ok(end) => self.begin(id, end),
+                Err(halt) => self.halt(id, halt),
+            }
+        }
+        Ok(())
+    }
+
+    fn begin(&mut self, id: TopicIdPartition, end: Offset) {
+        if let Some(slot) = self.slots.get_mut(&id) {
+            slot.end = Some(end);
+            self.changed.insert(id);
+            slot.guard = Guard::new(&slot.job.led, self.shared.context.clock.now());
+            // In a session, the source leaves out a partition that it already knows at the same offset.
+            if self.asked.contains_key(&id) {
+                self.session.failed(None);
+            }
+        }
+    }
+
+    /// The next request of the session, and its version.
+    fn request(&mut self, connection: &Connection) -> Result<FetchRequest, ClientError> {
+        // With topic ids, a re-created topic is never mistaken for the old one.
+        let limit = if self.by_id.keys().next().is_some_and(TopicId::is_zero) { 12 } else { 13 };
+        let version = connection.version_up_to::<FetchRequest>(limit)?;
+        if std::mem::replace(&mut self.version, version) != version {
+            self.session.failed(None);
+        }
+        if self.session.is_full() {
+            self.changed.extend(self.slots.keys());
+        }
+        let (mut wanted, mut before) = (Vec::new(), BTreeMap::new());
+        for id in std::mem::take(&mut self.changed) {
+            before.extend(self.asked.remove_entry(&id));
+            let fetched = self.slots.get(&id).and_then(|slot| Some((&slot.job, slot.end?)));
+            self.asked.extend(fetched.map(|(job, _)| (id, job.source_topic)));
+            let asked = fetched.map(|(job, fetch_offset)| Asked {
+                topic: job.led.replica.name.topic.as_str().into(),
+                leader_epoch: job.source_epoch,
+                fetch_offset,
+                last_fetched_epoch: NONE,
+                log_start_offset: -1,
+            });
+            wanted.push((id, asked));
+        }
+        let mut outline = self.session.next(wanted.into_iter());
+        if outline.session_epoch == 0 {
+            // Without a session the source fills its answer in this order, and only the first partition gets a batch
+            // above the limits.
+            let first = self.turn % outline.asked.len().max(1);
+            outline.asked.rotate_left(first);
+            self.turn = self.turn.wrapping_add(1);
+        }
+        Ok(fetch_request(outline, &self.asked, &before))
+    }
+
+    async fn fetch(&mut self, connection: &Connection) -> Result<(), ClientError> {
+        let mut request = self.request(connection)?;
+        // About a second's worth, so that a throttled link flows evenly.
+        request.max_bytes =
+            i32::try_from(self.shared.rate).unwrap_or(i32::MAX).min(RESPONSE_BYTES_MAX);
+        let sent_at = Instant::now();
+        let response = connection.send(&request, self.version).await?;
+        if response.error_code != 0 {
+            self.session.failed(ErrorCode::from_code(response.error_code));
+            return ClientError::check(response.error_code, None);
+        }
+        self.session.answered(response.session_id);
+        let (mut bytes, mut received) = (0, Vec::new());
+        for topic in response.responses {
+            let ours = match self.version >= 13 {
+                true => self.by_id.get(&topic.topic_id),
+                false => self.by_name.get(&topic.topic),
+            };
+            let Some(&topic_id) = ours else { continue };
+            for data in topic.partitions {
+                let id = TopicIdPartition { topic_id, partition: data.partition_index };
+                let size = data.records.as_ref().map_or(0, Bytes::len);
+                bytes += size;
+                match self.take(connection, id, data).await {
+                    Ok(records) => received.extend(records),
+                    Err(halt) if size > 0 => self.halt_with_records(id, halt),
+                    Err(halt) => self.halt(id, halt),
+                }
+            }
+        }
+        let has_moved = self.append_all(&received).await;
+        if !has_moved {
+            sleep_until(sent_at + IDLE_FETCH_MIN).await;
+        }
+        let Shared { context, quota, rate, .. } = &*self.shared;
+        if *rate < i64::MAX {
+            let pause_ms = quota.spend(bytes, *rate, context.clock.monotonic());
+            sleep(Duration::from_millis(pause_ms.max(0).unsigned_abs())).await;
+        }
+        Ok(())
+    }
+
+    /// Handles the source's answer for one partition. Gives the records to append.
+    async fn take(
+        &mut self,
+        connection: &Connection,
+        id: TopicIdPartition,
+        data: PartitionData,
+    ) -> Result<Option<Received>, Halt> {
+        let Some(slot) = self.slots.get_mut(&id) else { return Ok(None) };
+        let (Some(end), context) = (slot.end, &self.shared.context) else { return Ok(None) };
+        if data.error_code == ErrorCode::OffsetOutOfRange.code() {
+            let halt = slot.start.realign(context, connection, &slot.job, end).await;
+            return Err(halt.unwrap_or_else(|it| it));
+        }
+        check(data.error_code)?;
+        let (records, start) = (data.records.unwrap_or_default(), data.log_start_offset);
+        let source_end = data.high_watermark;
+        if !OFFSETS.contains(&source_end) || start > source_end {
+            return Err(Halt::Problem(format!(
+                "The source reports an invalid log range, from {start} to {source_end}."
+            )));
+        }
+        slot.job.led.progress.lock().source_end = Some(source_end);
+        // Before the append, because on a full disk only deleted records make room.
+        slot.start.see(start);
+        if records.is_empty() {
+            slot.source_end = Some(source_end);
+            return Ok(None);
+        }
+        slot.records_at = Instant::now();
+        slot.guard.check(context, connection, &slot.job.led, (end, &records)).await?;
+        slot.job.led.replica.traffic().mirrored(records.len());
+        Ok(Some(Received { led: slot.job.led.clone(), offsets: (end, source_end), records }))
+    }
+
+    /// Has the partitions append their records, many at once. True if a log has grown.
+    async fn append_all(&mut self, received: &[Received]) -> bool {
+        let (now, mut has_moved) = (self.shared.context.clock.now(), false);
+        for some in received.chunks(APPENDS_MAX) {
+            let appends = some.iter().map(async |one| {
+                let (offsets, records) = (one.offsets, one.records.clone());
+                let work = move |led: &Led, log: &mut Log| append(led, log, offsets, &records, now);
+                let appended = one.led.replica.device().unless_stuck(one.led.appending(work)).await;
+                appended.unwrap_or_else(|_| {
+                    Err(Halt::Problem("The partition's disk does not respond.".to_owned()))
+                })
+            });
+            for (one, appended) in some.iter().zip(together(appends).await) {
+                let id = one.led.replica.id;
+                // A source may list a partition twice, and the other entry may have halted it.
+                let slot = self.slots.get_mut(&id).filter(|slot| slot.end.is_some());
+                match (appended, slot) {
+                    (Ok(end), Some(slot)) => {
+                        has_moved |= end != one.offsets.0;
+                        (slot.end, slot.source_end) = (Some(end), Some(one.offsets.1));
+                        self.changed.insert(id);
+                    }
+                    (Ok(_), None) => {}
+                    (Err(halt), _) => self.halt_with_records(id, halt),
+                }
+            }
+        }
+        has_moved
+    }
+
+    fn halt_with_records(&mut self, id: TopicIdPartition, halt: Halt) {
+        self.halt(id, halt);
+        if let Some(slot) = self.slots.get_mut(&id) {
+            slot.retry_at = Instant::now() + RECORDS_PAUSE;
+        }
+    }
+
+    /// Deletes the records that the source has deleted. A session reports a new log start offset only once, perhaps
+    /// before the records are committed here.
+    async fn adopt_starts(&mut self, connection: &Connection) {
+        let (mut policies, mut halts) = (Policies::default(), Vec::new());
+        for (id, slot) in self.slots.iter_mut().filter(|it| it.1.start.is_due(&it.1.job.led)) {
+            let context = &self.shared.context;
+            let adopted = slot.start.adopt(context, connection, &slot.job.led, &mut policies).await;
+            halts.extend(adopted.err().map(|halt| (*id, halt)));
+        }
+        halts.into_iter().for_each(|(id, halt)| self.halt(id, halt));
+    }
+
+    /// Records that the source has answered a fetch sent at `asked_at`, also for the unchanged partitions, and reports
+    /// the idle ones as ready to stop.
+    async fn note_contact(&mut self, connection: &Connection, asked_at: Millis) {
+        let (now, mut halts) = (self.shared.context.clock.now(), Vec::new());
+        for (id, slot) in &mut self.slots {
+            let (Some(end), Some(source_end)) = (slot.end, slot.source_end) else { continue };
+            let led = &slot.job.led;
+            {
+                let mut progress = led.progress.lock();
+                (progress.contact_at, progress.problem) = (Some(now), None);
+                if end >= source_end {
+                    progress.last_caught_up_at = now;
+                }
+            }
+            let is_draining = led.mirror.phase == Phase::Draining;
+            if slot.guard.note(led, source_end, asked_at) {
+                halts.push((*id, led.raise(0)));
+            } else if is_draining && end == source_end && slot.records_at.elapsed() >= QUIET {
+                match offer_stop(&self.shared.context, connection, slot).await {
+                    Ok(text) => slot.job.led.progress.lock().problem = Some(text.to_owned()),
+                    Err(halt) => halts.push((*id, halt)),
+                }
+            }
+        }
+        halts.into_iter().for_each(|(id, halt)| self.halt(id, halt));
+    }
+}
+
+/// Reports the stop of a partition that has all records, or returns the reason why it waits. Its content was compared
+/// when the stop began, since a new phase makes a new slot.
+async fn offer_stop(
+    context: &Context,
+    connection: &Connection,
+    slot: &Slot,
+) -> Result<&'static str, Halt> {
+    let expired = slot.start.verify(context, connection, &slot.job).await?;
+    let offering = slot.job.led.with_log(move |led, log| match (obstacle(log), led.stop(log)) {
+        (Some(text), _) => Ok(text),
+        (None, Halt::Report(stored, epoch)) => {
+            Err(Halt::Report(Box::new(Stored { expired, ..*stored }), epoch))
+        }
+        (None, halt) => Err(halt),
+    });
+    offering.await
+}
+
+/// The reason why a log that has all records of the source cannot stop gracefully yet.
+fn obstacle(log: &Log) -> Option<&'static str> {
+    if log.producers().oldest_transaction().is_some() {
+        return Some("Waiting for an open transaction at the source to end.");
+    }
+    // The next leader may lack uncommitted records, and fetches nothing after the stop.
+    let is_committed = log.view().high_watermark() >= log.log_end_offset();
+    (!is_committed).then_some("Waiting until enough replicas have the last records.")
+}
+
+/// `ids` and `former_ids` have the source's topic ids, of the partitions to fetch and of those to forget.
+fn fetch_request(
+    outline: Outline,
+    ids: &BTreeMap<TopicIdPartition, TopicId>,
+    former_ids: &BTreeMap<TopicIdPartition, TopicId>,
+) -> FetchRequest {
+    let mut topics: Vec<FetchTopic> = Vec::new();
+    for (id, asked) in outline.asked {
+        if topics.last().is_none_or(|last| last.topic != *asked.topic) {
+            let topic_id = ids.get(&id).copied().unwrap_or_default();
+            topics.push(FetchTopic {
+                topic: asked.topic.to_string(),
+                topic_id,
+                ..Default::default()
+            });
+        }
+        if let Some(last) = topics.last_mut() {
+            last.partitions.push(FetchPartition {
+                partition: id.partition,
+                current_leader_epoch: asked.leader_epoch,
+                fetch_offset: asked.fetch_offset,
+                partition_max_bytes: PARTITION_BYTES_MAX,
+                ..Default::default()
+            });
+        }
+    }
+    let forgotten = |(id, topic): (TopicIdPartition, Arc<str>)| ForgottenTopic {
+        topic: topic.to_string(),
+        topic_id: former_ids.get(&id).copied().unwrap_or_default(),
+        partitions: vec![id.partition],
+        ..Default::default()
+    };
+    FetchRequest {
+        max_wait_ms: WAIT_MS,
+        min_bytes: 1,
+        session_id: outline.session_id,
+        session_epoch: outline.session_epoch,
+        topics,
+        forgotten_topics_data: outline.forgotten.into_iter().map(forgotten).collect(),
+        ..Default::default()
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use std::path::Path;
+
+    use super::*;
+    use vltava_log::OpenOptions;
+    use vltava_log::files::memory::MemoryFiles;
+    use vltava_log::settings::LogSettings;
+    use vltava_protocol::types::TopicPartition;
+    use vltava_protocol::wire::records::BatchBuilder;
+
+    #[test]
+    fn a_graceful_stop_waits_until_the_records_are_committed() {
+        let (files, name) = (Arc::new(MemoryFiles::new()), TopicPartition::new("t", 0));
+        let (settings, options) = (Arc::new(LogSettings::default()), OpenOptions::default());
+        let mut log = Log::open(files, Path::new("/t-0"), name, settings, &options).unwrap();
+        let mut batch = BatchBuilder::new().base_offset(0).partition_leader_epoch(4);
+        batch.append(0, None, Some(b"a"));
+        log.append_as_follower(&batch.build(), 4, 0).unwrap();
+        assert!(obstacle(&log).is_some());
+        log.set_high_watermark(1);
+        assert_eq!(obstacle(&log), None);
+    }
+}

@@ -1,0 +1,272 @@
+//! A mirrored partition that this broker leads: the work on its log, and its reports to the controller.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use parking_lot::Mutex;
+
+use crate::Mirrors;
+use crate::Progress;
+use vltava_log::Log;
+use vltava_metadata::{Image, mirrors};
+use vltava_protocol::error::{Error, ErrorCode};
+use vltava_protocol::extensions::mirror_resource::REPORT;
+use vltava_protocol::mirrors::link::Link;
+use vltava_protocol::mirrors::resource_with;
+use vltava_protocol::mirrors::state::{
+    ABORTED_LISTED_MAX, Mirror, Phase, Point, Stop, Stored, plain_reason,
+};
+use vltava_protocol::types::{LeaderEpoch, Millis, Offset};
+use vltava_protocol::wire::messages::incremental_alter_configs::{
+    AlterConfigsResource, IncrementalAlterConfigsRequest,
+};
+use vltava_replicas::partition::replica::Replica;
+use vltava_requests::api::context::Context;
+
+/// The time limit for the controller.
+const REPORT_MAX: Duration = Duration::from_secs(5);
+/// The most reports in one request.
+const REPORTS_MAX: usize = 100;
+
+/// The reason why work on a partition ends.
+#[derive(Debug)]
+pub(super) enum Halt {
+    /// A transient problem: the work is retried after a backoff.
+    Problem(String),
+    /// The controller must store this state, and raise the leader epoch at least to this one.
+    Report(Box<Stored>, LeaderEpoch),
+}
+
+impl From<ErrorCode> for Halt {
+    fn from(code: ErrorCode) -> Self {
+        Self::Problem(code.message().to_owned())
+    }
+}
+
+impl From<Error> for Halt {
+    fn from(error: Error) -> Self {
+        Self::Problem(error.to_string())
+    }
+}
+
+/// A mirrored partition that this broker leads. All fields come from the same metadata image.
+#[derive(Clone)]
+pub(super) struct Led {
+    pub(super) replica: Arc<Replica>,
+    pub(super) leader_epoch: LeaderEpoch,
+    pub(super) mirror: Arc<Mirror>,
+    pub(super) stored: Arc<Stored>,
+    pub(super) progress: Arc<Mutex<Progress>>,
+}
+
+/// The partitions that this broker leads, of the topics that are not stopped and that `is_wanted` picks.
+pub(super) fn led(
+    context: &Context,
+    image: &Image,
+    is_wanted: impl Fn(&Mirror) -> bool,
+) -> Vec<Led> {
+    let mut found = Vec::new();
+    for (topic, mirror) in mirrors::mirrors(image) {
+        if mirror.phase == Phase::Stopped || !is_wanted(&mirror) {
+            continue;
+        }
+        let mirror = Arc::new(mirror);
+        for (id, partition) in topic.registrations().filter(|(_, it)| it.leader == context.node_id)
+        {
+            let Some(replica) = context.partitions.get(&id) else { continue };
+            let new = || Progress { last_caught_up_at: context.clock.now(), ..Progress::default() };
+            let mut all = Mirrors::of(context).progress.lock();
+            found.push(Led {
+                replica,
+                leader_epoch: partition.leader_epoch,
+                mirror: mirror.clone(),
+                stored: Arc::new(mirrors::stored(image, id.topic_id, id.partition)),
+                progress: all.entry(id).or_insert_with(|| Arc::new(Mutex::new(new()))).clone(),
+            });
+        }
+    }
+    found
+}
+
+impl Led {
+    /// Whether work that was planned for `other` is still right.
+    pub(super) fn is_same(&self, other: &Self) -> bool {
+        Arc::ptr_eq(&self.replica, &other.replica)
+            && Arc::ptr_eq(&self.progress, &other.progress)
+            && self.leader_epoch == other.leader_epoch
+            && self.mirror == other.mirror
+            && self.stored == other.stored
+    }
+
+    /// Asks for a new leader epoch, of at least `epoch_min`.
+    pub(super) fn raise(&self, epoch_min: LeaderEpoch) -> Halt {
+        Halt::Report(Box::new(Stored::clone(&self.stored)), epoch_min)
+    }
+
+    /// Marks the partition as failed until an operator recovers it.
+    pub(super) fn fail(&self, why: String) -> Halt {
+        tracing::error!(partition = %self.replica.name, why = %plain_reason(&why), "the mirror has failed");
+        Halt::Report(Box::new(Stored { failure: Some(why), ..Stored::clone(&self.stored) }), 0)
+    }
+
+    /// The link, with its present settings.
+    pub(super) fn link(&self, context: &Context) -> Link {
+        mirrors::link(&context.image(), &self.mirror.link).unwrap_or_default()
+    }
+
+    /// Reports that the partition can continue only if it is truncated to `keep`. It fails, unless the link allows the
+    /// truncation.
+    pub(super) fn must_cut(&self, keep: Point, why: &str, is_allowed: bool) -> Halt {
+        let stored = Stored::clone(&self.stored);
+        if is_allowed {
+            tracing::warn!(partition = %self.replica.name, %why, "the source has lost records, and the mirror truncates its log to match");
+            return Halt::Report(Box::new(Stored { keep: Some(keep), may_cut: true, ..stored }), 0);
+        }
+        let way = match keep.offset {
+            0 => "copies the partition again".to_owned(),
+            offset => format!("cuts the records from offset {offset} on"),
+        };
+        let why = format!("{why} --recover --truncate {way}; --stop --now keeps all.");
+        tracing::error!(partition = %self.replica.name, %why, "the mirror has failed");
+        Halt::Report(Box::new(Stored { failure: Some(why), proposed: Some(keep), ..stored }), 0)
+    }
+
+    /// Reports that the partition stops at the current end of `log`.
+    pub(super) fn stop(&self, log: &Log) -> Halt {
+        // The report raises the epoch. A later leader keeps the first report's `own_epoch`, since markers may carry it
+        // already.
+        let known = self.stored.stop.as_ref();
+        let own_epoch = known.map_or(self.leader_epoch.saturating_add(1), |stop| stop.own_epoch);
+        let at =
+            crate::machine::mirrored_end(&log.view().epochs(), log.log_end_offset(), own_epoch);
+        let open = log.active_producers().filter_map(|(id, it)| Some((id, it.txn_first_offset?)));
+        let mut aborted: Vec<_> = open.collect();
+        aborted.sort_unstable_by_key(|(_, first)| *first);
+        let aborted_count = aborted.len();
+        aborted.truncate(ABORTED_LISTED_MAX);
+        let source_end = self.progress.lock().source_end.max(known.and_then(|it| it.source_end));
+        let stop = Stop { at, own_epoch, source_end, aborted, aborted_count, is_sealed: false };
+        Halt::Report(Box::new(Stored { stop: Some(stop), ..Stored::clone(&self.stored) }), 0)
+    }
+
+    fn check(&self, log: &Log) -> Result<(), Halt> {
+        // The replica may not have applied the image yet, and still accept writes.
+        let is_mirrored = self.replica.settings().is_mirrored;
+        if !is_mirrored || log.view().leadership() != (true, self.leader_epoch) {
+            return Err(ErrorCode::NotLeaderOrFollower.into());
+        }
+        let is_cut = self.progress.lock().cut_in == Some(self.leader_epoch);
+        if is_cut { Err(self.raise(0)) } else { Ok(()) }
+    }
+
+    /// Calls `work` in the partition's actor, if the leader epoch is still the same.
+    pub(super) async fn with_log<T: Send + 'static>(
+        &self,
+        work: impl FnOnce(&Self, &mut Log) -> Result<T, Halt> + Send + 'static,
+    ) -> Result<T, Halt> {
+        let led = self.clone();
+        self.replica.with_log(move |log| led.check(log).and_then(|()| work(&led, log))).await?
+    }
+
+    /// Like `with_log`, for work that waits for the disk.
+    pub(super) async fn with_log_aside<T: Send + 'static>(
+        &self,
+        work: impl FnOnce(&Self, &mut Log) -> Result<T, Halt> + Send + 'static,
+    ) -> Result<T, Halt> {
+        let led = self.clone();
+        let checked = move |log: &mut Log| led.check(log).and_then(|()| work(&led, log));
+        self.replica.with_log_aside(checked).await?
+    }
+
+    /// Like `with_log`, for work that appends. It waits for the disk only if the topic's settings require flushes.
+    pub(super) async fn appending<T: Send + 'static>(
+        &self,
+        work: impl FnOnce(&Self, &mut Log) -> Result<T, Halt> + Send + 'static,
+    ) -> Result<T, Halt> {
+        let is_synced = self.replica.settings().log.syncs_records();
+        if is_synced { self.with_log_aside(work).await } else { self.with_log(work).await }
+    }
+
+    /// Moves the log's end to `offset`. If that is beyond its end, the log restarts there, empty. The work continues in
+    /// the next leader epoch.
+    pub(super) async fn move_end(&self, context: &Context, offset: Offset) -> Halt {
+        let (logs, now) = (context.logs.clone(), context.clock.now());
+        let moving = self.with_log_aside(move |led, log| {
+            led.progress.lock().cut_in = Some(led.leader_epoch);
+            move_end(log, offset, now)?;
+            // If a new leader epoch has begun meanwhile, followers may have reported their old log ends in it.
+            led.progress.lock().cut_in = Some(log.view().leadership().1);
+            if let Some(logs) = logs {
+                logs.cut(led.replica.log_dir(), &led.replica.name, log.offsets())?;
+            }
+            Ok(())
+        });
+        moving.await.err().unwrap_or_else(|| self.raise(0))
+    }
+
+    /// Notes a problem, or adds a report to `reports`.
+    pub(super) fn note(&self, halt: Halt, reports: &mut Vec<AlterConfigsResource>) {
+        match halt {
+            Halt::Problem(why) => {
+                let before = self.progress.lock().problem.replace(why.clone());
+                if before.is_none() {
+                    tracing::info!(partition = %self.replica.name, why = %plain_reason(&why), "the mirror cannot proceed for now");
+                }
+            }
+            Halt::Report(mut stored, epoch_min) => {
+                let mut progress = self.progress.lock();
+                progress.problem = None;
+                if self.replica.settings().log.compact {
+                    stored.caught_up_at = stored.caught_up_at.max(progress.caught_up.report());
+                }
+                stored.aside = progress.aside.clone().or(stored.aside.take());
+                let name = format!("{}:{}", self.replica.id.topic_id, self.replica.id.partition);
+                let entries = [
+                    ("leader.epoch", Some(self.leader_epoch.to_string())),
+                    ("epoch.min", Some(epoch_min.to_string())),
+                    ("state", Some(stored.encode())),
+                ];
+                reports.push(resource_with((REPORT, &name), "partition", entries));
+            }
+        }
+    }
+}
+
+fn move_end(log: &mut Log, offset: Offset, now: Millis) -> Result<(), Error> {
+    match offset > log.log_end_offset() || offset <= log.log_start_offset() {
+        true => log.truncate_fully_and_start_at(offset, now),
+        false => log.truncate_to(offset, now).map(drop),
+    }
+}
+
+/// Sends reports to the controller, without retries. Their effect arrives with the metadata; if it does not, they are
+/// made again.
+pub(super) async fn send(context: &Context, reports: Vec<AlterConfigsResource>) {
+    send_for_refusals(context, reports).await;
+}
+
+/// Like `send`, but returns the name of each refused report, with the reason.
+pub(super) async fn send_for_refusals(
+    context: &Context,
+    reports: Vec<AlterConfigsResource>,
+) -> Vec<(String, String)> {
+    let mut refusals = Vec::new();
+    for some in reports.chunks(REPORTS_MAX) {
+        let request =
+            IncrementalAlterConfigsRequest { resources: some.to_vec(), ..Default::default() };
+        let sent = tokio::time::timeout(REPORT_MAX, context.controller.send(request)).await;
+        let Ok(Ok(response)) = sent else {
+            tracing::debug!("cannot send mirror reports to the controller");
+            break;
+        };
+        let is_refusal = |code: i16| code != 0 && code != ErrorCode::FencedLeaderEpoch.code();
+        for one in response.responses.iter().filter(|one| is_refusal(one.error_code)) {
+            tracing::info!(of = %one.resource_name, code = one.error_code, why = ?one.error_message,
+                "the controller refuses the report of a mirror");
+            let why =
+                one.error_message.clone().unwrap_or_else(|| format!("error {}", one.error_code));
+            refusals.push((one.resource_name.clone(), why));
+        }
+    }
+    refusals
+}

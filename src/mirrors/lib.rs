@@ -1,0 +1,180 @@
+//! Cluster mirrors on a broker (KIP-1279): the leaders of mirrored partitions copy them from another cluster.
+//!
+//! # Reading order
+//!
+//! 1. `machine`: where logs are truncated, and the markers of a stop. `controller::mirrors` has the phases of a topic,
+//!    `metadata::mirrors` stores them, and `protocol::mirrors` has the values.
+//! 2. `requests` answers the tools. Before a start, `starting` and `source` ask the other cluster, and `topic_settings`
+//!    says which of its settings a topic gets.
+//! 3. [`actor`] runs a task for each link. There `dispatching` gives the partitions that this broker leads to one
+//!    `fetching` task for each broker of the source. `comparing`, `starts` and `tombstones` decide whether a log can go
+//!    on. `copying` and `leading` change it, and report to the controller.
+//! 4. `settling` does the work that needs no source: truncations, with `cutting`, and the markers of a stop.
+//! 5. `link_coordinator` does the work for whole topics, on one broker of the cluster. There `link_sync` syncs offsets,
+//!    settings, ACLs, quotas and schemas.
+//!
+//! # Invariants
+//!
+//! * A batch is appended only if its leader epoch is below the partition's. So the cluster's own batches have higher
+//!   epochs than all mirrored ones, on every replica.
+//! * A log changes only in the leader epoch for which the work was planned. After a truncation, nothing is appended in
+//!   that epoch: the leader's view of its followers is wrong until the next one.
+//! * Records are fetched only from a leader of the source that has been compared with the log, in its present epoch.
+//! * Records are truncated only with permission for that one truncation, after a durable backup, and on all replicas
+//!   before any other record is mirrored: an absent replica could have other records under the same epochs.
+
+pub mod actor;
+mod asking;
+mod checking;
+mod comparing;
+mod copying;
+mod cutting;
+mod dispatching;
+mod fetching;
+mod leading;
+mod link_coordinator;
+mod link_sync;
+mod machine;
+mod previewing;
+mod requests;
+mod retention;
+mod settling;
+mod source;
+mod stale_epochs;
+mod starting;
+mod starts;
+mod tombstones;
+mod topic_settings;
+
+use std::any::Any;
+use std::collections::BTreeMap;
+use std::sync::Arc;
+
+use parking_lot::Mutex;
+
+use vltava_metadata::topics::TopicImage;
+use vltava_metadata::{Image, mirrors};
+use vltava_network::transport::Transport;
+use vltava_protocol::mirrors::state::{Aside, Described, Mirror, Phase, Status};
+use vltava_protocol::types::{LeaderEpoch, Millis, Offset, TopicIdPartition};
+use vltava_protocol::wire::messages::describe_configs::{
+    DescribeConfigsRequest, DescribeConfigsResponse,
+};
+use vltava_protocol::wire::messages::incremental_alter_configs::{
+    IncrementalAlterConfigsRequest, IncrementalAlterConfigsResponse,
+};
+use vltava_requests::api::context::{Answering, Call, Context, MirrorService};
+
+/// The leader's in-memory state of one mirrored partition, which is not in the metadata. Times are by the wall clock.
+#[derive(Debug, Default)]
+struct Progress {
+    source_end: Option<Offset>,
+    source_epoch: Option<LeaderEpoch>,
+    contact_at: Option<Millis>,
+    /// When the log last had all records of the source; at first, when this broker began to lead.
+    last_caught_up_at: Millis,
+    bytes: u64,
+    problem: Option<String>,
+    /// The leader epoch in which the log was last truncated.
+    cut_in: Option<LeaderEpoch>,
+    /// The remaining part of the last truncation, whose records are already backed up.
+    begun: Option<cutting::Cut>,
+    aside: Option<Aside>,
+    /// See [`Status::cut`] and [`Status::missed`].
+    cut: i64,
+    missed: i64,
+    caught_up: tombstones::CaughtUp,
+    /// The monotonic times of the first and the last answer from a leader with an epoch below that of the records.
+    older_leader: Option<std::ops::Range<Millis>>,
+}
+
+/// The state of a broker's mirrors that outlasts their actor.
+pub struct Mirrors {
+    transport: Transport,
+    progress: Mutex<BTreeMap<TopicIdPartition, Arc<Mutex<Progress>>>>,
+    copied: Mutex<link_sync::Outcomes>,
+}
+
+impl Mirrors {
+    /// For a broker that reaches other clusters over `transport`.
+    pub fn new(transport: Transport) -> Self {
+        Self { transport, progress: Mutex::default(), copied: Mutex::default() }
+    }
+
+    /// The mirrors of the broker that `context` belongs to.
+    pub fn of(context: &Context) -> &Self {
+        let service: &dyn Any = &*context.mirrors;
+        service.downcast_ref().expect("a node has no other mirror service")
+    }
+
+    /// The number of failed sync rounds on this broker, by link and part.
+    pub fn copier_failures(&self) -> Vec<(String, &'static str, u64)> {
+        let all = self.copied.lock();
+        all.iter().map(|((link, part), (_, count))| (link.clone(), part.name(), *count)).collect()
+    }
+}
+
+impl MirrorService for Mirrors {
+    fn describe<'a>(
+        &self,
+        call: &'a Call,
+        request: DescribeConfigsRequest,
+    ) -> Answering<'a, DescribeConfigsResponse> {
+        Box::pin(requests::describe(call, request))
+    }
+
+    fn alter<'a>(
+        &self,
+        call: &'a Call,
+        request: IncrementalAlterConfigsRequest,
+    ) -> Answering<'a, IncrementalAlterConfigsResponse> {
+        Box::pin(requests::alter(call, request))
+    }
+}
+
+/// After this long without a response, the source may have records that are not known here.
+const SILENCE_MAX_MS: Millis = 2_000;
+
+/// All topics that are or were mirrored, with the progress of the partitions that this broker leads.
+pub fn described(context: &Context) -> Vec<Described> {
+    let image = context.image();
+    mirrors::mirrors(&image)
+        .map(|(topic, mirror)| describe(context, &image, topic, mirror))
+        .collect()
+}
+
+fn describe(context: &Context, image: &Image, topic: &TopicImage, mirror: Mirror) -> Described {
+    let (now, mut partitions) = (context.clock.now(), Vec::new());
+    for (partition, mut stored) in mirrors::all_stored(image, topic) {
+        stored.aside.take_if(|aside| aside.until < now);
+        let id = TopicIdPartition { topic_id: topic.id, partition };
+        let mut status = Status { partition, stored, ..Status::default() };
+        if let Some(replica) = context.partitions.get(&id).filter(|replica| replica.leads()) {
+            status.leader = Some(context.node_id);
+            status.end = replica.open_view().map(|view| view.high_watermark());
+            let progress = Mirrors::of(context).progress.lock().get(&id).cloned();
+            if let Some(progress) = progress.filter(|_| mirror.phase != Phase::Stopped) {
+                add_progress(&mut status, &progress.lock(), replica.leader_epoch(), now);
+            }
+        }
+        if mirror.phase == Phase::Draining && status.stored.stop.is_some() {
+            let text = "Waiting for the other partitions, the final sync, and the source's confirmation of all end offsets.";
+            status.problem = Some(text.to_owned());
+        }
+        partitions.push(status);
+    }
+    Described { topic: topic.name.to_string(), mirror, partitions }
+}
+
+fn add_progress(status: &mut Status, progress: &Progress, epoch: LeaderEpoch, now: Millis) {
+    let is_caught_up = progress.contact_at == Some(progress.last_caught_up_at);
+    let age_ms = (now - progress.last_caught_up_at).max(0);
+    status.lag_ms = Some(if is_caught_up && age_ms <= SILENCE_MAX_MS { 0 } else { age_ms });
+    status.source_end = progress.source_end;
+    status.contact_at = progress.contact_at;
+    status.problem.clone_from(&progress.problem);
+    status.is_fencing = progress.source_epoch.is_some_and(|source| source >= epoch);
+    (status.bytes, status.cut, status.missed) = (progress.bytes, progress.cut, progress.missed);
+    let aside = progress.aside.clone().filter(|aside| aside.until >= now);
+    status.stored.aside = aside.or(status.stored.aside.take());
+}

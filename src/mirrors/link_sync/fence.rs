@@ -1,0 +1,69 @@
+//! Prevents the mirror sync from writing while this broker's metadata is stale.
+//!
+//! A broker that is cut off from the controller still believes that it is the link coordinator, and that its topics are
+//! mirrored. Another broker may have finished stopping them. The group coordinators cannot detect that, so the
+//! controller confirms the state first.
+
+use std::collections::BTreeMap;
+use std::time::Duration;
+
+use tokio::time::{Instant, timeout};
+
+use super::{BATCH, Ended, Mirrored};
+use vltava_metadata::mirrors;
+use vltava_protocol::extensions::mirror_resource::REPORT;
+use vltava_protocol::mirrors::resource_with;
+use vltava_protocol::types::TopicId;
+use vltava_protocol::wire::messages::incremental_alter_configs::IncrementalAlterConfigsRequest;
+use vltava_requests::api::context::Context;
+
+/// How long a confirmation is valid. Far less than the time until another broker becomes the link coordinator.
+const LEASE: Duration = Duration::from_millis(500);
+/// The time limit for the controller.
+const ANSWER_MAX: Duration = Duration::from_secs(5);
+
+/// Whether this broker's metadata still has the topic in the same state as at the start of the round.
+pub(super) fn is_current(context: &Context, (topic, mirror): &Mirrored) -> bool {
+    mirrors::mirror_of(&context.image(), topic.id).as_ref() == Some(mirror)
+}
+
+/// The controller's confirmations during one sync round.
+#[derive(Default)]
+pub(super) struct Fence {
+    valid_until: BTreeMap<TopicId, Instant>,
+    /// Whether the last confirmation request was refused, or got no response.
+    pub(super) is_closed: bool,
+}
+
+impl Fence {
+    /// Fails unless the controller has all `topics` in the same states as at the start of the round.
+    pub(super) async fn pass(&mut self, context: &Context, topics: &[&Mirrored]) -> Ended {
+        let (now, mut due) = (Instant::now(), BTreeMap::new());
+        for (topic, mirror) in topics.iter().copied() {
+            if self.valid_until.get(&topic.id).is_none_or(|end| *end <= now) {
+                due.entry(topic.id).or_insert_with(|| mirror.encode());
+            }
+        }
+        for some in Vec::from_iter(due).chunks(BATCH) {
+            let resources = some.iter().map(|(id, state)| {
+                let state = [("state", Some(state.clone()))];
+                resource_with((REPORT, &id.to_string()), "confirm", state)
+            });
+            let resources = resources.collect();
+            let request = IncrementalAlterConfigsRequest { resources, ..Default::default() };
+            self.is_closed = true;
+            let Ok(Ok(answer)) = timeout(ANSWER_MAX, context.controller.send(request)).await else {
+                return Err("No controller has confirmed the state of the topics.".to_owned());
+            };
+            if answer.responses.iter().any(|one| one.error_code != 0) {
+                return Err(
+                    "A topic has changed, and this broker's metadata is not up to date yet."
+                        .to_owned(),
+                );
+            }
+            self.is_closed = false;
+            self.valid_until.extend(some.iter().map(|(id, _)| (*id, now + LEASE)));
+        }
+        Ok(())
+    }
+}

@@ -1,0 +1,280 @@
+//! Syncs the committed offsets of groups, up to the records that have been mirrored.
+//!
+//! A failback truncates a log and refills it with other records. Earlier committed offsets beyond the truncation point
+//! are then meaningless, so they are first rewound to it. The metadata keeps the truncation point until that is done.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use super::coordinators::{self, Listed, Offsets, Wanted};
+use super::fence::{Fence, is_current};
+use super::machine::{self, Arrived, Ceiling, Written};
+use super::{BATCH, Ended, Mirrored, Round, RoundReason, at_source, in_this_cluster};
+use crate::leading;
+use vltava_client::{Cluster, offsets};
+use vltava_metadata::topics::TopicImage;
+use vltava_metadata::{Image, mirrors};
+use vltava_protocol::extensions::mirror_resource::REPORT;
+use vltava_protocol::mirrors::link::Link;
+use vltava_protocol::mirrors::resource_with;
+use vltava_protocol::mirrors::state::{Phase, Stored};
+use vltava_protocol::types::{Offset, TopicPartition};
+use vltava_requests::api::context::Context;
+
+const READ_COMMITTED: i8 = 1;
+
+/// The partitions that need no truncation: all their records from before the mirror's start are the source's too.
+fn aligned(image: &Image, topic: &TopicImage) -> Vec<(TopicPartition, Stored)> {
+    let all = mirrors::all_stored(image, topic).into_iter().filter(|(_, it)| it.keep.is_none());
+    all.map(|(number, stored)| (TopicPartition::new(&*topic.name, number), stored)).collect()
+}
+
+/// Whether all logs of a failback are truncated, and the groups' offsets are not rewound yet.
+pub(super) fn awaits_rewind(image: &Image, topic: &TopicImage) -> bool {
+    mirrors::cut(image, topic.id, 0).is_some()
+        && aligned(image, topic).len() == topic.partitions.len()
+}
+
+/// Removes the offsets of topics whose mirror state has changed: after a stop they belong to this cluster's consumers.
+async fn keep_current(
+    context: &Context,
+    fence: &mut Fence,
+    topics: &BTreeMap<&str, &Mirrored>,
+    offsets: &mut Offsets,
+) -> Ended {
+    let current = |place: &TopicPartition| {
+        topics.get(place.topic.as_str()).copied().filter(|topic| is_current(context, topic))
+    };
+    let touched: Vec<&Mirrored> = offsets.keys().filter_map(current).collect();
+    fence.pass(context, &touched).await?;
+    offsets.retain(|place, _| current(place).is_some());
+    Ok(())
+}
+
+fn by_name(topics: &[Mirrored]) -> BTreeMap<&str, &Mirrored> {
+    topics.iter().map(|one| (&*one.0.name, one)).collect()
+}
+
+/// The generation of the mirror of the partition `place`.
+fn generation(topics: &BTreeMap<&str, &Mirrored>, place: &TopicPartition) -> i64 {
+    topics.get(place.topic.as_str()).map_or(-1, |topic| topic.1.generation)
+}
+
+/// The highest offsets that groups may have: the points of truncations and of failovers.
+fn ceilings(image: &Image, topics: &[Mirrored]) -> BTreeMap<TopicPartition, Ceiling> {
+    let mut ceilings = BTreeMap::new();
+    for (topic, mirror) in topics {
+        let is_sealing = mirror.phase == Phase::Sealing;
+        if !is_sealing && !awaits_rewind(image, topic) {
+            continue;
+        }
+        for (number, stored) in mirrors::all_stored(image, topic) {
+            // A failover may come before the truncation, or while only some replicas have truncated.
+            let cut = mirrors::cut(image, topic.id, number).filter(|_| stored.keep.is_none());
+            let stop = stored.stop.filter(|_| is_sealing).map(|stop| stop.at.offset);
+            ceilings.insert(TopicPartition::new(&*topic.name, number), Ceiling { stop, cut });
+        }
+    }
+    ceilings
+}
+
+/// Rewinds this cluster's committed offsets to their [`ceilings`].
+pub(super) async fn rewind(
+    context: &Context,
+    link: &Link,
+    (here, fence): (&mut Cluster, &mut Fence),
+    topics: &[Mirrored],
+    written: &Written,
+) -> Ended {
+    let (image, filter, mut listed) = (context.image(), link.filter("groups"), Listed::new());
+    let (ceilings, known) = (ceilings(&image, topics), by_name(topics));
+    if !ceilings.is_empty() && !filter.is_empty() {
+        coordinators::list(here, &filter, &mut listed).await.map_err(in_this_cluster)?;
+    }
+    let names: BTreeSet<_> = ceilings.keys().map(|place| place.topic.clone()).collect();
+    let mut outcome = Ok(());
+    for (kind, groups) in listed {
+        let wanted = Wanted { kind, topics: &names, is_stable: false };
+        for some in Vec::from_iter(groups).chunks(BATCH) {
+            for (group, ours) in
+                coordinators::read(here, some, wanted).await.map_err(in_this_cluster)?
+            {
+                let mut changes = Offsets::new();
+                for (place, one) in ours.iter().flatten() {
+                    let Some(ceiling) = ceilings.get(place) else { continue };
+                    let copy = written.get(&group, place, generation(&known, place));
+                    let back = machine::rewound(one, copy == Some(one.offset), *ceiling);
+                    changes.extend(back.map(|back| (place.clone(), back)));
+                }
+                keep_current(context, fence, &known, &mut changes).await?;
+                let done = match changes.is_empty() {
+                    true => ours.map(drop),
+                    false => coordinators::write(here, (kind, &group), &changes).await.map(drop),
+                };
+                outcome =
+                    outcome.and(done.map_err(|it| format!("'{group}': {}", in_this_cluster(it))));
+            }
+        }
+    }
+    outcome?;
+    let done = topics.iter().filter(|it| awaits_rewind(&image, &it.0) && is_current(context, it));
+    let reports = done.map(|(topic, mirror)| {
+        let generation = [("generation", Some(mirror.generation.to_string()))];
+        resource_with((REPORT, &topic.id.to_string()), "rewound", generation)
+    });
+    leading::send(context, reports.collect()).await;
+    Ok(())
+}
+
+/// The last stable offsets of the local partitions. A partition whose leader does not answer is left out.
+async fn arrived(
+    round: &mut Round<'_>,
+    topics: &[Mirrored],
+) -> Result<BTreeMap<TopicPartition, Arrived>, String> {
+    let (image, mut all) = (round.context.image(), BTreeMap::new());
+    for some in topics.chunks(BATCH) {
+        let names: Vec<_> = some.iter().map(|(topic, _)| topic.name.to_string()).collect();
+        round.here.metadata(Some(&names), false).await.map_err(in_this_cluster)?;
+        // Offsets synced beyond a truncation point would be mistaken for old ones, and rewound.
+        let is_ready = |topic: &TopicImage| {
+            mirrors::cut(&image, topic.id, 0).is_none() || awaits_rewind(&image, topic)
+        };
+        let ready = some.iter().filter(|(topic, _)| is_ready(topic));
+        let stored: BTreeMap<_, _> = ready.flat_map(|(topic, _)| aligned(&image, topic)).collect();
+        let times = stored.keys().map(|place| (place.clone(), offsets::LATEST)).collect();
+        let ends = offsets::list_offsets(&mut round.here, &times, READ_COMMITTED).await;
+        let mut ends = ends.map_err(in_this_cluster)?;
+        for (place, stored) in stored {
+            let mut end = match ends.remove(&place) {
+                Some(Ok(end)) if end >= 0 => end,
+                Some(Err(error)) => {
+                    round.fail(&place.to_string(), in_this_cluster(error));
+                    continue;
+                }
+                _ => {
+                    round
+                        .fail(&place.to_string(), "The partition's leader returned no end offset.");
+                    continue;
+                }
+            };
+            if let Some(stop) = &stored.stop {
+                if round.occasion == RoundReason::GracefulStop && end < stop.at.offset {
+                    round.fail(
+                        &place.to_string(),
+                        "The partition's last records are not committed yet.",
+                    );
+                }
+                // The abort markers of a stop have advanced the last stable offset.
+                let firsts = stop.aborted.iter().map(|(_, first)| *first);
+                end = firsts.fold(end.min(stop.at.offset), Offset::min);
+            }
+            let known = image.topics.partition(&place.topic, place.partition);
+            let leader_epoch = known.map_or(0, |known| known.leader_epoch);
+            all.insert(place, Arrived { end, leader_epoch });
+        }
+    }
+    Ok(all)
+}
+
+/// The facts that all groups of a round share.
+struct Scope<'a> {
+    topics: BTreeMap<&'a str, &'a Mirrored>,
+    arrived: BTreeMap<TopicPartition, Arrived>,
+}
+
+pub(super) async fn copy(round: &mut Round<'_>, all: &[Mirrored], written: &mut Written) -> Ended {
+    if all.is_empty() {
+        return Ok(());
+    }
+    let home = (&mut round.here, &mut round.fence);
+    if round.occasion != RoundReason::FailOver
+        && let Err(why) = rewind(round.context, round.link, home, all, written).await
+    {
+        round.outcome.problem = Some(why);
+    }
+    let (topics, filter) = (round.confirmed(all).await?, round.link.filter("groups"));
+    let (is_stable, mut listed) = (round.occasion == RoundReason::GracefulStop, Listed::new());
+    let mut outcome =
+        coordinators::list(&mut round.source, &filter, &mut listed).await.map_err(at_source);
+    if is_stable {
+        // A group whose coordinator is moving may be missing from the source's lists. Earlier rounds have created it
+        // here.
+        let mut known = Listed::new();
+        let here = coordinators::list(&mut round.here, &filter, &mut known).await;
+        outcome = outcome.and(here.map_err(in_this_cluster));
+        let kind = coordinators::Kind::Consumer;
+        listed.entry(kind).or_default().extend(known.remove(&kind).unwrap_or_default());
+    }
+    let scope = Scope { topics: by_name(&topics), arrived: arrived(round, &topics).await? };
+    let names: BTreeSet<_> = topics.iter().map(|(topic, _)| topic.name.to_string()).collect();
+    for (kind, groups) in listed {
+        for some in Vec::from_iter(groups).chunks(BATCH) {
+            let wanted = Wanted { kind, topics: &names, is_stable };
+            copy_some(round, &scope, (some, wanted), written).await?;
+        }
+    }
+    let is_settled = |one: &Mirrored| {
+        is_current(round.context, one)
+            && mirrors::cut(&round.context.image(), one.0.id, 0).is_none()
+    };
+    if is_stable && !all.iter().all(is_settled) {
+        return outcome.and(Err("A topic changed during the final sync round.".to_owned()));
+    }
+    outcome
+}
+
+async fn copy_some(
+    round: &mut Round<'_>,
+    scope: &Scope<'_>,
+    (names, wanted): (&[String], Wanted<'_>),
+    written: &mut Written,
+) -> Ended {
+    let (found, mut theirs) =
+        (coordinators::read(&mut round.source, names, wanted).await, BTreeMap::new());
+    for (group, offsets) in found.map_err(at_source)? {
+        match offsets {
+            Ok(offsets) if offsets.is_empty() => {}
+            Ok(offsets) => drop(theirs.insert(group, offsets)),
+            Err(error) => round.fail(&group, at_source(error)),
+        }
+    }
+    let names: Vec<String> = theirs.keys().cloned().collect();
+    let ours =
+        coordinators::read(&mut round.here, &names, wanted).await.map_err(in_this_cluster)?;
+    for (group, ours) in ours {
+        round.outcome.seen += 1;
+        let ours = match ours {
+            Ok(ours) => ours,
+            Err(error) => {
+                round.fail(&group, in_this_cluster(error));
+                continue;
+            }
+        };
+        let mut changes = Offsets::new();
+        for (place, one) in theirs.remove(&group).unwrap_or_default() {
+            let Some(arrived) = scope.arrived.get(&place) else { continue };
+            let ours = ours.get(&place).map(|it| it.offset);
+            let generation = generation(&scope.topics, &place);
+            let is_copy = written.get(&group, &place, generation) == ours;
+            if let Some(next) = machine::offset_to_commit(&one, ours, is_copy, *arrived) {
+                changes.insert(place, next);
+            } else if ours == Some(one.offset) {
+                written.set(&group, &place, generation, one.offset);
+            }
+        }
+        keep_current(round.context, &mut round.fence, &scope.topics, &mut changes).await?;
+        if changes.is_empty() {
+            continue;
+        }
+        match coordinators::write(&mut round.here, (wanted.kind, &group), &changes).await {
+            Ok(true) => {
+                for (place, one) in &changes {
+                    written.set(&group, place, generation(&scope.topics, place), one.offset);
+                }
+                round.outcome.copied += 1;
+            }
+            Ok(false) => round.outcome.skipped += 1,
+            Err(error) => round.fail(&group, in_this_cluster(error)),
+        }
+    }
+    Ok(())
+}

@@ -1,0 +1,196 @@
+//! The comparisons of the mirror sync: which offsets, ACLs and quotas must change here. Pure.
+
+use std::collections::BTreeMap;
+use std::hash::{DefaultHasher, Hash, Hasher};
+
+use vltava_client::offsets::Committed;
+use vltava_metadata::acls::Acl;
+use vltava_metadata::quotas::QuotaMap;
+use vltava_protocol::mirrors::link::Filter;
+use vltava_protocol::types::{LeaderEpoch, NONE, Offset, TopicPartition};
+
+/// The resource types that are synced: topics, groups and transactional ids. Cluster ACLs do not carry over to another
+/// cluster.
+const ACL_TYPES: [i8; 3] = [2, 3, 5];
+const PREFIXED: i8 = 4;
+/// The operation that stands for all, and those that others imply: Describe and DescribeConfigs.
+const ALL: i8 = 2;
+const IMPLIED: [i8; 2] = [8, 10];
+const WRITTEN_MAX: usize = 500_000;
+
+/// The part of a partition that is mirrored and committed.
+#[derive(Clone, Copy, Debug)]
+pub(super) struct Arrived {
+    /// Its last stable offset.
+    pub(super) end: Offset,
+    /// The partition's leader epoch here, which is above those of all mirrored records.
+    pub(super) leader_epoch: LeaderEpoch,
+}
+
+/// The offset to commit for a group here; none if it keeps `ours`. `is_copy` means that `ours` was synced from the
+/// source: then it is not local progress, and follows an offset reset at the source.
+pub(super) fn offset_to_commit(
+    theirs: &Committed,
+    ours: Option<Offset>,
+    is_copy: bool,
+    arrived: Arrived,
+) -> Option<Committed> {
+    let offset = theirs.offset.min(arrived.end);
+    if ours.is_some_and(|ours| offset <= ours && !(is_copy && theirs.offset < ours)) {
+        return None;
+    }
+    // The epoch of a different record would look like a truncation to the consumer. With an epoch above the leader's,
+    // it would wait for newer metadata.
+    let is_valid = offset == theirs.offset && theirs.leader_epoch < arrived.leader_epoch;
+    let leader_epoch = if is_valid { theirs.leader_epoch } else { NONE };
+    Some(Committed { offset, leader_epoch, metadata: theirs.metadata.clone() })
+}
+
+/// The offsets beyond which a log has other records than a group may have read.
+#[derive(Clone, Copy, Debug)]
+pub(super) struct Ceiling {
+    pub(super) stop: Option<Offset>,
+    pub(super) cut: Option<Offset>,
+}
+
+/// The replacement for a committed offset beyond `ceiling`. A synced offset refers to the records after the truncation,
+/// so only a stop rewinds it.
+pub(super) fn rewound(ours: &Committed, is_copy: bool, ceiling: Ceiling) -> Option<Committed> {
+    let end = ceiling.stop.into_iter().chain(ceiling.cut.filter(|_| !is_copy)).min()?;
+    (ours.offset > end).then(|| Committed { offset: end, leader_epoch: NONE, ..ours.clone() })
+}
+
+/// The local offsets that are known to be synced from the source, keyed by a hash of group, partition and mirror
+/// generation.
+#[derive(Default)]
+pub(super) struct Written(BTreeMap<u64, Offset>);
+
+impl Written {
+    fn key(group: &str, place: &TopicPartition, generation: i64) -> u64 {
+        let mut hasher = DefaultHasher::new();
+        (group, place, generation).hash(&mut hasher);
+        hasher.finish()
+    }
+
+    pub(super) fn get(
+        &self,
+        group: &str,
+        place: &TopicPartition,
+        generation: i64,
+    ) -> Option<Offset> {
+        self.0.get(&Self::key(group, place, generation)).copied()
+    }
+
+    pub(super) fn set(
+        &mut self,
+        group: &str,
+        place: &TopicPartition,
+        generation: i64,
+        offset: Offset,
+    ) {
+        if self.0.len() >= WRITTEN_MAX {
+            // The next round records again all offsets that are equal in both clusters.
+            self.0.clear();
+        }
+        self.0.insert(Self::key(group, place, generation), offset);
+    }
+}
+
+/// Whether an ACL of the source should be synced to this cluster.
+pub(super) fn is_acl_wanted(acl: &Acl, filter: &Filter) -> bool {
+    ACL_TYPES.contains(&acl.resource_type) && filter.matches(&acl.resource_name)
+}
+
+/// Whether `denial` may refuse something that `grant` allows.
+pub(super) fn narrows(denial: &Acl, grant: &Acl) -> bool {
+    let covers = |wide: &Acl, other: &Acl| match wide.pattern_type {
+        PREFIXED => other.resource_name.starts_with(wide.resource_name.as_str()),
+        _ => wide.resource_name == "*" || wide.resource_name == other.resource_name,
+    };
+    let is_of_all = |acl: &Acl| acl.principal == "User:*";
+    denial.resource_type == grant.resource_type
+        && (covers(denial, grant) || covers(grant, denial))
+        && (denial.principal == grant.principal || is_of_all(denial) || is_of_all(grant))
+        && (denial.operation == grant.operation
+            || [denial.operation, grant.operation].contains(&ALL)
+            || IMPLIED.contains(&denial.operation))
+}
+
+/// The quotas of one entity that must be set.
+pub(super) fn quota_changes(mut theirs: QuotaMap, ours: Option<&QuotaMap>) -> QuotaMap {
+    let known = |key: &String| ours.and_then(|ours| ours.get(key)).map(|value| value.to_bits());
+    theirs.retain(|key, value| known(key) != Some(value.to_bits()));
+    theirs
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use vltava_protocol::mirrors::link::Link;
+
+    fn at(offset: Offset, leader_epoch: LeaderEpoch) -> Committed {
+        Committed { offset, leader_epoch, metadata: "m".to_owned() }
+    }
+
+    fn link(key: &str, value: &str) -> Link {
+        Link { name: "east".to_owned(), settings: [(key.to_owned(), value.to_owned())].into() }
+    }
+
+    #[test]
+    fn offsets_are_clamped_and_keep_progress_made_here() {
+        let arrived = Arrived { end: 10, leader_epoch: 5 };
+        let next = |theirs, ours, is_copy| offset_to_commit(&theirs, ours, is_copy, arrived);
+        assert_eq!(next(at(10, 4), None, false), Some(at(10, 4)));
+        assert_eq!(next(at(11, 4), Some(3), false), Some(at(10, NONE)));
+        assert_eq!(next(at(7, 5), None, false), Some(at(7, NONE)));
+        assert_eq!(next(at(7, 4), Some(7), true), None);
+        assert_eq!(next(at(7, 4), Some(8), false), None);
+        assert_eq!(next(at(7, 4), Some(8), true), Some(at(7, 4)));
+        assert_eq!(next(at(20, 4), Some(12), true), None);
+    }
+
+    #[test]
+    fn a_truncation_rewinds_old_offsets_and_a_stop_rewinds_all() {
+        let ceiling = Ceiling { stop: Some(20), cut: Some(10) };
+        assert_eq!(rewound(&at(11, 4), false, ceiling), Some(at(10, NONE)));
+        assert_eq!(rewound(&at(10, 4), false, ceiling), None);
+        assert_eq!(rewound(&at(11, 4), true, ceiling), None);
+        assert_eq!(rewound(&at(21, 4), true, ceiling), Some(at(20, NONE)));
+        let (mut written, place) = (Written::default(), TopicPartition::new("t", 0));
+        written.set("g", &place, 1, 11);
+        assert_eq!((written.get("g", &place, 1), written.get("g", &place, 2)), (Some(11), None));
+    }
+
+    #[test]
+    fn a_denial_narrows_the_grants_that_it_overlaps() {
+        let acl = |name: &str, pattern_type: i8, principal: &str, operation: i8| Acl {
+            resource_name: name.into(),
+            pattern_type,
+            principal: principal.into(),
+            operation,
+            ..Acl::default()
+        };
+        let grant = acl("orders", PREFIXED, "User:*", 3);
+        assert!(narrows(&acl("*", 3, "User:a", ALL), &grant));
+        assert!(narrows(&acl("ord", PREFIXED, "User:a", 3), &grant));
+        assert!(narrows(&acl("orders-secret", 3, "User:a", 3), &grant));
+        assert!(!narrows(&acl("ord", 3, "User:a", 3), &grant));
+        assert!(!narrows(&acl("*", 3, "User:a", 4), &grant));
+        assert!(!narrows(&acl("*", 3, "User:a", 3), &acl("orders", 3, "User:b", 3)));
+    }
+
+    #[test]
+    fn acls_need_a_filter_and_quotas_are_only_set() {
+        let acl =
+            |resource_type| Acl { resource_type, resource_name: "a".into(), ..Acl::default() };
+        let all = link("mirror.acls.include", ".*").filter("acls");
+        assert!(is_acl_wanted(&acl(2), &all) && !is_acl_wanted(&acl(4), &all));
+        assert!(!is_acl_wanted(&acl(2), &Link::default().filter("acls")));
+        let quotas = |all: &[(&str, f64)]| -> QuotaMap {
+            all.iter().map(|(key, value)| ((*key).to_owned(), *value)).collect()
+        };
+        let ours = quotas(&[("a", 1.0), ("b", 1.0), ("own", 1.0)]);
+        let changes = quota_changes(quotas(&[("a", 1.0), ("b", 2.0)]), Some(&ours));
+        assert_eq!(changes, quotas(&[("b", 2.0)]));
+    }
+}

@@ -1,0 +1,371 @@
+//! The sync of a mirror link: replicates everything except records. It runs on the live broker with the lowest id.
+//!
+//! A round has independent parts: `groups` (by the requests of `coordinators`), `schemas`, `topics` and `access`.
+//! `machine` has their comparisons, and `owner` the identity with which they write.
+//!
+//! # Invariants
+//!
+//! * All changes are made as requests of the link's owner. So a link gives nobody additional permissions.
+//! * A graceful stop is sealed only after a round that has compared the offsets of all groups with the final logs.
+//! * No offset is written for a topic whose phase has changed since the round began. `fence` asks the controller.
+//! * A topic never gets settings with which it retains less than its source. While it is paused, has failed or fails
+//!   over, it gets none with which it retains less than before.
+//! * No ACL, quota or schema is deleted, and no schema is replaced.
+
+mod access;
+mod coordinators;
+mod fence;
+mod groups;
+mod growth;
+mod machine;
+pub(super) mod owner;
+mod schemas;
+mod topics;
+
+use std::collections::BTreeMap;
+use std::fmt::Display;
+use std::sync::Arc;
+use std::time::Duration;
+
+use tokio::sync::Mutex;
+use tokio::time::{Instant, sleep, timeout_at};
+
+use self::fence::Fence;
+use crate::Mirrors;
+use crate::source::{self, Missing};
+use vltava_client::{ClientError, Cluster};
+use vltava_metadata::mirrors;
+use vltava_metadata::topics::TopicImage;
+use vltava_protocol::mirrors::SOURCE_USER;
+use vltava_protocol::mirrors::link::{Link, QUOTAS, SCHEMAS, SYNC_MS};
+use vltava_protocol::mirrors::link_sync::{Outcome, Part};
+use vltava_protocol::mirrors::state::{Mirror, Phase, plain_reason};
+use vltava_protocol::types::Millis;
+use vltava_requests::api::context::Context;
+use vltava_requests::registry::Registry;
+
+/// The time limit for one part of a round. The next round continues with the rest.
+const PART_MAX: Duration = Duration::from_secs(120);
+/// How long a failover waits for the source, and for this cluster's coordinators.
+const FAIL_OVER_MAX: Duration = Duration::from_secs(5);
+/// After this long without contact, a source gets only [`GREETING_MAX`] to accept a connection during a failover.
+const SILENT_MS: Millis = 3_000;
+const GREETING_MAX: Duration = Duration::from_secs(1);
+/// The interval between checks whether a round is due.
+const TICK: Duration = Duration::from_secs(1);
+/// The most groups, topics, ACLs or quotas in one request.
+const BATCH: usize = 100;
+
+/// A topic of the link, as it was when a round began.
+pub(super) type Mirrored = (Arc<TopicImage>, Mirror);
+/// The last outcome and the number of failed rounds, by link and part.
+pub(super) type Outcomes = BTreeMap<(String, Part), (Outcome, u64)>;
+
+/// The reason for a sync round.
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum RoundReason {
+    Interval,
+    /// The logs of existing topics have been compared with the source's, so all their settings can follow.
+    Alignment,
+    GracefulStop,
+    FailOver,
+}
+
+/// The two clusters of a round, and the counts of its current part.
+struct Round<'a> {
+    context: &'a Arc<Context>,
+    link: &'a Link,
+    occasion: RoundReason,
+    source: Cluster,
+    here: Cluster,
+    fence: Fence,
+    outcome: Outcome,
+}
+
+/// The result of one part of a round. The error is why it ended early.
+type Ended = Result<(), String>;
+
+fn at_source(error: ClientError) -> String {
+    format!("At the source: {error}")
+}
+
+fn in_this_cluster(error: ClientError) -> String {
+    format!("In this cluster: {error}")
+}
+
+impl Round<'_> {
+    /// Records the failure of one item. The part continues with the others.
+    fn fail(&mut self, name: &str, why: impl Display) {
+        self.outcome.problem.get_or_insert_with(|| format!("'{name}': {why}"));
+    }
+
+    /// Counts a change as done or failed, by the error code of its response.
+    fn count(&mut self, name: &str, code: i16, message: Option<String>) {
+        match ClientError::check(code, message) {
+            Ok(()) => self.outcome.copied += 1,
+            Err(error) => self.fail(name, in_this_cluster(error)),
+        }
+    }
+
+    /// Those of `topics` that still exist at the source, and were not re-created there under the same name.
+    async fn confirmed(&mut self, topics: &[Mirrored]) -> Result<Vec<Mirrored>, String> {
+        let mut confirmed = Vec::new();
+        for some in topics.chunks(BATCH) {
+            let names: Vec<_> = some.iter().map(|(topic, _)| topic.name.to_string()).collect();
+            let metadata = self.source.metadata(Some(&names), false).await;
+            let metadata = metadata.map_err(|error| at_source(self.source.with_cause(error)))?;
+            for (topic, mirror) in some {
+                match source::find(&metadata, &topic.name, mirror) {
+                    Ok(_) => confirmed.push((topic.clone(), mirror.clone())),
+                    Err(Missing::Transient(why) | Missing::Permanent(why)) => {
+                        self.fail(&topic.name, why);
+                    }
+                }
+            }
+        }
+        Ok(confirmed)
+    }
+}
+
+fn is_running((_, mirror): &Mirrored) -> bool {
+    mirror.phase != Phase::Paused
+}
+
+fn is_on(link: &Link, part: Part) -> bool {
+    match part {
+        Part::Groups => !link.filter("groups").is_empty(),
+        Part::Schemas => link.is_on(SCHEMAS),
+        Part::Settings => true,
+        Part::Acls => !link.filter("acls").is_empty(),
+        Part::Quotas => link.is_on(QUOTAS),
+        Part::Topics => !link.filter("topics").is_empty(),
+    }
+}
+
+/// The entries of the response to `client::mirrors::copier_status`.
+pub(super) fn entries(context: &Context, link: &Link) -> Vec<(String, Option<String>)> {
+    let mut entries = vec![("owner".to_owned(), Some(owner::of(link).principal.as_str().into()))];
+    entries.extend(source::user(link).map(|user| (SOURCE_USER.to_owned(), Some(user))));
+    let all = Mirrors::of(context).copied.lock();
+    for part in Part::ALL.into_iter().filter(|part| is_on(link, *part)) {
+        if let Some((outcome, _)) = all.get(&(link.name.clone(), part)).filter(|it| it.0.at != 0) {
+            entries.push((part.name().to_owned(), Some(outcome.encode())));
+        }
+    }
+    entries
+}
+
+/// The sync of one link. It lives until the link's settings change.
+pub(super) struct LinkSync<'a> {
+    context: &'a Arc<Context>,
+    link: &'a Link,
+    /// The offsets synced so far. The lock keeps two rounds from writing offsets at once.
+    written: Mutex<machine::Written>,
+    schemas: Mutex<schemas::Reading>,
+    refused: parking_lot::Mutex<growth::Refused>,
+}
+
+impl<'a> LinkSync<'a> {
+    pub(super) fn new(context: &'a Arc<Context>, link: &'a Link) -> Self {
+        // The outcomes of rounds with the link's previous settings do not apply to the new ones.
+        let mut all = Mirrors::of(context).copied.lock();
+        let former = all.iter_mut().filter(|((name, _), _)| *name == link.name);
+        former.for_each(|(_, (outcome, _))| *outcome = Outcome::default());
+        let refused = parking_lot::Mutex::default();
+        Self { context, link, written: Mutex::default(), schemas: Mutex::default(), refused }
+    }
+
+    /// Records, for each topic that was compared with the source, why it cannot get more partitions, if so.
+    pub(super) fn note_growth(&self, outcomes: Vec<(&TopicImage, Option<String>)>) {
+        let (image, mut refused) = (self.context.image(), self.refused.lock());
+        for (topic, why) in outcomes {
+            refused.note(topic.id, topic.partitions.len(), why);
+        }
+        refused.retain(|id| mirrors::mirror_of(&image, id).is_some());
+    }
+
+    /// Reports source partitions that cannot be mirrored as a problem of the round's current part.
+    fn name_missing_partitions(&self, round: &mut Round<'_>, topics: &[Mirrored]) {
+        let refused = self.refused.lock();
+        for (topic, _) in topics {
+            if let Some(why) = refused.reason(topic.id, topic.partitions.len()) {
+                round.fail(
+                    &topic.name,
+                    format!("The source has more partitions, which cannot be added here: {why}"),
+                );
+            }
+        }
+    }
+
+    /// Runs a sync round at each interval, for ever.
+    pub(super) async fn run(&self) {
+        let interval = Duration::from_millis(self.link.number(SYNC_MS).unsigned_abs());
+        let (mut last, mut pause) = (None::<Instant>, Duration::ZERO);
+        loop {
+            sleep(std::mem::replace(&mut pause, interval.min(TICK))).await;
+            let image = self.context.image();
+            if image.cluster.alive_brokers().next().is_none_or(|it| it.id != self.context.node_id) {
+                continue;
+            }
+            let is_live = |mirror: &Mirror| {
+                mirror.link == self.link.name
+                    && matches!(mirror.phase, Phase::Mirroring | Phase::Paused | Phase::Draining)
+            };
+            let live = mirrors::mirrors(&image).filter(|(_, mirror)| is_live(mirror));
+            let topics: Vec<_> = live.map(|(topic, mirror)| (topic.clone(), mirror)).collect();
+            let is_due = last.is_none_or(|last| last.elapsed() >= interval);
+            // Rewinds offsets soon after a failback's truncation, before consumers have made new progress here.
+            let is_cut = |one: &&Mirrored| is_running(one) && groups::awaits_rewind(&image, &one.0);
+            let cut: Vec<_> = topics.iter().filter(is_cut).cloned().collect();
+            drop(image);
+            if is_due {
+                self.round(RoundReason::Interval, &topics).await;
+                last = Some(Instant::now());
+            } else if !cut.is_empty() {
+                // A round that holds the lock rewinds by itself, and its work must not be undone.
+                if let Ok(written) = self.written.try_lock() {
+                    self.rewind(&cut, &written).await;
+                }
+                self.round(RoundReason::Alignment, &cut).await;
+            }
+        }
+    }
+
+    /// The final round for drained topics. Returns whether their graceful stop may proceed.
+    pub(super) async fn before_seal(&self, topics: &[Mirrored]) -> bool {
+        self.round(RoundReason::GracefulStop, topics).await
+    }
+
+    /// The final round for topics that fail over. It ends soon, even without a source. Returns whether the failover may
+    /// be finished: not while offsets are beyond the stop only because the controller was unavailable.
+    pub(super) async fn before_fail_over(&self, topics: &[Mirrored]) -> bool {
+        if !topics.is_empty() {
+            // A round that waits for a dead source may have the lock. It writes nothing more for these topics.
+            let (written, none) = (self.written.try_lock().ok(), machine::Written::default());
+            if !self.rewind(topics, written.as_deref().unwrap_or(&none)).await {
+                return false;
+            }
+            drop(written);
+            self.round(RoundReason::FailOver, topics).await;
+        }
+        true
+    }
+
+    /// Whether no partition of `topics` that this broker leads has heard from the source lately.
+    fn is_silent(&self, topics: &[Mirrored]) -> bool {
+        let since = self.context.clock.now() - SILENT_MS;
+        let all = Mirrors::of(&self.context).progress.lock();
+        let ids = topics.iter().flat_map(|(topic, _)| topic.registrations().map(|(id, _)| id));
+        let last = ids.filter_map(|id| all.get(&id)?.lock().contact_at).max();
+        last.is_none_or(|last| last < since)
+    }
+
+    /// Connects to the source for a round.
+    async fn source(&self, occasion: RoundReason, topics: &[Mirrored]) -> Result<Cluster, String> {
+        let settings = source::settings(self.context, self.link).await?;
+        if occasion == RoundReason::FailOver {
+            // A lack of contact proves nothing: the topics may have been paused, or have other leaders.
+            let limit = if self.is_silent(topics) { GREETING_MAX } else { FAIL_OVER_MAX };
+            let greeting = Box::pin(source::greeted(self.link, settings));
+            let greeted = timeout_at(Instant::now() + limit, greeting).await;
+            return greeted
+                .map_err(|_| "The source does not answer.".to_owned())?
+                .map_err(at_source);
+        }
+        let mut source = source::cluster(self.link, settings);
+        // Without topics, perhaps no part would contact the source, and a wrong address or password would go unnoticed.
+        let is_used = mirrors::mirrors(&self.context.image()).any(|it| it.1.link == self.link.name);
+        if !is_used && let Err(error) = Box::pin(source.node_ids()).await {
+            return Err(at_source(source.with_cause(error)));
+        }
+        Ok(source)
+    }
+
+    fn here(&self) -> Cluster {
+        let client_id = format!("mirror-copier-{}", self.link.name);
+        Registry::of(self.context.clone()).cluster(&owner::of(self.link), client_id)
+    }
+
+    /// Rewinds offsets that are beyond a truncation or a stop. Needs no source. False if the fence has blocked it.
+    async fn rewind(&self, topics: &[Mirrored], written: &machine::Written) -> bool {
+        let (mut here, mut fence) = (self.here(), Fence::default());
+        let home = (&mut here, &mut fence);
+        let work = Box::pin(groups::rewind(self.context, self.link, home, topics, written));
+        if let Err(why) = until(Instant::now() + FAIL_OVER_MAX, work).await {
+            self.note(Part::Groups, Outcome { problem: Some(why), ..Outcome::default() });
+        }
+        !fence.is_closed
+    }
+
+    /// Runs one sync round. Returns whether the offsets of all groups are synced.
+    async fn round(&self, occasion: RoundReason, topics: &[Mirrored]) -> bool {
+        let (context, link, began) = (self.context, self.link, Instant::now());
+        let is_wanted = |part: &Part| match occasion {
+            RoundReason::Interval => is_on(link, *part),
+            RoundReason::Alignment => *part == Part::Settings,
+            _ => is_on(link, *part) && *part != Part::Topics,
+        };
+        let parts: Vec<_> = Part::ALL.into_iter().filter(is_wanted).collect();
+        let source = match self.source(occasion, topics).await {
+            Ok(source) => source,
+            Err(why) => {
+                for part in parts {
+                    self.note(part, Outcome { problem: Some(why.clone()), ..Outcome::default() });
+                }
+                return false;
+            }
+        };
+        let (here, fence, outcome) = (self.here(), Fence::default(), Outcome::default());
+        let mut round = Round { context, link, occasion, source, here, fence, outcome };
+        for part in parts {
+            let end = match occasion {
+                RoundReason::FailOver => began + FAIL_OVER_MAX,
+                _ => Instant::now() + PART_MAX,
+            };
+            let ended = until(end, Box::pin(self.copy(part, &mut round, topics))).await;
+            let mut outcome = std::mem::take(&mut round.outcome);
+            outcome.problem = ended.err().or(outcome.problem);
+            let holds_up = part == Part::Groups && outcome.problem.is_some();
+            self.note(part, outcome);
+            if holds_up && occasion == RoundReason::GracefulStop {
+                return false;
+            }
+        }
+        true
+    }
+
+    async fn copy(&self, part: Part, round: &mut Round<'_>, topics: &[Mirrored]) -> Ended {
+        match part {
+            Part::Groups => {
+                let running: Vec<_> = topics.iter().filter(|it| is_running(it)).cloned().collect();
+                groups::copy(round, &running, &mut *self.written.lock().await).await
+            }
+            Part::Schemas => schemas::copy(round, &mut *self.schemas.lock().await).await,
+            Part::Settings => {
+                self.name_missing_partitions(round, topics);
+                topics::copy_settings(round, topics).await
+            }
+            Part::Acls => access::copy_acls(round).await,
+            Part::Quotas => access::copy_quotas(round).await,
+            Part::Topics => topics::start_new(round).await,
+        }
+    }
+
+    fn note(&self, part: Part, mut outcome: Outcome) {
+        outcome.problem = outcome.problem.as_deref().map(plain_reason);
+        outcome.at = self.context.clock.now();
+        let (links, name) = (mirrors::links(&self.context.image()), &self.link.name);
+        let mut all = Mirrors::of(&self.context).copied.lock();
+        all.retain(|(known, _), _| links.iter().any(|link| link.name == *known));
+        let (last, failures) = all.entry((name.clone(), part)).or_default();
+        if let Some(why) = outcome.problem.as_ref().filter(|_| last.problem != outcome.problem) {
+            tracing::warn!(link = %name, part = part.name(), %why, "a part of a mirror's sync failed");
+        }
+        *failures += u64::from(outcome.problem.is_some());
+        *last = outcome;
+    }
+}
+
+async fn until(end: Instant, work: impl Future<Output = Ended>) -> Ended {
+    timeout_at(end, work).await.unwrap_or_else(|_| Err("The sync round timed out.".to_owned()))
+}

@@ -1,0 +1,37 @@
+//! The owner of a link: the user who last set its source or its filters. The sync has only this user's permissions.
+
+use std::net::{IpAddr, Ipv4Addr};
+
+use vltava_protocol::extensions::mirror_resource::LINK;
+use vltava_protocol::mirrors::ACTION;
+use vltava_protocol::mirrors::link::{Link, OWNER, REFRESH_MS, SYNC_MS, THROTTLE};
+use vltava_protocol::principal::Principal;
+use vltava_protocol::wire::messages::incremental_alter_configs::{
+    AlterConfigsResource, AlterableConfig,
+};
+use vltava_requests::api::context::Call;
+use vltava_requests::registry::Caller;
+
+/// Makes the sender of a change the link's owner. An operator who only throttles a link does not become its owner.
+pub(crate) fn stamp(call: &Call, resource: &mut AlterConfigsResource) {
+    let is_harmless = |config: &AlterableConfig| {
+        [ACTION, THROTTLE, REFRESH_MS, SYNC_MS].contains(&config.name.as_str())
+    };
+    if resource.resource_type != LINK || resource.configs.iter().all(is_harmless) {
+        return;
+    }
+    let value = format!("{} {}", call.session.peer.ip(), call.session.principal().as_str());
+    resource.configs.retain(|config| config.name != OWNER);
+    let (name, value) = (OWNER.to_owned(), Some(value));
+    resource.configs.push(AlterableConfig { name, value, ..Default::default() });
+}
+
+/// The link's owner, with the address from which the owner made the change.
+pub(super) fn of(link: &Link) -> Caller {
+    let known = link.get(OWNER).and_then(|text| {
+        let (address, principal) = text.split_once(' ')?;
+        Some(Caller { principal: Principal::of(principal), address: address.parse().ok()? })
+    });
+    let address = IpAddr::V4(Ipv4Addr::UNSPECIFIED);
+    known.unwrap_or_else(|| Caller { principal: Principal::anonymous(), address })
+}

@@ -1,0 +1,138 @@
+//! Reads the topic of the source's schema registry, and has this cluster's registry store the versions that it lacks.
+
+use std::ops::ControlFlow;
+use std::time::Duration;
+
+use tokio::time::Instant;
+
+use super::{Ended, Round, at_source, owner};
+use vltava_client::consumer::Chunk;
+use vltava_client::offsets::{EARLIEST, list_offsets};
+use vltava_client::{ClientError, Cluster, requests};
+use vltava_protocol::error::ErrorCode;
+use vltava_protocol::mirrors::link::SCHEMAS_TOPIC;
+use vltava_protocol::types::{Offset, TopicId, TopicPartition};
+use vltava_protocol::wire::messages::fetch::FetchRequest;
+use vltava_registry::State;
+use vltava_requests::registry::Registry;
+
+/// The most memory for the source's schemas, and for one unpacked batch of them.
+const STATE_BYTES_MAX: usize = 256 << 20;
+const BATCH_BYTES_MAX: usize = 64 << 20;
+/// The backoff before a topic that was too large is read again. Compaction and deletions may have made it smaller.
+const PAUSE: Duration = Duration::from_secs(600);
+/// The last version of Fetch that names topics.
+const FETCH_VERSION_MAX: i16 = 12;
+
+/// The source's registry, as far as its topic has been read. Each round reads only the new records.
+#[derive(Default)]
+pub(super) struct Reading {
+    topic: TopicId,
+    next: Offset,
+    state: State,
+    unreadable: u64,
+    /// The total size of all keys so far. The registry's state keeps some keys that its own size does not count.
+    key_bytes: usize,
+    paused_until: Option<Instant>,
+}
+
+impl Reading {
+    /// Fails if too much has been read, and for a while after that. Then reading restarts from the beginning.
+    fn check_size(&mut self, now: Instant) -> Result<(), ClientError> {
+        if self.state.bytes().max(self.key_bytes) > STATE_BYTES_MAX {
+            *self = Self { topic: self.topic, paused_until: Some(now + PAUSE), ..Self::default() };
+        }
+        if self.paused_until.is_some_and(|end| now < end) {
+            let why = format!("The schemas take more than {STATE_BYTES_MAX} bytes.");
+            return Err(ClientError::Protocol(why));
+        }
+        Ok(())
+    }
+
+    async fn catch_up(&mut self, source: &mut Cluster, name: &str) -> Result<(), ClientError> {
+        let metadata = source.metadata(Some(&[name.to_owned()]), false).await?;
+        for topic in &metadata.topics {
+            ClientError::check(topic.error_code, None)?;
+            if topic.topic_id != self.topic {
+                *self = Self { topic: topic.topic_id, ..Self::default() };
+            }
+        }
+        let absent = || ClientError::api(ErrorCode::LeaderNotAvailable.code(), None);
+        let leader = source.leader(name, 0).ok_or_else(absent)?;
+        let leader = source.node(leader).await?;
+        let version = leader.version_up_to::<FetchRequest>(FETCH_VERSION_MAX)?;
+        loop {
+            self.check_size(Instant::now())?;
+            let response = leader.send(&requests::fetch(name, 0, self.next), version).await?;
+            ClientError::check(response.error_code, None)?;
+            let mut partitions = response.responses.into_iter().flat_map(|topic| topic.partitions);
+            let data = partitions.next().ok_or_else(absent)?;
+            if data.error_code == ErrorCode::OffsetOutOfRange.code() {
+                let times = [(TopicPartition::new(name, 0), EARLIEST)].into();
+                let start = list_offsets(source, &times, 0).await?.into_values().next();
+                let next = start.ok_or_else(absent)??;
+                *self = Self { topic: self.topic, next, ..Self::default() };
+            }
+            ClientError::check(data.error_code, None)?;
+            let (before, place) = (self.next, TopicPartition::new(name, 0));
+            let chunk = Chunk::new(place, before, data.records.unwrap_or_default());
+            chunk.records_within(BATCH_BYTES_MAX, |header, record| {
+                if let Some(key) = record.key.filter(|_| !header.is_control()) {
+                    let applied = self.state.apply(key, record.value, record.timestamp);
+                    self.key_bytes += key.len();
+                    self.unreadable += u64::from(applied.is_err());
+                }
+                ControlFlow::Continue(())
+            })?;
+            self.next = chunk.end()?;
+            if self.next >= data.high_watermark || self.next == before {
+                return Ok(());
+            }
+        }
+    }
+}
+
+pub(super) async fn copy(round: &mut Round<'_>, reading: &mut Reading) -> Ended {
+    let name = round.link.get(SCHEMAS_TOPIC).unwrap_or("_schemas").trim();
+    let caught_up = reading.catch_up(&mut round.source, name).await;
+    caught_up.map_err(|error| format!("'{name}': {}", at_source(error)))?;
+    let (registry, owner) = (Registry::of(round.context.clone()), owner::of(round.link));
+    let ours = registry.state().await.ok_or("This broker cannot read its own schemas.")?;
+    round.outcome.skipped = reading.unreadable;
+    for (subject, step) in reading.state.copies_for(&ours) {
+        round.outcome.seen += 1;
+        match step {
+            Ok(None) => {}
+            Ok(Some(request)) => {
+                let answer = registry.call(&owner, request).await;
+                let why = || format!("In this cluster: {}", String::from_utf8_lossy(&answer.body));
+                match answer.status {
+                    200 => round.outcome.copied += 1,
+                    500.. => return Err(why()),
+                    _ => round.fail(subject, why()),
+                }
+            }
+            Err(conflict) => {
+                round.outcome.skipped += 1;
+                round.fail(subject, conflict);
+            }
+        }
+    }
+    Ok(())
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_topic_that_was_too_large_is_read_again() {
+        let now = Instant::now();
+        let mut reading = Reading { next: 7, key_bytes: STATE_BYTES_MAX, ..Reading::default() };
+        assert!(reading.check_size(now).is_ok());
+        reading.key_bytes += 1;
+        assert!(reading.check_size(now).is_err() && reading.check_size(now + PAUSE / 2).is_err());
+        assert!(reading.check_size(now + PAUSE).is_ok());
+        assert_eq!((reading.next, reading.key_bytes), (0, 0));
+    }
+}

@@ -1,0 +1,115 @@
+//! Starts the mirrors of the source's new topics, and copies the settings of mirrored ones.
+
+use super::fence::is_current;
+use super::{BATCH, Ended, Mirrored, Round, RoundReason, at_source, in_this_cluster};
+use crate::topic_settings::{self, Changes, Extent, Rules};
+use vltava_client::mirrors::{Start, many};
+use vltava_metadata::configs::ResourceType;
+use vltava_metadata::{Image, mirrors};
+use vltava_protocol::mirrors::state::Phase;
+use vltava_protocol::wire::messages::incremental_alter_configs::{
+    AlterConfigsResource, AlterableConfig, IncrementalAlterConfigsRequest,
+};
+
+/// The most mirrors that one round starts, so that the sync of group offsets is not delayed for long.
+const STARTS_MAX: u64 = 500;
+
+/// Starts mirroring the topics that match the filter and are missing here. Existing topics are skipped: they would
+/// become read-only.
+pub(super) async fn start_new(round: &mut Round<'_>) -> Ended {
+    let filter = round.link.filter("topics");
+    let topics = round.source.metadata(None, false).await.map_err(at_source)?.topics;
+    let names = topics.into_iter().filter(|it| it.error_code == 0).filter_map(|it| it.name);
+    // Topics that begin with `_` hold the state of a cluster, or of its schema registry.
+    let names: Vec<_> = names.filter(|it| !it.starts_with('_') && filter.matches(it)).collect();
+    for some in names.chunks(BATCH) {
+        let (image, mut missing) = (round.context.image(), Vec::new());
+        for name in some {
+            round.outcome.seen += 1;
+            if let Some(id) = image.topics.id(name) {
+                round.outcome.skipped += u64::from(mirrors::mirror_of(&image, id).is_none());
+            } else if round.outcome.copied < STARTS_MAX {
+                missing.push(name.clone());
+            }
+        }
+        let starting = many::start(&mut round.here, &round.link.name, &missing, Start::default());
+        for (name, result) in starting.await {
+            match result {
+                Ok(()) => round.outcome.copied += 1,
+                Err(error) => round.fail(&name, in_this_cluster(error)),
+            }
+        }
+    }
+    Ok(())
+}
+
+/// How far a topic's settings follow the source now. A shorter retention must not delete the records that a pause, a
+/// failure or a failover is meant to preserve.
+fn extent(image: &Image, (topic, mirror): &Mirrored, occasion: RoundReason) -> Extent {
+    let mut partitions = mirrors::all_stored(image, topic).into_iter();
+    let is_held = partitions.any(|(_, stored)| stored.keep.is_some() || stored.failure.is_some());
+    match occasion {
+        _ if is_held || mirror.phase == Phase::Paused => Extent::KeepMore,
+        RoundReason::FailOver => Extent::NoLoss,
+        _ => Extent::All,
+    }
+}
+
+fn resource(name: &str, changes: Changes) -> AlterConfigsResource {
+    let config = |(name, value): (String, Option<String>)| {
+        let config_operation = i8::from(value.is_none());
+        AlterableConfig { name, config_operation, value, ..Default::default() }
+    };
+    AlterConfigsResource {
+        resource_type: ResourceType::TOPIC.0,
+        resource_name: name.to_owned(),
+        configs: changes.into_iter().map(config).collect(),
+        ..Default::default()
+    }
+}
+
+pub(super) async fn copy_settings(round: &mut Round<'_>, topics: &[Mirrored]) -> Ended {
+    let confirmed = round.confirmed(topics).await?;
+    let names: Vec<_> = confirmed.iter().map(|(topic, _)| topic.name.to_string()).collect();
+    let mut answer = topic_settings::ask(&mut round.source, &names).await.map_err(at_source)?;
+    let (context, rules) = (round.context, Rules::new(&round.context.config.load(), round.link));
+    for some in confirmed.chunks(BATCH) {
+        let (image, mut resources, mut touched) = (context.image(), Vec::new(), Vec::new());
+        // A topic may have been stopped since.
+        for one in some.iter().filter(|one| is_current(context, one)) {
+            let name = &*one.0.name;
+            round.outcome.seen += 1;
+            let theirs = answer.topics.remove(name).map(|told| told.map_err(at_source));
+            let theirs =
+                theirs.unwrap_or_else(|| Err("The source returned no settings.".to_owned()));
+            let Ok(theirs) = theirs.map_err(|why| round.fail(name, why)) else { continue };
+            if let Some(why) = rules.refused(&theirs) {
+                round.fail(name, format!("This cluster rejects a setting of the source: {why}"));
+            }
+            let ours = image.configs.topic(name).map(|ours| &**ours);
+            let extent = extent(&image, one, round.occasion);
+            let mut changes = rules.changes(&theirs, ours, extent);
+            if extent == Extent::All && !answer.is_complete {
+                let safe = rules.changes(&theirs, ours, Extent::NoLoss);
+                if std::mem::replace(&mut changes, safe) != changes {
+                    round.fail(
+                        name,
+                        "The topic's retention is not reduced until all of the source's brokers answer.",
+                    );
+                }
+            }
+            if !changes.is_empty() {
+                touched.push(one);
+                resources.push(resource(name, changes));
+            }
+        }
+        if !resources.is_empty() {
+            round.fence.pass(context, &touched).await?;
+            let request = IncrementalAlterConfigsRequest { resources, ..Default::default() };
+            for one in round.here.ask(&request).await.map_err(in_this_cluster)?.responses {
+                round.count(&one.resource_name, one.error_code, one.error_message);
+            }
+        }
+    }
+    Ok(())
+}

@@ -1,0 +1,277 @@
+//! Answers IncrementalAlterConfigs and DescribeConfigs for the resources of cluster mirrors (`protocol::mirrors`).
+//!
+//! | request | permissions |
+//! |---|---|
+//! | list, describe | DescribeConfigs on the cluster |
+//! | every change, and the preview of a start | AlterConfigs on the cluster |
+//! | a change of a topic | AlterConfigs on it too; Create to start it; Delete to truncate it |
+//! | a broker's report; a start on a controller's listener, which brings its own plan | ClusterAction |
+
+use std::time::Duration;
+
+use crate::{link_sync, previewing, source, starting};
+use vltava_client::identity;
+use vltava_metadata::{Image, mirrors};
+use vltava_protocol::error::{ApiError, ErrorCode};
+use vltava_protocol::extensions::mirror_resource::{LINK, PREVIEW, REPORT, TOPIC};
+use vltava_protocol::mirrors::link::{OWNER, is_secret};
+use vltava_protocol::mirrors::state::Stored;
+use vltava_protocol::mirrors::{
+    ACTION, ASK_ALONE, SEND_ALONE, TOPICS_MAX, TRUNCATE, entry_of, resource_with,
+};
+use vltava_protocol::types::host_port;
+use vltava_protocol::wire::messages::describe_configs::{
+    DescribeConfigsRequest, DescribeConfigsResource, DescribeConfigsResourceResult,
+    DescribeConfigsResponse, DescribeConfigsResult,
+};
+use vltava_protocol::wire::messages::incremental_alter_configs::{
+    AlterConfigsResource, AlterConfigsResourceResponse, IncrementalAlterConfigsRequest,
+    IncrementalAlterConfigsResponse,
+};
+use vltava_requests::api::context::{Call, Context, ListenerKind};
+use vltava_requests::api::{forward, permissions};
+
+pub(super) type Entries = Vec<(String, Option<String>)>;
+
+/// How long a node may take to say which software it runs.
+const ANSWER_MAX: Duration = Duration::from_secs(5);
+
+pub(super) fn invalid(text: &str) -> ApiError {
+    ApiError::new(ErrorCode::InvalidRequest, text)
+}
+
+fn refusal(resource: &AlterConfigsResource, error: &ApiError) -> AlterConfigsResourceResponse {
+    AlterConfigsResourceResponse {
+        error_code: error.code.code(),
+        error_message: Some(error.text().to_owned()),
+        resource_type: resource.resource_type,
+        resource_name: resource.resource_name.clone(),
+        ..Default::default()
+    }
+}
+
+/// Changes links or mirrored topics.
+pub(super) async fn alter(
+    call: &Call,
+    mut request: IncrementalAlterConfigsRequest,
+) -> IncrementalAlterConfigsResponse {
+    let mut responses = Vec::new();
+    match try_alter(call, &mut request, &mut responses).await {
+        Ok(decided) => responses.extend(decided),
+        Err(error) => responses.extend(request.resources.iter().map(|one| refusal(one, &error))),
+    }
+    IncrementalAlterConfigsResponse { responses, ..Default::default() }
+}
+
+/// Whether the resources may share a request: topics with the same action, and for a start the same link.
+fn are_alike(all: &[AlterConfigsResource]) -> bool {
+    let is_alike = |pair: &[AlterConfigsResource]| {
+        let is_same = |name: &&str| entry_of(&pair[0], name) == entry_of(&pair[1], name);
+        pair.iter().all(|one| one.resource_type == TOPIC) && [ACTION, "link"].iter().all(is_same)
+    };
+    all.len() <= TOPICS_MAX && all.windows(2).all(is_alike)
+}
+
+/// Returns the controller's responses. A resource that this broker refuses is moved from `request` to `refused`.
+async fn try_alter(
+    call: &Call,
+    request: &mut IncrementalAlterConfigsRequest,
+    refused: &mut Vec<AlterConfigsResourceResponse>,
+) -> Result<Vec<AlterConfigsResourceResponse>, ApiError> {
+    let all = &mut request.resources;
+    if all.iter().all(|resource| resource.resource_type == REPORT) {
+        call.check_cluster(&permissions::ALTER_PARTITION)?;
+    } else if are_alike(all) {
+        all.retain(|resource| {
+            let allowed = authorize(call, resource);
+            allowed.map_err(|code| refused.push(refusal(resource, &code.into()))).is_ok()
+        });
+        all.iter_mut().for_each(|resource| link_sync::owner::stamp(call, resource));
+        let is_start = all.first().is_some_and(|resource| {
+            resource.resource_type == TOPIC && entry_of(resource, ACTION) == Some("start")
+        });
+        if is_start && call.session.kind == ListenerKind::Broker {
+            *all = Box::pin(all_planned(&call.context, all, refused)).await?;
+        } else if is_start && call.session.misdirected.is_none() {
+            // The request was not forwarded by a broker, so nobody has checked the source or the nodes.
+            call.check_cluster(&permissions::ALTER_PARTITION)?;
+        }
+    } else {
+        return Err(invalid(SEND_ALONE));
+    }
+    if all.is_empty() {
+        return Ok(Vec::new());
+    }
+    Ok(forward::ask(call, request.clone(), None).await?.responses)
+}
+
+fn authorize(call: &Call, resource: &AlterConfigsResource) -> Result<(), ErrorCode> {
+    call.check_cluster(&permissions::INCREMENT_CONFIGS)?;
+    let name = resource.resource_name.as_str();
+    if resource.resource_type != TOPIC {
+        return Ok(());
+    }
+    call.check(&permissions::INCREMENT_TOPIC_CONFIGS, name)?;
+    let is_start = entry_of(resource, ACTION) == Some("start");
+    if is_start && !call.may_cluster(&permissions::CREATE_ANY_TOPIC) {
+        call.check(&permissions::CREATE_TOPICS, name)?;
+    }
+    match entry_of(resource, TRUNCATE) {
+        None | Some("false") => Ok(()),
+        Some(_) => call.check(&permissions::DELETE_RECORDS, name),
+    }
+}
+
+/// Plans the mirror starts of one link with the source. Those that cannot be planned are added to `refused`.
+async fn all_planned(
+    context: &Context,
+    starts: &[AlterConfigsResource],
+    refused: &mut Vec<AlterConfigsResourceResponse>,
+) -> Result<Vec<AlterConfigsResource>, ApiError> {
+    let (image, mut all) = (context.image(), Vec::new());
+    check_nodes(context, &image).await?;
+    let link = starts.first().and_then(|start| entry_of(start, "link")).unwrap_or_default();
+    let names: Vec<_> = starts.iter().map(|start| start.resource_name.clone()).collect();
+    for (start, plan) in starts.iter().zip(starting::plan_all(context, &image, link, &names).await?)
+    {
+        match plan {
+            Ok(plan) => all.push(planned(&image, start, plan)),
+            Err(error) => refused.push(refusal(start, &error)),
+        }
+    }
+    Ok(all)
+}
+
+/// A request to start a mirror, extended by the facts that the controller needs.
+fn planned(
+    image: &Image,
+    resource: &AlterConfigsResource,
+    plan: source::Plan,
+) -> AlterConfigsResource {
+    let name = resource.resource_name.as_str();
+    let given = |key: &str, default: &str| entry_of(resource, key).unwrap_or(default).to_owned();
+    let facts = [
+        ("plan", plan.mirror.encode()),
+        ("partitions", plan.partitions.to_string()),
+        ("topic.id", image.topics.id(name).unwrap_or_default().to_string()),
+        ("replication.factor", given("replication.factor", "-1")),
+        (TRUNCATE, given(TRUNCATE, "false")),
+    ];
+    let kept = |keep: Stored| ("partition", keep.encode());
+    let facts = facts.into_iter().chain(plan.keep.into_iter().map(kept));
+    let settings = plan.settings.into_iter().map(|(key, value)| (format!("config.{key}"), value));
+    let entries = facts.map(|(key, value)| (key.to_owned(), Some(value))).chain(settings);
+    resource_with((TOPIC, name), "start", entries)
+}
+
+/// Refuses while the cluster has Apache Kafka nodes: they would accept writes to a mirrored topic.
+async fn check_nodes(context: &Context, image: &Image) -> Result<(), ApiError> {
+    let config = context.config.load_full();
+    let (of_brokers, of_controllers) =
+        (config.inter_broker_listener_name(), config.controller_listener_name());
+    // Includes fenced brokers: one that still runs is unfenced without registering again, so the controller cannot
+    // refuse it.
+    let brokers = image.cluster.brokers.values().map(|node| {
+        (node.id, node.endpoint(&of_brokers), &context.brokers.connections, !node.fenced)
+    });
+    // A controller stays registered when it is gone.
+    let controllers = image.cluster.controllers.values().map(|node| {
+        (node.id, node.endpoint(&of_controllers), &context.controller.connections, false)
+    });
+    let nodes: Vec<_> = brokers.chain(controllers).collect();
+    for (id, endpoint, pool, must_answer) in nodes {
+        let Some(endpoint) = endpoint.filter(|_| id != context.node_id) else { continue };
+        let asking = async {
+            let connection =
+                pool.connection(&host_port(&endpoint.host, endpoint.port)).await.ok()?;
+            identity::is_vltava(&connection).await.ok()
+        };
+        let text = match tokio::time::timeout(ANSWER_MAX, asking).await.ok().flatten() {
+            Some(false) => format!("Node {id} runs Apache Kafka, which has no cluster mirrors."),
+            None if must_answer => format!("Broker {id} does not answer. It may run Apache Kafka."),
+            _ => continue,
+        };
+        return Err(ApiError::new(ErrorCode::PolicyViolation, text));
+    }
+    Ok(())
+}
+
+/// Describes links, mirrored topics, or the effect of a start.
+pub(super) async fn describe(
+    call: &Call,
+    request: DescribeConfigsRequest,
+) -> DescribeConfigsResponse {
+    let all = &request.resources;
+    let are_previews =
+        all.len() <= TOPICS_MAX && all.iter().all(|resource| resource.resource_type == PREVIEW);
+    let found = match all.as_slice() {
+        _ if are_previews => Box::pin(previews(call, all)).await,
+        [resource] => Ok(vec![entries(call, resource)]),
+        _ => Err(invalid(ASK_ALONE)),
+    };
+    let (found, mut results) = (found.unwrap_or_else(|it| vec![Err(it); all.len()]), Vec::new());
+    for (resource, found) in request.resources.into_iter().zip(found) {
+        let config = |(name, value): (String, Option<String>)| DescribeConfigsResourceResult {
+            name,
+            is_sensitive: value.is_none(),
+            value,
+            ..Default::default()
+        };
+        results.push(DescribeConfigsResult {
+            error_code: found.as_ref().err().map_or(0, |error| error.code.code()),
+            error_message: found.as_ref().err().map(|error| error.text().to_owned()),
+            resource_type: resource.resource_type,
+            resource_name: resource.resource_name,
+            configs: found.unwrap_or_default().into_iter().map(config).collect(),
+            ..Default::default()
+        });
+    }
+    DescribeConfigsResponse { results, ..Default::default() }
+}
+
+async fn previews(
+    call: &Call,
+    all: &[DescribeConfigsResource],
+) -> Result<Vec<Result<Entries, ApiError>>, ApiError> {
+    call.check_cluster(&permissions::INCREMENT_CONFIGS)?;
+    let names: Vec<_> = all.iter().map(|resource| resource.resource_name.as_str()).collect();
+    previewing::all(&call.context, &names).await
+}
+
+fn entries(call: &Call, resource: &DescribeConfigsResource) -> Result<Entries, ApiError> {
+    let (context, name) = (&*call.context, resource.resource_name.as_str());
+    let (image, mut entries) = (context.image(), Entries::new());
+    call.check_cluster(&permissions::DESCRIBE_CONFIGS)?;
+    let is_wanted = |other: &str| name.is_empty() || name == other;
+    match resource.resource_type {
+        LINK => {
+            for link in mirrors::links(&image).into_iter().filter(|link| is_wanted(&link.name)) {
+                let listed = link.settings.iter().filter(|(key, _)| *key != OWNER);
+                entries.extend(listed.map(|(key, value)| {
+                    (format!("{}:{key}", link.name), (!is_secret(key)).then(|| value.clone()))
+                }));
+            }
+        }
+        TOPIC => {
+            let named = image.topics.by_name(name);
+            let named =
+                named.and_then(|topic| Some((topic, mirrors::mirror_of(&image, topic.id)?)));
+            let all = name.is_empty().then(|| mirrors::mirrors(&image));
+            for (topic, mirror) in named.into_iter().chain(all.into_iter().flatten()) {
+                let one = crate::describe(context, &image, topic, mirror);
+                entries.push((one.topic.clone(), Some(one.mirror.encode())));
+                entries.extend(one.partitions.iter().map(|status| {
+                    (format!("{}:{}", one.topic, status.partition), Some(status.encode()))
+                }));
+            }
+        }
+        REPORT => {
+            let unknown = format!("There is no cluster mirror '{name}'.");
+            let link = mirrors::link(&image, name);
+            let link = link.ok_or_else(|| ApiError::new(ErrorCode::ResourceNotFound, unknown))?;
+            entries = link_sync::entries(context, &link);
+        }
+        _ => return Err(invalid("This resource type cannot be described.")),
+    }
+    Ok(entries)
+}

@@ -1,0 +1,123 @@
+//! The settings by which a topic deletes records, here or at the source, and their comparison. Pure.
+
+use vltava_config::LogConfig;
+use vltava_metadata::configs::ResourceType;
+use vltava_protocol::mirrors::link::Link;
+use vltava_protocol::types::Millis;
+use vltava_protocol::wire::messages::describe_configs::{
+    DescribeConfigsRequest, DescribeConfigsResource, DescribeConfigsResponse,
+};
+
+const POLICY: &str = "cleanup.policy";
+const MS: &str = "retention.ms";
+const BYTES: &str = "retention.bytes";
+const TOMBSTONES_MS: &str = "delete.retention.ms";
+
+/// The effective values of one topic.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) struct Retention {
+    pub(super) deletes: bool,
+    pub(super) compacts: bool,
+    /// The retention time. Negative for no limit, as with `bytes`.
+    pub(super) ms: Millis,
+    pub(super) bytes: i64,
+    pub(super) tombstones_ms: Millis,
+}
+
+/// Whether `link` syncs all retention settings. Otherwise an operator has chosen how long this cluster keeps records.
+pub(super) fn is_copied(link: &Link) -> bool {
+    let filter = link.filter("topic.properties");
+    [POLICY, MS, BYTES].into_iter().all(|key| filter.matches(key))
+}
+
+impl Retention {
+    pub(super) const fn of(settings: &LogConfig) -> Self {
+        Self {
+            deletes: settings.delete,
+            compacts: settings.compact,
+            ms: settings.retention_ms,
+            bytes: settings.retention_bytes,
+            tombstones_ms: settings.delete_retention_ms,
+        }
+    }
+
+    /// The request for the values of a topic.
+    pub(super) fn question(topic: &str) -> DescribeConfigsRequest {
+        let resource = DescribeConfigsResource {
+            resource_type: ResourceType::TOPIC.0,
+            resource_name: topic.to_owned(),
+            configuration_keys: Some([POLICY, MS, BYTES, TOMBSTONES_MS].map(str::to_owned).into()),
+            ..Default::default()
+        };
+        DescribeConfigsRequest { resources: vec![resource], ..Default::default() }
+    }
+
+    /// None if the answer lacks a value.
+    pub(super) fn of_answer(response: DescribeConfigsResponse) -> Option<Self> {
+        let configs = response.results.into_iter().find(|it| it.error_code == 0)?.configs;
+        let text = |key: &str| configs.iter().find(|config| config.name == key)?.value.as_deref();
+        let number = |key: &str| text(key)?.trim().parse().ok();
+        Some(Self {
+            deletes: text(POLICY)?.contains("delete"),
+            compacts: text(POLICY)?.contains("compact"),
+            ms: number(MS)?,
+            bytes: number(BYTES)?,
+            tombstones_ms: number(TOMBSTONES_MS)?,
+        })
+    }
+
+    /// The values after `link` has copied those of `theirs` that it does not exclude.
+    pub(super) fn after_copy(self, theirs: Self, link: &Link) -> Self {
+        let filter = link.filter("topic.properties");
+        let of = |key| if filter.matches(key) { theirs } else { self };
+        Self { ms: of(MS).ms, bytes: of(BYTES).bytes, ..of(POLICY) }
+    }
+
+    /// The limits in time and in bytes.
+    fn limits(self) -> [i64; 2] {
+        [self.ms, self.bytes].map(|limit| if self.deletes && limit >= 0 { limit } else { i64::MAX })
+    }
+
+    /// Whether these values may delete a record that `other` keeps.
+    pub(super) fn keeps_less(self, other: Self) -> bool {
+        self.limits().into_iter().zip(other.limits()).any(|(one, other)| one < other)
+    }
+
+    /// Whether these values may have deleted a record of this age from a log that has `size` bytes left.
+    pub(super) fn explains(self, age_ms: Millis, size: u64) -> bool {
+        let [ms, bytes] = self.limits();
+        age_ms > ms || size >= bytes.unsigned_abs()
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    const WEEK: Retention =
+        Retention { deletes: true, compacts: false, ms: 7, bytes: -1, tombstones_ms: 1 };
+
+    fn excluding(keys: &str) -> Link {
+        let settings = [("mirror.topic.properties.exclude".to_owned(), keys.to_owned())].into();
+        Link { name: "east".to_owned(), settings }
+    }
+
+    #[test]
+    fn any_lower_limit_retains_less() {
+        let (for_ever, small) =
+            (Retention { ms: -1, ..WEEK }, Retention { ms: 9, bytes: 5, ..WEEK });
+        assert!(WEEK.keeps_less(for_ever) && !for_ever.keeps_less(WEEK) && !WEEK.keeps_less(WEEK));
+        assert!(small.keeps_less(WEEK) && WEEK.keeps_less(small));
+        assert!(WEEK.keeps_less(Retention { deletes: false, ..WEEK }));
+        assert!(WEEK.explains(8, 0) && !WEEK.explains(7, 100) && small.explains(0, 5));
+        assert!(!for_ever.explains(Millis::MAX, 100));
+    }
+
+    #[test]
+    fn excluded_values_stay() {
+        assert!(is_copied(&excluding("segment.*")));
+        assert!(![MS, BYTES, POLICY].iter().any(|key| is_copied(&excluding(key))));
+        let theirs = Retention { ms: 1, bytes: 2, ..WEEK };
+        assert_eq!(WEEK.after_copy(theirs, &excluding(MS)), Retention { bytes: 2, ..WEEK });
+    }
+}

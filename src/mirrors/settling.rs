@@ -1,0 +1,141 @@
+//! The work on mirrored partitions that needs no source: truncations, and the markers of a stop.
+//!
+//! Each step follows from the metadata and the log alone, so any later leader can take it again.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use crate::cutting::{self, Cut};
+use crate::leading::{self, Halt, Led};
+use crate::machine;
+use crate::tombstones::CaughtUp;
+use vltava_log::Log;
+use vltava_log::append::PendingAppend;
+use vltava_log::producers::Origin;
+use vltava_protocol::mirrors::state::{Phase, Point, Stop, Stored};
+use vltava_protocol::types::Millis;
+use vltava_requests::api::context::Context;
+use vltava_runtime::together::together;
+
+/// The interval between two rounds while a partition has such work left.
+const PAUSE: Duration = Duration::from_millis(50);
+/// The longest backoff between rounds that produce no report: a replica may be down for days.
+const PAUSE_MAX: Duration = Duration::from_secs(1);
+/// The most markers in one write.
+const MARKERS_MAX: usize = 10_000;
+/// The most partitions that wait for the disk at once.
+const STEPS_MAX: usize = 64;
+
+pub(super) async fn run(context: Arc<Context>) {
+    let (mut shown, mut longer) = (context.shown.subscribe(), Duration::ZERO);
+    loop {
+        let (mut reports, mut is_busy) = (Vec::new(), false);
+        // Includes paused partitions, so that a new leader starts to measure their lag.
+        let all = leading::led(&context, &context.image(), |_| true);
+        for some in all.chunks(STEPS_MAX) {
+            let halts = together(some.iter().map(|led| step(&context, led))).await;
+            for (led, halt) in some.iter().zip(halts).filter_map(|(led, it)| Some((led, it?))) {
+                is_busy = true;
+                led.note(halt, &mut reports);
+            }
+        }
+        let is_waiting = is_busy && reports.is_empty();
+        leading::send(&context, reports).await;
+        longer = if is_waiting { (longer + PAUSE / 10).min(PAUSE_MAX) } else { Duration::ZERO };
+        if is_busy {
+            tokio::time::sleep(PAUSE).await;
+            let _ = tokio::time::timeout(longer, shown.changed()).await;
+        } else if shown.changed().await.is_err() {
+            return;
+        }
+    }
+}
+
+/// The next step of a partition; none if it has no work left.
+async fn step(context: &Context, led: &Led) -> Option<Halt> {
+    let is_sealed = led.stored.stop.as_ref().is_some_and(|stop| stop.is_sealed);
+    let halt = match (led.mirror.phase, led.stored.keep) {
+        (Phase::Paused, _) => return None,
+        (Phase::Sealing, _) if is_sealed => return None,
+        (Phase::Sealing, _) => seal(context, led).await,
+        (_, Some(keep)) if led.stored.failure.is_none() => align(context, led, keep).await,
+        _ => return None,
+    };
+    Some(halt.unwrap_or_else(|halt| halt))
+}
+
+/// Truncates the records that the source does not share, and waits until all followers have done so.
+async fn align(context: &Context, led: &Led, keep: Point) -> Result<Halt, Halt> {
+    let (keep_from, is_alone) =
+        (led.stored.keep_from, cutting::is_alone(&context.image(), led.replica.id));
+    let cut = led.with_log(move |_, log| Ok(Cut::of(log, keep, keep_from, is_alone))).await?;
+    let (lost, end) = (cut.loss.total(), cut.end);
+    if lost > 0 && !led.mirror.may_cut && !led.stored.may_cut {
+        return Err(led.fail(format!(
+            "It has {lost} records that the source does not share. --recover --truncate cuts them; --stop --now keeps all."
+        )));
+    }
+    // The caught-up time applied to the log before the truncation.
+    led.progress.lock().caught_up = CaughtUp::default();
+    cutting::begin(context, led, cut).await?;
+    if cut.tail < end {
+        return Ok(led.move_end(context, cut.tail).await);
+    }
+    match led.replica.unmatched_followers(led.leader_epoch, end) {
+        Some(nodes) if nodes.is_empty() => {
+            let Stored { stop, aside, .. } = Stored::clone(&led.stored);
+            Ok(Halt::Report(Box::new(Stored { stop, aside, ..Stored::default() }), 0))
+        }
+        nodes => Err(Halt::Problem(format!(
+            "Waiting until the replicas on brokers {:?} have compared their logs.",
+            nodes.unwrap_or_default()
+        ))),
+    }
+}
+
+/// Stores the offset of the stop, then writes its markers, then reports that they are committed.
+async fn seal(context: &Context, led: &Led) -> Result<Halt, Halt> {
+    let now = context.clock.now();
+    let stop = led.appending(move |led, log| write_markers(led, log, now)).await?;
+    // Flushes the log. Otherwise a power failure could bring the source's producers back, in a topic that accepts
+    // writes.
+    led.with_log_aside(move |_, log| {
+        log.flush(log.log_end_offset(), now)?;
+        Ok(())
+    })
+    .await?;
+    let stop = Some(Stop { is_sealed: true, ..stop });
+    Ok(Halt::Report(Box::new(Stored { stop, ..Stored::clone(&led.stored) }), 0))
+}
+
+/// Returns the stop when nothing is left to write, and all is committed.
+fn write_markers(led: &Led, log: &mut Log, now: Millis) -> Result<Stop, Halt> {
+    let (epochs, end) = (log.view().epochs(), log.log_end_offset());
+    // This leader may have more records than the one that has reported the stop.
+    let is_true =
+        |stop: &&Stop| machine::mirrored_end(&epochs, end, stop.own_epoch).offset == stop.at.offset;
+    let Some(stop) = led.stored.stop.as_ref().filter(is_true) else { return Err(led.stop(log)) };
+    let mut producers: Vec<_> =
+        log.active_producers().map(|(id, entry)| (id, machine::forgetting(entry))).collect();
+    producers.sort_unstable();
+    let markers = producers.into_iter().flat_map(|(id, epochs)| {
+        epochs.into_iter().map(move |epoch| machine::abort_marker(id, epoch, now))
+    });
+    let append = |marker| PendingAppend::new(marker, Origin::Replication);
+    let mut appends: Vec<_> = markers.take(MARKERS_MAX).map(append).collect();
+    if appends.is_empty() && log.view().high_watermark() >= end {
+        return Ok(stop.clone());
+    }
+    if !appends.is_empty() {
+        log.append_as_leader(&mut appends, led.leader_epoch, now)?;
+        if log.is_flush_due(now) {
+            // Flushes before the markers can be committed: a leader that lost them would write other records at their
+            // offsets.
+            log.flush(log.log_end_offset(), now)?;
+        }
+    }
+    Err(Halt::Problem(match appends.into_iter().find_map(|append| append.result?.err()) {
+        Some(error) => error.text().to_owned(),
+        None => "Waiting until enough replicas have the last records.".to_owned(),
+    }))
+}

@@ -1,0 +1,308 @@
+//! The source cluster of a link: how to connect to it, and the plan for a topic that begins to be mirrored from it.
+
+use std::collections::BTreeMap;
+use std::sync::Arc;
+use std::time::Duration;
+
+use tokio::task::JoinSet;
+
+use crate::Mirrors;
+use crate::machine;
+use crate::topic_settings::Changes;
+use vltava_client::{ClientError, Cluster, Protection, Route, Security};
+use vltava_config::{Config, java_switch};
+use vltava_metadata::topics::TopicImage;
+use vltava_metadata::{Image, mirrors};
+use vltava_network::sasl::{self, Login, Mechanism};
+use vltava_network::tls;
+use vltava_protocol::error::{ApiError, ErrorCode};
+use vltava_protocol::mirrors::link::{BOOTSTRAP, Link};
+use vltava_protocol::mirrors::state::{Described, Mirror, Phase, Point, Stored, plain_reason};
+use vltava_protocol::types::list_items;
+use vltava_protocol::wire::messages::metadata::{MetadataResponse, MetadataResponseTopic};
+use vltava_requests::api::context::Context;
+
+/// How long the source may take to accept a connection, or to name its leaders.
+const TIME_LIMIT: Duration = Duration::from_secs(3);
+/// The most addresses that are tried at once.
+const GREETED_MAX: usize = 32;
+
+/// Loads the link's security settings and the files that they name. The error contains no secret.
+fn security(link: &Link, config: &Config) -> Result<Security, String> {
+    let setting = |key: &str| match key {
+        // The broker's own credentials must not be used for another cluster, and a link must not override the broker's
+        // limits.
+        sasl::JAAS_FILE | sasl::LISTENER => None,
+        sasl::JAVA_ALLOWED_URLS | sasl::JAVA_ALLOWED_FILES => java_switch(key),
+        sasl::ALLOWED_URLS => config.of_listener("", None, key),
+        _ => link.get(key).map(str::to_owned),
+    };
+    let (protocol, mut protection) = (link.protocol(), Protection::default());
+    if protocol.ends_with("SSL") {
+        protection.tls = Some(Arc::new(tls::Client::load(&setting)?));
+    }
+    if protocol.starts_with("SASL") {
+        let name = link.get("sasl.mechanism").unwrap_or("GSSAPI").trim();
+        let mechanism = Mechanism::from_name(name);
+        let mechanism =
+            mechanism.ok_or_else(|| format!("sasl.mechanism: unknown mechanism {name}"))?;
+        let login = Login::load(mechanism, &|_: Mechanism, key: &str| setting(key))?;
+        protection.login = Some(Arc::new(login));
+    }
+    Ok(Security::new(protection))
+}
+
+/// The name with which a link logs in, if it does so with a password. Such a login needs no file.
+pub(super) fn user(link: &Link) -> Option<String> {
+    let name = link.get("sasl.mechanism")?.trim();
+    let has_password = name == "PLAIN" || name.starts_with("SCRAM-");
+    let setting = |_: Mechanism, key: &str| {
+        link.get(key).filter(|_| key == "sasl.jaas.config").map(str::to_owned)
+    };
+    let login = Login::load(Mechanism::from_name(name).filter(|_| has_password)?, &setting).ok()?;
+    login.password_user().map(str::to_owned)
+}
+
+/// The settings of connections over `link`.
+pub(super) async fn settings(
+    context: &Context,
+    link: &Link,
+) -> Result<vltava_client::Settings, String> {
+    let (owned, config) = (link.clone(), context.config.load_full());
+    let loading = vltava_runtime::blocking::spawn_blocking(move || security(&owned, &config));
+    let security = loading.await.map_err(|_| "The settings cannot be read.".to_owned())??;
+    Ok(vltava_client::Settings {
+        client_id: format!("mirror-{}-{}", link.name, context.node_id),
+        connect_timeout_ms: 3_000,
+        request_timeout_ms: 30_000,
+        route: Route { transport: Mirrors::of(context).transport.clone(), security },
+        ..vltava_client::Settings::default()
+    })
+}
+
+/// The source as a client sees it. Nothing is connected yet.
+pub(super) fn cluster(link: &Link, settings: vltava_client::Settings) -> Cluster {
+    cluster_at(link.get(BOOTSTRAP).unwrap_or_default(), settings)
+}
+
+fn cluster_at(bootstrap: &str, settings: vltava_client::Settings) -> Cluster {
+    let settings = vltava_client::Settings { request_timeout_ms: 5_000, ..settings };
+    Cluster::new(bootstrap, settings, TIME_LIMIT)
+}
+
+/// The source, connected at the first of its addresses that answers. All are tried at once, and only once.
+pub(super) async fn greeted(
+    link: &Link,
+    settings: vltava_client::Settings,
+) -> Result<Cluster, ClientError> {
+    let mut attempts = JoinSet::new();
+    for address in list_items(link.get(BOOTSTRAP).unwrap_or_default()).take(GREETED_MAX) {
+        let mut one = cluster_at(address, settings.clone()).within(Duration::ZERO);
+        attempts.spawn_local(async move {
+            match Box::pin(one.any()).await {
+                Ok(_) => Ok(one.within(TIME_LIMIT)),
+                Err(error) => Err(one.with_cause(error)),
+            }
+        });
+    }
+    let mut last = ClientError::Timeout("None of the source's addresses answers.".to_owned());
+    while let Some(ended) = attempts.join_next().await {
+        match ended {
+            Ok(Ok(cluster)) => return Ok(cluster),
+            Ok(Err(error)) => last = error,
+            Err(_) => {}
+        }
+    }
+    Err(last)
+}
+
+/// The reason why a mirrored topic cannot be copied from a cluster with this metadata.
+pub(super) enum Missing {
+    /// A transient reason.
+    Transient(String),
+    /// A permanent reason: it is another cluster, or another topic.
+    Permanent(String),
+}
+
+/// The topic in the source's metadata, if it is the one that `mirror` has begun with.
+pub(super) fn find<'a>(
+    metadata: &'a MetadataResponse,
+    name: &str,
+    mirror: &Mirror,
+) -> Result<&'a MetadataResponseTopic, Missing> {
+    identify(metadata, listed(metadata, name), name, mirror)
+}
+
+/// Like `find`, for a caller that has looked the name up itself.
+pub(super) fn identify<'a>(
+    metadata: &MetadataResponse,
+    topic: Option<&'a MetadataResponseTopic>,
+    name: &str,
+    mirror: &Mirror,
+) -> Result<&'a MetadataResponseTopic, Missing> {
+    let (cluster, wanted) = (metadata.cluster_id.as_deref(), &mirror.source_cluster);
+    if let Some(cluster) = cluster.filter(|cluster| *cluster != wanted.as_str()) {
+        return Err(Missing::Permanent(format!("The source is cluster {cluster}, not {wanted}.")));
+    }
+    let topic =
+        answered(topic, name).map_err(|error| Missing::Transient(error.text().to_owned()))?;
+    let (id, wanted) = (topic.topic_id, mirror.source_topic);
+    if !id.is_zero() && !wanted.is_zero() && id != wanted {
+        return Err(Missing::Permanent(format!(
+            "The source's topic was deleted and made anew: its id is {id}, not {wanted}."
+        )));
+    }
+    Ok(topic)
+}
+
+fn listed<'a>(metadata: &'a MetadataResponse, name: &str) -> Option<&'a MetadataResponseTopic> {
+    metadata.topics.iter().find(|topic| topic.name.as_deref() == Some(name))
+}
+
+fn answered<'a>(
+    topic: Option<&'a MetadataResponseTopic>,
+    name: &str,
+) -> Result<&'a MetadataResponseTopic, ApiError> {
+    let code = topic.and_then(|topic| ErrorCode::from_code(topic.error_code));
+    let code = code.unwrap_or(ErrorCode::UnknownTopicOrPartition);
+    let refusal =
+        || ApiError::new(code, format!("The source returned {} for '{name}'.", code.name()));
+    topic.filter(|topic| topic.error_code == 0).ok_or_else(refusal)
+}
+
+/// The facts for the start of a mirror.
+pub(super) struct Plan {
+    pub(super) mirror: Mirror,
+    /// The number of the source's partitions.
+    pub(super) partitions: usize,
+    /// The part that each partition of an existing topic may keep.
+    pub(super) keep: Vec<Stored>,
+    /// The settings that the topic gets at once.
+    pub(super) settings: Changes,
+}
+
+pub(super) fn unanswered(error: ClientError) -> ApiError {
+    let text = plain_reason(&format!("The request to the source failed: {error}"));
+    ApiError::new(ErrorCode::InvalidRequest, text)
+}
+
+pub(super) fn refused(text: String) -> ApiError {
+    ApiError::new(ErrorCode::PolicyViolation, text)
+}
+
+/// The source of a link, with its metadata of some topics.
+pub(super) struct Opened {
+    pub(super) link: Link,
+    pub(super) source: Cluster,
+    metadata: MetadataResponse,
+    /// The topics that the source has mirrored itself, once it has been asked.
+    mirrored: Option<BTreeMap<String, Described>>,
+}
+
+impl Opened {
+    pub(super) async fn new(
+        context: &Context,
+        image: &Image,
+        link: &str,
+        names: &[String],
+    ) -> Result<Self, ApiError> {
+        let unknown = format!("There is no cluster mirror '{link}'.");
+        let link = mirrors::link(image, link);
+        let link = link.ok_or_else(|| ApiError::new(ErrorCode::ResourceNotFound, unknown))?;
+        let settings = settings(context, &link).await;
+        let settings = settings.map_err(|why| ApiError::new(ErrorCode::InvalidConfig, why))?;
+        let mut source = cluster(&link, settings);
+        let metadata = source.metadata(Some(names), false).await;
+        let metadata = metadata.map_err(|error| unanswered(source.with_cause(error)))?;
+        Ok(Self { link, source, metadata, mirrored: None })
+    }
+
+    /// Those of the topics that the source has mirrored too, and perhaps others. One request asks for all.
+    pub(super) async fn mirrored(&mut self) -> Result<&BTreeMap<String, Described>, ClientError> {
+        if self.mirrored.is_none() {
+            let topics = &self.metadata.topics;
+            let only =
+                topics.first().filter(|_| topics.len() == 1).and_then(|it| it.name.as_deref());
+            let all = match vltava_client::mirrors::stored(&mut self.source, only).await {
+                Err(ClientError::Unsupported(_)) => Vec::new(),
+                found => found?,
+            };
+            self.mirrored = Some(all.into_iter().map(|one| (one.topic.clone(), one)).collect());
+        }
+        Ok(self.mirrored.get_or_insert_default())
+    }
+
+    /// The plan for the records of one of the topics. `starting` adds the rest.
+    pub(super) async fn plan(
+        &mut self,
+        context: &Context,
+        image: &Image,
+        name: &str,
+    ) -> Result<Plan, ApiError> {
+        let theirs = answered(listed(&self.metadata, name), name)?;
+        if theirs.partitions.iter().all(|partition| partition.leader_epoch < 0) {
+            return Err(refused(
+                "The source reports no leader epochs: Kafka 2.1 or later is required.".into(),
+            ));
+        }
+        let mirror = Mirror {
+            link: self.link.name.clone(),
+            source_cluster: self.metadata.cluster_id.clone().unwrap_or_default(),
+            source_topic: theirs.topic_id,
+            ..Mirror::default()
+        };
+        let partitions = theirs.partitions.len();
+        let mut plan = Plan { mirror, partitions, keep: Vec::new(), settings: Vec::new() };
+        if let Some(ours) = image.topics.by_name(name) {
+            let theirs = self.mirrored().await.map_err(unanswered)?.get(name).cloned();
+            relate(context, image, &mut self.source, (ours, theirs), &mut plan).await?;
+        }
+        Ok(plan)
+    }
+}
+
+/// Finds the part that an existing topic shares with the source, by the last stop of a mirror between the two, in
+/// either direction. Without one it shares nothing.
+async fn relate(
+    context: &Context,
+    image: &Image,
+    source: &mut Cluster,
+    (ours, theirs): (&TopicImage, Option<Described>),
+    plan: &mut Plan,
+) -> Result<(), ApiError> {
+    let name = &*ours.name;
+    if plan.mirror.source_topic == ours.id {
+        return Err(refused(format!("Topic '{name}' cannot be mirrored from itself.")));
+    }
+    if ours.partitions.len() > plan.partitions {
+        return Err(refused(format!("Topic '{name}' has more partitions than at the source.")));
+    }
+    let their_generation = theirs.as_ref().map_or(-1, |theirs| theirs.mirror.generation);
+    let is_from = |mirror: &Mirror, cluster: &str, id| {
+        mirror.source_cluster == cluster && mirror.source_topic == id
+    };
+    let theirs = theirs.filter(|it| is_from(&it.mirror, &context.cluster_id, ours.id));
+    if theirs.as_ref().is_some_and(|theirs| theirs.mirror.phase != Phase::Stopped) {
+        return Err(refused(format!("The source mirrors '{name}' from here: stop that first.")));
+    }
+    let own = mirrors::mirror_of(image, ours.id);
+    let own_generation = own.as_ref().map_or(-1, |own| own.generation);
+    plan.mirror.generation = own_generation.max(their_generation).saturating_add(1);
+    // Without an id, the source's topic may be another one of the same name.
+    let (cluster, id) = (plan.mirror.source_cluster.as_str(), plan.mirror.source_topic);
+    let is_again = own.is_some_and(|own| is_from(&own, cluster, id) && !id.is_zero());
+    let stops: Vec<Stored> = match theirs {
+        // A stop counts only if the other side has not been mirrored into since.
+        Some(theirs) if their_generation > own_generation => {
+            theirs.partitions.into_iter().map(|status| status.stored).collect()
+        }
+        _ if is_again && own_generation > their_generation => {
+            mirrors::all_stored(image, ours).into_iter().map(|it| it.1).collect()
+        }
+        _ => Vec::new(),
+    };
+    let shared = |index: usize| stops.get(index).map_or(Point::NOTHING, machine::shared);
+    let kept = |index| Stored { keep: Some(shared(index)), ..Stored::default() };
+    plan.keep = (0..ours.partitions.len()).map(kept).collect();
+    crate::starts::plan_heads(context, image, source, name, plan).await.map_err(unanswered)
+}

@@ -1,0 +1,249 @@
+//! The log start offset of the source: when a log follows it, and the check of both starts at a graceful stop.
+//!
+//! A start offset that moves while one leader answers on one connection is a deletion, by retention or by an operator.
+//! One that is found after a reconnection may be data loss. A deletion is followed only if the link syncs the retention
+//! settings, and the source's retain as much as the local ones.
+
+use std::collections::BTreeMap;
+
+use crate::asking::{self, first};
+use crate::comparing::lose_tail;
+use crate::copying::append;
+use crate::cutting::{self, Cut};
+use crate::fetching::Job;
+use crate::leading::{Halt, Led};
+use crate::retention::{self, Retention};
+use crate::source::Plan;
+use vltava_client::offsets::{self, EARLIEST, LATEST};
+use vltava_client::{ClientError, Cluster, Connection};
+use vltava_config::LogConfig;
+use vltava_metadata::{Image, mirrors};
+use vltava_protocol::error::ErrorCode;
+use vltava_protocol::mirrors::link::FOLLOW_LOSSES;
+use vltava_protocol::mirrors::state::Point;
+use vltava_protocol::types::{Offset, TopicId, TopicPartition};
+use vltava_requests::api::context::Context;
+use vltava_runtime::faults::is_planted;
+
+/// Caches, for one round, whether each topic follows the deletions of its source.
+#[derive(Default)]
+pub(super) struct Policies(BTreeMap<TopicId, bool>);
+
+impl Policies {
+    async fn follows(
+        &mut self,
+        context: &Context,
+        connection: &Connection,
+        led: &Led,
+    ) -> Result<bool, Halt> {
+        if let Some(known) = self.0.get(&led.replica.id.topic_id) {
+            return Ok(*known);
+        }
+        let ours = Retention::of(&led.replica.settings().config);
+        let follows = retention::is_copied(&led.link(context))
+            && asking::retention(connection, &led.replica.name.topic)
+                .await?
+                .is_some_and(|theirs| !theirs.keeps_less(ours));
+        self.0.insert(led.replica.id.topic_id, follows);
+        Ok(follows)
+    }
+}
+
+/// The source's log start offset for one partition, as reported by one leader on one connection.
+#[derive(Clone, Copy, Default)]
+pub(super) struct Start {
+    /// The first value that was reported.
+    found: Option<Offset>,
+    /// The latest value that was reported.
+    seen: Offset,
+    /// The latest value for which it was decided whether to follow it.
+    decided: Offset,
+    /// The log may delete the records below this offset, once they are committed.
+    allowed: Offset,
+}
+
+impl Start {
+    pub(super) fn see(&mut self, start: Offset) {
+        self.found.get_or_insert(start);
+        self.seen = start;
+    }
+
+    /// Whether [`Start::adopt`] has work.
+    pub(super) fn is_due(&self, led: &Led) -> bool {
+        led.replica.open_view().is_some_and(|view| {
+            let start = view.log_start_offset();
+            self.seen > self.decided.max(start) || self.allowed.min(view.high_watermark()) > start
+        })
+    }
+
+    /// Deletes the records that the source has deleted, as far as they are committed.
+    pub(super) async fn adopt(
+        &mut self,
+        context: &Context,
+        connection: &Connection,
+        led: &Led,
+        policies: &mut Policies,
+    ) -> Result<(), Halt> {
+        let start = self.seen;
+        if start > self.decided {
+            let has_moved = self.found.is_some_and(|found| start > found);
+            if is_planted("mirror-adopts-start")
+                || has_moved && policies.follows(context, connection, led).await?
+            {
+                self.allowed = start;
+            } else if led.link(context).is_on(FOLLOW_LOSSES)
+                && policies.follows(context, connection, led).await?
+            {
+                let cut = led.with_log(move |_, log| {
+                    Ok(Cut::at(log, start.min(log.view().high_watermark()), log.log_end_offset()))
+                });
+                cutting::begin(context, led, cut.await?).await?;
+            } else {
+                tracing::info!(partition = %led.replica.name, start,
+                    "the mirror keeps records from before the source's log start offset");
+            }
+            self.decided = start;
+        }
+        let allowed = self.allowed;
+        let deleting = led.with_log(move |_, log| {
+            log.delete_records(allowed.min(log.view().high_watermark()))?;
+            Ok(())
+        });
+        deleting.await
+    }
+
+    /// Handles a local log whose end, `end`, is outside the source's range of offsets.
+    pub(super) async fn realign(
+        &self,
+        context: &Context,
+        connection: &Connection,
+        job: &Job,
+        end: Offset,
+    ) -> Result<Halt, Halt> {
+        let start = asking::offset(connection, job, EARLIEST).await?;
+        let latest = asking::offset(connection, job, LATEST).await?;
+        if latest < end {
+            return lose_tail(context, connection, job, latest..end).await;
+        }
+        if start <= end {
+            return Err(ErrorCode::OffsetOutOfRange.into());
+        }
+        let (led, now) = (&job.led, context.clock.now());
+        let looking = led.with_log(move |_, log| {
+            // After a long pause, the local retention often leaves nothing to keep.
+            log.retain(now)?;
+            let is_empty = log.log_start_offset() == log.log_end_offset();
+            Ok((is_empty, log.settings().compact || log.producers().oldest_transaction().is_some()))
+        });
+        let (is_empty, needs_all) = looking.await?;
+        let why = format!(
+            "The source has deleted the offsets {end} to {} before they were mirrored.",
+            start - 1
+        );
+        let halt = if is_empty
+            || is_planted("mirror-adopts-start")
+            || self.found.is_some() && Policies::default().follows(context, connection, led).await?
+        {
+            led.move_end(context, start).await
+        } else if needs_all {
+            let why = format!("{why} They may have had tombstones, or the end of a transaction.");
+            return Ok(led.must_cut(Point::NOTHING, &why, led.link(context).is_on(FOLLOW_LOSSES)));
+        } else {
+            skip(context, connection, job, end, start..latest).await?;
+            Halt::Problem(why.clone())
+        };
+        if end > 0 {
+            tracing::warn!(partition = %led.replica.name, %why, "the mirror has missed records");
+            led.progress.lock().missed += start - end;
+        }
+        Ok(halt)
+    }
+
+    /// The number of offsets at the source's start that the local log lacks; none if it has all. The partition fails
+    /// unless retention explains them: the source's, or the local one where the link excludes those settings.
+    pub(super) async fn verify(
+        &self,
+        context: &Context,
+        connection: &Connection,
+        job: &Job,
+    ) -> Result<Option<i64>, Halt> {
+        let (led, view) = (&job.led, job.led.replica.view().await?);
+        let start = view.log_start_offset();
+        if !(0..start).contains(&self.seen) {
+            return Ok(None);
+        }
+        let mut written_at = None;
+        // Takes the time of the newest missing batch, or of the oldest if compaction has left a gap there.
+        for offset in [start - 1, self.seen] {
+            if written_at.is_none() {
+                let bytes = asking::batch(connection, job, offset).await?;
+                let header = first(&bytes).map(|batch| *batch.header());
+                written_at = header.filter(|it| it.base_offset < start).map(|it| it.max_timestamp);
+            }
+        }
+        let Some(written_at) = written_at else { return Ok(None) };
+        let ours = Retention::of(&led.replica.settings().config);
+        let theirs = asking::retention(connection, &led.replica.name.topic).await?;
+        let expected = ours.after_copy(theirs.unwrap_or(ours), &led.link(context));
+        if expected.explains(context.clock.now().saturating_sub(written_at), view.size()) {
+            return Ok(Some(start - self.seen));
+        }
+        let why = format!(
+            "It lacks the offsets {} to {}, which the source has and its retention keeps. Check the retention here.",
+            self.seen,
+            start - 1
+        );
+        Err(led.must_cut(Point::NOTHING, &why, false))
+    }
+}
+
+/// Adds the source's log start offsets to the plan for the existing topic `name`, if the link would delete the older
+/// records.
+pub(super) async fn plan_heads(
+    context: &Context,
+    image: &Image,
+    source: &mut Cluster,
+    name: &str,
+    plan: &mut Plan,
+) -> Result<(), ClientError> {
+    let keeps_nothing = plan.keep.iter().all(|stored| stored.keep == Some(Point::NOTHING));
+    if keeps_nothing || is_planted("mirror-adopts-start") {
+        return Ok(());
+    }
+    let link = mirrors::link(image, &plan.mirror.link).unwrap_or_default();
+    if !retention::is_copied(&link) {
+        let own = image.configs.topic(name).cloned().unwrap_or_default();
+        let ours = Retention::of(&LogConfig::lenient(&context.config.load(), &own));
+        let theirs = Retention::of_answer(source.ask(&Retention::question(name)).await?);
+        if !theirs.is_some_and(|theirs| ours.after_copy(theirs, &link).keeps_less(ours)) {
+            return Ok(());
+        }
+    }
+    let places = (0..).take(plan.keep.len()).map(|number| TopicPartition::new(name, number));
+    let times = places.map(|place| (place, EARLIEST)).collect();
+    let mut starts = offsets::list_offsets(source, &times, 0).await?;
+    for (stored, place) in plan.keep.iter_mut().zip(times.keys()) {
+        let missing =
+            || ClientError::Protocol(format!("The source returned no start offset for {place}."));
+        stored.keep_from = Some(starts.remove(place).ok_or_else(missing)??);
+    }
+    Ok(())
+}
+
+/// Lets a log that ends at `end` keep its records, and continue after a gap with the source's `offsets`.
+async fn skip(
+    context: &Context,
+    connection: &Connection,
+    job: &Job,
+    end: Offset,
+    offsets: std::ops::Range<Offset>,
+) -> Result<(), Halt> {
+    let now = context.clock.now();
+    if offsets.is_empty() {
+        return job.led.with_log_aside(move |_, log| Ok(log.skip_to(offsets.start, now)?)).await;
+    }
+    // The batch may begin before the source's start.
+    let batch = asking::batch(connection, job, offsets.start).await?;
+    job.led.appending(move |led, log| append(led, log, (end, offsets.end), &batch, now)).await?;
+    Ok(())
+}

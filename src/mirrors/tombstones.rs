@@ -1,0 +1,181 @@
+//! Fails a compacted partition that may have missed a tombstone, or the marker of a transaction.
+//!
+//! The source keeps both for at least `delete.retention.ms`, and leaves a gap in the offsets when it removes them. So a
+//! gap is harmless unless the partition has been behind for longer than that. After a missed tombstone its key would
+//! stay for ever; after a missed abort marker, the producer's next marker would commit the aborted records.
+
+use tokio::time::{Duration, Instant};
+
+use crate::asking;
+use crate::checking::has_gaps;
+use crate::leading::{Halt, Led};
+use crate::retention::Retention;
+use vltava_client::Connection;
+use vltava_protocol::mirrors::link::FOLLOW_LOSSES;
+use vltava_protocol::mirrors::state::Point;
+use vltava_protocol::types::{Millis, Offset};
+use vltava_requests::api::context::Context;
+
+/// The least time between two reports of [`CaughtUp`]. Each raises the partition's leader epoch.
+const REPORT_MIN_MS: Millis = 300_000;
+/// The time that the initial mirroring may always take. No reader could meet a `delete.retention.ms` near zero.
+const FIRST_COPY_MS: Millis = 10_000;
+/// How long the source's settings are cached.
+const KNOWN: Duration = Duration::from_secs(10);
+
+/// The latest wall-clock time up to which all records are mirrored. It is reported periodically, for the next leader.
+#[derive(Debug, Default)]
+pub(super) struct CaughtUp {
+    at: Option<Millis>,
+    /// An end offset of the source that is not committed here yet, and when it was seen. A busy partition never reaches
+    /// the current end.
+    goal: Option<(Offset, Millis)>,
+    /// The value of the last report, which the controller may not have stored.
+    reported: Option<Millis>,
+}
+
+impl CaughtUp {
+    /// Initializes the time to `at`, unless it is set already.
+    pub(super) fn begin(&mut self, at: Millis) {
+        self.at.get_or_insert(at);
+    }
+
+    /// The value for a report.
+    pub(super) const fn report(&mut self) -> Option<Millis> {
+        self.reported = self.at;
+        self.at
+    }
+
+    /// Records that the source's log ended at `source_end` at `time` or later. True if an earlier `goal` is reached.
+    fn note(&mut self, source_end: Offset, time: Millis, committed: Offset) -> bool {
+        let open = self.goal.filter(|(end, _)| committed < source_end && *end <= source_end);
+        let (end, since) = open.unwrap_or((source_end, time));
+        let is_reached = committed >= end;
+        self.goal = Some(if is_reached { (source_end, time) } else { (end, since) });
+        if is_reached {
+            self.at = Some(since);
+        }
+        is_reached
+    }
+
+    fn is_report_due(&self, stored: Option<Millis>, tombstones_ms: Millis) -> bool {
+        let interval_ms = (tombstones_ms / 4).max(REPORT_MIN_MS);
+        let known = stored.max(self.reported);
+        self.at.is_some_and(|at| known.is_none_or(|known| at.saturating_sub(known) > interval_ms))
+    }
+}
+
+/// Checks one partition's fetches for missed tombstones, from one log comparison to the next.
+#[derive(Default)]
+pub(super) struct Guard {
+    /// Whether the log was empty at the comparison, and has not caught up since.
+    is_first_copy: bool,
+    theirs: Option<(Instant, Retention)>,
+}
+
+fn is_empty(led: &Led) -> bool {
+    led.replica.open_view().is_some_and(|view| view.log_start_offset() == view.log_end_offset())
+}
+
+impl Guard {
+    pub(super) fn new(led: &Led, now: Millis) -> Self {
+        let is_first_copy = is_empty(led);
+        if is_first_copy {
+            let caught_up = &mut led.progress.lock().caught_up;
+            (caught_up.at, caught_up.goal) = (Some(now), None);
+        }
+        Self { is_first_copy, theirs: None }
+    }
+
+    /// Records the source's end offset from a fetch sent at `asked_at`. True if the partition must report its
+    /// [`CaughtUp`].
+    pub(super) fn note(&mut self, led: &Led, source_end: Offset, asked_at: Millis) -> bool {
+        let Some(view) = led.replica.open_view() else { return false };
+        let caught_up = &mut led.progress.lock().caught_up;
+        if caught_up.note(source_end, asked_at, view.high_watermark()) {
+            self.is_first_copy = false;
+        }
+        must_report(led, caught_up)
+    }
+
+    /// Succeeds if the `records` that were fetched for the offset `end` may be appended.
+    pub(super) async fn check(
+        &mut self,
+        context: &Context,
+        connection: &Connection,
+        led: &Led,
+        (end, records): (Offset, &[u8]),
+    ) -> Result<(), Halt> {
+        let now = context.clock.now();
+        if is_empty(led) {
+            *self = Self { theirs: self.theirs, ..Self::new(led, now) };
+            // Reports before the first record, because a later report would interrupt the initial mirroring.
+            let is_due = must_report(led, &led.progress.lock().caught_up);
+            return if is_due { Err(led.raise(0)) } else { Ok(()) };
+        }
+        if !has_gaps(records, end)
+            || vltava_runtime::faults::is_planted("mirror-outlasts-tombstones")
+        {
+            return Ok(());
+        }
+        let ours = Retention::of(&led.replica.settings().config);
+        let theirs = match self.theirs.filter(|(asked_at, _)| asked_at.elapsed() < KNOWN) {
+            Some((_, theirs)) => theirs,
+            None => {
+                let theirs = asking::retention(connection, &led.replica.name.topic).await?;
+                self.theirs.insert((Instant::now(), theirs.unwrap_or(ours))).1
+            }
+        };
+        let behind_ms = now.saturating_sub(led.progress.lock().caught_up.at.unwrap_or(0));
+        let limit_ms = theirs.tombstones_ms.max(if self.is_first_copy { FIRST_COPY_MS } else { 0 });
+        if behind_ms <= limit_ms || !(ours.compacts || theirs.compacts) {
+            return Ok(());
+        }
+        let hint = if self.is_first_copy { " Raise that setting for the first copy." } else { "" };
+        let why = format!(
+            "It has been behind for up to {} s, longer than the source's delete.retention.ms, and may have missed \
+             tombstones or the end of a transaction.{hint}",
+            behind_ms / 1_000
+        );
+        // Starting the initial mirroring again would take just as long.
+        let is_allowed = !self.is_first_copy && led.link(context).is_on(FOLLOW_LOSSES);
+        Err(led.must_cut(Point::NOTHING, &why, is_allowed))
+    }
+}
+
+fn must_report(led: &Led, caught_up: &CaughtUp) -> bool {
+    let settings = led.replica.settings();
+    settings.log.compact
+        && caught_up.is_report_due(led.stored.caught_up_at, settings.log.delete_retention_ms)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_busy_partition_catches_up_with_earlier_ends() {
+        let mut it = CaughtUp::default();
+        it.begin(1);
+        let mut note = |source_end, time, committed| {
+            it.note(source_end, time, committed);
+            it.at
+        };
+        assert_eq!(note(100, 10, 50), Some(1));
+        assert_eq!(note(200, 20, 99), Some(1));
+        assert_eq!(note(300, 30, 150), Some(10));
+        assert_eq!(note(400, 40, 300), Some(30));
+        assert_eq!(note(400, 50, 400), Some(50));
+    }
+
+    #[test]
+    fn a_report_that_is_not_stored_is_not_repeated_at_once() {
+        let (mut it, day) = (CaughtUp::default(), 86_400_000);
+        it.begin(0);
+        assert!(it.is_report_due(None, day) && !it.is_report_due(Some(0), day));
+        it.report();
+        assert!(!it.is_report_due(None, day));
+        it.note(5, day / 4 + 1, 5);
+        assert!(it.is_report_due(Some(0), day));
+    }
+}

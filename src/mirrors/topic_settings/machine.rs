@@ -1,0 +1,245 @@
+//! Decides which settings of a mirrored topic change. Pure.
+//!
+//! Effective values count, whatever their origin: Kafka calls a `retention.ms` that comes from `log.retention.hours` a
+//! default. The settings that delete records are always set on the topic, so that no default of this cluster, or of one
+//! of its brokers, applies to it.
+
+use std::collections::BTreeMap;
+
+use vltava_config::describe::{ConfigSource, describe_topic};
+use vltava_config::keys::{self, Mark};
+use vltava_config::{Config, validate_topic_values};
+use vltava_metadata::configs::ConfigMap;
+use vltava_protocol::mirrors::link::{Filter, Link};
+use vltava_protocol::types::list_items;
+
+/// The settings that decide which records are retained.
+pub(super) const RETAINING: [&str; 6] = [
+    "cleanup.policy",
+    "delete.retention.ms",
+    "max.compaction.lag.ms",
+    "min.compaction.lag.ms",
+    "retention.bytes",
+    "retention.ms",
+];
+const TIMESTAMP_LIMITS: [&str; 2] =
+    ["message.timestamp.after.max.ms", "message.timestamp.before.max.ms"];
+/// Kafka's single limit for past and future timestamps before 4.0.
+pub(super) const TIMESTAMP_DIFFERENCE: &str = "message.timestamp.difference.max.ms";
+
+/// A setting of a topic at the source.
+#[derive(Clone, Debug)]
+pub(crate) struct Setting {
+    /// The value in force.
+    pub(crate) value: String,
+    /// Its `config_source` in DescribeConfigs.
+    pub(super) origin: i8,
+}
+
+impl Setting {
+    /// Whether it is set on the topic, and so the same on all brokers.
+    pub(super) const fn is_own(&self) -> bool {
+        self.origin == ConfigSource::DynamicTopic.code()
+    }
+}
+
+/// The settings of a topic at the source.
+pub(crate) type Theirs = BTreeMap<String, Setting>;
+/// The settings to set, or without a value to delete.
+pub(crate) type Changes = Vec<(String, Option<String>)>;
+
+/// How far a topic's settings follow its source's.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum Extent {
+    /// All settings follow.
+    All,
+    /// All settings follow, except where the topic would retain less than now.
+    NoLoss,
+    /// Only the settings with which the source retains more follow.
+    KeepMore,
+}
+
+/// The value of a [`RETAINING`] setting that retains everything that either of the two values retains.
+pub(super) fn widest(key: &str, one: &str, other: &str) -> String {
+    if key == "cleanup.policy" {
+        let is_shared = |word: &&str| list_items(other).any(|it| it == *word);
+        return list_items(one).filter(is_shared).collect::<Vec<_>>().join(",");
+    }
+    // A negative number means no limit.
+    let limit = |text: &str| text.trim().parse::<u64>().unwrap_or(u64::MAX);
+    if limit(other) > limit(one) { other } else { one }.to_owned()
+}
+
+/// Gives the settings of older releases of Kafka the form that they have here.
+pub(super) fn modernize(theirs: &mut Theirs) {
+    if let Some(both) = theirs.remove(TIMESTAMP_DIFFERENCE) {
+        for key in TIMESTAMP_LIMITS {
+            if theirs.get(key).is_none_or(|it| it.value == i64::MAX.to_string()) {
+                theirs.insert(key.to_owned(), both.clone());
+            }
+        }
+    }
+    if let Some(retention) = theirs.get_mut("retention.ms").filter(|it| it.value.starts_with('-')) {
+        "-1".clone_into(&mut retention.value);
+    }
+}
+
+/// The reason why this cluster cannot take a value.
+fn refusal(key: &str, value: &str) -> Option<String> {
+    validate_topic_values(&[(key.to_owned(), value.to_owned())].into()).err()
+}
+
+/// The rules for the topics of one link.
+pub(crate) struct Rules {
+    defaults: ConfigMap,
+    filter: Filter,
+}
+
+impl Rules {
+    pub(crate) fn new(config: &Config, link: &Link) -> Self {
+        let entries = describe_topic(config, &ConfigMap::new()).into_iter();
+        let defaults = entries.filter_map(|entry| Some((entry.name, entry.value?))).collect();
+        Self { defaults, filter: link.filter("topic.properties") }
+    }
+
+    fn copied<'a>(&self, theirs: &'a Theirs) -> impl Iterator<Item = (&'a String, &'a Setting)> {
+        let is_known = |key: &str| keys::is_marked(keys::TOPIC, key, Mark::Mirrored);
+        theirs.iter().filter(move |(key, _)| is_known(key) && self.filter.matches(key))
+    }
+
+    /// The first of the source's values that this cluster refuses. It does not block the others.
+    pub(crate) fn refused(&self, theirs: &Theirs) -> Option<String> {
+        self.copied(theirs).find_map(|(key, setting)| refusal(key, &setting.value))
+    }
+
+    /// The changes for a topic that has the settings `ours`. A setting that the source does not report stays.
+    pub(crate) fn changes(
+        &self,
+        theirs: &Theirs,
+        ours: Option<&ConfigMap>,
+        extent: Extent,
+    ) -> Changes {
+        let mut changes = Changes::new();
+        for (key, setting) in self.copied(theirs) {
+            let (value, own) = (&setting.value, ours.and_then(|ours| ours.get(key)));
+            let default = self.defaults.get(key);
+            let wanted = match (RETAINING.contains(&key.as_str()), extent) {
+                _ if is_taken_for_unset(setting) => None,
+                (true, Extent::All) => Some(value.clone()),
+                (true, _) => Some(widest(key, own.or(default).unwrap_or(value), value)),
+                (false, Extent::KeepMore) => continue,
+                (false, _) => (setting.is_own() || default != Some(value)).then(|| value.clone()),
+            };
+            if wanted.as_ref() != own && refusal(key, value).is_none() {
+                changes.push((key.clone(), wanted));
+            }
+        }
+        changes
+    }
+
+    /// The settings of a new topic. Even those that the link does not sync start with values that retain all of the
+    /// source's records.
+    pub(crate) fn first(&self, theirs: &Theirs) -> Changes {
+        let mut first = self.changes(theirs, None, Extent::All);
+        for key in RETAINING {
+            let told = theirs.get(key).filter(|it| refusal(key, &it.value).is_none());
+            let Some(default) = self.defaults.get(key) else { continue };
+            let value = match told {
+                Some(_) if self.filter.matches(key) => continue,
+                Some(told) => widest(key, default, &told.value),
+                None if key.starts_with("retention.") => "-1".to_owned(),
+                None => continue,
+            };
+            first.extend((value != *default).then(|| (key.to_owned(), Some(value))));
+        }
+        first
+    }
+}
+
+fn is_taken_for_unset(setting: &Setting) -> bool {
+    vltava_runtime::faults::is_planted("mirror-default-is-unset")
+        && setting.origin == ConfigSource::Default.code()
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    const MONTH: &str = "2592000000";
+
+    /// Settings that the source calls defaults.
+    fn theirs(all: &[(&str, &str)]) -> Theirs {
+        let origin = ConfigSource::Default.code();
+        let one = |(key, value): &(&str, &str)| {
+            ((*key).to_owned(), Setting { value: (*value).to_owned(), origin })
+        };
+        let mut theirs = all.iter().map(one).collect();
+        modernize(&mut theirs);
+        theirs
+    }
+
+    fn rules(excluded: &str) -> Rules {
+        let settings = [("mirror.topic.properties.exclude".to_owned(), excluded.to_owned())].into();
+        Rules::new(
+            &Config::combined([("log.dirs", "/data")]),
+            &Link { settings, ..Link::default() },
+        )
+    }
+
+    fn text(changes: Changes) -> String {
+        let one = |(key, value): (String, Option<String>)| match value {
+            Some(value) => format!("{key}={value}"),
+            None => format!("-{key}"),
+        };
+        changes.into_iter().map(one).collect::<Vec<_>>().join(" ")
+    }
+
+    fn changes(source: &[(&str, &str)], ours: &[(&str, &str)], extent: Extent) -> String {
+        let ours = ours.iter().map(|(key, value)| ((*key).to_owned(), (*value).to_owned()));
+        text(rules("segment.ms").changes(&theirs(source), Some(&ours.collect()), extent))
+    }
+
+    #[test]
+    fn the_defaults_of_the_source_count() {
+        let month = [("retention.ms", MONTH)];
+        assert_eq!(changes(&month, &[], Extent::All), "retention.ms=2592000000");
+        assert_eq!(changes(&month, &month, Extent::All), "");
+        let source = [("retention.bytes", "-1"), ("max.message.bytes", "9"), ("segment.ms", "5")];
+        assert_eq!(changes(&source, &[], Extent::All), "max.message.bytes=9 retention.bytes=-1");
+        let source = [("compression.type", "producer"), ("remote.storage.enable", "true")];
+        let ours = [("compression.type", "zstd"), ("retention.ms", "-1")];
+        assert_eq!(changes(&source, &ours, Extent::All), "-compression.type");
+
+        vltava_runtime::faults::plant_here(Some("mirror-default-is-unset"));
+        let mistaken = changes(&month, &month, Extent::All);
+        vltava_runtime::faults::plant_here(None);
+        assert!(mistaken == "-retention.ms" || !cfg!(debug_assertions));
+    }
+
+    #[test]
+    fn a_topic_that_must_not_lose_records_never_retains_less() {
+        let source =
+            [("cleanup.policy", "compact"), ("max.message.bytes", "9"), ("retention.ms", "1")];
+        let ours = [("retention.ms", "-1")];
+        assert_eq!(changes(&source, &ours, Extent::NoLoss), "cleanup.policy= max.message.bytes=9");
+        let ours = [("cleanup.policy", "compact,delete"), ("retention.ms", "0")];
+        let wider = "cleanup.policy=compact retention.ms=1";
+        assert_eq!(changes(&source, &ours, Extent::KeepMore), wider);
+    }
+
+    #[test]
+    fn the_values_of_an_older_kafka_do_not_block_other_settings() {
+        let source = [("retention.ms", "-5"), ("segment.bytes", "14"), (TIMESTAMP_DIFFERENCE, "7")];
+        let taken = "message.timestamp.after.max.ms=7 message.timestamp.before.max.ms=7";
+        assert_eq!(changes(&source, &[], Extent::All), format!("{taken} retention.ms=-1"));
+        assert!(rules("").refused(&theirs(&source)).unwrap().contains("segment.bytes"));
+    }
+
+    #[test]
+    fn a_new_topic_keeps_all_that_its_source_may_keep() {
+        let first = |source: &[(&str, &str)]| text(rules("retention.*").first(&theirs(source)));
+        assert_eq!(first(&[("retention.ms", MONTH)]), "retention.ms=2592000000");
+        assert_eq!(first(&[("retention.ms", "1")]), "");
+        assert_eq!(first(&[]), "retention.ms=-1");
+    }
+}

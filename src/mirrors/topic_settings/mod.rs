@@ -1,0 +1,113 @@
+//! The settings of mirrored topics: asks the source for the values in force. `machine` says which change here.
+
+mod machine;
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::time::Duration;
+
+use tokio::time::timeout;
+
+pub(super) use self::machine::{Changes, Extent, Rules, Theirs};
+use self::machine::{RETAINING, Setting, TIMESTAMP_DIFFERENCE, widest};
+use vltava_client::{ClientError, Cluster};
+use vltava_config::keys::{Mark, TOPIC, marked};
+use vltava_metadata::configs::{ConfigMap, ResourceType};
+use vltava_metadata::own_settings::ENCRYPTION_KEY;
+use vltava_protocol::mirrors::link::REMOTE_SWITCHES;
+use vltava_protocol::wire::messages::describe_configs::{
+    DescribeConfigsRequest, DescribeConfigsResource, DescribeConfigsResult,
+};
+
+/// The most topics in one request.
+const BATCH: usize = 100;
+/// The time limit for the defaults of all brokers of the source.
+const DEFAULTS_MAX: Duration = Duration::from_secs(5);
+
+/// The source's settings of some topics.
+pub(super) struct Answer {
+    /// The settings of each topic, or the reason why the source did not return them.
+    pub(super) topics: BTreeMap<String, Result<Theirs, ClientError>>,
+    /// False if a broker has not returned its defaults. It may retain more than the others.
+    pub(super) is_complete: bool,
+}
+
+fn request<'a>(names: impl IntoIterator<Item = &'a String>) -> DescribeConfigsRequest {
+    let switches = REMOTE_SWITCHES.map(|(key, _)| key);
+    let others = marked(TOPIC, Mark::Mirrored).filter(|key| !RETAINING.contains(key));
+    let keys = RETAINING.into_iter().chain(others).chain(switches);
+    let keys: Vec<_> =
+        keys.chain([TIMESTAMP_DIFFERENCE, ENCRYPTION_KEY]).map(str::to_owned).collect();
+    let resources = names.into_iter().map(|name| DescribeConfigsResource {
+        resource_type: ResourceType::TOPIC.0,
+        resource_name: name.clone(),
+        configuration_keys: Some(keys.clone()),
+        ..Default::default()
+    });
+    DescribeConfigsRequest { resources: resources.collect(), ..Default::default() }
+}
+
+fn read(result: DescribeConfigsResult) -> Result<Theirs, ClientError> {
+    ClientError::check(result.error_code, result.error_message)?;
+    let told = result.configs.into_iter().filter_map(|config| {
+        Some((config.name, Setting { value: config.value?, origin: config.config_source }))
+    });
+    let mut theirs = told.collect();
+    machine::modernize(&mut theirs);
+    Ok(theirs)
+}
+
+/// Asks a source whose brokers are known from its metadata. Where these have different defaults, a topic gets those
+/// that keep the most: any of them may lead its partitions.
+pub(super) async fn ask(source: &mut Cluster, names: &[String]) -> Result<Answer, ClientError> {
+    let mut topics = BTreeMap::new();
+    for some in names.chunks(BATCH) {
+        let results = source.ask(&request(some)).await?.results.into_iter();
+        // Ignores topics that were not requested: the source may return any name.
+        let results = results.filter(|result| some.contains(&result.resource_name));
+        topics.extend(results.map(|result| (result.resource_name.clone(), read(result))));
+    }
+    let is_default = |theirs: &Theirs, key: &str| theirs.get(key).is_some_and(|it| !it.is_own());
+    let sample = |key: &str| {
+        let mut all = topics.iter();
+        let found = all.find(|(_, it)| it.as_ref().is_ok_and(|theirs| is_default(theirs, key)));
+        found.map(|(name, _)| name.clone())
+    };
+    let samples: BTreeSet<_> = RETAINING.into_iter().filter_map(sample).collect();
+    let mut defaults = ConfigMap::new();
+    let asking = Box::pin(widen_defaults(source, &samples, &mut defaults));
+    let is_complete = timeout(DEFAULTS_MAX, asking).await.unwrap_or(false);
+    for (key, setting) in topics.values_mut().flatten().flatten().filter(|(_, it)| !it.is_own()) {
+        if let Some(default) = defaults.get(key) {
+            setting.value = widest(key, &setting.value, default);
+        }
+    }
+    Ok(Answer { topics, is_complete })
+}
+
+/// Asks each source broker about `samples`, topics that use its defaults. Returns whether all brokers have answered.
+async fn widen_defaults(
+    source: &mut Cluster,
+    samples: &BTreeSet<String>,
+    defaults: &mut ConfigMap,
+) -> bool {
+    let (ids, request): (Vec<_>, _) = (source.nodes().map(|it| it.id).collect(), request(samples));
+    let mut is_complete = true;
+    if samples.is_empty() || ids.len() < 2 {
+        return true;
+    }
+    for id in ids {
+        let asked = async { source.node(id).await?.ask(&request).await };
+        let told = asked
+            .await
+            .and_then(|answer| answer.results.into_iter().map(read).collect::<Result<Vec<_>, _>>());
+        is_complete &= told.is_ok();
+        for (key, setting) in told.into_iter().flatten().flatten() {
+            if RETAINING.contains(&key.as_str()) && !setting.is_own() {
+                let known = defaults.get(&key).unwrap_or(&setting.value);
+                let value = widest(&key, known, &setting.value);
+                defaults.insert(key, value);
+            }
+        }
+    }
+    is_complete
+}

@@ -1,0 +1,116 @@
+//! A broker's membership of its cluster: its lifecycle, and its reports of in-sync sets and of log directories.
+
+use std::sync::Arc;
+
+use super::listeners::advertised;
+use super::{MAILBOX, child};
+use crate::connections::controller_client;
+use crate::parts::NodeParts;
+use vltava_client::identity;
+use vltava_metadata::cluster::VersionRange;
+use vltava_metadata::features;
+use vltava_protocol::types::{Millis, Uuid};
+use vltava_protocol::wire::messages::broker_registration::{BrokerRegistrationRequest, Feature};
+use vltava_requests::broker::assignments_actor::{Assignments, AssignmentsSpec};
+use vltava_requests::broker::in_sync_actor::{InSync, InSyncSpec};
+use vltava_requests::broker::lifecycle::Settings as LifecycleSettings;
+use vltava_requests::broker::lifecycle_actor::{LifecycleActor, LifecycleSpec};
+use vltava_runtime::device::Health;
+use vltava_runtime::supervision::{Child, Handle};
+
+#[derive(Default)]
+pub(crate) struct Parts {
+    pub(crate) lifecycle: Handle<LifecycleActor>,
+    pub(super) assignments: Handle<Assignments>,
+    /// The ids of the online log directories, from `storage format`.
+    pub(super) directory_ids: Vec<Uuid>,
+}
+
+pub(crate) fn assignments(parts: &Arc<NodeParts>, name: &str) -> Child {
+    let spec = AssignmentsSpec {
+        node_id: parts.config.node_id(),
+        standing: parts.standing.clone(),
+        image: parts.image.clone(),
+        controller: controller_client(parts),
+    };
+    child(name, 65_536, &parts.features.broker.assignments, spec, Assignments::new)
+}
+
+pub(crate) fn in_sync(parts: &Arc<NodeParts>, name: &str) -> Child {
+    let spec = InSyncSpec {
+        node_id: parts.config.node_id(),
+        standing: parts.standing.clone(),
+        config: parts.current.clone(),
+        table: parts.table.clone(),
+        controller: controller_client(parts),
+        metrics: parts.context.metrics.clone(),
+        clock: parts.clock.clone(),
+    };
+    child(name, 65_536, &parts.context.in_sync, spec, InSync::new)
+}
+
+pub(crate) fn lifecycle(parts: &Arc<NodeParts>, name: &str) -> Child {
+    let config = &parts.config;
+    let spec = LifecycleSpec {
+        node_id: config.node_id(),
+        settings: LifecycleSettings {
+            heartbeat_interval_ms: Millis::from(config.broker_heartbeat_interval_ms()),
+            session_timeout_ms: Millis::from(config.broker_session_timeout_ms()),
+            registration_timeout_ms: Millis::from(config.initial_broker_registration_timeout_ms()),
+        },
+        previous_epoch: previous_epoch(parts),
+        registration: registration(parts),
+        listeners: Arc::new({
+            let (bound, config) = (parts.bound.clone(), parts.current.clone());
+            move || advertised(&bound, &config.load())
+        }),
+        controller: controller_client(parts),
+        standing: parts.standing.clone(),
+        admission: parts.admission.clone(),
+        lost: parts.lost.clone(),
+        healer: parts.context.healer.clone(),
+        failed_dirs: Arc::new({
+            let logs = parts.logs.clone();
+            move || crate::directories::failed(&logs)
+        }),
+        metadata_disk_hangs: Arc::new({
+            let device = parts.features.quorum.host.device.clone();
+            move || device.as_ref().is_some_and(|device| device.health() == Health::Hung)
+        }),
+        cordoned_dirs: Arc::new({
+            let (logs, config) = (parts.logs.clone(), parts.current.clone());
+            move |image| crate::directories::cordoned(&logs, &config.load(), image)
+        }),
+        clock: parts.clock.clone(),
+    };
+    child(name, MAILBOX, &parts.features.broker.lifecycle, spec, LifecycleActor::new)
+}
+
+/// The broker epoch of the last process, if it closed all log directories cleanly. Otherwise records may be missing,
+/// and the controller must not treat this broker's replicas as complete (KIP-966).
+pub(crate) fn previous_epoch(parts: &NodeParts) -> Option<i64> {
+    let own = parts.config.log_dirs();
+    let dirs = parts.logs.dirs().iter().filter(|dir| own.iter().any(|one| one == dir.path()));
+    let mut epochs = dirs.map(|dir| dir.previous_broker_epoch());
+    let first = epochs.next()??;
+    epochs.all(|epoch| epoch == Some(first)).then_some(first)
+}
+
+fn registration(parts: &NodeParts) -> BrokerRegistrationRequest {
+    let feature = |(name, range): (&str, VersionRange)| Feature {
+        name: name.to_owned(),
+        min_supported_version: range.min,
+        max_supported_version: range.max,
+        ..Default::default()
+    };
+    BrokerRegistrationRequest {
+        broker_id: parts.config.node_id(),
+        cluster_id: parts.cluster_id.clone(),
+        incarnation_id: parts.incarnation_id,
+        features: features::supported().map(feature).collect(),
+        rack: parts.config.broker_rack().map(str::to_owned),
+        log_dirs: parts.features.broker.directory_ids.clone(),
+        unknown_tags: identity::mark(),
+        ..Default::default()
+    }
+}

@@ -1,0 +1,115 @@
+//! The web console of this node: its socket, its certificate, and the broker listener whose users may log in.
+
+use std::net::SocketAddr;
+use std::sync::Arc;
+
+use super::http::Endpoint;
+use crate::binding::bind_http;
+use crate::parts::NodeParts;
+use vltava_config::Config;
+use vltava_network::tls;
+use vltava_protocol::error::Error;
+use vltava_runtime::supervision::{Child, Handle};
+use vltava_web::access::actor::HttpListenerActor;
+use vltava_web::console::gate::{self, Gate};
+use vltava_web::console::serve_console;
+
+/// The parts of the console that live as long as the node.
+pub(crate) struct Console {
+    pub(crate) endpoint: Endpoint,
+    gate: Gate,
+}
+
+impl Console {
+    /// Binds `console.listener`, if it is set.
+    pub(super) fn prepare(config: &Config) -> Result<Option<Self>, Error> {
+        let Some(socket) = bind_http("console.listener", config.console_listener(), config)? else {
+            return Ok(None);
+        };
+        let (gate, tls) = Self::protect(config, socket.local_addr()?)?;
+        Ok(Some(Self { endpoint: Endpoint { socket, tls: tls.map(Arc::new) }, gate }))
+    }
+
+    /// The login check and the certificate of a console at `address`.
+    pub(crate) fn protect(
+        config: &Config,
+        address: SocketAddr,
+    ) -> Result<(Gate, Option<tls::Server>), Error> {
+        let gate = Gate::new(config, gate::listener(config).map_err(Error::Config)?);
+        let setting = |key: &str| match key {
+            // Browsers are asked for a client certificate only if this is set for the console itself.
+            "ssl.client.auth" => config.only_of_listener("console", key),
+            _ => config.of_listener("console", None, key),
+        };
+        let has_tls = config.console_security_protocol() == "SSL";
+        let tls = has_tls.then(|| tls::Server::load(&setting)).transpose();
+        let tls = tls.map_err(|why| {
+            Error::Config(format!("cannot set up TLS or logins for the console: {why}"))
+        })?;
+        check(config, address, gate.needs_login())?;
+        Ok((gate, tls))
+    }
+}
+
+/// The listener of `console.listener`.
+pub(crate) fn listener(parts: &Arc<NodeParts>, name: &str) -> Child {
+    let console = parts.features.console.as_ref();
+    let Console { endpoint, gate } =
+        console.expect("the tree has this child only if the listener is bound");
+    let own_host = parts.config.console_listener().map(|(host, _)| host.to_owned());
+    let named = parts.config.console_host_names().iter().cloned();
+    let users_of = gate.needs_login().then_some(&*gate.listener);
+    let spec = endpoint.spec(parts, users_of, named.chain(own_host).collect());
+    let (gate, status) = (gate.clone(), parts.status.clone());
+    Child::new(name, 16, &Handle::default(), move |watch| {
+        let (gate, status) = (gate.clone(), status.clone());
+        HttpListenerActor::new(spec.clone(), |spec| serve_console(spec, gate, status), watch)
+    })
+}
+
+/// Refuses to ask for passwords that others on the network could read.
+fn check(config: &Config, address: SocketAddr, needs_login: bool) -> Result<(), Error> {
+    let is_open = !address.ip().is_loopback();
+    let is_plain = config.console_security_protocol() != "SSL";
+    if is_open && is_plain && needs_login && !config.console_plaintext_passwords() {
+        return Err(Error::Config(format!(
+            "console.listener: browsers would send passwords to {address} in clear text. Set \
+             console.security.protocol=SSL, or console.plaintext.passwords=true to allow it"
+        )));
+    }
+    if is_open && !needs_login {
+        tracing::warn!(%address, "the console is open to anyone who can reach it: the broker has no users");
+    }
+    Ok(())
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn prepare(settings: &[(&str, &str)]) -> Result<Option<String>, String> {
+        let config = Config::combined(settings.iter().copied());
+        let console = Console::prepare(&config);
+        console.map(|console| console?.endpoint.url()).map_err(|error| error.to_string())
+    }
+
+    #[test]
+    fn passwords_do_not_cross_the_network_in_clear_text() {
+        let sasl = [
+            ("listener.security.protocol.map", "PLAINTEXT:SASL_PLAINTEXT,CONTROLLER:PLAINTEXT"),
+            ("sasl.enabled.mechanisms", "SCRAM-SHA-512"),
+            ("sasl.mechanism.inter.broker.protocol", "SCRAM-SHA-512"),
+        ];
+        let with = |more: &[(&str, &str)]| prepare(&[&sasl[..], more].concat());
+        let open = ("console.listener", "0.0.0.0:0");
+        assert_eq!(with(&[]), Ok(None));
+        let url = with(&[("console.listener", ":0")]).expect("it is local").expect("it is bound");
+        assert!(url.starts_with("http://127.0.0.1:"), "{url}");
+        let why = with(&[open]).expect_err("it is not local");
+        assert!(why.contains("console.plaintext.passwords=true"), "{why}");
+        assert!(with(&[open, ("console.plaintext.passwords", "true")]).is_ok());
+        let why = with(&[open, ("console.security.protocol", "SSL")]).expect_err("no certificate");
+        assert!(why.contains("cannot set up TLS or logins for the console"), "{why}");
+        assert!(prepare(&[open]).is_ok(), "there are no passwords");
+    }
+}

@@ -1,0 +1,116 @@
+//! The context of the handlers of requests, with the values that it shares with the node's actors.
+
+use std::sync::Arc;
+
+use arc_swap::ArcSwap;
+use parking_lot::Mutex;
+use tokio::sync::watch;
+
+use super::share;
+use super::tiering::Opened;
+use crate::connections::{self, Routes};
+use vltava_config::Config;
+use vltava_controller::actor::Controller;
+use vltava_log::manager::LogManager;
+use vltava_metadata::Image;
+use vltava_metrics::Metrics;
+use vltava_mirrors::Mirrors;
+use vltava_protocol::clock::Clock;
+use vltava_protocol::types::Uuid;
+use vltava_quotas::Quotas;
+use vltava_raft::Quorum;
+use vltava_replicas::coordinator_runtime::broker_batches::BrokerBatches;
+use vltava_replicas::coordinator_runtime::shards::Shards;
+use vltava_replicas::partition::table::PartitionTable;
+use vltava_requests::api::context::Context;
+use vltava_requests::api::fetch_session::FetchSessions;
+use vltava_requests::api::schemas;
+use vltava_requests::audit::Audit;
+use vltava_requests::telemetry::Telemetry;
+use vltava_runtime::supervision::Handle;
+use vltava_security::authorizer::Authorizer;
+
+pub(crate) fn build(
+    config: &Arc<Config>,
+    (cluster_id, logs, remote): (&str, &Arc<LogManager>, Option<&Opened>),
+    controller: &Handle<Controller>,
+    (clock, routes): (&Clock, &Routes),
+) -> Arc<Context> {
+    let current = Arc::new(ArcSwap::new(config.clone()));
+    let (image, quorum) = (Arc::<ArcSwap<Image>>::default(), Quorum::default());
+    let metrics = Metrics::new();
+    let tier = remote.map(|remote| remote.tier(cluster_id, &current, clock, &metrics));
+    let partitions = Arc::new(PartitionTable::with_tier(tier));
+    let share_coordinator = share::coordinator(&current, clock, &metrics);
+    Arc::new_cyclic(|context| {
+        let to_brokers = || connections::to_brokers(&current, &image, routes);
+        let here = &share_coordinator;
+        let cluster = (config.node_id(), &image);
+        let share_persister = share::persister(cluster, here, context, to_brokers);
+        let (sources, keeper) = ((&current, &image), &share_persister);
+        let peers = to_brokers();
+        let share_partitions =
+            share::partitions(context, &partitions, sources, keeper, (clock, &metrics), peers);
+        Context {
+            node_id: config.node_id(),
+            cluster_id: cluster_id.to_owned(),
+            clock: clock.clone(),
+            shown: Arc::new(watch::Sender::new(-1)),
+            partitions,
+            logs: Some(logs.clone()),
+            mover: Handle::default(),
+            in_sync: Handle::default(),
+            fetch_sessions: Mutex::new(fetch_sessions(config)),
+            readers: Arc::default(),
+            share_sessions: Default::default(),
+            controller: connections::clients_controller(config, &quorum, controller, clock, routes),
+            verifications: BrokerBatches::new(to_brokers()),
+            markers: BrokerBatches::new(to_brokers()),
+            brokers: to_brokers(),
+            groups: Shards::default(),
+            transactions: Shards::default(),
+            share_partitions,
+            share_persister,
+            share_coordinator,
+            producer_ids: Default::default(),
+            metrics,
+            authorizer: Authorizer::of(config),
+            audit: Audit::of(config).map(Arc::new),
+            quotas: Quotas::new(quota_settings(config)),
+            healer: Arc::default(),
+            leader_quota: Default::default(),
+            telemetry: telemetry(config),
+            schemas: schemas::Store::new(routes.brokers.clone()),
+            mirrors: Box::new(Mirrors::new(routes.brokers.transport.clone())),
+            config: current,
+            image,
+            quorum,
+        }
+    })
+}
+
+fn fetch_sessions(config: &Config) -> FetchSessions {
+    let slots = usize::try_from(config.max_incremental_fetch_session_cache_slots()).unwrap_or(0);
+    FetchSessions::new(slots, 120_000, || {
+        let [a, b, c, d, ..] = *Uuid::random().as_bytes();
+        i32::from_be_bytes([a, b, c, d])
+    })
+}
+
+/// The windows over which quotas are measured.
+fn quota_settings(config: &Config) -> vltava_quotas::QuotaSettings {
+    vltava_quotas::QuotaSettings {
+        clients: (config.quota_window_num(), config.quota_window_size_seconds()),
+        controller: (
+            config.controller_quota_window_num(),
+            config.controller_quota_window_size_seconds(),
+        ),
+    }
+}
+
+/// The store for the metrics that clients push, where `client.telemetry.series.max` gives it room.
+fn telemetry(config: &Config) -> Option<Arc<Telemetry>> {
+    let series_max = usize::try_from(config.client_telemetry_series_max()).unwrap_or(0);
+    let push_bytes_max = usize::try_from(config.telemetry_max_bytes()).unwrap_or(0);
+    (series_max > 0).then(|| Arc::new(Telemetry::new(series_max, push_bytes_max)))
+}

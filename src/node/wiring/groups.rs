@@ -1,0 +1,24 @@
+//! The group coordinator.
+
+use std::sync::Arc;
+
+use super::shards::{self, live_settings};
+use crate::parts::NodeParts;
+use vltava_groups::machine::GroupMachine;
+use vltava_groups::member_count::MemberCount;
+use vltava_groups::settings::GroupSettings;
+use vltava_protocol::types::{OFFSETS_TOPIC, Uuid};
+use vltava_runtime::supervision::Child;
+
+pub(crate) fn manager(parts: &Arc<NodeParts>, name: &str) -> Child {
+    let settings = live_settings(&parts.current, GroupSettings::of);
+    let (metrics, member_count) = (parts.context.metrics.groups.clone(), MemberCount::default());
+    let place = (OFFSETS_TOPIC, &parts.context.groups);
+    shards::manager(parts, (name, &parts.features.groups), place, move |image| {
+        let randomness = Box::new(|| *Uuid::random().as_bytes());
+        GroupMachine::new(settings(), image.clone(), randomness)
+            .with_live_settings(settings.clone())
+            .with_metrics(metrics.clone())
+            .with_member_count(member_count.for_another_shard())
+    })
+}

@@ -1,0 +1,111 @@
+//! The wiring of a node, in one file for each feature: its parts that outlive its actors, and the children that
+//! [`crate::tree`] lists.
+//!
+//! Nothing is started here. A child's specification is made once, and each incarnation of its actor gets a clone.
+
+pub(crate) mod audit;
+pub(crate) mod broker;
+pub(crate) mod console;
+pub(crate) mod context;
+pub(crate) mod controller;
+pub(crate) mod groups;
+pub(crate) mod healer;
+mod http;
+pub(crate) mod listeners;
+pub(crate) mod metrics;
+pub(crate) mod mirrors;
+pub(crate) mod publisher;
+pub(crate) mod quorum;
+pub(crate) mod registry;
+pub(crate) mod replicas;
+mod shards;
+pub(crate) mod share;
+pub(crate) mod tiering;
+pub(crate) mod transactions;
+
+use std::net::TcpListener;
+use std::sync::Arc;
+
+use actix::{Actor, Handler};
+
+use crate::binding::bind_metrics;
+use crate::connections::Routes;
+use crate::io_threads::Threads;
+use vltava_controller::actor::Controller;
+use vltava_groups::machine::GroupMachine;
+use vltava_log::manager::LogManager;
+use vltava_protocol::error::Error;
+use vltava_protocol::types::Uuid;
+use vltava_replicas::coordinator_runtime::manager_actor::ShardManager;
+use vltava_requests::api::context::Context;
+use vltava_runtime::supervision::{Child, DeathWatch, Handle, Stop};
+use vltava_share::coordinator::machine::ShareMachine;
+use vltava_transactions::machine::TransactionMachine;
+
+/// The mailbox capacity of an actor that receives every image.
+const MAILBOX: usize = 4096;
+
+/// The parts that belong to one feature each. Those that handlers use are in the [`Context`].
+pub(crate) struct Features {
+    pub(crate) controller: controller::Parts,
+    pub(crate) broker: broker::Parts,
+    pub(crate) groups: Handle<ShardManager<GroupMachine>>,
+    transactions: Handle<ShardManager<TransactionMachine>>,
+    share: Handle<ShardManager<ShareMachine>>,
+    pub(crate) listeners: listeners::Parts,
+    /// The socket of `metrics.prometheus.listener`.
+    pub(crate) metrics: Option<Arc<TcpListener>>,
+    pub(crate) console: Option<console::Console>,
+    pub(crate) registry: Option<registry::Gateway>,
+    pub(crate) replicas: replicas::Parts,
+    pub(crate) quorum: quorum::Parts,
+    pub(crate) tiering: Option<tiering::Parts>,
+}
+
+impl Features {
+    /// Binds the ports for HTTP, and starts threads when nothing can fail any more.
+    pub(crate) fn prepare(
+        (context, controller): (&Context, Handle<Controller>),
+        (logs, directory_ids): (&LogManager, Vec<Uuid>),
+        remote: Option<tiering::Opened>,
+        routes: &Routes,
+        threads: &mut Threads,
+    ) -> Result<Self, Error> {
+        let config = &context.config.load_full();
+        Ok(Self {
+            controller: controller::Parts::read(controller, config, logs)?,
+            broker: broker::Parts { directory_ids, ..Default::default() },
+            groups: Handle::default(),
+            transactions: Handle::default(),
+            share: Handle::default(),
+            listeners: listeners::Parts::new(config),
+            metrics: bind_metrics(config)?,
+            console: console::Console::prepare(config)?,
+            registry: registry::Gateway::prepare(config)?,
+            replicas: replicas::Parts::new(threads.writers(config, logs)),
+            quorum: quorum::Parts { host: threads.quorum(config, logs), traffic: Arc::default() },
+            tiering: remote.and_then(|it| it.parts(context, routes, threads.start("tiering"))),
+        })
+    }
+}
+
+/// A child on its supervisor's thread, which `new` makes from a clone of `spec` at each start.
+fn child<S, A>(
+    name: &str,
+    mailbox: usize,
+    handle: &Handle<A>,
+    spec: S,
+    new: fn(S, DeathWatch) -> A,
+) -> Child
+where
+    S: Clone + Send + Sync + 'static,
+    A: Actor<Context = actix::Context<A>> + Handler<Stop>,
+{
+    Child::new(name, mailbox, handle, move |watch| new(spec.clone(), watch))
+}
+
+/// A seed that is unique to this node and this run.
+fn seed() -> u64 {
+    let random = u128::from_be_bytes(*Uuid::random().as_bytes());
+    (random >> 64) as u64 ^ random as u64
+}

@@ -1,0 +1,54 @@
+//! The wiring that the coordinators of groups, transactions and share state have in common.
+
+use std::sync::Arc;
+
+use arc_swap::ArcSwap;
+use parking_lot::Mutex;
+
+use super::{MAILBOX, child};
+use crate::parts::NodeParts;
+use vltava_config::Config;
+use vltava_coordinator::{Machine, SettingsNow};
+use vltava_metadata::Image;
+use vltava_replicas::coordinator_runtime::manager_actor::{ManagerSpec, ShardManager};
+use vltava_replicas::coordinator_runtime::shards::Shards;
+use vltava_runtime::supervision::{Child, Handle};
+
+/// The manager of a coordinator's `shards`, one for each partition of `topic` that this broker leads.
+pub(super) fn manager<M: Machine>(
+    parts: &NodeParts,
+    (name, handle): (&str, &Handle<ShardManager<M>>),
+    (topic, shards): (&'static str, &Shards<M>),
+    machine: impl Fn(&Arc<Image>) -> M + Send + Sync + 'static,
+) -> Child {
+    let spec = ManagerSpec {
+        node_id: parts.config.node_id(),
+        incarnation_id: parts.incarnation_id,
+        topic,
+        machine: Arc::new(machine),
+        shards: shards.clone(),
+        table: parts.table.clone(),
+        image: parts.image.clone(),
+        threads: parts.threads.clone(),
+        clock: parts.clock.clone(),
+    };
+    child(name, MAILBOX, handle, spec, ShardManager::new)
+}
+
+/// A coordinator's settings from the current configuration, computed once for each configuration.
+pub(super) fn live_settings<S>(
+    current: &Arc<ArcSwap<Config>>,
+    of: fn(&Config) -> S,
+) -> SettingsNow<S>
+where
+    S: Clone + Send + 'static,
+{
+    let (current, known) = (current.clone(), Mutex::new(None::<(Arc<Config>, S)>));
+    Arc::new(move || {
+        let (config, mut known) = (current.load_full(), known.lock());
+        match &*known {
+            Some((from, settings)) if Arc::ptr_eq(from, &config) => settings.clone(),
+            _ => known.insert((config.clone(), of(&config))).1.clone(),
+        }
+    })
+}

@@ -1,0 +1,102 @@
+//! Builds the share coordinator, the client for the share coordinators of all brokers, and the share partitions.
+
+use std::sync::{Arc, Weak};
+
+use arc_swap::ArcSwap;
+
+use super::shards::{self, live_settings};
+use crate::parts::NodeParts;
+use vltava_config::Config;
+use vltava_metadata::Image;
+use vltava_metrics::Metrics;
+use vltava_protocol::clock::Clock;
+use vltava_protocol::error::ErrorCode;
+use vltava_protocol::types::{NodeId, SHARE_TOPIC};
+use vltava_replicas::coordinator_runtime::peers::Peers;
+use vltava_replicas::coordinator_runtime::shards::Shards;
+use vltava_replicas::partition::table::PartitionTable;
+use vltava_requests::api::context::Context;
+use vltava_requests::api::{auto_create, node_topics};
+use vltava_runtime::supervision::Child;
+use vltava_share::coordinator::machine::ShareMachine;
+use vltava_share::coordinator::network::{CreateTopic, Network};
+use vltava_share::coordinator::persister::Persister;
+use vltava_share::coordinator::service::ShareCoordinator;
+use vltava_share::coordinator::settings::ShareStateSettings;
+use vltava_share::dead_letters;
+use vltava_share::partition::registry::{Dependencies, SharePartitions};
+
+/// The coordinator of this node, without shards so far.
+pub(super) fn coordinator(
+    current: &Arc<ArcSwap<Config>>,
+    clock: &Clock,
+    metrics: &Metrics,
+) -> ShareCoordinator {
+    ShareCoordinator {
+        shards: Shards::default(),
+        settings: live_settings(current, ShareStateSettings::of),
+        clock: clock.clone(),
+        metrics: metrics.share_state.clone(),
+    }
+}
+
+/// The client for all share coordinators. Their topic is created through `context` when it is first needed.
+pub(super) fn persister(
+    (node_id, image): (NodeId, &Arc<ArcSwap<Image>>),
+    here: &ShareCoordinator,
+    context: &Weak<Context>,
+    peers: impl Fn() -> Peers,
+) -> Persister {
+    let context = context.clone();
+    let create_topic: CreateTopic = Arc::new(move || {
+        let context = context.upgrade();
+        Box::pin(async move {
+            if let Some(context) = context {
+                auto_create::create_internal(&context, SHARE_TOPIC).await;
+            }
+        })
+    });
+    Persister::new(Network::new(node_id, image.clone(), here.clone(), create_topic, peers))
+}
+
+/// The share partitions. They create dead-letter queues through `context`, which in turn holds them.
+pub(super) fn partitions(
+    context: &Weak<Context>,
+    table: &Arc<PartitionTable>,
+    (config, image): (&Arc<ArcSwap<Config>>, &Arc<ArcSwap<Image>>),
+    persister: &Persister,
+    (clock, metrics): (&Clock, &Arc<Metrics>),
+    to_brokers: Peers,
+) -> SharePartitions {
+    let context = context.clone();
+    let for_letters = dead_letters::Context {
+        partitions: table.clone(),
+        image: image.clone(),
+        config: config.clone(),
+        clock: clock.clone(),
+        metrics: metrics.clone(),
+        create_topic: Box::new(move |name, configs| {
+            let context = context.upgrade().ok_or(ErrorCode::UnknownServerError);
+            Box::pin(async move { node_topics::create(&*context?, name, configs).await })
+        }),
+    };
+    SharePartitions::new(Dependencies {
+        table: table.clone(),
+        image: image.clone(),
+        config: config.clone(),
+        persister: persister.clone(),
+        clock: clock.clone(),
+        letters: Some(dead_letters::writer(for_letters, to_brokers)),
+    })
+}
+
+pub(crate) fn manager(parts: &Arc<NodeParts>, name: &str) -> Child {
+    let coordinator = &parts.context.share_coordinator;
+    let (settings, metrics) = (coordinator.settings.clone(), coordinator.metrics.clone());
+    let place = (SHARE_TOPIC, &coordinator.shards);
+    shards::manager(parts, (name, &parts.features.share), place, move |image| {
+        ShareMachine::new(settings(), image.clone())
+            .with_live_settings(settings.clone())
+            .with_metrics(metrics.clone())
+    })
+}

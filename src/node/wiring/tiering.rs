@@ -1,0 +1,148 @@
+//! The parts of tiered storage: the store, the state that its actors share, and their thread. A node without
+//! `remote.log.storage.system.enable` has none of them.
+
+use std::sync::Arc;
+
+use actix::{Actor, Handler};
+use actix_rt::ArbiterHandle;
+use arc_swap::ArcSwap;
+
+use crate::connections::{Routes, to_brokers};
+use crate::parts::NodeParts;
+use vltava_config::Config;
+use vltava_log::files::Files;
+use vltava_metrics::Metrics;
+use vltava_objects::archive::{self, Archive};
+use vltava_objects::object_store::Store;
+use vltava_protocol::clock::Clock;
+use vltava_protocol::error::Error;
+use vltava_replicas::remote_log::Tier;
+use vltava_requests::api::context::Context;
+use vltava_runtime::supervision::{Child, DeathWatch, Handle, Stop};
+use vltava_tiering::actor::Uploader;
+use vltava_tiering::reader_actor::MetadataReader;
+use vltava_tiering::{Dependencies, MetadataSettings, Notes, Tiering};
+
+/// The directory of the cache, in the first log directory. Kafka knows the name.
+const CACHE_DIR: &str = "remote-log-index-cache";
+
+/// Whether a node of this configuration uploads segments.
+pub(crate) fn is_on(config: &Config) -> bool {
+    config.is_broker() && config.remote_log_storage_system_enable()
+}
+
+/// The settings of the store that a configuration names.
+pub(crate) fn store_settings(config: &Config) -> Result<archive::Settings, String> {
+    let class = config.remote_log_storage_manager_class_name().unwrap_or_default();
+    let prefix = config.remote_log_storage_manager_impl_prefix();
+    archive::Settings::parse(class, prefix, &config.remote_storage_settings())
+}
+
+/// The store with the settings of the remote log metadata.
+pub(crate) struct Opened {
+    storage: Archive,
+    settings: MetadataSettings,
+    /// The file system without failure monitoring: errors of the cache or of a snapshot take no log directory offline.
+    files: Arc<dyn Files>,
+    notes: Arc<Notes>,
+}
+
+impl Opened {
+    /// Checks the settings, and opens the store. Sends it no request, unless its location has changed. `store` replaces
+    /// the one that the settings name.
+    pub(crate) fn new(
+        config: &Config,
+        files: &Arc<dyn Files>,
+        clock: &Clock,
+        store: Option<Store>,
+    ) -> Result<Option<Self>, Error> {
+        if !is_on(config) {
+            return Ok(None);
+        }
+        let of_store = store_settings(config).map_err(Error::Config)?;
+        let settings = MetadataSettings::of(config).map_err(Error::Config)?;
+        of_store
+            .warnings()
+            .iter()
+            .chain(&settings.warnings)
+            .for_each(|line| tracing::warn!("{line}"));
+        let cache_dir = config.log_dirs().first().map(|dir| dir.join(CACHE_DIR));
+        let dependencies =
+            archive::Dependencies { files: files.clone(), cache_dir, clock: clock.clone(), store };
+        let storage = Archive::open(&of_store, dependencies).map_err(Error::Config)?;
+        let notes = Notes::open(files.clone(), config.log_dirs(), &storage);
+        let notes = Arc::new(notes.map_err(Error::Config)?);
+        Ok(Some(Self { storage, settings, files: files.clone(), notes }))
+    }
+
+    /// The handle for the node's replicas.
+    pub(super) fn tier(
+        &self,
+        cluster_id: &str,
+        config: &Arc<ArcSwap<Config>>,
+        clock: &Clock,
+        metrics: &Arc<Metrics>,
+    ) -> Arc<Tier> {
+        let (storage, partitions) = (self.storage.clone(), self.settings.partitions);
+        Arc::new(Tier::new(
+            storage,
+            cluster_id,
+            partitions,
+            config.clone(),
+            clock.clone(),
+            metrics.clone(),
+        ))
+    }
+
+    /// The parts of the actors, which run on `thread`.
+    pub(super) fn parts(
+        self,
+        context: &Context,
+        routes: &Routes,
+        thread: ArbiterHandle,
+    ) -> Option<Parts> {
+        let peers = || to_brokers(&context.config, &context.image, routes);
+        self.storage.set_master_keys(context.logs.as_ref()?.master_keys().clone());
+        let shared = Tiering::new(Dependencies {
+            node_id: context.node_id,
+            cluster_id: context.cluster_id.clone(),
+            tier: context.partitions.tier()?.clone(),
+            settings: self.settings,
+            table: context.partitions.clone(),
+            image: context.image.clone(),
+            snapshots: (self.files, context.config.load().log_dirs().first()?.clone()),
+            notes: self.notes,
+            readers: peers(),
+            writers: peers(),
+            forwarders: peers(),
+        });
+        Some(Parts { shared, thread })
+    }
+}
+
+/// The parts of the two tiered storage actors.
+pub(crate) struct Parts {
+    pub(crate) shared: Arc<Tiering>,
+    thread: ArbiterHandle,
+}
+
+pub(crate) fn metadata(parts: &Arc<NodeParts>, name: &str) -> Child {
+    child(parts, name, MetadataReader::new)
+}
+
+pub(crate) fn uploader(parts: &Arc<NodeParts>, name: &str) -> Child {
+    child(parts, name, Uploader::new)
+}
+
+fn child<A>(parts: &NodeParts, name: &str, new: fn(Arc<Tiering>, DeathWatch) -> A) -> Child
+where
+    A: Actor<Context = actix::Context<A>> + Handler<Stop>,
+{
+    let own = parts
+        .features
+        .tiering
+        .as_ref()
+        .expect("the tree has these children where tiered storage is on");
+    let (shared, thread) = (own.shared.clone(), own.thread.clone());
+    Child::on_arbiter(name, thread, 16, &Handle::default(), move |watch| new(shared.clone(), watch))
+}

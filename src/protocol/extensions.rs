@@ -1,0 +1,56 @@
+//! ALL OF VLTAVA'S EXTENSIONS OF KAFKA'S PROTOCOL. A new one gets its number or name here.
+//!
+//! None of them is a new API or a new metadata record. Kafka's nodes skip, keep or refuse each without harm, so that
+//! both kinds of nodes can share a cluster, and other clients get the same bytes as from Kafka.
+//!
+//! The settings that Kafka does not have are in `config::keys`: the table `OWN`, and the keys with the mark `Own`.
+
+/// Tagged fields. Kafka counts its own up from 0, and skips those that it does not know.
+pub mod tag {
+    /// In responses to DescribeLogDirs and DescribeQuorum: a node's problems (`client::problems`).
+    pub const PROBLEMS: u32 = 30_303;
+    /// Empty, in ApiVersions responses and in registrations: the node runs Vltava (`client::identity`).
+    pub const VLTAVA: u32 = 30_304;
+    /// Empty, in ApiVersions responses: the broker can serve diskless topics.
+    pub const SERVES_DISKLESS: u32 = 30_305;
+    /// In DescribeQuorum: asks for the state of the healer, and returns it ([`crate::healer`]).
+    pub const HEALER_STATE: u32 = 30_305;
+    /// In BrokerHeartbeat requests: the broker's disks and traffic (`healer::load`).
+    pub const LOAD: u32 = 30_306;
+    /// In Fetch: asks why a partition has no records, and returns the end of the gap (`client::consumer::gap`).
+    pub const GAP: u32 = 30_307;
+}
+
+/// Resource types of DescribeConfigs and IncrementalAlterConfigs, for [`crate::mirrors`]. Kafka refuses them.
+pub mod mirror_resource {
+    /// A link, by name.
+    pub const LINK: i8 = 100;
+    /// A mirrored topic, by name.
+    pub const TOPIC: i8 = 101;
+    /// A broker's report on a topic (by id) or a partition (by `id:number`). Describing it with a link's name returns
+    /// that link's last sync round.
+    pub const REPORT: i8 = 102;
+    /// A preview of the records that a start (`link:topic`) or a recovery (`:topic`) would remove.
+    pub const PREVIEW: i8 = 103;
+}
+
+/// Contents of an Envelope on the listener between brokers (`api::schemas::envelope`). They begin with a number that is
+/// no API. Kafka closes the connection.
+pub mod envelope {
+    /// All further requests of this connection are those of the envelope's client.
+    pub const ACT: &[u8] = b"\xff\xff\x00";
+    /// A change for the registry's writer: a line of JSON and the body follow. The response has offset, status and body.
+    pub const CHANGE: &[u8] = b"\xff\xff\x01";
+}
+
+/// Texts in the dynamic settings of all brokers, which Kafka's nodes keep and ignore.
+pub mod setting {
+    /// The prefix of the duplicates of topics' own settings (`metadata::own_settings`).
+    pub const TOPIC: &str = "vltava.topic:";
+    /// The prefix of the duplicates of groups' own settings.
+    pub const GROUP: &str = "vltava.group:";
+    /// The prefix of the links and states of mirrors (`metadata::mirrors`).
+    pub const MIRROR: &str = "vltava.mirror:";
+    /// The healer's moves in progress (`healer::journal`).
+    pub const HEALER_JOURNAL: &str = "healer.journal";
+}

@@ -1,0 +1,323 @@
+//! A link: the connection settings for a source cluster, and the rules for everything mirrored from it. Values only.
+
+use std::collections::BTreeMap;
+use std::fmt;
+
+use crate::re2;
+use crate::types::{Address, list_items};
+
+/// The addresses of the source.
+pub const BOOTSTRAP: &str = "bootstrap.servers";
+/// The protection of connections to the source.
+pub const PROTOCOL: &str = "security.protocol";
+/// The bytes per second that each broker fetches over the link.
+pub const THROTTLE: &str = "mirror.throttle.bytes.per.second";
+/// The interval between refreshes of the source's leaders and partitions.
+pub const REFRESH_MS: &str = "mirror.metadata.refresh.interval.ms";
+/// The interval between syncs of settings, ACLs and offsets.
+pub const SYNC_MS: &str = "mirror.sync.interval.ms";
+/// Whether quotas are copied.
+pub const QUOTAS: &str = "mirror.quotas.enable";
+/// Whether schemas are copied.
+pub const SCHEMAS: &str = "mirror.schemas.enable";
+/// Whether a mirror truncates the records that its source has lost, instead of failing.
+pub const FOLLOW_LOSSES: &str = "mirror.follow.source.losses";
+/// The topic of the source's schema registry.
+pub const SCHEMAS_TOPIC: &str = "mirror.schemas.topic";
+/// The address and principal of the user whose rights the metadata sync uses. Brokers set it, and never list it.
+pub const OWNER: &str = "mirror.owner";
+
+/// The topics that may be mirrored although the source has their records in object storage.
+pub const REMOTE_TOPICS: &str = "mirror.remote.topics.include";
+/// The topic settings, also of other vendors, that put records in object storage, each with the name for that kind of
+/// topic.
+pub const REMOTE_SWITCHES: [(&str, &str); 4] = [
+    ("diskless.enable", "diskless"),
+    ("remote.storage.enable", "tiered"),
+    ("confluent.tier.enable", "tiered"),
+    ("redpanda.remote.write", "tiered"),
+];
+
+/// The settings that are numbers, each with its least value and its default.
+const NUMBERS: [(&str, i64, i64); 3] =
+    [(THROTTLE, 1, i64::MAX), (REFRESH_MS, 100, 30_000), (SYNC_MS, 100, 30_000)];
+/// The settings that are lists of regular expressions.
+const FILTERS: [&str; 8] = [
+    REMOTE_TOPICS,
+    "mirror.topic.properties.exclude",
+    "mirror.topics.include",
+    "mirror.topics.exclude",
+    "mirror.groups.include",
+    "mirror.groups.exclude",
+    "mirror.acls.include",
+    "mirror.acls.exclude",
+];
+const PROTOCOLS: [&str; 4] = ["PLAINTEXT", "SSL", "SASL_PLAINTEXT", "SASL_SSL"];
+/// The suffixes of the TLS and SASL settings whose values may be shown. All others count as secrets.
+const OPEN_ENDS: [&str; 7] =
+    [".mechanism", ".location", ".type", ".algorithm", ".protocol", ".protocols", ".name"];
+/// The secrets that are sent to the source, or used to get a token for it.
+const CREDENTIALS: [&str; 3] = [
+    "sasl.jaas.config",
+    "sasl.oauthbearer.assertion.private.key.passphrase",
+    "sasl.oauthbearer.client.credentials.client.secret",
+];
+/// The prefixes of the settings that decide where and how the credentials are sent.
+const WAY: [&str; 6] = [
+    BOOTSTRAP,
+    PROTOCOL,
+    "sasl.mechanism",
+    "sasl.oauthbearer.token.endpoint.url",
+    "ssl.endpoint.identification.algorithm",
+    "ssl.truststore.",
+];
+const SETTINGS_MAX: usize = 100;
+/// The size of all settings of a link. Every node keeps them in memory.
+const LINK_BYTES_MAX: usize = 256 << 10;
+const KEY_BYTES_MAX: usize = 200;
+/// The longest value that a metadata record can have.
+const VALUE_BYTES_MAX: usize = 32_767;
+
+/// See the module.
+#[derive(Clone, Default, PartialEq, Eq)]
+pub struct Link {
+    /// Its name, by the rules for names of topics.
+    pub name: String,
+    /// Its settings. In a description, the values of secrets are empty.
+    pub settings: BTreeMap<String, String>,
+}
+
+impl fmt::Debug for Link {
+    /// Omits the settings, which contain secrets.
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        write!(f, "Link({})", self.name)
+    }
+}
+
+fn is_of_security(key: &str) -> bool {
+    key.starts_with("ssl.") || key.starts_with("sasl.")
+}
+
+/// Whether the value of a link's setting is never shown.
+pub fn is_secret(key: &str) -> bool {
+    is_of_security(key) && !OPEN_ENDS.iter().any(|end| key.ends_with(end))
+}
+
+/// The name for this kind of topic, if its settings put its records in object storage.
+pub fn remote_kind<'a>(setting: impl Fn(&str) -> Option<&'a str>) -> Option<&'static str> {
+    let is_on = |key: &str| setting(key).is_some_and(|it| it.trim().eq_ignore_ascii_case("true"));
+    REMOTE_SWITCHES.into_iter().find(|(key, _)| is_on(key)).map(|(_, kind)| kind)
+}
+
+/// The regular expressions of a list. A comma within any brackets, or in a quotation, is part of its expression.
+fn expressions(list: &str) -> Vec<&str> {
+    let (mut found, mut from, mut at) = (Vec::new(), 0, 0);
+    // The expected closing brackets, innermost last.
+    let mut open: Vec<char> = Vec::new();
+    while let Some(letter) = list[at..].chars().next() {
+        at += letter.len_utf8();
+        let (rest, is_in_class) = (&list[at..], open.last() == Some(&']'));
+        let through = |end: &str| rest.find(end).map_or(rest.len(), |at| at + end.len());
+        match letter {
+            '\\' if rest.starts_with('Q') => at += through("\\E"),
+            '\\' => at += rest.chars().next().map_or(0, char::len_utf8),
+            '[' if is_in_class && rest.starts_with(':') && rest.contains(":]") => {
+                at += through(":]")
+            }
+            _ if open.last() == Some(&letter) => drop(open.pop()),
+            _ if is_in_class => {}
+            '[' => {
+                open.push(']');
+                // A `]` at the start of a character class is a literal.
+                at += ["]", "^]"].iter().find(|it| rest.starts_with(**it)).map_or(0, |it| it.len());
+            }
+            '(' => open.push(')'),
+            // Any other brace stands for itself.
+            '{' if rest
+                .trim_start_matches(|it: char| it.is_ascii_digit() || it == ',')
+                .starts_with('}') =>
+            {
+                at += through("}");
+            }
+            ',' if open.is_empty() => {
+                found.push(&list[from..at - 1]);
+                from = at;
+            }
+            _ => {}
+        }
+    }
+    found.into_iter().chain([&list[from..]]).map(str::trim).filter(|it| !it.is_empty()).collect()
+}
+
+/// A choice of names by regular expressions.
+#[derive(Debug)]
+pub struct Filter {
+    include: Vec<re2::Pattern>,
+    exclude: Vec<re2::Pattern>,
+}
+
+impl Filter {
+    /// Whether it includes nothing.
+    pub fn is_empty(&self) -> bool {
+        self.include.is_empty()
+    }
+
+    /// Whether `name` passes the filter. False if an expression is too large to evaluate.
+    pub fn matches(&self, name: &str) -> bool {
+        self.include.iter().any(|pattern| pattern.is_match(name) == Ok(true))
+            && self.exclude.iter().all(|pattern| pattern.is_match(name) == Ok(false))
+    }
+}
+
+impl Link {
+    /// The filter of `topics`, `remote.topics`, `topic.properties`, `groups` or `acls`.
+    pub fn filter(&self, kind: &str) -> Filter {
+        let patterns = |end: &str, default: &str| -> Vec<re2::Pattern> {
+            let list = self.get(&format!("mirror.{kind}.{end}")).unwrap_or(default);
+            // Earlier releases split at each comma, and may have stored a list that compiles only in that way.
+            let whole: Result<_, _> = expressions(list).into_iter().map(re2::compile).collect();
+            whole.unwrap_or_else(|_| {
+                list_items(list).filter_map(|item| re2::compile(item).ok()).collect()
+            })
+        };
+        let included = if matches!(kind, "topics" | "remote.topics" | "acls") { "" } else { ".*" };
+        Filter { include: patterns("include", included), exclude: patterns("exclude", "") }
+    }
+
+    /// Whether [`QUOTAS`], [`SCHEMAS`] or [`FOLLOW_LOSSES`] is switched on.
+    pub fn is_on(&self, key: &str) -> bool {
+        self.get(key).is_some_and(|value| value.trim().eq_ignore_ascii_case("true"))
+    }
+
+    /// One setting.
+    pub fn get(&self, key: &str) -> Option<&str> {
+        self.settings.get(key).map(String::as_str)
+    }
+
+    /// [`THROTTLE`], [`REFRESH_MS`] or [`SYNC_MS`], or its default.
+    pub fn number(&self, key: &str) -> i64 {
+        let known = NUMBERS.iter().find(|(name, ..)| *name == key);
+        let Some(&(_, least, default)) = known else { return 0 };
+        self.get(key).and_then(|value| value.trim().parse().ok()).unwrap_or(default).max(least)
+    }
+
+    /// The value of [`PROTOCOL`], in capitals.
+    pub fn protocol(&self) -> String {
+        self.get(PROTOCOL).unwrap_or(PROTOCOLS[0]).trim().to_ascii_uppercase()
+    }
+
+    /// Checks the settings without reading a file. The error has no secret.
+    pub fn check(&self) -> Result<(), String> {
+        if self.settings.len() > SETTINGS_MAX {
+            return Err(format!("A cluster mirror has at most {SETTINGS_MAX} settings."));
+        }
+        let bytes: usize = self.settings.iter().map(|(key, value)| key.len() + value.len()).sum();
+        if bytes > LINK_BYTES_MAX {
+            return Err(format!(
+                "The settings of a cluster mirror may have at most {LINK_BYTES_MAX} bytes in total."
+            ));
+        }
+        let servers = self.get(BOOTSTRAP).unwrap_or_default();
+        let is_address = |item: &str| Address::parse(item).is_ok_and(|it| !it.host.is_empty());
+        if list_items(servers).next().is_none() || !list_items(servers).all(is_address) {
+            return Err(format!("{BOOTSTRAP} must be a list of host:port."));
+        }
+        if !PROTOCOLS.contains(&self.protocol().as_str()) {
+            return Err(format!("{PROTOCOL} must be one of {}.", PROTOCOLS.join(", ")));
+        }
+        self.settings.iter().try_for_each(|(key, value)| self.check_one(key, value))
+    }
+
+    /// Checks a change from `before` by a request with the settings `given`. Changing how the source is reached
+    /// requires the credentials again: otherwise the brokers could be made to send them to any server.
+    pub fn check_change(&self, before: &Self, given: &[&str]) -> Result<(), String> {
+        let is_of_way = |key: &str| WAY.iter().any(|start| key.starts_with(start));
+        let changed = given.iter().find(|key| is_of_way(key) && self.get(key) != before.get(key));
+        let kept = CREDENTIALS.iter().find(|key| self.get(key).is_some() && !given.contains(*key));
+        match changed.zip(kept) {
+            Some((changed, kept)) => Err(format!("To change {changed}, give {kept} again.")),
+            None => Ok(()),
+        }
+    }
+
+    fn check_one(&self, key: &str, value: &str) -> Result<(), String> {
+        if key.len() > KEY_BYTES_MAX || value.len() > VALUE_BYTES_MAX {
+            return Err("The name or the value of a setting is too long.".to_owned());
+        }
+        if let Some(&(_, least, _)) = NUMBERS.iter().find(|(name, ..)| *name == key) {
+            let is_valid = value.trim().parse::<i64>().is_ok_and(|number| number >= least);
+            return is_valid
+                .then_some(())
+                .ok_or(format!("{key} must be a number of at least {least}."));
+        }
+        if [QUOTAS, SCHEMAS, FOLLOW_LOSSES].contains(&key) {
+            let is_valid = value.trim().to_ascii_lowercase().parse::<bool>().is_ok();
+            return is_valid.then_some(()).ok_or(format!("{key} must be true or false."));
+        }
+        if FILTERS.contains(&key) {
+            let compiled =
+                expressions(value).into_iter().try_for_each(|item| re2::compile(item).map(drop));
+            return compiled.map_err(|why| format!("{key}: {why}"));
+        }
+        if is_of_security(key) && self.get(PROTOCOL).is_none() {
+            return Err(format!("{key} has no effect without {PROTOCOL}."));
+        }
+        match is_of_security(key) || [BOOTSTRAP, PROTOCOL, SCHEMAS_TOPIC, OWNER].contains(&key) {
+            true => Ok(()),
+            false => Err(format!("A cluster mirror has no setting {key}.")),
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn link(more: &[(&str, &str)]) -> Link {
+        let all = [(BOOTSTRAP, "a:1, b:2")].into_iter().chain(more.iter().copied());
+        let settings = all.map(|(key, value)| (key.to_owned(), value.to_owned())).collect();
+        Link { name: "east".to_owned(), settings }
+    }
+
+    #[test]
+    fn lists_are_split_only_between_expressions() {
+        let all = [
+            "w-[0-9]{1,2}",
+            "[a,b]",
+            "(a,b|c)",
+            r"a\,b",
+            r"\Q(,\E",
+            "[](,]",
+            "[[:alpha:],(]",
+            r"\[",
+            "x{",
+        ];
+        assert_eq!(expressions(&all.join(", ")), all);
+        let counted = link(&[("mirror.groups.include", "w-[0-9]{1,2},other")]);
+        assert_eq!(counted.check(), Ok(()));
+        let matches = ["w-7", "other", "w-123"].map(|name| counted.filter("groups").matches(name));
+        assert_eq!(matches, [true, true, false]);
+    }
+
+    #[test]
+    fn settings_are_checked_and_secrets_stay_hidden() {
+        let secured = link(&[(PROTOCOL, "sasl_ssl"), ("sasl.jaas.config", "hush")]);
+        assert_eq!(secured.check(), Ok(()));
+        assert_eq!(format!("{secured:?}"), "Link(east)");
+        assert!(is_secret("sasl.jaas.config") && is_secret("ssl.keystore.key"));
+        assert!(!is_secret("sasl.mechanism") && !is_secret(BOOTSTRAP));
+        let wrong = [
+            (BOOTSTRAP, "a"),
+            (PROTOCOL, "tls"),
+            (THROTTLE, "0"),
+            ("mirror.topics.include", "("),
+            ("sasl.jaas.config", "hush"),
+            ("acks", "1"),
+            (FOLLOW_LOSSES, "yes"),
+        ];
+        for setting in wrong {
+            assert!(!link(&[setting]).check().unwrap_err().contains("hush"));
+        }
+        assert_eq!(secured.number(REFRESH_MS), 30_000);
+    }
+}

@@ -1,0 +1,114 @@
+//! The outcome of the last sync round of a mirror link, and its text form in responses. Values only.
+
+use std::collections::BTreeMap;
+use std::fmt;
+
+use crate::types::Millis;
+
+/// A kind of metadata that a link syncs from its source. Each kind succeeds or fails independently.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub enum Part {
+    /// The offsets of groups.
+    Groups,
+    /// Schemas with their ids.
+    Schemas,
+    /// The settings of mirrored topics.
+    Settings,
+    /// ACLs.
+    Acls,
+    /// Quotas.
+    Quotas,
+    /// New topics.
+    Topics,
+}
+
+impl Part {
+    /// All, in the order of a round: the most urgent first.
+    pub const ALL: [Self; 6] =
+        [Self::Groups, Self::Schemas, Self::Settings, Self::Acls, Self::Quotas, Self::Topics];
+
+    /// The name in texts and metrics.
+    pub const fn name(self) -> &'static str {
+        ["groups", "schemas", "settings", "acls", "quotas", "topics"][self as usize]
+    }
+}
+
+/// The result of one sync round for one kind of metadata.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub struct Outcome {
+    /// The wall-clock time at which the round ended.
+    pub at: Millis,
+    /// The number of items compared.
+    pub seen: u64,
+    /// The number of items changed in this cluster.
+    pub copied: u64,
+    /// The number of items skipped on purpose, such as groups with members in this cluster.
+    pub skipped: u64,
+    /// The round's first failure.
+    pub problem: Option<String>,
+}
+
+impl Outcome {
+    /// The text in a response.
+    pub fn encode(&self) -> String {
+        let problem = self.problem.as_deref().unwrap_or_default();
+        format!("{} {} {} {} {problem}", self.at, self.seen, self.copied, self.skipped)
+    }
+
+    /// Reads the text of [`Self::encode`].
+    pub fn decode(text: &str) -> Option<Self> {
+        let mut words = text.splitn(5, ' ');
+        Some(Self {
+            at: words.next()?.parse().ok()?,
+            seen: words.next()?.parse().ok()?,
+            copied: words.next()?.parse().ok()?,
+            skipped: words.next()?.parse().ok()?,
+            problem: words.next().filter(|text| !text.is_empty()).map(str::to_owned),
+        })
+    }
+}
+
+/// The state of a link's metadata sync.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub struct SyncStatus {
+    /// The principal whose rights the sync uses to write.
+    pub owner: String,
+    /// The last round of each kind that is enabled and has run.
+    pub parts: BTreeMap<Part, Outcome>,
+}
+
+impl fmt::Display for SyncStatus {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        writeln!(f, "The copier writes as {}.", self.owner)?;
+        if self.parts.is_empty() {
+            writeln!(f, "It has finished no round yet.")?;
+        }
+        for (part, Outcome { at, seen, copied, skipped, problem }) in &self.parts {
+            let (name, second) = (part.name(), at.div_euclid(1_000).rem_euclid(86_400));
+            let (hour, minute, second) = (second / 3_600, second / 60 % 60, second % 60);
+            write!(f, "{name:<8}  {hour:02}:{minute:02}:{second:02} UTC  ")?;
+            write!(f, "{seen} compared, {copied} copied, {skipped} skipped")?;
+            match problem {
+                Some(problem) => writeln!(f, "  FAILED: {problem}")?,
+                None => writeln!(f)?,
+            }
+        }
+        Ok(())
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn an_outcome_round_trips_and_is_readable() {
+        let good = Outcome { at: 3_723_000, seen: 3, copied: 2, skipped: 1, problem: None };
+        let bad = Outcome { problem: Some("no right".to_owned()), ..good.clone() };
+        assert_eq!(Outcome::decode(&good.encode()), Some(good));
+        assert_eq!(Outcome::decode(&bad.encode()).as_ref(), Some(&bad));
+        let status = SyncStatus { owner: "User:a".into(), parts: [(Part::Acls, bad)].into() };
+        let line = "acls      01:02:03 UTC  3 compared, 2 copied, 1 skipped  FAILED: no right\n";
+        assert!(status.to_string().ends_with(line), "{status}");
+    }
+}

@@ -1,0 +1,54 @@
+//! The values of cluster mirrors (KIP-1279) that tools, brokers and controllers exchange. The service is `src/mirrors`.
+//!
+//! The requests of KIP-1279 are not final, so these are IncrementalAlterConfigs and DescribeConfigs, with kinds of
+//! resources that Kafka does not have. [`link`] has the settings of a link, [`state`] those of topics and partitions.
+
+pub mod link;
+pub mod link_sync;
+pub mod state;
+
+use crate::extensions::mirror_resource::{LINK, PREVIEW};
+use crate::wire::messages::incremental_alter_configs::{AlterConfigsResource, AlterableConfig};
+
+/// The entry that names the change.
+pub const ACTION: &str = "action";
+/// The entry that allows the removal of records.
+pub const TRUNCATE: &str = "truncate";
+/// The entry of a sync status that holds the link's user name at the source.
+pub const SOURCE_USER: &str = "source.user";
+
+/// The most topics in one request.
+pub const TOPICS_MAX: usize = 1_000;
+/// The error for a topic that must be sent again in a request of its own. Earlier releases return it for every request
+/// with several topics.
+pub const SEND_ALONE: &str = "A request changes one cluster mirror or one topic.";
+/// The error for a preview that must be requested on its own.
+pub const ASK_ALONE: &str = "A request describes one resource of cluster mirrors.";
+
+/// Whether `kind` is one of the resource types of mirrors.
+pub const fn is_of_mirrors(kind: i8) -> bool {
+    matches!(kind, LINK..=PREVIEW)
+}
+
+/// A resource with its action and further entries. An entry without a value is deleted.
+pub fn resource_with<K: Into<String>>(
+    (resource_type, name): (i8, &str),
+    action: &str,
+    entries: impl IntoIterator<Item = (K, Option<String>)>,
+) -> AlterConfigsResource {
+    let config = |name: String, value: Option<String>| AlterableConfig {
+        name,
+        config_operation: i8::from(value.is_none()),
+        value,
+        ..Default::default()
+    };
+    let mut configs = vec![config(ACTION.to_owned(), Some(action.to_owned()))];
+    configs.extend(entries.into_iter().map(|(name, value)| config(name.into(), value)));
+    let resource_name = name.to_owned();
+    AlterConfigsResource { resource_type, resource_name, configs, ..Default::default() }
+}
+
+/// The value of a resource's entry.
+pub fn entry_of<'a>(resource: &'a AlterConfigsResource, name: &str) -> Option<&'a str> {
+    resource.configs.iter().find(|config| config.name == name)?.value.as_deref()
+}

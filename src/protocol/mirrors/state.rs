@@ -1,0 +1,475 @@
+//! The state of mirrored topics and their partitions, and its text in metadata and in responses. Values only.
+//!
+//! A text has one `name=value` on each line. Unknown names are skipped, so that a later release can add some.
+
+use std::fmt::{Display, Write};
+use std::str::FromStr;
+
+use crate::types::{LeaderEpoch, Millis, NodeId, Offset, PartitionId, TopicId};
+
+/// The most aborted transactions that a stop lists for one partition.
+pub const ABORTED_LISTED_MAX: usize = 500;
+const REASON_CHARS_MAX: usize = 1_000;
+
+fn field<T: FromStr>(text: &str, name: &str) -> Option<T> {
+    text.lines().find_map(|line| line.strip_prefix(name)?.strip_prefix('='))?.parse().ok()
+}
+
+fn put(text: &mut String, name: &str, value: Option<impl Display>) {
+    if let Some(value) = value {
+        // Writing to a string cannot fail.
+        let _ = writeln!(text, "{name}={}", value.to_string().replace(['\n', '\r'], " "));
+    }
+}
+
+/// A reason as one short line. It may quote the source, whose control characters must reach no terminal and no log.
+pub fn plain_reason(reason: &str) -> String {
+    let each = reason.chars().take(REASON_CHARS_MAX);
+    each.map(|one| if one.is_control() { ' ' } else { one }).collect()
+}
+
+/// The phase of a mirrored topic. It rejects writes in all phases but the last.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub enum Phase {
+    /// Records are copied.
+    #[default]
+    Mirroring,
+    /// Nothing is copied.
+    Paused,
+    /// A graceful stop is copying the last records. It can still be cancelled.
+    Draining,
+    /// The topic is being detached from the source: open transactions are aborted, and the source's producers are
+    /// forgotten.
+    Sealing,
+    /// An ordinary topic again.
+    Stopped,
+}
+
+impl Phase {
+    const NAMES: [(Self, &str); 5] = [
+        (Self::Mirroring, "mirroring"),
+        (Self::Paused, "paused"),
+        (Self::Draining, "draining"),
+        (Self::Sealing, "sealing"),
+        (Self::Stopped, "stopped"),
+    ];
+
+    /// The name in texts.
+    pub const fn name(self) -> &'static str {
+        Self::NAMES[self as usize].1
+    }
+}
+
+/// A topic that is mirrored, or was.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub struct Mirror {
+    /// The name of its link.
+    pub link: String,
+    /// Its phase.
+    pub phase: Phase,
+    /// The id of the source's cluster.
+    pub source_cluster: String,
+    /// The topic's id at the source; zero if the source has no topic ids.
+    pub source_topic: TopicId,
+    /// Counts mirror starts in both directions, to decide which of two stops is the later.
+    pub generation: i64,
+    /// Whether the partitions may remove the records outside of their [`Stored::keep`].
+    pub may_cut: bool,
+    /// Whether the source has confirmed that all records have arrived.
+    pub is_in_order: bool,
+}
+
+impl Mirror {
+    /// Encodes it as `name=value` lines.
+    pub fn encode(&self) -> String {
+        let mut text = String::new();
+        put(&mut text, "link", Some(&self.link));
+        put(&mut text, "phase", Some(self.phase.name()));
+        put(&mut text, "source.cluster", Some(&self.source_cluster));
+        put(&mut text, "source.topic", Some(self.source_topic));
+        put(&mut text, "generation", Some(self.generation));
+        put(&mut text, "may.cut", Some(self.may_cut));
+        put(&mut text, "in.order", Some(self.is_in_order));
+        text
+    }
+
+    /// Parses the encoded form. An unknown phase counts as paused, in which nothing changes.
+    pub fn decode(text: &str) -> Option<Self> {
+        let name: String = field(text, "phase")?;
+        let known = Phase::NAMES.into_iter().find(|(_, known)| *known == name);
+        Some(Self {
+            link: field(text, "link")?,
+            phase: known.map_or(Phase::Paused, |(phase, _)| phase),
+            source_cluster: field(text, "source.cluster")?,
+            source_topic: field(text, "source.topic").unwrap_or_default(),
+            generation: field(text, "generation")?,
+            may_cut: field(text, "may.cut")?,
+            is_in_order: field(text, "in.order")?,
+        })
+    }
+}
+
+/// The end of a part of a log.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct Point {
+    /// The offset after its last record.
+    pub offset: Offset,
+    /// The leader epoch of that record; −1 without records.
+    pub epoch: LeaderEpoch,
+}
+
+impl Point {
+    /// The end of a part without records.
+    pub const NOTHING: Self = Self { offset: 0, epoch: -1 };
+
+    fn read(text: &str, name: &str) -> Option<Self> {
+        let both: String = field(text, name)?;
+        let (offset, epoch) = both.split_once('@')?;
+        Some(Self { offset: offset.parse().ok()?, epoch: epoch.parse().ok()? })
+    }
+
+    fn text(self) -> String {
+        format!("{}@{}", self.offset, self.epoch)
+    }
+}
+
+/// The position at which a partition stopped mirroring.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct Stop {
+    /// The end of the mirrored records: its offset is the first that has not arrived.
+    pub at: Point,
+    /// Batches of this leader epoch and of later ones are this cluster's own.
+    pub own_epoch: LeaderEpoch,
+    /// The source's last known end; none if this leader has never reached the source.
+    pub source_end: Option<Offset>,
+    /// The producer id and the first offset of transactions that the stop aborts: at most [`ABORTED_LISTED_MAX`].
+    pub aborted: Vec<(i64, Offset)>,
+    /// The number of all these transactions.
+    pub aborted_count: usize,
+    /// Whether the markers of the stop are committed.
+    pub is_sealed: bool,
+}
+
+/// Where the records of a partition's last truncation are set aside.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct Aside {
+    /// The wall-clock time at which they will be deleted.
+    pub until: Millis,
+    /// The broker that has them.
+    pub broker: NodeId,
+    /// Their folder there.
+    pub path: String,
+}
+
+impl Aside {
+    fn read(text: &str) -> Option<Self> {
+        let all: String = field(text, "aside")?;
+        let mut words = all.splitn(3, ' ');
+        let (until, broker) = (words.next()?.parse().ok()?, words.next()?.parse().ok()?);
+        Some(Self { until, broker, path: words.next()?.to_owned() })
+    }
+
+    fn text(&self) -> String {
+        format!("{} {} {}", self.until, self.broker, self.path)
+    }
+}
+
+/// The number of offsets that a truncation removes from a partition.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub struct Loss {
+    /// The offsets before the source's log start offset.
+    pub head: i64,
+    /// The offsets at the end of the log.
+    pub tail: i64,
+    /// Whether the tail is the whole log, which is then copied again.
+    pub is_whole: bool,
+}
+
+impl Loss {
+    /// The sum of head and tail.
+    pub const fn total(self) -> i64 {
+        self.head.saturating_add(self.tail)
+    }
+
+    /// Encodes it as text.
+    pub fn encode(self) -> String {
+        format!("head={}\ntail={}\nwhole={}\n", self.head, self.tail, self.is_whole)
+    }
+
+    /// Reads a text, or the plain total that earlier releases answer with.
+    /// Reads the text of [`Self::encode`].
+    pub fn decode(text: &str) -> Option<Self> {
+        if let Ok(tail) = text.parse() {
+            return Some(Self { tail, ..Self::default() });
+        }
+        let (head, tail) = (field(text, "head")?, field(text, "tail")?);
+        Some(Self { head, tail, is_whole: field(text, "whole")? })
+    }
+}
+
+/// The part of a mirrored partition's state that is in the metadata.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub struct Stored {
+    /// The end of the part of the log that may be kept; none once all replicas have truncated the rest.
+    pub keep: Option<Point>,
+    /// The first offset of that part, if the source starts later and the link follows its retention.
+    pub keep_from: Option<Offset>,
+    /// Whether the link's settings allow this one truncation.
+    pub may_cut: bool,
+    /// The point from which a failed partition could continue. Only a recovery with truncation makes it
+    /// [`Stored::keep`].
+    pub proposed: Option<Point>,
+    /// The reason why it has failed.
+    pub failure: Option<String>,
+    /// The partition's stop position, set once it accepts no more mirrored records.
+    pub stop: Option<Stop>,
+    /// The offsets at the source's start that retention had deleted here at a graceful stop.
+    pub expired: Option<i64>,
+    /// For a compacted topic: a wall-clock time up to which all records had arrived. It may not be the latest such
+    /// time.
+    pub caught_up_at: Option<Millis>,
+    /// Where the records of its last truncation are set aside.
+    pub aside: Option<Aside>,
+}
+
+impl Stored {
+    /// Keeps only the fields that a start request may set.
+    pub fn planned(self) -> Self {
+        Self { keep: self.keep, keep_from: self.keep_from, ..Self::default() }
+    }
+
+    /// The state after a recovery. Without `truncate` the partition is compared with its source again.
+    pub fn recovered(self, truncate: bool) -> Self {
+        let keep = self.proposed.filter(|_| truncate).or(self.keep);
+        Self { keep, proposed: None, failure: None, ..self }
+    }
+
+    /// Encodes it as `name=value` lines.
+    pub fn encode(&self) -> String {
+        let mut text = String::new();
+        put(&mut text, "keep", self.keep.map(Point::text));
+        put(&mut text, "keep.from", self.keep_from);
+        put(&mut text, "may.cut", self.may_cut.then_some(true));
+        put(&mut text, "proposed", self.proposed.map(Point::text));
+        put(&mut text, "expired", self.expired);
+        put(&mut text, "caught.up.at", self.caught_up_at);
+        put(&mut text, "aside", self.aside.as_ref().map(Aside::text));
+        put(&mut text, "failure", self.failure.as_deref().map(plain_reason));
+        if let Some(stop) = &self.stop {
+            let listed = stop.aborted.iter().take(ABORTED_LISTED_MAX);
+            let listed: Vec<_> = listed.map(|(id, first)| format!("{id}@{first}")).collect();
+            put(&mut text, "stop", Some(stop.at.text()));
+            put(&mut text, "own.epoch", Some(stop.own_epoch));
+            put(&mut text, "stop.source.end", stop.source_end);
+            put(&mut text, "aborted", Some(listed.join(",")));
+            put(&mut text, "aborted.count", Some(stop.aborted_count));
+            put(&mut text, "sealed", Some(stop.is_sealed));
+        }
+        text
+    }
+
+    /// Parses the encoded form.
+    pub fn decode(text: &str) -> Self {
+        let transaction = |both: &str| {
+            let (id, first) = both.split_once('@')?;
+            Some((id.parse().ok()?, first.parse().ok()?))
+        };
+        let stop = || {
+            let aborted: String = field(text, "aborted")?;
+            Some(Stop {
+                at: Point::read(text, "stop")?,
+                own_epoch: field(text, "own.epoch")?,
+                source_end: field(text, "stop.source.end"),
+                aborted: aborted.split(',').filter_map(transaction).collect(),
+                aborted_count: field(text, "aborted.count")?,
+                is_sealed: field(text, "sealed")?,
+            })
+        };
+        Self {
+            keep: Point::read(text, "keep"),
+            keep_from: field(text, "keep.from"),
+            may_cut: field(text, "may.cut").unwrap_or_default(),
+            proposed: Point::read(text, "proposed"),
+            failure: field(text, "failure"),
+            stop: stop(),
+            expired: field(text, "expired"),
+            caught_up_at: field(text, "caught.up.at"),
+            aside: Aside::read(text),
+        }
+    }
+}
+
+/// The state of a partition, by the names of KIP-1279.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum State {
+    /// Its replicas truncate the records that the source does not have.
+    LogAlignment,
+    /// Its leader epoch must first rise above the source's.
+    EpochFencing,
+    /// It copies records.
+    Mirroring,
+    /// It waits to be resumed.
+    Paused,
+    /// It is on its way to [`State::Stopped`].
+    Stopping,
+    /// It accepts writes.
+    Stopped,
+    /// It waits for a recovery or a failover.
+    Failed,
+}
+
+impl State {
+    /// The name in KIP-1279.
+    pub const fn name(self) -> &'static str {
+        match self {
+            Self::LogAlignment => "LOG_ALIGNMENT",
+            Self::EpochFencing => "EPOCH_FENCING",
+            Self::Mirroring => "MIRRORING",
+            Self::Paused => "PAUSED",
+            Self::Stopping => "STOPPING",
+            Self::Stopped => "STOPPED",
+            Self::Failed => "FAILED",
+        }
+    }
+}
+
+/// A mirrored partition at one moment. Only its leader knows the optional parts.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub struct Status {
+    /// Its number.
+    pub partition: PartitionId,
+    /// Its state in the metadata.
+    pub stored: Stored,
+    /// Its leader, if that has answered.
+    pub leader: Option<NodeId>,
+    /// Its high watermark.
+    pub end: Option<Offset>,
+    /// The source's high watermark at the last contact.
+    pub source_end: Option<Offset>,
+    /// The time since it last had all records of the source.
+    pub lag_ms: Option<Millis>,
+    /// The time of the source's last good answer, by the wall clock.
+    pub contact_at: Option<Millis>,
+    /// The reason why the partition makes no progress. It retries by itself.
+    pub problem: Option<String>,
+    /// Whether its leader epoch is not above the source's yet.
+    pub is_fencing: bool,
+    /// The bytes that this leader has mirrored.
+    pub bytes: u64,
+    /// The number of offsets that this leader has truncated.
+    pub cut: i64,
+    /// The offsets that the source has deleted before this leader could fetch them.
+    pub missed: i64,
+}
+
+impl Status {
+    /// Its state while its topic is in `phase`.
+    pub const fn state(&self, phase: Phase) -> State {
+        match phase {
+            Phase::Stopped => State::Stopped,
+            Phase::Sealing => State::Stopping,
+            _ if self.stored.failure.is_some() => State::Failed,
+            Phase::Draining => State::Stopping,
+            Phase::Paused => State::Paused,
+            Phase::Mirroring if self.stored.keep.is_some() => State::LogAlignment,
+            Phase::Mirroring if self.is_fencing => State::EpochFencing,
+            Phase::Mirroring => State::Mirroring,
+        }
+    }
+
+    /// The offsets that the source is known to have, and that are not committed here.
+    pub fn lag(&self) -> Option<i64> {
+        Some(self.source_end?.saturating_sub(self.end?).max(0))
+    }
+
+    /// Encodes it as `name=value` lines, without the partition number.
+    pub fn encode(&self) -> String {
+        let mut text = self.stored.encode();
+        put(&mut text, "leader", self.leader);
+        put(&mut text, "end", self.end);
+        put(&mut text, "source.end", self.source_end);
+        put(&mut text, "lag.ms", self.lag_ms);
+        put(&mut text, "contact.at", self.contact_at);
+        put(&mut text, "problem", self.problem.as_deref().map(plain_reason));
+        put(&mut text, "fencing", Some(self.is_fencing));
+        put(&mut text, "bytes", Some(self.bytes));
+        put(&mut text, "cut", Some(self.cut));
+        put(&mut text, "missed", Some(self.missed));
+        text
+    }
+
+    /// Reads the text of [`Self::encode`].
+    pub fn decode(partition: PartitionId, text: &str) -> Self {
+        Self {
+            partition,
+            stored: Stored::decode(text),
+            leader: field(text, "leader"),
+            end: field(text, "end"),
+            source_end: field(text, "source.end"),
+            lag_ms: field(text, "lag.ms"),
+            contact_at: field(text, "contact.at"),
+            problem: field(text, "problem"),
+            is_fencing: field(text, "fencing").unwrap_or_default(),
+            bytes: field(text, "bytes").unwrap_or_default(),
+            cut: field(text, "cut").unwrap_or_default(),
+            missed: field(text, "missed").unwrap_or_default(),
+        }
+    }
+}
+
+/// A mirrored topic with its partitions, in their order.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct Described {
+    /// Its name, which is the same in both clusters.
+    pub topic: String,
+    /// Its state.
+    pub mirror: Mirror,
+    /// Its partitions.
+    pub partitions: Vec<Status>,
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn states_round_trip_through_text() {
+        for (phase, _) in Phase::NAMES {
+            let mirror = Mirror { link: "east".to_owned(), phase, ..Mirror::default() };
+            assert_eq!(Mirror::decode(&mirror.encode()), Some(mirror));
+        }
+        let stop = Stop {
+            at: Point { offset: 7, epoch: 3 },
+            own_epoch: 14,
+            source_end: Some(9),
+            aborted: vec![(1, 2), (3, 4)],
+            aborted_count: 2,
+            is_sealed: true,
+        };
+        let stored = Stored {
+            keep: Some(Point::NOTHING),
+            keep_from: Some(3),
+            may_cut: true,
+            proposed: Some(stop.at),
+            failure: None,
+            stop: Some(stop),
+            expired: Some(2),
+            caught_up_at: Some(99),
+            aside: Some(Aside { until: 5, broker: 1, path: "/a b/t-0/cut.1".to_owned() }),
+        };
+        let status = Status { partition: 2, stored, end: Some(7), ..Status::default() };
+        assert_eq!(Status::decode(2, &status.encode()), status);
+        let forged = Stored { failure: Some("a\nkeep=1@1".to_owned()), ..Stored::default() };
+        assert_eq!(Stored::decode(&forged.encode()).keep, None);
+    }
+
+    #[test]
+    fn reasons_lose_their_control_characters() {
+        let reason = Some("a\u{1b}[2J\u{9b}b\u{7}".to_owned());
+        let stored = Stored { failure: reason.clone(), ..Stored::default() };
+        let text = Status { stored, problem: reason, ..Status::default() }.encode();
+        let status = Status::decode(0, &text);
+        assert_eq!(status.problem.as_deref(), Some("a [2J b "));
+        assert_eq!(status.stored.failure, status.problem);
+    }
+}

@@ -1,0 +1,38 @@
+//! Creates a topic with settings that the node chooses for itself: the registry's topic, or a dead-letter queue.
+
+use super::auto_create::wait_until_known;
+use super::context::Context;
+use vltava_controller::internal_topics::new_topic;
+use vltava_protocol::error::ErrorCode;
+use vltava_protocol::wire::messages::create_topics::{
+    CreatableTopic, CreatableTopicConfig, CreateTopicsRequest, CreateTopicsResponse,
+};
+
+/// The version of the CreateTopics request, and its time limit in ms.
+const CREATE: (i16, i32) = (7, 5_000);
+
+/// Asks the controller for a topic.
+pub(crate) async fn request(
+    context: &Context,
+    topic: CreatableTopic,
+) -> Result<CreateTopicsResponse, ErrorCode> {
+    let request =
+        CreateTopicsRequest { topics: vec![topic], timeout_ms: CREATE.1, ..Default::default() };
+    context.controller.send_with(request, context.own_request(CREATE.0, CREATE.1.into())).await
+}
+
+/// Creates a topic, and waits for the node's metadata to have it. If the controller refuses it, it stays missing.
+///
+/// # Errors
+/// The controller does not answer.
+pub async fn create(
+    context: &Context,
+    name: String,
+    configs: Vec<CreatableTopicConfig>,
+) -> Result<(), ErrorCode> {
+    let mut topic = new_topic(&context.config.load(), &name);
+    topic.configs.extend(configs);
+    request(context, topic).await?;
+    wait_until_known(context, std::iter::once(&name)).await;
+    Ok(())
+}

@@ -1,0 +1,73 @@
+//! A change of the registry on its way to the writer, and its result.
+
+use std::sync::Arc;
+use std::sync::atomic::AtomicBool;
+
+use tokio::sync::oneshot;
+
+use super::Caller;
+use vltava_protocol::error::{ApiError, ErrorCode};
+use vltava_protocol::types::Offset;
+use vltava_registry::{Answer, Request};
+
+/// A request with its sender.
+pub(crate) struct Asked {
+    pub(crate) caller: Caller,
+    pub(crate) request: Request,
+    /// Whether an earlier attempt has shown that the request is expensive to decide.
+    pub(crate) is_heavy: AtomicBool,
+}
+
+impl Asked {
+    pub(crate) const fn new(caller: Caller, request: Request) -> Self {
+        Self { caller, request, is_heavy: AtomicBool::new(false) }
+    }
+}
+
+/// A pending change.
+pub(crate) struct Job {
+    pub(crate) call: Arc<Asked>,
+    /// False if another broker has forwarded it already.
+    pub(crate) may_forward: bool,
+    pub(crate) reply: oneshot::Sender<Written>,
+}
+
+/// The response to a change, with the offset after its records.
+pub(crate) type Written = Result<(Answer, Offset), Failure>;
+
+/// The reason why a change has no answer.
+#[derive(Debug)]
+pub(crate) struct Failure {
+    pub(crate) error: ApiError,
+    /// Whether its records may be committed all the same.
+    pub(crate) is_uncertain: bool,
+}
+
+impl Failure {
+    pub(crate) fn uncertain(error: impl Into<ApiError>) -> Self {
+        Self { error: error.into(), is_uncertain: true }
+    }
+
+    pub(crate) fn answer(&self) -> Answer {
+        let code = match self.error.code {
+            ErrorCode::RequestTimedOut => 50002,
+            ErrorCode::NetworkException => 50003,
+            ErrorCode::LeaderNotAvailable | ErrorCode::NotLeaderOrFollower => 50004,
+            _ => 50001,
+        };
+        let outcome = if self.is_uncertain { "may or may not be stored" } else { "is not stored" };
+        Answer::error(code, &format!("The change {outcome}: {}", self.error.text()))
+    }
+}
+
+impl From<ApiError> for Failure {
+    fn from(error: ApiError) -> Self {
+        Self { error, is_uncertain: false }
+    }
+}
+
+impl From<ErrorCode> for Failure {
+    fn from(code: ErrorCode) -> Self {
+        ApiError::from(code).into()
+    }
+}

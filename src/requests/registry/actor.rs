@@ -1,0 +1,207 @@
+//! The actor of a broker's schema registry. It follows the schemas topic, and passes each change to the writer: the
+//! local one, or the one on the topic's leader.
+
+use std::cell::Cell;
+use std::rc::Rc;
+use std::sync::Arc;
+use std::sync::atomic::Ordering;
+use std::time::Duration;
+
+use tokio::sync::{Mutex, watch};
+use tokio::task::JoinSet;
+use tokio::time::{Instant, sleep, timeout, timeout_at};
+
+use super::reader;
+use super::topic::{self, Place};
+use super::writer::{Step, Writer};
+use crate::api::context::Context;
+use crate::api::schemas::change::{Asked, Failure, Job, Written};
+use crate::api::schemas::{CATCH_UP_MAX, JOBS_MAX, envelope};
+use vltava_client::{Connection, Pool, identity};
+use vltava_network::transport::Admission;
+use vltava_protocol::error::{ApiError, ErrorCode};
+
+/// How long a change may take. This is longer than the controller needs to replace a leader that has died.
+const CHANGE_MAX: Duration = Duration::from_secs(15);
+/// The initial and the maximum backoff before a change is retried.
+const RETRY_PAUSES: [Duration; 2] = [Duration::from_millis(25), Duration::from_millis(250)];
+/// How often the leader looks for records that another registry has deleted with differently encoded keys, which
+/// compaction would keep.
+const REPAIR_EVERY: Duration = Duration::from_secs(1);
+
+/// The work of the actor. It waits until `admission` says that the broker serves, since old metadata may lack the topic.
+pub async fn run(context: Arc<Context>, mut admission: watch::Receiver<Admission>) {
+    let (store, has_listener) =
+        (&context.schemas, context.config.load().schema_registry_listener().is_some());
+    if has_listener {
+        store.request_catch_up();
+    }
+    let reading = async {
+        let is_wanted = store
+            .catch_up_requests
+            .subscribe()
+            .wait_for(|catch_up_requests| *catch_up_requests > 0)
+            .await
+            .is_ok();
+        if is_wanted && admission.wait_for(|now| *now == Admission::Serve).await.is_ok() {
+            tokio::join!(reader::follow(&context), reader::serve_catch_up_requests(&context));
+        }
+    };
+    let pool = topic::pool(&context);
+    let changes = Rc::new(Changes {
+        context: context.clone(),
+        writer: Mutex::default(),
+        pool,
+        asked: Cell::new(None),
+    });
+    // Without a listener this broker may only validate, beside another registry that writes the topic.
+    let repairing = async {
+        if has_listener {
+            changes.repair().await;
+        }
+    };
+    tokio::join!(reading, repairing, changes.clone().take_jobs());
+}
+
+/// The parts that all changes share.
+struct Changes {
+    context: Arc<Context>,
+    writer: Mutex<Writer>,
+    pool: Pool,
+    /// The last leader whose software was checked, and whether it runs Vltava.
+    asked: Cell<Option<(Place, bool)>>,
+}
+
+impl Changes {
+    async fn take_jobs(self: Rc<Self>) {
+        let (mut queue, mut running) = (self.context.schemas.queue.lock().await, JoinSet::new());
+        while let Some(Job { call, may_forward, mut reply }) = queue.recv().await {
+            while running.try_join_next().is_some() {}
+            if running.len() >= JOBS_MAX {
+                running.join_next().await;
+            }
+            let changes = self.clone();
+            running.spawn_local(async move {
+                let written = tokio::select! {
+                    biased;
+                    () = reply.closed() => return,
+                    written = changes.change(&call, may_forward) => written,
+                };
+                drop(reply.send(written));
+            });
+        }
+    }
+
+    /// Retries a change until it has a result, and waits until this broker's state includes it.
+    async fn change(&self, call: &Arc<Asked>, may_forward: bool) -> Written {
+        let (store, deadline) = (&self.context.schemas, Instant::now() + CHANGE_MAX);
+        // A second deletion of the latest version would delete another one.
+        let may_repeat = call.request.method != "DELETE";
+        let (mut was_uncertain, mut pause) = (false, RETRY_PAUSES[0]);
+        loop {
+            let late = || Err(Failure::uncertain(ErrorCode::RequestTimedOut));
+            let attempt = timeout_at(deadline, self.attempt(call, may_forward)).await;
+            let failure = match attempt.unwrap_or_else(|_| late()) {
+                Ok((answer, end)) => {
+                    let topic = Place::of(&self.context).map(|place| place.id.topic_id);
+                    // The change is committed, also if this broker is slow.
+                    let _ = timeout(CATCH_UP_MAX, store.reach(topic, end)).await;
+                    return Ok((answer, end));
+                }
+                Err(failure) => failure,
+            };
+            was_uncertain |= failure.is_uncertain;
+            let may_pass = failure.error.code.is_retriable() && (may_repeat || !was_uncertain);
+            if !may_forward || !may_pass || Instant::now() + 2 * pause >= deadline {
+                return Err(Failure { is_uncertain: was_uncertain, ..failure });
+            }
+            sleep(pause).await;
+            pause = RETRY_PAUSES[1].min(pause * 2);
+        }
+    }
+
+    async fn attempt(&self, call: &Arc<Asked>, may_forward: bool) -> Written {
+        let (context, store) = (&self.context, &self.context.schemas);
+        if !store.is_ready() && !store.catch_up().await {
+            let why = "this broker cannot read the schemas topic";
+            return Err(ApiError::new(ErrorCode::LeaderNotAvailable, why).into());
+        }
+        if may_forward && Place::of(context).is_none() {
+            // Only a change that will be written creates the topic: a restore from backup needs the name to be free.
+            let outcome = call.work_out(context, Arc::default()).await.ok();
+            if let Some(outcome) = outcome.filter(|outcome| outcome.records.is_empty()) {
+                return Ok((outcome.answer, 0));
+            }
+            topic::create(context).await?;
+        }
+        match Place::of(context) {
+            Some(place) if place.leader == context.node_id => self.write(place, call).await,
+            Some(place) if may_forward => {
+                self.check_software(place).await?;
+                // A heavy change gets its own connection: the leader responds in order, so it would delay others on the
+                // shared one.
+                let own = call.is_heavy.load(Ordering::Relaxed).then(|| topic::pool(context));
+                let change = envelope::change(call);
+                let send = async |leader: &Connection| leader.send(&change, 0).await;
+                envelope::written(
+                    place.ask(context, own.as_ref().unwrap_or(&self.pool), send).await,
+                )
+            }
+            _ => Err(ErrorCode::NotLeaderOrFollower.into()),
+        }
+    }
+
+    /// Has the writer commit a change. A heavy change is decided without holding the writer, and decided again if
+    /// others have written meanwhile.
+    async fn write(&self, place: Place, call: &Arc<Asked>) -> Written {
+        let (context, mut decided) = (&self.context, None);
+        loop {
+            let step = self.writer.lock().await.write(context, place, call, decided).await?;
+            let loaded = match step {
+                Step::Done(answer, end) => return Ok((answer, end)),
+                Step::Heavy(loaded) => loaded,
+            };
+            decided = match call.work_out(context, loaded.clone()).await {
+                Ok(outcome) => Some((loaded, outcome)),
+                Err(answer) => return Ok((answer, loaded.next)),
+            };
+        }
+    }
+
+    /// Refuses to forward to a node of Kafka. It would close the connection, and log an error each time.
+    async fn check_software(&self, place: Place) -> Result<(), ApiError> {
+        let is_vltava = match self.asked.get() {
+            Some((known, is_vltava)) if known == place => is_vltava,
+            _ => {
+                let ask = async |leader: &Connection| identity::is_vltava(leader).await;
+                place.ask(&self.context, &self.pool, ask).await?
+            }
+        };
+        self.asked.set(Some((place, is_vltava)));
+        if is_vltava {
+            return Ok(());
+        }
+        let why = format!(
+            "broker {} leads the schemas topic and runs Apache Kafka, so schemas are read-only",
+            place.leader
+        );
+        Err(ApiError::new(ErrorCode::UnsupportedVersion, why))
+    }
+
+    /// Periodically has the writer make its repairs, even if no change is requested.
+    async fn repair(&self) {
+        let context = &self.context;
+        loop {
+            sleep(REPAIR_EVERY).await;
+            let is_due =
+                context.schemas.is_ready() && context.schemas.loaded().state.needs_repairs();
+            if let Some(place) =
+                Place::of(context).filter(|it| is_due && it.leader == context.node_id)
+            {
+                let repairing = async { self.writer.lock().await.prepare(context, place).await };
+                // After a failure it is tried again.
+                let _ = timeout(CHANGE_MAX, repairing).await;
+            }
+        }
+    }
+}

@@ -1,0 +1,243 @@
+//! The schema registry in a broker: its state in memory, and the path by which changes reach its topic.
+//!
+//! ```text
+//! Registry::call ─► a read ──────────────────────────────────► state ◄─ reader ◄─ the topic, here or by Fetch
+//!                └► a change ─► actor ─► writer, if this broker leads the topic ─► append ─┘
+//!                                     └► envelope to the leader ─► its actor ─► its writer
+//! Produce ─► validation ─► state
+//! ```
+//!
+//! The crate `src/registry` makes the decisions; this module does the I/O and the waiting. Read this file, then
+//! [`actor`] with `reader` and `writer`. `rights` maps subjects to ACLs, `effort` bounds the work, and `topic` finds and
+//! creates the topic. The state, its use by Produce and the envelopes are in [`crate::api::schemas`].
+//!
+//! # Invariants
+//!
+//! - The state has only committed records. No request is answered from it before it has reached the end of the topic,
+//!   also when the topic is read again.
+//! - Only the leader of the topic writes, in its leader epoch, one change at a time, based on a state that includes its
+//!   whole log.
+//! - A broker that has acknowledged a change includes it in later reads. Every broker catches up before it reports that
+//!   something is missing.
+//! - Schemas are parsed within their user's share of threads, and only while somebody waits for the answer. The writer
+//!   is held only for light changes, and by one change of a user at a time.
+//! - A broker whose registry nobody uses reads nothing.
+
+pub mod actor;
+mod effort;
+mod reader;
+mod rights;
+mod topic;
+mod writer;
+
+use std::sync::Arc;
+use std::sync::atomic::Ordering;
+use std::time::Duration;
+
+pub use crate::api::schemas::Caller;
+
+use crate::api::context::Context;
+use crate::api::schemas::change::Asked;
+use crate::api::schemas::{Loaded, envelope};
+use effort::Effort;
+use rights::Acls;
+use vltava_client::{Cluster, Settings};
+use vltava_metrics::Family;
+use vltava_network::http::{self, Budget, Share};
+use vltava_protocol::principal::Principal;
+use vltava_registry::{Answer, Outcome, Request, Setup, State};
+
+/// The memory limit of the state, or an eighth of the node's memory if that is less. Above it, changes that add to the
+/// state are refused.
+const STATE_BYTES_MAX: usize = 512 << 20;
+/// How long the requests of a [`Registry::cluster`] are retried.
+const CLUSTER_TIMEOUT: Duration = Duration::from_secs(8);
+
+impl Asked {
+    /// Decides the request against this state. Unless the request is quick, this must run on a worker thread.
+    fn decide(&self, context: &Context, state: &State, effort: Effort<'_>) -> Outcome {
+        let config = context.config.load_full();
+        let level = config.schema_registry_compatibility_level();
+        let bytes_max = STATE_BYTES_MAX.min(context.schemas.budget.memory() / 8);
+        let setup = Setup { cluster_id: &context.cluster_id, level, bytes_max };
+        vltava_registry::answer(state, setup, &Acls::new(context, self, effort), &self.request)
+    }
+}
+
+fn behind() -> Answer {
+    let why = "This broker cannot catch up with the schemas topic right now: try again, or ask another broker";
+    Answer::error(50002, why)
+}
+
+fn broken() -> Answer {
+    Answer::error(50001, "The registry failed to process this request: see the broker's log")
+}
+
+/// The schema registry as the listener and the console use it.
+#[derive(Clone)]
+pub struct Registry(Arc<Context>);
+
+impl Registry {
+    /// The registry of a broker.
+    pub const fn of(context: Arc<Context>) -> Self {
+        Self(context)
+    }
+
+    /// The context of the registry's broker.
+    pub fn context(&self) -> &Context {
+        &self.0
+    }
+
+    /// The id of the cluster.
+    pub fn cluster_id(&self) -> &str {
+        &self.0.cluster_id
+    }
+
+    /// Whether this broker has the listener, or the cluster has the topic.
+    pub fn is_used(&self) -> bool {
+        let has_listener = self.0.config.load().schema_registry_listener().is_some();
+        has_listener || topic::Place::of(&self.0).is_some()
+    }
+
+    /// A state with all that is committed now. None if that takes too long.
+    pub async fn state(&self) -> Option<State> {
+        self.0.schemas.latest().await.map(|loaded| loaded.state.clone())
+    }
+
+    /// The memory and the threads for all requests over HTTP.
+    pub fn budget(&self) -> &Budget {
+        &self.0.schemas.budget
+    }
+
+    /// The share of `caller` in the memory and the threads for HTTP requests.
+    pub fn share(&self, caller: &Caller) -> Share {
+        caller.share(&self.0)
+    }
+
+    /// The memory that one schema with its references may take when it is parsed.
+    pub fn weight_max(&self) -> usize {
+        self.budget().scaled(effort::WEIGHT_MAX)
+    }
+
+    /// Runs `work` within the share and the quota of `caller`. None if it has panicked.
+    pub async fn work<T: Send + 'static>(
+        &self,
+        caller: &Caller,
+        work: impl FnOnce(&http::Job) -> T + Send + 'static,
+    ) -> Option<T> {
+        caller.work(&self.0, work).await
+    }
+
+    /// Whether `caller` may read the records of a topic now. For records that were fetched a while ago.
+    pub fn may_read(&self, caller: &Caller, topic: &str) -> bool {
+        rights::may_read(&self.0, caller, topic)
+    }
+
+    /// Answers a request with the rights of `caller`.
+    pub async fn call(&self, caller: &Caller, request: Request) -> Answer {
+        let call = Arc::new(Asked::new(caller.clone(), request));
+        let answer = match call.request.is_change() {
+            true => self.change(call).await,
+            false => self.read(&call).await,
+        };
+        let answer = answer.unwrap_or_else(|failure| failure);
+        let counts = &self.0.schemas.counts;
+        let count = if answer.status < 400 { &counts.succeeded } else { &counts.failed };
+        count.fetch_add(1, Ordering::Relaxed);
+        answer
+    }
+
+    async fn read(&self, call: &Arc<Asked>) -> Result<Answer, Answer> {
+        let store = &self.0.schemas;
+        let before = match store.whole() {
+            Some(loaded) => loaded,
+            None => store.latest().await.ok_or_else(behind)?,
+        };
+        let outcome = call.work_out(&self.0, before.clone()).await?;
+        if !outcome.is_miss {
+            return Ok(outcome.answer);
+        }
+        // Catches up first, because clients treat "not found" as final.
+        let latest = store.latest().await.ok_or_else(behind)?;
+        match latest {
+            now if Arc::ptr_eq(&now, &before) => Ok(outcome.answer),
+            now => Ok(call.work_out(&self.0, now).await?.answer),
+        }
+    }
+
+    async fn change(&self, call: Arc<Asked>) -> Result<Answer, Answer> {
+        let store = &self.0.schemas;
+        // Each producer registers its schema when it starts. That needs no writer, and works without a leader.
+        if call.request.method == "POST" {
+            let is_current = store.catch_up().await;
+            if let Some(loaded) = store.whole() {
+                let Outcome { answer, records, .. } = call.work_out(&self.0, loaded).await?;
+                if records.is_empty() && (is_current || answer.status == 200) {
+                    return Ok(answer);
+                }
+            }
+        }
+        let busy =
+            || Answer::error(50002, "Too many changes are waiting for the registry: try again");
+        let mut place = store.changes.empty(&call.caller.share(&self.0).user);
+        place.wait_for(1).await;
+        let written = store.submit(call, true).ok_or_else(busy)?.await.map_err(|_| broken())?;
+        written.map(|(answer, _)| answer).map_err(|failure| failure.answer())
+    }
+
+    /// The cluster as `caller` sees it. Each connection goes to the listener between brokers, and then takes on the
+    /// identity of the caller.
+    pub fn cluster(&self, caller: &Caller, client_id: String) -> Cluster {
+        let config = self.0.config.load();
+        let protocol = config.security_protocol(&config.inter_broker_listener_name());
+        // Then the connection already has the caller's identity. It needs no envelope, so Kafka nodes serve it too.
+        let is_same = caller.principal == Principal::anonymous()
+            && self.0.authorizer.is_none()
+            && self.0.audit.is_none()
+            && protocol.is_some_and(|protocol| !protocol.has_sasl() && !protocol.has_tls());
+        let settings = Settings {
+            client_id,
+            connect_timeout_ms: 4_000,
+            request_timeout_ms: 40_000,
+            route: self.0.schemas.route.clone(),
+            acts_for: (!is_same).then(|| Arc::new(envelope::acting_for(caller))),
+            ..Settings::default()
+        };
+        let address = topic::address_of(&self.0, self.0.node_id).unwrap_or_default();
+        Cluster::new(&address, settings, CLUSTER_TIMEOUT)
+    }
+
+    /// The metrics, under the names that the usual exporter uses for Confluent's registry. None while the registry is
+    /// not used.
+    pub fn families(&self) -> Vec<Family> {
+        let (store, counts) = (&self.0.schemas, &self.0.schemas.counts);
+        if *store.catch_up_requests.borrow() == 0 {
+            return Vec::new();
+        }
+        let leads = topic::Place::of(&self.0).is_some_and(|place| place.leader == self.0.node_id);
+        let (role, loaded) = (f64::from(u8::from(leads)), store.loaded());
+        let (subjects, schemas) = (loaded.state.subject_count(), loaded.state.schema_count());
+        #[rustfmt::skip]
+        let gauges = [
+            ("kafka_schema_registry_master_slave_role", "1 on the broker that writes the schemas, else 0.", role),
+            ("kafka_schema_registry_node_count", "1 on each broker that reads the schemas.", 1.0),
+            ("vltava_schema_registry_offset", "The offset up to which this broker has read the schemas topic.", loaded.next as f64),
+            ("vltava_schema_registry_schemas", "Distinct schemas that this broker knows.", schemas as f64),
+            ("vltava_schema_registry_subjects", "Subjects that this broker knows.", subjects as f64),
+        ];
+        #[rustfmt::skip]
+        let counters = [
+            ("kafka_schema_registry_api_failure_count", "Requests that got an error.", &counts.failed),
+            ("kafka_schema_registry_api_success_count", "Requests that succeeded.", &counts.succeeded),
+            ("kafka_schema_registry_deleted_count", "Versions that this broker has soft-deleted.", &counts.deleted),
+            ("kafka_schema_registry_registered_count", "Versions that this broker has written.", &counts.registered),
+            ("vltava_schema_registry_refused_batches_total", "Batches refused for their schema ids.", &counts.refused_batches),
+            ("vltava_schema_registry_unreadable_records_total", "Unreadable records of the schemas topic that were skipped.", &counts.unreadable),
+        ];
+        let gauges = gauges.map(|(name, help, value)| Family::gauge(name, help, value));
+        let counters = counters.map(|(name, help, count)| {
+            Family::counter(name, help, count.load(Ordering::Relaxed) as f64)
+        });
+        gauges.into_iter().chain(counters).collect()
+    }
+}

@@ -1,0 +1,121 @@
+//! The topic of the schemas: its leader, and its creation.
+
+use std::pin::pin;
+
+use crate::api::auto_create::wait_until_known;
+use crate::api::context::Context;
+use crate::api::node_topics;
+use crate::api::schemas::CLIENT_PREFIX;
+use vltava_client::{ClientError, Connection, Pool, Settings};
+use vltava_controller::internal_topics::schemas_topic;
+use vltava_protocol::error::{ApiError, ErrorCode};
+use vltava_protocol::types::{LeaderEpoch, NodeId, TopicIdPartition, host_port};
+
+/// The only partition of the topic, with its leader.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) struct Place {
+    pub(super) id: TopicIdPartition,
+    /// The leader's id; −1 for none.
+    pub(super) leader: NodeId,
+    pub(super) epoch: LeaderEpoch,
+}
+
+impl Place {
+    /// The partition and its leader in this broker's metadata; none while there is no topic.
+    pub(super) fn of(context: &Context) -> Option<Self> {
+        let (image, config) = (context.image.load(), context.config.load());
+        let topic = image.topics.by_name(config.schema_registry_topic())?;
+        let partition = topic.partition(0)?;
+        let id = TopicIdPartition { topic_id: topic.id, partition: 0 };
+        Some(Self { id, leader: partition.leader, epoch: partition.leader_epoch })
+    }
+
+    /// Waits until the topic or its leader in the metadata differs from `known`.
+    pub(super) async fn changed(context: &Context, known: Option<Self>) {
+        let mut shown = context.shown.subscribe();
+        // Cannot fail: the context owns the channel's sender.
+        let _ = shown.wait_for(|_| Self::of(context) != known).await;
+    }
+
+    /// Asks the leader, for as long as it leads.
+    ///
+    /// # Errors
+    /// `LEADER_NOT_AVAILABLE` if nothing was sent.
+    pub(super) async fn ask<T>(
+        self,
+        context: &Context,
+        pool: &Pool,
+        ask: impl AsyncFnOnce(&Connection) -> Result<T, ClientError>,
+    ) -> Result<T, ApiError> {
+        let unsent = |why: String| ApiError::new(ErrorCode::LeaderNotAvailable, why);
+        let address = address_of(context, self.leader);
+        let address = address.ok_or_else(|| unsent("the topic has no leader".to_owned()))?;
+        let mut moved = pin!(Self::changed(context, Some(self)));
+        let connection = tokio::select! {
+            connected = pool.connection(&address) => connected.map_err(|error| unsent(error.to_string()))?,
+            () = &mut moved => return Err(unsent("the leader has changed".to_owned())),
+        };
+        let why = tokio::select! {
+            biased;
+            answer = ask(&connection) => match answer {
+                Ok(answer) => return Ok(answer),
+                Err(error) => format!("broker {} does not answer: {error}", self.leader),
+            },
+            () = moved => "the leader has changed".to_owned(),
+        };
+        // A broker that hangs must not get the request later.
+        pool.give_up(&address);
+        Err(ApiError::new(ErrorCode::NetworkException, why))
+    }
+}
+
+/// The address of a broker for other brokers.
+pub(super) fn address_of(context: &Context, broker: NodeId) -> Option<String> {
+    let (image, listener) =
+        (context.image.load(), context.config.load().inter_broker_listener_name());
+    let endpoint = image.cluster.endpoint(broker, &listener)?;
+    Some(host_port(&endpoint.host, endpoint.port))
+}
+
+/// Connections to leaders. A broker answers one request of a connection at a time, so each purpose has its own.
+pub(super) fn pool(context: &Context) -> Pool {
+    Pool::new(Settings {
+        client_id: format!("{CLIENT_PREFIX}{}", context.node_id),
+        connect_timeout_ms: 2_000,
+        request_timeout_ms: 15_000,
+        in_flight_max: 16,
+        route: context.schemas.route.clone(),
+        ..Settings::default()
+    })
+}
+
+/// Creates the topic, and waits for the metadata to have it.
+pub(super) async fn create(context: &Context) -> Result<(), ApiError> {
+    let mut topic = schemas_topic(&context.config.load());
+    // Brokers that are down count too, because the replication factor is permanent.
+    let brokers = i16::try_from(context.image().cluster.brokers.len()).unwrap_or(i16::MAX);
+    if brokers < topic.replication_factor {
+        let wanted = topic.replication_factor;
+        tracing::info!(
+            brokers,
+            wanted,
+            "the schemas topic is created with fewer replicas than configured"
+        );
+        topic.replication_factor = brokers.max(1);
+    }
+    let name = topic.name.clone();
+    for result in node_topics::request(context, topic).await?.topics {
+        match ErrorCode::from_code(result.error_code).unwrap_or(ErrorCode::UnknownServerError) {
+            ErrorCode::None | ErrorCode::TopicAlreadyExists => {}
+            code => {
+                let why = result.error_message.unwrap_or_else(|| code.message().to_owned());
+                return Err(ApiError::new(
+                    code,
+                    format!("the topic {name} cannot be created: {why}"),
+                ));
+            }
+        }
+    }
+    wait_until_known(context, std::iter::once(&name)).await;
+    Ok(())
+}

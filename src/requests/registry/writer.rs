@@ -1,0 +1,176 @@
+//! Decides changes of the registry and writes their records, on the leader of the topic.
+//!
+//! A decision needs a state with every record that is in the log or may still get there. So after a leader change, and
+//! after an append with an unknown outcome, the writer first commits a no-op record. Appends keep their order, so each
+//! earlier append is either before that record, or never in the log.
+
+use std::sync::Arc;
+use std::sync::atomic::Ordering;
+
+use bytes::Bytes;
+use tokio::sync::oneshot;
+
+use super::effort::{Effort, LIGHT_TIME_MAX, LIGHT_WEIGHT_MAX};
+use super::topic::Place;
+use super::{Asked, Loaded, broken};
+use crate::api::context::Context;
+use crate::api::schemas::change::Failure;
+use vltava_network::http::Job;
+use vltava_protocol::error::{ApiError, ErrorCode};
+use vltava_protocol::types::Offset;
+use vltava_protocol::wire::records::{BatchBuilder, check};
+use vltava_registry::{Answer, Outcome, Record};
+use vltava_replicas::partition::append::Append;
+use vltava_replicas::partition::replica::Replica;
+
+/// The result of one attempt to write a change.
+pub(super) enum Step {
+    /// The response, with the offset after its records.
+    Done(Answer, Offset),
+    /// The change would block others. It must first be decided against this state, without holding the writer.
+    Heavy(Arc<Loaded>),
+}
+
+/// The writer of the schemas topic. Its futures may be dropped at any point.
+#[derive(Default)]
+pub(super) struct Writer {
+    /// The leadership in which all appends of this writer have succeeded.
+    settled: Option<Place>,
+}
+
+impl Writer {
+    /// Decides a change, and commits its records. An earlier decision in `decided` is reused if its state is still the
+    /// latest.
+    pub(super) async fn write(
+        &mut self,
+        context: &Arc<Context>,
+        place: Place,
+        call: &Arc<Asked>,
+        decided: Option<(Arc<Loaded>, Outcome)>,
+    ) -> Result<Step, Failure> {
+        let (replica, loaded) = self.prepare(context, place).await?;
+        let (store, end) = (&context.schemas, loaded.next);
+        let outcome = match decided {
+            Some((by, outcome))
+                if Arc::ptr_eq(&by.is_whole, &loaded.is_whole) && by.next == end =>
+            {
+                outcome
+            }
+            _ if call.is_heavy.load(Ordering::Relaxed) => return Ok(Step::Heavy(loaded)),
+            _ => {
+                let (asked, node, latest) = (call.clone(), context.clone(), loaded.clone());
+                let deciding = move |job: &Job| {
+                    let effort = Effort { job: Some(job), weight_max: LIGHT_WEIGHT_MAX };
+                    asked.decide(&node, &latest.state, effort)
+                };
+                match store.writer.run((), LIGHT_TIME_MAX, deciding).await {
+                    Some(outcome) if outcome.is_cut_short => return Ok(Step::Heavy(loaded)),
+                    Some(outcome) => outcome,
+                    None => return Ok(Step::Done(broken(), end)),
+                }
+            }
+        };
+        if outcome.records.is_empty() {
+            // A replaced leader lacks the changes that the new leader has written.
+            return match replica.still_leads().await {
+                true => Ok(Step::Done(outcome.answer, end)),
+                false => Err(ErrorCode::NotLeaderOrFollower.into()),
+            };
+        }
+        let batch = match batch(context, &replica, &outcome.records) {
+            Ok(batch) => batch,
+            Err(error) => {
+                let why =
+                    format!("The change is too large for the schemas topic: {}", error.text());
+                return Ok(Step::Done(Answer::error(42209, &why), end));
+            }
+        };
+        let end = self.commit(place, &replica, batch, outcome.records.len()).await?;
+        store.counts.registered.fetch_add(outcome.registered, Ordering::Relaxed);
+        store.counts.deleted.fetch_add(outcome.deleted, Ordering::Relaxed);
+        Ok(Step::Done(outcome.answer, end))
+    }
+
+    /// Makes sure that the state has the whole log, and that nothing deleted can come back. Returns that state: the
+    /// store may have another one a moment later.
+    pub(super) async fn prepare(
+        &mut self,
+        context: &Context,
+        place: Place,
+    ) -> Result<(Arc<Replica>, Arc<Loaded>), Failure> {
+        let (store, replica) = (&context.schemas, context.replica(&place.id)?);
+        replica.check_leader(place.epoch)?;
+        check_topic(context, &replica)?;
+        let mut records =
+            if self.settled == Some(place) { Vec::new() } else { vec![Record::noop()] };
+        loop {
+            if !records.is_empty() {
+                let batch = batch(context, &replica, &records)?;
+                let committed = self.commit(place, &replica, batch, records.len()).await;
+                committed.map_err(|failure| failure.error)?;
+            }
+            let end = replica.view().await?.log_end_offset();
+            let loaded = tokio::select! {
+                loaded = store.reach(Some(place.id.topic_id), end) => loaded,
+                () = Place::changed(context, Some(place)) => return Err(ErrorCode::NotLeaderOrFollower.into()),
+            };
+            if loaded.next > replica.view().await?.log_end_offset() {
+                let why = "the topic has lost records, and is being read again";
+                return Err(ApiError::new(ErrorCode::LeaderNotAvailable, why).into());
+            }
+            records = loaded.state.repairs();
+            if records.is_empty() {
+                return Ok((replica, loaded));
+            }
+        }
+    }
+
+    /// Appends a batch of `count` records in the epoch of `place`. Returns the offset after it.
+    async fn commit(
+        &mut self,
+        place: Place,
+        replica: &Arc<Replica>,
+        batch: Bytes,
+        count: usize,
+    ) -> Result<Offset, Failure> {
+        if !replica.has_enough_in_sync() {
+            return Err(ErrorCode::NotEnoughReplicas.into());
+        }
+        self.settled = None;
+        let (reply, answer) = oneshot::channel();
+        let append = Append { leader_epoch: place.epoch, ..Append::from_client(batch, reply) };
+        replica.append(append).map_err(Failure::uncertain)?;
+        let answer =
+            answer.await.map_err(|_| Failure::uncertain(ErrorCode::NotLeaderOrFollower))?;
+        let appended = answer.map_err(Failure::uncertain)?;
+        self.settled = Some(place);
+        Ok(appended.base_offset + count as Offset)
+    }
+}
+
+/// Refuses a topic that would lose schemas. Somebody else may have created it.
+fn check_topic(context: &Context, replica: &Replica) -> Result<(), ApiError> {
+    let (image, settings, name) = (context.image.load(), replica.settings(), &replica.name.topic);
+    let why = if !settings.config.compact || settings.config.delete {
+        format!("the topic {name} would lose schemas: set its cleanup.policy to compact")
+    } else if image
+        .topics
+        .by_id(replica.id.topic_id)
+        .is_some_and(|topic| topic.partitions.len() > 1)
+    {
+        format!("the topic {name} must have one partition")
+    } else {
+        return Ok(());
+    };
+    Err(ApiError::new(ErrorCode::InvalidConfig, why))
+}
+
+/// The records as one batch, by the settings of the topic. So a change is committed whole or not at all.
+fn batch(context: &Context, replica: &Replica, records: &[Record]) -> Result<Bytes, ApiError> {
+    let (mut batch, now) = (BatchBuilder::new(), context.clock.now());
+    for record in records {
+        batch.append(now, Some(&record.key), record.value.as_deref());
+    }
+    let options = replica.settings().check_options(&replica.name.topic, 0, now);
+    Ok(check(batch.build(), &options)?.bytes)
+}

@@ -1,0 +1,343 @@
+//! Writes the records that share groups have given up to the groups' dead-letter queues (KIP-1191).
+//!
+//! The queue is a topic that the group names (`errors.deadletterqueue.topic.name`) and that allows it
+//! (`errors.deadletterqueue.group.enable`). A record of partition n goes to partition n of the queue, or to n modulo
+//! the number of its partitions.
+//!
+//! Keys and values of an encrypted topic never go to an unencrypted queue: the dead letters then have only headers.
+
+use std::collections::BTreeMap;
+use std::pin::Pin;
+use std::sync::Arc;
+use std::time::Duration;
+
+use arc_swap::ArcSwap;
+use bytes::Bytes;
+
+use crate::partition::registry::{DEAD_LETTER_TOPIC, DeadLetters, GivenUp, Original, WriteLetters};
+use vltava_config::{Config, LogConfig, master_key};
+use vltava_log::view::RecordsSlice;
+use vltava_metadata::Image;
+use vltava_metadata::configs::ResourceType;
+use vltava_metadata::own_settings::{ENCRYPTION_KEY, former_master_key};
+use vltava_metrics::Metrics;
+use vltava_protocol::clock::Clock;
+use vltava_protocol::error::ErrorCode;
+use vltava_protocol::types::{NodeId, Offset, TopicIdPartition};
+use vltava_protocol::wire::messages::create_topics::CreatableTopicConfig;
+use vltava_protocol::wire::messages::produce::{
+    PartitionProduceData, ProduceRequest, TopicProduceData,
+};
+use vltava_protocol::wire::records::{BatchHeader, split};
+use vltava_replicas::coordinator_runtime::peers::Peers;
+use vltava_replicas::partition::replica::Replica;
+use vltava_replicas::partition::table::PartitionTable;
+use vltava_replicas::remote_read::Remote;
+use vltava_runtime::logging::LogRateLimit;
+
+/// The topic's setting that allows groups to use it as a queue.
+const ALLOWED: &str = "errors.deadletterqueue.group.enable";
+/// The group's setting that asks for keys and values.
+const COPIES: &str = "errors.deadletterqueue.copy.record.enable";
+
+/// How often a batch of letters is sent at most.
+const ATTEMPTS: u32 = 5;
+/// The backoff after the first attempt. It doubles with each further one.
+const PAUSE: Duration = Duration::from_secs(1);
+/// The produce timeout: how long the leader waits for all replicas to have the dead letters.
+const PRODUCE_TIMEOUT_MS: i32 = 30_000;
+/// The most bytes of original records that are read at once.
+const READ_BYTES: usize = 1 << 20;
+
+static UNREAD: LogRateLimit = LogRateLimit::new();
+static WITHHELD: LogRateLimit = LogRateLimit::new();
+
+/// The keys and values of some records.
+#[derive(Default)]
+struct Originals {
+    records: BTreeMap<Offset, Original>,
+    /// The offset of the last record that the read covered.
+    last: Offset,
+    /// Whether the records were encrypted, and so need an encrypted queue.
+    are_encrypted: bool,
+}
+
+/// The topic partition that dead letters are written to.
+struct Queue {
+    topic: String,
+    place: TopicIdPartition,
+    leader: NodeId,
+    bytes_max: usize,
+    is_encrypted: bool,
+}
+
+type Creating = Pin<Box<dyn Future<Output = Result<(), ErrorCode>>>>;
+
+/// The parts of the node that the writer uses.
+pub struct Context {
+    /// This node's replicas.
+    pub partitions: Arc<PartitionTable>,
+    /// The cluster's metadata.
+    pub image: Arc<ArcSwap<Image>>,
+    /// The node's configuration, dynamic values included.
+    pub config: Arc<ArcSwap<Config>>,
+    /// The clock.
+    pub clock: Clock,
+    /// Metrics.
+    pub metrics: Arc<Metrics>,
+    /// Creates a topic with these settings, and waits until this node's metadata has it.
+    pub create_topic: Box<dyn Fn(String, Vec<CreatableTopicConfig>) -> Creating + Send + Sync>,
+}
+
+/// The function with which share partitions write dead letters.
+pub fn writer(context: Context, peers: Peers) -> Box<WriteLetters> {
+    let (context, peers) = (Arc::new(context), Arc::new(peers));
+    Box::new(move |letters| Box::pin(write(context.clone(), peers.clone(), letters)))
+}
+
+async fn write(
+    context: Arc<Context>,
+    peers: Arc<Peers>,
+    letters: DeadLetters,
+) -> Result<(), ErrorCode> {
+    let (mut from, mut result) = (0, Ok(()));
+    // One retry budget for all these dead letters: an unavailable object store must not block the group for long.
+    let mut pauses = (0..ATTEMPTS - 1).map(|attempt| PAUSE * (1 << attempt));
+    while let Some(GivenUp { first: next, .. }) = letters.next(from) {
+        let originals = originals(&context, &letters, next, &mut pauses).await;
+        let mut pause = PAUSE;
+        for attempt in 1.. {
+            match send(&context, &peers, &letters, next, &originals).await {
+                Ok(behind) => {
+                    from = behind;
+                    break;
+                }
+                Err(code @ ErrorCode::MessageTooLarge) => {
+                    // Skips the oversized record. The following ones may fit.
+                    (from, result) = (next + 1, Err(code));
+                    break;
+                }
+                Err(code) if attempt == ATTEMPTS || !code.is_retriable() => return Err(code),
+                Err(_) => tokio::time::sleep(pause).await,
+            }
+            pause *= 2;
+        }
+    }
+    result
+}
+
+/// Sends one batch of dead letters, for the records from `from` on. Returns the offset at which the next batch starts.
+async fn send(
+    context: &Context,
+    peers: &Peers,
+    letters: &DeadLetters,
+    from: Offset,
+    originals: &Originals,
+) -> Result<Offset, ErrorCode> {
+    let queue = queue(context, letters).await?;
+    let (mut copied, none) = (&originals.records, BTreeMap::new());
+    if originals.are_encrypted && !queue.is_encrypted {
+        if WITHHELD.passes() {
+            tracing::warn!(
+                group = %letters.group, partition = %letters.name, queue = queue.topic,
+                "dead letters are written without keys and values: the topic is encrypted, and the queue is not. Set \
+                 encryption.key on the queue"
+            );
+        }
+        copied = &none;
+    }
+    let (range, now) = ((from, originals.last), context.clock.now());
+    let (records, next) = letters.batch(range, copied, now, queue.bytes_max);
+    let header = BatchHeader::parse(&records).ok().flatten();
+    let count = header.map_or(0, |header| u64::try_from(header.records_count).unwrap_or(0));
+    let partition = PartitionProduceData {
+        index: queue.place.partition,
+        records: Some(records),
+        ..Default::default()
+    };
+    let topic = TopicProduceData {
+        name: queue.topic.into(),
+        topic_id: queue.place.topic_id,
+        partition_data: [partition].into_iter().collect(),
+        ..Default::default()
+    };
+    let request = ProduceRequest {
+        acks: -1,
+        timeout_ms: PRODUCE_TIMEOUT_MS,
+        topic_data: [topic].into_iter().collect(),
+        ..Default::default()
+    };
+    let written = ask(peers, queue.leader, &request).await;
+    context.metrics.dead_letters.sent(&letters.group, count, written.is_ok());
+    written.map(|()| next)
+}
+
+/// Sends a produce request with dead letters to the leader of the queue's partition.
+async fn ask(peers: &Peers, leader: NodeId, request: &ProduceRequest) -> Result<(), ErrorCode> {
+    let response = peers.ask(leader, request).await?;
+    let answer = response.responses.iter().flat_map(|topic| &topic.partition_responses).next();
+    match answer.map(|answer| answer.error_code) {
+        Some(0) => Ok(()),
+        Some(code) => Err(ErrorCode::from_code(code).unwrap_or(ErrorCode::UnknownServerError)),
+        None => Err(ErrorCode::UnknownServerError),
+    }
+}
+
+/// The queue of the group. Creates its topic, if the broker may.
+async fn queue(context: &Context, letters: &DeadLetters) -> Result<Queue, ErrorCode> {
+    let image = context.image.load_full();
+    let topic = group_setting(&image, letters, DEAD_LETTER_TOPIC).unwrap_or_default().to_owned();
+    let config = context.config.load_full();
+    let prefix = config.dead_letter_topic_name_prefix();
+    if topic.is_empty() || topic.starts_with("__") || !topic.starts_with(prefix) {
+        return Err(ErrorCode::InvalidConfig);
+    }
+    if let Some(found) = find(&image, letters, &topic, &config)? {
+        return Ok(found);
+    }
+    if !config.dead_letter_auto_create_topics_enable() {
+        return Err(ErrorCode::InvalidConfig);
+    }
+    let mut configs = Vec::new();
+    let source = context.partitions.get(&letters.id);
+    let key = source.and_then(|replica| replica.settings().log.encryption_key.clone());
+    let settings = [(ALLOWED, "true"), ("message.timestamp.type", "CreateTime")];
+    for (name, value) in settings.into_iter().chain(key.as_deref().map(|key| (ENCRYPTION_KEY, key)))
+    {
+        let value = Some(value.to_owned());
+        let setting = CreatableTopicConfig { name: name.to_owned(), value, ..Default::default() };
+        configs.push(setting);
+    }
+    (context.create_topic)(topic.clone(), configs).await?;
+    let found = find(&context.image.load(), letters, &topic, &config)?;
+    found.ok_or(ErrorCode::UnknownTopicOrPartition)
+}
+
+fn group_setting<'a>(image: &'a Image, letters: &DeadLetters, name: &str) -> Option<&'a str> {
+    image.configs.value(ResourceType::GROUP, &letters.group, name).map(str::trim)
+}
+
+/// Finds the partition for the dead letters in an existing queue topic.
+fn find(
+    image: &Image,
+    letters: &DeadLetters,
+    topic: &str,
+    config: &Config,
+) -> Result<Option<Queue>, ErrorCode> {
+    let Some(found) = image.topics.by_name(topic) else { return Ok(None) };
+    let settings = image.configs.topic(topic).map(|own| LogConfig::lenient(config, own));
+    let settings = settings.filter(|one| one.takes_dead_letters).ok_or(ErrorCode::InvalidConfig)?;
+    let count = i32::try_from(found.partitions.len()).unwrap_or(i32::MAX).max(1);
+    let partition = letters.id.partition % count;
+    let leader = found.partition(partition).and_then(|registration| registration.leader());
+    let former = former_master_key(image, topic).and_then(master_key);
+    Ok(Some(Queue {
+        is_encrypted: settings.encryption_key.is_some()
+            || former.is_some() && !settings.encryption_off,
+        topic: topic.to_owned(),
+        place: TopicIdPartition { topic_id: found.id, partition },
+        leader: leader.ok_or(ErrorCode::LeaderNotAvailable)?,
+        bytes_max: usize::try_from(settings.max_message_bytes).unwrap_or(0),
+    }))
+}
+
+/// The keys and values of the records from `from` on, if the group asks for them. Unreadable records are left out:
+/// their dead letters have only headers. A read from the object store is retried after each backoff in `pauses`.
+async fn originals(
+    context: &Context,
+    letters: &DeadLetters,
+    from: Offset,
+    pauses: &mut impl Iterator<Item = Duration>,
+) -> Originals {
+    let none_up_to =
+        |last: Option<Offset>| Originals { last: last.unwrap_or(from), ..Default::default() };
+    let copies = group_setting(&context.image.load(), letters, COPIES)
+        .is_some_and(|copies| copies.eq_ignore_ascii_case("true"));
+    let Some(replica) = context.partitions.get(&letters.id).filter(|_| copies) else {
+        return none_up_to(letters.given_up.last().map(|some| some.last));
+    };
+    loop {
+        if let Some(originals) = read(context, &replica, letters, from).await {
+            return originals;
+        }
+        let is_there = replica.open_view().is_some_and(|view| from >= view.log_start_offset());
+        let may_pass = is_there && (replica.is_diskless() || replica.is_tiered());
+        let Some(pause) = may_pass.then(|| pauses.next()).flatten() else { break };
+        tokio::time::sleep(pause).await;
+    }
+    if UNREAD.passes() {
+        tracing::warn!(
+            group = %letters.group, partition = %letters.name, offset = from,
+            "dead letters are written without keys and values: the original records cannot be read"
+        );
+    }
+    none_up_to(letters.next(from).map(|some| some.last))
+}
+
+/// One attempt to read the original records.
+async fn read(
+    context: &Context,
+    replica: &Arc<Replica>,
+    letters: &DeadLetters,
+    from: Offset,
+) -> Option<Originals> {
+    let view = replica.view().await.ok()?;
+    let (wanted, end) = (letters.clone(), view.high_watermark());
+    let copied = match Remote::new(&context.partitions, replica, &view) {
+        Ok(remote) if (view.log_start_offset()..view.local_start_offset()).contains(&from) => {
+            Some(remote.read((from, end), READ_BYTES, false).await.ok()?.bytes)
+        }
+        _ if replica.is_diskless() => {
+            let diskless = context.partitions.diskless()?;
+            Some(diskless.read_real(&view, (from, end), READ_BYTES).await.ok()?)
+        }
+        _ => None,
+    };
+    let log = replica.settings().log.clone();
+    let reading = vltava_runtime::blocking::spawn_blocking(move || {
+        let mut are_encrypted = log.encryption_key.is_some();
+        let batches = match copied {
+            Some(batches) => batches,
+            None => {
+                let found = view.read(from, READ_BYTES, true, end).ok()?;
+                // A log stays encrypted with its last master key if the setting is merely removed.
+                are_encrypted |=
+                    !log.encryption_off && found.slices.iter().any(RecordsSlice::is_encrypted);
+                found.to_vec().ok()?.into()
+            }
+        };
+        let (records, last) = collect(&batches, from, &wanted);
+        Some(Originals { records, last, are_encrypted })
+    });
+    reading.await.ok().flatten()
+}
+
+/// Collects the wanted records from `from` on, in whole batches, up to about a mebibyte. Also returns the last offset
+/// that was covered.
+fn collect(
+    batches: &[u8],
+    from: Offset,
+    wanted: &DeadLetters,
+) -> (BTreeMap<Offset, Original>, Offset) {
+    let (mut originals, mut size, mut seen) = (BTreeMap::new(), 0, from);
+    for batch in split(batches).flatten() {
+        let Ok(mut records) = batch.stream(i32::MAX as usize) else { break };
+        while let Ok(Some(record)) = records.next_record() {
+            if size > READ_BYTES {
+                return (originals, seen);
+            }
+            match wanted.next(record.offset) {
+                None => return (originals, record.offset),
+                Some(next) if next.first == record.offset && record.offset >= from => {
+                    let [key, value] =
+                        [record.key, record.value].map(|bytes| bytes.map(Bytes::copy_from_slice));
+                    size += record.size_in_bytes;
+                    originals.insert(record.offset, Original { key, value });
+                }
+                Some(_) => {}
+            }
+            seen = seen.max(record.offset);
+        }
+    }
+    (originals, seen)
+}
