@@ -6,6 +6,10 @@
 //!                                image ──────╯          ╰──▶ status ──▶ `vltava why`, the console, metrics
 //! ```
 //!
+//! The life of a move: the actor writes it to the journal, a setting of all brokers, and then requests the
+//! reassignment. The new replica's fetcher finds it there, and keeps to the healer's rate. When the controller has
+//! ended the reassignment, the next step takes it out of the journal.
+//!
 //! # In which order to read
 //!
 //! 1. [`settings`]; [`load`]: a broker's report; `journal`: the state that outlives a controller.

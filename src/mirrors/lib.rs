@@ -1,17 +1,21 @@
 //! Cluster mirrors on a broker (KIP-1279): the leaders of mirrored partitions copy them from another cluster.
 //!
-//! # Reading order
+//! # The life of a mirrored batch
 //!
-//! 1. `machine`: where logs are truncated, and the markers of a stop. `controller::mirrors` has the phases of a topic,
-//!    `metadata::mirrors` stores them, and `protocol::mirrors` has the values.
-//! 2. `requests` answers the tools. Before a start, `starting` and `source` ask the other cluster, and `topic_settings`
-//!    says which of its settings a topic gets.
-//! 3. [`actor`] runs a task for each link. There `dispatching` gives the partitions that this broker leads to one
-//!    `fetching` task for each broker of the source. `comparing`, `starts` and `tombstones` decide whether a log can go
-//!    on. `copying` and `leading` change it, and report to the controller.
-//! 4. `settling` does the work that needs no source: truncations, with `cutting`, and the markers of a stop.
-//! 5. `link_coordinator` does the work for whole topics, on one broker of the cluster. There `link_sync` syncs offsets,
-//!    settings, ACLs, quotas and schemas.
+//! 1. `requests` answers the tools. Before a start, `starting` and `source` ask the other cluster, and `topic_settings`
+//!    chooses the settings. `controller::mirrors` has the phases of a topic, `metadata::mirrors` stores them, and
+//!    `protocol::mirrors` has the values. A mirrored partition refuses all other records.
+//! 2. [`actor`] runs a task for each link. There `dispatching` gives the partitions that this broker leads to one
+//!    `fetching` task for each broker of the source. `copying` has the leader epoch raised above the source's, and
+//!    `leading` reports to the controller. `comparing`, `starts` and `tombstones` fail a log whose source lost records.
+//! 3. The partition's actor checks the CRC, and appends the batch with its offsets and epoch, under this cluster's key
+//!    if the topic is encrypted. From there it is replicated like any other.
+//! 4. For a graceful stop, each partition reports its end when it has caught up, has no open transaction and has
+//!    checked its start. `link_coordinator`, on one broker, has the source confirm all ends. A failover needs no
+//!    source. That broker also runs `link_sync`, for offsets, settings, ACLs, quotas and schemas.
+//! 5. `settling` stores the offset of the stop, aborts open transactions, and resets the source's producers by markers
+//!    of epoch 0. When these are committed in all partitions, the topic accepts writes. On the way back, `source` asks
+//!    for that offset, and `settling` truncates there with `cutting`. `machine` has these decisions.
 //!
 //! # Invariants
 //!

@@ -1,4 +1,4 @@
-//! Tiered storage (KIP-405): copies closed segments to remote storage, deletes them there, and keeps the remote log
+//! Tiered storage (KIP-405): uploads closed segments to remote storage, deletes them there, and keeps the remote log
 //! metadata in the topic `__remote_log_metadata`, which brokers of Kafka may share.
 //!
 //! Two actors run on a thread of their own, so that no upload delays a request. They reach the topic as clients do,
@@ -19,8 +19,8 @@
 //! # The life of a segment
 //!
 //! ```text
-//! the leader copies     closed ─▶ checked ─▶ "started" ─▶ objects written ─▶ "finished"
-//! each replica          local retention deletes the segment
+//! the leader uploads    closed ─▶ checked ─▶ "started" ─▶ objects written ─▶ "finished"
+//! each replica          reads "finished" ─▶ compares epochs ─▶ local retention deletes the segment
 //! the leader expires    log start moves ─▶ "deleting" ─▶ objects deleted ─▶ "gone"
 //! ```
 //!

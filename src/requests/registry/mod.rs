@@ -7,9 +7,10 @@
 //! Produce ─► validation ─► state
 //! ```
 //!
+//! A request comes from `web::gateway`, with its user. A change is answered when the in-sync replicas have its records.
 //! The crate `src/registry` makes the decisions; this module does the I/O and the waiting. Read this file, then
-//! [`actor`] with `reader` and `writer`. `rights` maps subjects to ACLs, `effort` bounds the work, and `topic` finds and
-//! creates the topic. The state, its use by Produce and the envelopes are in [`crate::api::schemas`].
+//! [`actor`] with `reader` and `writer`. `rights` maps subjects to ACLs, `effort` bounds the work, and `topic` finds
+//! and creates the topic. The state, its use by Produce and the envelopes are in [`crate::api::schemas`].
 //!
 //! # Invariants
 //!

@@ -5,11 +5,11 @@
 //! other client. The pages are part of the program and load nothing from elsewhere.
 //!
 //! ```text
-//! browser ─► door: the listener ─► service ──────► guard: is it a page of ours that asks?
+//! browser ─► access: the listener ─► service ────► guard: is it a page of ours that asks?
 //!                                                    │
 //!               pages: HTML, CSS, JavaScript ◄── GET ─┴─ POST /api/NAME ─► sessions ─► routes ─► a file for each kind
 //!                                                                             │                      │
-//!                                                               door: the user's login ─► client::Cluster ─► api
+//!                                                             access: the user's login ─► client::Cluster ─► api
 //! ```
 //!
 //! # The calls of the pages
