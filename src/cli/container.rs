@@ -1,14 +1,14 @@
 //! `vltava container`: runs a node from the variables and files of a container. `vltava_config::container` has the
 //! rules.
 
-use std::io::Write;
 use std::net::{TcpListener, ToSocketAddrs};
-use std::os::unix::fs::{MetadataExt, OpenOptionsExt};
+use std::os::unix::fs::MetadataExt;
 use std::path::Path;
 
 use rustix::fs::{Access, Mode};
 
 use super::argparse::{Parsed, Program, Stop};
+use super::dev_secure::write_private;
 use super::{complain, server};
 use vltava_config::container::{self, Image, Map, Start};
 use vltava_config::{Config, resolve_references};
@@ -24,11 +24,12 @@ const CONTAINER: Program =
 
 /// Runs the node until it is told to stop, and returns the exit code.
 pub(super) fn run(arguments: &[String]) -> i32 {
-    let parsed = match CONTAINER.parse(arguments).and_then(|parsed| Ok((image(&parsed)?, parsed))) {
-        Ok(parsed) => parsed,
-        Err(stop) => return server::unparsed(stop),
-    };
-    match prepare(parsed.0, &parsed.1) {
+    let (image, parsed) =
+        match CONTAINER.parse(arguments).and_then(|parsed| Ok((named_image(&parsed)?, parsed))) {
+            Ok(parsed) => parsed,
+            Err(stop) => return server::unparsed(stop),
+        };
+    match prepare(image, &parsed) {
         Ok(None) => 0,
         Ok(Some((config, loggers))) => server::serve(config, &filter(&loggers), move |_| {
             logging::change(loggers.iter().map(|(name, level)| (&**name, Some(&**level))));
@@ -41,7 +42,7 @@ pub(super) fn run(arguments: &[String]) -> i32 {
 }
 
 /// The image that the command line names, if it names one.
-fn image(parsed: &Parsed) -> Result<Option<Image>, Stop> {
+fn named_image(parsed: &Parsed) -> Result<Option<Image>, Stop> {
     let Some(name) = parsed.value("like") else { return Ok(None) };
     let image = Image::from_name(name);
     image.map(Some).ok_or_else(|| {
@@ -133,11 +134,7 @@ fn link(mounted: &Path, own: &Path, warnings: &mut Vec<String>) {
 
 /// Writes settings to a file, readable for its user alone.
 fn write(path: &Path, settings: &Map) -> Result<(), Error> {
-    let mut options = std::fs::OpenOptions::new();
-    let file = options.write(true).create(true).truncate(true).mode(0o600).open(path);
-    let written =
-        file.and_then(|mut file| file.write_all(container::properties(settings).as_bytes()));
-    written.map_err(Error::io(format!("{} cannot be written", path.display())))
+    write_private(path, &container::properties(settings))
 }
 
 /// Formats the log directories that are new.

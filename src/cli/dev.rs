@@ -31,14 +31,16 @@ pub(super) const STOPPING: &str = "stopping: the logs are being closed, which ma
 const LOG: &str = "info,sled=warn,actix=warn";
 const PROBLEMS: &str = "warn";
 
-struct Options {
-    dir: PathBuf,
-    port: u16,
-    overrides: Vec<String>,
-    hello: bool,
-    log: bool,
-    nodes: u16,
-    secure: bool,
+/// The options of the command line.
+#[derive(Default)]
+pub(super) struct Options {
+    pub(super) dir: PathBuf,
+    pub(super) port: u16,
+    pub(super) overrides: Vec<String>,
+    pub(super) hello: bool,
+    pub(super) log: bool,
+    pub(super) nodes: u16,
+    pub(super) secure: bool,
 }
 
 /// Runs a development node until it is told to stop, and returns the exit code.
@@ -47,22 +49,21 @@ pub(super) fn run(arguments: &[String]) -> i32 {
         Ok(options) => options,
         Err(stop) => return server::unparsed(stop),
     };
-    if options.nodes > 1 {
-        let Options { dir, port, nodes, overrides, log, .. } = options;
-        return dev_cluster::run(&dev_cluster::Plan { dir, port, nodes, overrides, log });
-    }
+    let outcome = match options.nodes {
+        1 => run_one(options),
+        _ => dev_cluster::run(&options).map(|()| 0),
+    };
+    outcome.unwrap_or_else(|error| {
+        complain(&format!("vltava dev: {error}\n"));
+        1
+    })
+}
+
+fn run_one(options: Options) -> Result<i32, Error> {
     let log = if options.log { LOG } else { PROBLEMS };
-    match prepare(&options) {
-        Ok((config, client)) => {
-            let ready =
-                move |running: &vltava_node::Running| welcome(running, &options, client.as_deref());
-            server::serve_with_advice(config, log, ready, advice)
-        }
-        Err(error) => {
-            complain(&format!("vltava dev: {error}\n"));
-            1
-        }
-    }
+    let (config, client) = prepare(&options)?;
+    let ready = move |running: &vltava_node::Running| welcome(running, &options, client.as_deref());
+    Ok(server::serve_with_advice(config, log, ready, advice))
 }
 
 fn options(parsed: Parsed) -> Result<Options, Stop> {
@@ -70,11 +71,8 @@ fn options(parsed: Parsed) -> Result<Options, Stop> {
     if !(1..=dev_cluster::NODES_MAX).contains(&nodes) {
         return Err(DEV.wrong(format!("--nodes must be between 1 and {}", dev_cluster::NODES_MAX)));
     }
-    if nodes > 1 && parsed.has("hello") {
-        return Err(DEV.wrong("--hello is for a single node"));
-    }
-    if nodes > 1 && parsed.has("secure") {
-        return Err(DEV.wrong("--secure is for a single node"));
+    if let Some(name) = ["hello", "secure"].into_iter().find(|name| nodes > 1 && parsed.has(name)) {
+        return Err(DEV.wrong(format!("--{name} is for a single node")));
     }
     Ok(Options {
         dir: PathBuf::from(parsed.value("dir").unwrap_or("vltava-data")),
@@ -110,12 +108,6 @@ fn prepare(options: &Options) -> Result<(Config, Option<PathBuf>), Error> {
         ),
         "controller.listener.names=CONTROLLER".to_owned(),
         format!("controller.quorum.bootstrap.servers=127.0.0.1:{controller_port}"),
-        "offsets.topic.replication.factor=1".to_owned(),
-        "transaction.state.log.replication.factor=1".to_owned(),
-        "transaction.state.log.min.isr=1".to_owned(),
-        "share.coordinator.state.topic.replication.factor=1".to_owned(),
-        "share.coordinator.state.topic.min.isr=1".to_owned(),
-        "group.initial.rebalance.delay.ms=0".to_owned(),
         format!(
             "metrics.prometheus.listener=127.0.0.1:{}",
             usual_port(options.port, status::DEFAULT_PORT)
@@ -129,7 +121,7 @@ fn prepare(options: &Options) -> Result<(Config, Option<PathBuf>), Error> {
         (users, client, secured) = (vec![made.user], Some(made.client), made.settings);
     }
     let overrides =
-        settings.into_iter().chain(secured).chain(options.overrides.iter().cloned()).collect();
+        [&settings[..], &coordinator_settings(1, 1), &secured, &options.overrides].concat();
     let mut sources = Sources { file: None, variables: BTreeMap::new(), overrides };
     let mut config = sources.load()?;
     if config.metadata_log_dir().join("meta.properties").exists() {
@@ -153,6 +145,18 @@ fn prepare(options: &Options) -> Result<(Config, Option<PathBuf>), Error> {
         vltava_node::format::format_with_users(&config, None, users, Clock::System.now());
     formatted.map_err(|failure| Error::Config(failure.to_string()))?;
     Ok((config, client))
+}
+
+/// The settings of the coordinators: the replicas of their topics, and no wait before a group's first rebalance.
+pub(super) fn coordinator_settings(factor: u16, min_isr: u16) -> [String; 6] {
+    [
+        format!("offsets.topic.replication.factor={factor}"),
+        format!("transaction.state.log.replication.factor={factor}"),
+        format!("transaction.state.log.min.isr={min_isr}"),
+        format!("share.coordinator.state.topic.replication.factor={factor}"),
+        format!("share.coordinator.state.topic.min.isr={min_isr}"),
+        "group.initial.rebalance.delay.ms=0".to_owned(),
+    ]
 }
 
 /// The port for `vltava status`, the console or the registry of a node on `port`: `usual` if it is free, else any.
@@ -220,11 +224,11 @@ fn welcome(running: &vltava_node::Running, options: &Options, client: Option<&Pa
     }
     let client = client.map(|file| file.display().to_string());
     if !options.hello {
-        return say(&next_steps(&program(), &address, &status, client.as_deref(), true));
+        return say(&next_steps(&address, &status, client.as_deref(), true));
     }
     actix_rt::spawn(async move {
         match greet(&address, client.as_deref()).await {
-            Ok(()) => say(&next_steps(&program(), &address, &status, client.as_deref(), false)),
+            Ok(()) => say(&next_steps(&address, &status, client.as_deref(), false)),
             Err(error) => complain(&format!("vltava dev: --hello failed: {error}\n")),
         }
     });
@@ -244,13 +248,8 @@ async fn greet(address: &str, client: Option<&str>) -> Result<(), String> {
 }
 
 /// Commands to copy, with the settings of the file `client`. The first creates the topic, where `creates` says so.
-fn next_steps(
-    program: &str,
-    address: &str,
-    status: &str,
-    client: Option<&str>,
-    creates: bool,
-) -> String {
+fn next_steps(address: &str, status: &str, client: Option<&str>, creates: bool) -> String {
+    let program = program();
     let settings = client.map(|file| format!(" --command-config {file}")).unwrap_or_default();
     let at = format!("--bootstrap-server {address}{settings}");
     let create = match creates {
@@ -325,12 +324,8 @@ mod tests {
         let folder = tempfile::tempdir().expect("a folder");
         let options = Options {
             dir: folder.path().join("data"),
-            port: 0,
             overrides: vec!["node.id=7".to_owned()],
-            hello: false,
-            log: false,
-            nodes: 1,
-            secure: false,
+            ..Options::default()
         };
         let voters = || {
             let (config, _) = prepare(&options).expect("a configuration");

@@ -16,7 +16,8 @@ use rustix::process::{Pid, Signal, kill_process};
 use tokio::sync::mpsc;
 use tokio::time::Instant;
 
-use super::{complain, dev, say, tool};
+use super::dev::{self, Options};
+use super::{complain, say, tool};
 use vltava_client::Cluster;
 use vltava_config::Sources;
 use vltava_node::format::format_if_new;
@@ -41,16 +42,6 @@ const COMMANDS: &str = "\
 commands: stop N, kill N, start N, pause N (it hangs), resume N, nodes; Ctrl-C stops all
 ";
 
-/// The options of the command line.
-#[derive(Debug)]
-pub(super) struct Plan {
-    pub(super) dir: PathBuf,
-    pub(super) port: u16,
-    pub(super) nodes: u16,
-    pub(super) overrides: Vec<String>,
-    pub(super) log: bool,
-}
-
 /// One node.
 struct Member {
     id: u16,
@@ -64,17 +55,10 @@ struct Member {
     logs_here: bool,
 }
 
-/// Runs the cluster until it is told to stop, and returns the exit code.
-pub(super) fn run(plan: &Plan) -> i32 {
-    let prepared = prepare(plan);
-    let outcome = prepared.and_then(|members| tool::run(serve(members, plan)));
-    match outcome {
-        Ok(()) => 0,
-        Err(error) => {
-            complain(&format!("vltava dev: {error}\n"));
-            1
-        }
-    }
+/// Runs the cluster until it is told to stop.
+pub(super) fn run(options: &Options) -> Result<(), Error> {
+    let members = prepare(options)?;
+    tool::run(serve(members, options))
 }
 
 /// In a node of such a cluster, has the kernel kill the node when `vltava dev` is gone, even after `kill -9` and while
@@ -147,13 +131,13 @@ fn home(dir: &Path) -> PathBuf {
 }
 
 /// Writes the configurations, and formats the directories that are new.
-fn prepare(plan: &Plan) -> Result<Vec<Member>, Error> {
-    let home = home(&plan.dir);
-    let (brokers, controllers) = ports(plan.port, plan.nodes)?;
-    let voters = (1..=plan.nodes.min(CONTROLLERS_MAX)).zip(&controllers);
+fn prepare(options: &Options) -> Result<Vec<Member>, Error> {
+    let home = home(&options.dir);
+    let (brokers, controllers) = ports(options.port, options.nodes)?;
+    let voters = (1..=options.nodes.min(CONTROLLERS_MAX)).zip(&controllers);
     let voters: Vec<_> = voters.map(|(id, port)| format!("{id}@127.0.0.1:{port}")).collect();
-    let console = known_port(dev::console_port(plan.port, &home))?;
-    let registry = known_port(dev::registry_port(plan.port, console, &plan.overrides))?;
+    let console = known_port(dev::console_port(options.port, &home))?;
+    let registry = known_port(dev::registry_port(options.port, console, &options.overrides))?;
     let mut members = Vec::new();
     let mut cluster_id: Option<String> = None;
     for ((id, broker), controller) in (1..).zip(&brokers).zip(&controllers) {
@@ -161,7 +145,7 @@ fn prepare(plan: &Plan) -> Result<Vec<Member>, Error> {
         std::fs::create_dir_all(&dir)?;
         let dir = dir.canonicalize()?;
         let file = dir.join("server.properties");
-        let mut settings = settings(id, (*broker, *controller), plan.nodes);
+        let mut settings = settings(id, (*broker, *controller), options.nodes);
         settings.push(format!("controller.quorum.voters={}", voters.join(",")));
         settings.push(format!("log.dirs={}", dir.join("data").display()));
         if id == 1 {
@@ -169,15 +153,11 @@ fn prepare(plan: &Plan) -> Result<Vec<Member>, Error> {
             settings.push(format!("schema.registry.listener=127.0.0.1:{registry}"));
         }
         settings.extend(
-            plan.overrides.iter().filter(|one| id == 1 || !is_for_first_node(one)).cloned(),
+            options.overrides.iter().filter(|one| id == 1 || !is_for_first_node(one)).cloned(),
         );
         let mut text = format!("# Written by vltava dev at each start.\n{}\n", settings.join("\n"));
         std::fs::write(&file, &text)?;
-        let sources = Sources {
-            file: Some(file.as_path()),
-            variables: BTreeMap::new(),
-            overrides: Vec::new(),
-        };
+        let sources = Sources { file: Some(&file), variables: BTreeMap::new(), overrides: vec![] };
         let mut config = sources.load()?;
         if id == 1 && gate::listener(&config).is_err() {
             // With these settings there is no password login, so there can be no console.
@@ -201,7 +181,7 @@ fn prepare(plan: &Plan) -> Result<Vec<Member>, Error> {
             console,
             registry,
             process: None,
-            logs_here: plan.log,
+            logs_here: options.log,
         });
     }
     Ok(members)
@@ -214,28 +194,23 @@ fn settings(id: u16, (broker, controller): (u16, u16), nodes: u16) -> Vec<String
         true => ("broker,controller", format!(",CONTROLLER://127.0.0.1:{controller}")),
         false => ("broker", String::new()),
     };
-    vec![
+    let own = [
         format!("process.roles={roles}"),
         format!("node.id={id}"),
         format!("listeners=PLAINTEXT://127.0.0.1:{broker}{controller_listener}"),
         "controller.listener.names=CONTROLLER".to_owned(),
         format!("default.replication.factor={factor}"),
         format!("min.insync.replicas={min_isr}"),
-        format!("offsets.topic.replication.factor={factor}"),
-        format!("transaction.state.log.replication.factor={factor}"),
-        format!("transaction.state.log.min.isr={min_isr}"),
-        format!("share.coordinator.state.topic.replication.factor={factor}"),
-        format!("share.coordinator.state.topic.min.isr={min_isr}"),
-        "group.initial.rebalance.delay.ms=0".to_owned(),
-    ]
+    ];
+    own.into_iter().chain(dev::coordinator_settings(factor, min_isr)).collect()
 }
 
-async fn serve(mut members: Vec<Member>, plan: &Plan) -> Result<(), Error> {
+async fn serve(mut members: Vec<Member>, options: &Options) -> Result<(), Error> {
     let started = members.iter_mut().try_for_each(Member::start);
     let outcome = match started {
         Ok(()) => {
             tokio::select! {
-                outcome = attend(&mut members, plan) => outcome,
+                outcome = attend(&mut members, options) => outcome,
                 // The nodes have process groups of their own: when the terminal closes they would keep running
                 // unnoticed.
                 _ = tool::told_to_end() => Ok(()),
@@ -256,11 +231,11 @@ async fn serve(mut members: Vec<Member>, plan: &Plan) -> Result<(), Error> {
 }
 
 /// Waits until the cluster serves, then carries out commands. Returns only with an error.
-async fn attend(members: &mut [Member], plan: &Plan) -> Result<(), Error> {
+async fn attend(members: &mut [Member], options: &Options) -> Result<(), Error> {
     await_serving(members).await?;
-    say(&welcome(members, plan));
+    say(&welcome(members, options));
     if let Some(url) = members.iter().find_map(|member| member.console.as_deref()) {
-        dev::remember_console(url, &home(&plan.dir));
+        dev::remember_console(url, &home(&options.dir));
     }
     let mut lines = lines_of_input();
     let mut input_ended = false;
@@ -313,7 +288,7 @@ fn addresses(members: &[Member]) -> String {
     members.iter().map(|member| &*member.address).collect::<Vec<_>>().join(",")
 }
 
-fn welcome(members: &[Member], plan: &Plan) -> String {
+fn welcome(members: &[Member], options: &Options) -> String {
     let (program, all) = (dev::program(), addresses(members));
     let nodes: String = members.iter().map(Member::line).collect();
     let at = format!("--bootstrap-server {all}");
@@ -332,7 +307,7 @@ connect any Kafka client, or copy these to another terminal:
   echo world | {program} console-producer {at} --topic hello
   {program} console-consumer {at} --topic hello --from-beginning
 ",
-        home(&plan.dir).display()
+        home(&options.dir).display()
     )
 }
 
@@ -465,7 +440,7 @@ mod tests {
         let folder = tempfile::tempdir().expect("a folder");
         let dir = folder.path().join("data");
         let overrides = ["num.partitions=3", "console.listener=:1"].map(str::to_owned).to_vec();
-        let plan = Plan { dir, port: 0, nodes: 4, overrides, log: false };
+        let options = Options { dir, nodes: 4, overrides, ..Options::default() };
         let ids = |members: &[Member]| {
             let read = |member: &Member| {
                 let text = std::fs::read_to_string(member.dir.join("data/meta.properties"));
@@ -475,11 +450,11 @@ mod tests {
             };
             members.iter().map(read).collect::<Vec<_>>()
         };
-        let members = prepare(&plan).expect("it can be done");
+        let members = prepare(&options).expect("it can be done");
         let first = ids(&members);
         assert_eq!(first.len(), 4);
         assert!(first.iter().all(|id| *id == first[0]), "{first:?}");
-        assert_eq!(ids(&prepare(&plan).expect("again")), first, "the data stays");
+        assert_eq!(ids(&prepare(&options).expect("again")), first, "the data stays");
         let text = std::fs::read_to_string(members[3].dir.join("server.properties"));
         let text = text.expect("it is written");
         assert!(text.contains("process.roles=broker\n") && text.contains("num.partitions=3"));

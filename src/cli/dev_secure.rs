@@ -50,7 +50,7 @@ pub(super) fn prepare(dir: &Path, port: u16, controller_port: u16) -> Result<Sec
         }
         make_certificates(&dir)?;
         let password = URL_SAFE_NO_PAD.encode(Uuid::random().as_bytes());
-        write(&client, &client_settings(&dir, &password))?;
+        write_private(&client, &client_settings(&dir, &password))?;
     }
     let password = password_in(&client)?;
     let at = |name: &str| dir.join(name).display().to_string();
@@ -128,12 +128,12 @@ fn make_certificates(dir: &Path) -> Result<(), Error> {
         vec![ExtendedKeyUsagePurpose::ServerAuth, ExtendedKeyUsagePurpose::ClientAuth];
     let key = KeyPair::generate().map_err(failed)?;
     let certificate = node.signed_by(&key, &issuer).map_err(failed)?;
-    write(&dir.join("authority.pem"), &authority_certificate.pem())?;
-    write(&dir.join("server.pem"), &(key.serialize_pem() + &certificate.pem()))
+    write_private(&dir.join("authority.pem"), &authority_certificate.pem())?;
+    write_private(&dir.join("server.pem"), &(key.serialize_pem() + &certificate.pem()))
 }
 
 /// Writes a file that only its owner may read.
-fn write(path: &Path, text: &str) -> Result<(), Error> {
+pub(super) fn write_private(path: &Path, text: &str) -> Result<(), Error> {
     let file = OpenOptions::new().write(true).create(true).truncate(true).mode(0o600).open(path);
     file.and_then(|mut file| file.write_all(text.as_bytes()))
         .map_err(Error::io(format!("{} cannot be written", path.display())))

@@ -416,6 +416,24 @@ impl Config {
         }
     }
 
+    /// The directories of partitions, and then that of the metadata log unless it is one of them.
+    pub fn all_log_dirs(&self) -> Vec<PathBuf> {
+        let mut all = self.log_dirs();
+        all.extend(Some(self.metadata_log_dir()).filter(|dir| !all.contains(dir)));
+        all
+    }
+
+    /// The HTTP listeners that this node opens: the key of each, its host and its port.
+    pub fn http_listeners(&self) -> impl Iterator<Item = (&'static str, (&str, u16))> {
+        let registry = self.schema_registry_listener().filter(|_| self.is_broker());
+        let all = [
+            ("metrics.prometheus.listener", self.metrics_listener()),
+            ("console.listener", self.console_listener()),
+            ("schema.registry.listener", registry),
+        ];
+        all.into_iter().filter_map(|(key, address)| Some((key, address?)))
+    }
+
     /// `metrics.prometheus.listener`: the host, empty for every address, and the port; none where it is not set.
     pub fn metrics_listener(&self) -> Option<(&str, u16)> {
         Address::of_http(self.metrics_prometheus_listener_text()).map(|it| (it.host, it.port))

@@ -27,11 +27,7 @@ pub(super) fn check(
     machine: &dyn Host,
     findings: &mut Findings,
 ) -> bool {
-    let mut directories = config.log_dirs();
-    let metadata = config.metadata_log_dir();
-    if !directories.contains(&metadata) {
-        directories.push(metadata);
-    }
+    let directories = config.all_log_dirs();
     let mut formatted = Vec::new();
     let mut empty = Vec::new();
     for directory in &directories {
@@ -46,8 +42,7 @@ pub(super) fn check(
     }
     identity(config, &formatted, findings);
     unformatted(config, file, &empty, !formatted.is_empty(), findings);
-    let mut running = directories.iter().filter(|it| machine.is_locked(&it.join(LOCK)));
-    let running = running.next();
+    let running = directories.iter().find(|it| machine.is_locked(&it.join(LOCK)));
     if let Some(directory) = running {
         findings.warning(
             format!(

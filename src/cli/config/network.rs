@@ -15,16 +15,7 @@ pub(super) fn ports(config: &Config, machine: &dyn Host, findings: &mut Findings
     let listeners = config.listeners().iter();
     let mut wanted: Vec<_> =
         listeners.map(|one| (format!("listeners: {one}"), &*one.host, one.port)).collect();
-    let own = [
-        ("metrics.prometheus.listener", config.metrics_listener()),
-        ("console.listener", config.console_listener()),
-        (
-            "schema.registry.listener",
-            config.schema_registry_listener().filter(|_| config.is_broker()),
-        ),
-    ];
-    for (key, endpoint) in own {
-        let Some((host, port)) = endpoint.filter(|(_, port)| *port != 0) else { continue };
+    for (key, (host, port)) in config.http_listeners().filter(|(_, (_, port))| *port != 0) {
         let name = format!("{key}: {}", host_port(host, port));
         let same = wanted.iter().find(|(_, other, taken)| *taken == port && overlap(host, other));
         match same.map(|(other, ..)| format!("{name} has the port of {other}")) {
@@ -110,16 +101,12 @@ fn is_alone(config: &Config) -> bool {
 pub(super) fn addresses(config: &Config, machine: &dyn Host, findings: &mut Findings) {
     let is_spread = controllers(config).iter().any(|host| !is_loopback(host));
     let is_alone = is_alone(config);
-    let brokers: Vec<_> = if config.is_broker() {
-        config.advertised_broker_listeners().collect()
-    } else {
-        Vec::new()
-    };
+    let brokers = config.advertised_broker_listeners().filter(|_| config.is_broker());
     let has_voters = !config.controller_quorum_voters().is_empty();
     let controllers = config.advertised_controller_listeners();
     let controllers = controllers.filter(|_| config.is_controller() && !has_voters && !is_alone);
     let mut seen = BTreeSet::new();
-    for listener in brokers.into_iter().chain(controllers) {
+    for listener in brokers.chain(controllers) {
         let is_unnamed = matches!(&*listener.host, "" | "0.0.0.0");
         let host = if is_unnamed { machine.own_name() } else { listener.host.clone() };
         let name = &listener.name;

@@ -84,6 +84,15 @@ struct Node {
     config: Config,
 }
 
+impl Node {
+    /// Its configuration with changes that were made after formatting.
+    fn with(&self, settings: &[(&str, &str)]) -> Config {
+        let own = self.config.originals().iter().map(|(name, value)| (&**name, &**value));
+        let own = own.filter(|(name, _)| *name != "broker.id");
+        Config::combined(own.chain(settings.iter().copied()))
+    }
+}
+
 fn node(settings: &[(&str, &str)]) -> Node {
     let dir = tempfile::tempdir().expect("a folder");
     let path = dir.path().join("data").display().to_string();
@@ -216,10 +225,7 @@ fn optional_parts_that_would_end_the_start_are_found() {
         ([registry, ("encryption.keys.location", "/no/such/keys")], "encryption.keys.location"),
         ([tiered, ("remote.log.storage.manager.class.name", "NoSuchClass")], "NoSuchClass"),
     ] {
-        let own = sound.config.originals().iter().map(|(name, value)| (&**name, &**value));
-        let own = own.filter(|(name, _)| *name != "broker.id");
-        let config = Config::combined(own.chain(settings));
-        only(&config, &Fake::default(), Level::Error, words);
+        only(&sound.with(&settings), &Fake::default(), Level::Error, words);
     }
 }
 
@@ -238,17 +244,11 @@ fn a_missing_directory_may_be_an_unmounted_disk() {
 fn log_directories_of_others_are_found() {
     let node = node(&[]);
     let data = node.dir.path().join("data");
-    let changed = |settings: &[(&str, &str)]| {
-        let own = node.config.originals().iter();
-        let own =
-            own.map(|(name, value)| (&**name, &**value)).filter(|(name, _)| *name != "broker.id");
-        Config::combined(own.chain(settings.iter().copied()))
-    };
-    only(&changed(&[("node.id", "7")]), &Fake::default(), Level::Error, "belongs to node 1");
+    only(&node.with(&[("node.id", "7")]), &Fake::default(), Level::Error, "belongs to node 1");
 
     let other = node.dir.path().join("other");
     let both = format!("{},{}", data.display(), other.display());
-    let two = changed(&[("log.dirs", &both)]);
+    let two = node.with(&[("log.dirs", &both)]);
     let found = findings(&two, &Fake::default());
     assert!(found[0].1.ends_with("other does not exist"), "{found:?}");
     assert!(found[1].1.ends_with("are on one disk"), "{found:?}");

@@ -3,7 +3,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::io::{self, BufWriter, Write};
-use std::path::{Path, PathBuf};
+use std::path::Path;
 
 use super::argparse::{Parsed, Program, Stop};
 use super::releases::{release, requirements, version_mapping};
@@ -145,8 +145,7 @@ fn terse(message: impl Into<String>) -> Failure {
 
 /// Prints the state of the log directories. Returns 1 if there are problems.
 fn info(config: &Config, out: &mut dyn Write) -> io::Result<i32> {
-    let mut directories: BTreeSet<PathBuf> = config.log_dirs().into_iter().collect();
-    directories.insert(config.metadata_log_dir());
+    let directories = BTreeSet::from_iter(config.all_log_dirs());
     let (mut found, mut problems, mut first) = (Vec::new(), Vec::new(), None);
     for directory in &directories {
         let name = directory.display();

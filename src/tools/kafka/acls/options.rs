@@ -24,10 +24,7 @@ pub(super) struct Options {
 
 /// Parses and checks a command line.
 pub(super) fn parse(usage: &Usage, args: &[String]) -> Result<Options, Stop> {
-    if args.is_empty() {
-        return Err(Stop::Usage("This tool helps to manage acls on kafka.".to_owned()));
-    }
-    let given = usage.parse(args)?;
+    let given = usage.parse_some(args)?;
     let refuse = |why: &str| Err(Stop::Usage(why.to_owned()));
     let server = match (given.has("bootstrap-server"), given.has("bootstrap-controller")) {
         (true, true) => {

@@ -1,7 +1,6 @@
 //! Bytes of keys, values and headers as text, by the deserializers of Kafka's package `common.serialization`.
 
-use std::io::Write;
-
+use crate::clients::registry::serialization;
 use crate::complain;
 use crate::options::Exception;
 use crate::tool::{Properties, log_error, property};
@@ -92,14 +91,9 @@ impl Deserializer {
                 return Err(Exception::illegal_argument(why));
             }
         };
-        // Writing to memory does not fail.
-        let _ = out.write_all(text.as_bytes());
+        out.extend_from_slice(text.as_bytes());
         Ok(())
     }
-}
-
-fn serialization(message: String) -> Exception {
-    Exception::new("org.apache.kafka.common.errors.SerializationException", message)
 }
 
 fn sized<const N: usize>(bytes: &[u8], class: &str) -> Result<[u8; N], Exception> {

@@ -9,6 +9,7 @@ use super::schemas::Decoding;
 use crate::clients::registry::format_of;
 use crate::options::Exception;
 use crate::tool::{Properties, property};
+use vltava_config::is_true;
 use vltava_protocol::types::PartitionId;
 use vltava_protocol::wire::records::{Record, TimestampType};
 use vltava_schemas::catalog::Part;
@@ -60,10 +61,7 @@ pub(super) struct Formatter {
 
 impl Formatter {
     pub(super) fn new(class: &str, properties: &Properties) -> Self {
-        let flag = |name, default| {
-            property(properties, name)
-                .map_or(default, |text| text.trim().eq_ignore_ascii_case("true"))
-        };
+        let flag = |name, default| property(properties, name).map_or(default, is_true);
         let text =
             |name, default: &str| property(properties, name).unwrap_or(default).as_bytes().to_vec();
         Self {

@@ -27,7 +27,7 @@ pub(super) fn parse(usage: &Usage, args: &[String]) -> Result<Options, Stop> {
     check(&given)?;
     let partition: Option<PartitionId> = given.number("partition")?;
     let start = start(&given)?;
-    let consumer = tool::properties_given(
+    let mut consumer = tool::properties_given(
         &given,
         &["command-config", "consumer.config"],
         &["command-property", "consumer-property"],
@@ -40,7 +40,6 @@ pub(super) fn parse(usage: &Usage, args: &[String]) -> Result<Options, Stop> {
         (None, _) => Subject::Include(given.value("include")?.unwrap_or_default().to_owned()),
     };
     let named = group(&given, &consumer, "consumer.config")?;
-    let mut consumer = consumer;
     let missing = |name: &str| property(&consumer, name).is_none();
     let (has_no_id, commits_by_default) = (missing("client.id"), missing("enable.auto.commit"));
     let mut set = |name: &str, value: &str| consumer.push((name.to_owned(), value.to_owned()));
@@ -165,13 +164,8 @@ pub(super) fn formatter(given: &Given) -> Result<String, Stop> {
 
 /// The formatter's properties.
 pub(super) fn formatting(given: &Given) -> Result<Properties, Exception> {
-    let mut properties = match given.value("formatter-config")? {
-        Some(path) => tool::properties_of(path)?,
-        None => Vec::new(),
-    };
-    for option in ["formatter-property", "property"] {
-        properties.extend(tool::properties_in(&given.values(option)));
-    }
+    let options = ["formatter-property", "property"];
+    let mut properties = tool::properties_given(given, &["formatter-config"], &options)?;
     for part in ["key", "value"] {
         if let Some(class) = given.value(&format!("{part}-deserializer"))? {
             properties.push((format!("{part}.deserializer"), class.to_owned()));

@@ -9,6 +9,7 @@ use super::pieces::Source;
 use crate::clients::registry::{self, Registry, serialization};
 use crate::options::Exception;
 use crate::tool::{Properties, property};
+use vltava_config::is_true;
 use vltava_protocol::wire::records::Record;
 use vltava_schemas::catalog::{Catalog, Part, Readers, Refusal, Style, id_text};
 use vltava_schemas::framing::Frame;
@@ -63,9 +64,7 @@ impl Decoding {
         Ok(Some(Self {
             catalog: registry::catalog(&all)?,
             parts,
-            id_separator: ids
-                .filter(|ids| ids.trim().eq_ignore_ascii_case("true"))
-                .map(|_| separator.to_owned()),
+            id_separator: ids.filter(|ids| is_true(ids)).map(|_| separator.to_owned()),
             readers: RefCell::default(),
         }))
     }

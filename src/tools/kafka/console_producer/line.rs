@@ -3,6 +3,7 @@
 use crate::options::Exception;
 use crate::separator::Separator;
 use crate::tool::{Properties, property};
+use vltava_config::is_true;
 
 /// The parts of a line that become one record.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
@@ -30,9 +31,7 @@ pub(super) struct LineReader {
 impl LineReader {
     /// A line reader configured by these properties.
     pub(super) fn new(properties: &Properties) -> Result<Self, Exception> {
-        let flag = |name| {
-            property(properties, name).is_some_and(|text| text.trim().eq_ignore_ascii_case("true"))
-        };
+        let flag = |name| property(properties, name).is_some_and(is_true);
         let text =
             |name, default: &str| property(properties, name).unwrap_or(default).as_bytes().to_vec();
         let headers_separator = property(properties, "headers.separator").unwrap_or(",");

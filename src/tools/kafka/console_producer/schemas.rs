@@ -98,7 +98,7 @@ fn whole_number(text: &[u8], size: usize) -> Result<Vec<u8>, Refusal> {
 }
 
 fn is_true(properties: &Properties, name: &str) -> bool {
-    property(properties, name).is_some_and(|text| text.trim().eq_ignore_ascii_case("true"))
+    property(properties, name).is_some_and(vltava_config::is_true)
 }
 
 /// The properties of the schema of keys or values.

@@ -7,7 +7,8 @@ use std::sync::Arc;
 
 use super::options::number;
 use super::{
-    Dump, Failure, absolute, base_offset, complain, decoders, exception, file_name, refused,
+    Dump, Failure, absolute, base_offset, complain, decoders, exception, file_name, number_in_name,
+    refused,
 };
 use crate::own::progress::Progress;
 use vltava_log::data_keys::KeyReader;
@@ -22,7 +23,7 @@ const FRONT: u64 = 17;
 const LOG_OVERHEAD: u64 = 12;
 const RECORD_OVERHEAD: i32 = 14;
 /// The limit for the decompressed records of one batch.
-const UNPACKED_MAX: usize = i32::MAX as usize;
+pub(super) const UNPACKED_MAX: usize = i32::MAX as usize;
 
 /// A segment, read batch by batch.
 pub(super) struct LogFile<'f> {
@@ -109,8 +110,7 @@ pub(super) fn failure(error: RecordsError) -> Failure {
 impl Dump<'_> {
     /// Prints the batches of a segment or a snapshot, and their records if the options ask for them.
     pub(super) fn log(&mut self, file: &Path) -> Result<(), Failure> {
-        let max_bytes = self.options.max_bytes.as_deref();
-        let max_bytes = number("max-bytes", max_bytes, i32::MAX).map_err(Failure::Exception)?;
+        let max_bytes = number("max-bytes", self.options.max_bytes.as_deref(), i32::MAX)?;
         if let Some(class) = self.options.foreign_class.as_ref() {
             let message = format!(
                 "Failed to load decoder class\nCaused by: java.lang.ClassNotFoundException: {class}"
@@ -233,14 +233,12 @@ fn snapshot_id(name: &str) -> Result<(i64, i32), Failure> {
             exception("java.lang.StringIndexOutOfBoundsException", message)
         })
     };
-    let bad = |text: &str| {
-        exception("java.lang.NumberFormatException", format!("For input string: \"{text}\""))
-    };
     let (offset, epoch) = (part(0, 20)?, part(21, 31)?);
-    Ok((offset.parse().map_err(|_| bad(offset))?, epoch.parse().map_err(|_| bad(epoch))?))
+    Ok((number_in_name(offset)?, number_in_name(epoch)?))
 }
 
-fn optional(value: Option<i64>) -> String {
+/// A number as Java's `OptionalLong` prints it.
+pub(super) fn optional(value: Option<i64>) -> String {
     value.map_or_else(|| "OptionalLong.empty".to_owned(), |value| format!("OptionalLong[{value}]"))
 }
 

@@ -67,31 +67,17 @@ type Printed = (Option<String>, Option<String>);
 /// A record's key and value as `decoder` prints them.
 pub(super) fn print(decoder: Decoder, record: &Record<'_>) -> Result<Printed, Failure> {
     let text = |bytes: &[u8]| String::from_utf8_lossy(bytes).into_owned();
+    let payload = |printed: Result<String, String>, at: &str| {
+        let skipped = |error| format!("Error {at} {}, skipping. {error}", record.offset);
+        Ok((None, Some(printed.unwrap_or_else(skipped))))
+    };
     match decoder {
         Decoder::Text => Ok((record.key.map(text), record.value.map(text))),
         Decoder::Offsets => coordinator(record, group),
         Decoder::TransactionLog => coordinator(record, transaction),
         Decoder::ShareGroupState => coordinator(record, share),
-        Decoder::ClusterMetadata => {
-            let printed = metadata(record.value);
-            let offset = record.offset;
-            Ok((
-                None,
-                Some(
-                    printed.unwrap_or_else(|error| format!("Error at {offset}, skipping. {error}")),
-                ),
-            ))
-        }
-        Decoder::RemoteLogMetadata => {
-            let printed = remote::describe(record.value);
-            let offset = record.offset;
-            Ok((
-                None,
-                Some(printed.unwrap_or_else(|error| {
-                    format!("Error at offset {offset}, skipping. {error}")
-                })),
-            ))
-        }
+        Decoder::ClusterMetadata => payload(metadata(record.value), "at"),
+        Decoder::RemoteLogMetadata => payload(remote::describe(record.value), "at offset"),
     }
 }
 
@@ -257,22 +243,15 @@ fn opaque<M: Message>(bytes: &Bytes) -> Result<Value, DecodeError> {
 /// Text for a control record that is not a transaction marker.
 pub(super) fn control(kind: ControlType, value: Option<&[u8]>) -> Result<String, Failure> {
     let value = Bytes::copy_from_slice(value.unwrap_or_default());
-    Ok(match kind {
-        ControlType::LeaderChange => {
-            format!(" LeaderChange: {}", quorum::<LeaderChangeMessage>(value)?)
-        }
-        ControlType::SnapshotHeader => {
-            format!(" SnapshotHeader {}", quorum::<SnapshotHeaderRecord>(value)?)
-        }
-        ControlType::SnapshotFooter => {
-            format!(" SnapshotFooter {}", quorum::<SnapshotFooterRecord>(value)?)
-        }
-        ControlType::KraftVersion => {
-            format!(" KRaftVersion {}", quorum::<KRaftVersionRecord>(value)?)
-        }
-        ControlType::KraftVoters => format!(" KRaftVoters {}", quorum::<VotersRecord>(value)?),
-        kind => format!(" controlType: {}({})", kind.name(), kind.id()),
-    })
+    let (title, decoded) = match kind {
+        ControlType::LeaderChange => ("LeaderChange:", quorum::<LeaderChangeMessage>(value)),
+        ControlType::SnapshotHeader => ("SnapshotHeader", quorum::<SnapshotHeaderRecord>(value)),
+        ControlType::SnapshotFooter => ("SnapshotFooter", quorum::<SnapshotFooterRecord>(value)),
+        ControlType::KraftVersion => ("KRaftVersion", quorum::<KRaftVersionRecord>(value)),
+        ControlType::KraftVoters => ("KRaftVoters", quorum::<VotersRecord>(value)),
+        kind => return Ok(format!(" controlType: {}({})", kind.name(), kind.id())),
+    };
+    Ok(format!(" {title} {}", decoded?))
 }
 
 /// Text for the value of a control record, whose version is a field of the message.

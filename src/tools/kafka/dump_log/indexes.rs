@@ -4,9 +4,11 @@ use std::fs;
 use std::io::ErrorKind;
 use std::path::Path;
 
-use super::batches::{LogFile, batch, failure};
+use bytes::Buf;
+
+use super::batches::{LogFile, UNPACKED_MAX, batch, failure};
 use super::options::number;
-use super::{Dump, Failure, absolute, base_offset, complain, exception, refused, sibling};
+use super::{Dump, Failure, absolute, base_offset, complain, exception, read, refused, sibling};
 use vltava_log::encryption::is_encrypted;
 use vltava_log::reference::is_reference;
 
@@ -14,25 +16,10 @@ const OFFSET_ENTRY: usize = 8;
 const TIME_ENTRY: usize = 12;
 const ABORTED_TXN: usize = 34;
 const CORRUPT: &str = "org.apache.kafka.storage.internals.log.CorruptIndexException";
-/// The limit for the decompressed records of one batch.
-const UNPACKED_MAX: usize = i32::MAX as usize;
 
-fn read(file: &Path) -> Result<Vec<u8>, Failure> {
-    fs::read(file).map_err(|error| refused(file, &error))
-}
-
-fn i32_at(entry: &[u8], at: usize) -> i32 {
-    entry
-        .get(at..)
-        .and_then(|bytes| bytes.first_chunk())
-        .map_or(0, |bytes| i32::from_be_bytes(*bytes))
-}
-
-fn i64_at(entry: &[u8], at: usize) -> i64 {
-    entry
-        .get(at..)
-        .and_then(|bytes| bytes.first_chunk())
-        .map_or(0, |bytes| i64::from_be_bytes(*bytes))
+/// An entry of a time index: a timestamp and an offset.
+fn time_entry(base: i64, mut entry: &[u8]) -> (i64, i64) {
+    (entry.get_i64(), base + i64::from(entry.get_i32()))
 }
 
 /// The entries of an offset index: the last offset of a batch, and the batch's position.
@@ -42,8 +29,8 @@ struct OffsetIndex {
 }
 
 impl OffsetIndex {
-    fn entry(&self, entry: &[u8]) -> (i64, u64) {
-        (self.base + i64::from(i32_at(entry, 0)), u64::from(i32_at(entry, 4) as u32))
+    fn entry(&self, mut entry: &[u8]) -> (i64, u64) {
+        (self.base + i64::from(entry.get_i32()), u64::from(entry.get_u32()))
     }
 
     /// The position from which to search for `offset`.
@@ -65,9 +52,7 @@ impl OffsetIndex {
 impl Dump<'_> {
     /// Prints an offset index, and compares it with its segment.
     pub(super) fn offset_index(&mut self, file: &Path) -> Result<(), Failure> {
-        let max_message_size = self.options.max_message_size.as_deref();
-        let limit =
-            number("max-message-size", max_message_size, 5 << 20).map_err(Failure::Exception)?;
+        let limit = number("max-message-size", self.options.max_message_size.as_deref(), 5 << 20)?;
         let base = base_offset(file)?;
         let log_path = sibling(file, "log");
         let mut log = LogFile::open(&log_path, u64::MAX)?;
@@ -116,7 +101,7 @@ impl Dump<'_> {
         }
         let mut before = -1;
         for (number, entry) in bytes.chunks_exact(TIME_ENTRY).enumerate() {
-            let (timestamp, offset) = (i64_at(entry, 0), base + i64::from(i32_at(entry, 8)));
+            let (timestamp, offset) = time_entry(base, entry);
             if offset == base && number > 0 {
                 return Ok(());
             }
@@ -175,8 +160,8 @@ impl Dump<'_> {
             Err(error) if error.kind() == ErrorKind::NotFound => return Ok(()),
             read => read.map_err(|error| refused(file, &error))?,
         };
-        for entry in bytes.chunks_exact(ABORTED_TXN) {
-            let version = i32_at(entry, 0) >> 16;
+        for mut entry in bytes.chunks_exact(ABORTED_TXN) {
+            let version = entry.get_i16();
             if version > 0 {
                 let what = format!(
                     "Unexpected aborted transaction version {version} in transaction index"
@@ -188,13 +173,10 @@ impl Dump<'_> {
                     format!("{what} {index}"),
                 ));
             }
+            let [producer, first, last, stable] = std::array::from_fn(|_| entry.get_i64());
             writeln!(
                 self.out,
-                "version: {version} producerId: {} firstOffset: {} lastOffset: {} lastStableOffset: {}",
-                i64_at(entry, 2),
-                i64_at(entry, 10),
-                i64_at(entry, 18),
-                i64_at(entry, 26),
+                "version: {version} producerId: {producer} firstOffset: {first} lastOffset: {last} lastStableOffset: {stable}"
             )?;
         }
         Ok(())
@@ -223,10 +205,10 @@ fn check_offset_index(file: &Path, index: &OffsetIndex, last_offset: i64) -> Res
 
 fn check_time_index(file: &Path, base: i64, bytes: &[u8]) -> Result<(), Failure> {
     let (name, length) = (absolute(file), bytes.len());
-    let mut entries = bytes.chunks_exact(TIME_ENTRY);
-    if let (Some(first), last) = (entries.clone().next(), entries.next_back().unwrap_or_default()) {
-        let (first, last_timestamp, last_offset) =
-            (i64_at(first, 0), i64_at(last, 0), base + i64::from(i32_at(last, 8)));
+    let mut entries = bytes.chunks_exact(TIME_ENTRY).map(|entry| time_entry(base, entry));
+    if let Some(((first, _), (last_timestamp, last_offset))) =
+        entries.clone().next().zip(entries.next_back())
+    {
         let what = format!(
             "Corrupt time index found, time index file ({name}) has non-zero size but the last"
         );

@@ -17,6 +17,7 @@ mod tests;
 use std::fmt;
 use std::io::{self, BufWriter, Write};
 use std::path::{Path, PathBuf};
+use std::str::FromStr;
 
 use self::options::{Asked, Options};
 use crate::tool::KAFKA_VERSION;
@@ -185,12 +186,8 @@ fn java_path(name: &str) -> String {
 
 /// The absolute path of a file, not otherwise changed.
 fn absolute(file: &Path) -> String {
-    let root = if file.is_absolute() {
-        PathBuf::new()
-    } else {
-        std::env::current_dir().unwrap_or_default()
-    };
-    root.join(file).display().to_string()
+    // Joining an absolute path replaces the working directory.
+    std::env::current_dir().unwrap_or_default().join(file).display().to_string()
 }
 
 /// Sorts the pairs by their first number, and keeps only the last pair for each such number.
@@ -206,16 +203,26 @@ fn file_name(file: &Path) -> &str {
 
 /// The offset in a file's name.
 fn base_offset(file: &Path) -> Result<i64, Failure> {
-    let name = file_name(file).split('.').next().unwrap_or_default();
-    name.parse().map_err(|_| {
-        exception("java.lang.NumberFormatException", format_args!("For input string: \"{name}\""))
-    })
+    number_in_name(stem(file))
+}
+
+fn number_in_name<N: FromStr>(text: &str) -> Result<N, Failure> {
+    let why = format!("For input string: \"{text}\"");
+    text.parse().map_err(|_| exception("java.lang.NumberFormatException", why))
+}
+
+/// A file's name up to its first dot.
+fn stem(file: &Path) -> &str {
+    file_name(file).split('.').next().unwrap_or_default()
 }
 
 /// The file of the same segment with another suffix.
 fn sibling(file: &Path, suffix: &str) -> PathBuf {
-    let name = file_name(file).split('.').next().unwrap_or_default();
-    Path::new(&absolute(file)).with_file_name(format!("{name}.{suffix}"))
+    Path::new(&absolute(file)).with_file_name(format!("{}.{suffix}", stem(file)))
+}
+
+fn read(file: &Path) -> Result<Vec<u8>, Failure> {
+    std::fs::read(file).map_err(|error| refused(file, &error))
 }
 
 /// The failure of a file that cannot be read.

@@ -1,8 +1,7 @@
 //! The options of `kafka-dump-log`, and their error messages.
 
-use std::fmt::Write;
-
 use super::decoders::Decoder;
+use super::{Failure, exception};
 use vltava_protocol::java;
 
 /// The action that the command line asks for.
@@ -14,7 +13,7 @@ pub(super) enum Asked {
 }
 
 /// The options of a dump.
-#[derive(Debug, Default)]
+#[derive(Debug)]
 pub(super) struct Options {
     pub(super) files: String,
     pub(super) print_data_log: bool,
@@ -40,6 +39,7 @@ const USAGE: &str = include_str!("usage.txt");
 const STRING_DECODER: &str = "org.apache.kafka.tools.api.StringDecoder";
 
 /// Whether an option has a value.
+#[derive(PartialEq, Eq)]
 enum Takes {
     Nothing,
     Something,
@@ -68,8 +68,7 @@ fn takes(name: &str) -> Option<Takes> {
 
 /// Parses the command line. The error is the text to print.
 pub(super) fn parse(args: &[String]) -> Result<Asked, String> {
-    let given =
-        split(args).map_err(|exception| format!("Exception in thread \"main\" {exception}\n"))?;
+    let given = split(args).map_err(|thrown| format!("Exception in thread \"main\" {thrown}\n"))?;
     let has = |name: &str| given.iter().any(|(given, _)| *given == name);
     if args.is_empty() || has("help") {
         return Err(format!("{ABOUT}\n{USAGE}"));
@@ -129,18 +128,12 @@ fn split(args: &[String]) -> Result<Given<'_>, String> {
                 "joptsimple.UnrecognizedOptionException: {name} is not a recognized option"
             ));
         };
-        let mut next = || args.next_if(|next| !next.starts_with('-')).cloned();
-        match takes {
-            Takes::Nothing => {}
-            Takes::Something if value.is_none() => {
-                value = next();
-                if value.is_none() {
-                    let class = "joptsimple.OptionMissingRequiredArgumentException";
-                    return Err(format!("{class}: Option {name} requires an argument"));
-                }
-            }
-            Takes::Perhaps if value.is_none() => value = next(),
-            Takes::Something | Takes::Perhaps => {}
+        if takes != Takes::Nothing && value.is_none() {
+            value = args.next_if(|next| !next.starts_with('-')).cloned();
+        }
+        if takes == Takes::Something && value.is_none() {
+            let class = "joptsimple.OptionMissingRequiredArgumentException";
+            return Err(format!("{class}: Option {name} requires an argument"));
         }
         given.push((name, value));
     }
@@ -148,12 +141,10 @@ fn split(args: &[String]) -> Result<Given<'_>, String> {
 }
 
 /// The value of an option as a number. The error is Java's.
-pub(super) fn number(name: &str, value: Option<&str>, default: i32) -> Result<i32, String> {
+pub(super) fn number(name: &str, value: Option<&str>, default: i32) -> Result<i32, Failure> {
     let Some(text) = value else { return Ok(default) };
     java::parse_integer(text).ok_or_else(|| {
-        let mut message = String::from("joptsimple.OptionArgumentConversionException: ");
-        write!(message, "Cannot parse argument '{text}' of option {name}")
-            .expect("writing to a String cannot fail");
-        message
+        let why = format!("Cannot parse argument '{text}' of option {name}");
+        exception("joptsimple.OptionArgumentConversionException", why)
     })
 }

@@ -4,9 +4,10 @@ use std::collections::BTreeMap;
 use std::fmt::Display;
 use std::sync::Arc;
 
+use crate::own::command;
 use crate::time;
 use crate::tool::KAFKA_VERSION;
-use vltava_config::java_double;
+use vltava_config::{SecurityProtocol, java_double};
 use vltava_metadata::Image;
 use vltava_metadata::cluster::{Endpoint, SupportedFeatures};
 use vltava_metadata::configs::{ConfigMap, ResourceType};
@@ -84,13 +85,12 @@ pub(super) fn of(image: &Image) -> Node {
     let provenance = image.provenance;
     let at = time::iso(provenance.timestamp).replace(',', ".");
     let (offset, epoch) = (provenance.offset, provenance.epoch);
-    let empty = || Node::directory::<String>([]);
     let parts = [
         ("acls", Node::directory([("byId", acls(image))])),
         ("clientQuotas", quotas(image)),
         ("cluster", cluster(image)),
         ("configs", configs(image)),
-        ("delegationToken", empty()),
+        ("delegationToken", Node::directory::<String>([])),
         ("features", features(image)),
         ("producerIds", Node::directory([("nextProducerId", Node::file(image.next_producer_id))])),
         ("provenance", Node::File(format!("offset {offset}, epoch {epoch}, time {at}Z[UTC]"))),
@@ -156,17 +156,14 @@ fn configs(image: &Image) -> Node {
     Node::directory(image.configs.iter().map(resource))
 }
 
-fn list<T: Display>(all: &[T]) -> String {
-    let all: Vec<_> = all.iter().map(ToString::to_string).collect();
-    format!("[{}]", all.join(", "))
+fn list<T: Display>(all: impl IntoIterator<Item = T>) -> String {
+    format!("[{}]", command::list(all))
 }
 
 fn endpoints(all: &[Endpoint]) -> String {
-    let protocol = |code| match code {
-        0 => "PLAINTEXT",
-        1 => "SSL",
-        2 => "SASL_PLAINTEXT",
-        _ => "SASL_SSL",
+    let protocol = |id| {
+        let known = SecurityProtocol::ALL.into_iter().find(|protocol| protocol.id() == id);
+        known.unwrap_or(SecurityProtocol::SaslSsl)
     };
     let text = |e: &Endpoint| {
         format!(
@@ -177,7 +174,7 @@ fn endpoints(all: &[Endpoint]) -> String {
             e.port
         )
     };
-    list(&all.iter().map(text).collect::<Vec<_>>())
+    list(all.iter().map(text))
 }
 
 fn supported(features: &SupportedFeatures) -> String {

@@ -14,8 +14,8 @@ use super::report::{Findings, some};
 use crate::own::command::Failure;
 use crate::user_file;
 use vltava_config::{
-    Config, JAAS_FILE, Overlay, Sources, SwitchEffect, java_switch, parse_list, parse_properties,
-    switch_effect,
+    Config, JAAS_FILE, Overlay, Sources, SwitchEffect, is_true, java_switch, parse_list,
+    parse_properties, switch_effect,
 };
 use vltava_metadata::Image;
 use vltava_metadata::configs::ResourceType;
@@ -33,6 +33,11 @@ const STAND_INS: [(&str, &str); 5] = [
     ("java.security.krb5.realm", "java.security.krb5.realm"),
     ("org.apache.kafka.sasl.oauthbearer.allowed.urls", "sasl.oauthbearer.allowed.urls"),
 ];
+
+/// Whether a setting is true.
+pub(crate) fn is_on(settings: &Settings, key: &str) -> bool {
+    settings.get(key).is_some_and(|value| is_true(value))
+}
 
 /// A file and the overrides of the command line, as they are written.
 pub(crate) struct Written {

@@ -6,7 +6,7 @@ use super::super::Way;
 use super::super::look::cluster::Facts;
 use super::super::look::disks::Dir;
 use super::super::report::{Findings, Level, some};
-use super::super::settings::Settings;
+use super::super::settings::{Settings, is_on};
 use super::keys::{FINISH_MIGRATION, PlugIn, plug_ins};
 use super::{back, disks, versions};
 use crate::own::brokers::stopping::{Harm, harm};
@@ -63,19 +63,14 @@ pub(crate) fn judge(facts: &Facts, way: Way, known: &Settings, findings: &mut Fi
     }
 }
 
+/// The topics for which a setting is true.
+fn topics_with<'a>(facts: &'a Facts, key: &str) -> Vec<&'a String> {
+    facts.topics.iter().filter(|(_, settings)| is_on(settings, key)).map(|(name, _)| name).collect()
+}
+
 /// Refuses the topics that keep segments in remote storage, until the operator has seen that a node reads them.
 fn tiered_topics(facts: &Facts, findings: &mut Findings) {
-    let is_tiered = |settings: &Settings| {
-        settings
-            .get("remote.storage.enable")
-            .is_some_and(|it| it.trim().eq_ignore_ascii_case("true"))
-    };
-    let topics: Vec<_> = facts
-        .topics
-        .iter()
-        .filter(|(_, settings)| is_tiered(settings))
-        .map(|(name, _)| name)
-        .collect();
+    let topics = topics_with(facts, "remote.storage.enable");
     if !topics.is_empty() {
         let cause = "remote.storage.enable is true. Vltava reads the remote segments of Aiven's plug-in and of \
              LocalTieredStorage, but this check does not test whether it can read those in your store";
@@ -88,15 +83,12 @@ fn tiered_topics(facts: &Facts, findings: &mut Findings) {
 /// Refuses the topics in Confluent's own tiered storage, which is not Kafka's.
 fn confluent_tiers(facts: &Facts, findings: &mut Findings) {
     const KEY: &str = "confluent.tier.enable";
-    let is_on = |settings: &Settings| {
-        settings.get(KEY).is_some_and(|it| it.trim().eq_ignore_ascii_case("true"))
-    };
-    let topics = facts.topics.iter().filter(|(_, settings)| is_on(settings));
-    let mut places: Vec<_> = topics.map(|(name, _)| format!("topic {name}")).collect();
+    let topics = topics_with(facts, KEY);
+    let mut places: Vec<_> = topics.iter().map(|name| format!("topic {name}")).collect();
     // A broker's value is the default for its topics.
     let files = facts.files.iter().map(|(id, settings)| (Some(*id), settings));
     let all = files.chain(facts.dynamic.iter().map(|(id, settings)| (*id, settings)));
-    places.extend(all.filter(|(_, settings)| is_on(settings)).map(|(id, _)| brokers(id)));
+    places.extend(all.filter(|(_, settings)| is_on(settings, KEY)).map(|(id, _)| brokers(id)));
     if !places.is_empty() {
         let cause = format!(
             "{KEY} is true: Vltava cannot read the records that are only in Confluent's store"

@@ -31,8 +31,7 @@ pub(crate) fn judge(
         return;
     }
     open_files(machine, process, findings);
-    let mut outside = config.log_dirs();
-    outside.extend(Some(config.metadata_log_dir()).filter(|dir| !outside.contains(dir)));
+    let mut outside = config.all_log_dirs();
     outside.retain(|dir| !dir.starts_with(PACKAGED.1));
     if user.name == PACKAGED.0 && !outside.is_empty() {
         let cause = format!("the packaged systemd units may write only below {}", PACKAGED.1);

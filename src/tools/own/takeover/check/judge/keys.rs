@@ -6,7 +6,7 @@ use std::fmt::Display;
 use super::super::Way;
 use super::super::look::protection::Protection;
 use super::super::report::{Findings, some};
-use super::super::settings::Settings;
+use super::super::settings::{Settings, is_on};
 use crate::own::command::list;
 use vltava_config::keys::{Kind, find_setting, listener_key};
 use vltava_config::{Config, parse_list, parse_properties, parse_value, resolve_references};
@@ -186,7 +186,7 @@ fn culprit(settings: &Settings, why: &str) -> Option<String> {
 /// Reports settings for ZooKeeper. Returns whether the node runs with it.
 fn zookeeper(settings: &Settings, file: &dyn Display, findings: &mut Findings) -> bool {
     const MIGRATION: &str = "zookeeper.metadata.migration.enable";
-    if settings.get(MIGRATION).is_some_and(|value| value.trim().eq_ignore_ascii_case("true")) {
+    if is_on(settings, MIGRATION) {
         findings.obstacle(
             "migration",
             MIGRATION,

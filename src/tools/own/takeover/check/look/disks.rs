@@ -61,11 +61,7 @@ pub(crate) struct Replica {
 
 /// All directories of the node, that of its metadata log included.
 pub(crate) fn look(config: &Config) -> Vec<Dir> {
-    let mut paths = config.log_dirs();
-    if !paths.contains(&config.metadata_log_dir()) {
-        paths.push(config.metadata_log_dir());
-    }
-    paths.into_iter().map(directory).collect()
+    config.all_log_dirs().into_iter().map(directory).collect()
 }
 
 fn directory(path: PathBuf) -> Dir {

@@ -92,15 +92,7 @@ fn ports(config: &Config, process: Option<&Process>, is_running: bool) -> Vec<Po
     let listeners = config.listeners().iter();
     let listeners =
         listeners.map(|one| (format!("listeners ({})", one.name), (&*one.host, one.port), false));
-    let own = [
-        ("metrics.prometheus.listener", config.metrics_listener()),
-        ("console.listener", config.console_listener()),
-        (
-            "schema.registry.listener",
-            config.schema_registry_listener().filter(|_| config.is_broker()),
-        ),
-    ];
-    let own = own.into_iter().filter_map(|(key, address)| Some((key.to_owned(), address?, true)));
+    let own = config.http_listeners().map(|(key, address)| (key.to_owned(), address, true));
     let is_vltava = process.is_some_and(|process| process.line.is_vltava);
     let port = |(key, (host, number), is_own): (String, (&str, u16), bool)| {
         let is_held = match held {
