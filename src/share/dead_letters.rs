@@ -21,6 +21,7 @@ use vltava_metadata::Image;
 use vltava_metadata::configs::ResourceType;
 use vltava_metadata::own_settings::{ENCRYPTION_KEY, former_master_key};
 use vltava_metrics::Metrics;
+use vltava_protocol::backoff::Backoff;
 use vltava_protocol::clock::Clock;
 use vltava_protocol::error::ErrorCode;
 use vltava_protocol::types::{NodeId, Offset, TopicIdPartition};
@@ -42,8 +43,8 @@ const COPIES: &str = "errors.deadletterqueue.copy.record.enable";
 
 /// How often a batch of letters is sent at most.
 const ATTEMPTS: u32 = 5;
-/// The backoff after the first attempt. It doubles with each further one.
-const PAUSE: Duration = Duration::from_secs(1);
+/// The backoff between two attempts.
+const BACKOFF: Backoff = Backoff::new(1_000, 8_000);
 /// The produce timeout: how long the leader waits for all replicas to have the dead letters.
 const PRODUCE_TIMEOUT_MS: i32 = 30_000;
 /// The most bytes of original records that are read at once.
@@ -102,10 +103,9 @@ async fn write(
 ) -> Result<(), ErrorCode> {
     let (mut from, mut result) = (0, Ok(()));
     // One retry budget for all these dead letters: an unavailable object store must not block the group for long.
-    let mut pauses = (0..ATTEMPTS - 1).map(|attempt| PAUSE * (1 << attempt));
+    let mut pauses = (0..ATTEMPTS - 1).map(|attempt| BACKOFF.after(attempt).delay());
     while let Some(GivenUp { first: next, .. }) = letters.next(from) {
         let originals = originals(&context, &letters, next, &mut pauses).await;
-        let mut pause = PAUSE;
         for attempt in 1.. {
             match send(&context, &peers, &letters, next, &originals).await {
                 Ok(behind) => {
@@ -118,9 +118,8 @@ async fn write(
                     break;
                 }
                 Err(code) if attempt == ATTEMPTS || !code.is_retriable() => return Err(code),
-                Err(_) => tokio::time::sleep(pause).await,
+                Err(_) => tokio::time::sleep(BACKOFF.after(attempt - 1).delay()).await,
             }
-            pause *= 2;
         }
     }
     result

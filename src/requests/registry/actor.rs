@@ -19,12 +19,13 @@ use crate::api::schemas::change::{Asked, Failure, Job, Written};
 use crate::api::schemas::{CATCH_UP_MAX, JOBS_MAX, envelope};
 use vltava_client::{Connection, Pool, identity};
 use vltava_network::transport::Admission;
+use vltava_protocol::backoff::Backoff;
 use vltava_protocol::error::{ApiError, ErrorCode};
 
 /// How long a change may take. This is longer than the controller needs to replace a leader that has died.
 const CHANGE_MAX: Duration = Duration::from_secs(15);
-/// The initial and the maximum backoff before a change is retried.
-const RETRY_PAUSES: [Duration; 2] = [Duration::from_millis(25), Duration::from_millis(250)];
+/// The backoff before a change is retried.
+const BACKOFF: Backoff = Backoff::new(25, 250);
 /// How often the leader looks for records that another registry has deleted with differently encoded keys, which
 /// compaction would keep.
 const REPAIR_EVERY: Duration = Duration::from_secs(1);
@@ -97,7 +98,7 @@ impl Changes {
         let (store, deadline) = (&self.context.schemas, Instant::now() + CHANGE_MAX);
         // A second deletion of the latest version would delete another one.
         let may_repeat = call.request.method != "DELETE";
-        let (mut was_uncertain, mut pause) = (false, RETRY_PAUSES[0]);
+        let (mut was_uncertain, mut backoff) = (false, BACKOFF);
         loop {
             let late = || Err(Failure::uncertain(ErrorCode::RequestTimedOut));
             let attempt = timeout_at(deadline, self.attempt(call, may_forward)).await;
@@ -112,11 +113,10 @@ impl Changes {
             };
             was_uncertain |= failure.is_uncertain;
             let may_pass = failure.error.code.is_retriable() && (may_repeat || !was_uncertain);
-            if !may_forward || !may_pass || Instant::now() + 2 * pause >= deadline {
+            if !may_forward || !may_pass || Instant::now() + 2 * backoff.delay() >= deadline {
                 return Err(Failure { is_uncertain: was_uncertain, ..failure });
             }
-            sleep(pause).await;
-            pause = RETRY_PAUSES[1].min(pause * 2);
+            sleep(backoff.next_delay()).await;
         }
     }
 

@@ -114,7 +114,7 @@ fn a_payload_is_read_as_leniently_as_the_wire_format_asks() {
         "not a valid 'M': the data ends inside a field",
     );
     assert_refused(schema.decode(&[], b"\0\0"), "no field can have the number 0");
-    assert_refused(schema.decode(&[], b"\x2b\x34"), "the group 6 ends");
+    assert_refused(schema.decode(&[], b"\x2b\x34"), "the group 6 has an end tag but no start tag");
 }
 
 #[test]
