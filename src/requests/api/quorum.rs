@@ -48,13 +48,14 @@ pub(super) fn check_cluster_id(context: &Context, id: Option<&str>) -> Result<()
     })
 }
 
-/// Has the leader of the quorum change the voters. A broker forwards the request to it.
+/// Has the leader of the quorum change the voters. A broker forwards the request to it. `answer` makes the
+/// response from an error code and its text.
 pub(super) async fn change_voters<R: Request>(
     call: &Call,
     request: &R,
     change: VoterChange,
-    answer: impl Fn(Result<(), ApiError>) -> R::Response,
-) -> Result<R::Response, ErrorCode> {
+    answer: impl Fn(i16, Option<String>) -> R::Response,
+) -> Result<R::Response, ApiError> {
     let is_broker = call.session.kind == ListenerKind::Broker;
     let local = async |_: &ControllerHandle| {
         match call.context.quorum.change_voters(change.clone()).await {
@@ -62,10 +63,11 @@ pub(super) async fn change_voters<R: Request>(
             Err(ApiError { code: ErrorCode::NotLeaderOrFollower, .. }) if is_broker => {
                 Err(ErrorCode::NotController)
             }
-            outcome => Ok(answer(outcome)),
+            Err(error) => Ok(answer(error.code.code(), Some(error.text().to_owned()))),
+            Ok(()) => Ok(answer(0, None)),
         }
     };
-    forward::by_controller(call, request, TIMEOUT_MS, local).await
+    Ok(forward::by_controller(call, request, TIMEOUT_MS, local).await?)
 }
 
 /// The only partition of a request that names the metadata log and nothing else.

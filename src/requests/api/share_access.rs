@@ -10,8 +10,10 @@ use vltava_metadata::features::SHARE_VERSION;
 use vltava_protocol::error::ErrorCode;
 use vltava_protocol::types::{TopicId, TopicIdPartition};
 
-/// The longest member id: a uuid in its long form.
-const MEMBER_ID_MAX: usize = 36;
+/// Whether a member id is valid: not empty, and at most as long as a uuid in its long form.
+pub(super) fn is_member_id(id: &str) -> bool {
+    (1..=36).contains(&id.encode_utf16().count())
+}
 
 /// The member that sends a request, in Kafka's order of checks.
 ///
@@ -29,8 +31,7 @@ pub(super) fn member(
     }
     let group = group.ok_or(ErrorCode::InvalidRequest)?;
     call.check(permission, &group)?;
-    let is_valid = |id: &String| (1..=MEMBER_ID_MAX).contains(&id.encode_utf16().count());
-    let id = member_id.filter(is_valid).ok_or(ErrorCode::InvalidRequest)?;
+    let id = member_id.filter(|id| is_member_id(id)).ok_or(ErrorCode::InvalidRequest)?;
     Ok(Member { group, id })
 }
 

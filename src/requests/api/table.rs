@@ -7,8 +7,10 @@ use std::future::Future;
 
 use super::answer::Pending;
 use super::context::{Call, ListenerKind};
+use super::handlers::*;
 use super::throttle::TimeCharge;
-use super::{Refusal, frame, handlers};
+use super::{Refusal, frame};
+use vltava_protocol::error::{ApiError, ErrorCode};
 use vltava_protocol::wire::api_key::ApiKey;
 use vltava_protocol::wire::codec::Reader;
 use vltava_protocol::wire::message::Request;
@@ -30,120 +32,133 @@ const fn row(key: ApiKey, serve: fn(Call, Reader) -> Result<Pending, Refusal>) -
     Row { key, serve }
 }
 
+/// The row of a handler that returns its response.
+macro_rules! simple {
+    ($key:ident, $handler:expr) => {
+        row(ApiKey::$key, |call, reader| simple(call, reader, $handler))
+    };
+}
+
+/// The row of a handler that may fail with an [`ErrorCode`]. The response then has only that code.
+macro_rules! or_code {
+    ($key:ident, $handler:expr) => {
+        row(ApiKey::$key, |call, reader| {
+            fallible(call, reader, $handler, |response, code: ErrorCode| {
+                response.error_code = code.code();
+            })
+        })
+    };
+}
+
+/// The row of a handler that may fail with an [`ApiError`]. The response then has only its code and its text.
+macro_rules! or_message {
+    ($key:ident, $handler:expr) => {
+        row(ApiKey::$key, |call, reader| {
+            fallible(call, reader, $handler, |response, error: ApiError| {
+                response.error_code = error.code.code();
+                response.error_message = Some(error.text().to_owned());
+            })
+        })
+    };
+}
+
 /// All APIs, by key.
 #[rustfmt::skip]
 static TABLE: &[Row] = &[
-    row(ApiKey::Produce, handlers::produce::handle),
+    row(ApiKey::Produce, produce::handle),
     row(ApiKey::Fetch, |call, reader| match call.session.kind {
-        ListenerKind::Broker => handlers::fetch::handle(call, reader),
-        ListenerKind::Controller => simple(call, reader, handlers::fetch_quorum::handle),
+        ListenerKind::Broker => fetch::handle(call, reader),
+        ListenerKind::Controller => simple(call, reader, fetch_quorum::handle),
     }),
-    row(ApiKey::ListOffsets, |call, reader| simple(call, reader, handlers::list_offsets::handle)),
-    row(ApiKey::Metadata, |call, reader| simple(call, reader, handlers::metadata::handle)),
-    row(ApiKey::OffsetCommit, |call, reader| simple(call, reader, handlers::offset_commit::handle)),
-    row(ApiKey::OffsetFetch, |call, reader| simple(call, reader, handlers::offset_fetch::handle)),
-    row(ApiKey::FindCoordinator, |call, reader| simple(call, reader, handlers::find_coordinator::handle)),
-    row(ApiKey::JoinGroup, handlers::join_answer::serve),
-    row(ApiKey::Heartbeat, |call, reader| simple(call, reader, handlers::heartbeat::handle)),
-    row(ApiKey::LeaveGroup, |call, reader| simple(call, reader, handlers::leave_group::handle)),
-    row(ApiKey::SyncGroup, |call, reader| simple(call, reader, handlers::sync_group::handle)),
-    row(ApiKey::DescribeGroups, |call, reader| simple(call, reader, handlers::describe_groups::handle)),
-    row(ApiKey::ListGroups, |call, reader| simple(call, reader, handlers::list_groups::handle)),
-    row(ApiKey::SaslHandshake, handlers::sasl::handshake),
-    row(ApiKey::ApiVersions, handlers::api_versions::handle),
-    row(ApiKey::CreateTopics, |call, reader| simple(call, reader, handlers::create_topics::handle)),
-    row(ApiKey::DeleteTopics, |call, reader| simple(call, reader, handlers::delete_topics::handle)),
-    row(ApiKey::DeleteRecords, |call, reader| simple(call, reader, handlers::delete_records::handle)),
-    row(ApiKey::InitProducerId, |call, reader| simple(call, reader, handlers::init_producer_id::handle)),
-    row(ApiKey::OffsetForLeaderEpoch, |call, reader| simple(call, reader, handlers::offset_for_leader_epoch::handle)),
-    row(ApiKey::AddPartitionsToTxn, |call, reader| simple(call, reader, handlers::add_partitions_to_txn::handle)),
-    row(ApiKey::AddOffsetsToTxn, |call, reader| simple(call, reader, handlers::add_offsets_to_txn::handle)),
-    row(ApiKey::EndTxn, |call, reader| simple(call, reader, handlers::end_txn::handle)),
-    row(ApiKey::WriteTxnMarkers, |call, reader| simple(call, reader, handlers::write_txn_markers::handle)),
-    row(ApiKey::TxnOffsetCommit, |call, reader| simple(call, reader, handlers::txn_offset_commit::handle)),
-    row(ApiKey::DescribeAcls, handlers::describe_acls::handle),
-    row(ApiKey::CreateAcls, handlers::create_acls::handle),
-    row(ApiKey::DeleteAcls, handlers::delete_acls::handle),
-    row(ApiKey::DescribeConfigs, |call, reader| simple(call, reader, handlers::describe_configs::handle)),
-    row(ApiKey::AlterConfigs, |call, reader| simple(call, reader, handlers::alter_configs::handle)),
-    row(ApiKey::AlterReplicaLogDirs, |call, reader| simple(call, reader, handlers::alter_replica_log_dirs::handle)),
-    row(ApiKey::DescribeLogDirs, |call, reader| simple(call, reader, handlers::describe_log_dirs::handle)),
-    row(ApiKey::SaslAuthenticate, handlers::sasl::authenticate),
-    row(ApiKey::CreatePartitions, |call, reader| simple(call, reader, handlers::create_partitions::handle)),
-    row(ApiKey::CreateDelegationToken, |call, reader| simple(call, reader, handlers::delegation_tokens::create)),
-    row(ApiKey::RenewDelegationToken, |call, reader| simple(call, reader, handlers::delegation_tokens::renew)),
-    row(ApiKey::ExpireDelegationToken, |call, reader| simple(call, reader, handlers::delegation_tokens::expire)),
-    row(ApiKey::DescribeDelegationToken, |call, reader| simple(call, reader, handlers::delegation_tokens::describe)),
-    row(ApiKey::DeleteGroups, |call, reader| simple(call, reader, handlers::delete_groups::handle)),
-    row(ApiKey::ElectLeaders, |call, reader| simple(call, reader, handlers::elect_leaders::handle)),
-    row(ApiKey::IncrementalAlterConfigs, |call, reader|
-        simple(call, reader, handlers::incremental_alter_configs::handle)),
-    row(ApiKey::AlterPartitionReassignments,
-        |call, reader| simple(call, reader, handlers::alter_partition_reassignments::handle)),
-    row(ApiKey::ListPartitionReassignments,
-        |call, reader| simple(call, reader, handlers::list_partition_reassignments::handle)),
-    row(ApiKey::OffsetDelete, |call, reader| simple(call, reader, handlers::offset_delete::handle)),
-    row(ApiKey::DescribeClientQuotas, |call, reader| simple(call, reader, handlers::describe_client_quotas::handle)),
-    row(ApiKey::AlterClientQuotas, |call, reader| simple(call, reader, handlers::alter_client_quotas::handle)),
-    row(ApiKey::DescribeUserScramCredentials,
-        |call, reader| simple(call, reader, handlers::describe_user_scram_credentials::handle)),
-    row(ApiKey::AlterUserScramCredentials,
-        |call, reader| simple(call, reader, handlers::alter_user_scram_credentials::handle)),
-    row(ApiKey::Vote, |call, reader| simple(call, reader, handlers::vote::handle)),
-    row(ApiKey::BeginQuorumEpoch, |call, reader| simple(call, reader, handlers::begin_quorum_epoch::handle)),
-    row(ApiKey::EndQuorumEpoch, |call, reader| simple(call, reader, handlers::end_quorum_epoch::handle)),
-    row(ApiKey::DescribeQuorum, |call, reader| simple(call, reader, handlers::describe_quorum::handle)),
-    row(ApiKey::AlterPartition, |call, reader| simple(call, reader, handlers::alter_partition::handle)),
-    row(ApiKey::UpdateFeatures, |call, reader| simple(call, reader, handlers::update_features::handle)),
-    row(ApiKey::Envelope, handlers::envelope::handle),
-    row(ApiKey::FetchSnapshot, |call, reader| simple(call, reader, handlers::fetch_snapshot::handle)),
-    row(ApiKey::DescribeCluster, |call, reader| simple(call, reader, handlers::describe_cluster::handle)),
-    row(ApiKey::DescribeProducers, |call, reader| simple(call, reader, handlers::describe_producers::handle)),
-    row(ApiKey::BrokerRegistration, |call, reader| simple(call, reader, handlers::broker_registration::handle)),
-    row(ApiKey::BrokerHeartbeat, |call, reader| simple(call, reader, handlers::broker_heartbeat::handle)),
-    row(ApiKey::UnregisterBroker, |call, reader| simple(call, reader, handlers::unregister_broker::handle)),
-    row(ApiKey::DescribeTransactions, |call, reader| simple(call, reader, handlers::describe_transactions::handle)),
-    row(ApiKey::ListTransactions, |call, reader| simple(call, reader, handlers::list_transactions::handle)),
-    row(ApiKey::AllocateProducerIds, |call, reader| simple(call, reader, handlers::allocate_producer_ids::handle)),
-    row(ApiKey::ControllerRegistration, |call, reader| simple(call, reader, handlers::controller_registration::handle)),
-    row(ApiKey::AssignReplicasToDirs, |call, reader| simple(call, reader, handlers::assign_replicas_to_dirs::handle)),
-    row(ApiKey::ConsumerGroupHeartbeat, |call, reader|
-        simple(call, reader, handlers::consumer_group_heartbeat::handle)),
-    row(ApiKey::ConsumerGroupDescribe, |call, reader| simple(call, reader, handlers::consumer_group_describe::handle)),
-    row(ApiKey::StreamsGroupHeartbeat, |call, reader| simple(call, reader, handlers::streams_group_heartbeat::handle)),
-    row(ApiKey::StreamsGroupDescribe, |call, reader| simple(call, reader, handlers::streams_group_describe::handle)),
-    row(ApiKey::StreamsGroupTopologyDescriptionUpdate,
-        |call, reader| simple(call, reader, handlers::streams_group_topology_description_update::handle)),
-    row(ApiKey::GetTelemetrySubscriptions,
-        |call, reader| simple(call, reader, handlers::get_telemetry_subscriptions::handle)),
-    row(ApiKey::PushTelemetry, |call, reader| simple(call, reader, handlers::push_telemetry::handle)),
-    row(ApiKey::InitializeShareGroupState,
-        |call, reader| simple(call, reader, handlers::share_group_state::handle::<InitializeShareGroupStateRequest>)),
-    row(ApiKey::ReadShareGroupState,
-        |call, reader| simple(call, reader, handlers::share_group_state::handle::<ReadShareGroupStateRequest>)),
-    row(ApiKey::WriteShareGroupState,
-        |call, reader| simple(call, reader, handlers::share_group_state::handle::<WriteShareGroupStateRequest>)),
-    row(ApiKey::DeleteShareGroupState,
-        |call, reader| simple(call, reader, handlers::share_group_state::handle::<DeleteShareGroupStateRequest>)),
-    row(ApiKey::ReadShareGroupStateSummary,
-        |call, reader| simple(call, reader, handlers::share_group_state::handle::<ReadShareGroupStateSummaryRequest>)),
-    row(ApiKey::ListConfigResources, |call, reader| simple(call, reader, handlers::list_config_resources::handle)),
-    row(ApiKey::DescribeTopicPartitions, |call, reader|
-        simple(call, reader, handlers::describe_topic_partitions::handle)),
-    row(ApiKey::ShareGroupHeartbeat, |call, reader| simple(call, reader, handlers::share_group_heartbeat::handle)),
-    row(ApiKey::ShareGroupDescribe, |call, reader| simple(call, reader, handlers::share_group_describe::handle)),
-    row(ApiKey::ShareFetch, handlers::share_fetch::handle),
-    row(ApiKey::ShareAcknowledge, |call, reader| simple(call, reader, handlers::share_acknowledge::handle)),
-    row(ApiKey::AddRaftVoter, |call, reader| simple(call, reader, handlers::add_raft_voter::handle)),
-    row(ApiKey::RemoveRaftVoter, |call, reader| simple(call, reader, handlers::remove_raft_voter::handle)),
-    row(ApiKey::UpdateRaftVoter, |call, reader| simple(call, reader, handlers::update_raft_voter::handle)),
-    row(ApiKey::UnregisterController, |call, reader| simple(call, reader, handlers::unregister_controller::handle)),
-    row(ApiKey::DescribeShareGroupOffsets,
-        |call, reader| simple(call, reader, handlers::describe_share_group_offsets::handle)),
-    row(ApiKey::AlterShareGroupOffsets, |call, reader|
-        simple(call, reader, handlers::alter_share_group_offsets::handle)),
-    row(ApiKey::DeleteShareGroupOffsets,
-        |call, reader| simple(call, reader, handlers::delete_share_group_offsets::handle)),
+    simple!(ListOffsets, list_offsets::handle),
+    simple!(Metadata, metadata::handle),
+    simple!(OffsetCommit, offset_commit::handle),
+    simple!(OffsetFetch, offset_fetch::handle),
+    simple!(FindCoordinator, find_coordinator::handle),
+    row(ApiKey::JoinGroup, join_answer::serve),
+    or_code!(Heartbeat, heartbeat::handle),
+    or_code!(LeaveGroup, leave_group::handle),
+    or_code!(SyncGroup, sync_group::handle),
+    simple!(DescribeGroups, describe_groups::handle),
+    simple!(ListGroups, list_groups::handle),
+    row(ApiKey::SaslHandshake, sasl::handshake),
+    row(ApiKey::ApiVersions, api_versions::handle),
+    simple!(CreateTopics, create_topics::handle),
+    simple!(DeleteTopics, delete_topics::handle),
+    simple!(DeleteRecords, delete_records::handle),
+    simple!(InitProducerId, init_producer_id::handle),
+    simple!(OffsetForLeaderEpoch, offset_for_leader_epoch::handle),
+    simple!(AddPartitionsToTxn, add_partitions_to_txn::handle),
+    simple!(AddOffsetsToTxn, add_offsets_to_txn::handle),
+    simple!(EndTxn, end_txn::handle),
+    simple!(WriteTxnMarkers, write_txn_markers::handle),
+    simple!(TxnOffsetCommit, txn_offset_commit::handle),
+    row(ApiKey::DescribeAcls, describe_acls::handle),
+    row(ApiKey::CreateAcls, create_acls::handle),
+    row(ApiKey::DeleteAcls, delete_acls::handle),
+    simple!(DescribeConfigs, describe_configs::handle),
+    simple!(AlterConfigs, alter_configs::handle),
+    simple!(AlterReplicaLogDirs, alter_replica_log_dirs::handle),
+    or_code!(DescribeLogDirs, describe_log_dirs::handle),
+    row(ApiKey::SaslAuthenticate, sasl::authenticate),
+    simple!(CreatePartitions, create_partitions::handle),
+    simple!(CreateDelegationToken, delegation_tokens::create),
+    simple!(RenewDelegationToken, delegation_tokens::renew),
+    simple!(ExpireDelegationToken, delegation_tokens::expire),
+    or_code!(DescribeDelegationToken, delegation_tokens::describe),
+    simple!(DeleteGroups, delete_groups::handle),
+    simple!(ElectLeaders, elect_leaders::handle),
+    simple!(IncrementalAlterConfigs, incremental_alter_configs::handle),
+    simple!(AlterPartitionReassignments, alter_partition_reassignments::handle),
+    or_message!(ListPartitionReassignments, list_partition_reassignments::handle),
+    or_code!(OffsetDelete, offset_delete::handle),
+    simple!(DescribeClientQuotas, describe_client_quotas::handle),
+    simple!(AlterClientQuotas, alter_client_quotas::handle),
+    simple!(DescribeUserScramCredentials, describe_user_scram_credentials::handle),
+    simple!(AlterUserScramCredentials, alter_user_scram_credentials::handle),
+    or_code!(Vote, vote::handle),
+    or_code!(BeginQuorumEpoch, begin_quorum_epoch::handle),
+    or_code!(EndQuorumEpoch, end_quorum_epoch::handle),
+    simple!(DescribeQuorum, describe_quorum::handle),
+    or_code!(AlterPartition, forwarded::alter_partition),
+    or_message!(UpdateFeatures, forwarded::update_features),
+    row(ApiKey::Envelope, envelope::handle),
+    simple!(FetchSnapshot, fetch_snapshot::handle),
+    or_message!(DescribeCluster, describe_cluster::handle),
+    simple!(DescribeProducers, describe_producers::handle),
+    or_code!(BrokerRegistration, forwarded::broker_registration),
+    or_code!(BrokerHeartbeat, broker_heartbeat::handle),
+    or_message!(UnregisterBroker, forwarded::unregister_broker),
+    simple!(DescribeTransactions, describe_transactions::handle),
+    or_code!(ListTransactions, list_transactions::handle),
+    or_code!(AllocateProducerIds, forwarded::allocate_producer_ids),
+    or_message!(ControllerRegistration, forwarded::controller_registration),
+    or_code!(AssignReplicasToDirs, forwarded::assign_replicas_to_dirs),
+    or_message!(ConsumerGroupHeartbeat, consumer_group_heartbeat::handle),
+    simple!(ConsumerGroupDescribe, consumer_group_describe::handle),
+    simple!(StreamsGroupHeartbeat, streams_group_heartbeat::handle),
+    simple!(StreamsGroupDescribe, streams_group_describe::handle),
+    simple!(StreamsGroupTopologyDescriptionUpdate, streams_group_topology_description_update::handle),
+    or_code!(GetTelemetrySubscriptions, get_telemetry_subscriptions::handle),
+    or_code!(PushTelemetry, push_telemetry::handle),
+    simple!(InitializeShareGroupState, share_group_state::handle::<InitializeShareGroupStateRequest>),
+    simple!(ReadShareGroupState, share_group_state::handle::<ReadShareGroupStateRequest>),
+    simple!(WriteShareGroupState, share_group_state::handle::<WriteShareGroupStateRequest>),
+    simple!(DeleteShareGroupState, share_group_state::handle::<DeleteShareGroupStateRequest>),
+    simple!(ReadShareGroupStateSummary, share_group_state::handle::<ReadShareGroupStateSummaryRequest>),
+    simple!(ListConfigResources, list_config_resources::handle),
+    simple!(DescribeTopicPartitions, describe_topic_partitions::handle),
+    simple!(ShareGroupHeartbeat, share_group_heartbeat::handle),
+    simple!(ShareGroupDescribe, share_group_describe::handle),
+    row(ApiKey::ShareFetch, share_fetch::handle),
+    or_code!(ShareAcknowledge, share_acknowledge::handle),
+    or_message!(AddRaftVoter, add_raft_voter::handle),
+    or_message!(RemoveRaftVoter, remove_raft_voter::handle),
+    simple!(UpdateRaftVoter, update_raft_voter::handle),
+    or_message!(UnregisterController, forwarded::unregister_controller),
+    simple!(DescribeShareGroupOffsets, describe_share_group_offsets::handle),
+    or_message!(AlterShareGroupOffsets, alter_share_group_offsets::handle),
+    or_message!(DeleteShareGroupOffsets, delete_share_group_offsets::handle),
 ];
 
 /// The row of `key` on a listener of `kind`; none if it is not served there.
@@ -193,6 +208,28 @@ where
 {
     let request = decode::<R>(&call, reader)?;
     Ok(run(call, request, handler))
+}
+
+/// Like `simple`, for a handler that may fail: `refuse` writes its error into an empty response.
+fn fallible<R, F, T, E>(
+    call: Call,
+    reader: Reader,
+    handler: impl FnOnce(Call, R) -> F + 'static,
+    refuse: impl FnOnce(&mut T, E) + 'static,
+) -> Result<Pending, Refusal>
+where
+    R: Request<Response = T> + 'static,
+    F: Future<Output = Result<T, E>> + 'static,
+    T: Default + 'static,
+    E: 'static,
+{
+    simple(call, reader, move |call, request: R| async move {
+        handler(call, request).await.unwrap_or_else(|error| {
+            let mut response = T::default();
+            refuse(&mut response, error);
+            response
+        })
+    })
 }
 
 #[cfg(test)]

@@ -15,22 +15,16 @@ use vltava_protocol::wire::messages::add_raft_voter::{AddRaftVoterRequest, AddRa
 use vltava_raft::machine::step::VoterChange;
 use vltava_raft::voters::{Endpoint, ReplicaKey, Voter};
 
-pub(crate) async fn handle(call: Call, request: AddRaftVoterRequest) -> AddRaftVoterResponse {
-    let change = match asked(&call, &request) {
-        Ok(change) => change,
-        Err(error) => return answer(Err(error)),
-    };
-    let changed = change_voters(&call, &request, change, answer).await;
-    changed.unwrap_or_else(|code| answer(Err(code.into())))
-}
-
-fn answer(outcome: Result<(), ApiError>) -> AddRaftVoterResponse {
-    let error = outcome.err();
-    AddRaftVoterResponse {
-        error_code: error.as_ref().map_or(0, |error| error.code.code()),
-        error_message: error.map(|error| error.text().to_owned()),
+pub(crate) async fn handle(
+    call: Call,
+    request: AddRaftVoterRequest,
+) -> Result<AddRaftVoterResponse, ApiError> {
+    let answer = |error_code, error_message| AddRaftVoterResponse {
+        error_code,
+        error_message,
         ..Default::default()
-    }
+    };
+    change_voters(&call, &request, asked(&call, &request)?, answer).await
 }
 
 fn asked(call: &Call, request: &AddRaftVoterRequest) -> Result<VoterChange, ApiError> {

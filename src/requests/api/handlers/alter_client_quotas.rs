@@ -3,8 +3,9 @@
 //! Errors of an entity: INVALID_REQUEST (an invalid type, key or value, or named twice). A broker applies a quota when
 //! it has read its record.
 
+use super::forwarded::ask_if_allowed;
 use crate::api::context::Call;
-use crate::api::{forward, permissions};
+use crate::api::permissions;
 use vltava_protocol::error::ApiError;
 use vltava_protocol::wire::messages::alter_client_quotas::{
     AlterClientQuotasRequest, AlterClientQuotasResponse, EntryData, EntryDataResponse,
@@ -14,13 +15,8 @@ pub(crate) async fn handle(
     call: Call,
     request: AlterClientQuotasRequest,
 ) -> AlterClientQuotasResponse {
-    if let Err(error) = call.check_whole(&permissions::ALTER_QUOTAS) {
-        return refused(request, &error);
-    }
-    match forward::ask(&call, request.clone(), None).await {
-        Ok(response) => response,
-        Err(code) => refused(request, &ApiError::new(code, code.message())),
-    }
+    let answer = ask_if_allowed(&call, &permissions::ALTER_QUOTAS, &request, None).await;
+    answer.unwrap_or_else(|error| refused(request, &error))
 }
 
 fn refused(request: AlterClientQuotasRequest, error: &ApiError) -> AlterClientQuotasResponse {

@@ -2,8 +2,9 @@
 //!
 //! v1 can forbid changes of the replication factor (KIP-860).
 
+use super::forwarded::ask_if_allowed;
 use crate::api::context::Call;
-use crate::api::{forward, permissions};
+use crate::api::permissions;
 use vltava_protocol::error::ApiError;
 use vltava_protocol::wire::messages::alter_partition_reassignments::{
     AlterPartitionReassignmentsRequest, AlterPartitionReassignmentsResponse, ReassignablePartition,
@@ -15,10 +16,8 @@ pub(crate) async fn handle(
     request: AlterPartitionReassignmentsRequest,
 ) -> AlterPartitionReassignmentsResponse {
     let timeout_ms = Some(request.timeout_ms);
-    let answer = match call.check_whole(&permissions::ALTER_REASSIGNMENTS) {
-        Ok(()) => forward::ask(&call, request.clone(), timeout_ms).await.map_err(ApiError::from),
-        Err(error) => Err(error),
-    };
+    let answer =
+        ask_if_allowed(&call, &permissions::ALTER_REASSIGNMENTS, &request, timeout_ms).await;
     answer.unwrap_or_else(|error| refused(request.topics, &error))
 }
 

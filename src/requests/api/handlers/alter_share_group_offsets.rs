@@ -7,7 +7,7 @@ use super::share_group_heartbeat::{Unit, ask, initialize};
 use crate::api::context::{Call, Context};
 use crate::api::permissions;
 use vltava_groups::share::request::{ShareReply, ShareRequest};
-use vltava_protocol::error::ErrorCode;
+use vltava_protocol::error::{ApiError, ErrorCode};
 use vltava_protocol::wire::messages::alter_share_group_offsets::{
     AlterShareGroupOffsetsRequest, AlterShareGroupOffsetsRequestTopic,
     AlterShareGroupOffsetsResponse, AlterShareGroupOffsetsResponsePartition,
@@ -18,13 +18,11 @@ use vltava_protocol::wire::messages::initialize_share_group_state::InitializeSha
 pub(crate) async fn handle(
     call: Call,
     mut request: AlterShareGroupOffsetsRequest,
-) -> AlterShareGroupOffsetsResponse {
+) -> Result<AlterShareGroupOffsetsResponse, ApiError> {
     if !call.serves_share_groups() {
-        return refused(ErrorCode::UnsupportedVersion);
+        return Err(ErrorCode::UnsupportedVersion.into());
     }
-    if let Err(code) = call.check(&permissions::ALTER_SHARE_OFFSETS, &request.group_id) {
-        return refused(code);
-    }
+    call.check(&permissions::ALTER_SHARE_OFFSETS, &request.group_id)?;
     let image = call.context.image();
     let mut denied = Vec::new();
     request.topics.retain(|topic| {
@@ -35,38 +33,35 @@ pub(crate) async fn handle(
         refusal.is_none()
     });
     if request.group_id.is_empty() {
-        return refused(ErrorCode::InvalidGroupId);
+        return Err(ErrorCode::InvalidGroupId.into());
     }
-    let mut response = alter(&call.context, request.clone()).await;
+    let mut response = alter(&call.context, request.clone()).await?;
     let fenced = ErrorCode::FencedStateEpoch.code();
     let mut altered = response.responses.iter().flat_map(|topic| &topic.partitions);
     if altered.any(|partition| partition.error_code == fenced) {
         // An earlier group of this name left state with a higher epoch. The group has now moved past that epoch, so
         // retry.
-        response = alter(&call.context, request).await;
+        response = alter(&call.context, request).await?;
     }
     if response.error_code == 0 {
         response.responses.splice(..0, denied);
     }
-    response
+    Ok(response)
 }
 
 async fn alter(
     context: &Context,
     request: AlterShareGroupOffsetsRequest,
-) -> AlterShareGroupOffsetsResponse {
+) -> Result<AlterShareGroupOffsetsResponse, ErrorCode> {
     let group_id = request.group_id.clone();
-    match ask(context, &group_id, ShareRequest::AlterOffsets(request)).await {
-        Ok(ShareReply::AlterOffsets { mut response, initialize: asked }) => {
-            if let Some(request) = asked {
-                let results = initialize(context, request, Unit::Partition).await;
-                apply(&mut response, &results);
-            }
-            response
-        }
-        Ok(_) => refused(ErrorCode::UnknownServerError),
-        Err(code) => refused(code),
+    let reply = ask(context, &group_id, ShareRequest::AlterOffsets(request)).await?;
+    let ShareReply::AlterOffsets { mut response, initialize: asked } = reply else {
+        return Err(ErrorCode::UnknownServerError);
+    };
+    if let Some(request) = asked {
+        apply(&mut response, &initialize(context, request, Unit::Partition).await);
     }
+    Ok(response)
 }
 
 /// Puts the errors of the share coordinator into the response.
@@ -102,13 +97,5 @@ fn refused_topic(
         topic_name: topic.topic_name.clone(),
         partitions: indexes.map(partition).collect(),
         ..AlterShareGroupOffsetsResponseTopic::default()
-    }
-}
-
-fn refused(code: ErrorCode) -> AlterShareGroupOffsetsResponse {
-    AlterShareGroupOffsetsResponse {
-        error_code: code.code(),
-        error_message: Some(code.message().into()),
-        ..AlterShareGroupOffsetsResponse::default()
     }
 }

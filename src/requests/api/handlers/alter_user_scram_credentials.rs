@@ -3,8 +3,9 @@
 //! Clients send salted and hashed keys, never passwords. Errors of a user: UNACCEPTABLE_CREDENTIAL (too few or too many
 //! iterations, no name), UNSUPPORTED_SASL_MECHANISM, RESOURCE_NOT_FOUND, DUPLICATE_RESOURCE.
 
+use super::forwarded::ask_if_allowed;
 use crate::api::context::Call;
-use crate::api::{forward, permissions};
+use crate::api::permissions;
 use vltava_protocol::error::ApiError;
 use vltava_protocol::wire::messages::alter_user_scram_credentials::{
     AlterUserScramCredentialsRequest, AlterUserScramCredentialsResponse,
@@ -15,13 +16,8 @@ pub(crate) async fn handle(
     call: Call,
     request: AlterUserScramCredentialsRequest,
 ) -> AlterUserScramCredentialsResponse {
-    if let Err(error) = call.check_whole(&permissions::ALTER_SCRAM) {
-        return refused(&request, &error);
-    }
-    match forward::ask(&call, request.clone(), None).await {
-        Ok(response) => response,
-        Err(code) => refused(&request, &ApiError::new(code, code.message())),
-    }
+    let answer = ask_if_allowed(&call, &permissions::ALTER_SCRAM, &request, None).await;
+    answer.unwrap_or_else(|error| refused(&request, &error))
 }
 
 fn refused(

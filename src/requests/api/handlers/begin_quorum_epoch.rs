@@ -20,16 +20,9 @@ use vltava_raft::voters::ReplicaKey;
 pub(crate) async fn handle(
     call: Call,
     request: BeginQuorumEpochRequest,
-) -> BeginQuorumEpochResponse {
-    match asked(&call, &request) {
-        Ok(request) => {
-            verdict_response!(
-                begin_quorum_epoch::BeginQuorumEpochResponse,
-                elect(&call, request).await
-            )
-        }
-        Err(error) => BeginQuorumEpochResponse { error_code: error.code(), ..Default::default() },
-    }
+) -> Result<BeginQuorumEpochResponse, ErrorCode> {
+    let verdict = elect(&call, asked(&call, &request)?).await;
+    Ok(verdict_response!(begin_quorum_epoch::BeginQuorumEpochResponse, verdict))
 }
 
 fn asked(call: &Call, request: &BeginQuorumEpochRequest) -> Result<ElectionRequest, ErrorCode> {

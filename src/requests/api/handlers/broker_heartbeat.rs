@@ -11,25 +11,21 @@
 use crate::api::context::Call;
 use crate::api::forward;
 use crate::api::permissions;
+use vltava_protocol::error::ErrorCode;
 use vltava_protocol::wire::messages::broker_heartbeat::{
     BrokerHeartbeatRequest, BrokerHeartbeatResponse,
 };
 
-pub(crate) async fn handle(call: Call, request: BrokerHeartbeatRequest) -> BrokerHeartbeatResponse {
-    let answer = match call.check_cluster(&permissions::BROKER_HEARTBEAT) {
-        Ok(()) => {
-            call.context.quorum.presence().heard(request.broker_id, &call.session.alive);
-            let (id, epoch) = (request.broker_id, request.broker_epoch);
-            if call.context.image().cluster.broker(id).is_some_and(|known| known.epoch == epoch) {
-                let now = call.context.clock.monotonic();
-                call.context.healer.keep_report(id, epoch, &request.unknown_tags, now);
-            }
-            forward::ask(&call, request, None).await
-        }
-        Err(code) => Err(code),
-    };
-    answer.unwrap_or_else(|code| BrokerHeartbeatResponse {
-        error_code: code.code(),
-        ..Default::default()
-    })
+pub(crate) async fn handle(
+    call: Call,
+    request: BrokerHeartbeatRequest,
+) -> Result<BrokerHeartbeatResponse, ErrorCode> {
+    call.check_cluster(&permissions::BROKER_HEARTBEAT)?;
+    call.context.quorum.presence().heard(request.broker_id, &call.session.alive);
+    let (id, epoch) = (request.broker_id, request.broker_epoch);
+    if call.context.image().cluster.broker(id).is_some_and(|known| known.epoch == epoch) {
+        let now = call.context.clock.monotonic();
+        call.context.healer.keep_report(id, epoch, &request.unknown_tags, now);
+    }
+    forward::ask(&call, request, None).await
 }

@@ -6,6 +6,7 @@
 //! GROUP_ID_NOT_FOUND: also for a group of another type. INVALID_GROUP_ID: the group id is empty. UNSUPPORTED_VERSION:
 //! the protocol is disabled.
 
+use super::describe_groups::check_group;
 use crate::api::context::Call;
 use crate::api::{dedup, permissions};
 use vltava_groups::request::{GroupReply, GroupRequest};
@@ -22,27 +23,10 @@ pub(crate) async fn handle(
     dedup::keep_first(&mut request.group_ids, String::clone);
     let mut response = ConsumerGroupDescribeResponse::default();
     for group_id in request.group_ids {
-        if !call.serves_consumer_groups() {
-            response.groups.push(refused(group_id, ErrorCode::UnsupportedVersion));
-            continue;
-        }
-        if let Err(code) = call.check(&permissions::CONSUMER_DESCRIBE, &group_id) {
-            response.groups.push(refused(group_id, code));
-            continue;
-        }
-        if group_id.is_empty() {
-            response.groups.push(refused(group_id, ErrorCode::InvalidGroupId));
-            continue;
-        }
-        let asked = GroupRequest::DescribeConsumers { group_ids: vec![group_id.clone()] };
-        let described = match call.context.groups.ask(&group_id, asked).await {
-            Ok(GroupReply::DescribeConsumers(groups)) => groups,
-            Ok(_) => vec![refused(group_id, ErrorCode::UnknownServerError)],
-            Err(code) => vec![refused(group_id, code)],
-        };
-        response
-            .groups
-            .extend(described.into_iter().map(|group| hide_if_unauthorized(&call, group)));
+        let described = describe(&call, &group_id).await.unwrap_or_else(|code| {
+            vec![DescribedGroup { error_code: code.code(), group_id, ..Default::default() }]
+        });
+        response.groups.extend(described.into_iter().map(|one| hide_if_unauthorized(&call, one)));
     }
     if request.include_authorized_operations {
         for group in response.groups.iter_mut().filter(|group| group.error_code == 0) {
@@ -50,6 +34,15 @@ pub(crate) async fn handle(
         }
     }
     response
+}
+
+async fn describe(call: &Call, group_id: &str) -> Result<Vec<DescribedGroup>, ErrorCode> {
+    check_group(call, call.serves_consumer_groups(), &permissions::CONSUMER_DESCRIBE, group_id)?;
+    let asked = GroupRequest::DescribeConsumers { group_ids: vec![group_id.to_owned()] };
+    match call.context.groups.ask(group_id, asked).await? {
+        GroupReply::DescribeConsumers(groups) => Ok(groups),
+        _ => Err(ErrorCode::UnknownServerError),
+    }
 }
 
 /// Replaces a group by an error if the caller may not see all of its topics.
@@ -71,8 +64,4 @@ fn hide_if_unauthorized(call: &Call, group: DescribedGroup) -> DescribedGroup {
         members: Vec::new(),
         ..group
     }
-}
-
-fn refused(group_id: String, code: ErrorCode) -> DescribedGroup {
-    DescribedGroup { error_code: code.code(), group_id, ..DescribedGroup::default() }
 }

@@ -15,7 +15,7 @@ use crate::api::context::Call;
 use crate::api::permissions;
 use vltava_groups::consumer::heartbeat::ConsumerHeartbeat;
 use vltava_groups::request::{GroupReply, GroupRequest};
-use vltava_protocol::error::ErrorCode;
+use vltava_protocol::error::{ApiError, ErrorCode};
 use vltava_protocol::wire::messages::consumer_group_heartbeat::{
     ConsumerGroupHeartbeatRequest, ConsumerGroupHeartbeatResponse,
 };
@@ -30,39 +30,25 @@ const RESPONSE_DELAY: Duration = Duration::from_millis(10);
 pub(crate) async fn handle(
     call: Call,
     request: ConsumerGroupHeartbeatRequest,
-) -> ConsumerGroupHeartbeatResponse {
+) -> Result<ConsumerGroupHeartbeatResponse, ApiError> {
     if !call.serves_consumer_groups() {
-        return refused(ErrorCode::UnsupportedVersion);
+        return Err(ErrorCode::UnsupportedVersion.into());
     }
-    if let Err(code) = call.check(&permissions::CONSUMER_HEARTBEAT, &request.group_id) {
-        return refused(code);
-    }
-    let mut names = request.subscribed_topic_names.iter().flatten();
-    let denied = |name: &String| call.check(&permissions::CONSUMER_HEARTBEAT_TOPIC, name).err();
-    if let Some(code) = names.find_map(denied) {
-        return refused(code);
+    call.check(&permissions::CONSUMER_HEARTBEAT, &request.group_id)?;
+    for name in request.subscribed_topic_names.iter().flatten() {
+        call.check(&permissions::CONSUMER_HEARTBEAT_TOPIC, name)?;
     }
     let group_id = request.group_id.clone();
     let member_epoch = request.member_epoch;
     let asked = ConsumerHeartbeat { context: request_context(&call), request };
     let asked = GroupRequest::ConsumerHeartbeat(Box::new(asked));
-    match call.context.groups.ask(&group_id, asked).await {
-        Ok(GroupReply::ConsumerHeartbeat(response)) => {
-            let is_moved = member_epoch > 0 && response.assignment.is_some();
-            if member_epoch < 0 || is_moved {
-                tokio::time::sleep(RESPONSE_DELAY).await;
-            }
-            response
-        }
-        Ok(_) => refused(ErrorCode::UnknownServerError),
-        Err(code) => refused(code),
+    let GroupReply::ConsumerHeartbeat(response) = call.context.groups.ask(&group_id, asked).await?
+    else {
+        return Err(ErrorCode::UnknownServerError.into());
+    };
+    let is_moved = member_epoch > 0 && response.assignment.is_some();
+    if member_epoch < 0 || is_moved {
+        tokio::time::sleep(RESPONSE_DELAY).await;
     }
-}
-
-fn refused(code: ErrorCode) -> ConsumerGroupHeartbeatResponse {
-    ConsumerGroupHeartbeatResponse {
-        error_code: code.code(),
-        error_message: Some(code.message().into()),
-        ..ConsumerGroupHeartbeatResponse::default()
-    }
+    Ok(response)
 }

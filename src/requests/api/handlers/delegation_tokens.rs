@@ -122,18 +122,10 @@ pub(crate) async fn expire(
 pub(crate) async fn describe(
     call: Call,
     request: DescribeDelegationTokenRequest,
-) -> DescribeDelegationTokenResponse {
+) -> Result<DescribeDelegationTokenResponse, ErrorCode> {
+    check_client(&call)?;
     let key = call.context.config.load().delegation_token_secret_key().map(str::to_owned);
-    let key = check_client(&call).and(key.ok_or(ErrorCode::DelegationTokenAuthDisabled));
-    let key = match key {
-        Ok(key) => key,
-        Err(code) => {
-            return DescribeDelegationTokenResponse {
-                error_code: code.code(),
-                ..Default::default()
-            };
-        }
-    };
+    let key = key.ok_or(ErrorCode::DelegationTokenAuthDisabled)?;
     let owners = request.owners.map(|owners| {
         let names =
             owners.iter().map(|owner| Principal::new(&owner.principal_type, &owner.principal_name));
@@ -152,10 +144,8 @@ pub(crate) async fn describe(
     };
     let image = call.context.image();
     let tokens = image.delegation_tokens.values().filter(|token| may_see(token));
-    DescribeDelegationTokenResponse {
-        tokens: tokens.map(|token| described(token, &key, call.version)).collect(),
-        ..Default::default()
-    }
+    let tokens = tokens.map(|token| described(token, &key, call.version)).collect();
+    Ok(DescribeDelegationTokenResponse { tokens, ..Default::default() })
 }
 
 fn described(token: &DelegationToken, key: &str, version: i16) -> DescribedDelegationToken {

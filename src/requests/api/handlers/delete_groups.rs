@@ -7,12 +7,10 @@
 //! The message of version 3 (KIP-1331) stays empty: Kafka fills it only when the plug-in that stores the topologies of
 //! streams groups fails, and there is no such plug-in here.
 
-use std::collections::BTreeSet;
-
 use super::delete_share_group_offsets::{delete_states, is_gone, tell};
 use super::share_group_heartbeat::ask;
 use crate::api::context::{Call, Context};
-use crate::api::permissions;
+use crate::api::{dedup, permissions};
 use vltava_groups::request::{GroupReply, GroupRequest};
 use vltava_groups::share::request::{ShareReply, ShareRequest};
 use vltava_protocol::error::ErrorCode;
@@ -21,13 +19,10 @@ use vltava_protocol::wire::messages::delete_groups::{
     DeletableGroupResult, DeleteGroupsRequest, DeleteGroupsResponse,
 };
 
-pub(crate) async fn handle(call: Call, request: DeleteGroupsRequest) -> DeleteGroupsResponse {
+pub(crate) async fn handle(call: Call, mut request: DeleteGroupsRequest) -> DeleteGroupsResponse {
     let mut response = DeleteGroupsResponse::default();
-    let mut seen = BTreeSet::new();
+    dedup::keep_first(&mut request.groups_names, String::clone);
     for group_id in request.groups_names {
-        if !seen.insert(group_id.clone()) {
-            continue;
-        }
         let deleted = match call.check(&permissions::DELETE_GROUPS, &group_id) {
             Ok(()) => delete(&call.context, &group_id).await,
             Err(code) => Err(code),

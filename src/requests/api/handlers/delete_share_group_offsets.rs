@@ -7,7 +7,7 @@ use super::share_group_heartbeat::ask;
 use crate::api::context::{Call, Context};
 use crate::api::permissions;
 use vltava_groups::share::request::{ShareReply, ShareRequest};
-use vltava_protocol::error::ErrorCode;
+use vltava_protocol::error::{ApiError, ErrorCode};
 use vltava_protocol::types::TopicId;
 use vltava_protocol::wire::messages::delete_share_group_offsets::{
     DeleteShareGroupOffsetsRequest, DeleteShareGroupOffsetsResponse,
@@ -20,13 +20,11 @@ use vltava_protocol::wire::messages::delete_share_group_state::{
 pub(crate) async fn handle(
     call: Call,
     mut request: DeleteShareGroupOffsetsRequest,
-) -> DeleteShareGroupOffsetsResponse {
+) -> Result<DeleteShareGroupOffsetsResponse, ApiError> {
     if !call.serves_share_groups() {
-        return refused(ErrorCode::UnsupportedVersion);
+        return Err(ErrorCode::UnsupportedVersion.into());
     }
-    if let Err(code) = call.check(&permissions::DELETE_SHARE_OFFSETS, &request.group_id) {
-        return refused(code);
-    }
+    call.check(&permissions::DELETE_SHARE_OFFSETS, &request.group_id)?;
     let mut denied = Vec::new();
     request.topics.retain(|topic| {
         let refusal = call.check(&permissions::DELETE_SHARE_OFFSETS_TOPIC, &topic.topic_name).err();
@@ -34,25 +32,20 @@ pub(crate) async fn handle(
         refusal.is_none()
     });
     if request.group_id.is_empty() {
-        return refused(ErrorCode::InvalidGroupId);
+        return Err(ErrorCode::InvalidGroupId.into());
     }
     let group_id = request.group_id.clone();
-    let asked = ShareRequest::DeleteOffsets(request);
-    let mut response = match ask(&call.context, &group_id, asked).await {
-        Ok(ShareReply::DeleteOffsets { mut response, delete }) => {
-            if let Some(request) = delete {
-                let deleted = delete_offsets(&call.context, request).await;
-                response.responses.splice(..0, deleted);
-            }
-            response
-        }
-        Ok(_) => refused(ErrorCode::UnknownServerError),
-        Err(code) => refused(code),
+    let reply = ask(&call.context, &group_id, ShareRequest::DeleteOffsets(request)).await?;
+    let ShareReply::DeleteOffsets { mut response, delete } = reply else {
+        return Err(ErrorCode::UnknownServerError.into());
     };
+    if let Some(request) = delete {
+        response.responses.splice(..0, delete_offsets(&call.context, request).await);
+    }
     if response.error_code == 0 {
         response.responses.extend(denied);
     }
-    response
+    Ok(response)
 }
 
 /// Has the share coordinator delete state, and tells the group the result.
@@ -116,13 +109,5 @@ fn answer(name: &str, topic_id: TopicId, code: ErrorCode) -> DeleteShareGroupOff
         error_code: code.code(),
         error_message: (code != ErrorCode::None).then(|| code.message().into()),
         ..DeleteShareGroupOffsetsResponseTopic::default()
-    }
-}
-
-fn refused(code: ErrorCode) -> DeleteShareGroupOffsetsResponse {
-    DeleteShareGroupOffsetsResponse {
-        error_code: code.code(),
-        error_message: Some(code.message().into()),
-        ..DeleteShareGroupOffsetsResponse::default()
     }
 }

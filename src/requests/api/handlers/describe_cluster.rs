@@ -8,7 +8,7 @@
 use crate::api::context::{Call, ListenerKind};
 use crate::api::permissions;
 use vltava_metadata::Image;
-use vltava_protocol::error::ErrorCode;
+use vltava_protocol::error::{ApiError, ErrorCode};
 use vltava_protocol::types::NONE;
 use vltava_protocol::wire::messages::describe_cluster::{
     DescribeClusterBroker, DescribeClusterRequest, DescribeClusterResponse,
@@ -17,15 +17,12 @@ use vltava_protocol::wire::messages::describe_cluster::{
 const BROKERS: i8 = 1;
 const CONTROLLERS: i8 = 2;
 
-pub(crate) async fn handle(call: Call, request: DescribeClusterRequest) -> DescribeClusterResponse {
-    if call.session.kind == ListenerKind::Controller
-        && let Err(error) = call.check_whole(&permissions::DESCRIBE_CONTROLLERS)
-    {
-        return DescribeClusterResponse {
-            error_code: error.code.code(),
-            error_message: error.message,
-            ..Default::default()
-        };
+pub(crate) async fn handle(
+    call: Call,
+    request: DescribeClusterRequest,
+) -> Result<DescribeClusterResponse, ApiError> {
+    if call.session.kind == ListenerKind::Controller {
+        call.check_whole(&permissions::DESCRIBE_CONTROLLERS)?;
     }
     let endpoint_type = if call.version >= 1 { request.endpoint_type } else { BROKERS };
     let served = match call.session.kind {
@@ -48,11 +45,7 @@ pub(crate) async fn handle(call: Call, request: DescribeClusterRequest) -> Descr
             ),
             false => format!("Unsupported endpoint type {endpoint_type}"),
         };
-        return DescribeClusterResponse {
-            error_code: code.code(),
-            error_message: Some(why),
-            ..Default::default()
-        };
+        return Err(ApiError::new(code, why));
     }
     let image = call.context.image();
     let (brokers, controller_id) = match call.session.kind {
@@ -72,14 +65,14 @@ pub(crate) async fn handle(call: Call, request: DescribeClusterRequest) -> Descr
     } else {
         i32::MIN
     };
-    DescribeClusterResponse {
+    Ok(DescribeClusterResponse {
         endpoint_type,
         cluster_id: call.context.cluster_id.clone(),
         controller_id: controller_id.unwrap_or(NONE),
         brokers,
         cluster_authorized_operations: operations,
         ..Default::default()
-    }
+    })
 }
 
 fn brokers(image: &Image, listener: &str, fenced_too: bool) -> Vec<DescribeClusterBroker> {

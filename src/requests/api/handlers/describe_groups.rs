@@ -7,7 +7,8 @@
 //! of another type is described only as not being classic.
 
 use crate::api::context::Call;
-use crate::api::{dedup, permissions};
+use crate::api::dedup;
+use crate::api::permissions::{self, Permission};
 use vltava_groups::request::{GroupReply, GroupRequest};
 use vltava_protocol::error::ErrorCode;
 use vltava_protocol::wire::messages::describe_groups::{
@@ -45,4 +46,18 @@ pub(crate) async fn handle(
 
 fn refused(group_id: String, code: ErrorCode) -> DescribedGroup {
     DescribedGroup { error_code: code.code(), group_id, ..DescribedGroup::default() }
+}
+
+/// The checks before a consumer, share or streams group is described. `is_served` says whether its type is enabled.
+pub(super) fn check_group(
+    call: &Call,
+    is_served: bool,
+    permission: &Permission,
+    group_id: &str,
+) -> Result<(), ErrorCode> {
+    if !is_served {
+        return Err(ErrorCode::UnsupportedVersion);
+    }
+    call.check(permission, group_id)?;
+    if group_id.is_empty() { Err(ErrorCode::InvalidGroupId) } else { Ok(()) }
 }

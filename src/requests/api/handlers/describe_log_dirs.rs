@@ -23,12 +23,13 @@ use vltava_protocol::wire::messages::describe_log_dirs::{
 use vltava_replicas::partition::future_log::Move;
 use vltava_replicas::partition::replica::Replica;
 
-pub(crate) async fn handle(call: Call, request: DescribeLogDirsRequest) -> DescribeLogDirsResponse {
-    if let Err(code) = call.check_cluster(&permissions::DESCRIBE_LOG_DIRS) {
-        return DescribeLogDirsResponse { error_code: code.code(), ..Default::default() };
-    }
+pub(crate) async fn handle(
+    call: Call,
+    request: DescribeLogDirsRequest,
+) -> Result<DescribeLogDirsResponse, ErrorCode> {
+    call.check_cluster(&permissions::DESCRIBE_LOG_DIRS)?;
     let mut response = DescribeLogDirsResponse::default();
-    let Some(logs) = &call.context.logs else { return response };
+    let Some(logs) = &call.context.logs else { return Ok(response) };
     problems::check_free_space(&call.context).await;
     let wanted = request.topics.as_deref().map(by_name);
     let is_wanted = |replica: &Replica| is_wanted(replica, wanted.as_ref());
@@ -53,7 +54,7 @@ pub(crate) async fn handle(call: Call, request: DescribeLogDirsRequest) -> Descr
     if call.version >= 2 {
         attach(&mut response.unknown_tags, &problems::beside_log_dirs(&call.context));
     }
-    response
+    Ok(response)
 }
 
 /// The requested partitions.

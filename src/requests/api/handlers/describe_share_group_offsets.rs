@@ -87,31 +87,26 @@ async fn describe(
     if wanted.is_empty() {
         return Ok(others);
     }
-    let summary = call.context.share_persister.summary(ask_for(&group.group_id, &wanted)).await;
+    let summary =
+        call.context.share_persister.summary(summary_request(&group.group_id, wanted)).await;
     let mut topics = answer(call, summary).await;
     topics.extend(others);
     Ok(topics)
 }
 
-fn ask_for(
+/// The request for the share coordinator's state of these partitions.
+pub(super) fn summary_request(
     group_id: &str,
-    wanted: &BTreeMap<TopicId, Vec<PartitionId>>,
+    wanted: impl IntoIterator<Item = (TopicId, Vec<PartitionId>)>,
 ) -> ReadShareGroupStateSummaryRequest {
-    let partition = |partition: &PartitionId| PartitionData {
-        partition: *partition,
-        leader_epoch: -1,
-        ..PartitionData::default()
+    let partition = |partition| PartitionData { partition, leader_epoch: -1, ..Default::default() };
+    let topic = |(topic_id, partitions): (TopicId, Vec<PartitionId>)| ReadStateSummaryData {
+        topic_id,
+        partitions: partitions.into_iter().map(partition).collect(),
+        ..Default::default()
     };
-    let topic = |(topic_id, partitions): (&TopicId, &Vec<PartitionId>)| ReadStateSummaryData {
-        topic_id: *topic_id,
-        partitions: partitions.iter().map(partition).collect(),
-        ..ReadStateSummaryData::default()
-    };
-    ReadShareGroupStateSummaryRequest {
-        group_id: group_id.into(),
-        topics: wanted.iter().map(topic).collect(),
-        ..ReadShareGroupStateSummaryRequest::default()
-    }
+    let topics = wanted.into_iter().map(topic).collect();
+    ReadShareGroupStateSummaryRequest { group_id: group_id.into(), topics, ..Default::default() }
 }
 
 /// Whether the partition's lag can be computed.
@@ -163,33 +158,21 @@ fn described(
     let is_read = partition.error_code == 0;
     let (start_offset, leader_epoch) =
         if is_read { (partition.start_offset, partition.leader_epoch) } else { (NONE, 0) };
-    match latest.filter(|_| has_lag(partition)) {
-        None => {
-            let lag = NONE;
-            DescribeShareGroupOffsetsResponsePartition {
-                start_offset,
-                leader_epoch,
-                lag,
+    let lag = match latest.filter(|_| has_lag(partition)) {
+        None => NONE,
+        // The start offset may be any number, because an administrator can set it.
+        Some(Ok(latest)) => latest
+            .saturating_sub(start_offset)
+            .saturating_sub(partition.delivery_complete_count.into()),
+        Some(Err(code)) => {
+            return DescribeShareGroupOffsetsResponsePartition {
+                error_code: code.code(),
+                error_message: Some(code.message().into()),
                 ..described
-            }
+            };
         }
-        Some(Ok(latest)) => {
-            // The start offset may be any number, because an administrator can set it.
-            let complete = Offset::from(partition.delivery_complete_count);
-            let lag = latest.saturating_sub(start_offset).saturating_sub(complete);
-            DescribeShareGroupOffsetsResponsePartition {
-                start_offset,
-                leader_epoch,
-                lag,
-                ..described
-            }
-        }
-        Some(Err(code)) => DescribeShareGroupOffsetsResponsePartition {
-            error_code: code.code(),
-            error_message: Some(code.message().into()),
-            ..described
-        },
-    }
+    };
+    DescribeShareGroupOffsetsResponsePartition { start_offset, leader_epoch, lag, ..described }
 }
 
 fn without_state(

@@ -4,7 +4,7 @@
 //! partition of the next page. Each page shows the current metadata, so a topic that is created before the cursor is
 //! missing. INVALID_REQUEST: the cursor's topic was not requested.
 
-use super::metadata::offline_replicas;
+use super::metadata::{LISTENER_ERROR_SINCE, leader_code, offline_replicas};
 use crate::api::context::Call;
 use crate::api::permissions;
 use crate::api::time_slice::TimeSlice;
@@ -105,12 +105,7 @@ fn unknown(name: String) -> ResponseTopic {
         Ok(()) => ErrorCode::UnknownTopicOrPartition,
         Err(error) => error.code,
     };
-    ResponseTopic {
-        error_code: code.code(),
-        is_internal: is_internal_topic(&name),
-        name: Some(name),
-        ..Default::default()
-    }
+    ResponseTopic { is_internal: is_internal_topic(&name), ..failed(name, code) }
 }
 
 /// Describes at most `limit` partitions of a topic from `start` on, and returns the next one.
@@ -143,14 +138,7 @@ fn partition(
     found: &PartitionRegistration,
     listener: &str,
 ) -> ResponsePartition {
-    let reachable = |node: i32| {
-        image.cluster.is_alive(node) && image.cluster.endpoint(node, listener).is_some()
-    };
-    let code = match found.leader() {
-        Some(leader) if reachable(leader) => ErrorCode::None,
-        Some(leader) if image.cluster.is_alive(leader) => ErrorCode::ListenerNotFound,
-        _ => ErrorCode::LeaderNotAvailable,
-    };
+    let code = leader_code(&image.cluster, found.leader(), listener, LISTENER_ERROR_SINCE);
     ResponsePartition {
         error_code: code.code(),
         partition_index: index,

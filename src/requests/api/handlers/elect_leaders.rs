@@ -4,8 +4,9 @@
 //! ELIGIBLE_LEADERS_NOT_AVAILABLE if no eligible broker is alive. An unclean election can choose a replica that is not
 //! in sync, and loses the records that only others have.
 
+use super::forwarded::ask_if_allowed;
 use crate::api::context::Call;
-use crate::api::{dedup, forward, permissions};
+use crate::api::{dedup, permissions};
 use vltava_protocol::error::{ApiError, ErrorCode};
 use vltava_protocol::wire::messages::elect_leaders::{
     ElectLeadersRequest, ElectLeadersResponse, PartitionResult, ReplicaElectionResult,
@@ -15,14 +16,9 @@ pub(crate) async fn handle(call: Call, mut request: ElectLeadersRequest) -> Elec
     if let Some(topics) = &mut request.topic_partitions {
         dedup::keep_first_partitions(topics, |topic| (topic.topic.clone(), &mut topic.partitions));
     }
-    if let Err(error) = call.check_whole(&permissions::ELECT_LEADERS) {
-        return refused(&call, request, &error);
-    }
     let timeout_ms = Some(request.timeout_ms);
-    let mut response = match forward::ask(&call, request.clone(), timeout_ms).await {
-        Ok(response) => response,
-        Err(code) => refused(&call, request, &code.into()),
-    };
+    let answer = ask_if_allowed(&call, &permissions::ELECT_LEADERS, &request, timeout_ms).await;
+    let mut response = answer.unwrap_or_else(|error| refused(request, &error));
     if call.version < 1 {
         // Version 0 has no top-level error. Each partition has its own.
         response.error_code = ErrorCode::None.code();
@@ -30,9 +26,7 @@ pub(crate) async fn handle(call: Call, mut request: ElectLeadersRequest) -> Elec
     response
 }
 
-fn refused(call: &Call, request: ElectLeadersRequest, error: &ApiError) -> ElectLeadersResponse {
-    // Version 0 has no field for a top-level error.
-    let whole = if call.version >= 1 { error.code } else { ErrorCode::None };
+fn refused(request: ElectLeadersRequest, error: &ApiError) -> ElectLeadersResponse {
     let result = |partition_id| PartitionResult {
         partition_id,
         error_code: error.code.code(),
@@ -46,7 +40,7 @@ fn refused(call: &Call, request: ElectLeadersRequest, error: &ApiError) -> Elect
             ..Default::default()
         });
     ElectLeadersResponse {
-        error_code: whole.code(),
+        error_code: error.code.code(),
         replica_election_results: results.collect(),
         ..Default::default()
     }

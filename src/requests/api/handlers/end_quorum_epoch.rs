@@ -16,13 +16,12 @@ use vltava_protocol::wire::messages::end_quorum_epoch::{
 use vltava_raft::machine::step::ElectionRequest;
 use vltava_raft::voters::ReplicaKey;
 
-pub(crate) async fn handle(call: Call, request: EndQuorumEpochRequest) -> EndQuorumEpochResponse {
-    match asked(&call, &request) {
-        Ok(request) => {
-            verdict_response!(end_quorum_epoch::EndQuorumEpochResponse, elect(&call, request).await)
-        }
-        Err(error) => EndQuorumEpochResponse { error_code: error.code(), ..Default::default() },
-    }
+pub(crate) async fn handle(
+    call: Call,
+    request: EndQuorumEpochRequest,
+) -> Result<EndQuorumEpochResponse, ErrorCode> {
+    let verdict = elect(&call, asked(&call, &request)?).await;
+    Ok(verdict_response!(end_quorum_epoch::EndQuorumEpochResponse, verdict))
 }
 
 fn asked(call: &Call, request: &EndQuorumEpochRequest) -> Result<ElectionRequest, ErrorCode> {

@@ -19,32 +19,24 @@ const CODECS: [Codec; 4] = [Codec::Zstd, Codec::Lz4, Codec::Gzip, Codec::Snappy]
 pub(crate) async fn handle(
     call: Call,
     request: GetTelemetrySubscriptionsRequest,
-) -> GetTelemetrySubscriptionsResponse {
+) -> Result<GetTelemetrySubscriptionsResponse, ErrorCode> {
     let instance = match request.client_instance_id {
         Uuid::ZERO => Uuid::random(),
         id => id,
     };
-    let refused = |code: ErrorCode| GetTelemetrySubscriptionsResponse {
-        error_code: code.code(),
-        ..Default::default()
-    };
-    let Some(telemetry) = &call.context.telemetry else {
-        return refused(ErrorCode::UnsupportedVersion);
-    };
+    let telemetry = call.context.telemetry.as_ref().ok_or(ErrorCode::UnsupportedVersion)?;
     let (image, now) = (call.context.image(), call.context.clock.monotonic());
-    match telemetry.subscribe(&image.configs, &client(&call, instance), now) {
-        Err(code) => refused(code),
-        Ok(subscription) => GetTelemetrySubscriptionsResponse {
-            client_instance_id: instance,
-            subscription_id: subscription.id,
-            accepted_compression_types: CODECS.map(|codec| (codec as u8).cast_signed()).to_vec(),
-            push_interval_ms: subscription.interval_ms,
-            telemetry_max_bytes: call.context.config.load().telemetry_max_bytes(),
-            delta_temporality: true,
-            requested_metrics: subscription.metrics,
-            ..Default::default()
-        },
-    }
+    let subscription = telemetry.subscribe(&image.configs, &client(&call, instance), now)?;
+    Ok(GetTelemetrySubscriptionsResponse {
+        client_instance_id: instance,
+        subscription_id: subscription.id,
+        accepted_compression_types: CODECS.map(|codec| (codec as u8).cast_signed()).to_vec(),
+        push_interval_ms: subscription.interval_ms,
+        telemetry_max_bytes: call.context.config.load().telemetry_max_bytes(),
+        delta_temporality: true,
+        requested_metrics: subscription.metrics,
+        ..Default::default()
+    })
 }
 
 /// The client, for matching subscriptions.

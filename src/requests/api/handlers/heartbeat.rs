@@ -15,15 +15,14 @@ use vltava_groups::request::{GroupReply, GroupRequest};
 use vltava_protocol::error::ErrorCode;
 use vltava_protocol::wire::messages::heartbeat::{HeartbeatRequest, HeartbeatResponse};
 
-pub(crate) async fn handle(call: Call, request: HeartbeatRequest) -> HeartbeatResponse {
+pub(crate) async fn handle(
+    call: Call,
+    request: HeartbeatRequest,
+) -> Result<HeartbeatResponse, ErrorCode> {
     let group_id = request.group_id.clone();
-    if let Err(code) = call.check(&permissions::HEARTBEAT, &group_id) {
-        return HeartbeatResponse { error_code: code.code(), ..HeartbeatResponse::default() };
+    call.check(&permissions::HEARTBEAT, &group_id)?;
+    match call.context.groups.ask(&group_id, GroupRequest::Heartbeat(request)).await? {
+        GroupReply::Heartbeat(response) => Ok(response),
+        _ => Err(ErrorCode::UnknownServerError),
     }
-    let code = match call.context.groups.ask(&group_id, GroupRequest::Heartbeat(request)).await {
-        Ok(GroupReply::Heartbeat(response)) => return response,
-        Ok(_) => ErrorCode::UnknownServerError,
-        Err(code) => code,
-    };
-    HeartbeatResponse { error_code: code.code(), ..HeartbeatResponse::default() }
 }

@@ -13,20 +13,20 @@ use vltava_protocol::wire::messages::leave_group::{
     LeaveGroupRequest, LeaveGroupResponse, MemberIdentity,
 };
 
-pub(crate) async fn handle(call: Call, mut request: LeaveGroupRequest) -> LeaveGroupResponse {
+pub(crate) async fn handle(
+    call: Call,
+    mut request: LeaveGroupRequest,
+) -> Result<LeaveGroupResponse, ErrorCode> {
     if call.version < 3 {
         let member_id = std::mem::take(&mut request.member_id);
         request.members = vec![MemberIdentity { member_id, ..MemberIdentity::default() }];
     }
     let group_id = request.group_id.clone();
-    if let Err(code) = call.check(&permissions::LEAVE_GROUP, &group_id) {
-        return refused(code);
-    }
-    match call.context.groups.ask(&group_id, GroupRequest::Leave(request)).await {
-        Ok(GroupReply::Leave(response)) if call.version < 3 => alone(response),
-        Ok(GroupReply::Leave(response)) => response,
-        Ok(_) => refused(ErrorCode::UnknownServerError),
-        Err(code) => refused(code),
+    call.check(&permissions::LEAVE_GROUP, &group_id)?;
+    match call.context.groups.ask(&group_id, GroupRequest::Leave(request)).await? {
+        GroupReply::Leave(response) if call.version < 3 => Ok(alone(response)),
+        GroupReply::Leave(response) => Ok(response),
+        _ => Err(ErrorCode::UnknownServerError),
     }
 }
 
@@ -38,8 +38,4 @@ fn alone(mut response: LeaveGroupResponse) -> LeaveGroupResponse {
         response.error_code = member.error_code;
     }
     LeaveGroupResponse { error_code: response.error_code, ..LeaveGroupResponse::default() }
-}
-
-fn refused(code: ErrorCode) -> LeaveGroupResponse {
-    LeaveGroupResponse { error_code: code.code(), ..LeaveGroupResponse::default() }
 }

@@ -5,6 +5,7 @@ use crate::api::context::Call;
 use crate::api::{dedup, permissions};
 use vltava_metadata::Image;
 use vltava_metadata::topics::{PartitionRegistration, TopicImage};
+use vltava_protocol::error::ApiError;
 use vltava_protocol::types::PartitionId;
 use vltava_protocol::wire::messages::list_partition_reassignments::{
     ListPartitionReassignmentsRequest, ListPartitionReassignmentsResponse,
@@ -15,16 +16,10 @@ use vltava_protocol::wire::messages::list_partition_reassignments::{
 pub(crate) async fn handle(
     call: Call,
     request: ListPartitionReassignmentsRequest,
-) -> ListPartitionReassignmentsResponse {
-    if let Err(error) = call.check_whole(&permissions::LIST_REASSIGNMENTS) {
-        return ListPartitionReassignmentsResponse {
-            error_code: error.code.code(),
-            error_message: error.message,
-            ..Default::default()
-        };
-    }
+) -> Result<ListPartitionReassignmentsResponse, ApiError> {
+    call.check_whole(&permissions::LIST_REASSIGNMENTS)?;
     let topics = answer(&call.context.image(), request.topics);
-    ListPartitionReassignmentsResponse { topics, error_message: None, ..Default::default() }
+    Ok(ListPartitionReassignmentsResponse { topics, error_message: None, ..Default::default() })
 }
 
 /// The moves of the requested partitions, or of all.

@@ -20,29 +20,18 @@ use vltava_transactions::request::{TransactionReply, TransactionRequest};
 pub(crate) async fn handle(
     call: Call,
     request: ListTransactionsRequest,
-) -> ListTransactionsResponse {
-    let refused = |code: ErrorCode| ListTransactionsResponse {
-        error_code: code.code(),
-        ..ListTransactionsResponse::default()
-    };
+) -> Result<ListTransactionsResponse, ErrorCode> {
     let unknown_state_filters = Filters::unknown_states(&request);
-    let filters = match Filters::new(request) {
-        Ok(filters) => Arc::new(filters),
-        Err(code) => return refused(code),
-    };
+    let filters = Arc::new(Filters::new(request)?);
     let mut all = ListTransactionsResponse { unknown_state_filters, ..Default::default() };
     let ask = || TransactionRequest::List(filters.clone());
     for answer in call.context.transactions.ask_all(ask).await {
-        let found = match found(answer) {
-            Ok(found) => found,
-            Err(code) => return refused(code),
-        };
         let is_shown = |one: &TransactionState| {
             call.may(&permissions::LIST_TRANSACTIONS, &one.transactional_id)
         };
-        all.transaction_states.extend(found.into_iter().filter(is_shown));
+        all.transaction_states.extend(found(answer)?.into_iter().filter(is_shown));
     }
-    all
+    Ok(all)
 }
 
 /// The transactions of one shard. If it has moved, its new coordinator lists them.

@@ -32,7 +32,7 @@ use vltava_security::vocabulary::ResourceType;
 /// The first version that can name topics by id. Versions 10 and 11 have the field and ignore it.
 const BY_ID_SINCE: i16 = 12;
 /// The first version with LISTENER_NOT_FOUND. Earlier versions get LEADER_NOT_AVAILABLE.
-const LISTENER_ERROR_SINCE: i16 = 6;
+pub(super) const LISTENER_ERROR_SINCE: i16 = 6;
 
 pub(crate) async fn handle(call: Call, request: MetadataRequest) -> MetadataResponse {
     if let Some(topics) = &request.topics
@@ -263,7 +263,7 @@ pub(in crate::api) fn offline_replicas(
 }
 
 /// The error for a partition's leader, by the client's version and listener.
-fn leader_code(
+pub(super) fn leader_code(
     cluster: &ClusterImage,
     leader: Option<NodeId>,
     listener: &str,

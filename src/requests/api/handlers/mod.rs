@@ -1,25 +1,20 @@
 //! One file for each API, under its name; the largest have parts beside them, such as `fetch_read`.
-//! [`super::table`] lists them all.
+//! Those that only pass a request to the controller are together in `forwarded`. [`super::table`] lists them all.
 
 pub(super) mod add_offsets_to_txn;
 pub(super) mod add_partitions_to_txn;
 pub(super) mod add_raft_voter;
-pub(super) mod allocate_producer_ids;
 pub(super) mod alter_client_quotas;
 pub(super) mod alter_configs;
-pub(super) mod alter_partition;
 pub(super) mod alter_partition_reassignments;
 pub(super) mod alter_replica_log_dirs;
 pub(super) mod alter_share_group_offsets;
 pub(super) mod alter_user_scram_credentials;
 pub(super) mod api_versions;
-pub(super) mod assign_replicas_to_dirs;
 pub(super) mod begin_quorum_epoch;
 pub(super) mod broker_heartbeat;
-pub(super) mod broker_registration;
 pub(super) mod consumer_group_describe;
 pub(super) mod consumer_group_heartbeat;
-pub(super) mod controller_registration;
 pub(super) mod create_acls;
 pub(super) mod create_partitions;
 pub(super) mod create_topics;
@@ -58,6 +53,7 @@ pub(super) mod fetch_remote;
 mod fetch_rounds;
 pub(super) mod fetch_snapshot;
 pub(super) mod find_coordinator;
+pub(super) mod forwarded;
 pub(super) mod get_telemetry_subscriptions;
 pub(super) mod heartbeat;
 pub(super) mod incremental_alter_configs;
@@ -95,9 +91,6 @@ pub(super) mod streams_group_heartbeat;
 pub(super) mod streams_group_topology_description_update;
 pub(super) mod sync_group;
 pub(super) mod txn_offset_commit;
-pub(super) mod unregister_broker;
-pub(super) mod unregister_controller;
-pub(super) mod update_features;
 pub(super) mod update_raft_voter;
 pub(super) mod vote;
 pub(super) mod write_txn_markers;

@@ -15,10 +15,11 @@ use vltava_protocol::wire::messages::offset_delete::{
     OffsetDeleteResponsePartition, OffsetDeleteResponseTopic,
 };
 
-pub(crate) async fn handle(call: Call, mut request: OffsetDeleteRequest) -> OffsetDeleteResponse {
-    if let Err(code) = call.check(&permissions::OFFSET_DELETE, &request.group_id) {
-        return OffsetDeleteResponse { error_code: code.code(), ..OffsetDeleteResponse::default() };
-    }
+pub(crate) async fn handle(
+    call: Call,
+    mut request: OffsetDeleteRequest,
+) -> Result<OffsetDeleteResponse, ErrorCode> {
+    call.check(&permissions::OFFSET_DELETE, &request.group_id)?;
     let mut refused = Vec::new();
     let image = call.context.image();
     for mut topic in std::mem::take(&mut request.topics) {
@@ -29,16 +30,11 @@ pub(crate) async fn handle(call: Call, mut request: OffsetDeleteRequest) -> Offs
         }
     }
     let group_id = request.group_id.clone();
-    let code = match call.context.groups.ask(&group_id, GroupRequest::DeleteOffsets(request)).await
-    {
-        Ok(GroupReply::DeleteOffsets(response)) if response.error_code == 0 => {
-            return merge(refused, response);
-        }
-        Ok(GroupReply::DeleteOffsets(response)) => return response,
-        Ok(_) => ErrorCode::UnknownServerError,
-        Err(code) => code,
-    };
-    OffsetDeleteResponse { error_code: code.code(), ..OffsetDeleteResponse::default() }
+    match call.context.groups.ask(&group_id, GroupRequest::DeleteOffsets(request)).await? {
+        GroupReply::DeleteOffsets(response) if response.error_code != 0 => Ok(response),
+        GroupReply::DeleteOffsets(response) => Ok(merge(refused, response)),
+        _ => Err(ErrorCode::UnknownServerError),
+    }
 }
 
 /// Removes the partitions that do not exist or may not be changed. Returns their errors.

@@ -17,9 +17,9 @@ use vltava_metadata::Image;
 use vltava_protocol::error::ErrorCode;
 use vltava_protocol::types::OFFSETS_TOPIC;
 use vltava_protocol::wire::messages::offset_fetch::{
-    OffsetFetchRequest, OffsetFetchRequestGroup, OffsetFetchRequestTopics, OffsetFetchResponse,
-    OffsetFetchResponseGroup, OffsetFetchResponsePartition, OffsetFetchResponsePartitions,
-    OffsetFetchResponseTopic, OffsetFetchResponseTopics,
+    OffsetFetchRequest, OffsetFetchRequestGroup, OffsetFetchRequestTopic, OffsetFetchRequestTopics,
+    OffsetFetchResponse, OffsetFetchResponseGroup, OffsetFetchResponsePartition,
+    OffsetFetchResponsePartitions, OffsetFetchResponseTopic, OffsetFetchResponseTopics,
 };
 
 pub(crate) async fn handle(call: Call, mut request: OffsetFetchRequest) -> OffsetFetchResponse {
@@ -38,22 +38,13 @@ pub(crate) async fn handle(call: Call, mut request: OffsetFetchRequest) -> Offse
 
 /// The only group of a request before version 8.
 fn single(request: OffsetFetchRequest) -> OffsetFetchRequestGroup {
-    let topics = request.topics.map(|topics| {
-        let rename =
-            |topic: vltava_protocol::wire::messages::offset_fetch::OffsetFetchRequestTopic| {
-                OffsetFetchRequestTopics {
-                    name: topic.name,
-                    partition_indexes: topic.partition_indexes,
-                    ..OffsetFetchRequestTopics::default()
-                }
-            };
-        topics.into_iter().map(rename).collect()
-    });
-    OffsetFetchRequestGroup {
-        group_id: request.group_id,
-        topics,
-        ..OffsetFetchRequestGroup::default()
-    }
+    let topic = |topic: OffsetFetchRequestTopic| OffsetFetchRequestTopics {
+        name: topic.name,
+        partition_indexes: topic.partition_indexes,
+        ..Default::default()
+    };
+    let topics = request.topics.map(|topics| topics.into_iter().map(topic).collect());
+    OffsetFetchRequestGroup { group_id: request.group_id, topics, ..Default::default() }
 }
 
 /// The response for one group, in the format before version 8.

@@ -13,13 +13,10 @@ use vltava_protocol::wire::messages::push_telemetry::{
     PushTelemetryRequest, PushTelemetryResponse,
 };
 
-pub(crate) async fn handle(call: Call, request: PushTelemetryRequest) -> PushTelemetryResponse {
-    let pushed = push(&call, request);
-    let error_code = pushed.err().unwrap_or(ErrorCode::None).code();
-    PushTelemetryResponse { error_code, ..Default::default() }
-}
-
-fn push(call: &Call, request: PushTelemetryRequest) -> Result<(), ErrorCode> {
+pub(crate) async fn handle(
+    call: Call,
+    request: PushTelemetryRequest,
+) -> Result<PushTelemetryResponse, ErrorCode> {
     let instance = request.client_instance_id;
     let telemetry = call.context.telemetry.as_ref().ok_or(ErrorCode::UnsupportedVersion)?;
     if [Uuid::ZERO, Uuid::ONE].contains(&instance) {
@@ -33,5 +30,6 @@ fn push(call: &Call, request: PushTelemetryRequest) -> Result<(), ErrorCode> {
         metrics: request.metrics,
     };
     let (image, now) = (call.context.image(), call.context.clock.monotonic());
-    telemetry.push(&image.configs, &client(call, instance), &push, now)
+    telemetry.push(&image.configs, &client(&call, instance), &push, now)?;
+    Ok(PushTelemetryResponse::default())
 }

@@ -63,29 +63,19 @@ impl Applied {
 pub(in crate::api) async fn handle(
     call: Call,
     request: ShareAcknowledgeRequest,
-) -> ShareAcknowledgeResponse {
-    match acknowledge(&call, request).await {
-        Ok(response) => response,
-        Err(code) => ShareAcknowledgeResponse { error_code: code.code(), ..Default::default() },
-    }
-}
-
-async fn acknowledge(
-    call: &Call,
-    request: ShareAcknowledgeRequest,
 ) -> Result<ShareAcknowledgeResponse, ErrorCode> {
     let (group, id) = (request.group_id, request.member_id);
-    let member = share_access::member(call, &permissions::SHARE_ACKNOWLEDGE, group, id)?;
+    let member = share_access::member(&call, &permissions::SHARE_ACKNOWLEDGE, group, id)?;
     let epoch = request.share_session_epoch;
     call.context.share_sessions.lock().acknowledge(&member, epoch)?;
     let named: Vec<_> = request.topics.into_iter().flat_map(named).collect();
     let partitions = named.iter().map(|named| named.id);
-    let topics = Topics::of(call, &permissions::SHARE_ACKNOWLEDGE_TOPIC, partitions);
-    let applied = apply(call, &member, &topics, request.is_renew_ack, named).await;
+    let topics = Topics::of(&call, &permissions::SHARE_ACKNOWLEDGE_TOPIC, partitions);
+    let applied = apply(&call, &member, &topics, request.is_renew_ack, named).await;
     if epoch == FINAL_EPOCH {
         share_end::end(&call.context, &member);
     }
-    Ok(respond(call, &member, &applied))
+    Ok(respond(&call, &member, &applied))
 }
 
 fn named(topic: AcknowledgeTopic) -> impl Iterator<Item = Named> {

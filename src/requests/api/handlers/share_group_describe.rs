@@ -4,6 +4,7 @@
 //! GROUP_ID_NOT_FOUND: also for a group of another type. INVALID_GROUP_ID: the group id is empty. UNSUPPORTED_VERSION:
 //! share groups are disabled.
 
+use super::describe_groups::check_group;
 use super::share_group_heartbeat::ask;
 use crate::api::context::Call;
 use crate::api::{dedup, permissions};
@@ -38,13 +39,7 @@ pub(crate) async fn handle(
 }
 
 async fn describe(call: &Call, group_id: &str) -> Result<DescribedGroup, ErrorCode> {
-    if !call.serves_share_groups() {
-        return Err(ErrorCode::UnsupportedVersion);
-    }
-    call.check(&permissions::SHARE_DESCRIBE, group_id)?;
-    if group_id.is_empty() {
-        return Err(ErrorCode::InvalidGroupId);
-    }
+    check_group(call, call.serves_share_groups(), &permissions::SHARE_DESCRIBE, group_id)?;
     let asked = ShareRequest::Describe { group_id: group_id.into() };
     match ask(&call.context, group_id, asked).await? {
         ShareReply::Describe(group) => Ok(group),

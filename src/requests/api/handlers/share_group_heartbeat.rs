@@ -7,9 +7,10 @@
 //! UNKNOWN_MEMBER_ID and FENCED_MEMBER_EPOCH: join again with epoch 0. GROUP_MAX_SIZE_REACHED, INVALID_REQUEST: fatal.
 //! GROUP_ID_NOT_FOUND: also for a group of another type.
 
+use super::describe_share_group_offsets::summary_request;
 use super::join_group::request_context;
 use crate::api::context::{Call, Context};
-use crate::api::permissions;
+use crate::api::{permissions, share_access};
 use vltava_groups::request::{GroupReply, GroupRequest};
 use vltava_groups::share::initialize::Outcome;
 use vltava_groups::share::request::{ShareHeartbeat, ShareReply, ShareRequest};
@@ -18,15 +19,9 @@ use vltava_protocol::wire::messages::initialize_share_group_state::{
     InitializeShareGroupStateRequest, InitializeShareGroupStateResponse, InitializeStateResult,
     PartitionResult,
 };
-use vltava_protocol::wire::messages::read_share_group_state_summary::{
-    PartitionData, ReadShareGroupStateSummaryRequest, ReadStateSummaryData,
-};
 use vltava_protocol::wire::messages::share_group_heartbeat::{
     ShareGroupHeartbeatRequest, ShareGroupHeartbeatResponse,
 };
-
-/// The longest member id, in characters: that of a uuid.
-const MEMBER_ID_LEN_MAX: usize = 36;
 
 pub(crate) async fn handle(
     call: Call,
@@ -58,8 +53,7 @@ fn check(call: &Call, request: &ShareGroupHeartbeatRequest) -> Result<(), ErrorC
         return Err(ErrorCode::UnsupportedVersion);
     }
     call.check(&permissions::SHARE_HEARTBEAT, &request.group_id)?;
-    let length = request.member_id.encode_utf16().count();
-    if !(1..=MEMBER_ID_LEN_MAX).contains(&length) {
+    if !share_access::is_member_id(&request.member_id) {
         return Err(ErrorCode::InvalidRequest);
     }
     for name in request.subscribed_topic_names.iter().flatten() {
@@ -74,13 +68,11 @@ pub(in crate::api) async fn ask(
     group_id: &str,
     request: ShareRequest,
 ) -> Result<ShareReply, ErrorCode> {
-    match context.groups.ask(group_id, GroupRequest::Share(Box::new(request))).await {
-        Ok(GroupReply::Share(reply)) => match *reply {
-            ShareReply::Refused(code) => Err(code),
-            reply => Ok(reply),
-        },
-        Ok(_) => Err(ErrorCode::UnknownServerError),
-        Err(code) => Err(code),
+    let reply = context.groups.ask(group_id, GroupRequest::Share(Box::new(request))).await?;
+    let GroupReply::Share(reply) = reply else { return Err(ErrorCode::UnknownServerError) };
+    match *reply {
+        ShareReply::Refused(code) => Err(code),
+        reply => Ok(reply),
     }
 }
 
@@ -144,28 +136,17 @@ async fn fenced_by(
     group_id: &str,
     response: &InitializeShareGroupStateResponse,
 ) -> Option<i32> {
-    let partition = |partition: &PartitionResult| PartitionData {
-        partition: partition.partition,
-        leader_epoch: -1,
-        ..PartitionData::default()
-    };
     let is_fenced = |one: &&PartitionResult| one.error_code == ErrorCode::FencedStateEpoch.code();
-    let topic = |topic: &InitializeStateResult| ReadStateSummaryData {
-        topic_id: topic.topic_id,
-        partitions: topic.partitions.iter().filter(is_fenced).map(partition).collect(),
-        ..ReadStateSummaryData::default()
+    let fenced = |topic: &InitializeStateResult| {
+        let partitions = topic.partitions.iter().filter(is_fenced).map(|one| one.partition);
+        (topic.topic_id, partitions.collect::<Vec<_>>())
     };
-    let mut topics: Vec<_> = response.results.iter().map(topic).collect();
-    topics.retain(|topic| !topic.partitions.is_empty());
+    let mut topics: Vec<_> = response.results.iter().map(fenced).collect();
+    topics.retain(|(_, partitions)| !partitions.is_empty());
     if topics.is_empty() {
         return None;
     }
-    let request = ReadShareGroupStateSummaryRequest {
-        group_id: group_id.into(),
-        topics,
-        ..ReadShareGroupStateSummaryRequest::default()
-    };
-    let states = context.share_persister.summary(request).await;
+    let states = context.share_persister.summary(summary_request(group_id, topics)).await;
     let states = states.results.iter().flat_map(|topic| &topic.partitions);
     states.filter(|state| state.error_code == 0).map(|state| state.state_epoch).max()
 }

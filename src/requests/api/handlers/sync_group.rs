@@ -13,21 +13,17 @@ use vltava_groups::request::{GroupReply, GroupRequest};
 use vltava_protocol::error::ErrorCode;
 use vltava_protocol::wire::messages::sync_group::{SyncGroupRequest, SyncGroupResponse};
 
-pub(crate) async fn handle(call: Call, request: SyncGroupRequest) -> SyncGroupResponse {
+pub(crate) async fn handle(
+    call: Call,
+    request: SyncGroupRequest,
+) -> Result<SyncGroupResponse, ErrorCode> {
     if call.version >= 5 && (request.protocol_type.is_none() || request.protocol_name.is_none()) {
-        return refused(ErrorCode::InconsistentGroupProtocol);
+        return Err(ErrorCode::InconsistentGroupProtocol);
     }
     let group_id = request.group_id.clone();
-    if let Err(code) = call.check(&permissions::SYNC_GROUP, &group_id) {
-        return refused(code);
+    call.check(&permissions::SYNC_GROUP, &group_id)?;
+    match call.context.groups.ask(&group_id, GroupRequest::Sync(request)).await? {
+        GroupReply::Sync(response) => Ok(response),
+        _ => Err(ErrorCode::UnknownServerError),
     }
-    match call.context.groups.ask(&group_id, GroupRequest::Sync(request)).await {
-        Ok(GroupReply::Sync(response)) => response,
-        Ok(_) => refused(ErrorCode::UnknownServerError),
-        Err(code) => refused(code),
-    }
-}
-
-fn refused(code: ErrorCode) -> SyncGroupResponse {
-    SyncGroupResponse { error_code: code.code(), ..SyncGroupResponse::default() }
 }

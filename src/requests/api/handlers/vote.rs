@@ -18,18 +18,13 @@ use vltava_raft::machine::shape::OffsetAndEpoch;
 use vltava_raft::machine::step::ElectionRequest;
 use vltava_raft::voters::ReplicaKey;
 
-pub(crate) async fn handle(call: Call, request: VoteRequest) -> VoteResponse {
-    match asked(&call, &request) {
-        Ok(request) => {
-            let verdict = elect(&call, request).await;
-            let granted = verdict.granted;
-            let mut response = verdict_response!(vote::VoteResponse, verdict);
-            let partitions = response.topics.iter_mut().flat_map(|topic| &mut topic.partitions);
-            partitions.for_each(|partition| partition.vote_granted = granted);
-            response
-        }
-        Err(error) => VoteResponse { error_code: error.code(), ..Default::default() },
-    }
+pub(crate) async fn handle(call: Call, request: VoteRequest) -> Result<VoteResponse, ErrorCode> {
+    let verdict = elect(&call, asked(&call, &request)?).await;
+    let granted = verdict.granted;
+    let mut response = verdict_response!(vote::VoteResponse, verdict);
+    let partitions = response.topics.iter_mut().flat_map(|topic| &mut topic.partitions);
+    partitions.for_each(|partition| partition.vote_granted = granted);
+    Ok(response)
 }
 
 fn asked(call: &Call, request: &VoteRequest) -> Result<ElectionRequest, ErrorCode> {
