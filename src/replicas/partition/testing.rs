@@ -103,16 +103,23 @@ pub(super) async fn running_on(
 ) -> (Arc<Replica>, actix::Addr<Supervisor>) {
     let logs = Arc::new(log_manager(files));
     replica.set_leadership(1, true, 0);
-    let top = Supervisor::new("partitions", Intensity::per_minute(0), Clock::System)
-        .child(child(
-            spec(&logs, &replica, &Opening::new(2, 2)),
-            &Writers::sharing(Arbiter::current()),
-        ))
-        .start();
+    let top = start(spec(&logs, &replica, &Opening::new(2, 2))).await;
+    (replica, top)
+}
+
+/// A supervisor that restarts nothing.
+pub(super) fn supervisor() -> Supervisor {
+    Supervisor::new("partitions", Intensity::per_minute(0), Clock::System)
+}
+
+/// Starts the actor of a partition on this thread, and waits until it is up.
+pub(super) async fn start(spec: PartitionSpec) -> actix::Addr<Supervisor> {
+    let replica = spec.replica.clone();
+    let top = supervisor().child(child(spec, &Writers::sharing(Arbiter::current()))).start();
     while !replica.actor().is_up() {
         tokio::time::sleep(Duration::from_millis(1)).await;
     }
-    (replica, top)
+    top
 }
 
 /// Moves the leadership of a replica of node 1, as new metadata do.

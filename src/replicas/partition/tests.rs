@@ -12,7 +12,7 @@ use tokio::sync::oneshot;
 use super::actor::PartitionSpec;
 use super::append::Append;
 use super::cleaner_actor::{Cleaner, CleanerSpec};
-use super::future_log::{Move, Swapped, copy, open, open_moved, swap};
+use super::future_log::{FutureLog, Move, Swapped, copy, open, open_moved, swap};
 use super::machine::Progress;
 use super::opening::Opening;
 use super::replica::Replica;
@@ -36,7 +36,7 @@ use vltava_protocol::clock::Clock;
 use vltava_protocol::error::ErrorCode;
 use vltava_protocol::types::{Millis, Offset, TopicPartition, Uuid};
 use vltava_protocol::wire::records::BatchBuilder;
-use vltava_runtime::supervision::{DeathWatch, End, Intensity, Port, Stop, Supervisor};
+use vltava_runtime::supervision::{DeathWatch, End, Port, Stop, Supervisor};
 use vltava_testing::until;
 
 mod deleted;
@@ -60,6 +60,38 @@ impl Fixture {
         Self { logs: log_manager(files), replica: replica() }
     }
 
+    /// A fixture with its open log, which has `count` records.
+    fn with_records(files: MemoryFiles, count: usize) -> (Self, Box<Log>) {
+        let fixture = Self::new(files);
+        let mut log = fixture.open();
+        write(&mut log, count, 0);
+        (fixture, log)
+    }
+
+    /// A move to the second log directory.
+    fn begin_move(&self) -> Move {
+        Move::new(self.replica.clone(), 1, None)
+    }
+
+    /// The copy of a move, with all records of the log.
+    fn copied(&self, moving: &Move) -> FutureLog {
+        let mut future = open(&self.logs, moving, 0, NOW).unwrap();
+        self.catch_up(&mut future);
+        future
+    }
+
+    fn catch_up(&self, future: &mut FutureLog) {
+        while copy(future, self.replica.shared_view(), NOW).unwrap() > 0 {}
+    }
+
+    /// Replaces the log by its copy, which must succeed.
+    #[track_caller]
+    fn take_over(&self, moving: &Move, log: Box<Log>, future: FutureLog) -> Box<Log> {
+        let (log, outcome) = swap(&self.logs, moving, log, future, NOW).unwrap();
+        assert!(swapped(outcome));
+        log
+    }
+
     fn open(&self) -> Box<Log> {
         let mut log = open_moved(&self.logs, &self.replica, NOW).unwrap();
         log.set_high_watermark(log.log_end_offset());
@@ -72,6 +104,12 @@ impl Fixture {
         found.sort_by_key(|(dir, _)| *dir);
         found
     }
+}
+
+fn table_with(replica: &Arc<Replica>) -> Arc<PartitionTable> {
+    let table = Arc::new(PartitionTable::default());
+    table.change(|table| table.insert(replica.clone()));
+    table
 }
 
 fn write(log: &mut Log, count: usize, from: usize) {
@@ -124,19 +162,15 @@ fn swapped(swapped: Swapped) -> bool {
 
 #[test]
 fn a_copy_takes_over_with_all_that_the_log_has() {
-    let fixture = Fixture::new(MemoryFiles::new());
-    let mut log = fixture.open();
-    write(&mut log, 5_000, 0);
+    let (fixture, mut log) = Fixture::with_records(MemoryFiles::new(), 5_000);
     log.delete_records(123).unwrap();
-    let moving = Move::new(fixture.replica.clone(), 1, None);
-    let mut future = open(&fixture.logs, &moving, 0, NOW).unwrap();
-    while copy(&mut future, fixture.replica.shared_view(), NOW).unwrap() > 0 {}
+    let moving = fixture.begin_move();
+    let future = fixture.copied(&moving);
     assert_eq!((moving.lag(log.view()), moving.view().log_start_offset()), (0, 123));
     write(&mut log, 10, 5_000);
     assert_eq!(moving.lag(log.view()), 10);
     let before = (bytes(&log), log.log_end_offset(), log.view().epochs());
-    let (mut log, outcome) = swap(&fixture.logs, &moving, log, future, NOW).unwrap();
-    assert!(swapped(outcome));
+    let mut log = fixture.take_over(&moving, log, future);
     assert_eq!((bytes(&log), log.log_end_offset(), log.view().epochs()), before);
     assert_eq!((fixture.replica.log_dir(), log.log_start_offset()), (1, 123));
     assert_eq!(log.dir().as_path(), Path::new("/two/t-0"));
@@ -153,16 +187,13 @@ fn a_copy_takes_over_with_all_that_the_log_has() {
 
 #[test]
 fn segments_compacted_before_a_move_are_refused_after_it() {
-    let fixture = Fixture::new(MemoryFiles::new());
-    let mut log = fixture.open();
-    write(&mut log, 10, 0);
+    let (fixture, mut log) = Fixture::with_records(MemoryFiles::new(), 10);
     log.roll(None, NOW).unwrap();
     write(&mut log, 10, 10);
     let basis = log.prepare_cleaning().unwrap();
-    let moving = Move::new(fixture.replica.clone(), 1, None);
+    let moving = fixture.begin_move();
     let future = open(&fixture.logs, &moving, 0, NOW).unwrap();
-    let (mut log, outcome) = swap(&fixture.logs, &moving, log, future, NOW).unwrap();
-    assert!(swapped(outcome));
+    let mut log = fixture.take_over(&moving, log, future);
     log.roll(None, NOW).unwrap();
     let all = Candidate {
         first_dirty: 0,
@@ -181,14 +212,12 @@ fn segments_compacted_before_a_move_are_refused_after_it() {
 
 #[test]
 fn a_large_final_lag_continues_the_copy_and_a_cancelled_move_does_not_complete() {
-    let fixture = Fixture::new(MemoryFiles::new());
-    let mut log = fixture.open();
-    write(&mut log, 12_000, 0);
-    let moving = Move::new(fixture.replica.clone(), 1, None);
+    let (fixture, log) = Fixture::with_records(MemoryFiles::new(), 12_000);
+    let moving = fixture.begin_move();
     let future = open(&fixture.logs, &moving, 0, NOW).unwrap();
     let (log, outcome) = swap(&fixture.logs, &moving, log, future, NOW).unwrap();
     let Swapped::NotYet(mut future) = outcome else { panic!("6 MB are too much at once") };
-    while copy(&mut future, fixture.replica.shared_view(), NOW).unwrap() > 0 {}
+    fixture.catch_up(&mut future);
     moving.cancel();
     let (_, outcome) = swap(&fixture.logs, &moving, log, *future, NOW).unwrap();
     assert!(!swapped(outcome));
@@ -199,10 +228,8 @@ fn a_large_final_lag_continues_the_copy_and_a_cancelled_move_does_not_complete()
 fn a_leftover_copy_is_resumed_if_it_matches_its_log() {
     for alike in [true, false] {
         let files = MemoryFiles::new();
-        let fixture = Fixture::new(files.clone());
-        let mut log = fixture.open();
-        write(&mut log, 3_000, 0);
-        let moving = Move::new(fixture.replica.clone(), 1, None);
+        let (fixture, mut log) = Fixture::with_records(files.clone(), 3_000);
+        let moving = fixture.begin_move();
         let mut future = open(&fixture.logs, &moving, 0, NOW).unwrap();
         copy(&mut future, fixture.replica.shared_view(), NOW).unwrap();
         let (name, end) = (moving.name.clone(), future.log.log_end_offset());
@@ -216,27 +243,24 @@ fn a_leftover_copy_is_resumed_if_it_matches_its_log() {
         let again = Move::new(fixture.replica.clone(), 1, Some(name));
         let mut future = open(&fixture.logs, &again, log.truncations(), NOW).unwrap();
         assert_eq!(future.log.log_end_offset(), if alike { end } else { 0 });
-        while copy(&mut future, fixture.replica.shared_view(), NOW).unwrap() > 0 {}
+        fixture.catch_up(&mut future);
         let before = bytes(&log);
-        let (log, outcome) = swap(&fixture.logs, &again, log, future, NOW).unwrap();
-        assert!(swapped(outcome));
+        let log = fixture.take_over(&again, log, future);
         assert!(bytes(&log) == before);
     }
 }
 
 #[test]
 fn a_copy_with_truncated_records_starts_over() {
-    let fixture = Fixture::new(MemoryFiles::new());
-    let mut log = fixture.open();
-    write(&mut log, 300, 0);
-    let moving = Move::new(fixture.replica.clone(), 1, None);
+    let (fixture, mut log) = Fixture::with_records(MemoryFiles::new(), 300);
+    let moving = fixture.begin_move();
     let mut future = open(&fixture.logs, &moving, log.truncations(), NOW).unwrap();
-    while copy(&mut future, fixture.replica.shared_view(), NOW).unwrap() > 0 {}
+    fixture.catch_up(&mut future);
     log.truncate_to(200, NOW).unwrap();
     write_as(&mut log, "other", 100, 200);
     let (log, outcome) = swap(&fixture.logs, &moving, log, future, NOW).unwrap();
     let Swapped::NotYet(mut future) = outcome else { panic!("the copy has other records") };
-    while copy(&mut future, fixture.replica.shared_view(), NOW).unwrap() > 0 {}
+    fixture.catch_up(&mut future);
     let before = (bytes(&log), log.truncations());
     let (log, outcome) = swap(&fixture.logs, &moving, log, *future, NOW).unwrap();
     assert!(swapped(outcome) && (bytes(&log), log.truncations()) == before);
@@ -244,12 +268,9 @@ fn a_copy_with_truncated_records_starts_over() {
 
 #[test]
 fn a_retried_copy_is_not_rewritten() {
-    let fixture = Fixture::new(MemoryFiles::new());
-    let mut log = fixture.open();
-    write(&mut log, 3_000, 0);
-    let moving = Move::new(fixture.replica.clone(), 1, None);
-    let mut future = open(&fixture.logs, &moving, 0, NOW).unwrap();
-    while copy(&mut future, fixture.replica.shared_view(), NOW).unwrap() > 0 {}
+    let (fixture, _log) = Fixture::with_records(MemoryFiles::new(), 3_000);
+    let moving = fixture.begin_move();
+    let future = fixture.copied(&moving);
     drop(future);
     let future = open(&fixture.logs, &moving, 0, NOW).unwrap();
     assert_eq!((future.log.log_end_offset(), future.log.recovery_point()), (3_000, 3_000));
@@ -258,19 +279,15 @@ fn a_retried_copy_is_not_rewritten() {
 #[test]
 fn a_stop_at_any_time_leaves_a_whole_log() {
     let files = MemoryFiles::new();
-    let fixture = Fixture::new(files.clone());
-    let mut log = fixture.open();
-    write(&mut log, 300, 0);
+    let (fixture, mut log) = Fixture::with_records(files.clone(), 300);
     let end = log.log_end_offset();
     log.flush(end, NOW).unwrap();
     fixture.logs.note(0, &fixture.replica.name, || log.offsets());
     fixture.logs.write_checkpoints();
     files.keep_deaths();
-    let moving = Move::new(fixture.replica.clone(), 1, None);
-    let mut future = open(&fixture.logs, &moving, 0, NOW).unwrap();
-    while copy(&mut future, fixture.replica.shared_view(), NOW).unwrap() > 0 {}
-    let (_, outcome) = swap(&fixture.logs, &moving, log, future, NOW).unwrap();
-    assert!(swapped(outcome));
+    let moving = fixture.begin_move();
+    let future = fixture.copied(&moving);
+    fixture.take_over(&moving, log, future);
     let deaths = files.take_deaths();
     assert!(deaths.len() > 10, "{} changes", deaths.len());
     for (n, death) in deaths.into_iter().enumerate() {
@@ -283,18 +300,14 @@ fn a_stop_at_any_time_leaves_a_whole_log() {
 #[test]
 fn records_deleted_during_a_move_stay_deleted_after_any_crash() {
     let files = MemoryFiles::new();
-    let fixture = Fixture::new(files.clone());
-    let mut log = fixture.open();
-    write(&mut log, 30, 0);
-    let moving = Move::new(fixture.replica.clone(), 1, None);
-    let mut future = open(&fixture.logs, &moving, 0, NOW).unwrap();
-    while copy(&mut future, fixture.replica.shared_view(), NOW).unwrap() > 0 {}
+    let (fixture, mut log) = Fixture::with_records(files.clone(), 30);
+    let moving = fixture.begin_move();
+    let future = fixture.copied(&moving);
     log.delete_records(20).unwrap();
     fixture.logs.note(0, &fixture.replica.name, || log.offsets());
     fixture.logs.write_checkpoints();
     files.keep_deaths();
-    let (_, outcome) = swap(&fixture.logs, &moving, log, future, NOW).unwrap();
-    assert!(swapped(outcome));
+    fixture.take_over(&moving, log, future);
     for (n, death) in files.take_deaths().into_iter().enumerate() {
         for left in [death.after_kill(), death.after_power_loss(n as u64)] {
             let fixture = Fixture::new(left);
@@ -332,12 +345,10 @@ fn a_log_that_starts_within_a_batch_moves_too() {
     }
     log.set_high_watermark(30);
     log.delete_records(5).unwrap();
-    let moving = Move::new(fixture.replica.clone(), 1, None);
-    let mut future = open(&fixture.logs, &moving, 0, NOW).unwrap();
-    while copy(&mut future, fixture.replica.shared_view(), NOW).unwrap() > 0 {}
+    let moving = fixture.begin_move();
+    let future = fixture.copied(&moving);
     let before = bytes(&log);
-    let (log, outcome) = swap(&fixture.logs, &moving, log, future, NOW).unwrap();
-    assert!(swapped(outcome));
+    let log = fixture.take_over(&moving, log, future);
     assert_eq!((log.log_start_offset(), log.log_end_offset()), (5, 30));
     assert!(bytes(&log) == before);
 }
@@ -355,13 +366,10 @@ fn found_after(left: MemoryFiles, named: usize) -> Offset {
 /// Lets one call fail while a copy replaces its log, and continues with the result. False if the call never happened.
 fn outlives_a_failure(call: Call, passes: usize) -> bool {
     let files = MemoryFiles::new();
-    let fixture = Fixture::new(files.clone());
-    let mut log = fixture.open();
-    write(&mut log, 10, 0);
+    let (fixture, mut log) = Fixture::with_records(files.clone(), 10);
     log.flush(10, NOW).unwrap();
-    let moving = Move::new(fixture.replica.clone(), 1, None);
-    let mut future = open(&fixture.logs, &moving, 0, NOW).unwrap();
-    while copy(&mut future, fixture.replica.shared_view(), NOW).unwrap() > 0 {}
+    let moving = fixture.begin_move();
+    let future = fixture.copied(&moving);
     files.fail_after(passes, call, std::io::ErrorKind::Other);
     let outcome = swap(&fixture.logs, &moving, log, future, NOW);
     let has_failed = files.forget_failures() == 0;
@@ -377,8 +385,7 @@ fn outlives_a_failure(call: Call, passes: usize) -> bool {
     assert_eq!(found_after(files.after_kill(), named), 15, "{call:?} {passes} fails");
     // The next attempt succeeds.
     if fixture.replica.log_dir() == 0 {
-        let mut future = open(&fixture.logs, &moving, 0, NOW).unwrap();
-        while copy(&mut future, fixture.replica.shared_view(), NOW).unwrap() > 0 {}
+        let future = fixture.copied(&moving);
         let (log, outcome) = swap(&fixture.logs, &moving, log, future, NOW).unwrap();
         assert!(swapped(outcome) && log.log_end_offset() == 15, "{call:?} {passes} fails");
     }
@@ -411,9 +418,9 @@ fn a_moving_log_is_not_compacted() {
             ("log.cleanup.policy", "compact"),
             ("log.cleaner.backoff.ms", "1"),
         ]);
-        let logs = Arc::new(Fixture::new(MemoryFiles::new()).logs);
+        let logs = Arc::new(log_manager(MemoryFiles::new()));
         let (turns, table) = (Opening::new(2, 2), Arc::new(PartitionTable::default()));
-        let mut top = Supervisor::new("partitions", Intensity::per_minute(0), Clock::System);
+        let mut top = supervisor();
         let replicas = [0, 1].map(replica_of);
         for replica in &replicas {
             let topic = Arc::new(LogConfig::lenient(&config, &Default::default()));
@@ -468,7 +475,7 @@ fn a_request_for_a_log_that_is_being_released_gets_the_log() {
 fn the_last_append_is_synced_in_time_without_further_appends() {
     System::new().block_on(async {
         let config = Config::combined([("log.dirs", "/one"), ("log.flush.interval.ms", "100")]);
-        let logs = Arc::new(Fixture::new(MemoryFiles::new()).logs);
+        let logs = Arc::new(log_manager(MemoryFiles::new()));
         let (replica, metrics) = (replica_of(0), Metrics::new());
         let topic = Arc::new(LogConfig::lenient(&config, &Default::default()));
         replica.set_settings(ReplicaSettings::new(topic, &config));
@@ -477,10 +484,7 @@ fn the_last_append_is_synced_in_time_without_further_appends() {
             metrics: metrics.clone(),
             ..spec(&logs, &replica, &Opening::new(2, 2))
         };
-        let _top = Supervisor::new("partitions", Intensity::per_minute(0), Clock::System)
-            .child(child(spec, &Writers::sharing(Arbiter::current())))
-            .start();
-        until(|| replica.actor().is_up()).await;
+        let _top = start(spec).await;
         let (reply, answer) = oneshot::channel();
         let mut batch = BatchBuilder::new();
         batch.append(NOW, None, Some(b"last"));
@@ -495,7 +499,7 @@ fn the_last_append_is_synced_in_time_without_further_appends() {
 fn logs_of_one_thread_are_closed_together() {
     System::new().block_on(async {
         let files = MemoryFiles::new();
-        let logs = Arc::new(Fixture::new(files.clone()).logs);
+        let logs = Arc::new(log_manager(files.clone()));
         let (both, turns, thread) = (Arc::new(Barrier::new(2)), Opening::new(2, 2), Arbiter::new());
         let spec = |replica: &Arc<Replica>| {
             let (closed, both) = (logs.clone(), both.clone());
@@ -507,8 +511,7 @@ fn logs_of_one_thread_are_closed_together() {
             PartitionSpec { closed: Arc::new(closed), ..spec(&logs, replica, &turns) }
         };
         let (ended, end) = oneshot::channel();
-        let mut top = Supervisor::new("partitions", Intensity::per_minute(0), Clock::System)
-            .on_end(move |end| drop(ended.send(end)));
+        let mut top = supervisor().on_end(move |end| drop(ended.send(end)));
         let replicas = [0, 1].map(replica_of);
         for replica in &replicas {
             top = top.child(child(spec(replica), &Writers::sharing(thread.handle())));

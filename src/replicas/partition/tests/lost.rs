@@ -9,7 +9,7 @@ use vltava_metadata::topics::{DIRECTORY_LOST, DIRECTORY_UNASSIGNED, TopicImage};
 use vltava_runtime::supervision::{Child, Handle};
 
 /// Partition 0 of `t`, which node 1 lacks by the metadata.
-pub(super) fn image(replica: &Replica) -> Image {
+fn image(replica: &Replica) -> Image {
     let mut image = Image::default();
     image.cluster.brokers.insert(1, Arc::new(BrokerRegistration { id: 1, ..Default::default() }));
     let mut topic = TopicImage::new("t", replica.id.topic_id);
@@ -22,6 +22,13 @@ pub(super) fn image(replica: &Replica) -> Image {
     };
     topic.partitions.insert(0, registration);
     image.topics.insert(topic);
+    image
+}
+
+/// Like `image`, with a change of the partition.
+pub(super) fn changed(replica: &Replica, change: impl FnOnce(&mut PartitionRegistration)) -> Image {
+    let mut image = image(replica);
+    change(image.topics.get_mut(replica.id.topic_id).unwrap().partitions.get_mut(0).unwrap());
     image
 }
 
@@ -44,7 +51,7 @@ pub(super) fn manager_spec(table: &Arc<PartitionTable>, logs: Arc<LogManager>) -
 
 /// A manager without a supervisor.
 fn manager(table: &Arc<PartitionTable>) -> PartitionManager {
-    let logs = Arc::new(Fixture::new(MemoryFiles::new()).logs);
+    let logs = Arc::new(log_manager(MemoryFiles::new()));
     PartitionManager::new(manager_spec(table, logs), DeathWatch::nobody())
 }
 
@@ -65,9 +72,7 @@ pub(super) async fn started_by(
 ) -> (Arc<Replica>, actix::Addr<Supervisor>) {
     let (table, handle) = (spec.table.clone(), Handle::default());
     let make = move |watch| PartitionManager::new(spec.clone(), watch);
-    let top = Supervisor::new("partitions", Intensity::per_minute(0), Clock::System)
-        .child(Child::new("manager", 16, &handle, make))
-        .start();
+    let top = supervisor().child(Child::new("manager", 16, &handle, make)).start();
     until(|| handle.is_up()).await;
     handle.ask(ImageChanged(Arc::new(image))).await.unwrap();
     (table.get(&replica.id).unwrap(), top)
@@ -78,7 +83,7 @@ fn the_directory_of_a_deleted_topic_is_not_taken_for_that_of_the_next_one() {
     System::new().block_on(async {
         // The topic was deleted and created again while the first disk was away. Now the second may be away.
         for is_away in [false, true] {
-            let logs = Arc::new(Fixture::new(MemoryFiles::new()).logs);
+            let logs = Arc::new(log_manager(MemoryFiles::new()));
             let [deleted, replica] = [8, 7].map(|topic| replica_with_id(topic, 0));
             drop(open_moved(&logs, &deleted, NOW).unwrap());
             let mut image = image(&replica);
@@ -100,10 +105,8 @@ fn the_directory_of_a_deleted_topic_is_not_taken_for_that_of_the_next_one() {
 fn a_lost_log_restarts_empty_only_if_another_replica_has_all_records() {
     System::new().block_on(async {
         for in_sync in [1, 2] {
-            let (logs, replica) = (Arc::new(Fixture::new(MemoryFiles::new()).logs), replica());
-            let mut image = image(&replica);
-            let topic = image.topics.get_mut(replica.id.topic_id).unwrap();
-            topic.partitions.get_mut(0).unwrap().isr = vec![in_sync];
+            let (logs, replica) = (Arc::new(log_manager(MemoryFiles::new())), replica());
+            let image = changed(&replica, |one| one.isr = vec![in_sync]);
             let (found, _top) = started(logs, image, &replica).await;
             assert_eq!(found.is_offline(), in_sync == 1, "{in_sync} has all records");
         }
@@ -114,16 +117,14 @@ fn a_lost_log_restarts_empty_only_if_another_replica_has_all_records() {
 #[test]
 fn a_replica_does_not_restart_in_another_directory_when_its_own_fails() {
     System::new().block_on(async {
-        let (replica, table) = (replica(), Arc::new(PartitionTable::default()));
-        table.change(|table| table.insert(replica.clone()));
-        let logs = Arc::new(Fixture::new(MemoryFiles::new()).logs);
+        let replica = replica();
+        let table = table_with(&replica);
+        let logs = Arc::new(log_manager(MemoryFiles::new()));
         let mut manager =
             PartitionManager::new(manager_spec(&table, logs.clone()), DeathWatch::nobody());
         logs.dirs()[0].set_offline(&"a test");
         replica.set_offline();
-        let mut image = image(&replica);
-        let topic = image.topics.get_mut(replica.id.topic_id).unwrap();
-        topic.partitions.get_mut(0).unwrap().directories[0] = Uuid::from_bytes([9; 16]);
+        let image = changed(&replica, |one| one.directories[0] = Uuid::from_bytes([9; 16]));
         manager.apply_image(Arc::new(image));
         assert!(table.get(&replica.id).is_some_and(|kept| Arc::ptr_eq(&kept, &replica)));
     });
@@ -132,13 +133,12 @@ fn a_replica_does_not_restart_in_another_directory_when_its_own_fails() {
 #[test]
 fn a_new_minimum_of_replicas_in_sync_counts_for_a_damaged_one() {
     System::new().block_on(async {
-        let (replica, table) = (replica(), Arc::new(PartitionTable::default()));
-        table.change(|table| table.insert(replica.clone()));
+        let replica = replica();
+        let table = table_with(&replica);
         let mut manager = manager(&table);
-        let mut image = image(&replica);
-        let topic = image.topics.get_mut(replica.id.topic_id).unwrap();
-        let partition = topic.partitions.get_mut(0).unwrap();
-        (partition.replicas, partition.isr) = (vec![1, 2, 3], vec![2, 3]);
+        let mut image = changed(&replica, |partition| {
+            (partition.replicas, partition.isr) = (vec![1, 2, 3], vec![2, 3]);
+        });
         for (minimum, may_recopy) in [("3", false), ("2", true), ("3", false)] {
             let key = "min.insync.replicas";
             image.configs.set(ResourceType::TOPIC, "t", key, Some(minimum));
@@ -153,14 +153,13 @@ fn a_log_that_has_failed_is_kept_until_somebody_leads_and_the_controller_knows_o
     System::new().block_on(async {
         let cases = [(-1, DIRECTORY_LOST, 1), (2, DIRECTORY_UNASSIGNED, 1), (2, DIRECTORY_LOST, 0)];
         for (leader, directory, left) in cases {
-            let (replica, table) = (replica(), Arc::new(PartitionTable::default()));
-            table.change(|table| table.insert(replica.clone()));
+            let replica = replica();
+            let table = table_with(&replica);
             replica.set_log_unusable();
             replica.set_offline();
-            let mut image = image(&replica);
-            let topic = image.topics.get_mut(replica.id.topic_id).unwrap();
-            let partition = topic.partitions.get_mut(0).unwrap();
-            (partition.leader, partition.directories[0]) = (leader, directory);
+            let image = changed(&replica, |partition| {
+                (partition.leader, partition.directories[0]) = (leader, directory);
+            });
             manager(&table).apply_image(Arc::new(image));
             // Without a supervisor, the new replica gets no place in the table.
             assert_eq!(table.len(), left, "{leader} leads, and {directory} is known");
@@ -191,13 +190,10 @@ fn a_log_that_fails_when_the_metadata_has_it_as_lost_already_is_copied_too() {
 fn a_log_whose_creation_fails_once_is_created_later() {
     System::new().block_on(async {
         let files = MemoryFiles::new();
-        let (logs, replica) = (Arc::new(Fixture::new(files.clone()).logs), replica_of(0));
+        let (logs, replica) = (Arc::new(log_manager(files.clone())), replica_of(0));
         replica.set_leadership(1, true, 0);
         let spec = spec(&logs, &replica, &Opening::new(2, 2));
-        let top = Supervisor::new("partitions", Intensity::per_minute(0), Clock::System)
-            .child(child(spec, &Writers::sharing(Arbiter::current())))
-            .start();
-        until(|| replica.actor().is_up()).await;
+        let top = start(spec).await;
         files.fail_next(Call::Create, std::io::ErrorKind::Other);
         assert_eq!(replica.view().await.err(), Some(ErrorCode::KafkaStorageError));
         assert!(!replica.is_offline());

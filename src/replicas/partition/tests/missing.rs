@@ -6,7 +6,7 @@ use super::super::home::unknown_directory;
 use super::super::manager_actor::ManagerSpec;
 use super::super::manager_actor::PartitionManager;
 use super::super::reports::Placed;
-use super::lost::{image, manager_spec, started, started_by};
+use super::lost::{changed, manager_spec, started, started_by};
 use super::*;
 use vltava_log::files::{Durability, replace};
 use vltava_metadata::Image;
@@ -18,12 +18,6 @@ fn complete(replica: &Replica) -> Image {
         (partition.isr, partition.leader) = (vec![1], 1);
         partition.directories[0] = DIRECTORY_UNASSIGNED;
     })
-}
-
-fn changed(replica: &Replica, change: impl FnOnce(&mut PartitionRegistration)) -> Image {
-    let mut image = image(replica);
-    change(image.topics.get_mut(replica.id.topic_id).unwrap().partitions.get_mut(0).unwrap());
-    image
 }
 
 #[test]
@@ -38,7 +32,7 @@ fn a_log_that_was_removed_by_hand_does_not_lead_empty() {
         files.remove_dir(Path::new("/one/t-0")).unwrap();
         let others_have_it = changed(&replica, |one| one.directories[0] = DIRECTORY_UNASSIGNED);
         for (image, is_offline) in [(complete(&replica), true), (others_have_it, false)] {
-            let logs = Arc::new(Fixture::new(files.after_kill()).logs);
+            let logs = Arc::new(log_manager(files.after_kill()));
             assert_eq!(started(logs, image, &replica).await.0.is_offline(), is_offline);
         }
     });
@@ -108,8 +102,7 @@ fn a_loss_is_reported_until_the_replica_is_neither_in_sync_nor_eligible() {
     for (directory, leader, elr, count) in cases {
         let (Fixture { logs, replica }, (placed, reports)) =
             (Fixture::new(MemoryFiles::new()), reports());
-        let table = Arc::new(PartitionTable::default());
-        table.change(|table| table.insert(replica.clone()));
+        let table = table_with(&replica);
         let image = changed(&replica, |partition| {
             (partition.directories[0], partition.leader, partition.elr) = (directory, leader, elr);
             replica.update(1, 0, partition);
@@ -129,8 +122,7 @@ fn a_replica_that_agreed_with_the_metadata_is_reported_when_either_changes() {
     let (Fixture { logs, replica }, (placed, reports)) =
         (Fixture::new(MemoryFiles::new()), reports());
     let own = logs.directory_id(0).unwrap();
-    let table = Arc::new(PartitionTable::default());
-    table.change(|table| table.insert(replica.clone()));
+    let table = table_with(&replica);
     let naming = |directory| {
         changed(&replica, |partition| {
             (partition.directories[0], partition.leader) = (directory, 2);
@@ -201,8 +193,7 @@ fn a_new_replica_on_a_disk_that_fails_is_reported_with_that_disk() {
     let files = MemoryFiles::new();
     let id = format(&files, "/one", 9);
     let (Fixture { logs, replica }, (placed, reports)) = (Fixture::new(files), reports());
-    let table = Arc::new(PartitionTable::default());
-    table.change(|table| table.insert(replica.clone()));
+    let table = table_with(&replica);
     let image = complete(&replica);
     replica.update(1, 0, image.topics.partition_by_id(replica.id.topic_id, 0).unwrap());
     logs.dirs()[0].set_offline(&"a test");
@@ -217,9 +208,7 @@ fn a_new_replica_on_a_disk_that_fails_is_reported_with_that_disk() {
 #[test]
 fn a_follower_whose_log_gets_shorter_must_not_stay_electable() {
     for (isr, has_lost) in [(vec![1, 2], true), (vec![2], false)] {
-        let fixture = Fixture::new(MemoryFiles::new());
-        let mut log = fixture.open();
-        write(&mut log, 10, 0);
+        let (fixture, log) = Fixture::with_records(MemoryFiles::new(), 10);
         let replicas = vec![1, 2];
         let partition = PartitionRegistration { replicas, isr, leader: 2, ..Default::default() };
         fixture.replica.update(1, 0, &partition);

@@ -22,7 +22,7 @@ fn mover(logs: &Arc<LogManager>, table: &Arc<PartitionTable>) -> actix::Addr<Mov
 fn a_move_that_fails_releases_its_permit() {
     System::new().block_on(async {
         let files = MemoryFiles::new();
-        let logs = Arc::new(Fixture::new(files.clone()).logs);
+        let logs = Arc::new(log_manager(files.clone()));
         let table = Arc::new(PartitionTable::default());
         let mover = mover(&logs, &table);
         // The actor of the first is down, the log of the second has failed, and the topic of the third was deleted.
@@ -51,7 +51,7 @@ fn a_power_loss_does_not_leave_the_copy_of_a_new_log_without_the_log() {
     let files = MemoryFiles::new();
     let fixture = Fixture::new(files.clone());
     let _log = fixture.open();
-    let _copy = open(&fixture.logs, &Move::new(fixture.replica.clone(), 1, None), 0, NOW).unwrap();
+    let _copy = open(&fixture.logs, &fixture.begin_move(), 0, NOW).unwrap();
     for seed in 0..20 {
         let found = Fixture::new(files.after_power_loss(seed)).directories();
         assert!(found.contains(&(0, Directory::Partition(fixture.replica.name.clone()))), "{seed}");
@@ -62,9 +62,9 @@ fn a_power_loss_does_not_leave_the_copy_of_a_new_log_without_the_log() {
 fn damage_that_a_move_meets_is_repaired() {
     System::new().block_on(async {
         let files = MemoryFiles::new();
-        let logs = Arc::new(Fixture::new(files.clone()).logs);
-        let (replica, table) = (replica_of(0), Arc::new(PartitionTable::default()));
-        table.change(|table| table.insert(replica.clone()));
+        let logs = Arc::new(log_manager(files.clone()));
+        let replica = replica_of(0);
+        let table = table_with(&replica);
         let partition = PartitionRegistration {
             replicas: vec![1, 2, 3],
             directories: vec![DIRECTORY_UNASSIGNED; 3],
@@ -74,13 +74,7 @@ fn damage_that_a_move_meets_is_repaired() {
             ..Default::default()
         };
         replica.update(1, 0, &partition);
-        let _top = Supervisor::new("partitions", Intensity::per_minute(0), Clock::System)
-            .child(child(
-                spec(&logs, &replica, &Opening::new(2, 2)),
-                &Writers::sharing(Arbiter::current()),
-            ))
-            .start();
-        until(|| replica.actor().is_up()).await;
+        let _top = start(spec(&logs, &replica, &Opening::new(2, 2))).await;
         replica.with_log(|log| write(log, 10, 0)).await.unwrap();
         let segment = files.open(Path::new("/one/t-0/00000000000000000000.log")).unwrap();
         segment.write_at(&[1], 300).unwrap();
@@ -93,10 +87,8 @@ fn damage_that_a_move_meets_is_repaired() {
 
 #[test]
 fn a_copy_takes_no_plain_records_after_the_topic_got_a_master_key() {
-    let fixture = Fixture::new(MemoryFiles::new());
-    let mut log = fixture.open();
-    write(&mut log, 3, 0);
-    let moving = Move::new(fixture.replica.clone(), 1, None);
+    let (fixture, _log) = Fixture::with_records(MemoryFiles::new(), 3);
+    let moving = fixture.begin_move();
     let mut future = open(&fixture.logs, &moving, 0, NOW).unwrap();
     let own = [("encryption.key".to_owned(), "missing".to_owned())].into();
     let topic = LogConfig::lenient(&config(), &own);
@@ -109,15 +101,11 @@ fn a_copy_takes_no_plain_records_after_the_topic_got_a_master_key() {
 /// writes.
 #[test]
 fn a_leader_that_has_not_written_knows_its_epoch_after_a_move() {
-    let fixture = Fixture::new(MemoryFiles::new());
-    let mut log = fixture.open();
-    write(&mut log, 10, 0);
+    let (fixture, log) = Fixture::with_records(MemoryFiles::new(), 10);
     fixture.replica.set_leadership(1, true, 5);
-    let moving = Move::new(fixture.replica.clone(), 1, None);
-    let mut future = open(&fixture.logs, &moving, 0, NOW).unwrap();
-    while copy(&mut future, fixture.replica.shared_view(), NOW).unwrap() > 0 {}
-    let (log, outcome) = swap(&fixture.logs, &moving, log, future, NOW).unwrap();
-    assert!(swapped(outcome));
+    let moving = fixture.begin_move();
+    let future = fixture.copied(&moving);
+    let log = fixture.take_over(&moving, log, future);
     let ends = [3, 4, 5].map(|epoch| log.view().end_offset_for_epoch(epoch));
     assert_eq!(ends, [Some((3, 10)), Some((3, 10)), Some((5, 10))]);
 }
@@ -128,10 +116,8 @@ fn a_log_takes_no_records_while_its_copy_may_have_its_name() {
     let mut offline = 0;
     for (renames, syncs) in (0..8).flat_map(|renames| (0..8).map(move |syncs| (renames, syncs))) {
         let files = MemoryFiles::new();
-        let fixture = Fixture::new(files.clone());
-        let mut log = fixture.open();
-        write(&mut log, 3, 0);
-        let moving = Move::new(fixture.replica.clone(), 1, None);
+        let (fixture, log) = Fixture::with_records(files.clone(), 3);
+        let moving = fixture.begin_move();
         let future = open(&fixture.logs, &moving, 0, NOW).unwrap();
         files.fail_after(renames, Call::Rename, std::io::ErrorKind::Other);
         files.fail_after(syncs, Call::SyncDir, std::io::ErrorKind::Other);

@@ -6,9 +6,7 @@ use vltava_protocol::error::Error;
 #[test]
 fn a_leader_does_not_resign_because_of_an_old_format() {
     let files = MemoryFiles::new();
-    let fixture = Fixture::new(files.clone());
-    let mut log = fixture.open();
-    write(&mut log, 3, 0);
+    let (fixture, _log) = Fixture::with_records(files.clone(), 3);
     // Format 1: magic, attributes, timestamp, no key, no value.
     let body = [&[1, 0][..], &NOW.to_be_bytes(), &[0xff; 8]].concat();
     let sum = crc_fast::checksum(crc_fast::CrcAlgorithm::Crc32IsoHdlc, &body) as u32;

@@ -8,11 +8,11 @@ use super::*;
 fn the_directory_of_another_topic_stays() {
     System::new().block_on(async {
         let files = MemoryFiles::new();
-        let logs = Arc::new(Fixture::new(files.clone()).logs);
+        let logs = Arc::new(log_manager(files.clone()));
         // The actor of the first is down, so nobody has its log.
         let [removed, other] = [7, 8].map(|topic| replica_with_id(topic, 0));
         drop(open_moved(&logs, &other, NOW).unwrap());
-        let top = Supervisor::new("partitions", Intensity::per_minute(0), Clock::System).start();
+        let top = supervisor().start();
         let ticket = NameQueue::default().join(&removed.name);
         remove_replica(logs, top, removed, ticket, Fate::Deleted).await;
         assert!(files.list(Path::new("/one/t-0")).is_ok());
@@ -24,12 +24,10 @@ fn truncated_records_outlast_a_reassignment_but_not_their_topic() {
     System::new().block_on(async {
         for (fate, wanted) in [(Fate::Moved, 1), (Fate::Deleted, 0)] {
             let files = MemoryFiles::new();
-            let (logs, replica) =
-                (Arc::new(Fixture::new(files.clone()).logs), replica_with_id(7, 0));
+            let (logs, replica) = (Arc::new(log_manager(files.clone())), replica_with_id(7, 0));
             drop(open_moved(&logs, &replica, NOW).unwrap());
             files.create_dir(Path::new("/one/t-0/cut.5")).unwrap();
-            let top =
-                Supervisor::new("partitions", Intensity::per_minute(0), Clock::System).start();
+            let top = supervisor().start();
             let ticket = NameQueue::default().join(&replica.name);
             tokio::time::pause();
             remove_replica(logs, top, replica, ticket, fate).await;
