@@ -39,7 +39,7 @@ pub mod mirror_resource {
 pub mod envelope {
     /// All further requests of this connection are those of the envelope's client.
     pub const ACT: &[u8] = b"\xff\xff\x00";
-    /// A change for the registry's writer: a line of JSON and the body follow. The response has offset, status and body.
+    /// A change for the registry's writer: a line of JSON and the body follow. The response is offset, status, body.
     pub const CHANGE: &[u8] = b"\xff\xff\x01";
 }
 

@@ -207,7 +207,8 @@ macro_rules! keys {
     (@default required) => { $crate::keys::Fallback::Required };
     (@default null) => { $crate::keys::Fallback::Null };
     (@default $value:literal) => { $crate::keys::Fallback::Value($value) };
-    ($($name:literal: $kind:ident = $default:tt, $validator:expr, $importance:ident, $mode:ident, $([$($mark:ident),*],)? $doc:literal;)*) => {
+    ($($name:literal: $kind:ident = $default:tt, $validator:expr, $importance:ident, $mode:ident,
+        $([$($mark:ident),*],)? $doc:literal;)*) => {
         &[$(Key {
             name: $name,
             kind: $crate::keys::Kind::$kind,

@@ -1,4 +1,4 @@
-//! The values that the healer (`src/healer`) exchanges with heartbeats and with DescribeQuorum. They outlive the actors.
+//! The values that the healer (`src/healer`) exchanges with heartbeats and DescribeQuorum. They outlive the actors.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;

@@ -30,7 +30,7 @@ const BACKOFF: Backoff = Backoff::new(25, 250);
 /// compaction would keep.
 const REPAIR_EVERY: Duration = Duration::from_secs(1);
 
-/// The work of the actor. It waits until `admission` says that the broker serves, since old metadata may lack the topic.
+/// The actor's work. It waits until `admission` says that the broker serves, since old metadata may lack the topic.
 pub async fn run(context: Arc<Context>, mut admission: watch::Receiver<Admission>) {
     let (store, has_listener) =
         (&context.schemas, context.config.load().schema_registry_listener().is_some());
