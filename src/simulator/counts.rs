@@ -8,6 +8,8 @@ use std::fmt;
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub(super) enum Event {
     PowerFailure,
+    CrashInWrite,
+    Rebalance,
     HungDisk,
     HandOver,
     SlowDisk,

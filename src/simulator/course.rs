@@ -1,6 +1,7 @@
 //! The scenario of a run, drawn from its seed: which features the cluster uses, and the kinds of its steps.
 
 use crate::counts::{Counts, Event};
+use crate::home::NODES;
 use vltava_protocol::random::Random;
 
 /// The parts of a run that only some seeds have, so that a run stays cheap.
@@ -26,12 +27,16 @@ pub(super) struct Features {
     pub(super) racks: bool,
     /// The store loses an object.
     pub(super) lost_object: bool,
+    /// One node has the only replica of everything, and is the only voter. It excludes most other features.
+    pub(super) single_node: bool,
 }
 
 /// A kind of step. [`World::step`](crate::world::World::step) names the function of each.
 #[derive(Clone, Copy, Debug)]
 pub(super) enum Step {
     Wait,
+    Idle,
+    CrashInWrite,
     Flap,
     StrandController,
     RestartJoining,
@@ -105,6 +110,17 @@ const COMMON: [(Step, usize); 19] = [
     (Step::Rot, 1),
     (Step::SetClock, 1),
 ];
+/// The steps of a single node, instead of the common ones.
+const SINGLE_NODE: [(Step, usize); 8] = [
+    (Step::Wait, 25),
+    (Step::Idle, 2),
+    (Step::Revive, 40),
+    (Step::Kill, 3),
+    (Step::Stop, 5),
+    (Step::LosePower, 6),
+    (Step::CrashInWrite, 8),
+    (Step::FailCall, 8),
+];
 const WITH_SHARE_GROUP: [(Step, usize); 1] = [(Step::FailShareLeader, 3)];
 const WITH_DIRECTORIES: [(Step, usize); 5] = [
     (Step::MoveWithoutController, 3),
@@ -149,13 +165,20 @@ impl Features {
             settings: has(33),
             racks: has(20),
             lost_object: tiering && has(33),
+            single_node: false,
         }
+    }
+
+    /// The number of nodes that are brokers and controllers.
+    pub(super) const fn nodes(self) -> i32 {
+        if self.single_node { 1 } else { NODES }
     }
 
     /// The steps for these features, each repeated as often as its weight says.
     fn lots(self) -> Vec<Step> {
-        let groups: [(bool, &[(Step, usize)]); 11] = [
-            (true, &COMMON),
+        let groups: [(bool, &[(Step, usize)]); 12] = [
+            (!self.single_node, &COMMON),
+            (self.single_node, &SINGLE_NODE),
             (self.share_group, &WITH_SHARE_GROUP),
             (self.directories, &WITH_DIRECTORIES),
             (self.compaction, &WITH_COMPACTION),
@@ -177,7 +200,11 @@ impl Course {
     pub(super) fn draw(seed: u64, steps: usize) -> Self {
         // The world draws from the seed itself.
         let mut random = Random::new(!seed);
-        let features = Features::draw(&mut random);
+        Self::with(Features::draw(&mut random), random, steps)
+    }
+
+    /// A course of random steps for these features.
+    pub(super) fn with(features: Features, mut random: Random, steps: usize) -> Self {
         let mut lots = features.lots();
         // More brokers make each step more expensive, and a restore needs a second cluster.
         let percent = 100 - 30 * usize::from(features.racks) - 10 * usize::from(features.backups);

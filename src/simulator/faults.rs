@@ -26,7 +26,9 @@ impl World {
     /// One step.
     pub(super) async fn step(&mut self, step: Step) {
         match step {
-            Step::Wait => self.wait().await,
+            Step::Wait => self.wait([100, 1_000, 3_000, 10_000]).await,
+            Step::Idle => self.wait([20_000, 60_000]).await,
+            Step::CrashInWrite => self.crash_in_write().await,
             Step::Flap => self.flap().await,
             Step::StrandController => self.strand_controller().await,
             Step::RestartJoining => self.restart_joining().await,
@@ -67,8 +69,8 @@ impl World {
         self.pause(300).await;
     }
 
-    async fn wait(&mut self) {
-        let wait_ms = [100, 1_000, 3_000, 10_000][self.random.below(4)];
+    async fn wait<const N: usize>(&mut self, choices_ms: [u64; N]) {
+        let wait_ms = choices_ms[self.random.below(N)];
         self.event_log.note(format!("wait {wait_ms} ms"));
         self.pass(Duration::from_millis(wait_ms)).await;
     }
@@ -94,6 +96,19 @@ impl World {
     async fn kill(&mut self) {
         let Some(node) = self.one(true).filter(|node| self.may_die(*node)) else { return };
         self.kill_node(node);
+        self.return_soon(node).await;
+    }
+
+    /// The process dies in the middle of one of its next changes to the disk.
+    async fn crash_in_write(&mut self) {
+        let Some(node) = self.one(true).filter(|node| self.may_die(*node)) else { return };
+        let (files, changes) = (self.homes[node].files().clone(), self.random.below(40) as u64);
+        self.event_log.note(format!("node {} dies after {changes} changes", self.homes[node].id));
+        files.crash_at(files.changes() + changes);
+        self.homes[node].has_bad_disk = true;
+        self.pass(Duration::from_secs(2)).await;
+        self.event_log.count(Event::CrashInWrite, usize::from(files.has_crashed()));
+        self.die(node);
         self.return_soon(node).await;
     }
 
@@ -139,7 +154,8 @@ impl World {
 
     /// Whether a node may lose records.
     pub(super) fn may_lose(&self, node: usize) -> bool {
-        self.node_with_damage.is_none_or(|node_with_damage| node_with_damage == node)
+        !self.site.features.single_node
+            && self.node_with_damage.is_none_or(|node_with_damage| node_with_damage == node)
             && (self.is_whole() || self.node_with_loss == Some(node) && self.site.has_elr)
     }
 

@@ -90,7 +90,10 @@ impl Site {
     /// A cluster that is not formatted yet.
     pub(super) fn new(random: &mut Random, features: Features, subnet: u8) -> Self {
         let voters = [Voters::Fixed, Voters::Removed, Voters::Replaced][random.below(3)];
-        let initial_voters = (1..=NODES).map(|id| InitialVoter {
+        // The only voter cannot be removed.
+        let is_needed = features.single_node && voters == Voters::Removed;
+        let voters = if is_needed { Voters::Replaced } else { voters };
+        let initial_voters = (1..=features.nodes()).map(|id| InitialVoter {
             id,
             directory_id: Uuid::random(),
             host: ip_in(subnet, id).to_string(),
@@ -119,7 +122,10 @@ impl Site {
 
     /// The value of `bootstrap.servers`.
     pub(super) fn bootstrap(&self) -> String {
-        (1..=NODES).map(|id| format!("{}:9092", self.ip_of(id))).collect::<Vec<_>>().join(",")
+        (1..=self.features.nodes())
+            .map(|id| format!("{}:9092", self.ip_of(id)))
+            .collect::<Vec<_>>()
+            .join(",")
     }
 
     /// The log directories of each node.
@@ -395,7 +401,7 @@ fn config(id: NodeId, site: &Site) -> Config {
         true => format!("{}:9093", site.ip_of(id)),
         false => format!("{id}@{}:9093", site.ip_of(id)),
     };
-    let controllers = (1..=NODES).map(controller).collect::<Vec<_>>().join(",");
+    let controllers = (1..=site.features.nodes()).map(controller).collect::<Vec<_>>().join(",");
     let quorum = match is_dynamic {
         true => "controller.quorum.bootstrap.servers",
         false => "controller.quorum.voters",
@@ -431,6 +437,8 @@ fn config(id: NodeId, site: &Site) -> Config {
     let settings = settings.chain(SETTINGS.iter().chain(&site.defaults).copied());
     let settings =
         settings.chain(tiering::SETTINGS.iter().copied().filter(|_| site.features.tiering));
+    let settings =
+        settings.chain(SINGLE_NODE.iter().copied().filter(|_| site.features.single_node));
     Config::from_map(settings).expect("the settings of a simulated node are valid")
 }
 
@@ -463,4 +471,15 @@ const SETTINGS: &[(&str, &str)] = &[
     ("metadata.log.max.record.bytes.between.snapshots", "4000"),
     ("metadata.log.segment.ms", "10000"),
     ("metadata.max.retention.ms", "10000"),
+];
+
+/// The settings in which a single node differs.
+const SINGLE_NODE: &[(&str, &str)] = &[
+    ("min.insync.replicas", "1"),
+    ("offsets.topic.replication.factor", "1"),
+    ("offsets.topic.num.partitions", "2"),
+    ("transaction.state.log.replication.factor", "1"),
+    ("transaction.state.log.min.isr", "1"),
+    // Only large batches end a segment, so that some runs recover long ones.
+    ("log.roll.ms", "604800000"),
 ];

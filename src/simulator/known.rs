@@ -98,6 +98,15 @@ impl Known {
         }
     }
 
+    /// Checks that all records of a partition without transactions and compaction have consecutive offsets.
+    pub(super) fn check_gaps(&self, place: &TopicPartition, found: &BTreeMap<Offset, String>) {
+        let expected = std::iter::once(0).chain(found.keys().map(|offset| offset + 1));
+        let mut pairs = expected.map(|at| self.next_readable(place, at)).zip(found.keys());
+        if let Some((expected, offset)) = pairs.find(|(expected, offset)| expected < *offset) {
+            self.event_log.find(format!("{place} has a gap from {expected} to {offset}"));
+        }
+    }
+
     /// A client is about to ask that the records below `offset` be deleted.
     pub(super) fn delete(&mut self, place: &TopicPartition, offset: Offset) {
         let records = self.partitions.entry(place.clone()).or_default();

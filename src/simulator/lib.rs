@@ -18,7 +18,7 @@
 //! # Invariants of a cluster
 //!
 //! * An acknowledged record is there once, at its offset, for ever. No consumer sees a record that later differs. The
-//!   records of a producer keep their order.
+//!   records of a producer keep their order. Offsets have no gaps, except for transactions and compaction.
 //! * Replicas agree below the high watermark, and each one in sync has everything that was ever below it.
 //! * Each leader epoch, of a partition or of the quorum, has one leader, and no node forgets an epoch of the quorum.
 //!   Committed metadata never changes, and a topic whose creation was acknowledged is there.
@@ -35,6 +35,9 @@
 //! * No move of the healer raises the largest number of a partition's replicas in one rack.
 //! * A setting whose change was acknowledged keeps its value.
 //! * No process exits by itself while its disks work.
+//!
+//! The tests also run a single node, where no other replica can hide a mistake. Its process dies in the middle of
+//! writes, and members join its groups. There every error must be retriable, and every start must succeed.
 //!
 //! [`run_mirrors`] is a second kind of run, with two such clusters: see `regions`.
 //!

@@ -10,8 +10,10 @@ use crate::known::Known;
 use crate::ledger::{Entry, Ledger};
 use crate::run::follow;
 use crate::{Finding, Plan, find_planted, run, run_mirrors};
+use vltava_protocol::random::Random;
 use vltava_protocol::types::{Offset, TopicPartition};
 use vltava_runtime::faults::PLANTED;
+use vltava_testing::for_seeds;
 
 pub(super) fn number(variable: &str) -> Option<u64> {
     std::env::var(variable).ok()?.parse().ok()
@@ -55,11 +57,14 @@ fn only_deleted_records_and_those_of_a_lost_object_may_be_missing() {
         known.excuse(&place, 2..4);
         assert_eq!([0, 1, 2, 3, 4].map(|at| known.next_readable(&place, at)), [1, 1, 4, 4, 4]);
         let found = offsets.iter().map(|at| (*at, format!("producer-2/{at}")));
-        known.compare(&place, &found.collect());
+        let found = found.collect();
+        known.compare(&place, &found);
+        known.check_gaps(&place, &found);
         event_log.has_findings()
     };
     assert!(!is_wrong(&[1, 4]));
     assert!(is_wrong(&[1]) && is_wrong(&[4]));
+    assert!(is_wrong(&[1, 4, 6]), "an offset is skipped");
 }
 
 #[test]
@@ -188,15 +193,28 @@ fn tiered_topics_survive_their_faults() {
 
 #[test]
 fn clusters_survive_their_faults() {
-    let seeds = match number("SEED") {
-        Some(seed) => seed..seed + 1,
-        None => 0..number("SEEDS").unwrap_or(2),
-    };
-    for seed in seeds {
+    for_seeds("", 2, |seed| {
         let plan = Plan { seed, steps: 40, is_loud: false, planted: None };
-        if let Err(finding) = run(plan) {
-            panic!("{}", text(&finding));
-        }
+        run(plan).unwrap_or_else(|finding| panic!("{}", text(&finding)));
+    });
+}
+
+#[test]
+fn a_single_node_loses_nothing_acknowledged() {
+    if std::env::var_os("RUST_LOG").is_some() {
+        let filter = tracing_subscriber::EnvFilter::from_default_env();
+        tracing_subscriber::fmt().with_env_filter(filter).with_writer(std::io::stderr).init();
+    }
+    let mut counts = Counts::default();
+    for_seeds("", 15, |seed| {
+        let features =
+            Features { single_node: true, large_batches: seed % 2 == 0, ..Features::default() };
+        let plan = Plan { seed, steps: 0, is_loud: false, planted: None };
+        let more = follow(plan, Course::with(features, Random::new(!seed), 50));
+        counts.add(&more.unwrap_or_else(|finding| panic!("{}", text(&finding))));
+    });
+    for event in [Event::CrashInWrite, Event::PowerFailure, Event::Rebalance] {
+        assert!(counts.of(event) > 0 || number("SEED").is_some(), "no {event:?}");
     }
 }
 

@@ -70,6 +70,9 @@ impl World {
             known.learn(place, *offset, value, "read at the end");
         }
         known.compare(place, found);
+        if place.topic != OUTPUT {
+            known.check_gaps(place, found);
+        }
         found.keys().copied().collect()
     }
 

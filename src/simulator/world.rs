@@ -9,7 +9,7 @@ use crate::clients::{self, Shared, topics};
 use crate::counts::Event;
 use crate::course::{Features, Steps};
 use crate::event_log::EventLog;
-use crate::home::{Home, NODES, Site};
+use crate::home::{Home, Site};
 use crate::metadata::Metadata;
 use crate::operator::Operator;
 use crate::replicas::Replicas;
@@ -61,7 +61,8 @@ impl World {
         let bucket = Bucket::new(event_log.clone(), &site);
         let mut home =
             |id| Home::new(id, &site, random.below(20_000) as i64 - 10_000, &bucket.store);
-        let homes = (1..=NODES + i32::from(site.features.racks)).map(&mut home).collect();
+        let homes =
+            (1..=site.features.nodes() + i32::from(site.features.racks)).map(&mut home).collect();
         event_log.note(&site);
         Self {
             shared: Shared::new(&event_log, &network, &site),
@@ -138,7 +139,12 @@ impl World {
         self.event_log.note(format!("start node {}", home.id));
         self.event_log.count(Event::StartWithoutDisk, usize::from(home.lacks_disk()));
         if let Err(error) = home.start(&self.network) {
-            self.event_log.note(format!("node {} does not start: {error}", home.id));
+            let text = format!("node {} does not start: {error}", home.id);
+            // Only the disks of a cluster stay broken across a restart.
+            match self.site.features.single_node {
+                true => self.event_log.find(text),
+                false => self.event_log.note(text),
+            }
             home.kill(&self.network);
         }
     }

@@ -1,9 +1,10 @@
-//! Helpers that the tests of several modules share: running golden scripts, parsing bytes in their text, and waiting.
+//! Helpers that the tests of several modules share: running golden scripts and seeds, parsing their text, and waiting.
 //!
 //! Golden scripts are the text files of goldenscript: commands with their output. `UPDATE_GOLDENFILES=1` rewrites them,
 //! to be reviewed in the diff.
 
 use std::error::Error;
+use std::panic::{AssertUnwindSafe, catch_unwind};
 use std::time::Duration;
 
 use bytes::Bytes;
@@ -11,13 +12,29 @@ use goldenscript::{ArgumentConsumer, Runner};
 
 /// Waits until `condition` holds; panics when it never does.
 pub async fn until(condition: impl Fn() -> bool) {
+    eventually(async || condition().then_some(())).await;
+}
+
+/// Repeats `attempt` until it gives a value; panics when it never does.
+pub async fn eventually<T>(mut attempt: impl AsyncFnMut() -> Option<T>) -> T {
     for _ in 0..60_000 {
-        if condition() {
-            return;
+        if let Some(value) = attempt().await {
+            return value;
         }
         tokio::time::sleep(Duration::from_millis(1)).await;
     }
     panic!("timed out waiting for a condition");
+}
+
+/// Runs a random test with `count` seeds, and names the seed that fails. The variable `{prefix}SEEDS` changes the count,
+/// and `{prefix}SEED` selects one seed.
+pub fn for_seeds(prefix: &str, count: u64, mut test: impl FnMut(u64)) {
+    let variable = |name| std::env::var(format!("{prefix}{name}")).ok()?.parse::<u64>().ok();
+    let all = 0..variable("SEEDS").unwrap_or(count);
+    for seed in variable("SEED").map_or(all, |seed| seed..seed + 1) {
+        let outcome = catch_unwind(AssertUnwindSafe(|| test(seed)));
+        assert!(outcome.is_ok(), "repeat with {prefix}SEED={seed}");
+    }
 }
 
 /// The most address space that this process has ever had, in MiB. Memory that is reserved and never used counts.
@@ -61,6 +78,11 @@ pub fn word(args: &mut ArgumentConsumer<'_>) -> Outcome<String> {
     Ok(args.next_pos().ok_or("an argument is missing")?.value.clone())
 }
 
+/// The remaining arguments without a name.
+pub fn words(args: &mut ArgumentConsumer<'_>) -> Vec<String> {
+    args.rest_pos().iter().map(|argument| argument.value.clone()).collect()
+}
+
 /// The argument of this name.
 pub fn named(args: &mut ArgumentConsumer<'_>, name: &str) -> Option<String> {
     args.lookup(name).map(|argument| argument.value.clone())
@@ -76,6 +98,12 @@ where
     T::Err: Error + 'static,
 {
     Ok(args.lookup_parse(name)?.unwrap_or(default))
+}
+
+/// `topic-0` → the topic and the partition.
+pub fn partition(text: &str) -> Outcome<(String, i32)> {
+    let (topic, partition) = text.rsplit_once('-').ok_or("a partition is topic-number")?;
+    Ok((topic.into(), partition.parse()?))
 }
 
 /// `00ff` → two bytes.

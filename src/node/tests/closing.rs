@@ -4,7 +4,8 @@ use std::io::{Read, Write};
 use std::net::{Shutdown, TcpStream};
 use std::time::Duration;
 
-use super::harness::Node;
+use super::harness::with_node;
+use super::peer::Peer;
 use super::requests::*;
 use vltava_protocol::wire::exchange;
 use vltava_protocol::wire::message::Request;
@@ -37,9 +38,8 @@ fn responses(address: &str, bytes: &[u8], closes_its_side: bool) -> Vec<u32> {
 
 #[test]
 fn responses_that_are_owed_are_sent_before_a_connection_is_closed() {
-    actix_rt::System::new().block_on(async {
-        let node = Node::fresh(&[]).await;
-        node.ask(&create("topic", 1, &[]), CREATE).await.expect("answered");
+    with_node(&[], async |node| {
+        node.create_topic("topic", 1).await;
         let address = node.address(0);
         let unknown_api = [0, 0, 0, 8, 0x7f, 0x7f, 0, 0, 0, 0, 0, 4].as_slice();
         let negative_length = [0xff; 4].as_slice();
@@ -56,6 +56,5 @@ fn responses_that_are_owed_are_sent_before_a_connection_is_closed() {
             }
         };
         tokio::task::spawn_blocking(check).await.expect("all responses arrive");
-        node.stop().await;
     });
 }

@@ -2,14 +2,15 @@
 //! recovers without a restart when there is space again. A device that breaks takes its directory offline.
 
 use std::path::Path;
-use std::sync::Arc;
 use std::time::Duration;
 
-use super::harness::{Node, config, format};
+use super::builders::delete_records;
+use super::harness::{Node, TWO_DISKS, config, environment, formatted, run};
+use super::peer::Peer;
 use super::requests::*;
 use crate::directories;
 use crate::health::{stuck, unready};
-use crate::parts::{Environment, NodeParts};
+use crate::parts::NodeParts;
 use vltava_client::Connection;
 use vltava_client::problems;
 use vltava_log::Log;
@@ -17,25 +18,10 @@ use vltava_log::files::Files;
 use vltava_log::files::memory::{Call, MemoryFiles};
 use vltava_protocol::error::ErrorCode;
 use vltava_protocol::types::TopicPartition;
-use vltava_protocol::wire::messages::delete_records::{
-    DeleteRecordsPartition, DeleteRecordsRequest, DeleteRecordsTopic,
-};
+use vltava_protocol::wire::messages::delete_records::DeleteRecordsRequest;
 use vltava_protocol::wire::messages::delete_topics::DeleteTopicsRequest;
 use vltava_protocol::wire::messages::describe_log_dirs::DescribeLogDirsRequest;
-use vltava_protocol::wire::messages::find_coordinator::FindCoordinatorRequest;
 use vltava_testing::until;
-
-async fn try_append(connection: &Connection, topic: &str, value: &str) -> ErrorCode {
-    let request = produce(topic, 0, batch(&[value.to_owned()], None));
-    let answer = connection.send(&request, PRODUCE).await.expect("a produce is answered");
-    ErrorCode::from_code(produced(&answer).error_code).expect("an error that Kafka has")
-}
-
-async fn commit_once(connection: &Connection, offset: i64) -> ErrorCode {
-    let request = commit("group", "topic", offset);
-    let answer = connection.send(&request, COMMIT).await.expect("a commit is answered");
-    ErrorCode::from_code(answer.topics[0].partitions[0].error_code).expect("one of Kafka's")
-}
 
 async fn values(connection: &Connection) -> (i16, usize) {
     let answer = connection.send(&fetch("topic", 0, 0), FETCH).await.expect("answered");
@@ -44,48 +30,37 @@ async fn values(connection: &Connection) -> (i16, usize) {
 }
 
 async fn start() -> (Node, MemoryFiles, Connection) {
-    let (config, files) = (config(&[("offsets.topic.num.partitions", "1")]), MemoryFiles::new());
-    format(&config, &files);
-    let environment = Environment { files: Arc::new(files.clone()), ..Environment::default() };
-    let node = Node::start(config, environment).await;
-    let client = node.connect("client").await;
-    client.send(&create("topic", 1, &[]), CREATE).await.expect("answered");
-    while try_append(&client, "topic", "first").await != ErrorCode::None {
-        tokio::time::sleep(Duration::from_millis(5)).await;
-    }
+    let (node, files) = Node::with_files(&[("offsets.topic.num.partitions", "1")]).await;
+    let client = with_topic(&node).await;
     (node, files, client)
 }
 
-fn run(test: impl Future<Output = ()>) {
-    actix_rt::System::new().block_on(async move {
-        let in_time = tokio::time::timeout(Duration::from_secs(300), test).await;
-        assert!(in_time.is_ok(), "something hangs");
-    });
+/// A connection, after it has created the topic `topic` with one record.
+async fn with_topic(node: &Node) -> Connection {
+    let client = node.connect("client").await;
+    client.create_topic("topic", 1).await;
+    client.append_value("topic", 0, "first").await;
+    client
 }
 
 #[test]
 fn a_full_disk_refuses_writes_until_there_is_room() {
     run(async {
         let (node, files, client) = start().await;
-        let find = FindCoordinatorRequest { key: "group".to_owned(), ..Default::default() };
-        assert_eq!(client.send(&find, 3).await.expect("answered").error_code, 0);
-        while commit_once(&client, 1).await != ErrorCode::None {
-            tokio::time::sleep(Duration::from_millis(5)).await;
-        }
+        client.find_coordinator("group", 0).await;
+        client.commit_offset(1).await;
         files.set_capacity(Some(files.used()));
         for _ in 0..20 {
-            let refused = try_append(&client, "topic", "does not fit").await;
+            let refused = client.try_append("topic", 0, "does not fit").await.0;
             assert_eq!(refused, ErrorCode::KafkaStorageError);
             assert_eq!(values(&client).await, (0, 1));
             tokio::time::sleep(Duration::from_millis(100)).await;
         }
-        assert!(commit_once(&client, 2).await.is_retriable());
+        assert!(client.try_commit(2).await.is_retriable());
         files.set_capacity(None);
-        assert_eq!(try_append(&client, "topic", "second").await, ErrorCode::None);
+        assert_eq!(client.try_append("topic", 0, "second").await.0, ErrorCode::None);
         assert_eq!(values(&client).await, (0, 2));
-        while commit_once(&client, 3).await != ErrorCode::None {
-            tokio::time::sleep(Duration::from_millis(50)).await;
-        }
+        client.commit_offset(3).await;
         let restarts = node.tree().child("quorum").map(|quorum| quorum.restarts);
         assert_eq!(restarts, Some(0));
         node.stop().await;
@@ -95,25 +70,19 @@ fn a_full_disk_refuses_writes_until_there_is_room() {
 #[test]
 fn a_full_disk_is_reported_and_deletions_free_space_at_once() {
     run(async {
-        let (config, files) = (config(&[]), MemoryFiles::new());
-        format(&config, &files);
+        let config = config(&[]);
+        let files = formatted(&config);
         files.set_capacity(Some(1 << 20));
-        let environment = Environment { files: Arc::new(files.clone()), ..Environment::default() };
-        let node = Node::start(config, environment).await;
-        let client = node.connect("client").await;
-        client.send(&create("topic", 1, &[]), CREATE).await.expect("answered");
-        until_appended(&client, 0, "first").await;
-        while append_to(&client, 0, &"x".repeat(50_000)).await == ErrorCode::None {}
-        assert_eq!(append_to(&client, 0, "small").await, ErrorCode::KafkaStorageError);
+        let node = Node::start(config, environment(&files)).await;
+        let client = with_topic(&node).await;
+        while client.try_append("topic", 0, &"x".repeat(50_000)).await.0 == ErrorCode::None {}
+        assert_eq!(client.try_append("topic", 0, "small").await.0, ErrorCode::KafkaStorageError);
         assert_eq!(unready(&node.parts), ["the directory /data has no room"]);
         assert_eq!(stuck(node.parts.threads.clone()).await, [""; 0]);
         let described = client.send(&DescribeLogDirsRequest::default(), 4).await.expect("answered");
         assert_eq!(described.results[0].usable_bytes, 0);
 
-        let partitions = vec![DeleteRecordsPartition { offset: -1, ..Default::default() }];
-        let topic =
-            DeleteRecordsTopic { name: "topic".to_owned(), partitions, ..Default::default() };
-        let request = DeleteRecordsRequest { topics: vec![topic], ..Default::default() };
+        let request = DeleteRecordsRequest { timeout_ms: 0, ..delete_records("topic", 0, -1) };
         client.send(&request, 2).await.expect("answered");
         let has_segment = || files.len(Path::new("/data/topic-0/00000000000000000000.log")).is_ok();
         until(|| !has_segment()).await;
@@ -150,13 +119,12 @@ fn a_sync_on_a_full_disk_delays_the_response_until_there_is_space() {
         let (node, files, client) = start().await;
         let request = create("synced", 1, &[("flush.messages", "1")]);
         client.send(&request, CREATE).await.expect("answered");
-        while try_append(&client, "synced", "first").await != ErrorCode::None {
-            tokio::time::sleep(Duration::from_millis(5)).await;
-        }
+        client.append_value("synced", 0, "first").await;
         let dir = Path::new("/data/synced-0");
         files.fill_at_sync_under(Some(dir));
         let waiting = node.connect("waiting").await;
-        let answer = actix_rt::spawn(async move { try_append(&waiting, "synced", "second").await });
+        let answer =
+            actix_rt::spawn(async move { waiting.try_append("synced", 0, "second").await.0 });
         let replica =
             node.parts.table.find(&TopicPartition::new("synced", 0)).expect("it is there");
         // Longer than a partition that keeps failing needs to go offline.
@@ -186,11 +154,10 @@ fn a_node_that_starts_on_a_full_disk_waits_for_room() {
             tokio::time::sleep(Duration::from_millis(700)).await;
             room.set_capacity(None);
         });
-        let environment = Environment { files: Arc::new(files), ..Environment::default() };
-        let node = Node::start(config, environment).await;
+        let node = Node::start(config, environment(&files)).await;
         assert_eq!(node.tree().child("quorum").map(|quorum| quorum.restarts), Some(0));
         let client = node.connect("client").await;
-        assert_eq!(try_append(&client, "topic", "second").await, ErrorCode::None);
+        assert_eq!(client.try_append("topic", 0, "second").await.0, ErrorCode::None);
         node.stop().await;
     });
 }
@@ -222,21 +189,9 @@ fn a_log_that_fails_while_idle_is_reopened() {
         node.until(&["broker", "partitions", "topic-0"], |status| status.restarts > 0).await;
         let deleted = replica.with_log(|log| log.delete_records(1).map_err(|error| error.code()));
         assert_eq!(deleted.await, Ok(Ok(1)));
-        assert_eq!(try_append(&client, "topic", "second").await, ErrorCode::None);
+        assert_eq!(client.try_append("topic", 0, "second").await.0, ErrorCode::None);
         node.stop().await;
     });
-}
-
-async fn append_to(connection: &Connection, partition: i32, value: &str) -> ErrorCode {
-    let request = produce("topic", partition, batch(&[value.to_owned()], None));
-    let answer = connection.send(&request, PRODUCE).await.expect("a produce is answered");
-    ErrorCode::from_code(produced(&answer).error_code).expect("an error that Kafka has")
-}
-
-async fn until_appended(connection: &Connection, partition: i32, value: &str) {
-    while append_to(connection, partition, value).await != ErrorCode::None {
-        tokio::time::sleep(Duration::from_millis(5)).await;
-    }
 }
 
 /// The log directory of each of the test's four partitions.
@@ -255,59 +210,55 @@ fn has_leader_of(node: &Node, partition: i32) -> bool {
 #[test]
 fn reordered_log_directories_do_not_start_a_new_cluster() {
     run(async {
-        let files = MemoryFiles::new();
         let dirs = |dirs| config(&[("log.dirs", dirs)]);
-        format(&dirs("/data,/more"), &files);
-        let environment =
-            || Environment { files: Arc::new(files.clone()), ..Environment::default() };
-        Node::start(dirs("/data,/more"), environment()).await.stop().await;
-        let Err(why) = NodeParts::prepare(dirs("/more,/data"), environment()) else {
+        let files = formatted(&dirs("/data,/more"));
+        Node::start(dirs("/data,/more"), environment(&files)).await.stop().await;
+        let Err(why) = NodeParts::prepare(dirs("/more,/data"), environment(&files)) else {
             panic!("it starts")
         };
         let said = "Found unexpected metadata location in data directory `/data/__cluster_metadata-0` (the \
                     configured metadata directory is /more).";
         assert_eq!(why.to_string(), said);
-        Node::start(dirs("/data,/more"), environment()).await.stop().await;
+        Node::start(dirs("/data,/more"), environment(&files)).await.stop().await;
     });
 }
 
 #[test]
 fn a_broken_device_takes_its_directory_offline_at_once_and_no_other() {
     run(async {
-        let extra = [("log.dirs", "/data,/more"), ("metadata.log.dir", "/data")];
-        let (config, files) = (config(&extra), MemoryFiles::new());
-        format(&config, &files);
-        let environment =
-            || Environment { files: Arc::new(files.clone()), ..Environment::default() };
-        let node = Node::start(config.clone(), environment()).await;
+        let (node, files) = Node::with_files(&TWO_DISKS).await;
         let client = node.connect("client").await;
-        client.send(&create("topic", 4, &[]), CREATE).await.expect("answered");
+        client.create_topic("topic", 4).await;
         for partition in 0..4 {
-            until_appended(&client, partition, "first").await;
+            client.append_value("topic", partition, "first").await;
         }
         let dirs = log_dirs(&node);
         assert!(dirs.contains(&0) && dirs.iter().filter(|dir| **dir == 1).count() == 2, "{dirs:?}");
         files.break_under(Some(Path::new("/more")));
         let in_more = (0..4).filter(|at| dirs[*at] == 1).map(|at| at as i32).collect::<Vec<_>>();
-        assert_eq!(append_to(&client, in_more[0], "lost").await, ErrorCode::KafkaStorageError);
+        assert_eq!(
+            client.try_append("topic", in_more[0], "lost").await.0,
+            ErrorCode::KafkaStorageError
+        );
         // The other partition in that directory is offline too, although it has not touched the disk.
         let other = TopicPartition::new("topic", in_more[1]);
         assert!(node.parts.table.find(&other).is_some_and(|replica| replica.is_offline()));
-        assert_eq!(append_to(&client, in_more[1], "lost").await, ErrorCode::KafkaStorageError);
+        assert_eq!(
+            client.try_append("topic", in_more[1], "lost").await.0,
+            ErrorCode::KafkaStorageError
+        );
         assert!(node.parts.logs.dirs()[1].is_offline() && !node.parts.logs.dirs()[0].is_offline());
         assert!(unready(&node.parts).contains(&problems::has_failed("/more")));
-        let well = (0..4).find(|at| dirs[*at as usize] == 0).expect("there is one");
-        assert_eq!(append_to(&client, well, "second").await, ErrorCode::None);
+        let healthy = (0..4).find(|at| dirs[*at as usize] == 0).expect("there is one");
+        assert_eq!(client.try_append("topic", healthy, "second").await.0, ErrorCode::None);
         // The controller learns of the failure, and the directory's partitions have no leader.
-        while has_leader_of(&node, in_more[1]) {
-            tokio::time::sleep(Duration::from_millis(5)).await;
-        }
+        until(|| !has_leader_of(&node, in_more[1])).await;
         node.try_stop().await;
         // After a restart, the node does not create empty logs in their place either.
-        let node = Node::start(config.clone(), environment()).await;
+        let node = Node::start(config(&TWO_DISKS), environment(&files)).await;
         let client = node.connect("client").await;
-        until_appended(&client, well, "third").await;
-        assert_ne!(append_to(&client, in_more[0], "lost").await, ErrorCode::None);
+        client.append_value("topic", healthy, "third").await;
+        assert_ne!(client.try_append("topic", in_more[0], "lost").await.0, ErrorCode::None);
         let restarted = format!("topic-{}", in_more[0]);
         let entries = files.list(Path::new("/data")).expect("it is there");
         assert!(
@@ -316,9 +267,9 @@ fn a_broken_device_takes_its_directory_offline_at_once_and_no_other() {
         );
         node.try_stop().await;
         files.break_under(None);
-        let node = Node::start(config, environment()).await;
+        let node = Node::start(config(&TWO_DISKS), environment(&files)).await;
         let client = node.connect("client").await;
-        until_appended(&client, in_more[0], "second").await;
+        client.append_value("topic", in_more[0], "second").await;
         let answer = client.send(&fetch("topic", in_more[0], 0), FETCH).await.expect("answered");
         assert_eq!(fetched(&answer).1.len(), 2);
         assert_eq!(log_dirs(&node), dirs);
@@ -329,16 +280,10 @@ fn a_broken_device_takes_its_directory_offline_at_once_and_no_other() {
 #[test]
 fn without_a_directory_for_partitions_a_broker_cannot_go_on() {
     run(async {
-        let config = config(&[("metadata.log.dir", "/metadata")]);
-        let files = MemoryFiles::new();
-        format(&config, &files);
-        let environment = Environment { files: Arc::new(files.clone()), ..Environment::default() };
-        let node = Node::start(config, environment).await;
-        let client = node.connect("client").await;
-        client.send(&create("topic", 1, &[]), CREATE).await.expect("answered");
-        until_appended(&client, 0, "first").await;
+        let (node, files) = Node::with_files(&[("metadata.log.dir", "/metadata")]).await;
+        let client = with_topic(&node).await;
         files.break_under(Some(Path::new("/data")));
-        assert_eq!(append_to(&client, 0, "lost").await, ErrorCode::KafkaStorageError);
+        assert_eq!(client.try_append("topic", 0, "lost").await.0, ErrorCode::KafkaStorageError);
         assert_eq!(directories::lost(&node.parts).await, "all log directories have failed");
         node.abandon().await;
     });
@@ -349,7 +294,7 @@ fn without_the_directory_of_the_metadata_a_node_cannot_go_on() {
     run(async {
         let (node, files, client) = start().await;
         files.break_under(Some(Path::new("/data")));
-        let refused = try_append(&client, "topic", "lost").await;
+        let refused = client.try_append("topic", 0, "lost").await.0;
         assert_eq!(refused, ErrorCode::KafkaStorageError);
         let why = directories::lost(&node.parts).await;
         assert_eq!(why, "the directory of the metadata log has failed");

@@ -1,24 +1,14 @@
 //! The places where a diskless topic cannot be created.
 
-use super::harness::{Node, session};
+use super::harness::{session, with_node};
+use super::requests::create;
 use vltava_protocol::error::ErrorCode;
-use vltava_protocol::wire::messages::create_topics::{
-    CreatableTopic, CreatableTopicConfig, CreateTopicsRequest,
-};
 use vltava_requests::api::context::ListenerKind;
 
 #[test]
 fn a_controller_and_a_broker_without_a_store_refuse_a_diskless_topic() {
-    actix_rt::System::new().block_on(async {
-        let node = Node::fresh(&[]).await;
-        let configs = vec![CreatableTopicConfig {
-            name: "diskless.enable".to_owned(),
-            value: Some("true".to_owned()),
-            ..Default::default()
-        }];
-        let topic = CreatableTopic { name: "events".to_owned(), configs, ..Default::default() };
-        let request =
-            CreateTopicsRequest { topics: vec![topic], timeout_ms: 20_000, ..Default::default() };
+    with_node(&[], async |node| {
+        let request = create("events", 1, &[("diskless.enable", "true")]);
         for (kind, why) in [
             (ListenerKind::Controller, "send the request to one"),
             (ListenerKind::Broker, "lacks remote.log.storage.system.enable=true"),
@@ -32,6 +22,5 @@ fn a_controller_and_a_broker_without_a_store_refuse_a_diskless_topic() {
                 "{result:?}"
             );
         }
-        node.stop().await;
     });
 }

@@ -6,8 +6,10 @@ use std::sync::mpsc;
 use std::task::Poll;
 use std::time::Duration;
 
-use super::harness::{Node, session};
-use super::requests::{CREATE, FETCH, PRODUCE, batch, create, fetch, fetched, produce, produced};
+use super::harness::{Node, session, with_node};
+use super::peer::Peer;
+use super::requests::{FETCH, PRODUCE, batch, fetch, fetched, produce, produced};
+use vltava_protocol::error::ErrorCode;
 use vltava_protocol::wire::compression::Codec;
 use vltava_protocol::wire::messages::describe_topic_partitions::{
     DescribeTopicPartitionsRequest, TopicRequest,
@@ -38,9 +40,8 @@ fn packed() -> ProduceRequest {
 
 #[test]
 fn a_produce_of_many_compressed_batches_yields_to_others() {
-    actix_rt::System::new().block_on(async {
-        let node = Node::fresh(&[]).await;
-        node.ask(&create("t", PARTITIONS, &[]), CREATE).await.expect("an answer");
+    with_node(&[], async |node| {
+        node.create_topic("t", PARTITIONS).await;
         let (session, request) = (session(ListenerKind::Broker, "User:ANONYMOUS"), packed());
         let (answer, is_long) = tokio::join!(biased; node.ask_as(&session, &request, PRODUCE), async {
             session.is_long.load(Ordering::Relaxed)
@@ -58,14 +59,12 @@ fn a_produce_of_many_compressed_batches_yields_to_others() {
         let long = long.wait().await.expect("an answer");
         assert!(long.responses[0].partition_responses.iter().all(|one| one.base_offset == 10));
         assert_eq!(produced(&last.wait().await.expect("an answer")).base_offset, 20);
-        node.stop().await;
     });
 }
 
 #[test]
 fn a_request_that_names_many_topics_yields_to_others() {
-    actix_rt::System::new().block_on(async {
-        let node = Node::fresh(&[]).await;
+    with_node(&[], async |node| {
         let names = || (0..50_000).map(|n| n.to_string());
         let topic = |name| MetadataRequestTopic { name: Some(name), ..Default::default() };
         let request = MetadataRequest {
@@ -89,7 +88,6 @@ fn a_request_that_names_many_topics_yields_to_others() {
         let first = poll_fn(|cx| Poll::Ready(answer.as_mut().poll(cx).is_ready())).await;
         assert!(!first, "others wait for all of it");
         assert_eq!(answer.await.expect("an answer").topics.len(), 50_000);
-        node.stop().await;
     });
 }
 
@@ -100,13 +98,9 @@ fn a_follower_with_unreachable_min_bytes_gets_its_response_in_time() {
     std::thread::spawn(move || {
         actix_rt::System::new().block_on(async {
             let node = Node::fresh(&[]).await;
-            node.ask(&create("t", 2, &[]), CREATE).await.expect("an answer");
+            node.create_topic("t", 2).await;
             for partition in 0..2 {
-                let request = produce("t", partition, batch(&["a".to_owned()], None));
-                assert_eq!(
-                    produced(&node.ask(&request, PRODUCE).await.expect("one")).error_code,
-                    0
-                );
+                assert_eq!(node.try_append("t", partition, "a").await.0, ErrorCode::None);
             }
             let mut request = fetch("t", 0, 0);
             (request.replica_id, request.min_bytes, request.max_wait_ms) = (0, i32::MAX, 100);
@@ -114,7 +108,7 @@ fn a_follower_with_unreachable_min_bytes_gets_its_response_in_time() {
             (second.partition, second.partition_max_bytes) = (1, 0);
             request.topics[0].partitions.push(second);
             sender.send(0).expect("the test waits");
-            let answer = node.ask(&request, 11).await.expect("an answer");
+            let answer = node.answer(&request, 11).await;
             sender.send(answer.responses[0].partitions.len()).expect("the test waits");
             node.stop().await;
         });
@@ -125,13 +119,10 @@ fn a_follower_with_unreachable_min_bytes_gets_its_response_in_time() {
 
 #[test]
 fn a_fetch_does_not_wait_once_a_partition_has_reached_its_limit() {
-    actix_rt::System::new().block_on(async {
-        let node = Node::fresh(&[]).await;
-        node.ask(&create("t", 1, &[]), CREATE).await.expect("an answer");
+    with_node(&[], async |node| {
+        node.create_topic("t", 1).await;
         for _ in 0..3 {
-            let request = produce("t", 0, batch(&["v".repeat(400_000)], None));
-            let answer = node.ask(&request, PRODUCE).await.expect("one");
-            assert_eq!(produced(&answer).error_code, 0);
+            assert_eq!(node.try_append("t", 0, &"v".repeat(400_000)).await.0, ErrorCode::None);
         }
         let mut request = fetch("t", 0, 0);
         (request.min_bytes, request.max_wait_ms) = (1_000_000, 600_000);
@@ -139,6 +130,5 @@ fn a_fetch_does_not_wait_once_a_partition_has_reached_its_limit() {
         let answer = node.ask(&request, FETCH);
         let answer = tokio::time::timeout(Duration::from_secs(60), answer).await.expect("in time");
         assert_eq!(fetched(&answer.expect("an answer")).1.len(), 2);
-        node.stop().await;
     });
 }

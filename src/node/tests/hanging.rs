@@ -2,49 +2,37 @@
 
 use std::path::Path;
 
-use super::harness::Node;
-use super::replication::{controller, leads, replica};
-use super::requests::{CREATE, FETCH, PRODUCE, batch, create, fetch, fetched, produce, produced};
-use super::split::start;
+use super::builders::create_assigned;
+use super::harness::{Node, with_node};
+use super::peer::Peer;
+use super::replication::{leads, replica};
+use super::requests::{CREATE, FETCH, PRODUCE, batch, fetch, fetched, produce, produced};
+use super::split::Split;
 use crate::health::unready;
 use vltava_client::problems::does_not_answer;
 use vltava_protocol::error::ErrorCode;
 use vltava_protocol::types::NodeId;
-use vltava_protocol::wire::messages::create_topics::CreatableReplicaAssignment;
 use vltava_protocol::wire::messages::metadata::MetadataRequest;
 use vltava_runtime::device::{Fault, Health};
 use vltava_testing::until;
 
 /// A controller, and the brokers 2 and 3 with two disks each and a third one for the metadata.
 async fn cluster() -> [Node; 3] {
-    let (controller, voters, cluster_id) = controller().await;
-    let broker = async |id| {
-        let own = [
-            ("process.roles", "broker"),
-            ("node.id", id),
-            ("listeners", "PLAINTEXT://127.0.0.1:0"),
-            ("log.dirs", "/data,/more"),
-            ("metadata.log.dir", "/meta"),
-            ("log.dir.response.timeout.ms", "2000"),
-            ("broker.heartbeat.interval.ms", "200"),
-        ];
-        start(&own, &voters, &cluster_id).await
-    };
-    [broker("2").await, broker("3").await, controller]
+    let (split, controller) = Split::start(&[]).await;
+    let own = [
+        ("log.dirs", "/data,/more"),
+        ("metadata.log.dir", "/meta"),
+        ("log.dir.response.timeout.ms", "2000"),
+        ("broker.heartbeat.interval.ms", "200"),
+    ];
+    [split.broker("2", &own).await, split.broker("3", &own).await, controller]
 }
 
 /// Creates a topic with these replicas, and waits until the first broker has applied it.
 async fn create_on(node: &Node, topic: &str, replicas: &[&[NodeId]]) {
     until(|| replicas.concat().iter().all(|id| node.image().cluster.is_alive(*id))).await;
-    let mut request = create(topic, -1, &[]);
-    let assigned = |(partition_index, ids): (i32, &&[NodeId])| CreatableReplicaAssignment {
-        partition_index,
-        broker_ids: ids.to_vec(),
-        ..Default::default()
-    };
-    request.topics[0].replication_factor = -1;
-    request.topics[0].assignments = (0..).zip(replicas).map(assigned).collect();
-    assert_eq!(node.ask(&request, CREATE).await.expect("an answer").topics[0].error_code, 0);
+    let request = create_assigned(topic, replicas);
+    assert_eq!(node.answer(&request, CREATE).await.topics[0].error_code, 0);
     until(|| node.image().topics.id(topic).is_some()).await;
 }
 
@@ -56,7 +44,7 @@ async fn write(node: &Node, partition: i32) -> i16 {
 async fn write_to(node: &Node, topic: &str, partition: i32) -> i16 {
     let mut request = produce(topic, partition, batch(&["record".to_owned()], None));
     (request.acks, request.timeout_ms) = (-1, 60_000);
-    produced(&node.ask(&request, PRODUCE).await.expect("an answer")).error_code
+    produced(&node.answer(&request, PRODUCE).await).error_code
 }
 
 fn in_sync(node: &Node, partition: i32) -> Vec<NodeId> {
@@ -133,35 +121,36 @@ fn a_broker_whose_metadata_disk_hangs_is_fenced_until_it_answers() {
 
 #[test]
 fn old_records_on_a_hung_disk_do_not_hold_up_the_rest_of_a_session() {
-    actix_rt::System::new().block_on(async {
-        let node =
-            Node::fresh(&[("log.dirs", "/data,/more"), ("log.dir.response.timeout.ms", "-1")])
-                .await;
-        create_on(&node, "t", &[&[1], &[1]]).await;
-        let connection = node.connect("reader").await;
-        let mut request = fetch("t", 0, 0);
-        request.topics.extend(fetch("t", 1, 0).topics);
-        (request.session_epoch, request.max_wait_ms) = (0, 0);
-        let session_id = connection.send(&request, FETCH).await.expect("an answer").session_id;
-        assert_eq!([write(&node, 0).await, write(&node, 1).await], [0, 0]);
-        let cold = (0..2).find(|at| replica(&node, "t", *at).is_some_and(|one| one.log_dir() == 1));
-        let cold = cold.expect("each disk has one");
-        // With a fault, no read finds its records in the page cache.
-        node.set_disk_fault(Path::new("/more"), Fault::Hang);
-        (request.session_id, request.session_epoch, request.max_wait_ms) = (session_id, 1, 60_000);
-        request.topics.clear();
-        let answer = connection.send(&request, FETCH).await.expect("an answer");
-        let with_records = answer.responses.iter().flat_map(|topic| &topic.partitions);
-        let with_records =
-            with_records.filter(|one| one.records.as_ref().is_some_and(|it| !it.is_empty()));
-        assert_eq!(with_records.map(|one| one.partition_index).collect::<Vec<_>>(), [1 - cold]);
+    with_node(
+        &[("log.dirs", "/data,/more"), ("log.dir.response.timeout.ms", "-1")],
+        async |node| {
+            create_on(node, "t", &[&[1], &[1]]).await;
+            let connection = node.connect("reader").await;
+            let mut request = fetch("t", 0, 0);
+            request.topics.extend(fetch("t", 1, 0).topics);
+            (request.session_epoch, request.max_wait_ms) = (0, 0);
+            let session_id = connection.send(&request, FETCH).await.expect("an answer").session_id;
+            assert_eq!([write(node, 0).await, write(node, 1).await], [0, 0]);
+            let cold =
+                (0..2).find(|at| replica(node, "t", *at).is_some_and(|one| one.log_dir() == 1));
+            let cold = cold.expect("each disk has one");
+            // With a fault, no read finds its records in the page cache.
+            node.set_disk_fault(Path::new("/more"), Fault::Hang);
+            (request.session_id, request.session_epoch, request.max_wait_ms) =
+                (session_id, 1, 60_000);
+            request.topics.clear();
+            let answer = connection.send(&request, FETCH).await.expect("an answer");
+            let with_records = answer.responses.iter().flat_map(|topic| &topic.partitions);
+            let with_records =
+                with_records.filter(|one| one.records.as_ref().is_some_and(|it| !it.is_empty()));
+            assert_eq!(with_records.map(|one| one.partition_index).collect::<Vec<_>>(), [1 - cold]);
 
-        (request.session_epoch, request.topics) = (2, fetch("t", 1 - cold, 1).topics);
-        let waiting = connection.start(&request, FETCH).expect("it is sent");
-        node.end_disk_faults();
-        let answer = waiting.wait().await.expect("an answer");
-        assert_eq!(fetched(&answer), (0, vec![(0, "record".to_owned())]));
-        assert_eq!(node.parts.logs.devices()[1].health(), Health::Healthy);
-        node.stop().await;
-    });
+            (request.session_epoch, request.topics) = (2, fetch("t", 1 - cold, 1).topics);
+            let waiting = connection.start(&request, FETCH).expect("it is sent");
+            node.end_disk_faults();
+            let answer = waiting.wait().await.expect("an answer");
+            assert_eq!(fetched(&answer), (0, vec![(0, "record".to_owned())]));
+            assert_eq!(node.parts.logs.devices()[1].health(), Health::Healthy);
+        },
+    );
 }

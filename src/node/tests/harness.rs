@@ -6,17 +6,20 @@ use std::time::Duration;
 use bytes::{BufMut, BytesMut};
 use tokio::time::Instant;
 
+use super::builders::setting;
 use crate::format::{Request as Format, standalone};
 use crate::parts::Environment;
 use vltava_client::{Connection, Settings};
 use vltava_config::Config;
 use vltava_log::files::memory::MemoryFiles;
+use vltava_metrics::Metrics;
+use vltava_protocol::clock::Clock;
 use vltava_protocol::principal::Principal;
-use vltava_protocol::types::Uuid;
+use vltava_protocol::types::{TopicIdPartition, Uuid};
 use vltava_protocol::wire::exchange::{self, LENGTH_BYTES};
 use vltava_protocol::wire::message::Request;
-use vltava_protocol::wire::messages::incremental_alter_configs::{
-    AlterConfigsResource, AlterableConfig, IncrementalAlterConfigsRequest,
+use vltava_protocol::wire::messages::initialize_share_group_state::{
+    InitializeShareGroupStateRequest, InitializeStateData, PartitionData,
 };
 use vltava_requests::api::answer::{Answer, Outgoing, Part};
 use vltava_requests::api::authentication::Authentication;
@@ -24,6 +27,10 @@ use vltava_requests::api::context::{ListenerKind, Session};
 use vltava_runtime::supervision::Status;
 
 pub(super) use crate::embedded::Node;
+
+/// The settings for two log directories.
+pub(super) const TWO_DISKS: [(&str, &str); 2] =
+    [("log.dirs", "/data,/more"), ("metadata.log.dir", "/data")];
 
 /// The settings of a standalone node that is both broker and controller.
 pub(super) fn config(extra: &[(&str, &str)]) -> Config {
@@ -35,31 +42,54 @@ pub(super) fn config(extra: &[(&str, &str)]) -> Config {
         ("offsets.topic.num.partitions", "2"),
         ("group.initial.rebalance.delay.ms", "0"),
         ("log.retention.ms", "-1"),
+        ("share.coordinator.state.topic.replication.factor", "1"),
+        ("share.coordinator.state.topic.min.isr", "1"),
+        ("share.coordinator.state.topic.num.partitions", "1"),
     ];
     Config::combined(settings.iter().chain(extra).copied())
 }
 
-/// Formats files in memory for a cluster of one.
-pub(super) fn format(config: &Config, files: &MemoryFiles) {
+/// New files in memory, formatted for a cluster of one.
+pub(super) fn formatted(config: &Config) -> MemoryFiles {
+    let files = MemoryFiles::new();
     let mut request = Format::new(config, Uuid::random().to_string(), 1);
     request.initial_voters = Some(standalone(config).expect("a controller can stand alone"));
-    request.run(files, &mut std::io::sink()).expect("memory can be formatted");
+    request.run(&files, &mut std::io::sink()).expect("memory can be formatted");
+    files
 }
 
-/// The request that sets something for this broker.
-pub(super) fn setting(name: &str, value: &str) -> IncrementalAlterConfigsRequest {
-    let config = AlterableConfig {
-        name: name.to_owned(),
-        value: Some(value.to_owned()),
-        ..Default::default()
-    };
-    let resource = AlterConfigsResource {
-        resource_type: 4,
-        resource_name: "1".to_owned(),
-        configs: vec![config],
-        ..Default::default()
-    };
-    IncrementalAlterConfigsRequest { resources: vec![resource], ..Default::default() }
+pub(super) fn environment(files: &MemoryFiles) -> Environment {
+    Environment { files: Arc::new(files.clone()), ..Environment::default() }
+}
+
+/// A manual clock that follows tokio's time, in steps of `tick_ms`.
+pub(super) fn ticking_clock(tick_ms: u64) -> Clock {
+    let clock = Clock::manual(1_700_000_000_000);
+    let ticking = clock.clone();
+    actix_rt::spawn(async move {
+        loop {
+            tokio::time::sleep(Duration::from_millis(tick_ms)).await;
+            ticking.advance(tick_ms as i64);
+        }
+    });
+    clock
+}
+
+/// Runs a test that must not hang.
+pub(super) fn run(test: impl Future<Output = ()>) {
+    actix_rt::System::new().block_on(async move {
+        let in_time = tokio::time::timeout(Duration::from_secs(300), test).await;
+        assert!(in_time.is_ok(), "something hangs");
+    });
+}
+
+/// Runs a test on a new node with these settings, which must then stop gracefully.
+pub(super) fn with_node(extra: &[(&str, &str)], test: impl AsyncFnOnce(&Node)) {
+    run(async {
+        let node = Node::fresh(extra).await;
+        test(&node).await;
+        node.stop().await;
+    });
 }
 
 impl Node {
@@ -73,9 +103,41 @@ impl Node {
 
     /// A new node over files in memory.
     pub(super) async fn fresh(extra: &[(&str, &str)]) -> Self {
-        let (config, files) = (config(extra), MemoryFiles::new());
-        format(&config, &files);
-        Self::start(config, Environment { files: Arc::new(files), ..Environment::default() }).await
+        Self::with_files(extra).await.0
+    }
+
+    /// Like `fresh`, and gives the files too.
+    pub(super) async fn with_files(extra: &[(&str, &str)]) -> (Self, MemoryFiles) {
+        let files = formatted(&config(extra));
+        (Self::start(config(extra), environment(&files)).await, files)
+    }
+
+    /// The metrics of a node with all its gauges.
+    pub(super) fn gauges(&self) -> Arc<Metrics> {
+        let metrics = Metrics::new();
+        crate::gauges::install(&metrics, &self.parts);
+        metrics
+    }
+
+    /// Creates the state of a share group in a partition, as the group's coordinator does.
+    pub(super) async fn initialize_share(
+        &self,
+        group: &str,
+        topic: &str,
+        partition: i32,
+        state_epoch: i32,
+    ) -> TopicIdPartition {
+        let topic_id = self.image().topics.id(topic).expect("it was created");
+        let partitions = vec![PartitionData { partition, state_epoch, ..Default::default() }];
+        let topics = vec![InitializeStateData { topic_id, partitions, ..Default::default() }];
+        let request = InitializeShareGroupStateRequest {
+            group_id: group.into(),
+            topics,
+            ..Default::default()
+        };
+        let answer = self.parts.context.share_persister.initialize(request).await;
+        assert_eq!(answer.results[0].partitions[0].error_code, 0, "{answer:?}");
+        TopicIdPartition { topic_id, partition }
     }
 
     /// The address of its `n`th listener.
@@ -115,7 +177,7 @@ impl Node {
 
     /// Stops the node gracefully.
     pub(super) async fn stop(self) {
-        self.shut_down().await.expect("the node stops in good order");
+        self.shut_down().await.expect("the node stops gracefully");
     }
 
     /// Stops the node, and ignores errors: a failing disk may prevent a clean stop.

@@ -3,7 +3,7 @@
 use std::sync::Arc;
 
 use super::harness::Node;
-use super::requests::*;
+use super::peer::Peer;
 use crate::health::{lagging, stuck, unready};
 use vltava_metadata::Image;
 
@@ -11,7 +11,7 @@ use vltava_metadata::Image;
 fn a_node_is_ready_while_it_serves() {
     actix_rt::System::new().block_on(async {
         let node = Node::fresh(&[]).await;
-        node.ask(&create("topic", 2, &[]), CREATE).await.expect("answered");
+        node.create_topic("topic", 2).await;
         let parts = node.parts.clone();
         assert_eq!(unready(&parts), [""; 0]);
         assert_eq!(stuck(parts.threads.clone()).await, [""; 0]);

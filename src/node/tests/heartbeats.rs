@@ -1,20 +1,19 @@
 //! Classic members: their heartbeats, and the end of their sessions.
 
-use std::sync::Arc;
 use std::time::{Duration, Instant};
 
-use super::harness::{Node, config, format};
+use super::harness::{Node, config, environment, formatted, ticking_clock};
+use super::peer::Peer;
 use super::requests::join;
 use crate::parts::Environment;
 use vltava_client::Connection;
-use vltava_log::files::memory::MemoryFiles;
-use vltava_protocol::clock::Clock;
 use vltava_protocol::error::ErrorCode;
 use vltava_protocol::wire::messages::describe_groups::DescribeGroupsRequest;
 use vltava_protocol::wire::messages::find_coordinator::FindCoordinatorRequest;
 use vltava_protocol::wire::messages::heartbeat::HeartbeatRequest;
 use vltava_protocol::wire::messages::join_group::JoinGroupResponse;
 use vltava_protocol::wire::messages::sync_group::{SyncGroupRequest, SyncGroupRequestAssignment};
+use vltava_testing::eventually;
 
 const FIND_COORDINATOR: i16 = 4;
 const JOIN: i16 = 7;
@@ -92,43 +91,25 @@ fn heartbeats_are_answered_at_once_and_announce_a_rebalance() {
         let other = node.connect("other").await;
         let named: JoinGroupResponse = other.send(&join("g", ""), JOIN).await.expect("an answer");
         let _joining = other.start(&join("g", &named.member_id), JOIN).expect("sent");
-        for _ in 0..12_000 {
-            if member.beat("g").await == ErrorCode::RebalanceInProgress.code() {
-                return node.stop().await;
-            }
-            tokio::time::sleep(Duration::from_millis(5)).await;
-        }
-        panic!("the member is never told to rejoin");
+        let rejoin = ErrorCode::RebalanceInProgress.code();
+        eventually(async || (member.beat("g").await == rejoin).then_some(())).await;
+        node.stop().await;
     });
 }
 
 #[test]
 fn a_silent_member_expires_even_if_the_wall_clock_is_set_back() {
     actix_rt::System::new().block_on(async {
-        let (config, files) = (config(&[]), MemoryFiles::new());
-        format(&config, &files);
-        let clock = Clock::manual(1_700_000_000_000);
-        let ticking = clock.clone();
-        actix_rt::spawn(async move {
-            loop {
-                tokio::time::sleep(Duration::from_millis(5)).await;
-                ticking.advance(5);
-            }
-        });
-        let (files, clock_of_node) = (Arc::new(files), clock.clone());
-        let environment = Environment { files, clock: clock_of_node, ..Environment::default() };
-        let node = Node::start(config, environment).await;
+        let clock = ticking_clock(5);
+        let environment =
+            Environment { clock: clock.clone(), ..environment(&formatted(&config(&[]))) };
+        let node = Node::start(config(&[]), environment).await;
         let _silent = Member::of(&node, "g").await;
         clock.set_by(-3_600_000);
         clock.advance(10_000);
         let describe = DescribeGroupsRequest { groups: vec!["g".to_owned()], ..Default::default() };
-        for _ in 0..12_000 {
-            let described = node.ask(&describe, 5).await.expect("an answer");
-            if described.groups[0].members.is_empty() {
-                return node.stop().await;
-            }
-            tokio::time::sleep(Duration::from_millis(5)).await;
-        }
-        panic!("its session never ends");
+        let members = async || node.answer(&describe, 5).await.groups[0].members.len();
+        eventually(async || (members().await == 0).then_some(())).await;
+        node.stop().await;
     });
 }

@@ -4,18 +4,14 @@
 use std::sync::Arc;
 use std::time::Duration;
 
+use super::builders::alter_share_offsets;
 use super::harness::Node;
+use super::peer::{Peer, code_of, retry};
 use super::requests::{COMMIT, CREATE, PRODUCE, batch, commit, create, produce, produced};
 use super::rights::{allow, entries};
-use super::split::{start, voters};
-use crate::gauges;
+use super::split::Split;
 use vltava_metrics::Metrics;
-use vltava_protocol::types::{PartitionId, TopicPartition, Uuid};
-use vltava_protocol::wire::messages::alter_share_group_offsets::{
-    AlterShareGroupOffsetsRequest, AlterShareGroupOffsetsRequestPartition,
-    AlterShareGroupOffsetsRequestTopic,
-};
-use vltava_protocol::wire::messages::find_coordinator::FindCoordinatorRequest;
+use vltava_protocol::types::{PartitionId, TopicPartition};
 use vltava_security::vocabulary::{CLUSTER_NAME, Operation, ResourceType};
 use vltava_testing::{repository_file, until};
 
@@ -38,22 +34,18 @@ struct Cluster {
 impl Cluster {
     /// The brokers are `User:node` to each other. All others are `User:ANONYMOUS`.
     async fn start(super_users: &str) -> Self {
-        let (voters, cluster_id) = (voters(), Uuid::random().to_string());
-        let listeners = format!("CONTROLLER://{}", voters.split_once('@').expect("an address").1);
         let acls = [
             ("authorizer.class.name", "org.apache.kafka.metadata.authorizer.StandardAuthorizer"),
             ("super.users", super_users),
         ];
-        let own = [("process.roles", "controller"), ("node.id", "1"), ("listeners", &listeners)];
-        let mut nodes = vec![start(&[&own[..], &acls].concat(), &voters, &cluster_id).await];
+        let (split, controller) = Split::start(&acls).await;
+        let mut nodes = vec![controller];
         let acl = allow(ResourceType::Cluster, CLUSTER_NAME, "User:node", Operation::ClusterAction);
         entries(&nodes[0], &[acl]).await;
         let (keys, authority) = (certificate("node.pem"), certificate("house.pem"));
         for id in ["2", "3", "4"] {
             let protocols = "PLAINTEXT:PLAINTEXT,CONTROLLER:PLAINTEXT,NODES:SASL_SSL";
             let own = [
-                ("process.roles", "broker"),
-                ("node.id", id),
                 ("listeners", "PLAINTEXT://127.0.0.1:0,NODES://127.0.0.1:0"),
                 ("listener.security.protocol.map", protocols),
                 ("inter.broker.listener.name", "NODES"),
@@ -69,14 +61,9 @@ impl Cluster {
                 ("share.coordinator.state.topic.min.isr", "1"),
                 ("share.coordinator.state.topic.num.partitions", "3"),
             ];
-            nodes.push(start(&[&own[..], &acls].concat(), &voters, &cluster_id).await);
+            nodes.push(split.broker(id, &[&own[..], &acls].concat()).await);
         }
-        let watch = |node: &Node| {
-            let metrics = Metrics::new();
-            gauges::install(&metrics, &node.parts);
-            metrics
-        };
-        Self { metrics: nodes.iter().map(watch).collect(), nodes }
+        Self { metrics: nodes.iter().map(Node::gauges).collect(), nodes }
     }
 
     /// The position of the node that leads a partition.
@@ -94,14 +81,14 @@ impl Cluster {
     async fn fill(&self, replicas: i16) -> &Node {
         let mut request = create("t", PARTITIONS, &[]);
         request.topics[0].replication_factor = replicas;
-        self.nodes[1].ask(&request, CREATE).await.expect("an answer");
+        self.nodes[1].answer(&request, CREATE).await;
         for partition in 1..PARTITIONS {
             let records = batch(&vec!["value".to_owned(); partition as usize], None);
             let leader = &self.nodes[self.leader("t", partition).await];
             let written = leader.ask(&produce("t", partition, records), PRODUCE).await;
             assert_eq!(produced(&written.expect("an answer")).error_code, 0);
         }
-        self.nodes[1].ask(&find_coordinator(), 4).await.expect("an answer");
+        self.nodes[1].find_coordinator("g", 0).await;
         let coordinator = &self.nodes[self.leader("__consumer_offsets", 0).await];
         for partition in 0..PARTITIONS {
             commit_start(coordinator, partition).await;
@@ -140,39 +127,18 @@ impl Cluster {
     }
 }
 
-pub(super) fn find_coordinator() -> FindCoordinatorRequest {
-    FindCoordinatorRequest { coordinator_keys: vec!["g".to_owned()], ..Default::default() }
-}
-
 /// Commits the offset 0 of a partition of `t` for the group `g`, as soon as the coordinator is ready.
 pub(super) async fn commit_start(coordinator: &Node, partition: PartitionId) {
     let mut request = commit("g", "t", 0);
     request.topics[0].partitions[0].partition_index = partition;
-    for _ in 0..12_000 {
-        let answer = coordinator.ask(&request, COMMIT).await.expect("an answer");
-        if answer.topics[0].partitions[0].error_code == 0 {
-            return;
-        }
-        tokio::time::sleep(Duration::from_millis(5)).await;
-    }
-    panic!("the offset is not committed");
+    let commit =
+        async || coordinator.answer(&request, COMMIT).await.topics[0].partitions[0].error_code;
+    retry(async || (code_of(commit().await), ())).await;
 }
 
 /// Has the share group `s` begin at the offset 1 of each partition that has records.
 async fn place_share_group(coordinator: &Node) {
-    let partition = |partition_index| AlterShareGroupOffsetsRequestPartition {
-        partition_index,
-        start_offset: 1,
-        ..Default::default()
-    };
-    let topics = vec![AlterShareGroupOffsetsRequestTopic {
-        topic_name: "t".into(),
-        partitions: (1..PARTITIONS).map(partition).collect(),
-        ..Default::default()
-    }];
-    let request =
-        AlterShareGroupOffsetsRequest { group_id: "s".into(), topics, ..Default::default() };
-    let answer = coordinator.ask(&request, 0).await.expect("an answer");
+    let answer = coordinator.answer(&alter_share_offsets(1..PARTITIONS, 1), 0).await;
     assert!(answer.responses[0].partitions.iter().all(|one| one.error_code == 0), "{answer:?}");
 }
 

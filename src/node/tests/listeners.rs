@@ -2,7 +2,7 @@
 
 use std::net::TcpStream;
 
-use super::harness::Node;
+use super::harness::{Node, with_node};
 use crate::binding::bound_port;
 use vltava_testing::until;
 
@@ -32,8 +32,7 @@ fn a_listener_that_is_taken_away_gives_its_port_back() {
 
 #[test]
 fn an_added_listener_is_advertised() {
-    actix_rt::System::new().block_on(async {
-        let node = Node::fresh(&[MAP]).await;
+    with_node(&[MAP], async |node| {
         // The listener that is open already keeps its port.
         let both = "B://127.0.0.1:0,PLAINTEXT://127.0.0.1:1,CONTROLLER://127.0.0.1:0";
         assert_eq!(node.configure("listeners", both).await, None);
@@ -51,6 +50,5 @@ fn an_added_listener_is_advertised() {
             why.contains("must be a subset of listeners 'Set(ListenerName(PLAINTEXT), "),
             "{why}"
         );
-        node.stop().await;
     });
 }

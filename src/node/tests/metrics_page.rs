@@ -4,21 +4,20 @@
 use std::collections::BTreeMap;
 use std::time::Duration;
 
-use super::dead_letters::{GROUP, begin};
+use super::builders::set_quotas;
+use super::dead_letters::GROUP;
 use super::harness::Node;
-use super::lags::{certificate, commit_start, find_coordinator};
-use super::requests::{CREATE, PRODUCE, batch, create, produce};
+use super::lags::{certificate, commit_start};
+use super::peer::Peer;
+use super::requests::{CREATE, create};
 use crate::gauges;
 use vltava_client::mirrors::{self, Start};
 use vltava_client::{Cluster, Settings};
 use vltava_metrics::{Lag, Page, RemoteEvent};
 use vltava_mirrors::described;
 use vltava_protocol::mirrors::link::{BOOTSTRAP, Link, SYNC_MS};
-use vltava_protocol::types::{SHARE_TOPIC, TopicIdPartition, TopicPartition};
-use vltava_protocol::wire::messages::alter_client_quotas::{
-    AlterClientQuotasRequest, EntityData, EntryData, OpData,
-};
-use vltava_quotas::{Client, Kind, keys};
+use vltava_protocol::types::{SHARE_TOPIC, TopicPartition};
+use vltava_quotas::{Client, Kind};
 use vltava_testing::{repository_file, until};
 
 const PAGE: &str = "docs/metrics.md";
@@ -128,38 +127,19 @@ fn with_tables(page: &str, series: &Series) -> String {
 /// Gives a value to each series that a new node lacks.
 async fn use_everything(node: &Node) {
     let (context, now) = (&node.parts.context, node.parts.clock.monotonic());
-    node.ask(&create("t", 1, &[("retention.bytes", "1000000")]), CREATE).await.expect("an answer");
-    node.ask(&produce("t", 0, batch(&["value".to_owned()], None)), PRODUCE)
-        .await
-        .expect("an answer");
-    node.ask(&create("r", 1, &[("remote.storage.enable", "true")]), CREATE)
-        .await
-        .expect("an answer");
+    node.answer(&create("t", 1, &[("retention.bytes", "1000000")]), CREATE).await;
+    node.append_value("t", 0, "value").await;
+    node.answer(&create("r", 1, &[("remote.storage.enable", "true")]), CREATE).await;
     context.metrics.tiering.count("r", RemoteEvent::CopyRequest, 1);
     let tiering = node.parts.features.tiering.as_ref().expect("it is on");
     until(|| tiering.shared.page().to_text().contains("partition=")).await;
-    node.ask(&find_coordinator(), 4).await.expect("an answer");
+    node.find_coordinator("g", 0).await;
     commit_start(node, 0).await;
-    let topic_id = context.image().topics.id("t").expect("it was created");
-    let id = TopicIdPartition { topic_id, partition: 0 };
-    begin(node, id).await;
+    let id = node.initialize_share(GROUP, "t", 0, 1).await;
     context.share_partitions.open(GROUP, id).await.expect("the state is there");
     context.share_coordinator.shards.metrics().pruned(&TopicPartition::new(SHARE_TOPIC, 0), 1);
 
-    let entity = EntityData {
-        entity_type: keys::CLIENT_ID.to_owned(),
-        entity_name: Some("c".to_owned()),
-        ..Default::default()
-    };
-    let ops = Kind::ALL.map(|kind| OpData {
-        key: kind.key().to_owned(),
-        value: 1e6,
-        ..Default::default()
-    });
-    let entries = vec![EntryData { entity: vec![entity], ops: ops.into(), ..Default::default() }];
-    node.ask(&AlterClientQuotasRequest { entries, ..Default::default() }, 1)
-        .await
-        .expect("an answer");
+    node.answer(&set_quotas(&Kind::ALL.map(Kind::key), 1e6), 1).await;
     for kind in Kind::ALL {
         until(|| context.quotas.enabled(kind)).await;
         context.quotas.record(kind, Client { user: "u", client_id: "c" }, 1.0, now);
@@ -182,10 +162,9 @@ async fn use_everything(node: &Node) {
 /// Has the node mirror a topic of another one, which it returns.
 async fn mirror(node: &Node) -> Node {
     let source = Node::fresh(&[]).await;
-    source.ask(&create("m", 1, &[]), CREATE).await.expect("an answer");
+    source.create_topic("m", 1).await;
     until(|| source.parts.context.image().topics.by_name("m").is_some()).await;
-    let records = produce("m", 0, batch(&["value".to_owned()], None));
-    source.ask(&records, PRODUCE).await.expect("an answer");
+    source.append_value("m", 0, "value").await;
     let mut cluster = Cluster::new(&node.address(0), Settings::default(), Duration::from_secs(30));
     let settings = BTreeMap::from([
         (BOOTSTRAP.to_owned(), source.address(0)),
@@ -231,9 +210,6 @@ fn the_page_has_the_series_of_a_node() {
             ("ssl.keystore.location", &keys),
             ("client.telemetry.series.max", "1"),
             ("schema.registry.listener", ":0"),
-            ("share.coordinator.state.topic.replication.factor", "1"),
-            ("share.coordinator.state.topic.min.isr", "1"),
-            ("share.coordinator.state.topic.num.partitions", "1"),
         ];
         let node = Node::fresh(&[&super::tiering::ON[..], &settings].concat()).await;
         let metrics = node.parts.context.metrics.clone();
@@ -260,7 +236,7 @@ fn the_page_has_the_series_of_a_node() {
     let differs = page.lines().zip(written.lines()).find(|(new, old)| new != old);
     assert!(
         page == written,
-        "`UPDATE_GOLDENFILES=1 cargo test -p vltava-node metrics_page` writes the tables of docs/metrics.md anew. \
+        "`UPDATE_GOLDENFILES=1 cargo test -p vltava-node metrics_page` writes the tables of docs/metrics.md again. \
          They differ in {differs:?}"
     );
 }

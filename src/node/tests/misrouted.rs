@@ -1,14 +1,13 @@
 //! Connections that end at another node than the client means (KIP-1242).
 
-use super::harness::{Node, session};
+use super::harness::{session, with_node};
 use vltava_protocol::error::ErrorCode;
 use vltava_protocol::wire::messages::api_versions::ApiVersionsRequest;
 use vltava_requests::api::context::ListenerKind;
 
 #[test]
 fn a_client_learns_that_it_has_reached_the_wrong_node() {
-    actix_rt::System::new().block_on(async {
-        let node = Node::fresh(&[]).await;
+    with_node(&[], async |node| {
         let here = node.parts.context.cluster_id.as_str();
         for (cluster_id, node_id, broker, controller) in [
             (None, -1, ErrorCode::None, ErrorCode::None),
@@ -34,6 +33,5 @@ fn a_client_learns_that_it_has_reached_the_wrong_node() {
                 assert_eq!(answer.api_keys.is_empty(), expected != ErrorCode::None);
             }
         }
-        node.stop().await;
     });
 }

@@ -2,6 +2,7 @@
 
 mod at_rest;
 mod bad_requests;
+mod builders;
 mod closing;
 mod cordoned;
 mod dead_letters;
@@ -19,6 +20,7 @@ mod misrouted;
 mod moves;
 mod own_writes;
 mod panics;
+mod peer;
 mod quotas;
 mod refusals;
 mod replication;
@@ -27,7 +29,7 @@ mod scrapes;
 mod shards;
 mod share_groups;
 mod share_waiting;
-mod simulation;
+
 mod slow_clients;
 mod split;
 mod strays;

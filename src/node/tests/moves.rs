@@ -1,77 +1,29 @@
 //! A node that dies while a replica moves to another log directory: after a restart it finds all records, in one place.
 
 use std::path::Path;
-use std::sync::Arc;
-use std::time::Duration;
 
-use super::harness::{Node, config, format};
+use super::harness::{Node, TWO_DISKS, config, environment, with_node};
+use super::peer::Peer;
 use super::requests::*;
-use crate::parts::Environment;
-use vltava_config::Config;
 use vltava_log::files::Files;
 use vltava_log::files::memory::MemoryFiles;
 use vltava_protocol::error::ErrorCode;
 use vltava_protocol::types::TopicPartition;
-use vltava_protocol::wire::messages::alter_replica_log_dirs::{
-    AlterReplicaLogDir, AlterReplicaLogDirTopic, AlterReplicaLogDirsRequest,
-};
 use vltava_runtime::faults::hold;
-use vltava_testing::until;
+use vltava_testing::{eventually, until};
 
 /// How many crash points are tested. Each needs a node start.
-const INCARNATIONS: usize = 24;
+const CRASH_POINTS: usize = 24;
 const RECORDS: usize = 20;
-
-fn two_dirs() -> Config {
-    config(&[("log.dirs", "/data,/more"), ("metadata.log.dir", "/data")])
-}
-
-fn environment(files: &MemoryFiles) -> Environment {
-    Environment { files: Arc::new(files.clone()), ..Environment::default() }
-}
-
-fn alter(path: &str) -> AlterReplicaLogDirsRequest {
-    alter_topic("topic", path)
-}
-
-fn alter_topic(name: &str, path: &str) -> AlterReplicaLogDirsRequest {
-    let topic = AlterReplicaLogDirTopic {
-        name: name.to_owned(),
-        partitions: vec![0],
-        ..Default::default()
-    };
-    let dir =
-        AlterReplicaLogDir { path: path.to_owned(), topics: vec![topic], ..Default::default() };
-    AlterReplicaLogDirsRequest { dirs: vec![dir], ..Default::default() }
-}
-
-async fn append(node: &Node, value: String) {
-    let request = produce("topic", 0, batch(&[value], None));
-    for _ in 0..2_000 {
-        let answer = node.ask(&request, PRODUCE).await.expect("answered");
-        match ErrorCode::from_code(produced(&answer).error_code) {
-            Some(ErrorCode::None) => return,
-            Some(code) if code.is_retriable() => {}
-            code => panic!("{code:?}"),
-        }
-        tokio::time::sleep(Duration::from_millis(5)).await;
-    }
-    panic!("nothing is taken");
-}
 
 /// Waits until the replica is not moving, and is in the log directory `wanted`, or in any.
 async fn settled(node: &Node, wanted: Option<usize>) -> usize {
-    for _ in 0..2_000 {
-        let replica = node.parts.table.find(&TopicPartition::new("topic", 0));
-        if let Some(replica) = replica
-            && node.parts.table.moving(&replica.id).is_none()
-            && wanted.is_none_or(|wanted| wanted == replica.log_dir())
-        {
-            return replica.log_dir();
-        }
-        tokio::time::sleep(Duration::from_millis(5)).await;
-    }
-    panic!("the replica does not come to rest");
+    eventually(async || {
+        let replica = node.parts.table.find(&TopicPartition::new("topic", 0))?;
+        let is_settled = node.parts.table.moving(&replica.id).is_none();
+        Some(replica.log_dir()).filter(|at| is_settled && wanted.is_none_or(|wanted| wanted == *at))
+    })
+    .await
 }
 
 /// The directories that hold the partition under its own name.
@@ -87,7 +39,7 @@ fn places(files: &MemoryFiles) -> Vec<&'static str> {
 async fn check_without_disk(files: MemoryFiles, is_replaced: bool, n: usize) {
     let config = match is_replaced {
         true => config(&[]),
-        false => two_dirs(),
+        false => config(&TWO_DISKS),
     };
     files.break_under(Some(Path::new("/more")));
     let node = Node::start(config, environment(&files)).await;
@@ -100,10 +52,10 @@ async fn check_without_disk(files: MemoryFiles, is_replaced: bool, n: usize) {
 }
 
 async fn check(files: MemoryFiles, n: usize) {
-    let node = Node::start(two_dirs(), environment(&files)).await;
-    append(&node, "after".to_owned()).await;
+    let node = Node::start(config(&TWO_DISKS), environment(&files)).await;
+    node.append_value("topic", 0, "after").await;
     let at = settled(&node, None).await;
-    let answer = node.ask(&fetch("topic", 0, 0), FETCH).await.expect("answered");
+    let answer = node.answer(&fetch("topic", 0, 0), FETCH).await;
     let (error, found) = fetched(&answer);
     assert_eq!((error, found.len()), (0, RECORDS + 1), "death {n}");
     for (expected, (offset, value)) in found.iter().enumerate().take(RECORDS) {
@@ -113,25 +65,28 @@ async fn check(files: MemoryFiles, n: usize) {
     assert_eq!(places(&files), [["/data", "/more"][at]], "death {n}");
 }
 
+/// A node with two disks, and the topic with its records.
+async fn filled() -> (Node, MemoryFiles) {
+    let (node, files) = Node::with_files(&TWO_DISKS).await;
+    node.create_topic("topic", 1).await;
+    for value in 0..RECORDS {
+        node.append_value("topic", 0, &value.to_string()).await;
+    }
+    (node, files)
+}
+
 #[test]
 fn a_crash_at_any_time_of_a_move_leaves_one_whole_replica() {
     actix_rt::System::new().block_on(async {
-        let (config, files) = (two_dirs(), MemoryFiles::new());
-        format(&config, &files);
-        let node = Node::start(config, environment(&files)).await;
-        node.ask(&create("topic", 1, &[]), CREATE).await.expect("answered");
-        for value in 0..RECORDS {
-            append(&node, value.to_string()).await;
-        }
+        let (node, files) = filled().await;
         let from = settled(&node, None).await;
         files.keep_deaths();
-        let answer = node.ask(&alter(["/more", "/data"][from]), 2).await.expect("answered");
-        assert_eq!(answer.results[0].partitions[0].error_code, 0);
+        assert_eq!(node.move_replica("topic", ["/more", "/data"][from]).await, 0);
         settled(&node, Some(1 - from)).await;
         let deaths = files.take_deaths();
         node.stop().await;
         assert!(deaths.len() > 10, "{} changes", deaths.len());
-        let step = deaths.len().div_ceil(INCARNATIONS);
+        let step = deaths.len().div_ceil(CRASH_POINTS);
         for (n, death) in deaths.into_iter().enumerate().step_by(step) {
             check(death.after_kill(), n).await;
         }
@@ -141,13 +96,7 @@ fn a_crash_at_any_time_of_a_move_leaves_one_whole_replica() {
 #[test]
 fn no_log_begins_empty_if_one_disk_of_a_move_dies_with_the_node() {
     actix_rt::System::new().block_on(async {
-        let (config, files) = (two_dirs(), MemoryFiles::new());
-        format(&config, &files);
-        let node = Node::start(config, environment(&files)).await;
-        node.ask(&create("topic", 1, &[]), CREATE).await.expect("answered");
-        for value in 0..RECORDS {
-            append(&node, value.to_string()).await;
-        }
+        let (node, files) = filled().await;
         let mut deaths = Vec::new();
         // There and back, so that the old disk dies in one move, and the new disk in the other.
         for _ in 0..2 {
@@ -159,7 +108,7 @@ fn no_log_begins_empty_if_one_disk_of_a_move_dies_with_the_node() {
             };
             until(|| is_in(from)).await;
             let held = hold("swap", "topic");
-            node.ask(&alter(["/more", "/data"][from]), 2).await.expect("answered");
+            node.move_replica("topic", ["/more", "/data"][from]).await;
             held.reached().await;
             // The controller knows of the new directory before the copy takes over.
             until(|| is_in(1 - from)).await;
@@ -178,28 +127,25 @@ fn no_log_begins_empty_if_one_disk_of_a_move_dies_with_the_node() {
 #[test]
 fn a_move_that_is_cancelled_too_late_and_requested_again_leaves_the_log_alone() {
     actix_rt::System::new().block_on(async {
-        let (config, files) = (two_dirs(), MemoryFiles::new());
-        format(&config, &files);
-        let node = Node::start(config.clone(), environment(&files)).await;
-        node.ask(&create("topic", 1, &[]), CREATE).await.expect("answered");
-        append(&node, "first".to_owned()).await;
+        let (node, files) = Node::with_files(&TWO_DISKS).await;
+        node.create_topic("topic", 1).await;
+        node.append_value("topic", 0, "first").await;
         let from = settled(&node, None).await;
         let dirs = ["/data", "/more"];
         let held = hold("swap", "topic");
         for (at, dir) in [dirs[1 - from], dirs[from], dirs[1 - from]].into_iter().enumerate() {
-            let answer = node.ask(&alter(dir), 2).await.expect("answered");
-            assert_eq!(answer.results[0].partitions[0].error_code, 0);
+            assert_eq!(node.move_replica("topic", dir).await, 0);
             if at == 0 {
                 held.reached().await;
             }
         }
         drop(held);
         settled(&node, Some(1 - from)).await;
-        append(&node, "second".to_owned()).await;
+        node.append_value("topic", 0, "second").await;
         node.stop().await;
         assert_eq!(places(&files), [dirs[1 - from]]);
-        let node = Node::start(config, environment(&files)).await;
-        let answer = node.ask(&fetch("topic", 0, 0), FETCH).await.expect("answered");
+        let node = Node::start(config(&TWO_DISKS), environment(&files)).await;
+        let answer = node.answer(&fetch("topic", 0, 0), FETCH).await;
         assert_eq!(fetched(&answer).1.len(), 2);
         node.stop().await;
     });
@@ -208,23 +154,16 @@ fn a_move_that_is_cancelled_too_late_and_requested_again_leaves_the_log_alone() 
 #[test]
 fn a_queued_move_continues_after_a_restart() {
     actix_rt::System::new().block_on(async {
-        let config = config(&[
-            ("log.dirs", "/data,/more"),
-            ("metadata.log.dir", "/data"),
-            ("num.replica.alter.log.dirs.threads", "1"),
-        ]);
-        let files = MemoryFiles::new();
-        format(&config, &files);
-        let node = Node::start(config.clone(), environment(&files)).await;
+        let extra = [TWO_DISKS[0], TWO_DISKS[1], ("num.replica.alter.log.dirs.threads", "1")];
+        let (node, files) = Node::with_files(&extra).await;
         let (dirs, mut from) = (["/data", "/more"], 0);
         let held = hold("swap", "ahead");
         for name in ["ahead", "topic"] {
-            node.ask(&create(name, 1, &[]), CREATE).await.expect("answered");
+            node.create_topic(name, 1).await;
             let replica = || node.parts.table.find(&TopicPartition::new(name, 0));
             until(|| replica().is_some()).await;
             from = replica().expect("it was there").log_dir();
-            let answer = node.ask(&alter_topic(name, dirs[1 - from]), 2).await.expect("answered");
-            assert_eq!(answer.results[0].partitions[0].error_code, 0);
+            assert_eq!(node.move_replica(name, dirs[1 - from]).await, 0);
             if name == "ahead" {
                 held.reached().await;
             }
@@ -238,7 +177,7 @@ fn a_queued_move_continues_after_a_restart() {
         let left = files.after_kill();
         drop(held);
         node.stop().await;
-        let node = Node::start(config, environment(&left)).await;
+        let node = Node::start(config(&extra), environment(&left)).await;
         settled(&node, Some(1 - from)).await;
         node.stop().await;
     });
@@ -246,18 +185,13 @@ fn a_queued_move_continues_after_a_restart() {
 
 #[test]
 fn a_topic_whose_name_is_too_long_for_the_future_directory_is_not_moved() {
-    actix_rt::System::new().block_on(async {
-        let (config, files) = (two_dirs(), MemoryFiles::new());
-        format(&config, &files);
-        let node = Node::start(config, environment(&files)).await;
+    with_node(&TWO_DISKS, async |node| {
         let name = "x".repeat(249);
-        node.ask(&create(&name, 1, &[]), CREATE).await.expect("answered");
+        node.create_topic(&name, 1).await;
         for dir in ["/data", "/more"] {
-            let answer = node.ask(&alter_topic(&name, dir), 2).await.expect("answered");
-            let code = answer.results[0].partitions[0].error_code;
+            let code = node.move_replica(&name, dir).await;
             assert_eq!(code, ErrorCode::InvalidTopicException.code());
         }
         assert_eq!(node.parts.table.move_count(), 0);
-        node.stop().await;
     });
 }

@@ -2,81 +2,44 @@
 //! in their own time.
 
 use std::sync::Arc;
-use std::time::Duration;
 
-use super::harness::Node;
-use super::requests::{CREATE, PRODUCE, batch, create, produce, produced};
+use super::builders::{delete_topic, metadata_of};
+use super::harness::{Node, with_node};
+use super::peer::Peer;
 use vltava_protocol::error::ErrorCode;
 use vltava_protocol::types::TopicIdPartition;
-use vltava_protocol::wire::messages::delete_topics::{DeleteTopicState, DeleteTopicsRequest};
-use vltava_protocol::wire::messages::metadata::{MetadataRequest, MetadataRequestTopic};
 use vltava_requests::api::context::Context;
 
 /// The error of a topic in the metadata, and how many partitions it has.
 async fn seen(node: &Node, topic: &str) -> (i16, usize) {
-    let wanted = MetadataRequestTopic { name: Some(topic.to_owned()), ..Default::default() };
-    let request = MetadataRequest {
-        topics: Some(vec![wanted]),
-        allow_auto_topic_creation: false,
-        ..Default::default()
-    };
-    let answer = node.ask(&request, 12).await.expect("an answer");
+    let answer = node.answer(&metadata_of(topic, false), 12).await;
     (answer.topics[0].error_code, answer.topics[0].partitions.len())
 }
 
 #[test]
 fn metadata_shows_a_change_as_soon_as_it_is_answered() {
-    actix_rt::System::new().block_on(async {
-        let node = Node::fresh(&[]).await;
+    with_node(&[], async |node| {
         for round in 0..50 {
             let topic = format!("t{round}");
-            node.ask(&create(&topic, 3, &[]), CREATE).await.expect("an answer");
-            assert_eq!(seen(&node, &topic).await, (0, 3), "{topic} is made");
-            let state = DeleteTopicState { name: Some(topic.clone()), ..Default::default() };
-            let request = DeleteTopicsRequest {
-                topics: vec![state],
-                timeout_ms: 20_000,
-                ..Default::default()
-            };
-            let answer = node.ask(&request, 6).await.expect("an answer");
+            node.create_topic(&topic, 3).await;
+            assert_eq!(seen(node, &topic).await, (0, 3), "{topic} is made");
+            let answer = node.answer(&delete_topic(&topic), 6).await;
             assert_eq!(answer.responses[0].error_code, 0, "{answer:?}");
             let gone = ErrorCode::UnknownTopicOrPartition.code();
-            assert_eq!(seen(&node, &topic).await, (gone, 0), "{topic} is gone");
+            assert_eq!(seen(node, &topic).await, (gone, 0), "{topic} is gone");
         }
-        node.stop().await;
     });
 }
 
 /// Both topics have the same name, and the deletion of the first may not be finished.
 #[test]
 fn a_topic_recreated_at_once_is_empty_and_works() {
-    actix_rt::System::new().block_on(async {
-        let node = Node::fresh(&[]).await;
+    with_node(&[], async |node| {
         for round in 0..50 {
-            node.ask(&create("again", 3, &[]), CREATE).await.expect("an answer");
-            let written = async {
-                loop {
-                    let request = produce("again", 2, batch(&["x".to_owned()], None));
-                    let answer = node.ask(&request, PRODUCE).await.expect("an answer");
-                    let answer = produced(&answer);
-                    match ErrorCode::from_code(answer.error_code) {
-                        Some(ErrorCode::None) => return answer.base_offset,
-                        Some(code) if code.is_retriable() => tokio::task::yield_now().await,
-                        code => panic!("{code:?} in round {round}"),
-                    }
-                }
-            };
-            let written = tokio::time::timeout(Duration::from_secs(30), written).await;
-            assert_eq!(written, Ok(0), "in round {round}");
-            let state = DeleteTopicState { name: Some("again".into()), ..Default::default() };
-            let request = DeleteTopicsRequest {
-                topics: vec![state],
-                timeout_ms: 20_000,
-                ..Default::default()
-            };
-            node.ask(&request, 6).await.expect("an answer");
+            node.create_topic("again", 3).await;
+            assert_eq!(node.append_value("again", 2, "x").await, 0, "in round {round}");
+            node.answer(&delete_topic("again"), 6).await;
         }
-        node.stop().await;
     });
 }
 
@@ -95,8 +58,7 @@ async fn probe_once_published(context: &Context, topic: &str) -> Result<(), Erro
 
 #[test]
 fn a_partition_works_as_soon_as_metadata_shows_it() {
-    actix_rt::System::new().block_on(async {
-        let node = Node::fresh(&[]).await;
+    with_node(&[], async |node| {
         let context: Arc<Context> = node.parts.context.clone();
         let client = std::thread::spawn(move || {
             let runtime = tokio::runtime::Builder::new_current_thread().build().expect("a runtime");
@@ -106,9 +68,8 @@ fn a_partition_works_as_soon_as_metadata_shows_it() {
             }
         });
         for round in 0..50 {
-            node.ask(&create(&format!("s{round}"), 3, &[]), CREATE).await.expect("an answer");
+            node.create_topic(&format!("s{round}"), 3).await;
         }
         client.join().expect("every partition is at work when it is shown");
-        node.stop().await;
     });
 }

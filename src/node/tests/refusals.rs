@@ -1,20 +1,21 @@
 //! Configurations that a node refuses at its start, with the reason.
 
 use std::path::Path;
-use std::sync::Arc;
 
-use super::harness::{config, format};
-use crate::parts::{Environment, NodeParts};
+use super::harness::{config, environment, formatted};
+use crate::parts::NodeParts;
 use vltava_log::files::Files;
 use vltava_log::files::memory::MemoryFiles;
 
 fn refusal(extra: &[(&str, &str)], change: impl FnOnce(&MemoryFiles)) -> String {
     actix_rt::System::new().block_on(async {
-        let (config, files) = (config(extra), MemoryFiles::new());
-        format(&config, &files);
+        let config = config(extra);
+        let files = formatted(&config);
         change(&files);
-        let environment = Environment { files: Arc::new(files), ..Environment::default() };
-        NodeParts::prepare(config, environment).err().expect("the node does not start").to_string()
+        NodeParts::prepare(config, environment(&files))
+            .err()
+            .expect("the node does not start")
+            .to_string()
     })
 }
 

@@ -4,59 +4,42 @@ use std::path::Path;
 use std::sync::Arc;
 use std::time::Instant;
 
-use super::harness::Node;
+use super::builders::{delete_records, metadata_of};
+use super::harness::{Node, environment, run};
+use super::peer::Peer;
 use super::requests::{CREATE, FETCH, PRODUCE, batch, create, fetch, produce, produced};
-use super::split::{config, start, start_on, voters};
-use crate::format::Request as Format;
+use super::split::Split;
 use crate::parts::Environment;
 use crate::redirection::REDIRECTION;
 use vltava_log::files::Files;
-use vltava_log::files::memory::MemoryFiles;
 use vltava_log::log_dir::CLEAN_SHUTDOWN;
 use vltava_network::transport::Transport;
 use vltava_network::transport::memory::Network;
 use vltava_protocol::error::ErrorCode;
-use vltava_protocol::types::{Offset, TopicPartition, Uuid};
+use vltava_protocol::types::{Offset, TopicPartition};
 use vltava_protocol::wire::messages::alter_partition_reassignments::{
     AlterPartitionReassignmentsRequest, ReassignablePartition, ReassignableTopic,
 };
-use vltava_protocol::wire::messages::delete_records::{
-    DeleteRecordsPartition, DeleteRecordsRequest, DeleteRecordsTopic,
-};
 use vltava_protocol::wire::messages::describe_producers::{DescribeProducersRequest, TopicRequest};
-use vltava_protocol::wire::messages::metadata::{MetadataRequest, MetadataRequestTopic};
 use vltava_replicas::partition::replica::Replica;
 use vltava_testing::until;
 
 /// The partitions of the topic. The brokers share their leadership.
 const PARTITIONS: i32 = 4;
 
-/// A broker's files, which outlive its process.
-struct Home {
-    id: String,
-    files: MemoryFiles,
-}
+const SMALL_SEGMENTS: [(&str, &str); 1] = [("log.segment.bytes", "1048576")];
 
-impl Home {
-    fn new(id: &str, voters: &str, cluster_id: &str) -> Self {
-        let home = Self { id: id.to_owned(), files: MemoryFiles::new() };
-        let format = Format::new(&config(&home.settings(), voters), cluster_id, 1);
-        format.run(&home.files, &mut std::io::sink()).expect("memory can be formatted");
-        home
-    }
-
-    fn settings(&self) -> [(&str, &str); 4] {
-        [
-            ("process.roles", "broker"),
-            ("node.id", &self.id),
-            ("listeners", "PLAINTEXT://127.0.0.1:0"),
-            ("log.segment.bytes", "1048576"),
-        ]
-    }
-
-    async fn start(&self, voters: &str) -> Node {
-        start_on(&self.files, &self.settings(), voters).await
-    }
+/// Runs a test with the brokers 2 and 3, and then stops all nodes.
+fn with_brokers(test: impl AsyncFnOnce([&Node; 2])) {
+    run(async {
+        let (split, controller) = Split::start(&[]).await;
+        let one = split.broker("2", &SMALL_SEGMENTS).await;
+        let other = split.broker("3", &SMALL_SEGMENTS).await;
+        test([&one, &other]).await;
+        for node in [one, other, controller] {
+            node.stop().await;
+        }
+    });
 }
 
 pub(super) fn replica(node: &Node, topic: &str, partition: i32) -> Option<Arc<Replica>> {
@@ -72,10 +55,10 @@ async fn records(node: &Node, topic: &str, partition: i32) -> Vec<u8> {
     replica.read_bytes(0, 1 << 20).await.expect("records").to_vec()
 }
 
-async fn create_topic(node: &Node, topic: &str) {
+async fn create_replicated(node: &Node, topic: &str) {
     let mut request = create(topic, PARTITIONS, &[("min.insync.replicas", "1")]);
     request.topics[0].replication_factor = 2;
-    let answer = node.ask(&request, CREATE).await.expect("an answer");
+    let answer = node.answer(&request, CREATE).await;
     assert_eq!(answer.topics[0].error_code, 0, "{answer:?}");
 }
 
@@ -86,7 +69,7 @@ async fn write_one(nodes: &[&Node], topic: &str, partition: i32, value: String) 
     let leader = leader().expect("it was there");
     let mut request = produce(topic, partition, batch(&[value], None));
     request.acks = 1;
-    let answer = leader.ask(&request, PRODUCE).await.expect("an answer");
+    let answer = leader.answer(&request, PRODUCE).await;
     assert_eq!(produced(&answer).error_code, 0, "{answer:?}");
 }
 
@@ -112,24 +95,16 @@ async fn compare(nodes: [&Node; 2], topic: &str, end: Offset) {
     }
 }
 
-/// The controller, and how others find it: the voters and the cluster's id.
-pub(super) async fn controller() -> (Node, String, String) {
-    let (voters, cluster_id) = (voters(), Uuid::random().to_string());
-    let (_, listener) = voters.split_once('@').expect("an id and an address");
-    let listeners = format!("CONTROLLER://{listener}");
-    let own = [("process.roles", "controller"), ("node.id", "1"), ("listeners", &listeners)];
-    (start(&own, &voters, &cluster_id).await, voters, cluster_id)
-}
-
 #[test]
 fn followers_get_the_records_of_their_leaders() {
     actix_rt::System::new().block_on(async {
-        let (controller, voters, cluster_id) = controller().await;
-        let homes = ["2", "3"].map(|id| Home::new(id, &voters, &cluster_id));
-        let (one, other) = (homes[0].start(&voters).await, homes[1].start(&voters).await);
+        let (split, controller) = Split::start(&[]).await;
+        let (config, files) = split.format("2", &SMALL_SEGMENTS);
+        let one = Node::start(config.clone(), environment(&files)).await;
+        let other = split.broker("3", &SMALL_SEGMENTS).await;
         // The second topic is created while the fetchers are already running.
         for topic in ["a", "b"] {
-            create_topic(&one, topic).await;
+            create_replicated(&one, topic).await;
             write(&[&one, &other], topic, 10).await;
             compare([&one, &other], topic, 10).await;
         }
@@ -137,7 +112,7 @@ fn followers_get_the_records_of_their_leaders() {
             let (name, partition_indexes) = ("a".to_owned(), (0..PARTITIONS).collect());
             let topics = vec![TopicRequest { name, partition_indexes, ..Default::default() }];
             let request = DescribeProducersRequest { topics, ..Default::default() };
-            let answer = node.ask(&request, 0).await.expect("an answer");
+            let answer = node.answer(&request, 0).await;
             let described = &answer.topics[0].partitions;
             assert!(described.iter().all(|one| one.error_code == 0), "any replica knows them");
         }
@@ -145,12 +120,12 @@ fn followers_get_the_records_of_their_leaders() {
         // One broker stops gracefully, and the other leads all partitions until it is back.
         one.stop().await;
         write(&[&other], "a", 5).await;
-        let one = homes[0].start(&voters).await;
+        let one = Node::start(config, environment(&files)).await;
         compare([&one, &other], "a", 15).await;
 
         // It comes back with an empty disk, and copies everything again.
         one.stop().await;
-        let one = Home::new("2", &voters, &cluster_id).start(&voters).await;
+        let one = split.broker("2", &SMALL_SEGMENTS).await;
         compare([&one, &other], "a", 15).await;
         one.stop().await;
         other.stop().await;
@@ -161,12 +136,8 @@ fn followers_get_the_records_of_their_leaders() {
 /// A follower that still had the records would serve them again if it was elected.
 #[test]
 fn followers_have_deleted_records_before_the_client_gets_its_response() {
-    actix_rt::System::new().block_on(async {
-        let (controller, voters, cluster_id) = controller().await;
-        let homes = ["2", "3"].map(|id| Home::new(id, &voters, &cluster_id));
-        let (one, other) = (homes[0].start(&voters).await, homes[1].start(&voters).await);
-        let nodes = [&one, &other];
-        create_topic(nodes[0], "a").await;
+    with_brokers(async |nodes| {
+        create_replicated(nodes[0], "a").await;
         write(&nodes, "a", 10).await;
         for partition_index in 0..PARTITIONS {
             let view =
@@ -174,33 +145,20 @@ fn followers_have_deleted_records_before_the_client_gets_its_response() {
             let leader = nodes.iter().find(|node| leads(node, "a", partition_index));
             let leader = leader.expect("it has taken the records");
             until(|| view(leader).is_some_and(|view| view.high_watermark() == 10)).await;
-            let partition =
-                DeleteRecordsPartition { partition_index, offset: 7, ..Default::default() };
-            let (name, partitions) = ("a".to_owned(), vec![partition]);
-            let topics = vec![DeleteRecordsTopic { name, partitions, ..Default::default() }];
-            let request = DeleteRecordsRequest { topics, timeout_ms: 60_000, ..Default::default() };
-            let answer = leader.ask(&request, 2).await.expect("an answer");
+            let answer = leader.answer(&delete_records("a", partition_index, 7), 2).await;
             let deleted = &answer.topics[0].partitions[0];
             assert_eq!((deleted.error_code, deleted.low_watermark), (0, 7));
             let starts = nodes.map(|node| view(node).map(|view| view.log_start_offset()));
             assert_eq!(starts, [Some(7); 2]);
         }
-        one.stop().await;
-        other.stop().await;
-        controller.stop().await;
     });
 }
 
 /// Otherwise clients would have to ask for metadata after each move of a partition.
 #[test]
 fn a_broker_without_the_partition_names_its_leader() {
-    actix_rt::System::new().block_on(async {
-        let (controller, voters, cluster_id) = controller().await;
-        let homes = ["2", "3"].map(|id| Home::new(id, &voters, &cluster_id));
-        let nodes = [homes[0].start(&voters).await, homes[1].start(&voters).await];
-        let [one, other] = &nodes;
-        let answer = one.ask(&create("t", PARTITIONS, &[]), CREATE).await.expect("an answer");
-        assert_eq!(answer.topics[0].error_code, 0, "{answer:?}");
+    with_brokers(async |[one, other]| {
+        one.create_topic("t", PARTITIONS).await;
         let topic_id = || one.parts.context.image().topics.id("t");
         let elsewhere = || (0..PARTITIONS).find(|partition| leads(other, "t", *partition));
         until(|| topic_id().is_some() && elsewhere().is_some()).await;
@@ -209,20 +167,16 @@ fn a_broker_without_the_partition_names_its_leader() {
 
         let mut request = fetch("t", partition, 0);
         request.topics[0].topic_id = topic_id().expect("it was there");
-        let answer = one.ask(&request, 16).await.expect("an answer");
+        let answer = one.answer(&request, 16).await;
         let told = &answer.responses[0].partitions[0];
         let node_id = answer.node_endpoints[0].node_id;
         assert_eq!((told.error_code, told.current_leader.leader_id, node_id), expected);
 
         let request = produce("t", partition, batch(&["one".to_owned()], None));
-        let answer = one.ask(&request, PRODUCE).await.expect("an answer");
+        let answer = one.answer(&request, PRODUCE).await;
         let told = produced(&answer);
         let node_id = answer.node_endpoints[0].node_id;
         assert_eq!((told.error_code, told.current_leader.leader_id, node_id), expected);
-        for node in nodes {
-            node.stop().await;
-        }
-        controller.stop().await;
     });
 }
 
@@ -230,13 +184,10 @@ fn a_broker_without_the_partition_names_its_leader() {
 /// same epoch again.
 #[test]
 fn metadata_has_the_leader_epoch_that_the_leader_expects() {
-    actix_rt::System::new().block_on(async {
-        let (controller, voters, cluster_id) = controller().await;
-        let homes = ["2", "3"].map(|id| Home::new(id, &voters, &cluster_id));
-        let nodes = [homes[0].start(&voters).await, homes[1].start(&voters).await];
-        create_topic(&nodes[0], "a").await;
-        write_one(&[&nodes[0], &nodes[1]], "a", 0, "one".to_owned()).await;
-        let (id, leader) = if leads(&nodes[0], "a", 0) { (2, &nodes[0]) } else { (3, &nodes[1]) };
+    with_brokers(async |nodes| {
+        create_replicated(nodes[0], "a").await;
+        write_one(&nodes, "a", 0, "one".to_owned()).await;
+        let (id, leader) = if leads(nodes[0], "a", 0) { (2, nodes[0]) } else { (3, nodes[1]) };
 
         // The leader stays. The new epoch tells the other one that it has no replica any more.
         let partition = ReassignablePartition { replicas: Some(vec![id]), ..Default::default() };
@@ -244,39 +195,33 @@ fn metadata_has_the_leader_epoch_that_the_leader_expects() {
         let topics = vec![ReassignableTopic { name, partitions, ..Default::default() }];
         let request =
             AlterPartitionReassignmentsRequest { topics, timeout_ms: 60_000, ..Default::default() };
-        let answer = leader.ask(&request, 1).await.expect("an answer");
+        let answer = leader.answer(&request, 1).await;
         assert_eq!(answer.responses[0].partitions[0].error_code, 0, "{answer:?}");
         let asked_for = || replica(leader, "a", 0).map_or(0, |replica| replica.leader_epoch());
         until(|| asked_for() > 0).await;
 
-        for node in &nodes {
-            let topic = MetadataRequestTopic { name: Some("a".to_owned()), ..Default::default() };
-            let request = MetadataRequest { topics: Some(vec![topic]), ..Default::default() };
+        for node in nodes {
             let shown =
                 || node.parts.image.load().topics.partition("a", 0).map(|one| one.leader_epoch);
             until(|| shown() == Some(asked_for())).await;
-            let answer = node.ask(&request, 12).await.expect("an answer");
+            let answer = node.answer(&metadata_of("a", true), 12).await;
             let told = answer.topics[0].partitions.iter().find(|one| one.partition_index == 0);
             let mut request = fetch("a", 0, 1);
             request.topics[0].partitions[0].current_leader_epoch =
                 told.expect("it is there").leader_epoch;
-            let answer = leader.ask(&request, FETCH).await.expect("an answer");
+            let answer = leader.answer(&request, FETCH).await;
             assert_eq!(answer.responses[0].partitions[0].error_code, 0, "{answer:?}");
         }
-        for node in nodes {
-            node.stop().await;
-        }
-        controller.stop().await;
     });
 }
 
 #[test]
 fn a_broker_that_stops_sends_its_clients_to_the_new_leaders() {
     actix_rt::System::new().block_on(async {
-        let (controller, voters, cluster_id) = controller().await;
-        let homes = ["2", "3"].map(|id| Home::new(id, &voters, &cluster_id));
-        let (one, other) = (homes[0].start(&voters).await, homes[1].start(&voters).await);
-        create_topic(&one, "a").await;
+        let (split, controller) = Split::start(&[]).await;
+        let one = split.broker("2", &SMALL_SEGMENTS).await;
+        let other = split.broker("3", &SMALL_SEGMENTS).await;
+        create_replicated(&one, "a").await;
         write(&[&one, &other], "a", 1).await;
         compare([&one, &other], "a", 1).await;
 
@@ -303,21 +248,14 @@ fn a_broker_that_stops_sends_its_clients_to_the_new_leaders() {
 #[test]
 fn a_broker_that_has_not_registered_keeps_the_epoch_of_its_last_clean_stop() {
     actix_rt::System::new().block_on(async {
-        let own = [
-            ("process.roles", "broker"),
-            ("node.id", "2"),
-            ("listeners", "PLAINTEXT://10.0.0.2:9092"),
-        ];
-        let (config, files) = (config(&own, "1@10.0.0.1:9093"), MemoryFiles::new());
-        let format = Format::new(&config, Uuid::random().to_string(), 1);
-        format.run(&files, &mut std::io::sink()).expect("memory can be formatted");
+        let own = [("listeners", "PLAINTEXT://10.0.0.2:9092")];
+        let (config, files) = Split::at("10.0.0.1:9093").format("2", &own);
         let (marker, text) =
             (Path::new("/data").join(CLEAN_SHUTDOWN), b"{\"version\":0,\"brokerEpoch\":7}");
         files.create(&marker).and_then(|file| file.write_at(text, 0)).expect("memory has room");
         let host = Network::new(1).host([10, 0, 0, 2].into());
         let transport = Transport::Memory(host);
-        let environment =
-            Environment { files: Arc::new(files.clone()), transport, ..Environment::default() };
+        let environment = Environment { transport, ..environment(&files) };
         let node = Node::launch(config, environment).expect("the node has its parts");
         assert!(files.read(&marker).is_err(), "a crash would be taken for a clean stop");
         node.stop().await;

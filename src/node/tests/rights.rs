@@ -5,19 +5,15 @@ use std::time::Instant;
 
 use bytes::Bytes;
 
-use super::harness::{Node, session, setting};
+use super::builders::{delete_records, describe_brokers, setting};
+use super::harness::{Node, session, with_node};
+use super::peer::Peer;
 use super::requests::{COMMIT, COMMITTED, CREATE, PRODUCE, commit, committed, create, produce};
 use vltava_protocol::error::ErrorCode;
 use vltava_protocol::wire::codec::DecodeError;
 use vltava_protocol::wire::exchange;
 use vltava_protocol::wire::messages::create_acls::{AclCreation, CreateAclsRequest};
-use vltava_protocol::wire::messages::delete_records::{
-    DeleteRecordsPartition, DeleteRecordsRequest, DeleteRecordsTopic,
-};
 use vltava_protocol::wire::messages::delete_topics::{DeleteTopicState, DeleteTopicsRequest};
-use vltava_protocol::wire::messages::describe_configs::{
-    DescribeConfigsRequest, DescribeConfigsResource,
-};
 use vltava_protocol::wire::messages::describe_groups::DescribeGroupsRequest;
 use vltava_protocol::wire::messages::describe_transactions::DescribeTransactionsRequest;
 use vltava_protocol::wire::messages::find_coordinator::FindCoordinatorRequest;
@@ -63,6 +59,11 @@ pub(super) fn allow(
     entry(PermissionType::Allow, kind, name, principal, operation)
 }
 
+/// The right of the nodes. Without any ACL on the cluster, everybody may delete topics and change settings.
+pub(super) fn nodes_may_replicate() -> AclCreation {
+    allow(ResourceType::Cluster, "kafka-cluster", "User:ANONYMOUS", Operation::ClusterAction)
+}
+
 /// Has the node, a controller, make access control entries.
 pub(super) async fn entries(node: &Node, creations: &[AclCreation]) {
     let admin = session(ListenerKind::Controller, "User:admin");
@@ -83,27 +84,17 @@ pub(super) async fn entries(node: &Node, creations: &[AclCreation]) {
 
 #[test]
 fn deleting_a_topic_by_name_needs_the_right_to_describe_it() {
-    actix_rt::System::new().block_on(async {
-        let node = Node::fresh(&ACLS).await;
-        node.ask(&create("shut", 1, &[]), CREATE).await.expect("an answer");
+    with_node(&ACLS, async |node| {
+        node.create_topic("shut", 1).await;
         let deny =
             |kind, name, who, operation| entry(PermissionType::Deny, kind, name, who, operation);
-        entries(
-            &node,
-            &[
-                // Without any ACL, everybody may delete any topic.
-                allow(
-                    ResourceType::Cluster,
-                    "kafka-cluster",
-                    "User:ANONYMOUS",
-                    Operation::ClusterAction,
-                ),
-                allow(ResourceType::Topic, "*", "User:a", Operation::Delete),
-                deny(ResourceType::Topic, "shut", "User:a", Operation::Describe),
-                allow(ResourceType::Topic, "*", "User:b", Operation::Describe),
-            ],
-        )
-        .await;
+        let rights = [
+            nodes_may_replicate(),
+            allow(ResourceType::Topic, "*", "User:a", Operation::Delete),
+            deny(ResourceType::Topic, "shut", "User:a", Operation::Describe),
+            allow(ResourceType::Topic, "*", "User:b", Operation::Describe),
+        ];
+        entries(node, &rights).await;
         let names = ["shut".to_owned(), "none".to_owned()];
         let request = DeleteTopicsRequest {
             topic_names: names.to_vec(),
@@ -121,20 +112,14 @@ fn deleting_a_topic_by_name_needs_the_right_to_describe_it() {
                 assert_eq!(told.error_code, code.code(), "{name} for {}", who.principal());
             }
         }
-        node.stop().await;
     });
 }
 
 #[test]
 fn the_right_to_describe_does_not_delete_a_topic_unknown_to_the_broker() {
-    actix_rt::System::new().block_on(async {
-        let node = Node::fresh(&ACLS).await;
-        let (topic, cluster) = (ResourceType::Topic, ResourceType::Cluster);
-        let rights = [
-            allow(cluster, "kafka-cluster", "User:ANONYMOUS", Operation::ClusterAction),
-            allow(topic, "*", "User:b", Operation::Describe),
-        ];
-        entries(&node, &rights).await;
+    with_node(&ACLS, async |node| {
+        let describe = allow(ResourceType::Topic, "*", "User:b", Operation::Describe);
+        entries(node, &[nodes_may_replicate(), describe]).await;
         let [admin, who] = ["User:admin", "User:b"].map(|who| session(ListenerKind::Broker, who));
         let old = node.parts.context.image();
         node.ask_as(&admin, &create("x", 1, &[]), CREATE).await.expect("an answer");
@@ -155,14 +140,12 @@ fn the_right_to_describe_does_not_delete_a_topic_unknown_to_the_broker() {
             }
             assert_eq!(told, code.code());
         }
-        node.stop().await;
     });
 }
 
 #[test]
 fn a_node_that_has_no_acls_yet_refuses_nobody_in_the_quorum() {
-    actix_rt::System::new().block_on(async {
-        let node = Node::fresh(&ACLS).await;
+    with_node(&ACLS, async |node| {
         let who = session(ListenerKind::Controller, "User:b");
         let image = &node.parts.context.image;
         let mut told = ErrorCode::InvalidRequest.code();
@@ -174,46 +157,38 @@ fn a_node_that_has_no_acls_yet_refuses_nobody_in_the_quorum() {
             told = answer.error_code;
         }
         assert_eq!(told, ErrorCode::BrokerNotAvailable.code());
-        node.stop().await;
     });
 }
 
 #[test]
 fn a_key_named_twice_in_a_request_is_answered_once() {
-    actix_rt::System::new().block_on(async {
-        let node = Node::fresh(&[]).await;
+    with_node(&[], async |node| {
         let twice = vec!["x".to_owned(), String::new(), "x".to_owned(), String::new()];
         let request =
             FindCoordinatorRequest { coordinator_keys: twice.clone(), ..Default::default() };
-        let answer = node.ask(&request, 4).await.expect("an answer");
+        let answer = node.answer(&request, 4).await;
         assert_eq!(answer.coordinators.len(), 2, "{answer:?}");
         let request =
             DescribeTransactionsRequest { transactional_ids: twice, ..Default::default() };
-        let answer = node.ask(&request, 0).await.expect("an answer");
+        let answer = node.answer(&request, 0).await;
         assert_eq!(answer.transaction_states.len(), 2, "{answer:?}");
-        let broker = |id: &str| DescribeConfigsResource {
-            resource_type: 4,
-            resource_name: id.to_owned(),
-            ..Default::default()
-        };
-        let resources = ["1", "01", "+1", ""].map(broker).to_vec();
-        let request = DescribeConfigsRequest { resources, ..Default::default() };
-        let answer = node.ask(&request, 4).await.expect("an answer");
+        let request = describe_brokers(&["1", "01", "+1", ""]);
+        let answer = node.answer(&request, 4).await;
         let names: Vec<_> = answer.results.iter().map(|one| one.resource_name.as_str()).collect();
         assert_eq!(names, ["1", ""]);
 
-        node.ask(&create("t", 1, &[]), CREATE).await.expect("an answer");
+        node.create_topic("t", 1).await;
         let mut code = -1;
         // Retries until the group's shard has loaded.
         while code != 0 {
-            let answer = node.ask(&commit("g", "t", 7), COMMIT).await.expect("an answer");
+            let answer = node.answer(&commit("g", "t", 7), COMMIT).await;
             code = answer.topics[0].partitions[0].error_code;
         }
         let mut request = committed("g", "t");
         let topics = request.groups[0].topics.as_mut().expect("it names topics");
         topics[0].partition_indexes = vec![0; 1_000];
         topics.push(topics[0].clone());
-        let answer = node.ask(&request, COMMITTED).await.expect("an answer");
+        let answer = node.answer(&request, COMMITTED).await;
         let topics = &answer.groups[0].topics;
         let offsets =
             topics.iter().flat_map(|topic| &topic.partitions).map(|one| one.committed_offset);
@@ -227,18 +202,13 @@ fn a_key_named_twice_in_a_request_is_answered_once() {
         let answer =
             vltava_requests::api::dispatch(&node.parts.context, &who, frame, Instant::now().into());
         assert!(matches!(answer, Err(Refusal::Malformed(DecodeError::Room))));
-        node.stop().await;
     });
 }
 
 #[test]
 fn settings_of_brokers_are_validated_only_for_authorized_users() {
-    actix_rt::System::new().block_on(async {
-        let node = Node::fresh(&ACLS).await;
-        // Without an ACL, everybody may change the cluster's settings.
-        let cluster = ResourceType::Cluster;
-        let nodes = allow(cluster, "kafka-cluster", "User:ANONYMOUS", Operation::ClusterAction);
-        entries(&node, &[nodes]).await;
+    with_node(&ACLS, async |node| {
+        entries(node, &[nodes_may_replicate()]).await;
         let request = setting("log.dirs", "/x");
         let (denied, wrong) = (ErrorCode::ClusterAuthorizationFailed, ErrorCode::InvalidRequest);
         for (who, code) in [("User:b", denied), ("User:admin", wrong)] {
@@ -246,15 +216,13 @@ fn settings_of_brokers_are_validated_only_for_authorized_users() {
             let answer = node.ask_as(&who, &request, 1).await.expect("an answer");
             assert_eq!(answer.responses[0].error_code, code.code(), "{answer:?}");
         }
-        node.stop().await;
     });
 }
 
 #[test]
 fn a_topic_is_described_once_whatever_names_accompany_its_id() {
-    actix_rt::System::new().block_on(async {
-        let node = Node::fresh(&[]).await;
-        node.ask(&create("t", 1, &[]), CREATE).await.expect("an answer");
+    with_node(&[], async |node| {
+        node.create_topic("t", 1).await;
         let topic_id = node.parts.context.image().topics.by_name("t").expect("it is there").id;
         let named = |name: &str| MetadataRequestTopic {
             topic_id,
@@ -263,19 +231,17 @@ fn a_topic_is_described_once_whatever_names_accompany_its_id() {
         };
         let topics = Some(vec![named("a"), named("b"), named("t")]);
         let request = MetadataRequest { topics, ..Default::default() };
-        let answer = node.ask(&request, 12).await.expect("an answer");
+        let answer = node.answer(&request, 12).await;
         let names: Vec<_> = answer.topics.iter().map(|topic| topic.name.as_deref()).collect();
         assert_eq!(names, [Some("t")]);
-        node.stop().await;
     });
 }
 
 /// CVE-2018-17196: checking the request once is not enough, as each batch may belong to a transaction.
 #[test]
 fn a_transactional_batch_without_a_transactional_id_fails_its_request() {
-    actix_rt::System::new().block_on(async {
-        let node = Node::fresh(&[]).await;
-        node.ask(&create("t", 2, &[]), CREATE).await.expect("an answer");
+    with_node(&[], async |node| {
+        node.create_topic("t", 2).await;
         let batch = |transactional| {
             let mut batch = BatchBuilder::new().producer(7, 0, 0).transactional(transactional);
             batch.append(1_000, None, Some(b"x"));
@@ -288,35 +254,24 @@ fn a_transactional_batch_without_a_transactional_id_fails_its_request() {
             others.for_each(|partition| topic.partition_data.push(partition));
         }
         request.topic_data = first;
-        let answer = node.ask(&request, PRODUCE).await.expect("an answer");
+        let answer = node.answer(&request, PRODUCE).await;
         let told = answer.responses[0].partition_responses.iter();
         let refused = ErrorCode::TransactionalIdAuthorizationFailed.code();
         assert_eq!(told.map(|one| one.error_code).collect::<Vec<_>>(), [refused; 2]);
-        node.stop().await;
     });
 }
 
 #[test]
 fn records_are_deleted_unless_the_topic_is_only_compacted() {
-    actix_rt::System::new().block_on(async {
-        let node = Node::fresh(&[]).await;
+    with_node(&[], async |node| {
         for (policy, code) in
             [("", 0), ("compact,delete", 0), ("compact", ErrorCode::PolicyViolation.code())]
         {
             let name = format!("t{}", policy.len());
             let answer = node.ask(&create(&name, 1, &[("cleanup.policy", policy)]), CREATE).await;
             assert_eq!(answer.expect("an answer").topics[0].error_code, 0, "{policy}");
-            let partition = DeleteRecordsPartition { offset: -1, ..Default::default() };
-            let topic =
-                DeleteRecordsTopic { name, partitions: vec![partition], ..Default::default() };
-            let request = DeleteRecordsRequest {
-                topics: vec![topic],
-                timeout_ms: 9_000,
-                ..Default::default()
-            };
-            let answer = node.ask(&request, 2).await.expect("an answer");
+            let answer = node.answer(&delete_records(&name, 0, -1), 2).await;
             assert_eq!(answer.topics[0].partitions[0].error_code, code, "{policy}");
         }
-        node.stop().await;
     });
 }

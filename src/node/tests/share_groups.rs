@@ -2,24 +2,18 @@
 
 use std::time::Duration;
 
-use super::harness::Node;
-use super::requests::{CREATE, create};
+use super::builders::alter_share_offsets;
+use super::harness::with_node;
+use super::peer::Peer;
 use vltava_client::Connection;
 use vltava_protocol::error::ErrorCode;
 use vltava_protocol::types::Offset;
 use vltava_protocol::wire::message::Request;
-use vltava_protocol::wire::messages::alter_share_group_offsets::{
-    AlterShareGroupOffsetsRequest, AlterShareGroupOffsetsRequestPartition,
-    AlterShareGroupOffsetsRequestTopic,
-};
 use vltava_protocol::wire::messages::delete_groups::DeleteGroupsRequest;
 use vltava_protocol::wire::messages::describe_share_group_offsets::{
     DescribeShareGroupOffsetsRequest, DescribeShareGroupOffsetsRequestGroup,
 };
 use vltava_protocol::wire::messages::find_coordinator::FindCoordinatorRequest;
-use vltava_protocol::wire::messages::initialize_share_group_state::{
-    InitializeShareGroupStateRequest, InitializeStateData, PartitionData,
-};
 use vltava_protocol::wire::messages::share_group_heartbeat::{
     ShareGroupHeartbeatRequest, ShareGroupHeartbeatResponse,
 };
@@ -71,39 +65,19 @@ async fn offsets(connection: &Connection) -> Vec<(i32, Offset)> {
     partitions.map(|partition| (partition.partition_index, partition.start_offset)).collect()
 }
 
-/// Leaves behind the state of an earlier group of the same name.
-async fn leave_state(node: &Node) {
-    let context = &node.parts.context;
-    let topic_id = context.image().topics.id("t").expect("it was created");
-    let partition = PartitionData { partition: 1, state_epoch: 40, ..Default::default() };
-    let topic = InitializeStateData { topic_id, partitions: vec![partition], ..Default::default() };
-    let request = InitializeShareGroupStateRequest {
-        group_id: GROUP.into(),
-        topics: vec![topic],
-        ..Default::default()
-    };
-    let left = context.share_persister.initialize(request).await;
-    assert_eq!(left.results[0].partitions[0].error_code, 0, "{left:?}");
-}
-
 #[test]
 fn partitions_are_assigned_with_their_state_and_lose_it_with_the_group() {
-    actix_rt::System::new().block_on(async {
-        let node = Node::fresh(&[
-            ("share.coordinator.state.topic.replication.factor", "1"),
-            ("share.coordinator.state.topic.min.isr", "1"),
-            ("share.coordinator.state.topic.num.partitions", "2"),
-        ])
-        .await;
+    with_node(&[("share.coordinator.state.topic.num.partitions", "2")], async |node| {
         let connection = node.connect("member").await;
-        connection.send(&create("t", 2, &[]), CREATE).await.expect("an answer");
+        connection.create_topic("t", 2).await;
         let find = || FindCoordinatorRequest {
             coordinator_keys: vec![GROUP.into()],
             ..Default::default()
         };
         until(&connection, 4, |_| find(), |found| found.coordinators[0].error_code == 0).await;
 
-        leave_state(&node).await;
+        // An earlier group of the same name has left its state.
+        node.initialize_share(GROUP, "t", 1, 40).await;
 
         let next = |last: Option<&ShareGroupHeartbeatResponse>| match last {
             Some(last) if last.error_code == 0 => beat(last.member_epoch),
@@ -124,28 +98,12 @@ fn partitions_are_assigned_with_their_state_and_lose_it_with_the_group() {
         assert_eq!(refused.results[0].error_code, ErrorCode::NonEmptyGroup.code());
         connection.send(&beat(-1), 1).await.expect("an answer");
 
-        let partition = AlterShareGroupOffsetsRequestPartition {
-            partition_index: 1,
-            start_offset: 7,
-            ..Default::default()
-        };
-        let topic = AlterShareGroupOffsetsRequestTopic {
-            topic_name: "t".into(),
-            partitions: vec![partition],
-            ..Default::default()
-        };
-        let alter = AlterShareGroupOffsetsRequest {
-            group_id: GROUP.into(),
-            topics: vec![topic],
-            ..Default::default()
-        };
-        let altered = connection.send(&alter, 0).await.expect("an answer");
+        let altered = connection.send(&alter_share_offsets(1..2, 7), 0).await.expect("an answer");
         assert_eq!(altered.responses[0].partitions[0].error_code, 0, "{altered:?}");
         assert_eq!(offsets(&connection).await, [(0, -1), (1, 7)]);
 
         let deleted = connection.send(&delete, 2).await.expect("an answer");
         assert_eq!(deleted.results[0].error_code, 0, "{deleted:?}");
         assert!(offsets(&connection).await.is_empty());
-        node.stop().await;
     });
 }

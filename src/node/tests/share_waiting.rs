@@ -2,9 +2,10 @@
 
 use std::time::Duration;
 
-use super::dead_letters::{GROUP, begin};
-use super::harness::Node;
-use super::requests::{CREATE, PRODUCE, batch, create, produce, produced};
+use super::dead_letters::GROUP;
+use super::harness::with_node;
+use super::peer::Peer;
+use super::requests::{PRODUCE, batch, produce, produced};
 use vltava_protocol::types::{Offset, TopicIdPartition};
 use vltava_protocol::wire::messages::share_fetch::{
     FetchPartition, FetchTopic, ShareFetchRequest, ShareFetchResponse,
@@ -39,23 +40,15 @@ fn acquired(response: &ShareFetchResponse) -> Vec<(Offset, Offset)> {
 /// All wait for much longer than the test may take, so each must be woken for its record.
 #[test]
 fn each_member_is_woken_for_a_record() {
-    actix_rt::System::new().block_on(async {
-        let node = Node::fresh(&[
-            ("share.coordinator.state.topic.replication.factor", "1"),
-            ("share.coordinator.state.topic.min.isr", "1"),
-            ("share.coordinator.state.topic.num.partitions", "1"),
-        ])
-        .await;
-        node.ask(&create("jobs", 1, &[]), CREATE).await.expect("an answer");
-        let topic_id = node.parts.context.image().topics.id("jobs").expect("it was created");
-        let id = TopicIdPartition { topic_id, partition: 0 };
-        begin(&node, id).await;
+    with_node(&[], async |node| {
+        node.create_topic("jobs", 1).await;
+        let id = node.initialize_share(GROUP, "jobs", 0, 1).await;
         for member in 0..MEMBERS {
-            let first = node.ask(&fetch(member, id, 0, 0), 2).await.expect("an answer");
+            let first = node.answer(&fetch(member, id, 0, 0), 2).await;
             assert_eq!((first.error_code, acquired(&first)), (0, Vec::new()));
         }
         let members = together((0..MEMBERS).map(async |member| {
-            let answer = node.ask(&fetch(member, id, 1, 600_000), 2).await.expect("an answer");
+            let answer = node.answer(&fetch(member, id, 1, 600_000), 2).await;
             acquired(&answer)
         }));
         let records = async {
@@ -72,6 +65,5 @@ fn each_member_is_woken_for_a_record() {
         let mut all: Vec<_> = all.expect("nobody waits in vain").into_iter().flatten().collect();
         all.sort_unstable();
         assert_eq!(all, (0..MEMBERS).map(|offset| (offset, offset)).collect::<Vec<_>>());
-        node.stop().await;
     });
 }

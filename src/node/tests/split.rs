@@ -2,15 +2,15 @@
 //! remote.
 
 use std::net::TcpListener;
-use std::sync::Arc;
 use std::time::{Duration, Instant};
 
-use super::harness::{Node, session};
+use super::builders::{metadata_of, set_configs};
+use super::harness::{Node, environment, session};
+use super::peer::Peer;
 use super::requests::{CREATE, create};
-use super::rights::{ACLS, allow, entries};
+use super::rights::{ACLS, allow, entries, nodes_may_replicate};
 use crate::format::Request as Format;
 use crate::health::unready;
-use crate::parts::Environment;
 use vltava_config::Config;
 use vltava_log::files::memory::MemoryFiles;
 use vltava_metadata::configs::ResourceType;
@@ -22,10 +22,6 @@ use vltava_protocol::wire::messages::describe_quorum::{
     DescribeQuorumRequest, PartitionData, TopicData,
 };
 use vltava_protocol::wire::messages::find_coordinator::FindCoordinatorRequest;
-use vltava_protocol::wire::messages::incremental_alter_configs::{
-    AlterConfigsResource, AlterableConfig, IncrementalAlterConfigsRequest,
-};
-use vltava_protocol::wire::messages::metadata::{MetadataRequest, MetadataRequestTopic};
 use vltava_requests::api::context::ListenerKind;
 use vltava_security::vocabulary::{self, Operation};
 use vltava_testing::until;
@@ -33,76 +29,61 @@ use vltava_testing::until;
 /// Nobody else listens on this address, nor connects from it: a port that was free there stays so.
 const HOST: &str = "127.9.9.9";
 
-/// Where the controller of one test listens: its voters must be known before it starts.
-pub(super) fn voters() -> String {
-    let free = TcpListener::bind((HOST, 0)).expect("a free port");
-    format!("1@{HOST}:{}", free.local_addr().expect("it is bound").port())
+/// A cluster whose only controller, node 1, is no broker.
+pub(super) struct Split {
+    voters: String,
+    cluster_id: String,
 }
 
-pub(super) async fn start(own: &[(&str, &str)], voters: &str, cluster_id: &str) -> Node {
-    let files = MemoryFiles::new();
-    let format = Format::new(&config(own, voters), cluster_id, 1);
-    format.run(&files, &mut std::io::sink()).expect("memory can be formatted");
-    start_on(&files, own, voters).await
-}
+impl Split {
+    /// Starts the controller, with further settings.
+    pub(super) async fn start(extra: &[(&str, &str)]) -> (Self, Node) {
+        // The voters must be known before the controller starts.
+        let address =
+            TcpListener::bind((HOST, 0)).and_then(|free| free.local_addr()).expect("a free port");
+        let (split, listeners) =
+            (Self::at(&address.to_string()), format!("CONTROLLER://{address}"));
+        let own = [("process.roles", "controller"), ("listeners", &listeners)];
+        let node = split.broker("1", &[&own, extra].concat()).await;
+        (split, node)
+    }
 
-/// Starts a node whose files are formatted.
-pub(super) async fn start_on(files: &MemoryFiles, own: &[(&str, &str)], voters: &str) -> Node {
-    let files = Arc::new(files.clone());
-    Node::start(config(own, voters), Environment { files, ..Environment::default() }).await
-}
+    /// A cluster with a controller at this address.
+    pub(super) fn at(address: &str) -> Self {
+        Self { voters: format!("1@{address}"), cluster_id: Uuid::random().to_string() }
+    }
 
-/// The configuration of a node with settings of its own.
-pub(super) fn config(own: &[(&str, &str)], voters: &str) -> Config {
-    let common = [
-        ("log.dirs", "/data"),
-        ("controller.listener.names", "CONTROLLER"),
-        ("controller.quorum.voters", voters),
-        ("offsets.topic.replication.factor", "1"),
-        ("offsets.topic.num.partitions", "1"),
-    ];
-    Config::from_map(common.iter().chain(own).copied()).expect("a configuration")
-}
-
-/// Node 1, which is the controller, and how to start node 2, a broker.
-async fn controller(extra: &[(&str, &str)]) -> (Node, impl AsyncFnOnce() -> Node) {
-    let (voters, cluster_id) = (voters(), Uuid::random().to_string());
-    let (_, listener) = voters.split_once('@').expect("an id and an address");
-    let listeners = format!("CONTROLLER://{listener}");
-    let own = [("process.roles", "controller"), ("node.id", "1"), ("listeners", &listeners)];
-    let own: Vec<_> = own.iter().chain(extra).copied().collect();
-    let node = start(&own, &voters, &cluster_id).await;
-    let extra: Vec<(String, String)> =
-        extra.iter().map(|(key, value)| ((*key).to_owned(), (*value).to_owned())).collect();
-    let broker = async move || {
-        let mut own = vec![
+    /// The configuration and the new files of a node, which is a broker unless `own` says otherwise.
+    pub(super) fn format(&self, id: &str, own: &[(&str, &str)]) -> (Config, MemoryFiles) {
+        let common = [
             ("process.roles", "broker"),
-            ("node.id", "2"),
+            ("node.id", id),
             ("listeners", "PLAINTEXT://127.0.0.1:0"),
+            ("log.dirs", "/data"),
+            ("controller.listener.names", "CONTROLLER"),
+            ("controller.quorum.voters", &self.voters),
+            ("offsets.topic.replication.factor", "1"),
+            ("offsets.topic.num.partitions", "1"),
         ];
-        own.extend(extra.iter().map(|(key, value)| (key.as_str(), value.as_str())));
-        start(&own, &voters, &cluster_id).await
-    };
-    (node, broker)
-}
+        let config = Config::from_map(common.iter().chain(own).copied()).expect("a configuration");
+        let (format, files) =
+            (Format::new(&config, self.cluster_id.as_str(), 1), MemoryFiles::new());
+        format.run(&files, &mut std::io::sink()).expect("memory can be formatted");
+        (config, files)
+    }
 
-fn set(kind: ResourceType, name: &str, key: &str, value: &str) -> IncrementalAlterConfigsRequest {
-    let value = Some(value.to_owned());
-    let change = AlterableConfig { name: key.to_owned(), value, ..Default::default() };
-    let resource = AlterConfigsResource {
-        resource_type: kind.0,
-        resource_name: name.to_owned(),
-        configs: vec![change],
-        ..Default::default()
-    };
-    IncrementalAlterConfigsRequest { resources: vec![resource], ..Default::default() }
+    /// Starts a new node.
+    pub(super) async fn broker(&self, id: &str, own: &[(&str, &str)]) -> Node {
+        let (config, files) = self.format(id, own);
+        Node::start(config, environment(&files)).await
+    }
 }
 
 #[test]
 fn a_broker_forwards_requests_for_the_controller() {
     actix_rt::System::new().block_on(async {
-        let (controller, broker) = controller(&[]).await;
-        let broker = broker().await;
+        let (split, controller) = Split::start(&[]).await;
+        let broker = split.broker("2", &[]).await;
         settings_of_one_broker_change(&broker).await;
         the_quorum_is_described(&broker).await;
         the_controller_names_itself(&controller).await;
@@ -115,8 +96,8 @@ fn a_broker_forwards_requests_for_the_controller() {
 #[test]
 fn a_broker_without_a_controller_is_not_ready() {
     actix_rt::System::new().block_on(async {
-        let (controller, broker) = controller(&[]).await;
-        let broker = broker().await;
+        let (split, controller) = Split::start(&[]).await;
+        let broker = split.broker("2", &[]).await;
         until(|| unready(&broker.parts).is_empty() && unready(&controller.parts).is_empty()).await;
         controller.stop().await;
         until(|| unready(&broker.parts) == ["no active controller is known"]).await;
@@ -125,8 +106,8 @@ fn a_broker_without_a_controller_is_not_ready() {
 }
 
 async fn settings_of_one_broker_change(broker: &Node) {
-    let request = set(ResourceType::BROKER, "2", "num.io.threads", "9");
-    let answer = broker.ask(&request, 1).await.expect("an answer");
+    let request = set_configs(ResourceType::BROKER, "2", &[("num.io.threads", "9")]);
+    let answer = broker.answer(&request, 1).await;
     assert_eq!(answer.responses[0].error_code, 0, "{answer:?}");
     let change = alter_configs::AlterableConfig {
         name: "num.io.threads".to_owned(),
@@ -140,7 +121,7 @@ async fn settings_of_one_broker_change(broker: &Node) {
         ..Default::default()
     };
     let request = AlterConfigsRequest { resources: vec![resource], ..Default::default() };
-    let answer = broker.ask(&request, 2).await.expect("an answer");
+    let answer = broker.answer(&request, 2).await;
     assert_eq!(answer.responses[0].error_code, 0, "{answer:?}");
 }
 
@@ -151,7 +132,7 @@ async fn the_quorum_is_described(broker: &Node) {
         ..Default::default()
     };
     let request = DescribeQuorumRequest { topics: vec![topic], ..Default::default() };
-    let answer = broker.ask(&request, 2).await.expect("an answer");
+    let answer = broker.answer(&request, 2).await;
     let partition = &answer.topics[0].partitions[0];
     assert_eq!((answer.error_code, partition.error_code, partition.leader_id), (0, 0, 1));
     assert_eq!(partition.observers[0].replica_id, 2);
@@ -178,7 +159,7 @@ async fn nobody_waits_for_the_metadata_log(broker: &Node) {
     let mut request = create("t", 1, &[]);
     request.validate_only = true;
     for _ in 0..40 {
-        let answer = broker.ask(&request, CREATE).await.expect("an answer");
+        let answer = broker.answer(&request, CREATE).await;
         assert_eq!(answer.topics[0].error_code, 0, "{answer:?}");
     }
     assert!(began.elapsed() < Duration::from_secs(6), "{:?}", began.elapsed());
@@ -187,28 +168,20 @@ async fn nobody_waits_for_the_metadata_log(broker: &Node) {
 /// The nodes are `User:ANONYMOUS`, and may send inter-node requests and create the offsets topic.
 #[test]
 fn a_controller_authorizes_clients_and_not_the_broker_that_forwards_for_them() {
-    use vocabulary::ResourceType::{Cluster, Topic};
+    use vocabulary::ResourceType::Topic;
     actix_rt::System::new().block_on(async {
-        let (controller, broker) = controller(&ACLS).await;
+        let (split, controller) = Split::start(&ACLS).await;
         let nodes = "User:ANONYMOUS";
-        entries(
-            &controller,
-            &[
-                allow(Cluster, vocabulary::CLUSTER_NAME, nodes, Operation::ClusterAction),
-                allow(Topic, "__consumer_offsets", nodes, Operation::Create),
-                allow(Topic, "*", "User:alice", Operation::All),
-            ],
-        )
-        .await;
-        let broker = broker().await;
+        let rights = [
+            nodes_may_replicate(),
+            allow(Topic, "__consumer_offsets", nodes, Operation::Create),
+            allow(Topic, "*", "User:alice", Operation::All),
+        ];
+        entries(&controller, &rights).await;
+        let broker = split.broker("2", &ACLS).await;
         let alice = session(ListenerKind::Broker, "User:alice");
-        let wanted = MetadataRequestTopic { name: Some("hers".to_owned()), ..Default::default() };
-        let request = MetadataRequest {
-            topics: Some(vec![wanted]),
-            allow_auto_topic_creation: true,
-            ..Default::default()
-        };
-        let answer = broker.ask_as(&alice, &request, 12).await.expect("an answer");
+        let answer =
+            broker.ask_as(&alice, &metadata_of("hers", true), 12).await.expect("an answer");
         assert_eq!(answer.topics[0].error_code, 0, "{answer:?}");
 
         // The client may not create the offsets topic, but every group needs it.
@@ -219,7 +192,7 @@ fn a_controller_authorizes_clients_and_not_the_broker_that_forwards_for_them() {
         assert_eq!(answer.coordinators[0].error_code, 0, "{answer:?}");
 
         // On a controller's listener, changing log levels needs the permission of a node.
-        let mut request = set(ResourceType::BROKER_LOGGER, "1", "root", "INFO");
+        let mut request = set_configs(ResourceType::BROKER_LOGGER, "1", &[("root", "INFO")]);
         request.validate_only = true;
         for (who, code) in
             [(nodes, 0), ("User:alice", ErrorCode::ClusterAuthorizationFailed.code())]

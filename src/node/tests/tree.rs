@@ -1,6 +1,6 @@
 //! The printed supervision tree matches the running one.
 
-use super::harness::Node;
+use super::harness::with_node;
 use vltava_runtime::supervision::Status;
 
 fn names(status: &Status, depth: usize, into: &mut Vec<(usize, String)>) {
@@ -13,8 +13,7 @@ fn names(status: &Status, depth: usize, into: &mut Vec<(usize, String)>) {
 /// `--print-tree` shows the running actors: the same names, in the same order, at the same depth.
 #[test]
 fn the_printed_tree_matches_the_running_one() {
-    actix_rt::System::new().block_on(async {
-        let node = Node::fresh(&[]).await;
+    with_node(&[], async |node| {
         let mut running = Vec::new();
         names(&node.tree(), 0, &mut running);
         let picture = crate::tree::describe(&node.parts.config);
@@ -28,6 +27,5 @@ fn the_printed_tree_matches_the_running_one() {
             .filter(|(_, name)| !name.contains('<'))
             .collect();
         assert_eq!(drawn, running);
-        node.stop().await;
     });
 }

@@ -1,24 +1,21 @@
 //! Known vulnerabilities of Kafka, by their CVE numbers, tested against a whole node. Other such tests are beside the
 //! code that could have them: `grep -r CVE- src` finds all.
 
-use std::time::Duration;
-
 use tokio::io::AsyncWriteExt;
 use tokio::net::TcpStream;
 
-use super::harness::{Node, session};
-use super::requests::{CREATE, FETCH, PRODUCE, create, fetch, fetched, produce, produced};
-use super::rights::{ACLS, allow, entries};
+use super::builders::describe_brokers;
+use super::harness::{Node, session, with_node};
+use super::peer::Peer;
+use super::requests::{FETCH, PRODUCE, fetch, fetched, produce, produced};
+use super::rights::{ACLS, allow, entries, nodes_may_replicate};
 use crate::binding::bound_port;
 use vltava_protocol::error::ErrorCode;
 use vltava_protocol::wire::compression::Codec;
-use vltava_protocol::wire::messages::describe_configs::{
-    DescribeConfigsRequest, DescribeConfigsResource,
-};
 use vltava_protocol::wire::records::{BatchBuilder, BatchHeader, BatchMut};
 use vltava_requests::api::context::ListenerKind;
 use vltava_security::vocabulary::{Operation, ResourceType};
-use vltava_testing::{reserved_mib, until};
+use vltava_testing::{eventually, reserved_mib, until};
 
 const LOGIN: [(&str, &str); 4] = [
     ("listeners", "PLAINTEXT://127.0.0.1:0,LOGIN://127.0.0.1:0,CONTROLLER://127.0.0.1:0"),
@@ -40,9 +37,8 @@ async fn connect(port: u16) -> TcpStream {
 /// CVE-2022-34917: peers that have not logged in claim lengths, and send nothing.
 #[test]
 fn a_claimed_length_is_no_reason_to_reserve_memory() {
-    actix_rt::System::new().block_on(async {
-        let node = Node::fresh(&LOGIN).await;
-        node.ask(&create("t", 1, &[]), CREATE).await.expect("an answer");
+    with_node(&LOGIN, async |node| {
+        node.create_topic("t", 1).await;
         let before = reserved_mib();
         let mut open = Vec::new();
         for listener in ["PLAINTEXT", "LOGIN"] {
@@ -69,16 +65,14 @@ fn a_claimed_length_is_no_reason_to_reserve_memory() {
         let grown = reserved_mib() - before;
         assert!(grown < 2_000, "{grown} MiB");
         drop((open, client));
-        node.stop().await;
     });
 }
 
 /// CVE-2023-34455: a chunk of snappy that claims to be long, and one that claims to become long.
 #[test]
 fn the_claimed_size_of_a_compressed_batch_reserves_no_memory() {
-    actix_rt::System::new().block_on(async {
-        let node = Node::fresh(&[]).await;
-        node.ask(&create("t", 1, &[]), CREATE).await.expect("an answer");
+    with_node(&[], async |node| {
+        node.create_topic("t", 1).await;
         let send = async |payload: &[u8]| {
             let mut builder = BatchBuilder::new().compression(Codec::Snappy);
             builder.append(1_000, None, Some(&payload.repeat(2)));
@@ -103,24 +97,16 @@ fn the_claimed_size_of_a_compressed_batch_reserves_no_memory() {
         assert_ne!(send(&two_gib).await, 0);
         let grown = reserved_mib() - before;
         assert!(grown < 1_500, "{grown} MiB");
-        node.stop().await;
     });
 }
 
 /// CVE-2018-1288: a client that calls itself a replica would count as one in sync.
 #[test]
 fn only_nodes_fetch_as_replicas() {
-    actix_rt::System::new().block_on(async {
-        let node = Node::fresh(&ACLS).await;
-        node.ask(&create("t", 1, &[]), CREATE).await.expect("an answer");
+    with_node(&ACLS, async |node| {
+        node.create_topic("t", 1).await;
         let read = allow(ResourceType::Topic, "t", "User:reader", Operation::Read);
-        let nodes = allow(
-            ResourceType::Cluster,
-            "kafka-cluster",
-            "User:ANONYMOUS",
-            Operation::ClusterAction,
-        );
-        entries(&node, &[read, nodes]).await;
+        entries(node, &[read, nodes_may_replicate()]).await;
         let reader = session(ListenerKind::Broker, "User:reader");
         let mut request = fetch("t", 0, 0);
         let answer = node.ask_as(&reader, &request, FETCH).await.expect("an answer");
@@ -128,15 +114,13 @@ fn only_nodes_fetch_as_replicas() {
         request.replica_id = 1;
         let answer = node.ask_as(&reader, &request, FETCH).await.expect("an answer");
         assert_eq!(fetched(&answer).0, ErrorCode::TopicAuthorizationFailed.code());
-        node.stop().await;
     });
 }
 
 /// CVE-2023-25194 and CVE-2025-27819: somebody who may change settings has the broker load a class from elsewhere.
 #[test]
 fn dynamic_settings_load_no_login_modules() {
-    actix_rt::System::new().block_on(async {
-        let node = Node::fresh(&LOGIN).await;
+    with_node(&LOGIN, async |node| {
         let socket = std::net::TcpListener::bind("127.0.0.1:0").expect("there is a free port");
         socket.set_nonblocking(true).expect("set");
         let address = socket.local_addr().expect("it is bound");
@@ -159,7 +143,6 @@ fn dynamic_settings_load_no_login_modules() {
         assert_eq!(node.configure("message.max.bytes", "1000").await, None);
         until(|| node.parts.current.load().message_max_bytes() == 1000).await;
         assert!(socket.accept().is_err(), "somebody has asked");
-        node.stop().await;
     });
 }
 
@@ -176,27 +159,14 @@ fn dynamic_settings_read_no_files() {
         assert!(why.contains("${file:") && !why.contains("7654321"), "{why}");
         let key = "listener.name.plaintext.ssl.truststore.location";
         assert_eq!(node.configure(key, &reference).await, None);
-        let resource = DescribeConfigsResource {
-            resource_type: 4,
-            resource_name: "1".to_owned(),
-            ..Default::default()
-        };
-        let request = DescribeConfigsRequest { resources: vec![resource], ..Default::default() };
+        let request = describe_brokers(&["1"]);
         let value = async || {
-            let answer = node.ask(&request, 4).await.expect("an answer");
+            let answer = node.answer(&request, 4).await;
             assert!(!format!("{answer:?}").contains("7654321"));
             let found = answer.results[0].configs.iter().find(|one| one.name == key).cloned();
             found.and_then(|one| one.value)
         };
-        let mut shown = None;
-        for _ in 0..2_000 {
-            shown = value().await;
-            if shown.is_some() {
-                break;
-            }
-            tokio::time::sleep(Duration::from_millis(5)).await;
-        }
-        assert_eq!(shown, Some(reference));
+        assert_eq!(eventually(value).await, reference);
         node.stop().await;
     });
 }

@@ -4,8 +4,9 @@ use std::sync::atomic::Ordering;
 
 use tokio::time::Instant;
 
-use super::harness::Node;
-use super::requests::{CREATE, FETCH, PRODUCE, batch, create, fetch, fetched, produce, produced};
+use super::harness::with_node;
+use super::peer::Peer;
+use super::requests::{FETCH, fetch, fetched};
 use vltava_testing::until;
 
 const PARTITIONS: u64 = 500;
@@ -13,9 +14,8 @@ const RECORDS: i32 = 50;
 
 #[test]
 fn a_waiting_fetch_looks_only_at_the_partitions_with_records() {
-    actix_rt::System::new().block_on(async {
-        let node = Node::fresh(&[]).await;
-        node.ask(&create("t", PARTITIONS as i32, &[]), CREATE).await.expect("an answer");
+    with_node(&[], async |node| {
+        node.create_topic("t", PARTITIONS as i32).await;
         until(|| node.image().topics.id("t").is_some()).await;
         let connection = node.connect("reader").await;
         let mut request = fetch("t", 0, 0);
@@ -28,11 +28,7 @@ fn a_waiting_fetch_looks_only_at_the_partitions_with_records() {
         for partition in 0..RECORDS {
             request.session_epoch += 1;
             let waiting = connection.start(&request, FETCH).expect("it is sent");
-            let record = produce("t", partition, batch(&[partition.to_string()], None));
-            assert_eq!(
-                produced(&node.ask(&record, PRODUCE).await.expect("an answer")).error_code,
-                0
-            );
+            assert_eq!(node.try_append("t", partition, &partition.to_string()).await.0.code(), 0);
             let answer = waiting.wait().await.expect("an answer");
             assert_eq!(fetched(&answer), (0, vec![(0, partition.to_string())]));
             request.topics = fetch("t", partition, 1).topics;
@@ -41,6 +37,5 @@ fn a_waiting_fetch_looks_only_at_the_partitions_with_records() {
         let others = PARTITIONS * (2 + begun.elapsed().as_secs() / 5);
         let looks = looks() - before;
         assert!(looks <= 4 * RECORDS as u64 + others, "{looks} looks");
-        node.stop().await;
     });
 }

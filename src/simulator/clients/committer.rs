@@ -3,7 +3,7 @@
 //! A request without a response may take effect at any later time, so the client then continues with another group.
 //! That often happens when a coordinator dies, so at the end all groups are read once more.
 
-use super::Client;
+use super::{Client, member};
 use vltava_client::cluster::CoordinatorKind;
 use vltava_client::requests::{COMMIT, commit};
 use vltava_protocol::error::ErrorCode;
@@ -19,6 +19,8 @@ struct Group {
     acknowledged: Offset,
     /// The last offset that was sent.
     tried: Offset,
+    /// Whether a member may have joined. While it is there, only it may commit.
+    had_member: bool,
 }
 
 /// Commits offsets until the run is over.
@@ -26,7 +28,7 @@ pub(super) async fn run(mut client: Client) {
     let mut groups = Vec::new();
     while !client.is_over() {
         let name = format!("group-{}", groups.len());
-        let mut group = Group { name, acknowledged: 0, tried: 0 };
+        let mut group = Group { name, acknowledged: 0, tried: 0, had_member: false };
         group.commit(&mut client).await;
         groups.push(group);
     }
@@ -45,6 +47,10 @@ impl Group {
             if self.read(client).await {
                 client.succeeded();
             }
+            if client.shared.site.features.single_node && client.random.below(12) == 0 {
+                self.had_member = true;
+                member::join_once(client, &self.name).await;
+            }
             self.tried += 1;
             let request = commit(&self.name, "apples", self.tried);
             match client.ask_coordinator(CoordinatorKind::Group, &self.name, &request, COMMIT).await
@@ -52,6 +58,7 @@ impl Group {
                 Ok(answer) => {
                     match ErrorCode::from_code(answer.topics[0].partitions[0].error_code) {
                         Some(ErrorCode::None) => self.acknowledged = self.tried,
+                        Some(ErrorCode::UnknownMemberId) if self.had_member => {}
                         Some(code) if code.is_retriable() => {}
                         code => {
                             client
@@ -70,6 +77,7 @@ impl Group {
     async fn read(&mut self, client: &mut Client) -> bool {
         let Ok(answer) = client.committed(&self.name, "apples").await else { return false };
         if answer.error_code != 0 {
+            client.expect_retriable(&self.name, answer.error_code);
             return false;
         }
         let found = answer.topics[0].partitions[0].committed_offset.max(0);

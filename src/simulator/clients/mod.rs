@@ -14,6 +14,9 @@ mod committer;
 // Consumes, transforms and produces in transactions.
 mod copier;
 
+// A member of a classic group.
+mod member;
+
 // Moves replicas between log directories.
 pub(super) mod mover;
 
@@ -43,6 +46,7 @@ pub(super) mod writers;
 
 use std::cell::{Cell, RefCell};
 use std::collections::BTreeMap;
+use std::fmt::Display;
 use std::rc::Rc;
 use std::time::Duration;
 
@@ -181,6 +185,14 @@ impl Client {
         *self.shared.progress.borrow_mut().entry(self.name).or_default() += 1;
     }
 
+    /// A single node loses and deletes no records, so none of its errors may end a client's attempts.
+    fn expect_retriable(&self, subject: impl Display, code: i16) {
+        let code = ErrorCode::from_code(code);
+        if self.shared.site.features.single_node && !code.is_some_and(ErrorCode::is_retriable) {
+            self.shared.event_log.find(format!("{} got {code:?} for {subject}", self.name));
+        }
+    }
+
     /// Waits up to `most` milliseconds.
     async fn pause(&mut self, most: usize) {
         let pause = Duration::from_millis(self.random.below(most) as u64);
@@ -266,6 +278,7 @@ impl Client {
             return Err(ClientError::Protocol("the partition is missing".to_owned()));
         };
         if partition.error_code != 0 {
+            self.expect_retriable(place, partition.error_code);
             self.cluster.forget_leader(place);
         }
         ClientError::check(partition.error_code, None)?;
@@ -300,8 +313,10 @@ pub(super) fn start(random: &mut Random, shared: &Shared) -> Running {
         actix_rt::spawn(reader::run(client("reader-2"), first_of(PEARS), false)),
         actix_rt::spawn(reader::run(client("reader-3"), first_of(OUTPUT), true)),
         actix_rt::spawn(committer::run(client("committer"))),
-        actix_rt::spawn(administrator::run(client("administrator"))),
     ];
+    if !features.single_node {
+        first.push(actix_rt::spawn(administrator::run(client("administrator"))));
+    }
     if features.directories {
         first.push(actix_rt::spawn(mover::run(client("mover"))));
     }

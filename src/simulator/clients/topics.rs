@@ -112,7 +112,7 @@ fn creation(
     }
     let mut request = create(topic, count, &settings);
     let created = &mut request.topics[0];
-    created.replication_factor = replicas;
+    created.replication_factor = if client.shared.site.features.single_node { 1 } else { replicas };
     if let Some(node) = client.shared.site.sole_keeper.filter(|_| topic == PLUMS) {
         (created.num_partitions, created.replication_factor) = (-1, -1);
         created.assignments =

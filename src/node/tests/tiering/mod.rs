@@ -9,22 +9,21 @@ use std::time::Duration;
 
 use actix_rt::Arbiter;
 
-use super::harness::{Node, config, format, setting};
-use super::requests::{CREATE, PRODUCE, batch, create, produce, produced};
+use super::builders::{delete_topic, set_configs};
+use super::harness::{Node, config, formatted};
+use super::peer::Peer;
+use super::requests::{CREATE, PRODUCE, create, produce, produced};
 use crate::parts::Environment;
 use vltava_client::problems;
 use vltava_log::files::Files;
 use vltava_log::files::memory::MemoryFiles;
 use vltava_log::view::PartitionView;
+use vltava_metadata::configs::ResourceType;
 use vltava_network::transport::Transport;
 use vltava_network::transport::memory::Network;
 use vltava_objects::object_store::{Faults, Memory};
 use vltava_protocol::clock::Clock;
 use vltava_protocol::types::{Offset, TopicPartition, Uuid};
-use vltava_protocol::wire::messages::alter_replica_log_dirs::{
-    AlterReplicaLogDir, AlterReplicaLogDirTopic, AlterReplicaLogDirsRequest,
-};
-use vltava_protocol::wire::messages::delete_topics::{DeleteTopicState, DeleteTopicsRequest};
 use vltava_protocol::wire::messages::describe_log_dirs::DescribeLogDirsRequest;
 use vltava_protocol::wire::records::split;
 use vltava_replicas::remote_log::REMOTE_LOG_TOPIC;
@@ -78,7 +77,7 @@ async fn eventually(what: &str, condition: impl Fn() -> bool) {
         }
         tokio::time::sleep(Duration::from_millis(100)).await;
     }
-    panic!("waited in vain until {what}");
+    panic!("timed out waiting until {what}");
 }
 
 /// A machine with its store, and the topic `t`.
@@ -93,8 +92,8 @@ struct Site {
 impl Site {
     /// Each record of the topic is old enough to leave the disk at once, unless `topic` says otherwise.
     async fn new(extra: &[(&str, &str)], topic: &[(&str, &str)]) -> Self {
-        let (files, clock) = (MemoryFiles::new(), Clock::simulated(1_700_000_000_000, 0));
-        format(&config(&QUICK), &files);
+        let clock = Clock::simulated(1_700_000_000_000, 0);
+        let files = formatted(&config(&QUICK));
         let (network, store) = (Network::new(1), Memory::new(clock.clone()));
         let mut site = Self { files, network, clock, store, node: None };
         site.start(extra).await;
@@ -103,11 +102,7 @@ impl Site {
             ("local.retention.ms", "1"),
         ]);
         settings.extend(topic.iter().copied());
-        let answer = site
-            .node()
-            .ask(&create("t", 1, &Vec::from_iter(settings)), CREATE)
-            .await
-            .expect("an answer");
+        let answer = site.node().answer(&create("t", 1, &Vec::from_iter(settings)), CREATE).await;
         assert_eq!(answer.topics[0].error_code, 0, "{answer:?}");
         site.open().await;
         site
@@ -154,9 +149,7 @@ impl Site {
     /// Writes segments of one record each.
     async fn write(&self, segments: usize) {
         for _ in 0..segments {
-            let request = produce("t", 0, batch(&["value".repeat(20)], None));
-            let answer = self.node().ask(&request, PRODUCE).await.expect("an answer");
-            assert_eq!(produced(&answer).error_code, 0);
+            assert_eq!(self.node().try_append("t", 0, &"value".repeat(20)).await.0.code(), 0);
             let replica = self.replica().expect("it has taken the record");
             replica
                 .with_log(|log| log.roll(None, 0))
@@ -201,28 +194,29 @@ impl Site {
 
     /// Changes the topic's settings, and gives the refusal, if there is one.
     async fn set(&self, settings: &[(&str, &str)]) -> Option<String> {
-        let mut request = setting("", "");
-        let resource = &mut request.resources[0];
-        (resource.resource_type, resource.resource_name) = (2, "t".to_owned());
-        let one = |(name, value): &(&str, &str)| {
-            setting(name, value).resources.remove(0).configs.remove(0)
-        };
-        resource.configs = settings.iter().map(one).collect();
-        let answer = self.node().ask(&request, 1).await.expect("an answer").responses.remove(0);
+        let request = set_configs(ResourceType::TOPIC, "t", settings);
+        let answer = self.node().answer(&request, 1).await.responses.remove(0);
         answer.error_message.filter(|_| answer.error_code != 0)
     }
 
+    async fn delete_records(&self, before: Offset) {
+        let replica = self.replica().expect("it is there");
+        let deleted = replica.with_log(move |log| log.delete_records(before)).await;
+        deleted.expect("it is open").expect("it is committed");
+    }
+
+    /// The log directory of the topic.
+    fn disk(&self) -> &'static Path {
+        Path::new(["/data", "/more"][self.replica().expect("it is there").log_dir()])
+    }
+
     async fn delete_topic(&self) {
-        let topic = DeleteTopicState { name: Some("t".to_owned()), ..Default::default() };
-        let request =
-            DeleteTopicsRequest { topics: vec![topic], timeout_ms: 5_000, ..Default::default() };
-        self.node().ask(&request, 6).await.expect("an answer");
+        self.node().answer(&delete_topic("t"), 6).await;
     }
 
     /// The problems that `vltava status` would show.
     async fn problems(&self) -> String {
-        let answer =
-            self.node().ask(&DescribeLogDirsRequest::default(), 4).await.expect("an answer");
+        let answer = self.node().answer(&DescribeLogDirsRequest::default(), 4).await;
         problems::reported(1, &answer.unknown_tags).into_iter().map(|one| one.text).collect()
     }
 
@@ -247,12 +241,7 @@ fn segments_are_uploaded_leave_the_disk_and_expire() {
             Vec::from_iter(settings.values()),
             ["delete", "2", "false", "-1", "-1", "false"]
         );
-        let replica = site.replica().expect("it is there");
-        replica
-            .with_log(|log| log.delete_records(1))
-            .await
-            .expect("it is open")
-            .expect("it is committed");
+        site.delete_records(1).await;
         site.until_stored(&[1, 2, 3]).await;
         let size = site
             .store
@@ -277,20 +266,15 @@ fn a_log_recovers_its_start_and_its_epochs_from_remote_segments() {
         site.write(2).await;
         site.kill().await;
         site.start(&[]).await;
-        let replica = site.replica().expect("it is there");
         site.open().await;
         site.write(2).await;
-        replica
-            .with_log(|log| log.delete_records(1))
-            .await
-            .expect("it is open")
-            .expect("it is committed");
+        site.delete_records(1).await;
         site.until_starts((1, 4)).await;
         site.until_stored(&[1, 2, 3]).await;
         let epochs = |view: &PartitionView| [1, 2].map(|offset| view.epoch_for_offset(offset));
         let before = epochs(&*site.open().await);
         assert!(before[0].is_some() && before[0] < before[1]);
-        let disk = Path::new(["/data", "/more"][replica.log_dir()]);
+        let disk = site.disk();
         site.kill().await;
         site.files.remove(&disk.join("t-0/leader-epoch-checkpoint")).expect("it is there");
         // These files may not exist yet.
@@ -318,7 +302,7 @@ fn an_unavailable_store_is_reported_and_leaves_nothing_behind() {
         site.until_starts((0, 2)).await;
         site.until_stored(&[0, 1]).await;
         let tier = site.node().replicas().tier().expect("it is on");
-        eventually("all is well", || tier.problems().is_empty()).await;
+        eventually("no problem is left", || tier.problems().is_empty()).await;
     });
 }
 
@@ -360,8 +344,7 @@ fn the_records_of_another_cluster_delete_none_of_its_remote_segments() {
         }
         first.kill().await;
         // As after a restore from a backup.
-        let mut second = Site { files: MemoryFiles::new(), node: None, ..first };
-        format(&config(&QUICK), &second.files);
+        let mut second = Site { files: formatted(&config(&QUICK)), node: None, ..first };
         second.start(&[]).await;
         eventually("it is created", || second.node().image().topics.id(REMOTE_LOG_TOPIC).is_some())
             .await;
@@ -472,18 +455,7 @@ fn a_moved_log_keeps_both_starts() {
         site.until_starts((0, 2)).await;
         let replica = site.replica().expect("it is there");
         let to = 1 - replica.log_dir();
-        let topics = vec![AlterReplicaLogDirTopic {
-            name: "t".to_owned(),
-            partitions: vec![0],
-            ..Default::default()
-        }];
-        let dir = AlterReplicaLogDir {
-            path: ["/data", "/more"][to].to_owned(),
-            topics,
-            ..Default::default()
-        };
-        let request = AlterReplicaLogDirsRequest { dirs: vec![dir], ..Default::default() };
-        site.node().ask(&request, 2).await.expect("an answer");
+        site.node().move_replica("t", ["/data", "/more"][to]).await;
         eventually("it has moved", || replica.log_dir() == to).await;
         let view = site.open().await;
         assert!(site.starts() == Some((0, 2)) && view.epoch_for_offset(0).is_some());
@@ -499,9 +471,9 @@ fn a_damaged_segment_is_not_uploaded_and_blocks_later_ones_until_it_expires() {
             Site::new(&[], &[("remote.log.copy.disable", "true"), ("local.retention.ms", "-2")])
                 .await;
         site.write(2).await;
-        let disk = ["/data", "/more"][site.replica().expect("it is there").log_dir()];
+
         site.files
-            .flip_bit(&Path::new(disk).join("t-0/00000000000000000000.log"), 800)
+            .flip_bit(&site.disk().join("t-0/00000000000000000000.log"), 800)
             .expect("it is that long");
         assert_eq!(
             site.set(&[("remote.log.copy.disable", "false"), ("local.retention.ms", "1")]).await,

@@ -46,9 +46,7 @@ fn a_store_that_keeps_nothing_gets_no_acknowledgement_and_no_segment() {
     simulate(|| async {
         let site = Site::new(&SWEEPING, &DISKLESS).await;
         site.store.set_faults(Faults { forgetful_percent: 100, ..Faults::default() });
-        let request = produce("t", 0, batch(&["value".to_owned()], None));
-        let answer = site.node().ask(&request, PRODUCE).await.expect("an answer");
-        assert_ne!(produced(&answer).error_code, 0);
+        assert_ne!(site.node().try_append("t", 0, "value").await.0.code(), 0);
     });
     simulate(|| async {
         let site = Site::new(&[], &[]).await;
@@ -124,7 +122,7 @@ fn a_log_that_is_set_aside_keeps_its_shared_objects() {
         let mut site = Site::new(&SWEEPING, &DISKLESS).await;
         site.write(1).await;
         rounds(3).await;
-        let dir = Path::new(["/data", "/more"][site.replica().expect("it is there").log_dir()]);
+        let dir = site.disk();
         let segment = site.files.read(&dir.join("t-0/00000000000000000000.log")).expect("a file");
         let stray = dir.join(format!("lost-0.{}-stray", "0".repeat(32)));
         site.files.create_dir(&stray).expect("there is room");
@@ -163,7 +161,7 @@ fn a_lost_index_of_a_remote_segment_does_not_stop_later_uploads() {
         let mut site = Site::new(&[], &[]).await;
         site.write(2).await;
         site.until_starts((0, 2)).await;
-        let disk = Path::new(["/data", "/more"][site.replica().expect("it exists").log_dir()]);
+        let disk = site.disk();
         site.kill().await;
         // Without this file the log reads its older epochs from the remote segments.
         site.files.remove(&disk.join("t-0/leader-epoch-checkpoint")).expect("it is there");

@@ -1,0 +1,59 @@
+//! A member of a classic group on a single node. Any of its requests may fail, but none may hang.
+
+use std::time::Duration;
+
+use bytes::Bytes;
+
+use super::Client;
+use crate::counts::Event;
+use vltava_client::ClientError;
+use vltava_client::requests::{JOIN, join};
+use vltava_protocol::wire::messages::heartbeat::HeartbeatRequest;
+use vltava_protocol::wire::messages::leave_group::LeaveGroupRequest;
+use vltava_protocol::wire::messages::sync_group::{SyncGroupRequest, SyncGroupRequestAssignment};
+
+/// The time for all requests. A join may wait ten seconds for a member that has not left.
+const TIME_LIMIT_MS: u64 = 40_000;
+
+/// Joins `group`, syncs, sends a heartbeat, and mostly leaves.
+pub(super) async fn join_once(client: &mut Client, group: &str) {
+    let event_log = client.shared.event_log.clone();
+    let power_failures = || event_log.counts().of(Event::PowerFailure);
+    let before = power_failures();
+    let done = tokio::time::timeout(Duration::from_millis(TIME_LIMIT_MS), rebalance(client, group));
+    // A machine without power does not close its connections.
+    if done.await.is_err() && power_failures() == before {
+        event_log.find(format!("a member of {group} gets no response"));
+    }
+}
+
+async fn rebalance(client: &mut Client, group: &str) -> Result<(), ClientError> {
+    let connection = client.shared.connect(1, 2 * TIME_LIMIT_MS).await?;
+    let joined = connection.send(&join(group, ""), JOIN).await?;
+    ClientError::check(joined.error_code, None)?;
+    client.shared.event_log.count(Event::Rebalance, 1);
+    let (group_id, member_id, generation_id) =
+        (group.to_owned(), joined.member_id, joined.generation_id);
+    let assignment = SyncGroupRequestAssignment {
+        member_id: member_id.clone(),
+        assignment: Bytes::from_static(b"all"),
+        ..Default::default()
+    };
+    let sync = SyncGroupRequest {
+        group_id: group_id.clone(),
+        generation_id,
+        member_id: member_id.clone(),
+        assignments: vec![assignment],
+        ..Default::default()
+    };
+    connection.send(&sync, 2).await?;
+    let beat = HeartbeatRequest { group_id, generation_id, member_id, ..Default::default() };
+    connection.send(&beat, 2).await?;
+    if client.random.below(3) > 0 {
+        let HeartbeatRequest { group_id, member_id, .. } = beat;
+        connection
+            .send(&LeaveGroupRequest { group_id, member_id, ..Default::default() }, 2)
+            .await?;
+    }
+    Ok(())
+}
