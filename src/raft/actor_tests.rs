@@ -76,6 +76,13 @@ struct ReceivedEvents {
 }
 
 impl ReceivedEvents {
+    /// Subscribes to a quorum.
+    fn of(quorum: &Quorum) -> Self {
+        let events = Self::default();
+        quorum.subscribe("one", events.port());
+        events
+    }
+
     fn port(&self) -> Port<QuorumEvent> {
         let event_log = self.clone();
         Port::from_fn(move |event| {
@@ -143,6 +150,28 @@ pub(super) fn start(
     (quorum, top.start(), tell.1)
 }
 
+pub(super) async fn stop(top: &actix::Addr<Supervisor>, end: tokio::sync::oneshot::Receiver<End>) {
+    top.do_send(Stop);
+    assert_eq!(end.await, Ok(End::Stopped));
+}
+
+/// The observer 2, with its files in `files`.
+pub(super) fn observer(files: &MemoryFiles, peers: &Arc<Network>) -> QuorumSpec {
+    let me = ReplicaKey::new(2, Uuid::from_bytes([2; 16]));
+    QuorumSpec { me, peers: peers.clone(), ..spec(files) }
+}
+
+/// A voter with so little retention that nothing but the latest snapshot may stay.
+pub(super) fn small(files: &MemoryFiles) -> QuorumSpec {
+    QuorumSpec { store: StoreSettings { retention_bytes: 1, ..settings() }, ..spec(files) }
+}
+
+/// The metadata in the files, up to `end`.
+fn stored(files: &MemoryFiles, end: Offset) -> Image {
+    let (files, dir) = (Arc::new(files.after_kill()), Path::new("/data"));
+    Store::open(files, dir, Arc::default(), settings(), 0).unwrap().0.load(end).unwrap()
+}
+
 pub(super) async fn leads(quorum: &Quorum, epoch: LeaderEpoch) {
     until(|| quorum.leader_and_epoch().epoch == epoch && quorum.high_watermark() > 0).await;
 }
@@ -162,8 +191,7 @@ fn a_single_voter_leads_commits_and_comes_back() {
         files.create_dir(Path::new("/data")).unwrap();
         files.fsync_dir(Path::new("/")).unwrap();
         let (quorum, _top, _) = start(spec(&files));
-        let event_log = ReceivedEvents::default();
-        quorum.subscribe("one", event_log.port());
+        let event_log = ReceivedEvents::of(&quorum);
         until(|| event_log.has("leading 1 next 1")).await;
         let first =
             quorum.propose(1, Some(1), vec![vec![topic("a"), topic("b")], vec![topic("c")]]);
@@ -187,8 +215,7 @@ fn a_single_voter_leads_commits_and_comes_back() {
         // Acknowledged records are durable, whatever a power loss does to the others.
         for (seed, files) in (0..20).map(|seed| (seed, files.after_power_loss(seed))) {
             let (quorum, _top, _) = start(spec(&files));
-            let event_log = ReceivedEvents::default();
-            quorum.subscribe("one", event_log.port());
+            let event_log = ReceivedEvents::of(&quorum);
             until(|| event_log.has("leading 2 next 6")).await;
             assert!(event_log.has("loaded 5 topics 3"), "seed {seed}: {:?}", event_log.lines());
             let image = event_log.image.lock().clone().expect("loaded");
@@ -227,8 +254,7 @@ fn voters_from_formatting_are_written_by_the_first_leader() {
             assert_eq!(description.replicas.voters.len(), 1);
             let state = String::from_utf8(files.read(&dir.join("quorum-state")).unwrap()).unwrap();
             assert!(state.contains("\"data_version\":1"), "{state}");
-            top.do_send(Stop);
-            assert_eq!(end.await, Ok(End::Stopped));
+            stop(&top, end).await;
         }
         // A voter whose endpoints have changed writes them once.
         let endpoints =
@@ -241,8 +267,7 @@ fn voters_from_formatting_are_written_by_the_first_leader() {
             assert_eq!(quorum.high_watermark(), next);
             let told = quorum.describe().await.unwrap().voters;
             assert_eq!(told.get(me.id).unwrap().endpoints == endpoints, !is_host_guessed);
-            top.do_send(Stop);
-            assert_eq!(end.await, Ok(End::Stopped));
+            stop(&top, end).await;
         }
         // By now the log contains the voters, so damage to the bootstrap snapshot is harmless.
         files.flip_bit(&dir.join(SnapshotId::BOOTSTRAP.file_name()), 800).unwrap();
@@ -319,8 +344,7 @@ fn a_failing_disk_restarts_the_quorum_and_refuses_uncommitted_proposals() {
     System::new().block_on(async {
         let files = MemoryFiles::new();
         let (quorum, _top, _) = start(spec(&files));
-        let event_log = ReceivedEvents::default();
-        quorum.subscribe("one", event_log.port());
+        let event_log = ReceivedEvents::of(&quorum);
         until(|| event_log.has("leading 1 next 1")).await;
         files.fail_next(Call::Sync, std::io::ErrorKind::Other);
         let lost = quorum.propose(1, Some(1), vec![vec![topic("a")]]).await;
@@ -375,24 +399,11 @@ pub(super) fn image(offset: Offset, epoch: LeaderEpoch, base: &Image) -> Arc<Ima
 fn a_snapshot_replaces_the_log_before_it() {
     System::new().block_on(async {
         let files = MemoryFiles::new();
-        // So small that nothing but the latest snapshot may stay.
-        let small = || QuorumSpec {
-            store: StoreSettings { retention_bytes: 1, ..settings() },
-            ..spec(&files)
-        };
-        let (quorum, top, end) = start(small());
-        let event_log = ReceivedEvents::default();
-        quorum.subscribe("one", event_log.port());
+        let (quorum, top, end) = start(small(&files));
+        let event_log = ReceivedEvents::of(&quorum);
         until(|| event_log.has("leading 1 next 1")).await;
         assert_eq!(quorum.propose(1, None, vec![vec![topic("a"), topic("b")]]).await, Ok(Ok(2)));
-        let store = Store::open(
-            Arc::new(files.after_kill()),
-            Path::new("/data"),
-            Arc::default(),
-            settings(),
-            0,
-        );
-        let loaded = store.unwrap().0.load(3).unwrap();
+        let loaded = stored(&files, 3);
         assert_eq!(loaded.topics.iter().count(), 2);
         let dir = Path::new("/data/__cluster_metadata-0");
         let exists =
@@ -422,8 +433,7 @@ fn a_snapshot_replaces_the_log_before_it() {
         let gone = SnapshotQuery { snapshot: OffsetAndEpoch::new(2, 1), ..ask };
         assert_eq!(quorum.fetch_snapshot(gone).await.unwrap_err(), ErrorCode::SnapshotNotFound);
         assert_eq!(quorum.view().unwrap().log_start_offset(), 3);
-        top.do_send(Stop);
-        assert_eq!(end.await, Ok(End::Stopped));
+        stop(&top, end).await;
 
         // Even with the log gone the state is there.
         for entry in files.list(dir).unwrap() {
@@ -431,9 +441,8 @@ fn a_snapshot_replaces_the_log_before_it() {
                 files.remove(&dir.join(entry.name)).unwrap();
             }
         }
-        let (quorum, _top, _) = start(small());
-        let event_log = ReceivedEvents::default();
-        quorum.subscribe("one", event_log.port());
+        let (quorum, _top, _) = start(small(&files));
+        let event_log = ReceivedEvents::of(&quorum);
         until(|| event_log.has("leading 2 next 4")).await;
         assert!(event_log.has("loaded 3 topics 2"), "{:?}", event_log.lines());
     });
@@ -443,20 +452,11 @@ fn a_snapshot_replaces_the_log_before_it() {
 fn an_observer_follows_the_log_and_falls_back_on_snapshots() {
     System::new().block_on(async {
         let (files, far) = (MemoryFiles::new(), MemoryFiles::new());
-        let small = QuorumSpec {
-            store: StoreSettings { retention_bytes: 1, ..settings() },
-            ..spec(&files)
-        };
-        let (leader, _top, _) = start(small);
+        let (leader, _top, _) = start(small(&files));
         leads(&leader, 1).await;
-        let observer = || QuorumSpec {
-            me: ReplicaKey::new(2, Uuid::from_bytes([2; 16])),
-            peers: Arc::new(Network::of([(9093, &leader)])),
-            ..spec(&far)
-        };
-        let (quorum, top, end) = start(observer());
-        let event_log = ReceivedEvents::default();
-        quorum.subscribe("one", event_log.port());
+        let network = Arc::new(Network::of([(9093, &leader)]));
+        let (quorum, top, end) = start(observer(&far, &network));
+        let event_log = ReceivedEvents::of(&quorum);
         until(|| event_log.has("following Some(1)")).await;
         for name in ["a", "b", "c"] {
             assert!(matches!(leader.propose(1, None, vec![vec![topic(name)]]).await, Ok(Ok(_))));
@@ -468,19 +468,11 @@ fn an_observer_follows_the_log_and_falls_back_on_snapshots() {
         );
         let described = leader.describe().await.unwrap().replicas.observers;
         assert_eq!(described[0].0.id, 2);
-        top.do_send(Stop);
-        assert_eq!(end.await, Ok(End::Stopped));
+        stop(&top, end).await;
 
         // While the observer is away, the leader's log moves so far that only a snapshot can catch it up.
         assert_eq!(leader.propose(1, None, vec![vec![topic("d")]]).await, Ok(Ok(4)));
-        let store = Store::open(
-            Arc::new(files.after_kill()),
-            Path::new("/data"),
-            Arc::default(),
-            settings(),
-            0,
-        );
-        let loaded = store.unwrap().0.load(5).unwrap();
+        let loaded = stored(&files, 5);
         leader.offer_image(image(3, 1, &loaded));
         let dir = Path::new("/data/__cluster_metadata-0");
         until(|| snapshot::list(&files, dir).unwrap().len() == 1).await;
@@ -491,9 +483,8 @@ fn an_observer_follows_the_log_and_falls_back_on_snapshots() {
         })
         .await;
         assert_eq!(leader.propose(1, None, vec![vec![topic("e")]]).await, Ok(Ok(5)));
-        let (quorum, _top, _) = start(observer());
-        let event_log = ReceivedEvents::default();
-        quorum.subscribe("one", event_log.port());
+        let (quorum, _top, _) = start(observer(&far, &network));
+        let event_log = ReceivedEvents::of(&quorum);
         until(|| quorum.high_watermark() == 6).await;
         until(|| event_log.has("5-5 epoch 1 records 1") || event_log.has("loaded 5 topics 5"))
             .await;
@@ -514,13 +505,8 @@ fn subscribers_begin_with_no_older_state_than_the_leader_has() {
         until(|| snapshot::list(&files, dir).unwrap().len() == 1).await;
 
         // The observer's files are lost, and at first it has only the leader's snapshot.
-        let (quorum, _top, _) = start(QuorumSpec {
-            me: ReplicaKey::new(2, Uuid::from_bytes([2; 16])),
-            peers: Arc::new(Network::of([(9093, &leader)])),
-            ..spec(&far)
-        });
-        let event_log = ReceivedEvents::default();
-        quorum.subscribe("one", event_log.port());
+        let (quorum, _top, _) = start(observer(&far, &Arc::new(Network::of([(9093, &leader)]))));
+        let event_log = ReceivedEvents::of(&quorum);
         until(|| event_log.image.lock().is_some()).await;
         assert!(event_log.has("loaded 5 topics 0"), "{:?}", event_log.lines());
     });

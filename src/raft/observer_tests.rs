@@ -8,12 +8,13 @@ use actix_rt::System;
 
 use crate::Quorum;
 use crate::actor::{QuorumActor, QuorumSpec};
-use crate::actor_tests::{image, leads, no_op, spec, start, topic, write_five};
+use crate::actor_tests::{
+    image, leads, no_op, observer, small, spec, start, stop, topic, write_five,
+};
 use crate::handle::SnapshotQuery;
 use crate::machine::shape::OffsetAndEpoch;
 use crate::store::StoreSettings;
 use crate::testing::{Network, thread_clock};
-use crate::voters::ReplicaKey;
 use vltava_log::files::Files;
 use vltava_log::files::disk::Disk;
 use vltava_log::files::memory::{Call, MemoryFiles};
@@ -21,19 +22,10 @@ use vltava_metadata::Image;
 use vltava_metadata::snapshot::{self, SnapshotId};
 use vltava_metadata::store::SnapshotBackup;
 use vltava_protocol::clock::Clock;
-use vltava_protocol::types::{Offset, Uuid};
+use vltava_protocol::types::Offset;
 use vltava_protocol::wire::records::split;
-use vltava_runtime::supervision::{End, Intensity, Stop, Supervisor};
+use vltava_runtime::supervision::{Intensity, Supervisor};
 use vltava_testing::until;
-
-/// The observer 2, with its files in `files`.
-fn observer(files: &MemoryFiles, peers: &Arc<Network>) -> QuorumSpec {
-    QuorumSpec {
-        me: ReplicaKey::new(2, Uuid::from_bytes([2; 16])),
-        peers: peers.clone(),
-        ..spec(files)
-    }
-}
 
 #[test]
 fn an_observer_with_a_full_disk_keeps_its_leader_and_retries() {
@@ -43,9 +35,9 @@ fn an_observer_with_a_full_disk_keeps_its_leader_and_retries() {
         leads(&leader, 1).await;
         let network = Arc::new(Network::of([(9093, &leader)]));
         let quorum = Quorum::default();
-        let patient = QuorumSpec { clock: thread_clock(), ..observer(&far, &network) };
+        let ticking = QuorumSpec { clock: thread_clock(), ..observer(&far, &network) };
         let top = Supervisor::new("top", Intensity::per_minute(3), Clock::System)
-            .child(QuorumActor::child(patient, &quorum, Default::default()));
+            .child(QuorumActor::child(ticking, &quorum, Default::default()));
         let status = top.status();
         let _observing = top.start();
         leads(&quorum, 1).await;
@@ -96,8 +88,7 @@ fn an_observer_skips_damage_in_its_leaders_log() {
         let network = Arc::new(Network::of([(9093, &leader)]));
         let (quorum, observing, observed) = start(observer(&far, &network));
         until(|| quorum.high_watermark() == 1).await;
-        observing.do_send(Stop);
-        assert_eq!(observed.await, Ok(End::Stopped));
+        stop(&observing, observed).await;
 
         // Enough records for an index entry: data before the last entry is not checked when the log is opened.
         let mut last: Offset = 0;
@@ -108,8 +99,7 @@ fn an_observer_skips_damage_in_its_leaders_log() {
         leader.offer_image(image(last, 1, &Image::default()));
         let dir = Path::new("/data/__cluster_metadata-0");
         until(|| snapshot::list(&files, dir).unwrap().len() == 1).await;
-        top.do_send(Stop);
-        assert_eq!(end.await, Ok(End::Stopped));
+        stop(&top, end).await;
         let (leader, _top, _) = start(spec(&files));
         leads(&leader, 2).await;
         let log = dir.join("00000000000000000000.log");
@@ -139,8 +129,7 @@ fn an_observer_joins_a_leader_whose_log_was_reset() {
             let last = last.expect("it runs").expect("it commits");
             leader.offer_image(image(last, epoch, &Image::default()));
             until(|| snapshot::list(&files, dir).unwrap().len() == snapshots).await;
-            top.do_send(Stop);
-            assert_eq!(end.await, Ok(End::Stopped));
+            stop(&top, end).await;
         }
         files.flip_bit(&dir.join("00000000000000000000.log"), 800).unwrap();
         let (leader, _top, _) = start(keeping());
@@ -165,8 +154,7 @@ fn a_restarted_observer_starts_with_all_the_metadata_it_had() {
         quorum.offer_image(image(2, 1, &Image::default()));
         let dir = Path::new("/data/__cluster_metadata-0");
         until(|| snapshot::list(&far, dir).unwrap().len() == 1).await;
-        observing.do_send(Stop);
-        assert_eq!(observed.await, Ok(End::Stopped));
+        stop(&observing, observed).await;
 
         // Nothing was written meanwhile. Its snapshot ends at 3.
         let (quorum, _observing, _) = start(observer(&far, &network));
@@ -189,8 +177,7 @@ fn an_observer_gives_up_a_snapshot_of_records_that_its_leader_has_lost() {
         until(|| quorum.high_watermark() == 6).await;
         quorum.offer_image(image(5, 1, &Image::default()));
         until(|| snapshot::list(&far, dir).unwrap().len() == 1).await;
-        observing.do_send(Stop);
-        assert_eq!(observed.await, Ok(End::Stopped));
+        stop(&observing, observed).await;
 
         // The operator has truncated the only controller's log. It now ends before the observer's snapshot does.
         let (leader, _top, _) = start(spec(&earlier));
@@ -201,8 +188,7 @@ fn an_observer_gives_up_a_snapshot_of_records_that_its_leader_has_lost() {
             assert_eq!(committed, Ok(Ok(offset)));
             let (quorum, observing, observed) = start(observer(&far, &network));
             until(|| quorum.high_watermark() == offset + 1).await;
-            observing.do_send(Stop);
-            assert_eq!(observed.await, Ok(End::Stopped));
+            stop(&observing, observed).await;
         }
         assert_eq!(snapshot::list(&far, dir).unwrap(), []);
     });
@@ -212,9 +198,7 @@ fn an_observer_gives_up_a_snapshot_of_records_that_its_leader_has_lost() {
 fn an_observer_refuses_a_damaged_snapshot_and_lives_on() {
     System::new().block_on(async {
         let (files, far) = (MemoryFiles::new(), MemoryFiles::new());
-        // So small that nothing but the latest snapshot may stay.
-        let store = StoreSettings { retention_bytes: 1, ..spec(&files).store };
-        let (leader, _top, _) = start(QuorumSpec { store, ..spec(&files) });
+        let (leader, _top, _) = start(small(&files));
         leads(&leader, 1).await;
         let dir = Path::new("/data/__cluster_metadata-0");
         for offset in [1, 2] {

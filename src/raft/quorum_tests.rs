@@ -10,7 +10,7 @@ use tokio::sync::oneshot;
 
 use crate::Quorum;
 use crate::actor::QuorumSpec;
-use crate::actor_tests::{spec, start, topic};
+use crate::actor_tests::{spec, start, stop, topic};
 use crate::machine::shape::OffsetAndEpoch;
 use crate::machine::step::ElectionRequest;
 use crate::testing::{Network, thread_clock};
@@ -21,7 +21,7 @@ use vltava_protocol::clock::Clock;
 use vltava_protocol::error::ErrorCode;
 use vltava_protocol::types::{NodeId, Offset, Uuid};
 use vltava_runtime::faults::hold;
-use vltava_runtime::supervision::{End, Stop, Supervisor};
+use vltava_runtime::supervision::{End, Supervisor};
 use vltava_testing::until;
 
 struct Member {
@@ -106,6 +106,14 @@ impl Voters {
         committed.expect("it runs").expect("a majority is there")
     }
 
+    /// Elects a leader, and waits until all know its first record. Returns both.
+    async fn begin(&self) -> (NodeId, Offset) {
+        let leader = self.elect(&[1, 2, 3]).await;
+        let committed = self.commit(leader, "a").await;
+        self.all_know(committed).await;
+        (leader, committed)
+    }
+
     async fn all_know(&self, committed: Offset) {
         let knows = |member: &Member| member.quorum.high_watermark() > committed;
         until(|| self.members.values().all(knows)).await;
@@ -116,13 +124,10 @@ impl Voters {
 fn a_new_leader_takes_over_from_one_that_stops_and_one_that_is_cut_off() {
     System::new().block_on(async {
         let mut voters = Voters::start();
-        let first = voters.elect(&[1, 2, 3]).await;
-        let committed = voters.commit(first, "a").await;
-        voters.all_know(committed).await;
+        let (first, _) = voters.begin().await;
 
         let stopped = voters.members.remove(&first).expect("a member");
-        stopped.top.do_send(Stop);
-        assert_eq!(stopped.end.await, Ok(End::Stopped));
+        stop(&stopped.top, stopped.end).await;
         voters.network.set_cut(port(first), true);
         let left: Vec<NodeId> = voters.members.keys().copied().collect();
         let second = voters.elect(&left).await;
@@ -159,9 +164,7 @@ fn a_new_leader_takes_over_from_one_that_stops_and_one_that_is_cut_off() {
 fn a_voter_with_a_full_disk_gives_no_vote_and_lives_on() {
     System::new().block_on(async {
         let voters = Voters::start();
-        let leader = voters.elect(&[1, 2, 3]).await;
-        let committed = voters.commit(leader, "a").await;
-        voters.all_know(committed).await;
+        let (leader, committed) = voters.begin().await;
         let others: Vec<NodeId> = [1, 2, 3].into_iter().filter(|id| *id != leader).collect();
         let full = &voters.members[&others[0]];
         full.files.set_capacity(Some(full.files.used()));
@@ -190,9 +193,7 @@ fn a_voter_with_a_full_disk_gives_no_vote_and_lives_on() {
 fn a_leader_with_a_full_disk_gives_way() {
     System::new().block_on(async {
         let voters = Voters::start();
-        let first = voters.elect(&[1, 2, 3]).await;
-        let committed = voters.commit(first, "a").await;
-        voters.all_know(committed).await;
+        let (first, _) = voters.begin().await;
         let full = &voters.members[&first];
         full.files.set_capacity(Some(full.files.used()));
         let epoch = full.quorum.leader_and_epoch().epoch;
@@ -210,9 +211,7 @@ fn a_leader_with_a_full_disk_gives_way() {
 fn a_leader_whose_disk_hangs_gives_way() {
     System::new().block_on(async {
         let voters = Voters::of("hanging");
-        let first = voters.elect(&[1, 2, 3]).await;
-        let committed = voters.commit(first, "a").await;
-        voters.all_know(committed).await;
+        let (first, _) = voters.begin().await;
         let names = ["hanging-1", "hanging-2", "hanging-3"];
         let name = names.into_iter().find(|name| name.ends_with(&first.to_string()));
         let hanging = hold("sync", name.expect("one of three"));

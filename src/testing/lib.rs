@@ -26,8 +26,8 @@ pub async fn eventually<T>(mut attempt: impl AsyncFnMut() -> Option<T>) -> T {
     panic!("timed out waiting for a condition");
 }
 
-/// Runs a random test with `count` seeds, and names the seed that fails. The variable `{prefix}SEEDS` changes the count,
-/// and `{prefix}SEED` selects one seed.
+/// Runs a random test with `count` seeds, and names the seed that fails. The variable `{prefix}SEEDS` changes the
+/// count, and `{prefix}SEED` selects one seed.
 pub fn for_seeds(prefix: &str, count: u64, mut test: impl FnMut(u64)) {
     let variable = |name| std::env::var(format!("{prefix}{name}")).ok()?.parse::<u64>().ok();
     let all = 0..variable("SEEDS").unwrap_or(count);

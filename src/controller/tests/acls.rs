@@ -20,8 +20,7 @@ fn creation(change: impl FnOnce(&mut AclCreation)) -> AclCreation {
 
 fn create(cluster: &mut Cluster, creations: Vec<AclCreation>) -> Vec<String> {
     let request = CreateAclsRequest { creations, ..Default::default() };
-    let decision = cluster.decide(ControllerRequest::CreateAcls(request), 3);
-    let ControllerReply::CreateAcls(answer) = decision.reply else { panic!("another answer") };
+    let answer = cluster.send(request, 3);
     let told = |(code, message): (i16, Option<String>)| match code {
         0 => "made".to_owned(),
         code => format!("{code}: {}", message.unwrap_or_default()),
@@ -32,8 +31,7 @@ fn create(cluster: &mut Cluster, creations: Vec<AclCreation>) -> Vec<String> {
 
 fn delete(cluster: &mut Cluster, filters: Vec<DeleteAclsFilter>) -> Vec<Result<usize, String>> {
     let request = DeleteAclsRequest { filters, ..Default::default() };
-    let decision = cluster.decide(ControllerRequest::DeleteAcls(request), 3);
-    let ControllerReply::DeleteAcls(answer) = decision.reply else { panic!("another answer") };
+    let answer = cluster.send(request, 3);
     let results = answer.filter_results.into_iter();
     results
         .map(|result| match result.error_code {

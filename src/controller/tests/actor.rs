@@ -7,7 +7,7 @@ use actix::{Actor, Context, Handler, Message};
 use parking_lot::Mutex;
 use tokio::sync::oneshot;
 
-use super::{Cluster, settings};
+use super::{Cluster, feature, settings, update_feature};
 use crate::actor::{Controller, ControllerSpec};
 use crate::handle::{ControllerHandle, Retire};
 use crate::proposer::Proposer;
@@ -21,10 +21,7 @@ use vltava_protocol::wire::messages::broker_heartbeat::BrokerHeartbeatRequest;
 use vltava_protocol::wire::messages::controller_registration::ControllerRegistrationRequest;
 use vltava_protocol::wire::messages::create_topics::{CreatableTopic, CreateTopicsRequest};
 use vltava_protocol::wire::messages::unregister_broker::UnregisterBrokerRequest;
-use vltava_protocol::wire::messages::update_features::{FeatureUpdateKey, UpdateFeaturesRequest};
-use vltava_protocol::wire::stored::metadata::{
-    FeatureLevelRecord, MetadataRecord, PartitionChangeRecord,
-};
+use vltava_protocol::wire::stored::metadata::{MetadataRecord, PartitionChangeRecord};
 use vltava_raft::events::{QuorumEvent, VersionedRecord};
 use vltava_runtime::supervision::{self, DeathWatch, Port};
 
@@ -105,14 +102,9 @@ fn start_at(
     quorum: &Arc<Quorum>,
     clock: Clock,
 ) -> (ControllerHandle, supervision::Handle<Controller>) {
-    let feature = FeatureLevelRecord {
-        name: METADATA_VERSION.to_owned(),
-        feature_level: 30,
-        ..Default::default()
-    };
     let spec = ControllerSpec {
         settings: settings(),
-        bootstrap: vec![(MetadataRecord::FeatureLevel(feature), 0)],
+        bootstrap: vec![feature(METADATA_VERSION, 30)],
         proposer: Arc::clone(quorum) as Arc<dyn Proposer>,
         clock: clock.clone(),
         seed: Arc::new(|| 1),
@@ -225,18 +217,7 @@ fn voter_records_are_written_at_the_next_offset() {
         let (handle, actor) = start(&quorum);
         lead(&quorum, &actor).await;
         let context = || RequestContext { version: 2, ..Default::default() };
-        let write = |feature: &str, max_version_level| {
-            let feature = feature.to_owned();
-            let update = FeatureUpdateKey {
-                feature,
-                max_version_level,
-                upgrade_type: 1,
-                ..Default::default()
-            };
-            let request =
-                UpdateFeaturesRequest { feature_updates: vec![update], ..Default::default() };
-            handle.exchange(request, context())
-        };
+        let write = |name: &str, level| handle.exchange(update_feature(name, level, 1), context());
         actor.ask(QuorumEvent::VotersDue).await.expect("it lives");
         let (voters, batches, committed) = quorum.next().await;
         assert!(batches.is_empty());

@@ -2,19 +2,13 @@
 
 use super::*;
 use vltava_protocol::types::Offset;
-use vltava_protocol::wire::messages::broker_heartbeat::BrokerHeartbeatRequest;
 use vltava_protocol::wire::stored::metadata::NoOpRecord;
 
 /// Whether the broker `id` is fenced after it has told that it has read the metadata up to `offset`.
 fn is_fenced(cluster: &mut Cluster, id: NodeId, offset: Offset) -> bool {
-    let request = BrokerHeartbeatRequest {
-        broker_id: id,
-        broker_epoch: cluster.epoch(id),
-        current_metadata_offset: offset,
-        ..Default::default()
-    };
-    let reply = cluster.decide(request.into_request(), 2).reply;
-    BrokerHeartbeatRequest::from_reply(reply).expect("its own reply").is_fenced
+    let request =
+        BrokerHeartbeatRequest { current_metadata_offset: offset, ..cluster.heartbeat(id) };
+    cluster.send(request, 2).is_fenced
 }
 
 /// An idle controller writes a record every half second, so a broker is always a little behind.
@@ -22,8 +16,7 @@ fn is_fenced(cluster: &mut Cluster, id: NodeId, offset: Offset) -> bool {
 fn a_broker_that_never_reaches_the_end_of_the_log_serves_all_the_same() {
     let mut cluster = Cluster::new(1);
     cluster.activate(true);
-    let request = cluster.register(1, 1, -1);
-    cluster.decide(request.into_request(), 4);
+    cluster.send(cluster.register(1, 1, -1), 4);
     let registered_at = cluster.machine.next_offset - 1;
     cluster.take(vec![(MetadataRecord::NoOp(NoOpRecord::default()), 0)]);
     assert!(is_fenced(&mut cluster, 1, registered_at - 1));

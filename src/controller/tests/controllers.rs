@@ -6,7 +6,6 @@ use vltava_protocol::wire::messages::controller_registration::{
     self, ControllerRegistrationRequest,
 };
 use vltava_protocol::wire::messages::unregister_controller::UnregisterControllerRequest;
-use vltava_protocol::wire::messages::update_features::{FeatureUpdateKey, UpdateFeaturesRequest};
 use vltava_protocol::wire::stored::metadata::UnregisterControllerRecord;
 
 #[test]
@@ -32,9 +31,7 @@ fn a_controller_that_is_gone_is_unregistered() {
 
     cluster.take(vec![feature(METADATA_VERSION, 32)]);
     let request = UnregisterControllerRequest { controller_id: 9, ..Default::default() };
-    let decision = cluster.decide(ControllerRequest::UnregisterController(request), 0);
-    let ControllerReply::UnregisterController(reply) = decision.reply else { panic!() };
-    assert_eq!(reply.error_code, ErrorCode::UnsupportedVersion.code());
+    assert_eq!(cluster.send(request, 0).error_code, ErrorCode::UnsupportedVersion.code());
 }
 
 /// A voter that has not registered may be of an earlier release, and could not read the metadata any more.
@@ -50,17 +47,8 @@ fn no_feature_rises_before_all_voters_have_registered() {
         ("controller.listener.names", "CONTROLLER"),
     ]);
     cluster.machine.settings.config = Arc::new(config.expect("a valid configuration"));
-    let update = FeatureUpdateKey {
-        feature: ELR_VERSION.to_owned(),
-        max_version_level: 1,
-        upgrade_type: 1,
-        ..Default::default()
-    };
-    let request = UpdateFeaturesRequest { feature_updates: vec![update], ..Default::default() };
-    let updated = |cluster: &mut Cluster| {
-        let reply = cluster.decide(request.clone().into_request(), 2).reply;
-        UpdateFeaturesRequest::from_reply(reply).expect("its own reply").error_code
-    };
+    let updated =
+        |cluster: &mut Cluster| cluster.send(update_feature(ELR_VERSION, 1, 1), 2).error_code;
     assert_eq!(updated(&mut cluster), ErrorCode::InvalidUpdateVersion.code());
     let feature = |(name, range): (&str, VersionRange)| controller_registration::Feature {
         name: name.to_owned(),
@@ -73,6 +61,6 @@ fn no_feature_rises_before_all_voters_have_registered() {
         features: supported().map(feature).collect(),
         ..Default::default()
     };
-    cluster.decide(request.into_request(), 0);
+    cluster.send(request, 0);
     assert_eq!(updated(&mut cluster), 0);
 }

@@ -8,7 +8,6 @@ use vltava_protocol::types::NONE;
 use vltava_protocol::wire::messages::assign_replicas_to_dirs::{
     AssignReplicasToDirsRequest, DirectoryData, PartitionData, TopicData,
 };
-use vltava_protocol::wire::messages::broker_heartbeat::BrokerHeartbeatRequest;
 
 /// A cluster with a partition whose brokers 1 and 2 are down. Broker 2 has led it last.
 fn offline() -> Cluster {
@@ -27,13 +26,7 @@ fn partition(cluster: &Cluster) -> &PartitionRegistration {
 
 /// The partition's leader when only the broker `id` is back.
 fn leader_after(cluster: &mut Cluster, id: NodeId) -> NodeId {
-    let request = BrokerHeartbeatRequest {
-        broker_id: id,
-        broker_epoch: cluster.epoch(id),
-        current_metadata_offset: cluster.machine.next_offset,
-        ..Default::default()
-    };
-    cluster.decide(request.into_request(), 2);
+    cluster.send(cluster.heartbeat(id), 2);
     partition(cluster).leader
 }
 
@@ -85,16 +78,11 @@ fn a_broker_leads_nothing_in_a_directory_that_fails_before_it_serves() {
     let mut cluster = offline();
     let mut request = cluster.register(1, 1, -1);
     request.log_dirs.push(Uuid::from_bytes([101; 16]));
-    cluster.decide(request.into_request(), 4);
+    cluster.send(request, 4);
     for is_active in [false, true] {
-        let request = BrokerHeartbeatRequest {
-            broker_id: 1,
-            broker_epoch: cluster.epoch(1),
-            current_metadata_offset: cluster.machine.next_offset,
-            offline_log_dirs: vec![Uuid::from_bytes([201; 16])],
-            ..Default::default()
-        };
-        cluster.decide(request.into_request(), 2);
+        let mut request = cluster.heartbeat(1);
+        request.offline_log_dirs = vec![Uuid::from_bytes([201; 16])];
+        cluster.send(request, 2);
         assert_eq!((cluster.machine.is_active(1), partition(&cluster).leader), (is_active, NONE));
     }
     assert_eq!(leader_after(&mut cluster, 2), 2);
@@ -122,7 +110,7 @@ fn an_eligible_replica_that_is_reported_as_lost_leaves_the_set_if_another_leads(
             directories: vec![lost],
             ..Default::default()
         };
-        cluster.decide(request.into_request(), 0);
+        cluster.send(request, 0);
         assert_eq!(partition(&cluster).directory(2), Some(DIRECTORY_LOST));
         assert_eq!(partition(&cluster).elr.contains(&2), !has_leader);
     }

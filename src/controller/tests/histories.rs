@@ -2,7 +2,7 @@
 
 use std::collections::BTreeSet;
 
-use super::{Cluster, settings};
+use super::{Cluster, alter_partition, reassignment, set_config, settings, update_feature};
 use crate::index::Index;
 use crate::machine::Machine;
 use crate::requests::Exchange;
@@ -11,12 +11,7 @@ use vltava_metadata::{Delta, Image};
 use vltava_protocol::error::ErrorCode;
 use vltava_protocol::random::Random;
 use vltava_protocol::types::{Millis, NodeId, TopicIdPartition};
-use vltava_protocol::wire::messages::alter_partition::{
-    AlterPartitionRequest, PartitionData, TopicData,
-};
-use vltava_protocol::wire::messages::alter_partition_reassignments::{
-    AlterPartitionReassignmentsRequest, ReassignablePartition, ReassignableTopic,
-};
+use vltava_protocol::wire::messages::alter_partition::PartitionData;
 use vltava_protocol::wire::messages::broker_heartbeat::BrokerHeartbeatRequest;
 use vltava_protocol::wire::messages::create_partitions::{
     CreatePartitionsRequest, CreatePartitionsTopic,
@@ -24,25 +19,14 @@ use vltava_protocol::wire::messages::create_partitions::{
 use vltava_protocol::wire::messages::create_topics::{CreatableTopic, CreateTopicsRequest};
 use vltava_protocol::wire::messages::delete_topics::DeleteTopicsRequest;
 use vltava_protocol::wire::messages::elect_leaders::ElectLeadersRequest;
-use vltava_protocol::wire::messages::incremental_alter_configs::{
-    AlterConfigsResource, AlterableConfig, IncrementalAlterConfigsRequest,
-};
 use vltava_protocol::wire::messages::unregister_broker::UnregisterBrokerRequest;
-use vltava_protocol::wire::messages::update_features::{FeatureUpdateKey, UpdateFeaturesRequest};
 
 #[test]
 fn ten_thousand_partitions_are_one_request() {
     let mut cluster = Cluster::new(1);
     cluster.activate(true);
-    let request = cluster.register(1, 1, -1);
-    cluster.decide(request.into_request(), 4);
-    let beat = BrokerHeartbeatRequest {
-        broker_id: 1,
-        broker_epoch: cluster.epoch(1),
-        current_metadata_offset: cluster.machine.next_offset,
-        ..Default::default()
-    };
-    cluster.decide(beat.into_request(), 2);
+    cluster.send(cluster.register(1, 1, -1), 4);
+    cluster.send(cluster.heartbeat(1), 2);
     let topic = |num_partitions| CreatableTopic {
         name: "big".to_owned(),
         num_partitions,
@@ -117,18 +101,16 @@ fn happen(cluster: &mut Cluster, random: &mut Random) {
         0 => {
             let clean = if random.below(2) == 0 { cluster.epoch(id) } else { -1 };
             let request = cluster.register(id, random.below(250) as u8, clean);
-            cluster.decide(request.into_request(), 4);
+            cluster.send(request, 4);
         }
         1..=5 => {
             let request = BrokerHeartbeatRequest {
-                broker_id: id,
-                broker_epoch: cluster.epoch(id),
                 current_metadata_offset: cluster.machine.next_offset - random.below(3) as i64,
                 want_fence: random.below(8) == 0,
                 want_shut_down: random.below(8) == 0,
-                ..Default::default()
+                ..cluster.heartbeat(id)
             };
-            cluster.decide(request.into_request(), 2);
+            cluster.send(request, 2);
         }
         6 => {
             cluster.now += random.below(8_000) as Millis;
@@ -141,37 +123,31 @@ fn happen(cluster: &mut Cluster, random: &mut Random) {
                 replication_factor: random.below(4) as i16,
                 ..Default::default()
             };
-            cluster.decide(
-                CreateTopicsRequest { topics: vec![topic], ..Default::default() }.into_request(),
-                7,
-            );
+            cluster.send(CreateTopicsRequest { topics: vec![topic], ..Default::default() }, 7);
         }
         8 if random.below(4) == 0 => {
             let request = DeleteTopicsRequest { topic_names: vec![topic], ..Default::default() };
-            cluster.decide(request.into_request(), 5);
+            cluster.send(request, 5);
         }
         9 => {
             let election_type = random.below(2) as i8;
             let request =
                 ElectLeadersRequest { election_type, topic_partitions: None, ..Default::default() };
-            cluster.decide(request.into_request(), 2);
+            cluster.send(request, 2);
         }
         10 if random.below(6) == 0 => {
             let request = UnregisterBrokerRequest { broker_id: id, ..Default::default() };
-            cluster.decide(request.into_request(), 0);
+            cluster.send(request, 0);
         }
         11 => {
-            let topics = vec![CreatePartitionsTopic {
+            let count = random.below(8) as i32;
+            let topic = CreatePartitionsTopic {
                 name: topic,
-                count: random.below(8) as i32,
+                count,
+                assignments: None,
                 ..Default::default()
-            }];
-            let topics = topics
-                .into_iter()
-                .map(|topic| CreatePartitionsTopic { assignments: None, ..topic })
-                .collect();
-            cluster
-                .decide(CreatePartitionsRequest { topics, ..Default::default() }.into_request(), 3);
+            };
+            cluster.send(CreatePartitionsRequest { topics: vec![topic], ..Default::default() }, 3);
         }
         13 => reassign(cluster, random, topic),
         14 if random.below(4) == 0 => set_elr(cluster, random.below(2) as i16),
@@ -181,50 +157,23 @@ fn happen(cluster: &mut Cluster, random: &mut Random) {
 }
 
 pub(super) fn set_min_insync_replicas(cluster: &mut Cluster, resource_name: String, count: usize) {
-    let config = AlterableConfig {
-        name: "min.insync.replicas".to_owned(),
-        value: Some(count.to_string()),
-        ..Default::default()
-    };
     // Without a name it is the default of all topics.
-    let resource = AlterConfigsResource {
-        resource_type: if resource_name.is_empty() { 4 } else { 2 },
-        resource_name,
-        configs: vec![config],
-        ..Default::default()
-    };
-    let request =
-        IncrementalAlterConfigsRequest { resources: vec![resource], ..Default::default() };
-    cluster.decide(request.into_request(), 1);
+    let kind = if resource_name.is_empty() { 4 } else { 2 };
+    cluster
+        .send(set_config(kind, resource_name, "min.insync.replicas", Some(count.to_string())), 1);
 }
 
 /// Switches eligible leader replicas on or off.
 pub(super) fn set_elr(cluster: &mut Cluster, max_version_level: i16) {
-    let update = FeatureUpdateKey {
-        feature: ELR_VERSION.to_owned(),
-        max_version_level,
-        upgrade_type: if max_version_level > 0 { 1 } else { 2 },
-        ..Default::default()
-    };
-    let request = UpdateFeaturesRequest { feature_updates: vec![update], ..Default::default() };
-    cluster.decide(request.into_request(), 2);
+    let upgrade_type = if max_version_level > 0 { 1 } else { 2 };
+    cluster.send(update_feature(ELR_VERSION, max_version_level, upgrade_type), 2);
 }
 
 /// Begins a reassignment of the first partition, or cancels it.
 pub(super) fn reassign(cluster: &mut Cluster, random: &mut Random, name: String) {
     let mut target: Vec<NodeId> = (1..=4).filter(|_| random.below(2) == 0).collect();
     random.shuffle(&mut target);
-    let partition = ReassignablePartition {
-        replicas: (random.below(3) > 0).then_some(target),
-        ..Default::default()
-    };
-    let topic = ReassignableTopic { name, partitions: vec![partition], ..Default::default() };
-    let request = AlterPartitionReassignmentsRequest {
-        topics: vec![topic],
-        allow_replication_factor_change: true,
-        ..Default::default()
-    };
-    cluster.decide(request.into_request(), 1);
+    cluster.send(reassignment(&name, &[(random.below(3) > 0).then_some(target)]), 1);
 }
 
 fn propose_isr(cluster: &mut Cluster, random: &mut Random, topic: &str) {
@@ -238,17 +187,8 @@ fn propose_isr(cluster: &mut Cluster, random: &mut Random, topic: &str) {
         new_isr: isr,
         ..Default::default()
     };
-    let request = AlterPartitionRequest {
-        broker_id: partition.leader,
-        broker_epoch: cluster.epoch(partition.leader),
-        topics: vec![TopicData {
-            topic_id: topic.id,
-            partitions: vec![data],
-            ..Default::default()
-        }],
-        ..Default::default()
-    };
-    cluster.decide(request.into_request(), 2);
+    let leader = (partition.leader, cluster.epoch(partition.leader));
+    cluster.send(alter_partition(leader, topic.id, data), 2);
 }
 
 #[test]

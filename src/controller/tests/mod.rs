@@ -22,7 +22,18 @@ use vltava_metadata::Image;
 use vltava_metadata::cluster::VersionRange;
 use vltava_metadata::features::{ELR_VERSION, METADATA_VERSION, supported};
 use vltava_protocol::types::{Millis, NodeId, Uuid};
+use vltava_protocol::wire::messages::alter_partition::{
+    AlterPartitionRequest, PartitionData, TopicData,
+};
+use vltava_protocol::wire::messages::alter_partition_reassignments::{
+    AlterPartitionReassignmentsRequest, ReassignablePartition, ReassignableTopic,
+};
+use vltava_protocol::wire::messages::broker_heartbeat::BrokerHeartbeatRequest;
 use vltava_protocol::wire::messages::broker_registration::{BrokerRegistrationRequest, Feature};
+use vltava_protocol::wire::messages::incremental_alter_configs::{
+    AlterConfigsResource, AlterableConfig, IncrementalAlterConfigsRequest,
+};
+use vltava_protocol::wire::messages::update_features::{FeatureUpdateKey, UpdateFeaturesRequest};
 use vltava_protocol::wire::stored::metadata::{
     FeatureLevelRecord, MetadataRecord, PartitionRecord, TopicRecord,
 };
@@ -54,6 +65,47 @@ fn bootstrap(elr: bool) -> Vec<VersionedRecord> {
     records
 }
 
+/// Sets a setting, or deletes it if there is no value.
+fn set_config(
+    resource_type: i8,
+    resource_name: String,
+    name: &str,
+    value: Option<String>,
+) -> IncrementalAlterConfigsRequest {
+    let (name, config_operation) = (name.into(), i8::from(value.is_none()));
+    let configs = vec![AlterableConfig { name, config_operation, value, ..Default::default() }];
+    let resource =
+        AlterConfigsResource { resource_type, resource_name, configs, ..Default::default() };
+    IncrementalAlterConfigsRequest { resources: vec![resource], ..Default::default() }
+}
+
+fn update_feature(name: &str, max_version_level: i16, upgrade_type: i8) -> UpdateFeaturesRequest {
+    let feature = name.into();
+    let update =
+        FeatureUpdateKey { feature, max_version_level, upgrade_type, ..Default::default() };
+    UpdateFeaturesRequest { feature_updates: vec![update], ..Default::default() }
+}
+
+/// Moves partition 0 of a topic to each of these targets; none cancels a move.
+fn reassignment(name: &str, targets: &[Option<Vec<NodeId>>]) -> AlterPartitionReassignmentsRequest {
+    let to = |replicas| ReassignablePartition { replicas, ..Default::default() };
+    let partitions = targets.iter().cloned().map(to).collect();
+    let topics = vec![ReassignableTopic { name: name.into(), partitions, ..Default::default() }];
+
+    AlterPartitionReassignmentsRequest { topics, ..Default::default() }
+}
+
+/// A leader, by its id and its broker epoch, proposes the in-sync set of one partition.
+fn alter_partition(
+    leader: (NodeId, i64),
+    topic_id: Uuid,
+    data: PartitionData,
+) -> AlterPartitionRequest {
+    let topics = vec![TopicData { topic_id, partitions: vec![data], ..Default::default() }];
+    let (broker_id, broker_epoch) = leader;
+    AlterPartitionRequest { broker_id, broker_epoch, topics, ..Default::default() }
+}
+
 /// A machine, its log and its clock.
 struct Cluster {
     machine: Machine,
@@ -76,8 +128,7 @@ impl Cluster {
         let mut cluster = Self::new(1);
         cluster.activate(true);
         for id in 1..=brokers {
-            let request = cluster.register(id, 1, -1);
-            cluster.decide(request.into_request(), 4);
+            cluster.send(cluster.register(id, 1, -1), 4);
         }
         let topic_id = Uuid::from_bytes([7; 16]);
         let topic = TopicRecord { name: "t".to_owned(), topic_id, ..Default::default() };
@@ -107,6 +158,21 @@ impl Cluster {
         let decision = self.machine.decide(&request, &context, self.now);
         self.take(decision.records.clone());
         decision
+    }
+
+    /// Like `decide`, for callers that need only the response.
+    fn send<E: Exchange>(&mut self, request: E, version: i16) -> E::Reply {
+        E::from_reply(self.decide(request.into_request(), version).reply).expect("its own reply")
+    }
+
+    /// The heartbeat of a broker that has read the whole log.
+    fn heartbeat(&self, broker_id: NodeId) -> BrokerHeartbeatRequest {
+        BrokerHeartbeatRequest {
+            broker_id,
+            broker_epoch: self.epoch(broker_id),
+            current_metadata_offset: self.machine.next_offset,
+            ..Default::default()
+        }
     }
 
     fn activate(&mut self, elr: bool) -> Vec<VersionedRecord> {

@@ -2,34 +2,12 @@
 
 use super::*;
 use vltava_protocol::error::ErrorCode;
-use vltava_protocol::wire::messages::alter_partition::{
-    AlterPartitionRequest, PartitionData, TopicData,
-};
-use vltava_protocol::wire::messages::alter_partition_reassignments::{
-    AlterPartitionReassignmentsRequest, ReassignablePartition, ReassignableTopic,
-};
-use vltava_protocol::wire::messages::broker_heartbeat::BrokerHeartbeatRequest;
 
 #[test]
 fn a_partition_named_twice_in_one_request_is_refused() {
     let partition = PartitionRecord { isr: vec![1, 2], leader: 1, ..Default::default() };
     let mut cluster = Cluster::with_partition(3, partition);
-    let to = |replicas: &[NodeId]| ReassignablePartition {
-        replicas: Some(replicas.to_vec()),
-        ..Default::default()
-    };
-    let topic = ReassignableTopic {
-        name: "t".to_owned(),
-        partitions: vec![to(&[3]), to(&[1, 2, 3])],
-        ..Default::default()
-    };
-    let request = AlterPartitionReassignmentsRequest {
-        topics: vec![topic],
-        allow_replication_factor_change: true,
-        ..Default::default()
-    };
-    let reply = cluster.decide(request.into_request(), 1).reply;
-    let reply = AlterPartitionReassignmentsRequest::from_reply(reply).expect("its own reply");
+    let reply = cluster.send(reassignment("t", &[Some(vec![3]), Some(vec![1, 2, 3])]), 1);
     let codes: Vec<_> = reply.responses[0].partitions.iter().map(|one| one.error_code).collect();
     assert_eq!(codes, [0, ErrorCode::InvalidRequest.code()]);
     let partition = cluster.machine.topic("t").and_then(|topic| topic.partition(0));
@@ -42,15 +20,7 @@ fn a_partition_named_twice_in_one_request_is_refused() {
 
 /// Moves the partition to `target`. Then its leader finds `isr` in sync. Returns the replicas, and those in sync.
 fn moved(cluster: &mut Cluster, target: &[NodeId], isr: &[NodeId]) -> (Vec<NodeId>, Vec<NodeId>) {
-    let to = ReassignablePartition { replicas: Some(target.to_vec()), ..Default::default() };
-    let topic =
-        ReassignableTopic { name: "t".to_owned(), partitions: vec![to], ..Default::default() };
-    let request = AlterPartitionReassignmentsRequest {
-        topics: vec![topic],
-        allow_replication_factor_change: true,
-        ..Default::default()
-    };
-    cluster.decide(request.into_request(), 1);
+    cluster.send(reassignment("t", &[Some(target.to_vec())]), 1);
     let topic = cluster.machine.topic("t").expect("the topic").clone();
     let partition = topic.partition(0).expect("a partition");
     let data = PartitionData {
@@ -59,15 +29,8 @@ fn moved(cluster: &mut Cluster, target: &[NodeId], isr: &[NodeId]) -> (Vec<NodeI
         new_isr: isr.to_vec(),
         ..Default::default()
     };
-    let topics =
-        vec![TopicData { topic_id: topic.id, partitions: vec![data], ..Default::default() }];
-    let request = AlterPartitionRequest {
-        broker_id: partition.leader,
-        broker_epoch: cluster.epoch(partition.leader),
-        topics,
-        ..Default::default()
-    };
-    cluster.decide(request.into_request(), 2);
+    let leader = (partition.leader, cluster.epoch(partition.leader));
+    cluster.send(alter_partition(leader, topic.id, data), 2);
     let partition = cluster.machine.topic("t").and_then(|topic| topic.partition(0));
     let partition = partition.expect("a partition");
     (partition.replicas.clone(), partition.isr.clone())
@@ -75,14 +38,7 @@ fn moved(cluster: &mut Cluster, target: &[NodeId], isr: &[NodeId]) -> (Vec<NodeI
 
 /// A heartbeat of a broker that serves, or wants to be fenced.
 fn beat(cluster: &mut Cluster, broker_id: NodeId, want_fence: bool) {
-    let request = BrokerHeartbeatRequest {
-        broker_id,
-        broker_epoch: cluster.epoch(broker_id),
-        current_metadata_offset: cluster.machine.next_offset,
-        want_fence,
-        ..Default::default()
-    };
-    cluster.decide(request.into_request(), 2);
+    cluster.send(BrokerHeartbeatRequest { want_fence, ..cluster.heartbeat(broker_id) }, 2);
 }
 
 #[test]
@@ -108,14 +64,7 @@ fn a_reassignment_is_not_cancelled_in_favour_of_dead_replicas() {
     }
     assert_eq!(moved(&mut cluster, &[3, 4], &[1, 3]), (vec![3, 4, 1, 2], vec![1, 3]));
     beat(&mut cluster, 1, true);
-    let topic = ReassignableTopic {
-        name: "t".to_owned(),
-        partitions: vec![ReassignablePartition { replicas: None, ..Default::default() }],
-        ..Default::default()
-    };
-    let request = AlterPartitionReassignmentsRequest { topics: vec![topic], ..Default::default() };
-    let reply = cluster.decide(request.into_request(), 1).reply;
-    let reply = AlterPartitionReassignmentsRequest::from_reply(reply).expect("its own reply");
+    let reply = cluster.send(reassignment("t", &[None]), 1);
     let code = reply.responses[0].partitions[0].error_code;
     assert_eq!(code, ErrorCode::InvalidReplicaAssignment.code());
     let partition = cluster.machine.topic("t").and_then(|topic| topic.partition(0));

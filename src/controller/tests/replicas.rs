@@ -2,18 +2,15 @@
 //! changes late, stop cleanly or crash, and lose records when they crash. After each step every replica that may be
 //! elected has all committed records.
 
-use super::Cluster;
 use super::histories::{reassign, set_min_insync_replicas};
-use crate::requests::Exchange;
+use super::{Cluster, alter_partition};
 use vltava_metadata::Image;
 use vltava_metadata::configs::ResourceType;
 use vltava_metadata::topics::{LeaderRecoveryState, PartitionRegistration};
 use vltava_protocol::error::ErrorCode;
 use vltava_protocol::random::Random;
 use vltava_protocol::types::{LeaderEpoch, Millis, NodeId, Offset};
-use vltava_protocol::wire::messages::alter_partition::{
-    AlterPartitionRequest, BrokerState, PartitionData, TopicData,
-};
+use vltava_protocol::wire::messages::alter_partition::{BrokerState, PartitionData};
 use vltava_protocol::wire::messages::broker_heartbeat::BrokerHeartbeatRequest;
 use vltava_protocol::wire::messages::create_topics::{
     CreatableReplicaAssignment, CreatableTopic, CreateTopicsRequest,
@@ -116,7 +113,7 @@ impl World {
             ..Default::default()
         };
         let request = CreateTopicsRequest { topics: vec![topic], ..Default::default() };
-        world.cluster.decide(request.into_request(), 7);
+        world.cluster.send(request, 7);
         set_min_insync_replicas(&mut world.cluster, TOPIC.to_owned(), 2);
         world.publish();
         world
@@ -284,12 +281,8 @@ impl World {
             new_isr_with_epochs: proposal.isr.iter().map(state).collect(),
             ..Default::default()
         };
-        let topics =
-            vec![TopicData { topic_id: topic.id, partitions: vec![data], ..Default::default() }];
-        let request =
-            AlterPartitionRequest { broker_id: leader, broker_epoch, topics, ..Default::default() };
-        let reply = self.cluster.decide(request.into_request(), 3).reply;
-        let reply = AlterPartitionRequest::from_reply(reply).expect("its own reply");
+        let request = alter_partition((leader, broker_epoch), topic.id, data);
+        let reply = self.cluster.send(request, 3);
         let answer = reply.topics.first().and_then(|topic| topic.partitions.first());
         let answer = answer.map_or(Err(ErrorCode::StaleBrokerEpoch), |one| match one.error_code {
             0 => Ok(Altered {
@@ -328,8 +321,7 @@ impl World {
             want_shut_down: broker.leaves,
             ..Default::default()
         };
-        let reply = self.cluster.decide(request.into_request(), 2).reply;
-        let reply = BrokerHeartbeatRequest::from_reply(reply).expect("its own reply");
+        let reply = self.cluster.send(request, 2);
         if reply.should_shut_down {
             self.stop(id, true);
         }
@@ -355,12 +347,7 @@ impl World {
         broker.incarnation = broker.incarnation.wrapping_add(1);
         let previous = if broker.is_clean { broker.epoch } else { -1 };
         let request = self.cluster.register(id, broker.incarnation, previous);
-        let reply = self.cluster.decide(request.into_request(), 4).reply;
-        let reply =
-            vltava_protocol::wire::messages::broker_registration::BrokerRegistrationRequest::from_reply(
-                reply,
-            );
-        let reply = reply.expect("its own reply");
+        let reply = self.cluster.send(request, 4);
         if reply.error_code != 0 {
             return;
         }
@@ -390,7 +377,7 @@ impl World {
             3 => reassign(&mut self.cluster, &mut self.random, TOPIC.to_owned()),
             4 => {
                 let request = ElectLeadersRequest { topic_partitions: None, ..Default::default() };
-                self.cluster.decide(request.into_request(), 2);
+                self.cluster.send(request, 2);
             }
             5..9 => {
                 self.cluster.now += Millis::try_from(self.random.below(2_000)).expect("short");

@@ -5,14 +5,12 @@ use std::fmt::Write as _;
 
 use goldenscript::{ArgumentConsumer, Command};
 
-use super::Cluster;
+use super::{Cluster, alter_partition, set_config, update_feature};
 use crate::requests::{Exchange, RequestContext};
 use vltava_protocol::error::{ApiError, ErrorCode};
 use vltava_protocol::types::{Millis, NodeId, Uuid};
 use vltava_protocol::wire::messages::allocate_producer_ids::AllocateProducerIdsRequest;
-use vltava_protocol::wire::messages::alter_partition::{
-    AlterPartitionRequest, BrokerState, PartitionData, TopicData,
-};
+use vltava_protocol::wire::messages::alter_partition::{BrokerState, PartitionData};
 use vltava_protocol::wire::messages::broker_heartbeat::BrokerHeartbeatRequest;
 use vltava_protocol::wire::messages::broker_registration::BrokerRegistrationRequest;
 use vltava_protocol::wire::messages::create_partitions::{
@@ -23,15 +21,11 @@ use vltava_protocol::wire::messages::create_topics::{
 };
 use vltava_protocol::wire::messages::delete_topics::{DeleteTopicState, DeleteTopicsRequest};
 use vltava_protocol::wire::messages::elect_leaders::{ElectLeadersRequest, TopicPartitions};
-use vltava_protocol::wire::messages::incremental_alter_configs::{
-    AlterConfigsResource, AlterableConfig, IncrementalAlterConfigsRequest,
-};
 use vltava_protocol::wire::messages::unregister_broker::UnregisterBrokerRequest;
-use vltava_protocol::wire::messages::update_features::{FeatureUpdateKey, UpdateFeaturesRequest};
 use vltava_protocol::wire::stored::metadata::{MetadataRecord, PartitionChangeRecord};
 use vltava_raft::events::VersionedRecord;
 use vltava_raft::presence::Link;
-use vltava_testing::{Outcome, scripts};
+use vltava_testing::{Outcome, number, scripts, word};
 
 /// Parses `1,2` as a list of nodes; `-` is empty.
 fn nodes(text: &str) -> Outcome<Vec<NodeId>> {
@@ -165,10 +159,9 @@ impl Cluster {
     }
 
     fn run_create(&mut self, mut args: ArgumentConsumer<'_>) -> Outcome<String> {
-        let mut topic =
-            CreatableTopic { num_partitions: -1, replication_factor: -1, ..Default::default() };
-        topic.num_partitions = args.lookup_parse("partitions")?.unwrap_or(-1);
-        topic.replication_factor = args.lookup_parse("factor")?.unwrap_or(-1);
+        let num_partitions = number(&mut args, "partitions", -1)?;
+        let replication_factor = number(&mut args, "factor", -1)?;
+        let mut topic = CreatableTopic { num_partitions, replication_factor, ..Default::default() };
         if let Some(text) = args.lookup_parse::<String>("assign")? {
             let assignment = |(index, broker_ids)| CreatableReplicaAssignment {
                 partition_index: index,
@@ -183,7 +176,7 @@ impl Cluster {
             topic.configs =
                 vec![CreatableTopicConfig { name: name.to_owned(), value, ..Default::default() }];
         }
-        let validate_only = args.lookup_parse("validate")?.unwrap_or(false);
+        let validate_only = number(&mut args, "validate", false)?;
         let topics = args
             .rest_pos()
             .into_iter()
@@ -203,7 +196,7 @@ impl Cluster {
     }
 
     fn run_grow(&mut self, mut args: ArgumentConsumer<'_>) -> Outcome<String> {
-        let count = args.lookup_parse("count")?.unwrap_or(1);
+        let count = number(&mut args, "count", 1)?;
         let assigned = args.lookup_parse::<String>("assign")?;
         let assigned = assigned.map(|text| assignments(&text)).transpose()?.map(|lists| {
             let assignment =
@@ -221,12 +214,8 @@ impl Cluster {
         let (mut text, reply) =
             self.ask(CreatePartitionsRequest { topics, ..Default::default() }, 3);
         for result in reply.results {
-            let _ = writeln!(
-                text,
-                "{} {}",
-                result.name,
-                show_error(result.error_code, result.error_message.as_deref())
-            );
+            let error = show_error(result.error_code, result.error_message.as_deref());
+            let _ = writeln!(text, "{} {error}", result.name);
         }
         Ok(text)
     }
@@ -254,8 +243,8 @@ impl Cluster {
         let id: NodeId = args.next_pos().ok_or("a broker")?.parse()?;
         match name {
             "register" => {
-                let incarnation = args.lookup_parse("incarnation")?.unwrap_or(1);
-                let previous = args.lookup_parse("previous")?.unwrap_or(-1);
+                let incarnation = number(&mut args, "incarnation", 1)?;
+                let previous = number(&mut args, "previous", -1)?;
                 let rack = args.lookup_parse("rack")?;
                 let request =
                     BrokerRegistrationRequest { rack, ..self.register(id, incarnation, previous) };
@@ -264,16 +253,18 @@ impl Cluster {
                 Ok(format!("{text}{error} epoch={}\n", reply.broker_epoch))
             }
             "heartbeat" => {
-                let directory = args.lookup_parse("offline")?.unwrap_or(false);
+                let directory = number(&mut args, "offline", false)?;
                 let byte = u8::try_from(id)?;
                 let request = BrokerHeartbeatRequest {
                     broker_id: id,
-                    broker_epoch: args.lookup_parse("epoch")?.unwrap_or(self.epoch(id)),
-                    current_metadata_offset: args
-                        .lookup_parse("offset")?
-                        .unwrap_or(self.machine.next_offset - 1),
-                    want_fence: args.lookup_parse("fence")?.unwrap_or(false),
-                    want_shut_down: args.lookup_parse("shutdown")?.unwrap_or(false),
+                    broker_epoch: number(&mut args, "epoch", self.epoch(id))?,
+                    current_metadata_offset: number(
+                        &mut args,
+                        "offset",
+                        self.machine.next_offset - 1,
+                    )?,
+                    want_fence: number(&mut args, "fence", false)?,
+                    want_shut_down: number(&mut args, "shutdown", false)?,
                     offline_log_dirs: directory
                         .then(|| Uuid::from_bytes([byte + 200; 16]))
                         .into_iter()
@@ -310,7 +301,7 @@ impl Cluster {
     }
 
     fn run_elect(&mut self, mut args: ArgumentConsumer<'_>) -> Outcome<String> {
-        let election_type = args.lookup_parse("kind")?.unwrap_or(0);
+        let election_type = number(&mut args, "kind", 0)?;
         let mut topics = Vec::new();
         for argument in args.rest_pos() {
             let (topic, index) = place(&argument.value)?;
@@ -333,11 +324,11 @@ impl Cluster {
 
     /// `isr topic:0 1,2 [from=] [leader_epoch=] [partition_epoch=] [recovery=]`
     fn run_isr(&mut self, mut args: ArgumentConsumer<'_>) -> Outcome<String> {
-        let (topic, index) = place(&args.next_pos().ok_or("a partition")?.value)?;
-        let isr = nodes(&args.next_pos().ok_or("a set")?.value)?;
+        let (topic, index) = place(&word(&mut args)?)?;
+        let isr = nodes(&word(&mut args)?)?;
         let found = self.machine.topic(&topic).ok_or("a topic")?.clone();
         let partition = found.partition(index).ok_or("a partition")?;
-        let from = args.lookup_parse("from")?.unwrap_or(partition.leader);
+        let from = number(&mut args, "from", partition.leader)?;
         let states = isr.iter().map(|&broker_id| BrokerState {
             broker_id,
             broker_epoch: self.epoch(broker_id),
@@ -345,25 +336,13 @@ impl Cluster {
         });
         let data = PartitionData {
             partition_index: index,
-            leader_epoch: args.lookup_parse("leader_epoch")?.unwrap_or(partition.leader_epoch),
-            partition_epoch: args
-                .lookup_parse("partition_epoch")?
-                .unwrap_or(partition.partition_epoch),
-            leader_recovery_state: args.lookup_parse("recovery")?.unwrap_or(0),
+            leader_epoch: number(&mut args, "leader_epoch", partition.leader_epoch)?,
+            partition_epoch: number(&mut args, "partition_epoch", partition.partition_epoch)?,
+            leader_recovery_state: number(&mut args, "recovery", 0)?,
             new_isr_with_epochs: states.collect(),
             ..Default::default()
         };
-        let request = AlterPartitionRequest {
-            broker_id: from,
-            broker_epoch: self.epoch(from),
-            topics: vec![TopicData {
-                topic_id: found.id,
-                partitions: vec![data],
-                ..Default::default()
-            }],
-            ..Default::default()
-        };
-        let (text, reply) = self.ask(request, 3);
+        let (text, reply) = self.ask(alter_partition((from, self.epoch(from)), found.id, data), 3);
         let answer = reply.topics.first().and_then(|topic| topic.partitions.first());
         Ok(match answer {
             Some(answer) => {
@@ -374,48 +353,29 @@ impl Cluster {
     }
 
     fn run_feature(&mut self, mut args: ArgumentConsumer<'_>) -> Outcome<String> {
-        let upgrade_type = args.lookup_parse("type")?.unwrap_or(1);
-        self.machine.settings.kraft_version = args.lookup_parse("kraft")?.unwrap_or(1);
+        let upgrade_type = number(&mut args, "type", 1)?;
+        self.machine.settings.kraft_version = number(&mut args, "kraft", 1)?;
         let refusal: Option<String> = args.lookup_parse("refusal")?;
         self.machine.settings.kraft_refusal =
             refusal.map(|why| ApiError::new(ErrorCode::InvalidUpdateVersion, why));
-        let feature = args.next_pos().ok_or("a feature")?.value.clone();
+        let feature = word(&mut args)?;
         let max_version_level = args.next_pos().ok_or("a level")?.parse()?;
-        let update =
-            FeatureUpdateKey { feature, max_version_level, upgrade_type, ..Default::default() };
-        let (text, reply) = self
-            .ask(UpdateFeaturesRequest { feature_updates: vec![update], ..Default::default() }, 2);
+        let (text, reply) = self.ask(update_feature(&feature, max_version_level, upgrade_type), 2);
         Ok(format!("{text}{}\n", show_error(reply.error_code, reply.error_message.as_deref())))
     }
 
     /// `set kind name key=value`: without a value it deletes the setting.
     fn run_set(&mut self, mut args: ArgumentConsumer<'_>) -> Outcome<String> {
         let resource_type = args.next_pos().ok_or("a kind")?.parse()?;
-        let resource_name = args.next_pos().ok_or("a name")?.value.clone();
-        let setting = args.next_pos().ok_or("a setting")?.value.clone();
+        let resource_name = word(&mut args)?;
+        let setting = word(&mut args)?;
         let (name, value) =
             setting.split_once('=').map_or((&*setting, None), |(name, value)| (name, Some(value)));
-        let config = AlterableConfig {
-            name: name.to_owned(),
-            config_operation: i8::from(value.is_none()),
-            value: value.map(str::to_owned),
-            ..Default::default()
-        };
-        let resource = AlterConfigsResource {
-            resource_type,
-            resource_name,
-            configs: vec![config],
-            ..Default::default()
-        };
-        let request =
-            IncrementalAlterConfigsRequest { resources: vec![resource], ..Default::default() };
+        let request = set_config(resource_type, resource_name, name, value.map(str::to_owned));
         let (mut text, reply) = self.ask(request, 1);
         for result in reply.responses {
-            let _ = writeln!(
-                text,
-                "{}",
-                show_error(result.error_code, result.error_message.as_deref())
-            );
+            let error = show_error(result.error_code, result.error_message.as_deref());
+            let _ = writeln!(text, "{error}");
         }
         Ok(text)
     }
@@ -461,7 +421,7 @@ impl goldenscript::Runner for Cluster {
         let mut args = command.consume_args();
         match command.name.as_str() {
             "activate" => {
-                let elr = args.lookup_parse("elr")?.unwrap_or(true);
+                let elr = number(&mut args, "elr", true)?;
                 let records = self.activate(elr);
                 Ok(self.show_records(&records))
             }
@@ -472,8 +432,8 @@ impl goldenscript::Runner for Cluster {
             "due" => Ok(self.due()),
             "link" => {
                 let id: NodeId = args.next_pos().ok_or("a broker")?.parse()?;
-                let is_lost = args.lookup_parse("lost")?.unwrap_or(false);
-                let returns = args.lookup_parse("returns")?.unwrap_or(0);
+                let is_lost = number(&mut args, "lost", false)?;
+                let returns = number(&mut args, "returns", 0)?;
                 let links = BTreeMap::from([(id, Link { is_lost, returns })]);
                 self.machine.heartbeats.see_links(&links, self.now);
                 Ok(String::new())

@@ -2,15 +2,13 @@
 
 use std::sync::Arc;
 
+use super::builders::commit_of;
 use super::shard::Shard;
 use crate::request::{GroupReply, GroupRequest};
 use crate::settings::GroupSettings;
 use vltava_metadata::Image;
 use vltava_metadata::topics::TopicImage;
 use vltava_protocol::types::{OFFSETS_TOPIC, TopicId, Uuid};
-use vltava_protocol::wire::messages::offset_commit::{
-    OffsetCommitRequest, OffsetCommitRequestPartition, OffsetCommitRequestTopic,
-};
 use vltava_protocol::wire::messages::offset_fetch::OffsetFetchRequestGroup;
 
 fn id(number: u8) -> TopicId {
@@ -31,20 +29,8 @@ fn cluster(topic: u8) -> Arc<Image> {
 fn shard() -> Shard {
     let mut shard = Shard::new(GroupSettings::default());
     for (partition_index, topic_id) in [(0, TopicId::ZERO), (1, id(1))] {
-        let partition = OffsetCommitRequestPartition { partition_index, ..Default::default() };
-        let topic = OffsetCommitRequestTopic {
-            name: "topic".into(),
-            topic_id,
-            partitions: vec![partition],
-            ..Default::default()
-        };
-        let request = OffsetCommitRequest {
-            group_id: "g".into(),
-            generation_id_or_member_epoch: -1,
-            retention_time_ms: -1,
-            topics: vec![topic],
-            ..Default::default()
-        };
+        let mut request = commit_of("topic", [partition_index], 0);
+        request.topics[0].topic_id = topic_id;
         shard.ask(GroupRequest::CommitOffsets { request, version: 10 });
     }
     shard

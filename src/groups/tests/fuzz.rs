@@ -4,22 +4,18 @@
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
-use bytes::Bytes;
-
+use super::builders::{
+    assignment_of, commit_of, context_of, heartbeat_of, leave_of, protocol_of, sync_of,
+};
 use super::replies::{recorded, show_group};
 use super::shard::{Replies, Shard, subscription};
 use crate::classic::{ClassicGroup, State};
 use crate::machine::Group;
-use crate::request::{GroupReply, GroupRequest, RequestContext};
+use crate::request::{GroupReply, GroupRequest};
 use crate::settings::GroupSettings;
 use vltava_protocol::random::Random;
-use vltava_protocol::wire::messages::heartbeat::HeartbeatRequest;
-use vltava_protocol::wire::messages::join_group::{JoinGroupRequest, JoinGroupRequestProtocol};
-use vltava_protocol::wire::messages::leave_group::{LeaveGroupRequest, MemberIdentity};
-use vltava_protocol::wire::messages::offset_commit::{
-    OffsetCommitRequest, OffsetCommitRequestPartition, OffsetCommitRequestTopic,
-};
-use vltava_protocol::wire::messages::sync_group::{SyncGroupRequest, SyncGroupRequestAssignment};
+use vltava_protocol::wire::messages::join_group::JoinGroupRequest;
+use vltava_protocol::wire::messages::sync_group::SyncGroupRequest;
 
 /// The state of the clients: by group, their member ids and the latest generation they know.
 #[derive(Default)]
@@ -51,11 +47,7 @@ impl Clients {
 const INSTANCES: [Option<&str>; 5] = [None, None, None, Some("i"), Some("j")];
 
 fn join(group: &str, member: (String, i32), dice: &mut Random) -> GroupRequest {
-    let protocol = |(name, topics): &(&str, &[&str])| JoinGroupRequestProtocol {
-        name: (*name).into(),
-        metadata: subscription(topics),
-        ..Default::default()
-    };
+    let protocol = |(name, topics): &(&str, &[&str])| protocol_of(name, subscription(topics));
     let offers: [&[(&str, &[&str])]; 4] = [
         &[("range", &["t"])],
         &[("range", &["t", "u"]), ("sticky", &["u"])],
@@ -74,12 +66,7 @@ fn join(group: &str, member: (String, i32), dice: &mut Random) -> GroupRequest {
         protocols: dice.one(&offers[..]).iter().map(protocol).collect(),
         ..Default::default()
     };
-    let context = RequestContext {
-        version: dice.below(10) as i16,
-        client_id: "c".into(),
-        client_host: "/127.0.0.1".into(),
-        ..RequestContext::default()
-    };
+    let context = context_of(dice.below(10) as i16);
     GroupRequest::Join { request, context }
 }
 
@@ -92,74 +79,36 @@ fn sync(
     let mut assignments = Vec::new();
     if let Some(Group::Classic(known)) = shard.machine.groups.get(group) {
         for member in known.members.keys().filter(|_| dice.below(5) > 0) {
-            let assignment = Bytes::from(format!("{member}@{generation_id}"));
-            let member_id = member.as_ref().into();
-            assignments.push(SyncGroupRequestAssignment {
-                member_id,
-                assignment,
-                ..Default::default()
-            });
+            assignments.push(assignment_of(member, format!("{member}@{generation_id}")));
         }
     }
     let group_instance_id =
         if dice.below(4) == 0 { dice.one(&INSTANCES).map(Into::into) } else { None };
-    let group_id = group.into();
-    GroupRequest::Sync(SyncGroupRequest {
-        group_id,
-        generation_id,
-        member_id,
-        group_instance_id,
-        assignments,
-        ..Default::default()
-    })
+    let request = sync_of(group, &member_id, generation_id);
+    GroupRequest::Sync(SyncGroupRequest { group_instance_id, assignments, ..request })
 }
 
 fn commit(group: &str, (member_id, generation): (String, i32), dice: &mut Random) -> GroupRequest {
-    let partition = OffsetCommitRequestPartition {
-        partition_index: dice.below(3) as i32,
-        committed_offset: dice.below(1_000) as i64,
-        ..Default::default()
-    };
-    let name = (*dice.one(&["t", "u"])).into();
-    let topics =
-        vec![OffsetCommitRequestTopic { name, partitions: vec![partition], ..Default::default() }];
-    let request = OffsetCommitRequest {
-        group_id: group.into(),
-        member_id,
-        generation_id_or_member_epoch: generation,
-        topics,
-        ..Default::default()
-    };
+    let (partition, offset) = (dice.below(3) as i32, dice.below(1_000) as i64);
+    let mut request = commit_of(["t", "u"][dice.below(2)], [partition], offset);
+    (request.group_id, request.member_id) = (group.into(), member_id);
+    request.generation_id_or_member_epoch = generation;
     GroupRequest::CommitOffsets { request, version: 9 }
 }
 
 fn request(shard: &Shard, clients: &Clients, group: &str, dice: &mut Random) -> GroupRequest {
     let member = clients.pick(group, dice);
-    let group_id: String = group.into();
+
     match dice.below(20) {
         0..=6 => join(group, member, dice),
         7..=11 => sync(shard, group, member, dice),
-        12..=14 => {
-            let (member_id, generation_id) = member;
-            GroupRequest::Heartbeat(HeartbeatRequest {
-                group_id,
-                generation_id,
-                member_id,
-                ..Default::default()
-            })
-        }
+        12..=14 => heartbeat_of(group, &member.0, member.1),
         15 => {
             let instance = if member.0.is_empty() { *dice.one(&INSTANCES) } else { None };
-            let group_instance_id = instance.map(Into::into);
-            let members = vec![MemberIdentity {
-                member_id: member.0,
-                group_instance_id,
-                ..Default::default()
-            }];
-            GroupRequest::Leave(LeaveGroupRequest { group_id, members, ..Default::default() })
+            leave_of(group, member.0, instance)
         }
         16..=18 => commit(group, member, dice),
-        _ => GroupRequest::Delete { group_ids: vec![group_id] },
+        _ => GroupRequest::Delete { group_ids: vec![group.into()] },
     }
 }
 
@@ -203,7 +152,7 @@ fn check_group(group: &ClassicGroup, shard: &Shard) {
         .flat_map(|member| [member.joining, member.syncing])
         .flatten()
         .collect();
-    assert!(waiting.iter().all(|ticket| shard.open.contains(ticket)), "who waits is known to wait");
+    assert!(waiting.iter().all(|ticket| shard.open.contains(ticket)), "a waiting request is open");
     let joining = group.members.values().filter(|member| member.joining.is_some()).count();
     assert_eq!(joining, group.joining);
     assert!(
@@ -231,7 +180,7 @@ fn check_group(group: &ClassicGroup, shard: &Shard) {
             crate::machine::Timer::Session { group: group.id.clone(), member: member.id.clone() };
         assert!(
             shard.timers.contains_key(&timer) || member.is_exempt_from_heartbeats(),
-            "someone minds {}",
+            "a timer watches {}",
             member.id
         );
     }

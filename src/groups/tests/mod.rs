@@ -1,5 +1,6 @@
 //! Tests of the group machine: golden scripts, random histories, and records written by Kafka.
 
+mod builders;
 mod consumer;
 mod deleted_topics;
 mod fuzz;

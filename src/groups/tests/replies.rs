@@ -31,6 +31,11 @@ fn share(bytes: &Bytes) -> String {
     scripting::show_share(bytes).unwrap_or_else(|| format!("{:?}", text(bytes)))
 }
 
+/// The instance id of a static member, in brackets.
+fn bracketed(instance: Option<&str>) -> String {
+    instance.map(|instance| format!("({instance})")).unwrap_or_default()
+}
+
 pub(super) fn show(replies: &Replies) -> String {
     replies.iter().map(|(ticket, reply)| format!("#{} {}\n", ticket.0, show_one(reply))).collect()
 }
@@ -101,9 +106,8 @@ fn show_result(topic: &str, partition: i32, error_code: i16) -> String {
 
 fn show_leave(reply: &LeaveGroupResponse) -> String {
     let member = |member: &MemberResponse| {
-        let instance = member.group_instance_id.as_deref().map(|instance| format!("({instance})"));
-        let name = short_name(&member.member_id);
-        format!(" {name}{}={}", instance.unwrap_or_default(), code(member.error_code))
+        let instance = bracketed(member.group_instance_id.as_deref());
+        format!(" {}{instance}={}", short_name(&member.member_id), code(member.error_code))
     };
     let members = reply.members.iter().map(member).collect::<String>();
     format!("leave {}{members}", code(reply.error_code))
@@ -115,8 +119,7 @@ fn show_join(reply: &JoinGroupResponse) -> String {
         return format!("join {} member={name:?}", code(reply.error_code));
     }
     let members = reply.members.iter().map(|member| {
-        let instance = member.group_instance_id.as_deref().map(|instance| format!("({instance})"));
-        format!("{}{}", short_name(&member.member_id), instance.unwrap_or_default())
+        short_name(&member.member_id) + &bracketed(member.group_instance_id.as_deref())
     });
     let members: Vec<String> = members.collect();
     format!(
@@ -134,11 +137,7 @@ fn show_described(group: &DescribedGroup) -> String {
         format!(
             "\n  {}{} client={} host={} metadata={} assignment={}",
             short_name(&member.member_id),
-            member
-                .group_instance_id
-                .as_deref()
-                .map(|instance| format!("({instance})"))
-                .unwrap_or_default(),
+            bracketed(member.group_instance_id.as_deref()),
             member.client_id,
             member.client_host,
             member.member_metadata.len(),
@@ -224,13 +223,8 @@ pub(super) fn show_state(code: i8, kind: GroupKind) -> String {
 /// The recorded state of a classic group.
 pub(super) fn show_group(group: &crate::classic::ClassicGroup) -> String {
     let members = group.members.values().map(|member| {
-        let instance = member.instance_id.as_deref().map(|instance| format!("({instance})"));
-        format!(
-            " {}{}={}",
-            short_name(&member.id),
-            instance.unwrap_or_default(),
-            share(&member.assignment)
-        )
+        let instance = bracketed(member.instance_id.as_deref());
+        format!(" {}{instance}={}", short_name(&member.id), share(&member.assignment))
     });
     format!(
         "group {} {} generation={} type={} protocol={} leader={}{}",

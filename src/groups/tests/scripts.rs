@@ -9,6 +9,8 @@ use std::sync::Arc;
 use bytes::Bytes;
 use goldenscript::{ArgumentConsumer, Command, Runner};
 
+use super::builders::{assignment_of, context_of, protocol_of};
+use super::consumer::client::change;
 use super::consumer::scripting;
 use super::replies::{show, show_group, show_records};
 use super::shard::{BEGIN, Replies, Shard, full_name, subscription};
@@ -24,7 +26,7 @@ use vltava_metadata::Image;
 use vltava_metadata::topics::TopicImage;
 use vltava_protocol::types::Uuid;
 use vltava_protocol::wire::messages::heartbeat::HeartbeatRequest;
-use vltava_protocol::wire::messages::join_group::{JoinGroupRequest, JoinGroupRequestProtocol};
+use vltava_protocol::wire::messages::join_group::JoinGroupRequest;
 use vltava_protocol::wire::messages::leave_group::{LeaveGroupRequest, MemberIdentity};
 use vltava_protocol::wire::messages::list_groups::ListGroupsRequest;
 use vltava_protocol::wire::messages::offset_commit::{
@@ -36,9 +38,9 @@ use vltava_protocol::wire::messages::offset_delete::{
 use vltava_protocol::wire::messages::offset_fetch::{
     OffsetFetchRequestGroup, OffsetFetchRequestTopics,
 };
-use vltava_protocol::wire::messages::sync_group::{SyncGroupRequest, SyncGroupRequestAssignment};
+use vltava_protocol::wire::messages::sync_group::SyncGroupRequest;
 use vltava_protocol::wire::messages::txn_offset_commit::TxnOffsetCommitRequest;
-use vltava_testing::{Outcome, bytes, named, number, scripts, word};
+use vltava_testing::{Outcome, bytes, named, number, partition, scripts, word, words};
 
 struct Script {
     shard: Shard,
@@ -79,15 +81,11 @@ fn join(args: &mut ArgumentConsumer<'_>) -> Outcome<GroupRequest> {
         } else {
             Bytes::from(topics.concat())
         };
-        JoinGroupRequestProtocol { name: name.into(), metadata, ..Default::default() }
+        protocol_of(name, metadata)
     };
     let protocols = protocols.split(',').filter(|text| !text.is_empty()).map(protocol).collect();
-    let context = RequestContext {
-        version: number(args, "version", 9)?,
-        client_id: named(args, "client").unwrap_or_else(|| "c".into()),
-        client_host: "/127.0.0.1".into(),
-        ..RequestContext::default()
-    };
+    let client_id = named(args, "client").unwrap_or_else(|| "c".into());
+    let context = RequestContext { client_id, ..context_of(number(args, "version", 9)?) };
     let request = JoinGroupRequest {
         group_id,
         session_timeout_ms: number(args, "session", 10_000)?,
@@ -108,24 +106,14 @@ fn sync(args: &mut ArgumentConsumer<'_>) -> Outcome<GroupRequest> {
     let shares = named(args, "assign").unwrap_or_default();
     let share = |text: &str| {
         let (member, assignment) = text.split_once(':').unwrap_or((text, ""));
-        let assignment = Bytes::copy_from_slice(assignment.as_bytes());
-        SyncGroupRequestAssignment {
-            member_id: full_name(member),
-            assignment,
-            ..Default::default()
-        }
+        assignment_of(&full_name(member), assignment.to_owned())
     };
     let mut assignments: Vec<_> =
         shares.split(',').filter(|text| !text.is_empty()).map(share).collect();
     // The leader's own assignment in the consumer protocol.
     if let Some(owned) = named(args, "consume") {
         let assignment = scripting::share(&owned, named(args, "data"))?;
-        let member_id = member_id.clone();
-        assignments.push(SyncGroupRequestAssignment {
-            member_id,
-            assignment,
-            ..Default::default()
-        });
+        assignments.push(assignment_of(&member_id, assignment));
     }
     Ok(GroupRequest::Sync(SyncGroupRequest {
         group_id,
@@ -172,11 +160,6 @@ fn leave(args: &mut ArgumentConsumer<'_>) -> Outcome<GroupRequest> {
     Ok(GroupRequest::Leave(LeaveGroupRequest { group_id, members, ..Default::default() }))
 }
 
-fn partition(text: &str) -> Outcome<(String, i32)> {
-    let (topic, partition) = text.rsplit_once('-').ok_or("topic-partition")?;
-    Ok((topic.into(), partition.parse()?))
-}
-
 /// `t-0=7` for each offset.
 fn commit(args: &mut ArgumentConsumer<'_>) -> Outcome<GroupRequest> {
     let group_id = word(args)?;
@@ -220,10 +203,10 @@ fn fetch(args: &mut ArgumentConsumer<'_>) -> Outcome<GroupRequest> {
     let topic_id = Uuid::from_bytes([number(args, "id", 0u8)?; 16]);
     let mut topics = Vec::new();
     for argument in args.rest_pos() {
-        let (topic, partition) = partition(&argument.value)?;
-        let partition_indexes = vec![partition];
+        let (name, index) = partition(&argument.value)?;
+        let partition_indexes = vec![index];
         topics.push(OffsetFetchRequestTopics {
-            name: topic,
+            name,
             topic_id,
             partition_indexes,
             ..Default::default()
@@ -275,25 +258,19 @@ impl Runner for Script {
             "heartbeat" => GroupRequest::Heartbeat(heartbeat(&mut args)?),
             "commit-in-transaction" => commit_in_transaction(&mut args)?,
             "beat" => scripting::beat(&mut args)?,
-            "describe-consumers" => GroupRequest::DescribeConsumers {
-                group_ids: args.rest_pos().iter().map(|argument| argument.value.clone()).collect(),
-            },
+            "describe-consumers" => GroupRequest::DescribeConsumers { group_ids: words(&mut args) },
             name if name.starts_with("share-") => share::request(name, &mut args)?,
             "streams" => streams::beat(&mut args)?,
-            "describe-streams" => GroupRequest::DescribeStreams {
-                group_ids: args.rest_pos().iter().map(|argument| argument.value.clone()).collect(),
-            },
+            "describe-streams" => GroupRequest::DescribeStreams { group_ids: words(&mut args) },
             "leave" => leave(&mut args)?,
             "commit" => commit(&mut args)?,
             "fetch" => fetch(&mut args)?,
             "delete-offsets" => delete_offsets(&mut args)?,
             "describe" => GroupRequest::Describe {
                 version: number(&mut args, "version", 6)?,
-                group_ids: args.rest_pos().iter().map(|argument| argument.value.clone()).collect(),
+                group_ids: words(&mut args),
             },
-            "delete" => GroupRequest::Delete {
-                group_ids: args.rest_pos().iter().map(|argument| argument.value.clone()).collect(),
-            },
+            "delete" => GroupRequest::Delete { group_ids: words(&mut args) },
             "list" => GroupRequest::List(Arc::new(Filters::new(&ListGroupsRequest {
                 states_filter: named(&mut args, "states").into_iter().collect(),
                 types_filter: named(&mut args, "types").into_iter().collect(),
@@ -340,10 +317,7 @@ impl Script {
             }
             "cluster" => {
                 let image = scripting::cluster(&mut args, &self.shard.ground.image)?;
-                self.shard.ground.image = image.clone();
-                let now = self.shard.now;
-                let decision = self.shard.machine.image_changed(&image, now);
-                let replies = self.shard.carry_out(decision);
+                let replies = change(&mut self.shard, image);
                 return Ok(self.after(&replies));
             }
             "topics" => {

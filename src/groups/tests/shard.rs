@@ -6,7 +6,9 @@ use std::sync::atomic::{AtomicU64, Ordering};
 
 use bytes::{BufMut, Bytes, BytesMut};
 
+use super::consumer::client::{change, cluster};
 use crate::machine::GroupMachine;
+use crate::request::{GroupReply, GroupRequest};
 use crate::settings::GroupSettings;
 pub(super) use vltava_coordinator::testing::BEGIN;
 use vltava_coordinator::testing::{self, Ground};
@@ -53,6 +55,19 @@ impl Ground for Groups {
 impl Shard {
     pub(super) fn new(settings: GroupSettings) -> Self {
         Self(testing::Shard::begin(Groups { settings, ..Groups::default() }))
+    }
+
+    /// A shard with the default settings, in a cluster with these topics and numbers of partitions.
+    pub(super) fn with_topics(topics: &[(&str, i32)]) -> Self {
+        let mut shard = Self::new(GroupSettings::default());
+        change(&mut shard, cluster(topics));
+        shard
+    }
+
+    /// Sends a request, and returns its own reply, unless that comes later.
+    pub(super) fn reply_to(&mut self, request: GroupRequest) -> Option<GroupReply> {
+        let replies = self.ask(request);
+        replies.into_iter().find(|(ticket, _)| *ticket == self.last()).map(|(_, reply)| reply)
     }
 }
 

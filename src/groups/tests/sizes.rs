@@ -2,39 +2,20 @@
 
 use std::collections::BTreeMap;
 
-use bytes::Bytes;
-
+use super::builders::{assignment_of, commit_of, context_of, join_of, sync_of};
 use super::shard::{Shard, subscription};
-use crate::request::{GroupReply, GroupRequest, RequestContext};
+use crate::request::{GroupReply, GroupRequest};
 use crate::settings::GroupSettings;
 use vltava_protocol::error::ErrorCode;
 use vltava_protocol::types::Millis;
-use vltava_protocol::wire::messages::join_group::{JoinGroupRequest, JoinGroupRequestProtocol};
-use vltava_protocol::wire::messages::offset_commit::{
-    OffsetCommitRequest, OffsetCommitRequestPartition, OffsetCommitRequestTopic,
-};
 use vltava_protocol::wire::messages::offset_delete::{
     OffsetDeleteRequest, OffsetDeleteRequestPartition, OffsetDeleteRequestTopic,
 };
-use vltava_protocol::wire::messages::sync_group::{SyncGroupRequest, SyncGroupRequestAssignment};
+use vltava_protocol::wire::messages::sync_group::SyncGroupRequest;
 
 fn join(shard: &mut Shard, member_id: &str) -> (i32, String) {
-    let protocol = JoinGroupRequestProtocol {
-        name: "range".to_owned(),
-        metadata: subscription(&["t"]),
-        ..Default::default()
-    };
-    let request = JoinGroupRequest {
-        group_id: "g".to_owned(),
-        member_id: member_id.to_owned(),
-        session_timeout_ms: 10_000,
-        rebalance_timeout_ms: 10_000,
-        protocol_type: "consumer".to_owned(),
-        protocols: vec![protocol],
-        ..Default::default()
-    };
-    let context = RequestContext { version: 3, client_id: "c".to_owned(), ..Default::default() };
-    let mut replies = shard.ask(GroupRequest::Join { request, context });
+    let request = join_of(member_id, "range", subscription(&["t"]));
+    let mut replies = shard.ask(GroupRequest::Join { request, context: context_of(3) });
     if replies.is_empty() {
         replies = shard.advance(3_000);
     }
@@ -43,18 +24,8 @@ fn join(shard: &mut Shard, member_id: &str) -> (i32, String) {
 }
 
 fn sync(shard: &mut Shard, member: &(i32, String), len: usize) -> ErrorCode {
-    let assignment = SyncGroupRequestAssignment {
-        member_id: member.1.clone(),
-        assignment: Bytes::from(vec![1; len]),
-        ..Default::default()
-    };
-    let request = SyncGroupRequest {
-        group_id: "g".to_owned(),
-        generation_id: member.0,
-        member_id: member.1.clone(),
-        assignments: vec![assignment],
-        ..Default::default()
-    };
+    let assignments = vec![assignment_of(&member.1, vec![1; len])];
+    let request = SyncGroupRequest { assignments, ..sync_of("g", &member.1, member.0) };
     let replies = shard.ask(GroupRequest::Sync(request));
     let [(_, GroupReply::Sync(reply))] = &replies[..] else { panic!("{replies:?}") };
     ErrorCode::from_code(reply.error_code).expect("a code")
@@ -80,21 +51,7 @@ fn more_offsets_than_a_batch_holds_are_refused() {
     let settings = GroupSettings { batch_bytes_max: 10_000, ..GroupSettings::default() };
     let mut shard = Shard::new(settings);
     let mut commit = |partitions: i32| {
-        let partition = |partition_index| OffsetCommitRequestPartition {
-            partition_index,
-            ..Default::default()
-        };
-        let topic = OffsetCommitRequestTopic {
-            name: "t".to_owned(),
-            partitions: (0..partitions).map(partition).collect(),
-            ..Default::default()
-        };
-        let request = OffsetCommitRequest {
-            group_id: "g".to_owned(),
-            generation_id_or_member_epoch: -1,
-            topics: vec![topic],
-            ..Default::default()
-        };
+        let request = commit_of("t", 0..partitions, 0);
         let replies = shard.ask(GroupRequest::CommitOffsets { request, version: 8 });
         let [(_, GroupReply::CommitOffsets(reply))] = &replies[..] else { panic!("{replies:?}") };
         let codes = reply.topics.iter().flat_map(|topic| &topic.partitions);
@@ -105,29 +62,13 @@ fn more_offsets_than_a_batch_holds_are_refused() {
     assert_eq!(commit(100), ([Some(ErrorCode::None)].into(), 100));
 }
 
-fn commit_one(shard: &mut Shard, partition_index: i32) {
-    let partition = OffsetCommitRequestPartition { partition_index, ..Default::default() };
-    let topic = OffsetCommitRequestTopic {
-        name: "t".to_owned(),
-        partitions: vec![partition],
-        ..Default::default()
-    };
-    let request = OffsetCommitRequest {
-        group_id: "g".to_owned(),
-        generation_id_or_member_epoch: -1,
-        retention_time_ms: -1,
-        topics: vec![topic],
-        ..Default::default()
-    };
-    shard.ask(GroupRequest::CommitOffsets { request, version: 8 });
-}
-
 #[test]
 fn offsets_are_forgotten_as_many_at_a_time_as_a_batch_holds() {
     let settings = GroupSettings { batch_bytes_max: 2_000, ..GroupSettings::default() };
     let mut shard = Shard::new(settings);
     for partition in 0..60 {
-        commit_one(&mut shard, partition);
+        let request = commit_of("t", [partition], 0);
+        shard.ask(GroupRequest::CommitOffsets { request, version: 8 });
     }
     assert_eq!(shard.log.len(), 60);
     let partition =

@@ -28,8 +28,7 @@ fn first_offsets(bytes: &[u8]) -> Vec<Offset> {
 
 #[test]
 fn records_cut_from_both_ends_are_kept_for_a_day_even_after_a_power_loss() {
-    let files = memory();
-    let mut log = open(&files, small());
+    let (files, mut log) = new_log(small());
     fill(&mut log);
     log.delete_records(2).unwrap();
     assert_eq!(log.keep_aside(2, 24, NOW).unwrap(), None);
@@ -47,8 +46,7 @@ fn records_cut_from_both_ends_are_kept_for_a_day_even_after_a_power_loss() {
 
 #[test]
 fn a_full_disk_leaves_no_partial_copy() {
-    let files = memory();
-    let mut log = open(&files, small());
+    let (files, mut log) = new_log(small());
     fill(&mut log);
     files.set_capacity(Some(files.used() + 1_500));
     assert!(log.keep_aside(0, 0, NOW).unwrap_err().is_disk_full());

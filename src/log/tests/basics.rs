@@ -10,8 +10,7 @@ use vltava_protocol::wire::records::TimestampType;
 
 #[test]
 fn appended_batches_can_be_read() {
-    let files = memory();
-    let mut log = open(&files, LogSettings::default());
+    let (files, mut log) = new_log(LogSettings::default());
     let mut appends: Vec<_> =
         (1..=5).map(|n| PendingAppend::new(batch(n, 10, NOW), Origin::Client)).collect();
     let before = files.changes();
@@ -36,12 +35,10 @@ fn appended_batches_can_be_read() {
 
 #[test]
 fn reads_are_whole_batches_within_bounds() {
-    let files = memory();
-    let mut log = open(&files, LogSettings { index_interval_bytes: 200, ..LogSettings::default() });
+    let mut log =
+        open(&memory(), LogSettings { index_interval_bytes: 200, ..LogSettings::default() });
     let size = batch(2, 20, NOW).len();
-    for _ in 0..50 {
-        append(&mut log, batch(2, 20, NOW)).unwrap();
-    }
+    append_many(&mut log, 50, &batch(2, 20, NOW));
     let view = log.view();
     let read = |offset, bytes, one, to| {
         let data = view.read(offset, bytes, one, to).unwrap();
@@ -74,8 +71,7 @@ fn reads_are_whole_batches_within_bounds() {
 
 #[test]
 fn segments_roll_and_reads_span_them() {
-    let files = memory();
-    let mut log = open(&files, small());
+    let (files, mut log) = new_log(small());
     for n in 0..60 {
         append(&mut log, batch(3, 30, NOW + n * 10)).unwrap();
     }
@@ -109,8 +105,7 @@ fn segments_roll_and_reads_span_them() {
 
 #[test]
 fn segments_also_roll_by_time() {
-    let files = memory();
-    let mut log = open(&files, LogSettings { segment_ms: 1_000, ..LogSettings::default() });
+    let mut log = open(&memory(), LogSettings { segment_ms: 1_000, ..LogSettings::default() });
     for n in [0, 500, 1_000, 1_001, 1_500, 2_001, 2_002] {
         append(&mut log, batch(1, 10, NOW + n)).unwrap();
     }
@@ -121,16 +116,13 @@ fn segments_also_roll_by_time() {
         index_interval_bytes: 1,
         ..LogSettings::default()
     }));
-    for _ in 0..4 {
-        append(&mut log, batch(1, 10, NOW)).unwrap();
-    }
+    append_many(&mut log, 4, &batch(1, 10, NOW));
     assert!(log.view().segments().len() > 4);
 }
 
 #[test]
 fn bad_appends_are_refused_one_by_one() {
-    let files = memory();
-    let mut log = open(&files, small());
+    let mut log = open(&memory(), small());
     let half = batch(1, 50, NOW).slice(..80);
     let records = [batch(1, 10, NOW), half, batch(1, 2_000, NOW), Bytes::new(), batch(1, 10, NOW)];
     let mut appends: Vec<_> =
@@ -145,8 +137,7 @@ fn bad_appends_are_refused_one_by_one() {
 
 #[test]
 fn a_full_disk_leaves_the_log_as_it_was() {
-    let files = memory();
-    let mut log = open(&files, LogSettings::default());
+    let (files, mut log) = new_log(LogSettings::default());
     append(&mut log, producer_batch(7, 0, 0, 2, false)).unwrap();
     files.set_capacity(Some(400));
     let mut appends = [PendingAppend::new(batch(1, 1_000, NOW), Origin::Client)];
@@ -179,8 +170,7 @@ fn a_full_disk_leaves_the_log_as_it_was() {
 
 #[test]
 fn truncation_cuts_whole_batches() {
-    let files = memory();
-    let mut log = open(&files, small());
+    let (files, mut log) = new_log(small());
     for n in 0..40 {
         log.assign_epoch(n / 10, i64::from(n) * 3).unwrap();
         let mut appends = [PendingAppend::new(batch(3, 30, NOW), Origin::Client)];
@@ -276,8 +266,7 @@ fn the_oldest_segments_are_deleted() {
 
 #[test]
 fn each_waiter_wakes_when_its_watched_offset_moves() {
-    let files = memory();
-    let mut log = open(&files, LogSettings::default());
+    let mut log = open(&memory(), LogSettings::default());
     let seen = Arc::new(parking_lot::Mutex::new(Vec::new()));
     let wake = |name: &'static str| {
         let seen = seen.clone();
@@ -301,8 +290,7 @@ fn each_waiter_wakes_when_its_watched_offset_moves() {
 
 #[test]
 fn a_log_is_blank_until_it_has_state_to_lose() {
-    let files = memory();
-    let mut log = open(&files, LogSettings::default());
+    let (files, mut log) = new_log(LogSettings::default());
     assert!(log.is_blank());
     let beginning = Beginning {
         producer_id: 7,
@@ -321,8 +309,7 @@ fn a_log_is_blank_until_it_has_state_to_lose() {
 
 #[test]
 fn producers_are_answered_before_consumers_are_woken() {
-    let files = memory();
-    let mut log = open(&files, LogSettings::default());
+    let mut log = open(&memory(), LogSettings::default());
     let mut appends = pending([batch(1, 1, NOW)], Origin::Client);
     log.append_as_leader(&mut appends, 1, NOW).unwrap();
     let order = Arc::new(parking_lot::Mutex::new(Vec::new()));
@@ -382,8 +369,7 @@ fn followers_append_the_batches_of_their_leader() {
 
 #[test]
 fn a_directory_belongs_to_one_topic() {
-    let files = memory();
-    let mut log = open(&files, LogSettings::default());
+    let (files, mut log) = new_log(LogSettings::default());
     log.assign_topic_id(vltava_protocol::types::Uuid::ONE).unwrap();
     log.assign_topic_id(vltava_protocol::types::Uuid::ONE).unwrap();
     assert_eq!(
@@ -402,8 +388,8 @@ fn a_directory_belongs_to_one_topic() {
 
 #[test]
 fn damaged_indexes_only_slow_reads_down() {
-    let files = memory();
-    let mut log = open(&files, LogSettings { index_interval_bytes: 100, ..LogSettings::default() });
+    let (files, mut log) =
+        new_log(LogSettings { index_interval_bytes: 100, ..LogSettings::default() });
     for n in 0..100 {
         append(&mut log, batch(3, 30, NOW + n * 10)).unwrap();
     }
@@ -447,8 +433,7 @@ fn logs_can_be_sent_to_threads() {
 
 #[test]
 fn log_append_time_is_stamped_at_the_append() {
-    let files = memory();
-    let mut log = open(&files, LogSettings { log_append_time: true, ..LogSettings::default() });
+    let mut log = open(&memory(), LogSettings { log_append_time: true, ..LogSettings::default() });
     for size in [10, 5_000] {
         let appended = append(&mut log, batch(2, size, NOW - 100_000)).unwrap();
         assert_eq!(appended.append_time, NOW);
@@ -465,11 +450,8 @@ fn log_append_time_is_stamped_at_the_append() {
 
 #[test]
 fn a_leaders_epoch_is_stored_with_its_first_batch() {
-    let files = memory();
-    let mut log = open(&files, LogSettings::default());
-    for _ in 0..2 {
-        append(&mut log, batch(1, 10, NOW)).unwrap();
-    }
+    let mut log = open(&memory(), LogSettings::default());
+    append_many(&mut log, 2, &batch(1, 10, NOW));
     log.view().set_leader(true, EPOCH + 1);
     log.delete_records(1).unwrap();
     let mut appends = [PendingAppend::new(batch(1, 10, NOW), Origin::Client)];
@@ -480,8 +462,7 @@ fn a_leaders_epoch_is_stored_with_its_first_batch() {
 
 #[test]
 fn an_index_of_an_older_kafka_is_used() {
-    let files = memory();
-    let mut log = open(&files, LogSettings::default());
+    let (files, mut log) = new_log(LogSettings::default());
     for n in 0..40 {
         append(&mut log, batch(1, 10, NOW + n)).unwrap();
     }
@@ -506,8 +487,7 @@ fn an_index_of_an_older_kafka_is_used() {
 
 #[test]
 fn the_epoch_of_a_leader_that_never_wrote_ends_where_the_next_begins() {
-    let files = memory();
-    let mut log = open(&files, LogSettings::default());
+    let mut log = open(&memory(), LogSettings::default());
     append(&mut log, batch(3, 10, NOW)).unwrap();
     for epoch in [EPOCH + 2, EPOCH + 4] {
         log.view().set_leader(true, epoch);

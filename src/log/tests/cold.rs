@@ -10,8 +10,7 @@ type Batches = Vec<(Offset, Vec<u8>)>;
 
 /// A log with several segments that was closed cleanly: its files, and its batches by their base offsets.
 fn closed() -> (MemoryFiles, Batches) {
-    let files = memory();
-    let mut log = open(&files, LogSettings { segment_bytes: 500, ..small() });
+    let (files, mut log) = new_log(LogSettings { segment_bytes: 500, ..small() });
     for n in 0..BATCHES {
         append(&mut log, batch(2, 20 + n as usize, NOW + n)).unwrap();
     }

@@ -36,8 +36,7 @@ fn put(files: &MemoryFiles, path: &Path, content: &[u8]) {
 
 #[test]
 fn a_log_survives_damage_to_any_file_but_its_records() {
-    let files = memory();
-    let mut log = open(&files, small());
+    let (files, mut log) = new_log(small());
     log.assign_topic_id(Uuid::ONE).unwrap();
     for n in 0..20 {
         if n % 7 == 6 {
@@ -86,8 +85,7 @@ fn a_log_survives_damage_to_any_file_but_its_records() {
 
 #[test]
 fn aborted_transactions_survive_damage_to_their_index() {
-    let files = memory();
-    let mut log = open(&files, small());
+    let (files, mut log) = new_log(small());
     for n in 0..24 {
         let id = i64::from(n % 4);
         append(&mut log, producer_batch(id, 0, n / 4 * 2, 2, true)).unwrap();
@@ -165,11 +163,8 @@ fn a_log_directory_opens_with_damaged_files_or_names_the_damaged_one() {
 
 #[test]
 fn a_log_knows_which_records_a_power_loss_has_taken_from_its_middle() {
-    let files = memory();
-    let mut log = open(&files, LogSettings::default());
-    for _ in 0..3 {
-        append(&mut log, batch(2, 10, NOW)).unwrap();
-    }
+    let (files, mut log) = new_log(LogSettings::default());
+    append_many(&mut log, 3, &batch(2, 10, NOW));
     // All three writes have the same size. The second one has not reached the disk.
     let path = dir().join(names::file(0, names::LOG));
     let written = files.read(&path).unwrap();
@@ -186,17 +181,12 @@ fn a_log_knows_which_records_a_power_loss_has_taken_from_its_middle() {
 /// The records that replaced the removed segment's records are in the previous segment.
 #[test]
 fn a_removed_segment_that_is_back_after_a_power_loss_hides_no_records() {
-    let files = memory();
-    let mut log = open(&files, small());
-    for _ in 0..4 {
-        append(&mut log, batch(1, 700, NOW)).unwrap();
-    }
+    let (files, mut log) = new_log(small());
+    append_many(&mut log, 4, &batch(1, 700, NOW));
     let path = dir().join(names::file(2, names::LOG));
     let removed = files.read(&path).unwrap();
     log.truncate_to(1, NOW).unwrap();
-    for _ in 0..4 {
-        append(&mut log, batch(1, 10, NOW)).unwrap();
-    }
+    append_many(&mut log, 4, &batch(1, 10, NOW));
     let written = offsets(&log, 0);
     for content in [removed.clone(), vec![0; removed.len()], Vec::new()] {
         let after = files.after_kill();
@@ -213,11 +203,8 @@ fn a_removed_segment_that_is_back_after_a_power_loss_hides_no_records() {
 
 #[test]
 fn the_only_replica_keeps_the_intact_records_after_a_flipped_bit() {
-    let files = memory();
-    let mut log = open(&files, small());
-    for _ in 0..20 {
-        append(&mut log, batch(1, 60, NOW)).unwrap();
-    }
+    let (files, mut log) = new_log(small());
+    append_many(&mut log, 20, &batch(1, 60, NOW));
     let third = 2 * batch(1, 60, NOW).len() as u64;
     files.flip_bit(&dir().join(names::file(0, names::LOG)), 8 * (third + 100)).unwrap();
     let files = files.after_kill();

@@ -106,8 +106,7 @@ fn compact(log: &mut Log) {
 
 #[test]
 fn no_file_ever_has_the_plain_records() {
-    let files = memory();
-    let mut log = open(&files, settings(Some("one")));
+    let (files, mut log) = new_log(settings(Some("one")));
     for n in 0..12u8 {
         append(&mut log, secret(&[n % 3])).unwrap();
         assert_eq!(leaks(&files), [""; 0]);
@@ -141,8 +140,7 @@ fn no_file_ever_has_the_plain_records() {
 
 #[test]
 fn a_changed_setting_begins_a_new_segment() {
-    let files = memory();
-    let mut log = open(&files, settings(None));
+    let (files, mut log) = new_log(settings(None));
     append(&mut log, secret(b"a")).unwrap();
     for key in [Some("one"), Some("two"), None, Some("two")] {
         set(&mut log, key);
@@ -179,8 +177,7 @@ fn a_changed_setting_begins_a_new_segment() {
 
 #[test]
 fn old_data_gets_a_new_master_key_without_being_written_again() {
-    let files = memory();
-    let mut log = open(&files, settings(Some("one")));
+    let (files, mut log) = new_log(settings(Some("one")));
     write(&mut log, 6);
     let stored = files.read(&path(&names::file(0, names::LOG))).unwrap();
     let keys = masters(&files).len();
@@ -200,8 +197,7 @@ fn old_data_gets_a_new_master_key_without_being_written_again() {
 
 #[test]
 fn a_lost_master_key_makes_only_its_own_segments_unreadable() {
-    let files = memory();
-    let mut log = open(&files, settings(Some("one")));
+    let (files, mut log) = new_log(settings(Some("one")));
     write(&mut log, 4);
     set(&mut log, Some("two"));
     append(&mut log, secret(b"a")).unwrap();
@@ -251,8 +247,7 @@ fn forge(files: &MemoryFiles, position: usize, byte: usize) {
 
 #[test]
 fn a_forged_batch_is_not_served_and_those_before_it_are() {
-    let files = memory();
-    let mut log = open(&files, settings(Some("one")));
+    let (files, mut log) = new_log(settings(Some("one")));
     write(&mut log, 3);
     log.close(NOW).unwrap();
     let size = secret(b"a").len() + OVERHEAD;
@@ -312,8 +307,7 @@ fn keys_lost_in_a_power_loss_cost_only_unsynced_records() {
 
 #[test]
 fn a_log_stays_encrypted_when_its_setting_is_missing() {
-    let files = memory();
-    let mut log = open(&files, settings(Some("one")));
+    let (files, mut log) = new_log(settings(Some("one")));
     write(&mut log, 5);
     log.update_config(Arc::new(missing()));
     write(&mut log, 5);
@@ -351,8 +345,7 @@ fn repairs_and_copies_stay_encrypted_when_the_setting_is_missing() {
 
 #[test]
 fn a_log_that_was_switched_to_plain_records_stays_so_without_the_setting() {
-    let files = memory();
-    let mut log = open(&files, settings(Some("one")));
+    let (files, mut log) = new_log(settings(Some("one")));
     write(&mut log, 1);
     set(&mut log, None);
     write(&mut log, 1);
@@ -363,8 +356,7 @@ fn a_log_that_was_switched_to_plain_records_stays_so_without_the_setting() {
 
 #[test]
 fn nothing_is_written_if_the_setting_and_the_data_keys_are_lost() {
-    let files = memory();
-    let mut log = open(&files, settings(Some("one")));
+    let (files, mut log) = new_log(settings(Some("one")));
     write(&mut log, 1);
     log.close(NOW).unwrap();
     files.remove(&path(names::ENCRYPTION_KEYS)).unwrap();
@@ -376,8 +368,7 @@ fn nothing_is_written_if_the_setting_and_the_data_keys_are_lost() {
 
 #[test]
 fn damage_never_removes_a_data_key() {
-    let files = memory();
-    let mut log = open(&files, settings(Some("one")));
+    let (files, mut log) = new_log(settings(Some("one")));
     write(&mut log, 9);
     log.close(NOW).unwrap();
     // A line that is no text any more, and a first batch that seems to be plain.

@@ -48,8 +48,7 @@ fn the_next_flush_syncs_the_files_of_a_flush_that_never_ran() {
 
 #[test]
 fn a_close_syncs_the_producers_though_all_records_are_synced() {
-    let files = memory();
-    let mut log = open(&files, small());
+    let (files, mut log) = new_log(small());
     append(&mut log, producer_batch(7, 0, 0, 2, false)).unwrap();
     log.flush(2, NOW).unwrap();
     log.close(NOW).unwrap();
@@ -71,8 +70,7 @@ fn sent(offset: Offset, leader_epoch: i32, size: usize) -> Bytes {
 #[test]
 fn a_roll_that_fails_leaves_a_segment_to_append_to() {
     // The empty segment cannot hold the offset, and is replaced.
-    let files = memory();
-    let mut log = open(&files, small());
+    let (files, mut log) = new_log(small());
     // The index files are complete, so the next file that is created is the segment.
     log.seal().unwrap();
     for kind in [ErrorKind::StorageFull, ErrorKind::Other] {
@@ -87,8 +85,7 @@ fn a_roll_that_fails_leaves_a_segment_to_append_to() {
 
 #[test]
 fn a_roll_that_fails_half_way_leaves_nothing_amid_the_log() {
-    let files = memory();
-    let mut log = open(&files, small());
+    let (files, mut log) = new_log(small());
     append(&mut log, batch(1, 10, NOW)).unwrap();
     log.seal().unwrap();
     // The segment is created, but there is no room for the producers' snapshot.
@@ -105,11 +102,8 @@ fn a_roll_that_fails_half_way_leaves_nothing_amid_the_log() {
 
 #[test]
 fn truncating_below_the_log_start_moves_the_start_there() {
-    let files = memory();
-    let mut log = open(&files, LogSettings::default());
-    for _ in 0..10 {
-        append(&mut log, batch(1, 10, NOW)).unwrap();
-    }
+    let mut log = open(&memory(), LogSettings::default());
+    append_many(&mut log, 10, &batch(1, 10, NOW));
     log.delete_records(5).unwrap();
     assert!(log.truncate_to(3, NOW).unwrap());
     assert_eq!((log.log_start_offset(), log.log_end_offset()), (3, 3));
@@ -119,8 +113,7 @@ fn truncating_below_the_log_start_moves_the_start_there() {
 
 #[test]
 fn a_log_fails_if_a_full_truncation_fails() {
-    let files = memory();
-    let mut log = open(&files, small());
+    let (files, mut log) = new_log(small());
     append(&mut log, batch(1, 10, NOW)).unwrap();
     files.fail_next(Call::Create, ErrorKind::StorageFull);
     assert!(log.truncate_fully_and_start_at(7, NOW).is_err());
@@ -129,11 +122,8 @@ fn a_log_fails_if_a_full_truncation_fails() {
 
 #[test]
 fn a_crash_during_a_full_truncation_does_not_raise_the_log_start() {
-    let files = memory();
-    let mut log = open(&files, small());
-    for _ in 0..3 {
-        append(&mut log, batch(1, 600, NOW)).unwrap();
-    }
+    let (files, mut log) = new_log(small());
+    append_many(&mut log, 3, &batch(1, 600, NOW));
     assert_eq!(log.view().segments().len(), 3);
     log.flush(3, NOW).unwrap();
     files.keep_deaths();
@@ -149,8 +139,7 @@ fn a_crash_during_a_full_truncation_does_not_raise_the_log_start() {
 
 #[test]
 fn epochs_of_batches_that_were_not_written_are_forgotten() {
-    let files = memory();
-    let mut log = open(&files, LogSettings::default());
+    let (files, mut log) = new_log(LogSettings::default());
     log.append_as_follower(&sent(0, 4, 10), -1, NOW).unwrap();
     let known = log.view().epochs();
     let mut two = sent(1, 5, 2_000).to_vec();
@@ -172,8 +161,7 @@ fn epochs_of_batches_that_were_not_written_are_forgotten() {
 
 #[test]
 fn a_leader_whose_epoch_could_not_be_written_down_writes_it_later() {
-    let files = memory();
-    let mut log = open(&files, LogSettings::default());
+    let (files, mut log) = new_log(LogSettings::default());
     files.set_capacity(Some(files.used()));
     let mut appends = [PendingAppend::new(batch(1, 10, NOW), Origin::Client)];
     assert!(log.append_as_leader(&mut appends, EPOCH, NOW).is_err());
@@ -184,8 +172,7 @@ fn a_leader_whose_epoch_could_not_be_written_down_writes_it_later() {
 
 #[test]
 fn running_out_of_descriptors_leaves_the_log_unchanged() {
-    let files = memory();
-    let mut log = open(&files, LogSettings::default());
+    let (files, mut log) = new_log(LogSettings::default());
     append(&mut log, batch(1, 10, NOW)).unwrap();
     log.view().segments().iter().for_each(|segment| segment.close_file());
     files.fail_next(Call::Open, Errno::MFILE);
@@ -198,8 +185,7 @@ fn running_out_of_descriptors_leaves_the_log_unchanged() {
 
 #[test]
 fn a_flush_after_recovery_syncs_the_files_left_unsynced_before() {
-    let files = memory();
-    let mut log = open(&files, small());
+    let (files, mut log) = new_log(small());
     append(&mut log, producer_batch(7, 0, 0, 1, true)).unwrap();
     log.roll(None, NOW).unwrap();
     let abort = marker_batch(7, 0, ControlType::Abort, 1);
@@ -222,8 +208,7 @@ fn a_flush_after_recovery_syncs_the_files_left_unsynced_before() {
 
 #[test]
 fn truncated_aborted_transactions_do_not_reappear() {
-    let files = memory();
-    let mut log = open(&files, small());
+    let (files, mut log) = new_log(small());
     append(&mut log, producer_batch(7, 0, 0, 1, true)).unwrap();
     let abort = marker_batch(7, 0, ControlType::Abort, 1);
     append_as(&mut log, abort, Origin::Coordinator).unwrap();
@@ -243,11 +228,8 @@ fn truncated_aborted_transactions_do_not_reappear() {
 
 #[test]
 fn a_log_can_be_opened_and_free_space_on_a_full_disk() {
-    let files = memory();
-    let mut log = open(&files, LogSettings { retention_bytes: 500, ..small() });
-    for _ in 0..20 {
-        append(&mut log, batch(1, 200, NOW)).unwrap();
-    }
+    let (files, mut log) = new_log(LogSettings { retention_bytes: 500, ..small() });
+    append_many(&mut log, 20, &batch(1, 200, NOW));
     log.close(NOW).unwrap();
     files.set_capacity(Some(files.used()));
     let owner = Owner { leader_epoch: Some(EPOCH + 1), ..Owner::default() };
@@ -273,8 +255,7 @@ fn a_log_can_be_opened_and_free_space_on_a_full_disk() {
 
 #[test]
 fn an_aborted_transaction_is_known_even_if_a_full_disk_rejects_its_index_entry() {
-    let files = memory();
-    let mut log = open(&files, small());
+    let (files, mut log) = new_log(small());
     append(&mut log, producer_batch(7, 0, 0, 1, true)).unwrap();
     let abort = marker_batch(7, 0, ControlType::Abort, 1);
     let capacity = files.used() + abort.len() as u64 + 10;
@@ -298,8 +279,7 @@ fn an_aborted_transaction_is_known_even_if_a_full_disk_rejects_its_index_entry()
 
 #[test]
 fn a_later_sync_does_not_cover_a_failed_one() {
-    let files = memory();
-    let mut log = open(&files, small());
+    let (files, mut log) = new_log(small());
     append(&mut log, batch(1, 10, NOW)).unwrap();
     let [first, second] = [1, 1].map(|end| log.prepare_flush(end).unwrap().unwrap());
     files.fail_next(Call::Sync, ErrorKind::Other);
@@ -313,26 +293,20 @@ fn a_later_sync_does_not_cover_a_failed_one() {
 
 #[test]
 fn a_sync_does_not_cover_records_written_after_a_truncation() {
-    let files = memory();
-    let mut log = open(&files, small());
-    for _ in 0..3 {
-        append(&mut log, batch(1, 10, NOW)).unwrap();
-    }
+    let mut log = open(&memory(), small());
+    append_many(&mut log, 3, &batch(1, 10, NOW));
     let task = log.prepare_flush(3).unwrap().unwrap();
     task.run().unwrap();
     log.truncate_to(1, NOW).unwrap();
     // The log ends where it did.
-    for _ in 0..2 {
-        append(&mut log, batch(1, 10, NOW)).unwrap();
-    }
+    append_many(&mut log, 2, &batch(1, 10, NOW));
     log.flushed(&task, NOW);
     assert_eq!((log.recovery_point(), log.log_end_offset()), (0, 3));
 }
 
 #[test]
 fn a_sync_of_a_log_does_not_cover_the_log_that_replaced_it() {
-    let files = memory();
-    let mut log = open(&files, small());
+    let (files, mut log) = new_log(small());
     append(&mut log, batch(1, 10, NOW)).unwrap();
     let task = log.prepare_flush(1).unwrap().unwrap();
     task.run().unwrap();
@@ -345,8 +319,7 @@ fn a_sync_of_a_log_does_not_cover_the_log_that_replaced_it() {
 
 #[test]
 fn the_times_of_closed_segments_outlive_a_power_loss() {
-    let files = memory();
-    let mut log = open(&files, small());
+    let (files, mut log) = new_log(small());
     let mut count = 0;
     while log.view().segments().len() < 4 {
         append(&mut log, batch(1, 100, NOW + count * 10)).unwrap();
@@ -398,8 +371,7 @@ fn the_times_of_a_segment_outlive_a_power_loss_right_after_it_was_closed() {
 
 #[test]
 fn timestamps_rebuilt_by_recovery_are_kept() {
-    let files = memory();
-    let mut log = open(&files, small());
+    let (files, mut log) = new_log(small());
     for n in 0..20 {
         append(&mut log, batch(1, 100, NOW + n * 10)).unwrap();
     }
@@ -413,11 +385,8 @@ fn timestamps_rebuilt_by_recovery_are_kept() {
 
 #[test]
 fn bytes_lost_by_a_failed_sync_are_written_again_before_they_count_as_synced() {
-    let files = memory();
-    let mut log = open(&files, small());
-    for _ in 0..20 {
-        append(&mut log, batch(1, 100, NOW)).unwrap();
-    }
+    let (files, mut log) = new_log(small());
+    append_many(&mut log, 20, &batch(1, 100, NOW));
     let segments = log.view().segments();
     assert!(segments.len() > 2);
     segments.iter().for_each(|segment| files.lose_unsynced(&segment.path(names::LOG)).unwrap());
@@ -463,8 +432,7 @@ fn a_roll_that_fails_leaves_the_snapshot_of_the_last_stop() {
 
 #[test]
 fn an_exhausted_quota_and_a_lack_of_descriptors_are_temporary() {
-    let files = memory();
-    let mut log = open(&files, small());
+    let (files, mut log) = new_log(small());
     append(&mut log, batch(1, 10, NOW)).unwrap();
     files.fail_next(Call::Write, Errno::DQUOT);
     let mut refused = [PendingAppend::new(batch(1, 10, NOW), Origin::Client)];
@@ -501,8 +469,7 @@ fn records_of_an_old_format_are_refused_and_left_alone() {
 
 #[test]
 fn a_sync_may_run_while_its_log_is_deleted() {
-    let files = memory();
-    let mut log = open(&files, small());
+    let mut log = open(&memory(), small());
     append(&mut log, batch(1, 10, NOW)).unwrap();
     let task = log.prepare_flush(1).unwrap().unwrap();
     log.rename_for_delete(vltava_protocol::types::Uuid::ZERO).unwrap();

@@ -43,8 +43,7 @@ fn aborted(log: &Log) -> Vec<(Offset, Offset)> {
 
 /// A closed log with ten aborted transactions.
 fn with_aborts() -> MemoryFiles {
-    let files = memory();
-    let mut log = open(&files, large());
+    let (files, mut log) = new_log(large());
     abort(&mut log, 0..10);
     log.close(NOW).unwrap();
     files
@@ -91,8 +90,7 @@ fn an_emptied_index_is_not_trusted_after_a_read_error() {
 
 #[test]
 fn an_emptied_index_is_not_trusted_for_lack_of_a_snapshot() {
-    let files = memory();
-    let mut log = open(&files, large());
+    let (files, mut log) = new_log(large());
     // As a new replica of a partition whose first records are deleted.
     log.truncate_fully_and_start_at(100, NOW).unwrap();
     abort(&mut log, 0..2);
@@ -115,8 +113,7 @@ fn the_writer_does_not_read_the_segment_for_an_abort() {
 
 #[test]
 fn aborted_transactions_come_back_when_all_files_but_the_records_are_removed() {
-    let files = memory();
-    let mut log = open(&files, small());
+    let (files, mut log) = new_log(small());
     append(&mut log, producer_batch(99, 0, 0, 1, true)).unwrap();
     abort(&mut log, 0..20);
     end(&mut log, 99);
@@ -131,8 +128,7 @@ fn aborted_transactions_come_back_when_all_files_but_the_records_are_removed() {
 
 #[test]
 fn a_closed_segment_that_has_lost_only_its_index_keeps_its_aborted_transactions() {
-    let files = memory();
-    let mut log = open(&files, large());
+    let (files, mut log) = new_log(large());
     // One transaction ends two segments later, and one in its own.
     append(&mut log, producer_batch(99, 0, 0, 1, true)).unwrap();
     log.roll(None, NOW).unwrap();
@@ -184,8 +180,7 @@ fn follow(log: &mut Log, epoch: LeaderEpoch) {
 
 #[test]
 fn epochs_that_a_check_has_found_outlive_the_next_crash() {
-    let files = memory();
-    let mut log = open(&files, large());
+    let (files, mut log) = new_log(large());
     follow(&mut log, 1);
     let old = log.view().epochs();
     (0..10).for_each(|_| follow(&mut log, 2));
@@ -199,8 +194,7 @@ fn epochs_that_a_check_has_found_outlive_the_next_crash() {
 
 #[test]
 fn epochs_are_not_rebuilt_from_half_of_the_batches_after_a_read_error() {
-    let files = memory();
-    let mut log = open(&files, small());
+    let (files, mut log) = new_log(small());
     (1..10).for_each(|epoch| follow(&mut log, epoch));
     log.close(NOW).unwrap();
     files.create(&dir().join(names::LEADER_EPOCHS)).unwrap();
@@ -216,8 +210,7 @@ fn epochs_are_not_rebuilt_from_half_of_the_batches_after_a_read_error() {
 
 #[test]
 fn no_power_failure_brings_truncated_records_back() {
-    let files = memory();
-    let mut log = open(&files, small());
+    let (files, mut log) = new_log(small());
     follow(&mut log, 1);
     log.flush(1, NOW).unwrap();
     (0..8).for_each(|_| follow(&mut log, 1));
@@ -230,8 +223,7 @@ fn no_power_failure_brings_truncated_records_back() {
 
 #[test]
 fn a_follower_that_has_lost_committed_records_serves_only_synced_ones() {
-    let files = memory();
-    let mut log = open(&files, large());
+    let (files, mut log) = new_log(large());
     (0..5).for_each(|_| follow(&mut log, 1));
     let opened = |high_watermark, leader_epoch| {
         let owner = Owner { leader_epoch, ..Owner::default() };
@@ -245,8 +237,7 @@ fn a_follower_that_has_lost_committed_records_serves_only_synced_ones() {
 
 #[test]
 fn a_gap_at_the_end_is_known_after_a_start_and_after_a_truncation() {
-    let files = memory();
-    let mut log = open(&files, large());
+    let (files, mut log) = new_log(large());
     (0..4).for_each(|_| follow(&mut log, 1));
     log.close(NOW).unwrap();
     files.create(&path(50, names::LOG)).unwrap();

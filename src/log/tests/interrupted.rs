@@ -39,11 +39,8 @@ fn a_snapshot_beyond_lost_records_does_not_reappear() {
 
 #[test]
 fn segments_do_not_reappear_if_a_truncation_is_repeated_after_a_kill() {
-    let files = memory();
-    let mut log = open(&files, small());
-    for _ in 0..3 {
-        append(&mut log, batch(1, 600, NOW)).unwrap();
-    }
+    let (files, mut log) = new_log(small());
+    append_many(&mut log, 3, &batch(1, 600, NOW));
     assert_eq!(log.view().segments().len(), 3);
     log.flush(3, NOW).unwrap();
     files.keep_deaths();
@@ -66,8 +63,7 @@ fn records_appended_after_a_truncation_do_not_get_the_epoch_of_the_removed_ones(
         batch.append(NOW, None, Some(b"value"));
         batch.build()
     };
-    let files = memory();
-    let mut log = open(&files, small());
+    let (files, mut log) = new_log(small());
     log.append_as_follower(&of_epoch(5), -1, NOW).unwrap();
     log.flush(1, NOW).unwrap();
     log.truncate_to(0, NOW).unwrap();
@@ -82,8 +78,7 @@ fn records_appended_after_a_truncation_do_not_get_the_epoch_of_the_removed_ones(
 
 #[test]
 fn reappeared_records_have_their_epochs_even_if_all_were_deleted() {
-    let files = memory();
-    let mut log = open(&files, small());
+    let (files, mut log) = new_log(small());
     append(&mut log, batch(3, 10, NOW)).unwrap();
     log.roll(None, NOW).unwrap();
     log.flush(3, NOW).unwrap();

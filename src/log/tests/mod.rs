@@ -107,6 +107,13 @@ pub(super) fn open(files: &MemoryFiles, settings: LogSettings) -> Log {
     open_with(files, settings, &OpenOptions { now: NOW, ..OpenOptions::default() })
 }
 
+/// An empty log in new files.
+fn new_log(settings: LogSettings) -> (MemoryFiles, Log) {
+    let files = memory();
+    let log = open(&files, settings);
+    (files, log)
+}
+
 /// Settings with which a few records fill a segment.
 pub(super) fn small() -> LogSettings {
     LogSettings {
@@ -155,6 +162,12 @@ pub(super) fn marker_batch(
 /// Appends one batch, as a client, and commits it.
 pub(super) fn append(log: &mut Log, records: Bytes) -> Result<Appended, ApiError> {
     append_as(log, records, Origin::Client)
+}
+
+fn append_many(log: &mut Log, times: usize, records: &Bytes) {
+    for _ in 0..times {
+        append(log, records.clone()).unwrap();
+    }
 }
 
 pub(super) fn append_as(

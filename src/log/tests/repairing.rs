@@ -5,8 +5,7 @@ use crate::names;
 
 /// A log with a damaged batch in its first segment, and the intact content of that segment.
 fn damaged() -> (MemoryFiles, Log, Bytes) {
-    let files = memory();
-    let mut log = open(&files, small());
+    let (files, mut log) = new_log(small());
     for n in 0..12 {
         append(&mut log, batch(2, 60, NOW + n)).unwrap();
     }

@@ -12,8 +12,7 @@ fn reopened(files: &MemoryFiles, recovery_point: Offset) -> Log {
 
 #[test]
 fn a_sync_that_finds_no_room_is_repeated_and_loses_nothing() {
-    let files = memory();
-    let mut log = open(&files, small());
+    let (files, mut log) = new_log(small());
     for n in 0..20 {
         append(&mut log, producer_batch(7, 0, n, 1, false)).unwrap();
     }
@@ -47,8 +46,7 @@ fn a_sync_that_finds_no_room_is_repeated_and_loses_nothing() {
 
 #[test]
 fn a_flush_that_failed_on_a_full_disk_can_be_repeated() {
-    let files = memory();
-    let mut log = open(&files, small());
+    let (files, mut log) = new_log(small());
     append(&mut log, batch(1, 10, NOW)).unwrap();
     files.fill_at_sync_under(Some(dir()));
     for _ in 0..3 {
@@ -62,8 +60,7 @@ fn a_flush_that_failed_on_a_full_disk_can_be_repeated() {
 
 #[test]
 fn records_that_the_page_cache_has_lost_make_the_log_fail() {
-    let files = memory();
-    let mut log = open(&files, small());
+    let (files, mut log) = new_log(small());
     append(&mut log, batch(1, 10, NOW)).unwrap();
     files.fill_at_sync_under(Some(dir()));
     assert!(log.flush(1, NOW).is_err());
@@ -74,8 +71,7 @@ fn records_that_the_page_cache_has_lost_make_the_log_fail() {
 
 #[test]
 fn a_log_reopened_on_a_full_disk_can_be_read_and_is_synced_later() {
-    let files = memory();
-    let mut log = open(&files, small());
+    let (files, mut log) = new_log(small());
     append(&mut log, batch(1, 10, NOW)).unwrap();
     files.lose_unsynced(&dir().join(names::file(0, names::LOG))).unwrap();
     log.abandon();
@@ -199,8 +195,7 @@ fn the_preallocated_space_of_a_failed_log_is_not_released() {
 
 #[test]
 fn a_file_at_its_largest_size_is_followed_by_another_segment() {
-    let files = memory();
-    let mut log = open(&files, LogSettings::default());
+    let (files, mut log) = new_log(LogSettings::default());
     let mut appends = [PendingAppend::new(batch(1, 10, NOW), Origin::Client)];
     // For the first batch another segment would not help. The leader epochs are written before it.
     files.fail_after(1, Call::Write, Errno::FBIG);
@@ -218,8 +213,7 @@ fn a_file_at_its_largest_size_is_followed_by_another_segment() {
 
 #[test]
 fn a_follower_rolls_at_the_largest_size_too() {
-    let files = memory();
-    let mut log = open(&files, LogSettings::default());
+    let (files, mut log) = new_log(LogSettings::default());
     let sent = |offset, epoch| {
         let mut batch = BatchBuilder::new().base_offset(offset).partition_leader_epoch(epoch);
         batch.append(NOW, None, Some(b"value"));

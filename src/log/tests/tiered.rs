@@ -16,9 +16,7 @@ fn tiered(local_retention_ms: Millis) -> LogSettings {
 /// A log with segments at 0, 2, 4 and 6, of which the last has one record.
 fn filled(files: &MemoryFiles) -> Log {
     let mut log = open(files, tiered(1));
-    for _ in 0..7 {
-        append(&mut log, batch(1, 350, NOW)).unwrap();
-    }
+    append_many(&mut log, 7, &batch(1, 350, NOW));
     assert_eq!(bases(&log), [0, 2, 4, 6]);
     log
 }
@@ -219,9 +217,7 @@ fn an_encrypted_segment_is_handed_out_plain() {
     encrypt(Some("one"));
     let mut log = open(&memory(), LogSettings { segment_bytes: 1 << 20, ..tiered(-1) });
     encrypt(None);
-    for _ in 0..7 {
-        append(&mut log, batch(1, 100_000, NOW)).unwrap();
-    }
+    append_many(&mut log, 7, &batch(1, 100_000, NOW));
     log.roll(None, NOW).unwrap();
     let original = log.view().segments()[0].original(7, log.view().epochs(), 100).unwrap();
     let plain = log.view().read(0, usize::MAX, true, 7).unwrap().to_vec().unwrap();

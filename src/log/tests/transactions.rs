@@ -33,8 +33,7 @@ fn check(log: &Log) {
 
 #[test]
 fn transactions_hold_the_stable_offset_back() {
-    let files = memory();
-    let mut log = open(&files, LogSettings::default());
+    let (files, mut log) = new_log(LogSettings::default());
     two_transactions(&mut log);
     check(&log);
     let killed = files.after_kill();
@@ -58,8 +57,7 @@ fn transactions_hold_the_stable_offset_back() {
 
 #[test]
 fn the_view_has_the_time_of_the_oldest_open_transaction() {
-    let files = memory();
-    let mut log = open(&files, LogSettings::default());
+    let (files, mut log) = new_log(LogSettings::default());
     two_transactions(&mut log);
     // The batch has two records.
     assert_eq!(log.view().oldest_transaction(), Some(NOW + 1));
@@ -71,8 +69,7 @@ fn the_view_has_the_time_of_the_oldest_open_transaction() {
 
 #[test]
 fn duplicates_get_the_result_of_the_first_append() {
-    let files = memory();
-    let mut log = open(&files, small());
+    let (files, mut log) = new_log(small());
     for n in 0..20 {
         let first = append(&mut log, producer_batch(9, 1, n * 2, 2, false)).unwrap();
         let again = append(&mut log, producer_batch(9, 1, n * 2, 2, false)).unwrap();
@@ -117,8 +114,7 @@ fn duplicates_get_the_result_of_the_first_append() {
 /// been lost with the stop.
 #[test]
 fn a_producer_of_old_records_is_known_after_a_start() {
-    let files = memory();
-    let mut log = open(&files, LogSettings::default());
+    let (files, mut log) = new_log(LogSettings::default());
     append(&mut log, producer_batch(9, 1, 0, 2, false)).unwrap();
     log.close(NOW).unwrap();
     let now = NOW + 10 * LogSettings::default().producer_id_expiration_ms;
@@ -129,8 +125,7 @@ fn a_producer_of_old_records_is_known_after_a_start() {
 
 #[test]
 fn a_transaction_does_not_begin_without_a_verification_guard() {
-    let files = memory();
-    let mut log = open(&files, LogSettings::default());
+    let mut log = open(&memory(), LogSettings::default());
     let mut appends = [PendingAppend {
         verification_guard: VerificationGuard::None,
         ..PendingAppend::new(producer_batch(1, 0, 0, 1, true), Origin::Client)
@@ -155,8 +150,7 @@ fn a_transaction_does_not_begin_without_a_verification_guard() {
 
 #[test]
 fn truncation_undoes_transactions() {
-    let files = memory();
-    let mut log = open(&files, small());
+    let mut log = open(&memory(), small());
     for n in 0..10 {
         append(&mut log, producer_batch(1, 0, n * 10, 10, true)).unwrap();
         append_marker(
@@ -200,8 +194,7 @@ fn a_read_keeps_its_aborted_transactions_after_its_segment_is_deleted() {
 
 #[test]
 fn an_index_that_was_just_renamed_does_not_count_as_missing() {
-    let files = memory();
-    let mut log = open(&files, small());
+    let (files, mut log) = new_log(small());
     append(&mut log, producer_batch(1, 0, 0, 2, true)).unwrap();
     append_marker(&mut log, 1, ControlType::Abort);
     log.close(NOW).unwrap();
@@ -218,8 +211,7 @@ fn an_index_that_was_just_renamed_does_not_count_as_missing() {
 
 #[test]
 fn aborted_transactions_of_a_log_at_rest_are_read_once() {
-    let files = memory();
-    let mut log = open(&files, small());
+    let (files, mut log) = new_log(small());
     append(&mut log, producer_batch(1, 0, 0, 2, true)).unwrap();
     append_marker(&mut log, 1, ControlType::Abort);
     let read = |log: &Log| log.view().read(0, usize::MAX, true, 3).unwrap();
@@ -236,8 +228,7 @@ fn aborted_transactions_of_a_log_at_rest_are_read_once() {
 
 #[test]
 fn a_fully_truncated_log_knows_no_producers() {
-    let files = memory();
-    let mut log = open(&files, small());
+    let (files, mut log) = new_log(small());
     append(&mut log, producer_batch(7, 0, 0, 1, true)).unwrap();
     log.roll(None, NOW).unwrap();
     log.abandon();

@@ -487,20 +487,12 @@ impl World {
 
 #[test]
 fn a_quorum_keeps_its_invariants_through_all_faults() {
-    let number = |name| std::env::var(name).ok().and_then(|text| text.parse::<u64>().ok());
-    let seeds = match number("QUORUM_SEED") {
-        Some(seed) => seed..seed + 1,
-        None => 0..number("QUORUM_SEEDS").unwrap_or(40),
-    };
     let mut committed = 0;
-    for seed in seeds {
-        let run = std::panic::catch_unwind(|| {
-            let mut world = World::new(seed);
-            world.run_until(FAULTS_MS);
-            world.recover();
-            world.checker.committed.len()
-        });
-        committed += run.unwrap_or_else(|_| panic!("repeat with QUORUM_SEED={seed}"));
-    }
+    vltava_testing::for_seeds("QUORUM_", 40, |seed| {
+        let mut world = World::new(seed);
+        world.run_until(FAULTS_MS);
+        world.recover();
+        committed += world.checker.committed.len();
+    });
     assert!(committed > 100, "hardly anything was committed: {committed}");
 }

@@ -17,6 +17,7 @@ use crate::state::{NO_PRODUCER_EPOCH, Status, Transaction};
 use vltava_protocol::error::ErrorCode;
 use vltava_protocol::random::Random;
 use vltava_protocol::types::TopicPartition;
+use vltava_testing::for_seeds;
 
 const IDS: [&str; 3] = ["red", "green", "blue"];
 
@@ -389,9 +390,5 @@ fn history(seed: u64, steps: usize) {
 
 #[test]
 fn random_histories_keep_the_invariants() {
-    let rounds = std::env::var("TRANSACTION_FUZZ_SEEDS").ok().and_then(|text| text.parse().ok());
-    for seed in 0..rounds.unwrap_or(300) {
-        let outcome = std::panic::catch_unwind(|| history(seed, 150));
-        assert!(outcome.is_ok(), "seed {seed}");
-    }
+    for_seeds("TRANSACTION_FUZZ_", 300, |seed| history(seed, 150));
 }

@@ -30,8 +30,8 @@ fn producer(text: &str) -> Outcome<Producer> {
 
 /// `topic-0`.
 fn partition(text: &str) -> Outcome<TopicPartition> {
-    let (topic, partition) = text.rsplit_once('-').ok_or("a partition is topic-number")?;
-    Ok(TopicPartition { topic: topic.into(), partition: partition.parse()? })
+    let (topic, partition) = vltava_testing::partition(text)?;
+    Ok(TopicPartition { topic, partition })
 }
 
 fn shown(partitions: &Partitions) -> String {

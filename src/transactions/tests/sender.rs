@@ -65,32 +65,37 @@ async fn commit(
     producer_id: i64,
     partitions: &[PartitionId],
 ) {
-    let id = || id.to_owned();
+    let [init, add, end] = transaction(id, producer_id, partitions);
+    assert_eq!(ask(shards, init).await, TransactionReply::Init(Ok((producer_id, 0))));
+    ask(shards, add).await;
+    assert!(matches!(ask(shards, end).await, TransactionReply::End(Ok(_))));
+}
+
+/// The requests of a whole transaction in partitions of `t`.
+fn transaction(id: &str, producer_id: i64, partitions: &[PartitionId]) -> [TransactionRequest; 3] {
     let init = TransactionRequest::Init {
-        transactional_id: id(),
+        transactional_id: id.into(),
         timeout_ms: 60_000,
         expected: None,
         fresh_id: Some(producer_id),
     };
-    assert_eq!(ask(shards, init).await, TransactionReply::Init(Ok((producer_id, 0))));
     let add = TransactionRequest::AddPartitions {
-        transactional_id: id(),
+        transactional_id: id.into(),
         producer_id,
         producer_epoch: 0,
         partitions: partitions.iter().map(|one| TopicPartition::new("t", *one)).collect(),
         verify_only: false,
         client_version: 0,
     };
-    ask(shards, add).await;
     let end = TransactionRequest::End {
-        transactional_id: id(),
+        transactional_id: id.into(),
         producer_id,
         producer_epoch: 0,
         committed: true,
         client_version: 0,
         fresh_id: None,
     };
-    assert!(matches!(ask(shards, end).await, TransactionReply::End(Ok(_))));
+    [init, add, end]
 }
 
 /// Starts a sender whose markers go to `sink`.
@@ -252,28 +257,9 @@ fn only_the_transaction_whose_end_cannot_be_written_is_reported_again() {
     let ids = ["short".to_owned(), "long".repeat(1_000)];
     let written = ids.map(|id| {
         let producer_id = shard.fresh_id();
-        shard.ask(TransactionRequest::Init {
-            transactional_id: id.clone(),
-            timeout_ms: 60_000,
-            expected: None,
-            fresh_id: Some(producer_id),
-        });
-        shard.ask(TransactionRequest::AddPartitions {
-            transactional_id: id.clone(),
-            producer_id,
-            producer_epoch: 0,
-            partitions: vec![TopicPartition::new("t", 0)],
-            verify_only: false,
-            client_version: 0,
-        });
-        shard.ask(TransactionRequest::End {
-            transactional_id: id.clone(),
-            producer_id,
-            producer_epoch: 0,
-            committed: true,
-            client_version: 0,
-            fresh_id: None,
-        });
+        for request in transaction(&id, producer_id, &[0]) {
+            shard.ask(request);
+        }
         Written { transactional_id: id.into(), producer_id, producer_epoch: 0 }
     });
     shard.machine.settings.batch_bytes_max = 2_000;

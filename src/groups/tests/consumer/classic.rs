@@ -4,17 +4,13 @@ use std::collections::BTreeSet;
 
 use bytes::Bytes;
 
-use super::super::shard::{Replies, Shard};
+use super::super::builders::{context_of, heartbeat_of, join_of, leave_of, sync_of};
+use super::super::shard::Shard;
 use crate::request::{GroupReply, GroupRequest, RequestContext};
 use vltava_protocol::types::PartitionId;
 use vltava_protocol::wire::codec::{Reader, Writer};
 use vltava_protocol::wire::message::Message;
-use vltava_protocol::wire::messages::heartbeat::HeartbeatRequest;
-use vltava_protocol::wire::messages::join_group::{
-    JoinGroupRequest, JoinGroupRequestProtocol, JoinGroupResponse,
-};
-use vltava_protocol::wire::messages::leave_group::{LeaveGroupRequest, MemberIdentity};
-use vltava_protocol::wire::messages::sync_group::{SyncGroupRequest, SyncGroupResponse};
+use vltava_protocol::wire::messages::join_group::JoinGroupResponse;
 use vltava_protocol::wire::stored::consumer_protocol::{
     ConsumerProtocolAssignment, ConsumerProtocolSubscription, TopicPartition,
 };
@@ -62,13 +58,7 @@ impl Classic {
     /// Sends the next request of a real client.
     pub(super) fn go_on(&mut self, shard: &mut Shard) {
         if self.is_joined {
-            let request = HeartbeatRequest {
-                group_id: "g".into(),
-                generation_id: self.generation,
-                member_id: self.id.clone(),
-                ..HeartbeatRequest::default()
-            };
-            match shard.ask(GroupRequest::Heartbeat(request)).first() {
+            match shard.ask(heartbeat_of("g", &self.id, self.generation)).first() {
                 Some((_, GroupReply::Heartbeat(reply))) if reply.error_code != 0 => {
                     self.hear(reply.error_code)
                 }
@@ -98,50 +88,21 @@ impl Classic {
     }
 
     fn join(&self, shard: &mut Shard) -> Option<JoinGroupResponse> {
-        let protocol = JoinGroupRequestProtocol {
-            name: "cooperative".into(),
-            metadata: self.metadata(),
-            ..JoinGroupRequestProtocol::default()
-        };
-        let request = JoinGroupRequest {
-            group_id: "g".into(),
-            session_timeout_ms: 20_000,
-            rebalance_timeout_ms: 20_000,
-            member_id: self.id.clone(),
-            protocol_type: "consumer".into(),
-            protocols: vec![protocol],
-            ..JoinGroupRequest::default()
-        };
-        let context = RequestContext {
-            version: 9,
-            client_id: "k".into(),
-            client_host: "/127.0.0.1".into(),
-            ..RequestContext::default()
-        };
-        let replies = shard.ask(GroupRequest::Join { request, context });
-        own(shard, replies, |reply| match reply {
+        let mut request = join_of(&self.id, "cooperative", self.metadata());
+        request.session_timeout_ms = 20_000;
+        let context = RequestContext { client_id: "k".into(), ..context_of(9) };
+        match shard.reply_to(GroupRequest::Join { request, context })? {
             GroupReply::Join(reply) => Some(reply),
             _ => None,
-        })
+        }
     }
 
     fn sync(&mut self, shard: &mut Shard) {
-        let request = SyncGroupRequest {
-            group_id: "g".into(),
-            generation_id: self.generation,
-            member_id: self.id.clone(),
-            ..SyncGroupRequest::default()
-        };
-        let replies = shard.ask(GroupRequest::Sync(request));
-        let reply: Option<SyncGroupResponse> = own(shard, replies, |reply| match reply {
-            GroupReply::Sync(reply) => Some(reply),
-            _ => None,
-        });
-        match reply {
-            Some(reply) if reply.error_code == 0 => self.accept_assignment(&reply.assignment),
-            Some(reply) => self.hear(reply.error_code),
+        match shard.reply_to(GroupRequest::Sync(sync_of("g", &self.id, self.generation))) {
+            Some(GroupReply::Sync(reply)) if reply.error_code != 0 => self.hear(reply.error_code),
+            Some(GroupReply::Sync(reply)) => self.accept_assignment(&reply.assignment),
             // The leader of the classic group has not sent assignments yet, so this client retries.
-            None => {}
+            _ => {}
         }
     }
 
@@ -154,20 +115,8 @@ impl Classic {
     }
 
     pub(super) fn leave(self, shard: &mut Shard) {
-        let members = vec![MemberIdentity { member_id: self.id, ..MemberIdentity::default() }];
-        let group_id = "g".into();
-        shard.ask(GroupRequest::Leave(LeaveGroupRequest {
-            group_id,
-            members,
-            ..Default::default()
-        }));
+        shard.ask(leave_of("g", self.id, None));
     }
-}
-
-/// The reply to the last request, if it is there.
-fn own<T>(shard: &Shard, replies: Replies, is: impl Fn(GroupReply) -> Option<T>) -> Option<T> {
-    let mine = replies.into_iter().find(|(ticket, _)| *ticket == shard.last());
-    mine.and_then(|(_, reply)| is(reply))
 }
 
 fn partitions(assignment: &Bytes) -> impl Iterator<Item = (String, PartitionId)> + use<> {

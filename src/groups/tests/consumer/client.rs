@@ -3,9 +3,10 @@
 use std::collections::BTreeSet;
 use std::sync::Arc;
 
+use super::super::builders::context_of;
 use super::super::shard::{Replies, Shard};
 use crate::consumer::heartbeat::ConsumerHeartbeat;
-use crate::request::{GroupReply, GroupRequest, RequestContext};
+use crate::request::{GroupReply, GroupRequest};
 use vltava_coordinator::Machine;
 use vltava_metadata::Image;
 use vltava_metadata::topics::{PartitionRegistration, TopicImage};
@@ -31,11 +32,11 @@ pub(in crate::tests) fn cluster(topics: &[(&str, PartitionId)]) -> Arc<Image> {
 }
 
 /// Gives a shard new metadata.
-pub(in crate::tests) fn change(shard: &mut Shard, image: Arc<Image>) {
+pub(in crate::tests) fn change(shard: &mut Shard, image: Arc<Image>) -> Replies {
     shard.ground.image = image.clone();
     let now = shard.now;
     let decision = shard.machine.image_changed(&image, now);
-    shard.carry_out(decision);
+    shard.carry_out(decision)
 }
 
 #[derive(Clone, Debug, Default)]
@@ -118,12 +119,7 @@ impl Client {
 }
 
 pub(super) fn ask(request: ConsumerGroupHeartbeatRequest) -> GroupRequest {
-    let context = RequestContext {
-        version: 1,
-        client_id: "c".into(),
-        client_host: "/127.0.0.1".into(),
-        ..RequestContext::default()
-    };
+    let context = context_of(1);
     let asked = ConsumerHeartbeat { request, context };
     GroupRequest::ConsumerHeartbeat(Box::new(asked))
 }

@@ -2,36 +2,23 @@
 
 use std::sync::Arc;
 
+use super::super::builders::join_of;
 use super::super::shard::{Shard, subscription};
 use super::client::{Client, change, cluster};
 use crate::consumer::regex::TopicFilter;
 use crate::machine::Group;
 use crate::request::{GroupRequest, RequestContext};
-use crate::settings::GroupSettings;
-use vltava_protocol::wire::messages::join_group::{JoinGroupRequest, JoinGroupRequestProtocol};
 
 #[test]
 fn a_classic_member_resolves_regexes_with_its_own_permissions() {
-    let mut shard = Shard::new(GroupSettings::default());
-    change(&mut shard, cluster(&[("a", 1)]));
+    let mut shard = Shard::with_topics(&[("a", 1)]);
     let mut member = Client::new("m", &[]);
     member.regex = Some("a.*".into());
     assert!(member.beat("g", &mut shard));
     let mut later = (*cluster(&[("a", 1), ("ab", 1), ("a-secret", 1)])).clone();
     later.provenance.offset += 1;
     change(&mut shard, Arc::new(later));
-    let protocol = JoinGroupRequestProtocol {
-        name: "range".into(),
-        metadata: subscription(&["a"]),
-        ..Default::default()
-    };
-    let request = JoinGroupRequest {
-        group_id: "g".into(),
-        session_timeout_ms: 10_000,
-        protocol_type: "consumer".into(),
-        protocols: vec![protocol],
-        ..Default::default()
-    };
+    let request = join_of("", "range", subscription(&["a"]));
     let filter = TopicFilter(Arc::new(|name| !name.contains("secret")));
     let context = RequestContext { version: 3, filter, ..RequestContext::default() };
     shard.ask(GroupRequest::Join { request, context });

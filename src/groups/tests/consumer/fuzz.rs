@@ -5,8 +5,8 @@ use super::super::shard::Shard;
 use super::classic::Classic;
 use super::client::{Client, ask, change, cluster};
 use super::invariants::{Seen, check, settled};
-use crate::settings::GroupSettings;
 use vltava_protocol::random::Random;
+use vltava_testing::for_seeds;
 
 const TOPICS: [&[&str]; 5] = [&["a"], &["a", "b"], &["b"], &["a", "b", "c"], &[]];
 const REGEXES: [&str; 4] = ["a|b", ".*", "", "c"];
@@ -37,14 +37,14 @@ fn act(dice: &mut Random, shard: &mut Shard, clients: &mut Vec<Client>) {
             clients[at].topics =
                 TOPICS[dice.below(5)].iter().map(|topic| (*topic).into()).collect();
         }
-        4 => change(
-            shard,
-            match dice.below(3) {
-                0 => cluster(&[("a", 3), ("b", 2)]),
-                1 => cluster(&[("a", 3), ("b", 4), ("c", 1)]),
-                _ => cluster(&[("a", 3), ("b", 2), ("c", 5)]),
-            },
-        ),
+        4 => {
+            let images: [&[_]; 3] = [
+                &[("a", 3), ("b", 2)],
+                &[("a", 3), ("b", 4), ("c", 1)],
+                &[("a", 3), ("b", 2), ("c", 5)],
+            ];
+            change(shard, cluster(images[dice.below(3)]));
+        }
         5 => {
             shard.advance(dice.below(20_000) as i64);
         }
@@ -93,8 +93,7 @@ fn act_classic(dice: &mut Random, shard: &mut Shard, olds: &mut Vec<Classic>) {
 /// A history of a hundred steps with `classic` clients of the classic protocol.
 fn run(seed: u64, classic: usize) {
     let mut dice = Random::new(seed);
-    let mut shard = Shard::new(GroupSettings::default());
-    change(&mut shard, cluster(&[("a", 3), ("b", 2)]));
+    let mut shard = Shard::with_topics(&[("a", 3), ("b", 2)]);
     let (mut clients, mut olds) = (Vec::new(), Vec::new());
     let mut seen = Seen::default();
     for _ in 0..80 + 2 * classic {
@@ -119,11 +118,7 @@ fn run(seed: u64, classic: usize) {
 }
 
 fn histories(classic: usize) {
-    let rounds = std::env::var("GROUP_FUZZ_SEEDS").ok().and_then(|text| text.parse().ok());
-    for seed in 0..rounds.unwrap_or(25) {
-        let outcome = std::panic::catch_unwind(|| run(seed, classic));
-        assert!(outcome.is_ok(), "seed {seed}");
-    }
+    for_seeds("GROUP_FUZZ_", 25, |seed| run(seed, classic));
 }
 
 #[test]

@@ -69,8 +69,7 @@ fn the_first_member_of_an_emptied_group_does_not_wait() {
 
 #[test]
 fn a_static_member_that_is_away_keeps_its_partitions_as_long_as_its_session() {
-    let mut shard = Shard::new(GroupSettings::default());
-    change(&mut shard, cluster(&[("a", 4)]));
+    let mut shard = Shard::with_topics(&[("a", 4)]);
     let mut one = Client { instance_id: Some("i".into()), ..Client::new("m1", &["a"]) };
     let mut two = Client::new("m2", &["a"]);
     assert!(one.beat("g", &mut shard));

@@ -2,16 +2,14 @@
 
 use bytes::Bytes;
 
+use super::super::builders::{assignment_of, context_of, heartbeat_of, join_of, sync_of};
 use super::super::shard::{Shard, subscription};
 use super::client::{Client, change, cluster};
 use crate::machine::Group;
-use crate::request::{GroupReply, GroupRequest, RequestContext};
+use crate::request::{GroupReply, GroupRequest};
 use crate::settings::{GroupSettings, MigrationPolicy};
 use vltava_protocol::error::ErrorCode;
-use vltava_protocol::wire::messages::heartbeat::HeartbeatRequest;
-use vltava_protocol::wire::messages::join_group::{
-    JoinGroupRequest, JoinGroupRequestProtocol, JoinGroupResponse,
-};
+use vltava_protocol::wire::messages::join_group::JoinGroupResponse;
 use vltava_protocol::wire::messages::sync_group::{SyncGroupRequest, SyncGroupRequestAssignment};
 
 fn join(shard: &mut Shard, member_id: &str) -> Option<JoinGroupResponse> {
@@ -32,26 +30,9 @@ fn join_with(
     instance_id: Option<&str>,
     metadata: Bytes,
 ) -> Option<JoinGroupResponse> {
-    let protocol =
-        JoinGroupRequestProtocol { name: "range".into(), metadata, ..Default::default() };
-    let request = JoinGroupRequest {
-        group_id: "g".into(),
-        session_timeout_ms: 10_000,
-        rebalance_timeout_ms: 20_000,
-        member_id: member_id.into(),
-        group_instance_id: instance_id.map(Into::into),
-        protocol_type: "consumer".into(),
-        protocols: vec![protocol],
-        ..Default::default()
-    };
-    let context = RequestContext {
-        version: 3,
-        client_id: "c".into(),
-        client_host: "/127.0.0.1".into(),
-        ..RequestContext::default()
-    };
-    let replies = shard.ask(GroupRequest::Join { request, context });
-    joined(replies)
+    let mut request = join_of(member_id, "range", metadata);
+    request.group_instance_id = instance_id.map(Into::into);
+    joined(shard.ask(GroupRequest::Join { request, context: context_of(3) }))
 }
 
 fn joined(replies: super::super::shard::Replies) -> Option<JoinGroupResponse> {
@@ -66,11 +47,7 @@ fn everything(member_id: &str) -> SyncGroupRequestAssignment {
     let mut assignment = vec![0, 0, 0, 0, 0, 1, 0, 1, b'a', 0, 0, 0, 4];
     assignment.extend((0..4i32).flat_map(i32::to_be_bytes));
     assignment.extend([0xff; 4]);
-    SyncGroupRequestAssignment {
-        member_id: member_id.into(),
-        assignment: assignment.into(),
-        ..Default::default()
-    }
+    assignment_of(member_id, assignment)
 }
 
 /// The error code, and the bytes of the assignment.
@@ -85,13 +62,7 @@ fn sync_with(
     generation_id: i32,
     assignments: Vec<SyncGroupRequestAssignment>,
 ) -> (i16, Vec<u8>) {
-    let request = SyncGroupRequest {
-        group_id: "g".into(),
-        generation_id,
-        member_id: member_id.into(),
-        assignments,
-        ..Default::default()
-    };
+    let request = SyncGroupRequest { assignments, ..sync_of("g", member_id, generation_id) };
     let replies = shard.ask(GroupRequest::Sync(request));
     match &replies[0].1 {
         GroupReply::Sync(response) => (response.error_code, response.assignment.to_vec()),
@@ -100,10 +71,7 @@ fn sync_with(
 }
 
 fn beat(shard: &mut Shard, member_id: &str, generation_id: i32) -> ErrorCode {
-    let (group_id, member_id) = ("g".into(), member_id.into());
-    let request =
-        HeartbeatRequest { group_id, generation_id, member_id, ..HeartbeatRequest::default() };
-    match &shard.ask(GroupRequest::Heartbeat(request))[0].1 {
+    match &shard.ask(heartbeat_of("g", member_id, generation_id))[0].1 {
         GroupReply::Heartbeat(response) => ErrorCode::from_code(response.error_code).unwrap(),
         other => panic!("{other:?}"),
     }
@@ -120,8 +88,7 @@ fn kind(shard: &Shard) -> &'static str {
 
 #[test]
 fn a_group_is_upgraded_and_downgraded() {
-    let mut shard = Shard::new(GroupSettings::default());
-    change(&mut shard, cluster(&[("a", 4)]));
+    let mut shard = Shard::with_topics(&[("a", 4)]);
     assert_eq!(join(&mut shard, ""), None, "it waits for others");
     let first = joined(shard.advance(3_000)).unwrap();
     let (id, generation) = (first.member_id, first.generation_id);
@@ -161,8 +128,7 @@ fn a_group_is_upgraded_and_downgraded() {
 
 #[test]
 fn a_partition_that_two_classic_members_have_is_given_to_one() {
-    let mut shard = Shard::new(GroupSettings::default());
-    change(&mut shard, cluster(&[("a", 4)]));
+    let mut shard = Shard::with_topics(&[("a", 4)]);
     assert_eq!((join(&mut shard, ""), join(&mut shard, "")), (None, None), "they wait for others");
     let mut joined = shard.advance(6_000).into_iter().filter_map(|(_, reply)| match reply {
         GroupReply::Join(response) => Some(response),
@@ -183,8 +149,7 @@ fn a_partition_that_two_classic_members_have_is_given_to_one() {
 
 #[test]
 fn a_replaced_static_member_is_no_longer_asked_to_rejoin() {
-    let mut shard = Shard::new(GroupSettings::default());
-    change(&mut shard, cluster(&[("a", 4)]));
+    let mut shard = Shard::with_topics(&[("a", 4)]);
     assert_eq!(join_as(&mut shard, "", Some("i")), None, "it waits for others");
     let first = joined(shard.advance(3_000)).unwrap();
     let (id, generation) = (first.member_id, first.generation_id);
@@ -225,8 +190,7 @@ fn no_classic_member_joins_a_consumer_group_if_migration_is_disabled() {
 
 #[test]
 fn a_classic_member_must_speak_the_consumer_protocol() {
-    let mut shard = Shard::new(GroupSettings::default());
-    change(&mut shard, cluster(&[("a", 4)]));
+    let mut shard = Shard::with_topics(&[("a", 4)]);
     assert!(Client::new("new", &["a"]).beat("g", &mut shard));
     let refused = join_with(&mut shard, "", None, Bytes::from_static(b"?")).unwrap();
     assert_eq!(refused.error_code, ErrorCode::InconsistentGroupProtocol.code());

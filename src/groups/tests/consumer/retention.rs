@@ -1,27 +1,16 @@
 //! The offsets of a consumer group: when they expire, and when they are older than the group.
 
+use super::super::builders::commit_of;
 use super::super::replies::recorded;
 use super::super::shard::Shard;
 use super::client::{Client, change, cluster};
 use crate::machine::Group;
 use crate::request::GroupRequest;
 use crate::settings::GroupSettings;
-use vltava_protocol::wire::messages::offset_commit::{
-    OffsetCommitRequest, OffsetCommitRequestPartition, OffsetCommitRequestTopic,
-};
 
 fn commit(client: &Client, shard: &mut Shard) {
-    let partition = OffsetCommitRequestPartition { committed_offset: 5, ..Default::default() };
-    let partitions = vec![partition];
-    let topic = OffsetCommitRequestTopic { name: "a".into(), partitions, ..Default::default() };
-    let request = OffsetCommitRequest {
-        group_id: "g".into(),
-        member_id: client.id.clone(),
-        generation_id_or_member_epoch: client.epoch,
-        retention_time_ms: -1,
-        topics: vec![topic],
-        ..Default::default()
-    };
+    let mut request = commit_of("a", [0], 5);
+    (request.member_id, request.generation_id_or_member_epoch) = (client.id.clone(), client.epoch);
     shard.ask(GroupRequest::CommitOffsets { request, version: 9 });
 }
 
@@ -61,8 +50,7 @@ fn offsets_stay_until_the_group_has_been_empty_for_long() {
 /// records, and the tombstones of the earlier group.
 #[test]
 fn a_compacted_log_that_begins_with_the_offsets_of_a_group_can_be_loaded() {
-    let mut shard = Shard::new(GroupSettings::default());
-    change(&mut shard, cluster(&[("a", 1)]));
+    let mut shard = Shard::with_topics(&[("a", 1)]);
     commit(&Client { epoch: -1, ..Client::default() }, &mut shard);
     assert!(has_offsets(&shard));
     for id in ["gone", "m"] {

@@ -3,19 +3,19 @@
 //! A topic's id is its name, padded with zeros, so that records can be shown without metadata. `a/2` is a topic named
 //! `a` that was created again.
 
-use std::error::Error;
 use std::sync::Arc;
 
 use bytes::Bytes;
 use goldenscript::ArgumentConsumer;
 
+use super::super::builders::context_of;
 use super::super::replies::code;
 use super::super::replies::show_state;
 use super::super::shard::{BEGIN, full_name, short_name};
 use super::super::share::scripting as share;
 use crate::consumer::heartbeat::ConsumerHeartbeat;
 use crate::kind::GroupKind;
-use crate::request::{GroupRequest, RequestContext};
+use crate::request::GroupRequest;
 use vltava_metadata::Image;
 use vltava_metadata::topics::{PartitionRegistration, TopicImage};
 use vltava_protocol::types::{TopicId, Uuid};
@@ -34,8 +34,7 @@ use vltava_protocol::wire::stored::group::{
     ConsumerGroupCurrentMemberAssignmentValue, ConsumerGroupMemberMetadataValue, GroupKey,
     GroupValue,
 };
-
-pub(in crate::tests) type Outcome<T> = Result<T, Box<dyn Error>>;
+use vltava_testing::{Outcome, named, number, partition, word};
 
 pub(in crate::tests) fn topic_id(name: &str) -> TopicId {
     let (name, round) = name.split_once('/').unwrap_or((name, "0"));
@@ -78,26 +77,21 @@ pub(in crate::tests) fn cluster(
 pub(in crate::tests) fn by_topic(text: &str) -> Outcome<Vec<(String, Vec<i32>)>> {
     let mut topics: Vec<(String, Vec<i32>)> = Vec::new();
     for one in text.split(',').filter(|one| !one.is_empty()) {
-        let (topic, partition) = one.rsplit_once('-').ok_or("topic-partition")?;
-        let partition = partition.parse()?;
-        match topics.last_mut().filter(|(last, _)| last == topic) {
+        let (topic, partition) = partition(one)?;
+        match topics.last_mut().filter(|(last, _)| *last == topic) {
             Some((_, partitions)) => partitions.push(partition),
-            None => topics.push((topic.into(), vec![partition])),
+            None => topics.push((topic, vec![partition])),
         }
     }
     Ok(topics)
 }
 
-pub(in crate::tests) fn word(args: &mut ArgumentConsumer<'_>) -> Outcome<String> {
-    Ok(args.next_pos().ok_or("something is missing")?.value.clone())
-}
-
 /// `beat GROUP MEMBER epoch=2`: missing fields are left out, except for those that a new member must send.
 pub(in crate::tests) fn beat(args: &mut ArgumentConsumer<'_>) -> Outcome<GroupRequest> {
     let (group_id, member_id) = (word(args)?, full_name(&word(args)?));
-    let member_epoch: i32 = args.lookup_parse("epoch")?.unwrap_or(0);
+    let member_epoch: i32 = number(args, "epoch", 0)?;
     let is_new = member_epoch == 0;
-    let mut text = |name: &str| args.lookup(name).map(|argument| argument.value.clone());
+    let mut text = |name: &str| named(args, name);
     let list = |text: String| text.split(',').filter(|t| !t.is_empty()).map(Into::into).collect();
     let owned = match text("owned").as_deref() {
         Some("unsaid") => None,
@@ -120,19 +114,10 @@ pub(in crate::tests) fn beat(args: &mut ArgumentConsumer<'_>) -> Outcome<GroupRe
         subscribed_topic_regex: text("regex"),
         server_assignor: text("assignor"),
         topic_partitions: owned.map(|owned| owned.into_iter().map(topic).collect()),
-        rebalance_timeout_ms: args.lookup_parse("rebalance")?.unwrap_or(if is_new {
-            30_000
-        } else {
-            -1
-        }),
+        rebalance_timeout_ms: number(args, "rebalance", if is_new { 30_000 } else { -1 })?,
         ..ConsumerGroupHeartbeatRequest::default()
     };
-    let context = RequestContext {
-        version: args.lookup_parse("version")?.unwrap_or(1),
-        client_id: "c".into(),
-        client_host: "/127.0.0.1".into(),
-        ..RequestContext::default()
-    };
+    let context = context_of(number(args, "version", 1)?);
     let asked = ConsumerHeartbeat { request, context };
     Ok(GroupRequest::ConsumerHeartbeat(Box::new(asked)))
 }
@@ -169,6 +154,22 @@ pub(in crate::tests) fn listed<'a>(topics: impl Iterator<Item = (String, &'a [i3
     if all.is_empty() { "none".into() } else { all.join(",") }
 }
 
+/// [`listed`] for the topics of any message that has their ids, or their names.
+macro_rules! list {
+    ($topics:expr, by id) => {
+        listed($topics.iter().map(|one| (topic_name(one.topic_id), one.partitions.as_slice())))
+    };
+    ($topics:expr, by name) => {
+        listed($topics.iter().map(|one| (one.topic_name.clone(), one.partitions.as_slice())))
+    };
+}
+pub(in crate::tests) use list;
+
+/// The line of a response with an error.
+pub(in crate::tests) fn show_error(subject: &str, error: i16, message: &Option<String>) -> String {
+    format!("{subject} {} {:?}", code(error), message.as_deref().unwrap_or_default())
+}
+
 pub(in crate::tests) fn option(name: &str, value: Option<&str>) -> String {
     match value.filter(|value| !value.is_empty()) {
         Some(value) => format!(" {name}={value}"),
@@ -178,13 +179,9 @@ pub(in crate::tests) fn option(name: &str, value: Option<&str>) -> String {
 
 pub(in crate::tests) fn show_beat(reply: &ConsumerGroupHeartbeatResponse) -> String {
     if reply.error_code != 0 {
-        let message = reply.error_message.as_deref().unwrap_or_default();
-        return format!("beat {} {message:?}", code(reply.error_code));
+        return show_error("beat", reply.error_code, &reply.error_message);
     }
-    let assigned = reply.assignment.as_ref().map(|assignment| {
-        let topics = assignment.topic_partitions.iter();
-        listed(topics.map(|topic| (topic_name(topic.topic_id), topic.partitions.as_slice())))
-    });
+    let assigned = reply.assignment.as_ref().map(|one| list!(one.topic_partitions, by id));
     format!(
         "beat member={} epoch={} interval={}{}",
         short_name(reply.member_id.as_deref().unwrap_or_default()),
@@ -196,17 +193,10 @@ pub(in crate::tests) fn show_beat(reply: &ConsumerGroupHeartbeatResponse) -> Str
 
 pub(in crate::tests) fn show_described(group: &DescribedGroup) -> String {
     if group.error_code != 0 {
-        return format!(
-            "describe {} {} {:?}",
-            group.group_id,
-            code(group.error_code),
-            group.error_message.as_deref().unwrap_or_default()
-        );
+        let subject = format!("describe {}", group.group_id);
+        return show_error(&subject, group.error_code, &group.error_message);
     }
-    let partitions = |described: &Described| {
-        let topics = described.topic_partitions.iter();
-        listed(topics.map(|topic| (topic.topic_name.clone(), topic.partitions.as_slice())))
-    };
+    let partitions = |described: &Described| list!(described.topic_partitions, by name);
     let members = group.members.iter().map(|member| {
         format!(
             "\n  {}{} epoch={} topics={}{}{} has {} is to have {}",
@@ -233,24 +223,25 @@ pub(in crate::tests) fn show_described(group: &DescribedGroup) -> String {
 
 /// A record of a consumer group.
 pub(in crate::tests) fn show_record(key: &GroupKey, value: Option<&GroupValue>) -> String {
+    let shown = show_value(value);
     match key {
         GroupKey::ConsumerGroupMetadata(key) => {
-            format!("epoch {}{}", key.group_id, show_value(value))
+            format!("epoch {}{shown}", key.group_id)
         }
         GroupKey::ConsumerGroupTargetAssignmentMetadata(key) => {
-            format!("assignment {}{}", key.group_id, show_value(value))
+            format!("assignment {}{shown}", key.group_id)
         }
         GroupKey::ConsumerGroupMemberMetadata(key) => {
-            format!("member {} {}{}", key.group_id, short_name(&key.member_id), show_value(value))
+            format!("member {} {}{shown}", key.group_id, short_name(&key.member_id))
         }
         GroupKey::ConsumerGroupTargetAssignmentMember(key) => {
-            format!("target {} {}{}", key.group_id, short_name(&key.member_id), show_value(value))
+            format!("target {} {}{shown}", key.group_id, short_name(&key.member_id))
         }
         GroupKey::ConsumerGroupCurrentMemberAssignment(key) => {
-            format!("current {} {}{}", key.group_id, short_name(&key.member_id), show_value(value))
+            format!("current {} {}{shown}", key.group_id, short_name(&key.member_id))
         }
         GroupKey::ConsumerGroupRegularExpression(key) => {
-            format!("regex {} {}{}", key.group_id, key.regular_expression, show_value(value))
+            format!("regex {} {}{shown}", key.group_id, key.regular_expression)
         }
         key => share::show_record(key, value),
     }
@@ -268,10 +259,7 @@ fn show_value(value: Option<&GroupValue>) -> String {
         }
         Some(GroupValue::ConsumerGroupMemberMetadata(value)) => show_said(value),
         Some(GroupValue::ConsumerGroupTargetAssignmentMember(value)) => {
-            let topics = value.topic_partitions.iter();
-            let topics =
-                topics.map(|topic| (topic_name(topic.topic_id), topic.partitions.as_slice()));
-            format!(" {}", listed(topics))
+            format!(" {}", list!(value.topic_partitions, by id))
         }
         Some(GroupValue::ConsumerGroupCurrentMemberAssignment(value)) => show_current(value),
         Some(GroupValue::ConsumerGroupRegularExpression(value)) => {

@@ -1,9 +1,8 @@
 //! A group of a thousand members that join quickly. Then one leaves.
 
 use super::super::shard::Shard;
-use super::client::{Client, change, cluster};
+use super::client::Client;
 use crate::machine::Group;
-use crate::settings::GroupSettings;
 use vltava_protocol::types::Millis;
 
 /// Sends all heartbeats that are due until all members are settled. Returns the time it takes.
@@ -36,8 +35,7 @@ fn is_settled(shard: &Shard) -> bool {
 
 #[test]
 fn a_thousand_members_settle_within_a_second_and_miss_one_within_half_a_second() {
-    let mut shard = Shard::new(GroupSettings::default());
-    change(&mut shard, cluster(&[("a", 2_000)]));
+    let mut shard = Shard::with_topics(&[("a", 2_000)]);
     let mut clients: Vec<Client> =
         (0..1_000).map(|at| Client::new(&format!("m{at}"), &["a"])).collect();
     for client in &mut clients {

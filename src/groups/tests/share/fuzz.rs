@@ -4,6 +4,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
+use super::super::builders::{alter_offsets_of, delete_offsets_of};
 use super::super::consumer::client::{change, cluster};
 use super::super::replies::recorded;
 use super::super::shard::Shard;
@@ -17,14 +18,8 @@ use vltava_metadata::Image;
 use vltava_metadata::topics::{PartitionRegistration, TopicImage};
 use vltava_protocol::random::Random;
 use vltava_protocol::types::{PartitionId, TopicId};
-use vltava_protocol::wire::messages::alter_share_group_offsets::{
-    AlterShareGroupOffsetsRequest, AlterShareGroupOffsetsRequestPartition,
-    AlterShareGroupOffsetsRequestTopic,
-};
-use vltava_protocol::wire::messages::delete_share_group_offsets::{
-    DeleteShareGroupOffsetsRequest, DeleteShareGroupOffsetsRequestTopic,
-};
 use vltava_protocol::wire::messages::share_group_heartbeat::ShareGroupHeartbeatRequest;
+use vltava_testing::for_seeds;
 
 const TOPICS: [&[&str]; 4] = [&["a"], &["a", "b"], &["b"], &["a", "b", "c"]];
 
@@ -118,32 +113,13 @@ impl World {
         let name = ["a", "b", "c"][dice.below(3)].to_owned();
         match dice.below(3) {
             0 => {
-                let partition = |partition_index| AlterShareGroupOffsetsRequestPartition {
-                    partition_index,
-                    start_offset: 7,
-                    ..Default::default()
-                };
-                let partitions = (0..2).map(partition).collect();
-                let topic = AlterShareGroupOffsetsRequestTopic {
-                    topic_name: name,
-                    partitions,
-                    ..Default::default()
-                };
-                let topics = vec![topic];
-                let request =
-                    AlterShareGroupOffsetsRequest { group_id, topics, ..Default::default() };
-                let reply = ask(&mut self.shard, ShareRequest::AlterOffsets(request));
+                let reply = ask(&mut self.shard, alter_offsets_of(&name, 2));
                 if let Some(ShareReply::AlterOffsets { initialize: Some(request), .. }) = reply {
                     self.keeper.begin(&request, now);
                 }
             }
             1 => {
-                let topic =
-                    DeleteShareGroupOffsetsRequestTopic { topic_name: name, ..Default::default() };
-                let topics = vec![topic];
-                let request =
-                    DeleteShareGroupOffsetsRequest { group_id, topics, ..Default::default() };
-                let reply = ask(&mut self.shard, ShareRequest::DeleteOffsets(request));
+                let reply = ask(&mut self.shard, delete_offsets_of(group_id, vec![name]));
                 if let Some(ShareReply::DeleteOffsets { delete: Some(request), .. }) = reply {
                     self.keeper.delete(&request, false, now);
                 }
@@ -298,9 +274,5 @@ fn run(seed: u64) {
 
 #[test]
 fn random_histories_keep_the_invariants() {
-    let rounds = std::env::var("GROUP_FUZZ_SEEDS").ok().and_then(|text| text.parse().ok());
-    for seed in 0..rounds.unwrap_or(40) {
-        let outcome = std::panic::catch_unwind(|| run(seed));
-        assert!(outcome.is_ok(), "seed {seed}");
-    }
+    for_seeds("GROUP_FUZZ_", 40, run);
 }

@@ -6,19 +6,15 @@ mod fuzz;
 pub(super) mod scripting;
 
 use self::fuzz::ask;
+use super::builders::alter_offsets_of;
 use super::consumer::client::{change, cluster};
 use super::replies::recorded;
 use super::shard::Shard;
 use crate::machine::Group;
 use crate::settings::GroupSettings;
 use crate::share::protocol::ShareGroup;
-use crate::share::request::{ShareReply, ShareRequest};
 use crate::share::states::TopicState;
 use vltava_protocol::types::OFFSETS_TOPIC;
-use vltava_protocol::wire::messages::alter_share_group_offsets::{
-    AlterShareGroupOffsetsRequest, AlterShareGroupOffsetsRequestPartition,
-    AlterShareGroupOffsetsRequestTopic,
-};
 
 /// A group must not keep the topics that were deleted while its shard was idle or elsewhere: the share coordinator
 /// refuses to delete their state, and then the group could not be deleted.
@@ -46,27 +42,13 @@ fn topics_deleted_without_a_shard_are_forgotten() {
     assert_eq!(topics(&shard), 1);
 }
 
-/// Sets where the group `s` begins to read the first partition of the topic `a`.
-fn alter(shard: &mut Shard) -> Option<ShareReply> {
-    let partition =
-        AlterShareGroupOffsetsRequestPartition { start_offset: 7, ..Default::default() };
-    let topic = AlterShareGroupOffsetsRequestTopic {
-        topic_name: "a".into(),
-        partitions: vec![partition],
-        ..Default::default()
-    };
-    let (group_id, topics) = ("s".into(), vec![topic]);
-    let request = AlterShareGroupOffsetsRequest { group_id, topics, ..Default::default() };
-    ask(shard, ShareRequest::AlterOffsets(request))
-}
-
 /// A group that has lost its topics still has records. Without tombstones the next shard would have it again.
 #[test]
 fn a_group_without_topics_does_not_vanish() {
     let mut shard = Shard::new(GroupSettings::default());
     for image in [cluster(&[("a", 1)]), cluster(&[])] {
         change(&mut shard, image);
-        alter(&mut shard);
+        ask(&mut shard, alter_offsets_of("a", 1));
     }
     assert_eq!(recorded(&shard.machine), recorded(&shard.successor()));
 }

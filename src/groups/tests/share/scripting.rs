@@ -2,12 +2,13 @@
 
 use goldenscript::ArgumentConsumer;
 
+use super::super::builders::{context_of, delete_offsets_of};
 use super::super::consumer::scripting::{
-    Outcome, by_topic, listed, option, topic_id, topic_name, word,
+    by_topic, list, listed, option, show_error, topic_id, topic_name,
 };
 use super::super::replies::code;
 use super::super::shard::BEGIN;
-use crate::request::{GroupRequest, RequestContext};
+use crate::request::GroupRequest;
 use crate::share::initialize;
 use crate::share::request::{ShareHeartbeat, ShareReply, ShareRequest};
 use crate::share::states::Partitions;
@@ -16,10 +17,7 @@ use vltava_protocol::wire::messages::alter_share_group_offsets::{
     AlterShareGroupOffsetsRequest, AlterShareGroupOffsetsRequestPartition,
     AlterShareGroupOffsetsRequestTopic,
 };
-use vltava_protocol::wire::messages::delete_share_group_offsets::{
-    DeleteShareGroupOffsetsRequest, DeleteShareGroupOffsetsRequestTopic,
-    DeleteShareGroupOffsetsResponseTopic,
-};
+use vltava_protocol::wire::messages::delete_share_group_offsets::DeleteShareGroupOffsetsResponseTopic;
 use vltava_protocol::wire::messages::delete_share_group_state::DeleteShareGroupStateRequest;
 use vltava_protocol::wire::messages::initialize_share_group_state::InitializeShareGroupStateRequest;
 use vltava_protocol::wire::messages::share_group_describe::DescribedGroup;
@@ -27,6 +25,7 @@ use vltava_protocol::wire::messages::share_group_heartbeat::{
     ShareGroupHeartbeatRequest, ShareGroupHeartbeatResponse,
 };
 use vltava_protocol::wire::stored::group::{GroupKey, GroupValue, TopicPartitionsInfo};
+use vltava_testing::{Outcome, named, number, word, words};
 
 /// A request about a share group: `share-beat GROUP MEMBER epoch=2 topics="a,b"` and others.
 pub(in crate::tests) fn request(
@@ -48,19 +47,7 @@ pub(in crate::tests) fn request(
         }
         "share-partitions" => ShareRequest::Partitions { group_id },
         "share-alter" => alter(group_id, args)?,
-        "share-delete-offsets" => {
-            let names = args.rest_pos();
-            let topics = names.iter().map(|name| DeleteShareGroupOffsetsRequestTopic {
-                topic_name: name.value.clone(),
-                ..DeleteShareGroupOffsetsRequestTopic::default()
-            });
-            let topics = topics.collect();
-            ShareRequest::DeleteOffsets(DeleteShareGroupOffsetsRequest {
-                group_id,
-                topics,
-                ..DeleteShareGroupOffsetsRequest::default()
-            })
-        }
+        "share-delete-offsets" => delete_offsets_of(group_id, words(args)),
         "share-deleted" | "share-kept" => {
             let topics = args.rest_pos().iter().map(|argument| topic_id(&argument.value)).collect();
             let (deleted, kept) =
@@ -75,8 +62,8 @@ pub(in crate::tests) fn request(
 
 fn beat(group_id: String, args: &mut ArgumentConsumer<'_>) -> Outcome<ShareRequest> {
     let member_id = word(args)?;
-    let member_epoch = args.lookup_parse("epoch")?.unwrap_or(0);
-    let mut text = |name: &str| args.lookup(name).map(|argument| argument.value.clone());
+    let member_epoch = number(args, "epoch", 0)?;
+    let mut text = |name: &str| named(args, name);
     let list = |text: String| text.split(',').filter(|t| !t.is_empty()).map(Into::into).collect();
     let request = ShareGroupHeartbeatRequest {
         group_id,
@@ -86,12 +73,7 @@ fn beat(group_id: String, args: &mut ArgumentConsumer<'_>) -> Outcome<ShareReque
         subscribed_topic_names: text("topics").map(list),
         ..ShareGroupHeartbeatRequest::default()
     };
-    let context = RequestContext {
-        version: 1,
-        client_id: "c".into(),
-        client_host: "/127.0.0.1".into(),
-        ..RequestContext::default()
-    };
+    let context = context_of(1);
     Ok(ShareRequest::Heartbeat(Box::new(ShareHeartbeat { request, context })))
 }
 
@@ -191,13 +173,9 @@ fn show_delete(request: Option<&DeleteShareGroupStateRequest>) -> String {
 
 fn show_beat(reply: &ShareGroupHeartbeatResponse) -> String {
     if reply.error_code != 0 {
-        let message = reply.error_message.as_deref().unwrap_or_default();
-        return format!("beat {} {message:?}", code(reply.error_code));
+        return show_error("beat", reply.error_code, &reply.error_message);
     }
-    let assigned = reply.assignment.as_ref().map(|assignment| {
-        let topics = assignment.topic_partitions.iter();
-        listed(topics.map(|topic| (topic_name(topic.topic_id), topic.partitions.as_slice())))
-    });
+    let assigned = reply.assignment.as_ref().map(|one| list!(one.topic_partitions, by id));
     format!(
         "beat member={} epoch={} interval={}{}",
         reply.member_id.as_deref().unwrap_or_default(),
@@ -209,13 +187,11 @@ fn show_beat(reply: &ShareGroupHeartbeatResponse) -> String {
 
 fn show_described(group: &DescribedGroup) -> String {
     if group.error_code != 0 {
-        let message = group.error_message.as_deref().unwrap_or_default();
-        return format!("describe {} {} {message:?}", group.group_id, code(group.error_code));
+        let subject = format!("describe {}", group.group_id);
+        return show_error(&subject, group.error_code, &group.error_message);
     }
     let members = group.members.iter().map(|member| {
-        let topics = member.assignment.topic_partitions.iter();
-        let has =
-            listed(topics.map(|topic| (topic.topic_name.clone(), topic.partitions.as_slice())));
+        let has = list!(member.assignment.topic_partitions, by name);
         format!(
             "\n  {} epoch={} topics={} has {has}",
             member.member_id,
@@ -236,33 +212,32 @@ fn show_described(group: &DescribedGroup) -> String {
 
 /// A record of a share group.
 pub(in crate::tests) fn show_record(key: &GroupKey, value: Option<&GroupValue>) -> String {
+    let shown = show_value(value);
     match key {
         GroupKey::ShareGroupMetadata(key) => {
-            format!("share epoch {}{}", key.group_id, show_value(value))
+            format!("share epoch {}{shown}", key.group_id)
         }
         GroupKey::ShareGroupTargetAssignmentMetadata(key) => {
-            format!("share assignment {}{}", key.group_id, show_value(value))
+            format!("share assignment {}{shown}", key.group_id)
         }
         GroupKey::ShareGroupMemberMetadata(key) => {
-            format!("share member {} {}{}", key.group_id, key.member_id, show_value(value))
+            format!("share member {} {}{shown}", key.group_id, key.member_id)
         }
         GroupKey::ShareGroupTargetAssignmentMember(key) => {
-            format!("share target {} {}{}", key.group_id, key.member_id, show_value(value))
+            format!("share target {} {}{shown}", key.group_id, key.member_id)
         }
         GroupKey::ShareGroupCurrentMemberAssignment(key) => {
-            format!("share current {} {}{}", key.group_id, key.member_id, show_value(value))
+            format!("share current {} {}{shown}", key.group_id, key.member_id)
         }
         GroupKey::ShareGroupStatePartitionMetadata(key) => {
-            format!("share state {}{}", key.group_id, show_value(value))
+            format!("share state {}{shown}", key.group_id)
         }
-        key => format!("{key:?}{}", show_value(value)),
+        key => format!("{key:?}{shown}"),
     }
 }
 
 fn show_value(value: Option<&GroupValue>) -> String {
-    let states = |topics: &[TopicPartitionsInfo]| {
-        listed(topics.iter().map(|topic| (topic.topic_name.clone(), topic.partitions.as_slice())))
-    };
+    let states = |topics: &[TopicPartitionsInfo]| list!(topics, by name);
     match value {
         None => " gone".into(),
         Some(GroupValue::ShareGroupMetadata(value)) => {
@@ -279,17 +254,11 @@ fn show_value(value: Option<&GroupValue>) -> String {
             format!("{rack} topics={}", value.subscribed_topic_names.join(","))
         }
         Some(GroupValue::ShareGroupTargetAssignmentMember(value)) => {
-            let topics = value.topic_partitions.iter();
-            let topics =
-                topics.map(|topic| (topic_name(topic.topic_id), topic.partitions.as_slice()));
-            format!(" {}", listed(topics))
+            format!(" {}", list!(value.topic_partitions, by id))
         }
         Some(GroupValue::ShareGroupCurrentMemberAssignment(value)) => {
-            let topics = value.assigned_partitions.iter();
-            let topics =
-                topics.map(|topic| (topic_name(topic.topic_id), topic.partitions.as_slice()));
             let (epoch, before) = (value.member_epoch, value.previous_member_epoch);
-            format!(" {epoch} after {before} has={}", listed(topics))
+            format!(" {epoch} after {before} has={}", list!(value.assigned_partitions, by id))
         }
         Some(GroupValue::ShareGroupStatePartitionMetadata(value)) => {
             let deleting: Vec<&str> =

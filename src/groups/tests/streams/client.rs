@@ -1,8 +1,9 @@
 //! Members that behave like real instances of an application.
 
+use super::super::builders::context_of;
 use super::super::shard::Shard;
 use super::scripting::topology;
-use crate::request::{GroupReply, GroupRequest, RequestContext};
+use crate::request::{GroupReply, GroupRequest};
 use crate::streams::heartbeat::{StreamsAnswer, StreamsHeartbeat};
 use crate::streams::tasks::{TaskId, TaskSet, Tasks, of_subtopology};
 use vltava_protocol::types::Millis;
@@ -98,12 +99,7 @@ pub(super) fn ask(
     shard: &mut Shard,
     request: StreamsGroupHeartbeatRequest,
 ) -> Option<StreamsAnswer> {
-    let context = RequestContext {
-        version: 1,
-        client_id: "c".into(),
-        client_host: "/127.0.0.1".into(),
-        ..RequestContext::default()
-    };
+    let context = context_of(1);
     let asked = GroupRequest::StreamsHeartbeat(Box::new(StreamsHeartbeat { request, context }));
     shard.ask(asked).into_iter().find_map(|(_, reply)| match reply {
         GroupReply::StreamsHeartbeat(answer) => Some(*answer),

@@ -12,6 +12,7 @@ use crate::modern::group::State;
 use crate::settings::GroupSettings;
 use crate::streams::protocol::StreamsGroup;
 use vltava_protocol::random::Random;
+use vltava_testing::for_seeds;
 
 pub(super) const READY: [(&str, i32); 6] =
     [("a", 2), ("b", 4), ("c", 3), ("r", 4), ("s", 4), ("t", 3)];
@@ -139,9 +140,5 @@ fn run(seed: u64) {
 
 #[test]
 fn random_histories_keep_the_invariants() {
-    let rounds = std::env::var("GROUP_FUZZ_SEEDS").ok().and_then(|text| text.parse().ok());
-    for seed in 0..rounds.unwrap_or(40) {
-        let outcome = std::panic::catch_unwind(|| run(seed));
-        assert!(outcome.is_ok(), "seed {seed}");
-    }
+    for_seeds("GROUP_FUZZ_", 40, run);
 }

@@ -4,15 +4,15 @@
 //! is written, `<r` one that is read (`<r=3` with three partitions), `+s` a changelog, and `a&b` topics that are read
 //! together. Subtopologies have the ids 0, 1, …, and `1_2` is a task.
 
-use std::error::Error;
-
 use goldenscript::ArgumentConsumer;
 
+use super::super::builders::context_of;
+use super::super::consumer::scripting::show_error;
 use super::super::replies::code;
 use super::super::replies::show_state;
 use super::super::shard::BEGIN;
 use crate::kind::GroupKind;
-use crate::request::{GroupRequest, RequestContext};
+use crate::request::GroupRequest;
 use crate::streams::heartbeat::{StreamsAnswer, StreamsHeartbeat};
 use vltava_protocol::wire::messages::streams_group_describe as describe;
 use vltava_protocol::wire::messages::streams_group_heartbeat::{
@@ -23,12 +23,7 @@ use vltava_protocol::wire::stored::group::{
     GroupKey, GroupValue, StreamsGroupCurrentMemberAssignmentValue, TargetTaskIds,
     TaskIds as StoredTaskIds,
 };
-
-type Outcome<T> = Result<T, Box<dyn Error>>;
-
-fn word(args: &mut ArgumentConsumer<'_>) -> Outcome<String> {
-    Ok(args.next_pos().ok_or("something is missing")?.value.clone())
-}
+use vltava_testing::{Outcome, named, number, word};
 
 fn topic(text: &str) -> TopicInfo {
     let (name, partitions) = text.split_once('=').unwrap_or((text, "0"));
@@ -87,14 +82,14 @@ fn tasks(text: &str) -> Outcome<Vec<TaskIds>> {
 /// must send. `process` is the member's name unless it is given.
 pub(in crate::tests) fn beat(args: &mut ArgumentConsumer<'_>) -> Outcome<GroupRequest> {
     let (group_id, member_id) = (word(args)?, word(args)?);
-    let member_epoch: i32 = args.lookup_parse("epoch")?.unwrap_or(0);
+    let member_epoch: i32 = number(args, "epoch", 0)?;
     let is_new = member_epoch == 0;
     let rebalance = args.lookup_parse("rebalance")?;
-    let topology_epoch = args.lookup_parse("topology-epoch")?.unwrap_or(0);
-    let endpoint_epoch = args.lookup_parse("endpoints")?.unwrap_or(0);
-    let shutdown_application = args.lookup_parse("shutdown")?.unwrap_or(false);
-    let version = args.lookup_parse("version")?.unwrap_or(0);
-    let mut text = |name: &str| args.lookup(name).map(|argument| argument.value.clone());
+    let topology_epoch = number(args, "topology-epoch", 0)?;
+    let endpoint_epoch = number(args, "endpoints", 0)?;
+    let shutdown_application = number(args, "shutdown", false)?;
+    let version = number(args, "version", 0)?;
+    let mut text = |name: &str| named(args, name);
     let has = text("has");
     let copies = (text("standby"), text("warmup"));
     let is_said = is_new || has.is_some() || copies.0.is_some() || copies.1.is_some();
@@ -125,12 +120,7 @@ pub(in crate::tests) fn beat(args: &mut ArgumentConsumer<'_>) -> Outcome<GroupRe
         member_id,
         ..StreamsGroupHeartbeatRequest::default()
     };
-    let context = RequestContext {
-        version,
-        client_id: "c".into(),
-        client_host: "/127.0.0.1".into(),
-        ..RequestContext::default()
-    };
+    let context = context_of(version);
     let asked = StreamsHeartbeat { request, context };
     Ok(GroupRequest::StreamsHeartbeat(Box::new(asked)))
 }
@@ -158,8 +148,7 @@ fn sent(tasks: &[TaskIds]) -> impl Iterator<Item = (&String, &Vec<i32>)> {
 pub(in crate::tests) fn show_answer(answer: &StreamsAnswer) -> String {
     let reply = &answer.response;
     if reply.error_code != 0 {
-        let message = reply.error_message.as_deref().unwrap_or_default();
-        return format!("streams {} {message:?}", code(reply.error_code));
+        return show_error("streams", reply.error_code, &reply.error_message);
     }
     let active = reply.active_tasks.as_ref();
     let active = active.map(|tasks| format!(" has={}", listed(sent(tasks)))).unwrap_or_default();

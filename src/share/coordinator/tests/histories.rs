@@ -17,6 +17,7 @@ use vltava_protocol::wire::messages::{
     delete_share_group_state as delete, initialize_share_group_state as initialize,
     read_share_group_state as read, write_share_group_state as write,
 };
+use vltava_testing::for_seeds;
 
 const TOPIC: Uuid = Uuid::from_bytes([7; 16]);
 
@@ -164,9 +165,7 @@ impl History {
 
 #[test]
 fn leaders_read_the_written_state_in_random_histories() {
-    let only = std::env::var("SEED").ok().and_then(|seed| seed.parse().ok());
-    for seed in only.map_or(0..60, |seed: u64| seed..seed + 1) {
-        println!("SEED={seed}");
+    for_seeds("", 60, |seed| {
         let settings = ShareStateSettings { updates_max: 5, ..Default::default() };
         let mut shard = Shard::begin(Topics::none(settings));
         create(&mut shard, TOPIC, 3);
@@ -175,5 +174,5 @@ fn leaders_read_the_written_state_in_random_histories() {
             history.step();
         }
         history.check_successor();
-    }
+    });
 }

@@ -33,6 +33,14 @@ async fn node(replica: &Replica) -> Arc<Dependencies> {
     node_with(replica, None).await
 }
 
+/// Runs a test with such a node and its replica.
+fn run(test: impl AsyncFnOnce(Arc<Dependencies>, Arc<Replica>)) {
+    actix_rt::System::new().block_on(async {
+        let (replica, _partition) = running().await;
+        test(node(&replica).await, replica.clone()).await;
+    });
+}
+
 async fn node_with(replica: &Replica, letters: Option<Box<WriteLetters>>) -> Arc<Dependencies> {
     let node = Dependencies {
         table: Arc::default(),
@@ -129,9 +137,7 @@ fn acknowledgement(first: Offset, last: Offset, word: i8) -> AcknowledgementBatc
 
 #[test]
 fn the_next_leader_does_not_deliver_accepted_records_again() {
-    actix_rt::System::new().block_on(async {
-        let (replica, _partition) = running().await;
-        let node = node(&replica).await;
+    run(async |node, replica| {
         let first =
             open(&node, GROUP, replica.clone(), 0, None).await.expect("the state can be read");
         assert_eq!(fetch(&first, "amy"), Some((0, 9)));
@@ -151,9 +157,7 @@ fn the_next_leader_does_not_deliver_accepted_records_again() {
 
 #[test]
 fn a_group_that_begins_at_the_end_waits_until_a_new_leader_knows_it() {
-    actix_rt::System::new().block_on(async {
-        let (replica, _partition) = running().await;
-        let node = node(&replica).await;
+    run(async |node, replica| {
         begin_state(&node, &replica, 2, -1).await;
         let commit = |end| replica.with_log(move |log| log.set_high_watermark(end));
         commit(20).await.expect("the partition runs");
@@ -167,9 +171,7 @@ fn a_group_that_begins_at_the_end_waits_until_a_new_leader_knows_it() {
 
 #[test]
 fn waiting_members_hear_of_released_records() {
-    actix_rt::System::new().block_on(async {
-        let (replica, _partition) = running().await;
-        let node = node(&replica).await;
+    run(async |node, replica| {
         let partition = open(&node, GROUP, replica, 0, None).await.expect("the state can be read");
         assert_eq!(fetch(&partition, "amy"), Some((0, 9)));
         let changed = partition.wait(Watch::HighWatermark, true);
@@ -186,9 +188,7 @@ fn waiting_members_hear_of_released_records() {
 
 #[test]
 fn acknowledgements_that_come_together_are_stored_together() {
-    actix_rt::System::new().block_on(async {
-        let (replica, _partition) = running().await;
-        let node = node(&replica).await;
+    run(async |node, replica| {
         let partition =
             open(&node, GROUP, replica.clone(), 0, None).await.expect("the state can be read");
         assert_eq!(fetch(&partition, "amy"), Some((0, 9)));
@@ -206,9 +206,7 @@ fn acknowledgements_that_come_together_are_stored_together() {
 
 #[test]
 fn members_keep_their_records_as_long_as_the_leader_stays() {
-    actix_rt::System::new().block_on(async {
-        let (replica, _partition) = running().await;
-        let node = node(&replica).await;
+    run(async |node, replica| {
         let opened = open(&node, GROUP, replica.clone(), 0, None).await.expect("there is a state");
         assert_eq!(fetch(&opened, "amy"), Some((0, 9)));
         elect(&replica, 1, 1);
@@ -235,9 +233,7 @@ fn members_keep_their_records_as_long_as_the_leader_stays() {
 
 #[test]
 fn a_group_that_was_away_goes_on_unless_its_offsets_were_set() {
-    actix_rt::System::new().block_on(async {
-        let (replica, _partition) = running().await;
-        let node = node(&replica).await;
+    run(async |node, replica| {
         let opened = open(&node, GROUP, replica.clone(), 0, None).await.expect("there is a state");
         assert_eq!(fetch(&opened, "amy"), Some((0, 9)));
         assert_eq!(opened.acknowledge("amy", &[acknowledgement(0, 3, 1)]).await, Ok(()));
@@ -255,9 +251,7 @@ fn a_group_that_was_away_goes_on_unless_its_offsets_were_set() {
 /// The group's last session on the broker ends while a member acknowledges records of another partition.
 #[test]
 fn an_acknowledgement_that_comes_too_late_is_rolled_back() {
-    actix_rt::System::new().block_on(async {
-        let (replica, _partition) = running().await;
-        let node = node(&replica).await;
+    run(async |node, replica| {
         let opened = open(&node, GROUP, replica.clone(), 0, None).await.expect("there is a state");
         assert_eq!(fetch(&opened, "amy"), Some((0, 9)));
         opened.doubt();
@@ -272,9 +266,7 @@ fn an_acknowledgement_that_comes_too_late_is_rolled_back() {
 
 #[test]
 fn others_get_the_records_of_a_lost_member_at_once() {
-    actix_rt::System::new().block_on(async {
-        let (replica, _partition) = running().await;
-        let node = node(&replica).await;
+    run(async |node, replica| {
         let partition = open(&node, GROUP, replica, 0, None).await.expect("there is a state");
         assert_eq!(fetch(&partition, "amy"), Some((0, 9)));
         partition.release("amy");
@@ -289,9 +281,7 @@ fn others_get_the_records_of_a_lost_member_at_once() {
 
 #[test]
 fn deliveries_count_even_if_the_share_coordinator_was_away() {
-    actix_rt::System::new().block_on(async {
-        let (replica, _partition) = running().await;
-        let node = node(&replica).await;
+    run(async |node, replica| {
         let first = open(&node, GROUP, replica.clone(), 0, None).await.expect("there is a state");
         assert_eq!(acquire(&first, "amy")[0].delivery_count, 1);
         first.release("amy");
@@ -308,9 +298,7 @@ fn deliveries_count_even_if_the_share_coordinator_was_away() {
 
 #[test]
 fn a_share_partition_without_a_state_is_reopened() {
-    actix_rt::System::new().block_on(async {
-        let (replica, _partition) = running().await;
-        let node = node(&replica).await;
+    run(async |node, replica| {
         let partition = open(&node, GROUP, replica.clone(), 0, None).await.expect("a state");
         assert_eq!(fetch(&partition, "amy"), Some((0, 9)));
         let one = delete::PartitionData { partition: replica.id.partition, ..Default::default() };
@@ -364,9 +352,7 @@ fn concurrent_dead_letters_are_written_together() {
 
 #[test]
 fn records_in_the_place_of_lost_ones_are_delivered() {
-    actix_rt::System::new().block_on(async {
-        let (replica, _partition) = running().await;
-        let node = node(&replica).await;
+    run(async |node, replica| {
         // The group has consumed more than the thirty records that the log still has.
         begin_state(&node, &replica, 1, 50).await;
         elect(&replica, 1, 2);
@@ -384,9 +370,7 @@ fn records_in_the_place_of_lost_ones_are_delivered() {
 /// When the first member asks after an unclean election, the log is longer again than it was before.
 #[test]
 fn records_in_the_place_of_lost_ones_are_delivered_from_a_log_that_has_grown() {
-    actix_rt::System::new().block_on(async {
-        let (replica, _partition) = running().await;
-        let node = node(&replica).await;
+    run(async |node, replica| {
         elect(&replica, 1, 1);
         write(&replica, 10, 1).await;
         let former = open(&node, GROUP, replica.clone(), 1, None).await.expect("there is a state");
@@ -412,9 +396,7 @@ fn records_in_the_place_of_lost_ones_are_delivered_from_a_log_that_has_grown() {
 /// share coordinator.
 #[test]
 fn records_accepted_before_a_truncation_are_stored_again() {
-    actix_rt::System::new().block_on(async {
-        let (replica, _partition) = running().await;
-        let node = node(&replica).await;
+    run(async |node, replica| {
         accept(&node, &replica, &[6, 40]).await;
         elect(&replica, 1, 2);
         write(&replica, 5, 2).await;
@@ -432,9 +414,7 @@ fn records_accepted_before_a_truncation_are_stored_again() {
 /// The former leader comes back, and still remembers the group's acknowledgements of records that are gone.
 #[test]
 fn records_in_the_place_of_lost_ones_are_delivered_by_a_former_leader() {
-    actix_rt::System::new().block_on(async {
-        let (replica, _partition) = running().await;
-        let node = node(&replica).await;
+    run(async |node, replica| {
         let former = open(&node, GROUP, replica.clone(), 0, None).await.expect("there is a state");
         assert_eq!(fetch(&former, "amy"), Some((0, 9)));
         assert_eq!(former.acknowledge("amy", &[acknowledgement(1, 9, 1)]).await, Ok(()));
@@ -455,9 +435,7 @@ fn records_in_the_place_of_lost_ones_are_delivered_by_a_former_leader() {
 /// The leader of epoch 1 was cut off before any member asked it, and gets its first request much later.
 #[test]
 fn a_continuing_leader_fences_those_in_between() {
-    actix_rt::System::new().block_on(async {
-        let (replica, _partition) = running().await;
-        let node = node(&replica).await;
+    run(async |node, replica| {
         let former = open(&node, GROUP, replica.clone(), 0, None).await.expect("there is a state");
         assert_eq!(fetch(&former, "amy"), Some((0, 9)));
         elect(&replica, 1, 2);

@@ -15,6 +15,7 @@ use vltava_protocol::random::Random;
 use vltava_protocol::types::{Millis, Offset};
 use vltava_protocol::wire::messages::read_share_group_state::StateBatch as StoredBatch;
 use vltava_protocol::wire::messages::write_share_group_state::StateBatch;
+use vltava_testing::for_seeds;
 
 const LOCK_MS: Millis = 1_000;
 const MEMBERS: [&str; 3] = ["amy", "ben", "cat"];
@@ -313,15 +314,11 @@ impl World {
 
 #[test]
 fn no_record_is_lost_or_delivered_after_it_was_accepted() {
-    let seeds = std::env::var("SHARE_FUZZ_SEEDS").ok().and_then(|seeds| seeds.parse().ok());
-    for seed in 0..seeds.unwrap_or(60) {
-        let result = std::panic::catch_unwind(|| {
-            let mut world = World::new(seed);
-            for _ in 0..400 {
-                world.step();
-            }
-            world.finish();
-        });
-        assert!(result.is_ok(), "seed {seed} fails");
-    }
+    for_seeds("SHARE_FUZZ_", 60, |seed| {
+        let mut world = World::new(seed);
+        for _ in 0..400 {
+            world.step();
+        }
+        world.finish();
+    });
 }
