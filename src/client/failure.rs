@@ -81,6 +81,21 @@ impl fmt::Display for ClientError {
 
 impl std::error::Error for ClientError {}
 
+/// The error of a request is also that of each partition in it.
+impl Clone for ClientError {
+    fn clone(&self) -> Self {
+        match self {
+            Self::Api(error) => Self::Api(error.clone()),
+            Self::Timeout(why) => Self::Timeout(why.clone()),
+            Self::Disconnected(error) => io::Error::new(error.kind(), error.to_string()).into(),
+            Self::Login(why) => Self::Login(why.clone()),
+            Self::Tls(why) => Self::Tls(why.clone()),
+            Self::Unsupported(why) => Self::Unsupported(why.clone()),
+            Self::Protocol(why) => Self::Protocol(why.clone()),
+        }
+    }
+}
+
 impl From<ClientError> for ErrorCode {
     /// Converts a failed request to another node into the error for this node's client.
     fn from(error: ClientError) -> Self {

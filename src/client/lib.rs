@@ -19,17 +19,19 @@ pub mod connection;
 pub mod consumer;
 mod controllers;
 mod failure;
+pub mod fetch;
 pub mod healer;
 pub mod identity;
+pub mod internal_topic;
 pub mod meter;
 pub mod mirrors;
 pub mod offsets;
+pub mod partition;
 pub mod partitioner;
 pub mod pool;
 pub mod problems;
+pub mod produce;
 mod security;
-// Some of these requests are used only by tests.
-#[cfg_attr(not(test), allow(dead_code))]
 pub mod requests;
 pub mod traffic;
 

@@ -2,11 +2,11 @@
 
 use std::collections::BTreeMap;
 
+use crate::partition::{Target, no_leader};
 use crate::{ClientError, Cluster};
-use vltava_protocol::error::ErrorCode;
 use vltava_protocol::types::{LeaderEpoch, Millis, NodeId, Offset, TopicPartition, by_topic};
 use vltava_protocol::wire::messages::list_offsets::{
-    ListOffsetsPartition, ListOffsetsRequest, ListOffsetsTopic,
+    ListOffsetsPartition, ListOffsetsRequest, ListOffsetsResponse, ListOffsetsTopic,
 };
 use vltava_protocol::wire::messages::offset_fetch::{
     OffsetFetchRequest, OffsetFetchRequestGroup, OffsetFetchRequestTopic, OffsetFetchRequestTopics,
@@ -30,6 +30,35 @@ pub struct Committed {
     pub leader_epoch: i32,
 }
 
+/// Asks, as a consumer, for the offset of each partition at a time.
+pub fn request<'a>(times: impl IntoIterator<Item = (Target<'a>, Millis)>) -> ListOffsetsRequest {
+    let mut topics: BTreeMap<&str, Vec<_>> = BTreeMap::new();
+    for (at, timestamp) in times {
+        topics.entry(at.topic).or_default().push(ListOffsetsPartition {
+            partition_index: at.partition,
+            current_leader_epoch: at.leader_epoch,
+            timestamp,
+            ..Default::default()
+        });
+    }
+    let topics = topics.into_iter().map(|(name, partitions)| ListOffsetsTopic {
+        name: name.to_owned(),
+        partitions,
+        ..Default::default()
+    });
+    ListOffsetsRequest { replica_id: -1, topics: topics.collect(), ..Default::default() }
+}
+
+/// The offset or the error of each partition in a response.
+pub fn listed(response: ListOffsetsResponse) -> impl Iterator<Item = (TopicPartition, Result<Offset, ClientError>)> {
+    response.topics.into_iter().flat_map(|topic| {
+        topic.partitions.into_iter().map(move |found| {
+            let offset = ClientError::check(found.error_code, None).map(|()| found.offset);
+            (TopicPartition::new(&topic.name, found.partition_index), offset)
+        })
+    })
+}
+
 /// The offset of the first record at or after a time, for each partition; −1 if there is no such record. Uses the
 /// leaders in the latest metadata.
 pub async fn list_offsets(
@@ -38,42 +67,29 @@ pub async fn list_offsets(
     isolation_level: i8,
 ) -> Result<BTreeMap<TopicPartition, Result<Offset, ClientError>>, ClientError> {
     let mut found = BTreeMap::new();
-    let mut leaders: BTreeMap<NodeId, Vec<(&TopicPartition, ListOffsetsPartition)>> =
-        BTreeMap::new();
-    for (place, &timestamp) in times {
-        let partition_index = place.partition;
-        let partition = ListOffsetsPartition { partition_index, timestamp, ..Default::default() };
+    let mut leaders: BTreeMap<NodeId, Vec<(Target<'_>, Millis)>> = BTreeMap::new();
+    for (place, &time) in times {
         match cluster.leader(&place.topic, place.partition) {
-            Some(leader) => leaders.entry(leader).or_default().push((place, partition)),
-            None => {
-                let error = ClientError::Api(ErrorCode::LeaderNotAvailable.into());
-                found.insert(place.clone(), Err(error));
-            }
+            Some(leader) => leaders.entry(leader).or_default().push((place.into(), time)),
+            None => drop(found.insert(place.clone(), Err(no_leader()))),
         }
     }
-    for (leader, places) in leaders {
-        let topics = by_topic(places).into_iter().map(|(name, partitions)| ListOffsetsTopic {
-            name: name.to_owned(),
-            partitions,
-            ..Default::default()
-        });
-        let request = ListOffsetsRequest {
-            replica_id: -1,
-            isolation_level,
-            topics: topics.collect(),
-            timeout_ms: 30_000,
-            ..Default::default()
-        };
-        for topic in cluster.node(leader).await?.ask(&request).await?.topics {
-            for partition in topic.partitions {
-                let place = TopicPartition::new(topic.name.clone(), partition.partition_index);
-                let offset =
-                    ClientError::check(partition.error_code, None).map(|()| partition.offset);
-                found.insert(place, offset);
-            }
-        }
+    for (leader, times) in leaders {
+        let request = ListOffsetsRequest { isolation_level, timeout_ms: 30_000, ..request(times) };
+        found.extend(listed(cluster.node(leader).await?.ask(&request).await?));
     }
     Ok(found)
+}
+
+/// As [`list_offsets`], for one partition.
+pub async fn list_offset(
+    cluster: &mut Cluster,
+    place: &TopicPartition,
+    time: Millis,
+    isolation_level: i8,
+) -> Result<Offset, ClientError> {
+    let mut found = list_offsets(cluster, &[(place.clone(), time)].into(), isolation_level).await?;
+    found.remove(place).ok_or_else(no_leader)?
 }
 
 /// The committed offsets of a group, of these partitions or of all. Partitions without one are left out.

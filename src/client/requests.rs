@@ -3,12 +3,13 @@
 
 use bytes::Bytes;
 
+use crate::partition::Target;
 use vltava_protocol::types::Uuid;
 use vltava_protocol::wire::messages::create_topics::{
     CreatableTopic, CreatableTopicConfig, CreateTopicsRequest,
 };
 use vltava_protocol::wire::messages::fetch::{
-    FetchPartition, FetchRequest, FetchResponse, FetchTopic,
+    FetchRequest, FetchResponse
 };
 use vltava_protocol::wire::messages::join_group::{JoinGroupRequest, JoinGroupRequestProtocol};
 use vltava_protocol::wire::messages::offset_commit::{
@@ -18,8 +19,7 @@ use vltava_protocol::wire::messages::offset_fetch::{
     OffsetFetchRequest, OffsetFetchRequestGroup, OffsetFetchRequestTopics,
 };
 use vltava_protocol::wire::messages::produce::{
-    PartitionProduceData, PartitionProduceResponse, ProduceRequest, ProduceResponse,
-    TopicProduceData,
+    PartitionProduceResponse, ProduceRequest, ProduceResponse,
 };
 use vltava_protocol::wire::records::{BatchBuilder, split};
 
@@ -69,19 +69,7 @@ pub fn batch(values: &[String], producer: Option<(i64, i16, i32)>) -> Bytes {
 
 /// Writes batches to one partition.
 pub fn produce(topic: &str, partition: i32, records: Bytes) -> ProduceRequest {
-    let data =
-        PartitionProduceData { index: partition, records: Some(records), ..Default::default() };
-    let topic = TopicProduceData {
-        name: topic.into(),
-        partition_data: [data].into(),
-        ..Default::default()
-    };
-    ProduceRequest {
-        acks: -1,
-        timeout_ms: 20_000,
-        topic_data: [topic].into(),
-        ..Default::default()
-    }
+    crate::produce::request((topic, Uuid::ZERO), [(partition, records)], 20_000)
 }
 
 /// The result for the only partition of a produce request.
@@ -91,15 +79,7 @@ pub fn produced(response: &ProduceResponse) -> &PartitionProduceResponse {
 
 /// Reads one partition from an offset on.
 pub fn fetch(topic: &str, partition: i32, offset: i64) -> FetchRequest {
-    let partition = FetchPartition {
-        partition,
-        fetch_offset: offset,
-        partition_max_bytes: 1 << 20,
-        ..Default::default()
-    };
-    let topic =
-        FetchTopic { topic: topic.to_owned(), partitions: vec![partition], ..Default::default() };
-    FetchRequest { max_wait_ms: 0, min_bytes: 0, topics: vec![topic], ..Default::default() }
+    crate::fetch::request([Target::new(topic, partition).read_from(offset, 1 << 20)])
 }
 
 /// The error of the one partition of a fetch, and its records: offset and value.

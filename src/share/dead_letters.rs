@@ -15,6 +15,8 @@ use arc_swap::ArcSwap;
 use bytes::Bytes;
 
 use crate::partition::registry::{DEAD_LETTER_TOPIC, DeadLetters, GivenUp, Original, WriteLetters};
+use vltava_client::partition::Target;
+use vltava_client::produce;
 use vltava_config::{Config, LogConfig, master_key};
 use vltava_log::view::RecordsSlice;
 use vltava_metadata::Image;
@@ -26,11 +28,8 @@ use vltava_protocol::clock::Clock;
 use vltava_protocol::error::ErrorCode;
 use vltava_protocol::types::{NodeId, Offset, TopicIdPartition};
 use vltava_protocol::wire::messages::create_topics::CreatableTopicConfig;
-use vltava_protocol::wire::messages::produce::{
-    PartitionProduceData, ProduceRequest, TopicProduceData,
-};
 use vltava_protocol::wire::records::{BatchHeader, split};
-use vltava_replicas::coordinator_runtime::peers::Peers;
+use vltava_replicas::coordinator_runtime::peers::{Peer, Peers};
 use vltava_replicas::partition::replica::Replica;
 use vltava_replicas::partition::table::PartitionTable;
 use vltava_replicas::remote_read::Remote;
@@ -149,37 +148,10 @@ async fn send(
     let (records, next) = letters.batch(range, copied, now, queue.bytes_max);
     let header = BatchHeader::parse(&records).ok().flatten();
     let count = header.map_or(0, |header| u64::try_from(header.records_count).unwrap_or(0));
-    let partition = PartitionProduceData {
-        index: queue.place.partition,
-        records: Some(records),
-        ..Default::default()
-    };
-    let topic = TopicProduceData {
-        name: queue.topic.into(),
-        topic_id: queue.place.topic_id,
-        partition_data: [partition].into_iter().collect(),
-        ..Default::default()
-    };
-    let request = ProduceRequest {
-        acks: -1,
-        timeout_ms: PRODUCE_TIMEOUT_MS,
-        topic_data: [topic].into_iter().collect(),
-        ..Default::default()
-    };
-    let written = ask(peers, queue.leader, &request).await;
+    let at = Target::new(&queue.topic, queue.place.partition).with_id(queue.place.topic_id);
+    let written = produce::send(&Peer(peers, queue.leader), at, records, PRODUCE_TIMEOUT_MS).await;
     context.metrics.dead_letters.sent(&letters.group, count, written.is_ok());
-    written.map(|()| next)
-}
-
-/// Sends a produce request with dead letters to the leader of the queue's partition.
-async fn ask(peers: &Peers, leader: NodeId, request: &ProduceRequest) -> Result<(), ErrorCode> {
-    let response = peers.ask(leader, request).await?;
-    let answer = response.responses.iter().flat_map(|topic| &topic.partition_responses).next();
-    match answer.map(|answer| answer.error_code) {
-        Some(0) => Ok(()),
-        Some(code) => Err(ErrorCode::from_code(code).unwrap_or(ErrorCode::UnknownServerError)),
-        None => Err(ErrorCode::UnknownServerError),
-    }
+    Ok(written.map(|_| next)?)
 }
 
 /// The queue of the group. Creates its topic, if the broker may.

@@ -1,27 +1,25 @@
 //! Asks one broker for the records of `__remote_log_metadata` that it leads, as a consumer does, and decodes them.
 
+use std::ops::ControlFlow;
+
 use bytes::Bytes;
 
+use vltava_client::internal_topic::{self, Read};
+use vltava_client::offsets::LATEST;
+use vltava_client::partition::Target;
 use vltava_protocol::error::ErrorCode;
-use vltava_protocol::types::{LeaderEpoch, NONE, NodeId, Offset, PartitionId, TopicId};
+use vltava_protocol::types::{LeaderEpoch, NodeId, Offset, PartitionId, TopicId};
 use vltava_protocol::wire::codec::DecodeError;
-use vltava_protocol::wire::messages::fetch::{FetchPartition, FetchRequest, FetchTopic};
-use vltava_protocol::wire::messages::list_offsets::{
-    ListOffsetsPartition, ListOffsetsRequest, ListOffsetsTopic,
-};
-use vltava_protocol::wire::records::split;
 use vltava_protocol::wire::stored::remote_log::RemoteLogRecord;
-use vltava_replicas::coordinator_runtime::peers::Peers;
+use vltava_replicas::coordinator_runtime::peers::{Peer, Peers};
 use vltava_replicas::remote_log::REMOTE_LOG_TOPIC;
 
 /// How long a broker waits for records, in ms. A partition that is wanted meanwhile waits as long.
 const WAIT_MS: i32 = 500;
 /// The most bytes of one partition, and of one response.
-const BYTES_MAX: [i32; 2] = [1 << 20, 8 << 20];
+const BYTES_MAX: (i32, i32) = (1 << 20, 8 << 20);
 /// The most that a compressed batch may decompress to.
 const UNPACKED_MAX: usize = 64 << 20;
-const LATEST: i64 = -1;
-const EARLIEST: i64 = -2;
 
 /// A partition that is to be read.
 #[derive(Clone, Copy, Debug)]
@@ -53,37 +51,23 @@ pub(super) async fn ask(
     topic_id: TopicId,
     read_requests: Vec<ReadRequest>,
 ) -> Vec<(PartitionId, News)> {
-    // A fetch reports the high watermark too, but that of a new leader may be below an earlier one (KIP-207).
-    let new: Vec<_> = read_requests.iter().copied().filter(|wanted| wanted.needs_end).collect();
-    let mut news = list(peers, leader, &new, LATEST, News::End).await;
-    let waits = !news.iter().any(|(_, one)| matches!(one, News::End(_)));
-    let mut lost = Vec::new();
-    match peers.ask(leader, &fetch(topic_id, &read_requests, waits)).await {
-        Ok(response) if response.error_code == 0 => {
-            for data in response.responses.into_iter().flat_map(|topic| topic.partitions) {
-                let number = data.partition_index;
-                let Some(wanted) = read_requests.iter().find(|wanted| wanted.number == number)
-                else {
-                    continue;
-                };
-                match code(data.error_code) {
-                    ErrorCode::None => {
-                        news.push((
-                            number,
-                            News::Records(wanted.offset, data.records.unwrap_or_default()),
-                        ));
-                    }
-                    ErrorCode::OffsetOutOfRange => lost.push(*wanted),
-                    other => news.push((number, News::Failed(other))),
-                }
-            }
-        }
-        failed => {
-            let error = failed.map_or_else(|error| error, |response| code(response.error_code));
-            news.extend(read_requests.iter().map(|wanted| (wanted.number, News::Failed(error))));
-        }
+    let (leader, mut news) = (Peer(peers, leader), Vec::new());
+    let target = |one: &ReadRequest| Target::new(REMOTE_LOG_TOPIC, one.number).with_id(topic_id).in_epoch(one.leader_epoch);
+    let new: Vec<_> = read_requests.iter().filter(|one| one.needs_end).map(target).collect();
+    for (number, end) in internal_topic::offsets(&leader, &new, LATEST).await {
+        news.push((number, end.map_or_else(|error| News::Failed(error.into()), News::End)));
     }
-    news.extend(list(peers, leader, &lost, EARLIEST, News::OutOfRange).await);
+    let wait_ms = if news.iter().any(|(_, one)| matches!(one, News::End(_))) { 0 } else { WAIT_MS };
+    let wanted: Vec<_> = read_requests.iter().map(|one| (target(one), one.offset)).collect();
+    for (number, read) in internal_topic::read(&leader, &wanted, BYTES_MAX, wait_ms).await {
+        let Some(asked) = read_requests.iter().find(|one| one.number == number) else { continue };
+        let found = match read {
+            Ok(Read::Batches(batches)) => News::Records(asked.offset, batches),
+            Ok(Read::OutOfRange(start)) => News::OutOfRange(start),
+            Err(error) => News::Failed(error.into()),
+        };
+        news.push((number, found));
+    }
     news
 }
 
@@ -91,65 +75,8 @@ pub(super) fn code(number: i16) -> ErrorCode {
     ErrorCode::from_code(number).unwrap_or(ErrorCode::UnknownServerError)
 }
 
-fn fetch(topic_id: TopicId, read_requests: &[ReadRequest], waits: bool) -> FetchRequest {
-    let partition = |wanted: &ReadRequest| FetchPartition {
-        partition: wanted.number,
-        current_leader_epoch: wanted.leader_epoch,
-        fetch_offset: wanted.offset,
-        partition_max_bytes: BYTES_MAX[0],
-        ..Default::default()
-    };
-    let (topic, partitions) =
-        (REMOTE_LOG_TOPIC.to_owned(), read_requests.iter().map(partition).collect());
-    FetchRequest {
-        max_wait_ms: if waits { WAIT_MS } else { 0 },
-        min_bytes: 1,
-        max_bytes: BYTES_MAX[1],
-        topics: vec![FetchTopic { topic, topic_id, partitions, ..Default::default() }],
-        ..Default::default()
-    }
-}
-
-async fn list(
-    peers: &Peers,
-    leader: NodeId,
-    read_requests: &[ReadRequest],
-    timestamp: i64,
-    found: fn(Offset) -> News,
-) -> Vec<(PartitionId, News)> {
-    if read_requests.is_empty() {
-        return Vec::new();
-    }
-    let partition = |wanted: &ReadRequest| ListOffsetsPartition {
-        partition_index: wanted.number,
-        current_leader_epoch: wanted.leader_epoch,
-        timestamp,
-        ..Default::default()
-    };
-    let (name, partitions) =
-        (REMOTE_LOG_TOPIC.to_owned(), read_requests.iter().map(partition).collect());
-    let topics = vec![ListOffsetsTopic { name, partitions, ..Default::default() }];
-    let request = ListOffsetsRequest { replica_id: NONE, topics, ..Default::default() };
-    let response = match peers.ask(leader, &request).await {
-        Ok(response) => response,
-        Err(error) => {
-            return read_requests
-                .iter()
-                .map(|wanted| (wanted.number, News::Failed(error)))
-                .collect();
-        }
-    };
-    let answers = response.topics.into_iter().flat_map(|topic| topic.partitions);
-    let news = answers.map(|one| match code(one.error_code) {
-        ErrorCode::None if one.offset >= 0 => (one.partition_index, found(one.offset)),
-        ErrorCode::None => (one.partition_index, News::Failed(ErrorCode::OffsetNotAvailable)),
-        other => (one.partition_index, News::Failed(other)),
-    });
-    news.collect()
-}
-
 /// The content of some batches.
-#[derive(Debug, Default)]
+#[derive(Debug)]
 pub(super) struct Decoded {
     pub(super) records: Vec<(Offset, RemoteLogRecord)>,
     /// The offset after the last batch that was read; 0 if there was none.
@@ -160,36 +87,23 @@ pub(super) struct Decoded {
 
 /// Decodes batches. Records that are not remote log metadata are skipped, so that a stray producer stops nothing.
 pub(super) fn decode(bytes: &[u8]) -> Decoded {
-    let mut decoded = Decoded::default();
-    decoded.error = decode_into(bytes, &mut decoded).err();
-    decoded
-}
-
-fn decode_into(bytes: &[u8], decoded: &mut Decoded) -> Result<(), String> {
-    for batch in split(bytes) {
-        let batch = batch.map_err(|error| error.to_string())?;
-        batch.check_crc().map_err(|error| error.to_string())?;
-        let payload = batch.payload(UNPACKED_MAX).map_err(|error| error.to_string())?;
-        for record in payload.records().filter(|_| !batch.header().is_control()) {
-            let record = record.map_err(|error| error.to_string())?;
-            let offset = record.offset;
-            match RemoteLogRecord::decode(Bytes::copy_from_slice(record.value.unwrap_or_default()))
-            {
-                Ok(record) => decoded.records.push((offset, record)),
-                // Do not skip this record: a remote segment would seem lost, and the log start would pass it.
-                Err(DecodeError::Version(version)) => {
-                    return Err(format!(
-                        "the record at offset {offset} has the unknown version {version}"
-                    ));
-                }
-                Err(error) => {
-                    tracing::debug!(offset, %error, "skipped a record that is not remote log metadata")
-                }
+    let (mut records, mut next_offset) = (Vec::new(), 0);
+    let stopped = internal_topic::each_record(bytes, &mut next_offset, UNPACKED_MAX, |record| {
+        let offset = record.offset;
+        match RemoteLogRecord::decode(Bytes::copy_from_slice(record.value.unwrap_or_default())) {
+            Ok(record) => records.push((offset, record)),
+            // Do not skip this record: a remote segment would seem lost, and the log start would pass it.
+            Err(DecodeError::Version(version)) => {
+                let why = format!("the record at offset {offset} has the unknown version {version}");
+                return ControlFlow::Break(why);
+            }
+            Err(error) => {
+                tracing::debug!(offset, %error, "skipped a record that is not remote log metadata")
             }
         }
-        decoded.next_offset = batch.header().next_offset();
-    }
-    Ok(())
+        ControlFlow::Continue(())
+    });
+    Decoded { records, next_offset, error: stopped.unwrap_or_else(|error| Some(error.to_string())) }
 }
 
 #[cfg(test)]

@@ -3,26 +3,25 @@
 //! A request without an answer is repeated, so a record may be there twice, or arrive late. Neither changes a catalog,
 //! Kafka's included, except that a deleted segment may come back as a started one, which is deleted again.
 
-use std::time::Duration;
 
 use bytes::Bytes;
 use tokio::time::{sleep, timeout};
 
-use crate::reading::code;
+use vltava_client::partition::Target;
+use vltava_client::produce;
+use vltava_protocol::backoff::Backoff;
+use vltava_replicas::coordinator_runtime::peers::Peer;
 use crate::{Tiering, duration};
 use vltava_protocol::error::ErrorCode;
 use vltava_protocol::types::{Offset, PartitionId, TopicIdPartition};
-use vltava_protocol::wire::messages::produce::{
-    PartitionProduceData, ProduceRequest, TopicProduceData,
-};
 use vltava_protocol::wire::records::BatchBuilder;
 use vltava_protocol::wire::stored::remote_log::RemoteLogRecord;
 use vltava_replicas::remote_log::{REMOTE_LOG_TOPIC, RemoteSegment, RemoteSegmentState};
 
 /// How long the leader waits for its followers, in ms.
 const REPLICATION_MS: i32 = 10_000;
-/// The initial and the longest backoff before a request is retried.
-const PAUSES: [Duration; 2] = [Duration::from_millis(100), Duration::from_secs(5)];
+/// The backoff before a request is retried.
+const BACKOFF: Backoff = Backoff::new(100, 5_000);
 
 impl Tiering {
     /// Writes that an upload has started.
@@ -63,7 +62,7 @@ impl Tiering {
         }
         let (batch, mut last_error) = (batch.build(), ErrorCode::RequestTimedOut);
         let writing = async {
-            let mut pause = PAUSES[0];
+            let mut backoff = BACKOFF;
             let base_offset = loop {
                 match self.produce(number, batch.clone()).await {
                     Ok(base_offset) => break base_offset,
@@ -72,8 +71,7 @@ impl Tiering {
                     }
                     Err(code) => return Err(code),
                 }
-                sleep(pause).await;
-                pause = PAUSES[1].min(pause * 2);
+                sleep(backoff.next_delay()).await;
             };
             self.tier().until_read(number, base_offset + records.len() as Offset - 1).await;
             Ok(())
@@ -87,28 +85,8 @@ impl Tiering {
         let topic = self.node.image.load().topics.by_name(REMOTE_LOG_TOPIC).cloned();
         let topic = topic.ok_or(ErrorCode::UnknownTopicOrPartition)?;
         let leader = topic.partition(number).and_then(|partition| partition.leader());
-        let data =
-            PartitionProduceData { index: number, records: Some(batch), ..Default::default() };
-        let data = TopicProduceData {
-            name: REMOTE_LOG_TOPIC.into(),
-            topic_id: topic.id,
-            partition_data: [data].into(),
-            ..Default::default()
-        };
-        let request = ProduceRequest {
-            acks: -1,
-            timeout_ms: REPLICATION_MS,
-            topic_data: [data].into(),
-            ..Default::default()
-        };
-        let response =
-            self.node.writers.ask(leader.ok_or(ErrorCode::LeaderNotAvailable)?, &request).await?;
-        let mut answers =
-            response.responses.into_iter().flat_map(|topic| topic.partition_responses);
-        let answer = answers.next().ok_or(ErrorCode::UnknownServerError)?;
-        match code(answer.error_code) {
-            ErrorCode::None => Ok(answer.base_offset),
-            other => Err(other),
-        }
+        let leader = Peer(&self.node.writers, leader.ok_or(ErrorCode::LeaderNotAvailable)?);
+        let at = Target::new(REMOTE_LOG_TOPIC, number).with_id(topic.id);
+        Ok(produce::send(&leader, at, batch, REPLICATION_MS).await?)
     }
 }

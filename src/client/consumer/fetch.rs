@@ -9,16 +9,14 @@ use tokio::time::Instant;
 
 use super::positions::Position;
 use super::{Chunk, Consumer, ConsumerError};
-use crate::ClientError;
+use crate::{ClientError, fetch, partition};
 use crate::offsets::Positions;
 use vltava_protocol::error::ErrorCode;
 use vltava_protocol::types::{LeaderEpoch, NodeId, Offset, TopicPartition};
 use vltava_protocol::wire::messages::fetch::{
-    FetchPartition, FetchRequest, FetchResponse, FetchTopic, PartitionData,
+    FetchRequest, FetchResponse, PartitionData
 };
 
-/// The last version of Fetch that names topics.
-const NAMED_VERSION_MAX: i16 = 12;
 /// The first version of Fetch with the epoch of the last record.
 const LAST_EPOCH_VERSION_MIN: i16 = 12;
 
@@ -50,8 +48,7 @@ impl Consumer {
     }
 
     async fn start_fetch(&mut self, leader: NodeId, asked: &Positions) -> Result<(), ClientError> {
-        let is_named = asked.keys().any(|place| self.cluster.topic_id(&place.topic).is_none());
-        let limit = if is_named { NAMED_VERSION_MAX } else { i16::MAX };
+        let limit = partition::version_max(asked.keys().map(|place| self.cluster.target(place).topic_id));
         let connection = self.cluster.node(leader).await?;
         let version = connection.version_up_to::<FetchRequest>(limit)?;
         let answer = connection.start(&self.request(asked, version), version)?;
@@ -64,38 +61,24 @@ impl Consumer {
     }
 
     fn request(&self, asked: &Positions, version: i16) -> FetchRequest {
-        let partition = |&(place, &(fetch_offset, epoch)): &(&TopicPartition, &(Offset, _))| {
-            let current_leader_epoch = self.cluster.leader_epoch(place);
-            // Only a newer leader can have truncated the log. A re-created topic must respond with "out of range".
-            let is_checked = epoch < current_leader_epoch && version >= LAST_EPOCH_VERSION_MIN;
-            FetchPartition {
-                partition: place.partition,
-                current_leader_epoch,
-                fetch_offset,
-                last_fetched_epoch: if is_checked { epoch } else { -1 },
-                partition_max_bytes: self.settings.partition_bytes,
-                ..Default::default()
-            }
-        };
         // A broker fills its response in this order: busy partitions must not keep the others waiting.
         let mut places: Vec<_> = asked.iter().collect();
         places.sort_by_key(|(place, _)| self.served.get(*place));
-        let topics = places.chunk_by(|one, next| one.0.topic == next.0.topic).filter_map(|run| {
-            let topic = &run.first()?.0.topic;
-            Some(FetchTopic {
-                topic: topic.clone(),
-                topic_id: self.cluster.topic_id(topic).unwrap_or_default(),
-                partitions: run.iter().map(partition).collect(),
-                ..Default::default()
-            })
+        let wanted = places.into_iter().map(|(place, &(offset, epoch))| {
+            let at = self.cluster.target(place).in_epoch(self.cluster.leader_epoch(place));
+            let (at, mut partition) = at.read_from(offset, self.settings.partition_bytes);
+            // Only a newer leader can have truncated the log. A re-created topic must respond with "out of range".
+            if epoch < at.leader_epoch && version >= LAST_EPOCH_VERSION_MIN {
+                partition.last_fetched_epoch = epoch;
+            }
+            (at, partition)
         });
         FetchRequest {
             max_wait_ms: self.settings.max_wait_ms,
             min_bytes: self.settings.min_bytes,
             max_bytes: self.settings.fetch_bytes,
             isolation_level: i8::from(self.settings.committed_only),
-            topics: topics.collect(),
-            ..Default::default()
+            ..fetch::request(wanted)
         }
     }
 
@@ -106,22 +89,12 @@ impl Consumer {
         answer: FetchResponse,
     ) -> Result<(), ConsumerError> {
         ClientError::check(answer.error_code, None)?;
-        for topic in answer.responses {
-            // Topics have names before version 13, and ids from then on.
-            let named = |place: &&TopicPartition| {
-                place.topic == topic.topic
-                    || (topic.topic.is_empty()
-                        && self.cluster.topic_id(&place.topic) == Some(topic.topic_id))
-            };
-            let Some(name) = asked.keys().find(named).map(|place| &place.topic) else { continue };
-            for partition in topic.partitions {
-                let place = TopicPartition::new(name.clone(), partition.partition_index);
-                // After a change of leader, the other leader's response may have moved the position.
-                if let Some(&(offset, epoch)) = asked.get(&place)
-                    && self.positions.get(&place) == Some(&Position::At(offset, epoch))
-                {
-                    self.buffer_partition(place, offset, partition)?;
-                }
+        for (place, partition) in fetch::named_partitions(&self.cluster, asked.keys(), answer) {
+            // After a change of leader, the other leader's response may have moved the position.
+            if let Some(&(offset, epoch)) = asked.get(&place)
+                && self.positions.get(&place) == Some(&Position::At(offset, epoch))
+            {
+                self.buffer_partition(place, offset, partition)?;
             }
         }
         Ok(())

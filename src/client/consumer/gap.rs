@@ -4,15 +4,14 @@
 //! gap that no batch spans. Only the broker knows which. A reader asks with an empty tagged field in its request, and
 //! the broker answers with a tagged field in the partition's response. Other clients get the same bytes as from Kafka.
 
-use crate::{ClientError, Connection};
+use vltava_protocol::wire::messages::list_offsets::ListOffsetsRequest;
+use crate::partition::missing;
+use crate::{ClientError, Connection, offsets};
 use vltava_protocol::types::{Millis, Offset, TopicPartition};
 use vltava_protocol::wire::messages::describe_configs::{
     DescribeConfigsRequest, DescribeConfigsResource,
 };
 use vltava_protocol::wire::messages::fetch::{FetchRequest, PartitionData};
-use vltava_protocol::wire::messages::list_offsets::{
-    ListOffsetsPartition, ListOffsetsRequest, ListOffsetsTopic,
-};
 
 /// The number of both tagged fields, and the first version of Fetch that can have them.
 const TAG: u32 = 30_307;
@@ -78,19 +77,9 @@ async fn is_remote(
     if leader.version_of::<ListOffsetsRequest>()? < since_version {
         return Ok(false);
     }
-    let partition =
-        ListOffsetsPartition { partition_index: at.partition, timestamp, ..Default::default() };
-    let topic = ListOffsetsTopic {
-        name: at.topic.clone(),
-        partitions: vec![partition],
-        ..Default::default()
-    };
-    let request = ListOffsetsRequest { replica_id: -1, topics: vec![topic], ..Default::default() };
-    let topics = leader.ask(&request).await?.topics;
-    let found = topics.iter().flat_map(|topic| &topic.partitions).next();
-    let found =
-        found.ok_or_else(|| ClientError::Protocol("an answer without its partition".into()))?;
-    ClientError::check(found.error_code, None).map(|()| offset < found.offset)
+    let response = leader.ask(&offsets::request([(at.into(), timestamp)])).await?;
+    let (_, local_start) = offsets::listed(response).next().ok_or_else(missing)?;
+    Ok(offset < local_start?)
 }
 
 /// False only if the leader shows the topic's settings, and these do not make it diskless.

@@ -6,7 +6,8 @@ use std::time::Duration;
 
 use arc_swap::ArcSwap;
 
-use vltava_client::{Pool, identity};
+use vltava_client::partition::Broker;
+use vltava_client::{ClientError, Pool, identity};
 use vltava_config::Config;
 use vltava_metadata::Image;
 use vltava_protocol::error::ErrorCode;
@@ -38,8 +39,12 @@ impl Peers {
         node: NodeId,
         request: &R,
     ) -> Result<R::Response, ErrorCode> {
+        self.ask_up_to(node, request, i16::MAX).await
+    }
+
+    async fn ask_up_to<R: Request>(&self, node: NodeId, request: &R, version_max: i16) -> Result<R::Response, ErrorCode> {
         let address = self.address(node).ok_or(ErrorCode::BrokerNotAvailable)?;
-        let mut response = pin!(self.connections.ask(&address, request));
+        let mut response = pin!(async { self.connections.connection(&address).await?.ask_up_to(request, version_max).await });
         let response = loop {
             match tokio::time::timeout(ALIVE_CHECK, &mut response).await {
                 Ok(response) => break response,
@@ -77,6 +82,16 @@ impl Peers {
         let endpoint = image.cluster.endpoint(node, &listener);
         let endpoint = endpoint.filter(|_| image.cluster.is_alive(node))?;
         Some(host_port(&endpoint.host, endpoint.port))
+    }
+}
+
+/// One of the other brokers, by its id.
+pub struct Peer<'a>(pub &'a Peers, pub NodeId);
+
+impl Broker for Peer<'_> {
+    async fn ask_up_to<R: Request>(&self, request: &R, version_max: i16) -> Result<R::Response, ClientError> {
+        let response = self.0.ask_up_to(self.1, request, version_max).await;
+        response.map_err(|code| ClientError::Api(code.into()))
     }
 }
 

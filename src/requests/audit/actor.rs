@@ -10,14 +10,13 @@ use actix::{Actor, ActorContext, AsyncContext, Context, Handler};
 use arc_swap::ArcSwap;
 
 use super::{Audit, Event};
-use vltava_client::requests::{self, PRODUCE};
-use vltava_client::{ClientError, Cluster, Route, Settings};
+use vltava_client::partition::Target;
+use vltava_client::{ClientError, Cluster, Route, Settings, produce};
 use vltava_config::Config;
 use vltava_metadata::Image;
 use vltava_protocol::error::ErrorCode;
 use vltava_protocol::types::{Millis, host_port};
 use vltava_protocol::wire::messages::create_topics::{CreatableTopic, CreateTopicsRequest};
-use vltava_protocol::wire::messages::produce::ProduceRequest;
 use vltava_protocol::wire::records::BatchBuilder;
 use vltava_runtime::supervision::{DeathWatch, Stop};
 
@@ -27,6 +26,8 @@ const EVERY: Duration = Duration::from_secs(1);
 const BATCH_MAX: usize = 500;
 /// How long one attempt may take.
 const TIME_LIMIT: Duration = Duration::from_secs(10);
+/// How long the leader waits for its followers, in ms.
+const REPLICATION_MS: i32 = 20_000;
 
 /// The parts of the actor.
 #[derive(Clone)]
@@ -149,16 +150,8 @@ async fn produce(
             serde_json::to_vec(event).map_err(|error| ClientError::Protocol(error.to_string()))?;
         batch.append(event.timestamp.min(now), None, Some(&text));
     }
-    let request = requests::produce(topic, 0, batch.build());
-    let leader = cluster.leader(topic, 0);
-    let leader =
-        leader.ok_or_else(|| ClientError::api(ErrorCode::LeaderNotAvailable.code(), None))?;
-    let connection = cluster.node(leader).await?;
-    let version = connection.version_up_to::<ProduceRequest>(PRODUCE)?;
-    let response = connection.send(&request, version).await?;
-    let answers = response.responses.into_iter().flat_map(|topic| topic.partition_responses);
-    let answer = answers.into_iter().next().unwrap_or_default();
-    ClientError::check(answer.error_code, answer.error_message)
+    let leader = cluster.connect_to_leader(topic, 0).await?;
+    produce::send(&*leader, Target::new(topic, 0), batch.build(), REPLICATION_MS).await.map(drop)
 }
 
 /// Creates the topic with one partition, so that events keep their order, and the cluster's default of replicas.

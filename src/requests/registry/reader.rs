@@ -2,6 +2,7 @@
 //!
 //! The leader reads its own log. Every other broker is a consumer of the leader, which may be a Kafka node.
 
+use std::ops::ControlFlow;
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
 use std::time::Duration;
@@ -11,16 +12,16 @@ use tokio::time::{Instant, sleep, sleep_until, timeout};
 
 use super::Loaded;
 use super::topic::{self, Place};
+use vltava_client::internal_topic::{self, Read, Results};
+use vltava_client::partition::{Broker, Target};
+use vltava_protocol::backoff::Backoff;
+use vltava_protocol::wire::message::Request;
 use crate::api::context::Context;
 use vltava_client::offsets::{EARLIEST, LATEST};
-use vltava_client::{Connection, Pool};
+use vltava_client::{ClientError, Connection, Pool};
 use vltava_protocol::error::{ApiError, ErrorCode};
 use vltava_protocol::types::{Millis, Offset};
-use vltava_protocol::wire::messages::fetch::{FetchPartition, FetchRequest, FetchTopic};
-use vltava_protocol::wire::messages::list_offsets::{
-    ListOffsetsPartition, ListOffsetsRequest, ListOffsetsTopic,
-};
-use vltava_protocol::wire::records::{RecordsError, split};
+use vltava_protocol::wire::records::RecordsError;
 use vltava_runtime::blocking::spawn_blocking;
 use vltava_runtime::logging::LogRateLimit;
 
@@ -30,8 +31,8 @@ const READ_BYTES: i32 = 4 << 20;
 const UNPACKED_BYTES_MAX: usize = 256 << 20;
 /// How long a read waits for new records, in ms.
 const WAIT_MS: u16 = 500;
-/// The initial and the maximum backoff after an error.
-const PAUSES: [Duration; 2] = [Duration::from_millis(5), Duration::from_millis(500)];
+/// The backoff after an error.
+const BACKOFF: Backoff = Backoff::new(5, 500);
 /// The minimum interval between two end offset queries to another broker, however many look-ups miss.
 const QUERY_INTERVAL: Duration = Duration::from_millis(1);
 /// The minimum duration of an empty fetch. A leader that throttles it, for example, responds at once.
@@ -44,7 +45,7 @@ static SKIPPED: LogRateLimit = LogRateLimit::new();
 
 /// Applies the records of the topic to the state, for ever.
 pub(super) async fn follow(context: &Arc<Context>) {
-    let (pool, mut pause) = (topic::pool(context), PAUSES[0]);
+    let (pool, mut backoff) = (topic::pool(context), BACKOFF);
     loop {
         let place = Place::of(context);
         let Some(known) = place else {
@@ -53,15 +54,21 @@ pub(super) async fn follow(context: &Arc<Context>) {
             continue;
         };
         let Err(error) = step(context, &pool, known).await else {
-            pause = PAUSES[0];
+            backoff.reset();
             continue;
         };
         // Logs only lasting failures: leaders change, and new ones need a moment.
-        if pause == PAUSES[1] && FAILED.passes() {
+        if backoff.is_longest() && FAILED.passes() {
             tracing::warn!(code = %error.code, why = error.text(), "cannot read the schemas topic");
         }
-        let has_moved = timeout(pause, Place::changed(context, place)).await.is_ok();
-        pause = if has_moved { PAUSES[0] } else { PAUSES[1].min(pause * 2) };
+        back_off(context, place, &mut backoff).await;
+    }
+}
+
+/// Waits after an error, but only while the leader stays the same.
+async fn back_off(context: &Context, place: Option<Place>, backoff: &mut Backoff) {
+    if timeout(backoff.next_delay(), Place::changed(context, place)).await.is_ok() {
+        backoff.reset();
     }
 }
 
@@ -69,14 +76,18 @@ pub(super) async fn follow(context: &Arc<Context>) {
 async fn step(context: &Arc<Context>, pool: &Pool, place: Place) -> Result<(), ApiError> {
     let (store, topic) = (&context.schemas, Some(place.id.topic_id));
     let before = store.loaded();
+    let restart = async || offset(context, pool, place, EARLIEST).await.map(Read::OutOfRange);
     let read = match (before.topic == topic, place.leader == context.node_id) {
-        (false, _) => Err(ErrorCode::OffsetOutOfRange.into()),
-        (true, true) => read_here(context, place, before.next).await,
-        (true, false) => fetch(context, pool, place, before.next).await,
+        (false, _) => restart().await?,
+        (true, true) => match read_here(context, place, before.next).await {
+            Err(error) if error.code == ErrorCode::OffsetOutOfRange => restart().await?,
+            batches => Read::Batches(batches?),
+        },
+        (true, false) => Leader { context, pool, place }.read(before.next).await?,
     };
     let loaded = match read {
-        Ok(batches) if batches.is_empty() => return Ok(()),
-        Ok(batches) => {
+        Read::Batches(batches) if batches.is_empty() => return Ok(()),
+        Read::Batches(batches) => {
             let context = context.clone();
             let applying =
                 spawn_blocking(move || apply(&context, Loaded::clone(&before), &batches));
@@ -84,39 +95,26 @@ async fn step(context: &Arc<Context>, pool: &Pool, place: Place) -> Result<(), A
             applied.map_err(|error| ApiError::new(error.code(), error.to_string()))?
         }
         // The topic was re-created, or has lost records that the state has.
-        Err(error) if error.code == ErrorCode::OffsetOutOfRange => {
-            store.reset(topic, offset(context, pool, place, EARLIEST).await?);
+        Read::OutOfRange(start) => {
+            store.reset(topic, start);
             return Ok(());
         }
-        Err(error) => return Err(error),
     };
     store.loaded.send_replace(Arc::new(loaded));
     Ok(())
 }
 
 fn apply(context: &Context, mut loaded: Loaded, batches: &[u8]) -> Result<Loaded, RecordsError> {
-    for batch in split(batches) {
-        let batch = batch?;
-        batch.check_crc()?;
-        let mut records = batch.stream(UNPACKED_BYTES_MAX)?;
-        while let Some(record) = records.next_record()? {
-            if record.offset < loaded.next || batch.header().is_control() {
-                continue;
-            }
-            let key = record.key.unwrap_or_default();
-            if let Err(why) = loaded.state.apply(key, record.value, record.timestamp) {
-                context.schemas.counts.unreadable.fetch_add(1, Ordering::Relaxed);
-                if SKIPPED.passes() {
-                    tracing::warn!(
-                        offset = record.offset,
-                        why,
-                        "skipped an unreadable record of the schemas topic"
-                    );
-                }
+    internal_topic::each_record::<()>(batches, &mut loaded.next, UNPACKED_BYTES_MAX, |record| {
+        let (key, offset) = (record.key.unwrap_or_default(), record.offset);
+        if let Err(why) = loaded.state.apply(key, record.value, record.timestamp) {
+            context.schemas.counts.unreadable.fetch_add(1, Ordering::Relaxed);
+            if SKIPPED.passes() {
+                tracing::warn!(offset, why, "skipped an unreadable record of the schemas topic");
             }
         }
-        loaded.next = loaded.next.max(batch.header().last_offset() + 1);
-    }
+        ControlFlow::Continue(())
+    })?;
     Ok(loaded)
 }
 
@@ -150,45 +148,40 @@ async fn read_here(context: &Context, place: Place, from: Offset) -> Result<Byte
     Ok(batches.into())
 }
 
-fn check(code: i16) -> Result<(), ApiError> {
-    match ErrorCode::from_code(code).unwrap_or(ErrorCode::UnknownServerError) {
-        ErrorCode::None => Ok(()),
-        code => Err(code.into()),
+/// Another broker, for as long as it leads the topic.
+struct Leader<'a> {
+    context: &'a Context,
+    pool: &'a Pool,
+    place: Place,
+}
+
+impl Broker for Leader<'_> {
+    async fn ask_up_to<R: Request>(&self, request: &R, version_max: i16) -> Result<R::Response, ClientError> {
+        let ask = async |leader: &Connection| leader.ask_up_to(request, version_max).await;
+        self.place.ask(self.context, self.pool, ask).await.map_err(ClientError::Api)
     }
 }
 
-async fn fetch(
-    context: &Context,
-    pool: &Pool,
-    place: Place,
-    from: Offset,
-) -> Result<Bytes, ApiError> {
-    let partition = FetchPartition {
-        current_leader_epoch: place.epoch,
-        fetch_offset: from,
-        partition_max_bytes: READ_BYTES,
-        ..Default::default()
-    };
-    let topic = FetchTopic {
-        topic: context.config.load().schema_registry_topic().to_owned(),
-        topic_id: place.id.topic_id,
-        partitions: vec![partition],
-        ..Default::default()
-    };
-    let (max_wait_ms, topics) = (WAIT_MS.into(), vec![topic]);
-    let request = FetchRequest { max_wait_ms, min_bytes: 1, topics, ..Default::default() };
-    let begun = Instant::now();
-    let response =
-        place.ask(context, pool, async |leader: &Connection| leader.ask(&request).await).await?;
-    check(response.error_code)?;
-    let partition = response.responses.into_iter().flat_map(|topic| topic.partitions).next();
-    let partition = partition.ok_or(ErrorCode::UnknownServerError)?;
-    check(partition.error_code)?;
-    let batches = partition.records.unwrap_or_default();
-    if batches.is_empty() {
-        sleep_until(begun + EMPTY_FETCH_MIN).await;
+impl Leader<'_> {
+    fn target<'a>(&self, topic: &'a str) -> Target<'a> {
+        Target::new(topic, 0).with_id(self.place.id.topic_id).in_epoch(self.place.epoch)
     }
-    Ok(batches)
+
+    async fn read(&self, from: Offset) -> Result<Read, ApiError> {
+        let (config, begun) = (self.context.config.load_full(), Instant::now());
+        let wanted = [(self.target(config.schema_registry_topic()), from)];
+        let read = only(internal_topic::read(self, &wanted, (READ_BYTES, i32::MAX), WAIT_MS.into()).await)?;
+        if read == Read::Batches(Bytes::new()) {
+            sleep_until(begun + EMPTY_FETCH_MIN).await;
+        }
+        Ok(read)
+    }
+}
+
+/// The result for the only partition.
+fn only<T>(mut results: Results<T>) -> Result<T, ApiError> {
+    let (_, result) = results.pop().ok_or(ErrorCode::UnknownServerError)?;
+    result.map_err(|error| ApiError { message: Some(error.to_string()), code: error.into() })
 }
 
 /// The start of the topic, or the end of its committed records.
@@ -212,21 +205,14 @@ async fn offset(
             _ => Err(ErrorCode::OffsetNotAvailable.into()),
         };
     }
-    let partition =
-        ListOffsetsPartition { current_leader_epoch: place.epoch, timestamp, ..Default::default() };
-    let name = context.config.load().schema_registry_topic().to_owned();
-    let topics = vec![ListOffsetsTopic { name, partitions: vec![partition], ..Default::default() }];
-    let request = ListOffsetsRequest { replica_id: -1, topics, ..Default::default() };
-    let response =
-        place.ask(context, pool, async |leader: &Connection| leader.ask(&request).await).await?;
-    let partition = response.topics.into_iter().flat_map(|topic| topic.partitions).next();
-    let partition = partition.ok_or(ErrorCode::UnknownServerError)?;
-    check(partition.error_code).map(|()| partition.offset)
+    let (leader, config) = (Leader { context, pool, place }, context.config.load_full());
+    let wanted = [leader.target(config.schema_registry_topic())];
+    only(internal_topic::offsets(&leader, &wanted, timestamp).await)
 }
 
 /// Serves the requests to catch up, for ever.
 pub(super) async fn serve_catch_up_requests(context: &Context) {
-    let (store, pool, mut pause) = (&context.schemas, topic::pool(context), PAUSES[0]);
+    let (store, pool, mut backoff) = (&context.schemas, topic::pool(context), BACKOFF);
     let mut catch_up_requests = store.catch_up_requests.subscribe();
     loop {
         let fulfilled = *store.fulfilled.borrow();
@@ -241,11 +227,10 @@ pub(super) async fn serve_catch_up_requests(context: &Context) {
             None => Ok(0),
         };
         let Ok(end) = end else {
-            let has_moved = timeout(pause, Place::changed(context, place)).await.is_ok();
-            pause = if has_moved { PAUSES[0] } else { PAUSES[1].min(pause * 2) };
+            back_off(context, place, &mut backoff).await;
             continue;
         };
-        pause = PAUSES[0];
+        backoff.reset();
         let reaching = store.reach(place.map(|place| place.id.topic_id), end);
         if let Ok(loaded) = timeout(REACH_MAX, reaching).await {
             loaded.is_whole.store(true, Ordering::Release);

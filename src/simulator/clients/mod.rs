@@ -50,6 +50,7 @@ use std::fmt::Display;
 use std::rc::Rc;
 use std::time::Duration;
 
+use bytes::Bytes;
 use tokio::task::JoinHandle;
 
 use crate::course::Features;
@@ -59,7 +60,7 @@ use crate::home::{BEGINNING, Site};
 use crate::known::Known;
 use crate::ledger::Ledger;
 use vltava_client::cluster::CoordinatorKind;
-use vltava_client::requests::{COMMITTED, FETCH, committed, fetch};
+use vltava_client::requests::{COMMITTED, FETCH, PRODUCE, committed, fetch, produce, produced};
 use vltava_client::{ClientError, Cluster, Connection, Route, Settings};
 use vltava_network::transport::Transport;
 use vltava_network::transport::memory::{Host, Network};
@@ -208,15 +209,6 @@ impl Client {
         self.pause(if has_feature { 2 * most } else { most }).await;
     }
 
-    /// The node that leads a partition, as far as the client knows.
-    async fn leader(&mut self, place: &TopicPartition) -> Result<NodeId, ClientError> {
-        if self.cluster.leader(&place.topic, place.partition).is_none() {
-            self.cluster.metadata(Some(std::slice::from_ref(&place.topic)), false).await?;
-        }
-        let leader = self.cluster.leader(&place.topic, place.partition);
-        leader.ok_or_else(|| ClientError::api(ErrorCode::LeaderNotAvailable.code(), None))
-    }
-
     /// Sends a request to the coordinator of `key`, once.
     async fn ask_coordinator<R: Request>(
         &mut self,
@@ -236,7 +228,7 @@ impl Client {
         request: &R,
         version: i16,
     ) -> Result<R::Response, ClientError> {
-        let leader = self.leader(place).await?;
+        let leader = self.cluster.find_leader(place).await?;
         let answer = match self.cluster.node(leader).await {
             Ok(connection) => connection.send(request, version).await,
             Err(error) => Err(error),
@@ -245,6 +237,27 @@ impl Client {
             self.cluster.forget_leader(place);
         }
         answer
+    }
+
+    /// Sends a batch once. Returns its offset or the leader's error; none without a response.
+    async fn produce(&mut self, place: &TopicPartition, batch: Bytes) -> Option<Result<Offset, ErrorCode>> {
+        let request = produce(&place.topic, place.partition, batch);
+        let answer = self.ask_leader(place, &request, PRODUCE).await.ok()?;
+        let told = produced(&answer);
+        Some(ClientError::check(told.error_code, None).map(|()| told.base_offset).map_err(Into::into))
+    }
+
+    /// Sends a batch until it is acknowledged, or refused with an error that is not `is_transient`.
+    async fn deliver(&mut self, place: &TopicPartition, batch: Bytes, is_transient: fn(ErrorCode) -> bool) -> Result<Offset, ErrorCode> {
+        loop {
+            match self.produce(place, batch.clone()).await {
+                Some(Err(code)) if is_transient(code) => {}
+                Some(outcome) => return outcome,
+                None => {}
+            }
+            self.cluster.forget_leader(place);
+            self.pause(200).await;
+        }
     }
 
     /// The committed offsets of `group`, from the node that coordinates it.

@@ -3,7 +3,6 @@
 use std::collections::BTreeMap;
 
 use super::{Client, records};
-use vltava_client::requests::{PRODUCE, produce};
 use vltava_protocol::error::ErrorCode;
 use vltava_protocol::types::{Offset, TopicPartition};
 use vltava_protocol::wire::messages::init_producer_id::InitProducerIdRequest;
@@ -61,23 +60,8 @@ async fn send(
     let key = vec![0; if is_large { 100_000 } else { 0 }];
     let now = client.clock.now();
     let records = records::write(&key, values, (producer_id, 0, sequence), false, now);
-    loop {
-        let request = produce(&place.topic, place.partition, records.clone());
-        if let Ok(answer) = client.ask_leader(place, &request, PRODUCE).await {
-            let told = &answer.responses[0].partition_responses[0];
-            match ErrorCode::from_code(told.error_code) {
-                Some(ErrorCode::None) => return Some(told.base_offset),
-                Some(code) if code.is_retriable() => {}
-                code => {
-                    client.shared.event_log.find(format!(
-                        "{} got {code:?} for {place}, {values:?}, sequence {sequence}",
-                        client.name
-                    ));
-                    return None;
-                }
-            }
-        }
-        client.cluster.forget_leader(place);
-        client.pause(200).await;
-    }
+    let outcome = client.deliver(place, records, ErrorCode::is_retriable).await;
+    let (name, log) = (client.name, &client.shared.event_log);
+    let report = |code| log.find(format!("{name} got {code:?} for {place}, {values:?}, sequence {sequence}"));
+    outcome.map_err(report).ok()
 }

@@ -12,7 +12,6 @@ use super::{Client, Shared, records};
 use crate::regions::book::{Batch, Book, Fate, Place};
 use crate::regions::{PARTITIONS, TOPIC};
 use vltava_client::ClientError;
-use vltava_client::requests::{PRODUCE, produce, produced};
 use vltava_protocol::error::ErrorCode;
 use vltava_protocol::random::Random;
 use vltava_protocol::types::{Offset, PartitionId, TopicPartition};
@@ -47,10 +46,8 @@ pub(crate) fn start(
 pub(crate) async fn intrude(client: &mut Client, value: String) -> Option<ErrorCode> {
     let place = any_place(client);
     let batch = records::write(&[], [value], (-1, -1, -1), false, client.clock.now());
-    let request = produce(TOPIC, place.partition, batch);
     client.cluster.forget_leader(&place);
-    let answer = client.ask_leader(&place, &request, PRODUCE).await.ok()?;
-    ErrorCode::from_code(answer.responses[0].partition_responses[0].error_code)
+    Some(client.produce(&place, batch).await?.err().unwrap_or(ErrorCode::None))
 }
 
 /// Sends a batch without idempotence, once. Returns its offset if it is acknowledged.
@@ -61,12 +58,10 @@ pub(crate) async fn append(
     batch: Batch,
 ) -> Option<Offset> {
     let place = TopicPartition::new(TOPIC, partition);
-    let request = produce(TOPIC, partition, batch.bytes(-1, -1, false));
     client.cluster.forget_leader(&place);
-    let answer = client.ask_leader(&place, &request, PRODUCE).await.ok()?;
-    let told = Some(produced(&answer)).filter(|told| told.error_code == 0)?;
-    book.borrow_mut().enter((partition, told.base_offset), batch, Fate::Visible, Instant::now());
-    Some(told.base_offset)
+    let offset = client.produce(&place, batch.bytes(-1, -1, false)).await?.ok()?;
+    book.borrow_mut().enter((partition, offset), batch, Fate::Visible, Instant::now());
+    Some(offset)
 }
 
 fn any_place(client: &mut Client) -> TopicPartition {
@@ -101,25 +96,12 @@ async fn send(
     batch: &Batch,
     (epoch, sequence): (i16, i32),
 ) -> Option<Offset> {
-    let request = produce(TOPIC, place.partition, batch.bytes(epoch, sequence, false));
-    loop {
-        if let Ok(answer) = client.ask_leader(place, &request, PRODUCE).await {
-            let told = &answer.responses[0].partition_responses[0];
-            match ErrorCode::from_code(told.error_code) {
-                Some(ErrorCode::None) => return Some(told.base_offset),
-                // The leader may not have heard yet that the mirror is stopped.
-                Some(code) if code.is_retriable() || code == ErrorCode::PolicyViolation => {}
-                code => {
-                    client.shared.event_log.find(format!(
-                        "a producer got {code:?} for {place}, epoch {epoch}, sequence {sequence}"
-                    ));
-                    return None;
-                }
-            }
-        }
-        client.cluster.forget_leader(place);
-        client.pause(200).await;
-    }
+    // The leader may not have heard yet that the mirror is stopped.
+    let is_transient = |code: ErrorCode| code.is_retriable() || code == ErrorCode::PolicyViolation;
+    let outcome = client.deliver(place, batch.bytes(epoch, sequence, false), is_transient).await;
+    let log = &client.shared.event_log;
+    let report = |code| log.find(format!("a producer got {code:?} for {place}, epoch {epoch}, sequence {sequence}"));
+    outcome.map_err(report).ok()
 }
 
 /// Writes to the first partition in transactions. None stays open unless the task is aborted.

@@ -9,19 +9,17 @@ use std::collections::BTreeMap;
 use serde::Deserialize;
 use serde_json::{Value, json};
 
-use super::fault::{Fault, check};
+use super::fault::Fault;
 use super::records::{Filter, Within, shown, shown_framed};
 use super::schemas::decode;
 use super::stretch::{Direction, Stretch, read};
 use super::topics::{found, offsets};
+use vltava_client::partition::Target;
 use crate::local_registry::Schemas;
-use vltava_client::Cluster;
+use vltava_client::{Cluster, produce};
 use vltava_client::offsets::{EARLIEST, LATEST};
 use vltava_client::partitioner::partition_of;
 use vltava_protocol::types::{Millis, Offset, PartitionId, TopicPartition};
-use vltava_protocol::wire::messages::produce::{
-    PartitionProduceData, ProduceRequest, TopicProduceData,
-};
 use vltava_protocol::wire::records::{BatchBuilder, Record, RecordHeader};
 
 const RECORDS_MAX: usize = 50;
@@ -34,8 +32,6 @@ const WHOLE_BYTES: usize = 16 << 20;
 const SEARCHED_AT_ONCE: i64 = 2_000;
 /// How many partitions are read together.
 const PARTITIONS_MAX: usize = 250;
-/// The last version of Produce that names topics.
-const NAMED_VERSION_MAX: i16 = 12;
 /// The timeout for producing a record, in ms.
 const SEND_MS: i32 = 10_000;
 
@@ -226,26 +222,9 @@ pub(super) async fn send(cluster: &mut Cluster, asked: Sent, now: Millis) -> Res
     let mut batch = BatchBuilder::new();
     let (key, value) = (asked.key.as_deref(), asked.value.as_deref());
     batch.append_with_headers(now, key.map(str::as_bytes), value.map(str::as_bytes), headers);
-    let records = Some(batch.build());
-    let data = PartitionProduceData { index: partition, records, ..Default::default() };
-    let topic = TopicProduceData {
-        name: asked.topic.as_str().into(),
-        partition_data: [data].into(),
-        ..Default::default()
-    };
-    let request = ProduceRequest {
-        acks: -1,
-        timeout_ms: SEND_MS,
-        topic_data: [topic].into(),
-        ..Default::default()
-    };
     let leader = cluster.leader(&asked.topic, partition);
     let node = cluster.node(leader.ok_or_else(|| Fault::unknown("The partition has no leader."))?);
-    let node = node.await?;
-    let answer =
-        node.send(&request, node.version_up_to::<ProduceRequest>(NAMED_VERSION_MAX)?).await?;
-    let mut partitions = answer.responses.into_iter().flat_map(|topic| topic.partition_responses);
-    let sent = partitions.next().ok_or_else(|| Fault::unknown("The broker has not answered."))?;
-    check(sent.error_code, sent.error_message)?;
-    Ok(json!({"partition": partition, "offset": sent.base_offset}))
+    let at = Target::new(&asked.topic, partition);
+    let offset = produce::send(&*node.await?, at, batch.build(), SEND_MS).await?;
+    Ok(json!({"partition": partition, "offset": offset}))
 }

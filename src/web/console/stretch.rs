@@ -8,14 +8,14 @@ use serde_json::{Value, json};
 
 use super::fault::{Fault, check};
 use vltava_client::Cluster;
+use vltava_client::fetch::{self, Wanted};
+use vltava_client::partition::{NAMED_VERSION_MAX, Target};
 use vltava_client::consumer::gap;
 use vltava_protocol::error::ErrorCode;
 use vltava_protocol::types::{NodeId, Offset, PartitionId, TopicPartition};
-use vltava_protocol::wire::messages::fetch::{FetchPartition, FetchRequest, FetchTopic};
+use vltava_protocol::wire::messages::fetch::FetchRequest;
 use vltava_protocol::wire::records::{Batch, Record, split};
 
-/// The last version of Fetch that names topics.
-const NAMED_VERSION_MAX: i16 = 12;
 /// The size of a response, and of one partition in it. A larger batch comes alone.
 const RESPONSE_BYTES: i32 = 4 << 20;
 const PARTITION_BYTES: i32 = 1 << 20;
@@ -163,16 +163,12 @@ pub(super) async fn read(
 ) -> Result<(), Fault> {
     let mut tries = 0;
     while *budget > 0 {
-        let mut leaders: BTreeMap<NodeId, Vec<FetchPartition>> = BTreeMap::new();
+        let mut leaders: BTreeMap<NodeId, Vec<Wanted<'_>>> = BTreeMap::new();
         for stretch in stretches.iter().filter(|stretch| !stretch.is_done()) {
             let leader = cluster.leader(topic, stretch.partition);
             let leader = leader.ok_or_else(|| Fault::unknown("A partition has no leader."))?;
-            leaders.entry(leader).or_default().push(FetchPartition {
-                partition: stretch.partition,
-                fetch_offset: stretch.at,
-                partition_max_bytes: PARTITION_BYTES,
-                ..Default::default()
-            });
+            let at = Target::new(topic, stretch.partition);
+            leaders.entry(leader).or_default().push(at.read_from(stretch.at, PARTITION_BYTES));
         }
         let mut round = Round::default();
         for (leader, partitions) in leaders {
@@ -209,20 +205,16 @@ struct Round {
 async fn fetch(
     cluster: &mut Cluster,
     (leader, name): (NodeId, &str),
-    partitions: Vec<FetchPartition>,
+    partitions: Vec<Wanted<'_>>,
     stretches: &mut [Stretch],
     show: &Show<'_>,
     round: &mut Round,
 ) -> Result<(), Fault> {
-    let topic = FetchTopic { topic: name.to_owned(), partitions, ..Default::default() };
-    let mut request =
-        FetchRequest { max_bytes: RESPONSE_BYTES, topics: vec![topic], ..Default::default() };
+    let mut request = FetchRequest { max_bytes: RESPONSE_BYTES, ..fetch::request(partitions) };
     let node = cluster.node(leader).await?;
     let version = node.version_up_to::<FetchRequest>(NAMED_VERSION_MAX)?;
     gap::ask(&mut request, version);
-    let answer = node.send(&request, version).await?;
-    check(answer.error_code, None)?;
-    let partitions: Vec<_> = answer.responses.into_iter().flat_map(|it| it.partitions).collect();
+    let partitions = fetch::partitions(node.send(&request, version).await?)?;
     // A throttled client gets a response without partitions.
     round.is_held_back |= partitions.is_empty();
     let bytes: usize = partitions.iter().flat_map(|one| &one.records).map(|it| it.len()).sum();

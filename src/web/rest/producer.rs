@@ -8,22 +8,20 @@ use std::collections::{BTreeMap, HashMap, VecDeque};
 use std::time::Duration;
 
 use super::failure::{Failure, check};
+use vltava_client::partition::no_leader;
 use vltava_client::cluster::Pause;
 use vltava_client::consumer::is_transient;
 use vltava_client::partitioner::partition_of;
-use vltava_client::{ClientError, Cluster};
+use vltava_client::{ClientError, Cluster, produce};
 use vltava_protocol::error::ErrorCode;
 use vltava_protocol::random;
-use vltava_protocol::types::{Millis, NodeId, Offset, PartitionId, TopicPartition};
+use vltava_protocol::types::{Millis, NodeId, Offset, PartitionId, TopicId, TopicPartition};
 use vltava_protocol::wire::messages::init_producer_id::InitProducerIdRequest;
 use vltava_protocol::wire::messages::produce::{
-    BatchIndexAndErrorMessage, PartitionProduceData, PartitionProduceResponse, ProduceRequest,
-    TopicProduceData,
+    BatchIndexAndErrorMessage, PartitionProduceResponse, ProduceRequest
 };
 use vltava_protocol::wire::records::{BatchBuilder, RecordHeader};
 
-/// The last version of Produce that names topics.
-const NAMED_VERSION_MAX: i16 = 12;
 /// The last version of InitProducerId that every broker has without further settings.
 const INIT_VERSION_MAX: i16 = 4;
 /// The size at which a batch takes no more records.
@@ -268,32 +266,20 @@ async fn round(
     records: &[Outgoing],
     lanes: &BTreeMap<PartitionId, Lane>,
 ) -> Vec<(PartitionId, Response)> {
-    let mut leaders = BTreeMap::<Option<NodeId>, Vec<PartitionProduceData>>::new();
+    let mut leaders = BTreeMap::<Option<NodeId>, Vec<_>>::new();
     for (&index, lane) in lanes {
         if let Some(batch) = lane.first_batch(records) {
-            let data = PartitionProduceData { index, records: Some(batch), ..Default::default() };
-            leaders.entry(cluster.leader(topic, index)).or_default().push(data);
+            leaders.entry(cluster.leader(topic, index)).or_default().push((index, batch));
         }
     }
     let mut started = Vec::new();
     for (leader, data) in leaders {
-        let partitions: Vec<_> = data.iter().map(|one| one.index).collect();
-        let topic = TopicProduceData {
-            name: topic.into(),
-            partition_data: data.into(),
-            ..Default::default()
-        };
-        let request = ProduceRequest {
-            acks: -1,
-            timeout_ms: REPLICATION_MS,
-            topic_data: [topic].into(),
-            ..Default::default()
-        };
+        let partitions: Vec<_> = data.iter().map(|(index, _)| *index).collect();
+        let request = produce::request((topic, TopicId::ZERO), data, REPLICATION_MS);
         let starting = async {
-            let leader = leader.ok_or(ClientError::Api(ErrorCode::LeaderNotAvailable.into()))?;
-            let node = cluster.node(leader).await?;
-            let answer =
-                node.start(&request, node.version_up_to::<ProduceRequest>(NAMED_VERSION_MAX)?)?;
+            let node = cluster.node(leader.ok_or_else(no_leader)?).await?;
+            let version = node.version_up_to::<ProduceRequest>(produce::version_max(&request))?;
+            let answer = node.start(&request, version)?;
             Ok::<_, ClientError>((node, answer))
         };
         started.push((partitions, starting.await));

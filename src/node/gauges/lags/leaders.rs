@@ -15,13 +15,13 @@ use tokio::time::{Instant, timeout_at};
 
 use super::memory::{Finding, Record};
 use super::timestamp_of;
+use vltava_client::fetch;
+use vltava_client::offsets::{self, LATEST};
+use vltava_client::partition::Target;
 use vltava_protocol::clock::Clock;
 use vltava_protocol::error::ErrorCode;
 use vltava_protocol::types::{LeaderEpoch, Millis, NodeId, Offset, PartitionId, TopicIdPartition};
-use vltava_protocol::wire::messages::fetch::{FetchPartition, FetchRequest, FetchTopic};
-use vltava_protocol::wire::messages::list_offsets::{
-    ListOffsetsPartition, ListOffsetsRequest, ListOffsetsTopic,
-};
+use vltava_protocol::wire::messages::fetch::FetchRequest;
 use vltava_protocol::wire::messages::offset_for_leader_epoch::{
     OffsetForLeaderEpochRequest, OffsetForLeaderPartition, OffsetForLeaderTopic,
 };
@@ -33,9 +33,6 @@ const WAIT_MAX: Duration = Duration::from_secs(1);
 const FETCHING_MAX: Duration = Duration::from_millis(500);
 const FETCHES_MAX: usize = 1_000;
 const FETCHED_BYTES_MAX: usize = 8 << 20;
-/// The timestamp that stands for the latest offset, and the replica id of a consumer.
-const LATEST: i64 = -1;
-const CONSUMER: NodeId = -1;
 
 /// The partitions of one leader whose ends are wanted.
 pub(super) type Question = BTreeMap<TopicIdPartition, Wanted>;
@@ -47,6 +44,12 @@ pub(super) struct Wanted {
     pub(super) leader_epoch: LeaderEpoch,
     /// The offsets of the records whose timestamps are wanted, each with the time since which it has been wanted.
     pub(super) records: BTreeMap<Offset, Millis>,
+}
+
+impl Wanted {
+    fn target(&self, id: TopicIdPartition) -> Target<'_> {
+        Target::new(&self.topic, id.partition).with_id(id.topic_id).in_epoch(self.leader_epoch)
+    }
 }
 
 /// A query that was sent to a leader. Its task drops the sender when it ends.
@@ -122,21 +125,20 @@ impl Asker {
         for (id, wanted) in question {
             topics.entry(&wanted.topic).or_default().insert(id.partition, (*id, wanted));
         }
-        let response = self.peers.ask(leader, &list_offsets(&topics)).await?;
+        let request = offsets::request(question.iter().map(|(id, one)| (one.target(*id), LATEST)));
         let mut unread = Vec::new();
-        for topic in &response.topics {
-            for found in &topic.partitions {
-                let Some((id, wanted)) = find(&topics, &topic.name, found.partition_index) else {
-                    continue;
-                };
-                if found.error_code == ErrorCode::TopicAuthorizationFailed.code() {
+        for (place, end) in offsets::listed(self.peers.ask(leader, &request).await?) {
+            let Some((id, wanted)) = find(&topics, &place.topic, place.partition) else { continue };
+            match end.map_err(ErrorCode::from) {
+                Err(ErrorCode::TopicAuthorizationFailed) => {
                     denied.entry(&wanted.topic).or_default().insert(id.partition, (id, wanted));
-                } else if self.note_end(id, found.error_code, found.offset) {
-                    let entry = |(offset, due): (&Offset, &Millis)| {
-                        (*due, Reverse(found.offset - offset), (id, *offset))
-                    };
-                    unread.extend(wanted.records.range(..found.offset).map(entry));
                 }
+                Ok(end @ 0..) => {
+                    self.note_end(id, end);
+                    let entry = |(offset, due): (&Offset, &Millis)| (*due, Reverse(end - offset), (id, *offset));
+                    unread.extend(wanted.records.range(..end).map(entry));
+                }
+                _ => {}
             }
         }
         if !denied.is_empty() {
@@ -153,8 +155,8 @@ impl Asker {
         let response = self.peers.ask(leader, &epoch_ends(topics)).await?;
         for topic in &response.topics {
             for found in &topic.partitions {
-                if let Some((id, _)) = find(topics, &topic.topic, found.partition) {
-                    self.note_end(id, found.error_code, found.end_offset);
+                if let Some((id, _)) = find(topics, &topic.topic, found.partition) && found.error_code == 0 && found.end_offset >= 0 {
+                    self.note_end(id, found.end_offset);
                 }
             }
         }
@@ -170,7 +172,10 @@ impl Asker {
     ) -> Result<(), ErrorCode> {
         let (until, mut bytes) = (Instant::now() + FETCHING_MAX, 0);
         for record in records.take(FETCHES_MAX) {
-            let response = self.peers.ask(leader, &fetch(record, &question[&record.0])).await?;
+            // Exactly one batch: the first one is sent whatever its size.
+            let wanted = question[&record.0].target(record.0).read_from(record.1, 1);
+            let request = FetchRequest { max_bytes: 1, ..fetch::request([wanted]) };
+            let response = self.peers.ask(leader, &request).await?;
             let found = response.responses.iter().flat_map(|topic| &topic.partitions).next();
             let batch = found.and_then(|found| found.records.as_deref()).unwrap_or_default();
             let (timestamp, at) = (timestamp_of(batch), self.clock.monotonic());
@@ -186,13 +191,8 @@ impl Asker {
         Ok(())
     }
 
-    /// Records a partition's end offset from a response. Returns whether the response had one.
-    fn note_end(&self, of: TopicIdPartition, error_code: i16, end: Offset) -> bool {
-        let is_known = error_code == 0 && end >= 0;
-        if is_known {
-            self.findings.lock().push(Finding::End { of, end, at: self.clock.monotonic() });
-        }
-        is_known
+    fn note_end(&self, of: TopicIdPartition, end: Offset) {
+        self.findings.lock().push(Finding::End { of, end, at: self.clock.monotonic() });
     }
 }
 
@@ -202,21 +202,6 @@ fn find<'a>(
     partition: PartitionId,
 ) -> Option<(TopicIdPartition, &'a Wanted)> {
     topics.get(topic)?.get(&partition).copied()
-}
-
-fn list_offsets(topics: &ByTopic<'_>) -> ListOffsetsRequest {
-    let partition = |(id, wanted): &(TopicIdPartition, &Wanted)| ListOffsetsPartition {
-        partition_index: id.partition,
-        current_leader_epoch: wanted.leader_epoch,
-        timestamp: LATEST,
-        ..Default::default()
-    };
-    let topics = topics.iter().map(|(name, partitions)| ListOffsetsTopic {
-        name: (*name).to_owned(),
-        partitions: partitions.values().map(partition).collect(),
-        ..Default::default()
-    });
-    ListOffsetsRequest { replica_id: CONSUMER, topics: topics.collect(), ..Default::default() }
 }
 
 fn epoch_ends(topics: &ByTopic<'_>) -> OffsetForLeaderEpochRequest {
@@ -232,24 +217,6 @@ fn epoch_ends(topics: &ByTopic<'_>) -> OffsetForLeaderEpochRequest {
         ..Default::default()
     });
     OffsetForLeaderEpochRequest { topics: topics.collect(), ..Default::default() }
-}
-
-/// A fetch of exactly one batch: the first one is sent whatever its size (KIP-74).
-fn fetch((id, offset): Record, wanted: &Wanted) -> FetchRequest {
-    let partition = FetchPartition {
-        partition: id.partition,
-        current_leader_epoch: wanted.leader_epoch,
-        fetch_offset: offset,
-        partition_max_bytes: 1,
-        ..Default::default()
-    };
-    let topic = FetchTopic {
-        topic: wanted.topic.to_string(),
-        topic_id: id.topic_id,
-        partitions: vec![partition],
-        ..Default::default()
-    };
-    FetchRequest { max_bytes: 1, topics: vec![topic], ..Default::default() }
 }
 
 #[cfg(test)]

@@ -13,11 +13,11 @@ use crate::tool::{self, IncludeList, terse};
 use crate::{say, time};
 use compare::{CompareError, Copy, compare};
 use vltava_client::offsets::list_offsets;
-use vltava_client::{ClientError, Cluster};
+use vltava_client::{ClientError, Cluster, fetch};
 use vltava_protocol::clock::Clock;
 use vltava_protocol::types::{Millis, NodeId, Offset, TopicPartition};
 use vltava_protocol::wire::messages::fetch::{
-    FetchPartition, FetchRequest, FetchResponse, FetchTopic, ReplicaState,
+    FetchRequest, FetchResponse, ReplicaState,
 };
 
 const USAGE: Usage = Usage::new(include_str!("../../usage/replica-verification.txt"));
@@ -176,7 +176,7 @@ async fn fetch(
             Err(error) => Err(error),
         };
         let mut found = match outcome {
-            Ok(answer) => copies_in(cluster, answer, partitions),
+            Ok(answer) => BTreeMap::from_iter(fetch::named_partitions(cluster, partitions.iter(), answer)),
             Err(error) => {
                 tracing::warn!(node, %error, "a broker did not answer");
                 silent = true;
@@ -184,7 +184,10 @@ async fn fetch(
             }
         };
         for partition in partitions {
-            let copy = found.remove(partition).unwrap_or_default();
+            let copy = found.remove(partition).map_or_else(Copy::default, |data| Copy {
+                high_watermark: data.high_watermark,
+                bytes: data.records.unwrap_or_default(),
+            });
             copies.entry(partition.clone()).or_default().insert(node, copy);
         }
     }
@@ -202,32 +205,11 @@ fn request(
     version: i16,
     options: &Options,
 ) -> FetchRequest {
-    let mut topics: Vec<FetchTopic> = Vec::new();
-    let mut last = None;
-    for topic_partition in topic_partitions {
-        let partition = FetchPartition {
-            partition: topic_partition.partition,
-            fetch_offset: positions.get(topic_partition).copied().unwrap_or(0),
-            partition_max_bytes: options.fetch_bytes,
-            ..Default::default()
-        };
-        match topics.last_mut().filter(|_| last == Some(&topic_partition.topic)) {
-            Some(topic) => topic.partitions.push(partition),
-            None => topics.push(FetchTopic {
-                topic: topic_partition.topic.clone(),
-                topic_id: cluster.topic_id(&topic_partition.topic).unwrap_or_default(),
-                partitions: vec![partition],
-                ..Default::default()
-            }),
-        }
-        last = Some(&topic_partition.topic);
-    }
-    let mut request = FetchRequest {
-        max_wait_ms: options.max_wait_ms,
-        min_bytes: 1,
-        topics,
-        ..Default::default()
-    };
+    let wanted = topic_partitions.iter().map(|place| {
+        let position = positions.get(place).copied().unwrap_or(0);
+        cluster.target(place).read_from(position, options.fetch_bytes)
+    });
+    let mut request = FetchRequest { max_wait_ms: options.max_wait_ms, min_bytes: 1, ..fetch::request(wanted) };
     if version <= PLAIN_REPLICA_VERSION_MAX {
         request.replica_id = DEBUGGING_REPLICA;
     } else {
@@ -235,31 +217,4 @@ fn request(
             ReplicaState { replica_id: DEBUGGING_REPLICA, ..Default::default() };
     }
     request
-}
-
-fn copies_in(
-    cluster: &Cluster,
-    answer: FetchResponse,
-    topic_partitions: &[TopicPartition],
-) -> BTreeMap<TopicPartition, Copy> {
-    let mut copies = BTreeMap::new();
-    for topic in answer.responses {
-        let is_it = |topic_partition: &&TopicPartition| {
-            topic_partition.topic == topic.topic
-                || (topic.topic.is_empty()
-                    && cluster.topic_id(&topic_partition.topic) == Some(topic.topic_id))
-        };
-        let Some(name) =
-            topic_partitions.iter().find(is_it).map(|topic_partition| &topic_partition.topic)
-        else {
-            continue;
-        };
-        for partition in topic.partitions {
-            let topic_partition = TopicPartition::new(name.clone(), partition.partition_index);
-            let bytes = partition.records.unwrap_or_default();
-            copies
-                .insert(topic_partition, Copy { high_watermark: partition.high_watermark, bytes });
-        }
-    }
-    copies
 }

@@ -1,18 +1,24 @@
 //! The leaders of partitions, which change while a backup or a restore runs.
 
-use vltava_client::{ClientError, Cluster};
-use vltava_protocol::error::ErrorCode;
-use vltava_protocol::types::{NodeId, TopicPartition};
+use vltava_client::{ClientError, Cluster, Connection};
+use vltava_protocol::types::TopicPartition;
 
-/// Asks for metadata if the partition's leader is not known.
-pub(super) async fn find_leader(
+/// Runs `attempt` with a connection to the partition's leader. After a transient error it looks the leader up again,
+/// until the deadline.
+pub(super) async fn at_leader<T>(
     cluster: &mut Cluster,
     at: &TopicPartition,
-) -> Result<NodeId, ClientError> {
-    if cluster.leader(&at.topic, at.partition).is_none() {
-        cluster.metadata(Some(std::slice::from_ref(&at.topic)), false).await?;
-    }
-    cluster.leader(&at.topic, at.partition).ok_or_else(no_leader)
+    mut attempt: impl AsyncFnMut(&Cluster, &Connection) -> Result<T, ClientError>,
+) -> Result<T, ClientError> {
+    let mut once = async |cluster: &mut Cluster| {
+        let leader = cluster.find_leader(at).await?;
+        let connection = cluster.node(leader).await?;
+        attempt(cluster, &connection).await
+    };
+    let outcome = cluster.retry(async |cluster| {
+        once(cluster).await.inspect_err(|_| cluster.forget_leader(at)).map_err(lost)
+    });
+    outcome.await
 }
 
 /// Whether each partition of a topic has a leader.
@@ -20,11 +26,6 @@ pub(super) async fn is_led(cluster: &mut Cluster, topic: &str) -> Result<bool, C
     let answer = cluster.metadata(Some(&[topic.to_owned()]), false).await?;
     let mut partitions = answer.topics.iter().flat_map(|topic| &topic.partitions);
     Ok(partitions.all(|partition| partition.leader_id >= 0))
-}
-
-/// The error for a partition without a leader.
-pub(super) fn no_leader() -> ClientError {
-    ClientError::Api(ErrorCode::LeaderNotAvailable.into())
 }
 
 /// Treats a timeout as a disconnect: the leader may have died, so the request is retried with a new one.

@@ -4,7 +4,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::ops::RangeInclusive;
 
-use super::leaders::{find_leader, lost};
+use super::leaders::at_leader;
 use super::manifest::Topic;
 use vltava_client::{ClientError, Cluster};
 use vltava_protocol::error::{ApiError, ErrorCode};
@@ -188,9 +188,8 @@ pub(super) async fn present(
     at: &TopicPartition,
     awaited: &Changes,
 ) -> Result<BTreeMap<String, String>, ClientError> {
-    let read = async |cluster: &mut Cluster| {
-        let leader = find_leader(cluster, at).await?;
-        let answer = cluster.node(leader).await?.ask(&describe(&at.topic)).await?;
+    let values = at_leader(cluster, at, async |_, leader| {
+        let answer = leader.ask(&describe(&at.topic)).await?;
         let values = described(answer)?.into_iter().filter_map(|one| Some((one.name, one.value?)));
         let values: BTreeMap<_, _> = values.collect();
         match awaited.iter().find(|(name, value)| values.get(*name) != value.as_ref()) {
@@ -200,9 +199,6 @@ pub(super) async fn present(
                 Err(ClientError::Api(ApiError::new(ErrorCode::ReplicaNotAvailable, why)))
             }
         }
-    };
-    let values = cluster.retry(async |cluster| {
-        read(cluster).await.inspect_err(|_| cluster.forget_leader(at)).map_err(lost)
     });
     values.await
 }

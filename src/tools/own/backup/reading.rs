@@ -3,15 +3,14 @@
 //! It skips an offset only if the leader confirms that it has no record, and notices when a new leader's log diverges
 //! from the records already read (KIP-320).
 
-use std::collections::BTreeMap;
-
-use super::leaders::{find_leader, lost, no_leader};
+use super::leaders::{at_leader, lost};
+use vltava_client::partition::Target;
 use vltava_client::consumer::{Chunk, gap};
-use vltava_client::offsets::list_offsets;
-use vltava_client::{ClientError, Cluster};
+use vltava_client::offsets::list_offset;
+use vltava_client::{ClientError, Cluster, Connection, fetch};
 use vltava_protocol::error::{ApiError, ErrorCode};
 use vltava_protocol::types::{LeaderEpoch, Millis, NONE, Offset, TopicPartition};
-use vltava_protocol::wire::messages::fetch::{FetchPartition, FetchRequest, FetchTopic};
+use vltava_protocol::wire::messages::fetch::FetchRequest;
 use vltava_protocol::wire::records::{BatchHeader, Record, checksum, checksum_of, split};
 use vltava_runtime::faults;
 
@@ -52,30 +51,23 @@ impl<'a> Reader<'a> {
         from: Offset,
         bytes_max: i32,
     ) -> Result<Fetched, ClientError> {
-        let fetched = cluster.retry(async |cluster| {
-            let fetched = self.fetch_once(cluster, from, bytes_max).await;
-            fetched.inspect_err(|_| cluster.forget_leader(self.at)).map_err(lost)
-        });
-        fetched.await
+        at_leader(cluster, self.at, async |cluster, leader| self.fetch_once(cluster, leader, from, bytes_max).await).await
     }
 
     async fn fetch_once(
         &mut self,
-        cluster: &mut Cluster,
+        cluster: &Cluster,
+        connection: &Connection,
         from: Offset,
         bytes_max: i32,
     ) -> Result<Fetched, ClientError> {
-        let leader = find_leader(cluster, self.at).await?;
-        let connection = cluster.node(leader).await?;
         let version = connection.version_up_to::<FetchRequest>(VERSION_MAX)?;
         let epoch = if version == VERSION_MAX { cluster.leader_epoch(self.at) } else { NONE };
         let mut request = self.request(from, bytes_max, epoch);
         gap::ask(&mut request, version);
-        let answer = connection.send(&request, version).await?;
-        ClientError::check(answer.error_code, None)?;
+        let mut partitions = fetch::partitions(connection.send(&request, version).await?)?;
         // A throttled client gets a response without partitions.
-        let found = answer.responses.into_iter().flat_map(|topic| topic.partitions).next();
-        let mut found = found.ok_or_else(|| self.held_back(from))?;
+        let mut found = partitions.pop().ok_or_else(|| self.held_back(from))?;
         ClientError::check(found.error_code, None)?;
         if found.diverging_epoch.end_offset >= 0 {
             return Err(ClientError::Api(ErrorCode::OffsetOutOfRange.into()));
@@ -84,7 +76,7 @@ impl<'a> Reader<'a> {
         if records.is_empty() {
             let next = match faults::is_planted("backup-skips-empty-answer") {
                 true => end,
-                false => gap::next_offset(&connection, self.at, from..end, &found).await?,
+                false => gap::next_offset(connection, self.at, from..end, &found).await?,
             };
             if next <= from {
                 return Err(self.held_back(from));
@@ -112,22 +104,14 @@ impl<'a> Reader<'a> {
     fn request(&self, from: Offset, bytes_max: i32, leader_epoch: LeaderEpoch) -> FetchRequest {
         // The log can only diverge after a change of leader.
         let last = self.last.filter(|(leader, _)| *leader < leader_epoch);
-        let partition = FetchPartition {
-            partition: self.at.partition,
-            current_leader_epoch: leader_epoch,
-            fetch_offset: from,
-            last_fetched_epoch: last.map_or(NONE, |(_, batch)| batch),
-            partition_max_bytes: bytes_max,
-            ..Default::default()
-        };
-        let (topic, partitions) = (self.at.topic.clone(), vec![partition]);
+        let (at, mut partition) = Target::from(self.at).in_epoch(leader_epoch).read_from(from, bytes_max);
+        partition.last_fetched_epoch = last.map_or(NONE, |(_, batch)| batch);
         FetchRequest {
             max_wait_ms: 500,
             min_bytes: 1,
             max_bytes: bytes_max,
             isolation_level: READ_COMMITTED,
-            topics: vec![FetchTopic { topic, partitions, ..Default::default() }],
-            ..Default::default()
+            ..fetch::request([(at, partition)])
         }
     }
 
@@ -148,11 +132,9 @@ pub(super) async fn offset(
     at: &TopicPartition,
     time: Millis,
 ) -> Result<Offset, ClientError> {
-    let times = BTreeMap::from([(at.clone(), time)]);
     let found = cluster.retry(async |cluster| {
-        find_leader(cluster, at).await?;
-        let found = list_offsets(cluster, &times, READ_COMMITTED).await;
-        let offset = found.and_then(|mut found| found.remove(at).ok_or_else(no_leader)?);
+        cluster.find_leader(at).await?;
+        let offset = list_offset(cluster, at, time, READ_COMMITTED).await;
         offset.inspect_err(|_| cluster.forget_leader(at)).map_err(lost)
     });
     found.await

@@ -5,7 +5,7 @@ use std::ops::{ControlFlow, RangeInclusive};
 use bytes::Bytes;
 
 use super::encrypted;
-use super::leaders::{find_leader, lost};
+use super::leaders::at_leader;
 use super::limits::{self, Limits};
 use super::manifest::{Partition, Topic};
 use super::place::Place;
@@ -15,18 +15,12 @@ use crate::options::Exception;
 use crate::tool::terse;
 use vltava_client::consumer::Chunk;
 use vltava_client::offsets::{EARLIEST, LATEST};
-use vltava_client::{ClientError, Cluster};
+use vltava_client::{ClientError, Cluster, produce};
 use vltava_protocol::types::{Millis, Offset, TopicPartition};
-use vltava_protocol::wire::messages::init_producer_id::InitProducerIdRequest;
-use vltava_protocol::wire::messages::produce::{
-    PartitionProduceData, ProduceRequest, TopicProduceData,
-};
 use vltava_protocol::wire::records::{BatchBuilder, checksum};
 
 /// The uncompressed size at which a batch is finished, in bytes.
 const BATCH_BYTES: usize = 512 << 10;
-/// The last version that names topics.
-const NAMED_PRODUCE_MAX: i16 = 12;
 pub(super) const TIMEOUT_MS: i32 = 30_000;
 
 /// Restores the records of one topic.
@@ -54,13 +48,7 @@ impl Writer<'_> {
     ) -> Result<Moved, Exception> {
         let mut moved = Moved::default();
         // Produce idempotently, so that a retried batch is written once.
-        let request = InitProducerIdRequest { transactional_id: None, ..Default::default() };
-        let producer = self.cluster.retry(async |cluster| {
-            let answer = cluster.ask(&request).await?;
-            ClientError::check(answer.error_code, None)?;
-            Ok((answer.producer_id, answer.producer_epoch))
-        });
-        let producer = producer.await?;
+        let producer = produce::new_producer_id(self.cluster).await?;
         let batch_bytes = self.limits.message_bytes().map_or(BATCH_BYTES, |limit| limit / 2);
         for file in &saved.files {
             let bytes = self.place.get(&file.name).await?;
@@ -76,7 +64,8 @@ impl Writer<'_> {
                 self.apply_limits().await?;
             }
             for (first, batch) in &prepared.batches {
-                let written = produce(self.cluster, at, batch).await?;
+                let writing = at_leader(self.cluster, at, async |_, leader| produce::send(leader, at.into(), batch.clone(), TIMEOUT_MS).await);
+                let written = writing.await?;
                 if written != *first {
                     return Err(terse(format!(
                         "{at}: a record was written at {written} instead of {first}; does somebody else write to the topic?"
@@ -193,56 +182,6 @@ fn prepare(
     })?;
     prepared.batches.extend(current.map(|(first, builder)| (first, builder.build())));
     Ok(prepared)
-}
-
-/// Writes a batch and returns its offset.
-async fn produce(
-    cluster: &mut Cluster,
-    at: &TopicPartition,
-    batch: &Bytes,
-) -> Result<Offset, ClientError> {
-    let data = PartitionProduceData {
-        index: at.partition,
-        records: Some(batch.clone()),
-        ..Default::default()
-    };
-    let topic = TopicProduceData {
-        name: at.topic.as_str().into(),
-        partition_data: [data].into(),
-        ..Default::default()
-    };
-    let request = ProduceRequest {
-        transactional_id: None,
-        acks: -1,
-        timeout_ms: TIMEOUT_MS,
-        topic_data: [topic].into(),
-        ..Default::default()
-    };
-    cluster
-        .retry(async |cluster| {
-            let written = produce_once(cluster, at, &request).await;
-            if written.is_err() {
-                cluster.forget_leader(at);
-            }
-            written.map_err(lost)
-        })
-        .await
-}
-
-async fn produce_once(
-    cluster: &mut Cluster,
-    at: &TopicPartition,
-    request: &ProduceRequest,
-) -> Result<Offset, ClientError> {
-    let leader = find_leader(cluster, at).await?;
-    let connection = cluster.node(leader).await?;
-    let version = connection.version_up_to::<ProduceRequest>(NAMED_PRODUCE_MAX)?;
-    let answer = connection.send(request, version).await?;
-    let written = answer.responses.into_iter().flat_map(|topic| topic.partition_responses).next();
-    let written = written
-        .ok_or_else(|| ClientError::Protocol("the response lacks the partition".to_owned()))?;
-    ClientError::check(written.error_code, written.error_message)?;
-    Ok(written.base_offset)
 }
 
 /// The new offsets of records, in runs: each begins where the distance between old and new offsets changes.

@@ -22,7 +22,6 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
-use super::leaders::{find_leader, no_leader};
 use super::manifest::{Partition, Topic};
 use super::restore::create;
 use crate::argparse::{Parsed, Program};
@@ -33,7 +32,7 @@ use crate::{complain, say, time};
 use fill::Target;
 use survey::Survey;
 use vltava_client::Cluster;
-use vltava_client::offsets::{LATEST, list_offsets};
+use vltava_client::offsets::{LATEST, list_offset};
 use vltava_config::{Sources, master_key, parse_list};
 use vltava_log::cache::Limits;
 use vltava_log::encryption::{KeyFile, MasterKeys};
@@ -257,11 +256,9 @@ async fn make(cluster: &mut Cluster, chosen: &Chosen, key: Option<&str>) -> Resu
     for topic in &topics {
         for partition in (0..).take(topic.partitions.len()) {
             let at = TopicPartition::new(topic.name.clone(), partition);
-            let asked = BTreeMap::from([(at.clone(), LATEST)]);
             let opened = cluster.retry(async |cluster| {
-                let leader = find_leader(cluster, &at).await?;
-                let end = list_offsets(cluster, &asked, 0).await?.remove(&at);
-                let end = end.unwrap_or_else(|| Err(no_leader()));
+                let leader = cluster.find_leader(&at).await?;
+                let end = list_offset(cluster, &at, LATEST, 0).await;
                 end.map(|_| leader).inspect_err(|_| cluster.forget_leader(&at))
             });
             brokers.insert(opened.await?);

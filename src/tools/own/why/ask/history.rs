@@ -9,11 +9,11 @@ use crate::clients::consumer::Chunk;
 use crate::kafka::consumer_groups::groups::{Group, Member};
 use crate::own::why::group::{Client, Generation};
 use crate::own::why::lag::owner;
-use vltava_client::offsets::{LATEST, list_offsets};
-use vltava_client::{ClientError, Cluster};
+use vltava_client::offsets::{LATEST, list_offset};
+use vltava_client::{ClientError, Cluster, fetch};
 use vltava_protocol::java::partition_for;
 use vltava_protocol::types::{Millis, OFFSETS_TOPIC, Offset, TopicPartition};
-use vltava_protocol::wire::messages::fetch::{FetchPartition, FetchRequest, FetchTopic};
+use vltava_protocol::wire::messages::fetch::FetchRequest;
 use vltava_protocol::wire::stored::group::{GroupKey, GroupValue};
 
 /// How far back the history is read.
@@ -43,8 +43,8 @@ pub(super) async fn read(
     let answer = cluster.metadata(Some(&[OFFSETS_TOPIC.to_owned()]), false).await?;
     let partitions = answer.topics.first().map_or(0, |topic| topic.partitions.len());
     let place = TopicPartition::new(OFFSETS_TOPIC, partition_for(&group.name, partitions));
-    let end = offset(cluster, &place, LATEST).await?;
-    let mut next = match offset(cluster, &place, since).await? {
+    let end = list_offset(cluster, &place, LATEST, 0).await?;
+    let mut next = match list_offset(cluster, &place, since, 0).await? {
         // There is no record since then.
         -1 => end,
         first => first.max(end - RECORDS_MAX),
@@ -72,15 +72,6 @@ fn client(member: &Member) -> Client {
     Client { name: owner(&member.client_id, &member.host), ..Client::default() }
 }
 
-async fn offset(
-    cluster: &mut Cluster,
-    place: &TopicPartition,
-    time: Millis,
-) -> Result<Offset, ClientError> {
-    let found = list_offsets(cluster, &BTreeMap::from([(place.clone(), time)]), 0).await?;
-    found.into_values().next().unwrap_or(Ok(-1))
-}
-
 /// The batches from the one with `from` on, at least one.
 pub(super) async fn fetch(
     cluster: &mut Cluster,
@@ -88,23 +79,10 @@ pub(super) async fn fetch(
     from: Offset,
     bytes_max: i32,
 ) -> Result<Bytes, ClientError> {
-    let partition = FetchPartition {
-        partition: place.partition,
-        fetch_offset: from,
-        partition_max_bytes: bytes_max,
-        ..Default::default()
-    };
-    let topic = FetchTopic {
-        topic: place.topic.clone(),
-        topic_id: cluster.topic_id(&place.topic).unwrap_or_default(),
-        partitions: vec![partition],
-        ..Default::default()
-    };
-    let request = FetchRequest { max_wait_ms: 500, topics: vec![topic], ..Default::default() };
+    let wanted = cluster.target(place).read_from(from, bytes_max);
+    let request = FetchRequest { max_wait_ms: 500, ..fetch::request([wanted]) };
     let leader = cluster.leader(&place.topic, place.partition).unwrap_or(-1);
-    let answer = cluster.node(leader).await?.ask(&request).await?;
-    ClientError::check(answer.error_code, None)?;
-    let found = answer.responses.into_iter().flat_map(|topic| topic.partitions).next();
+    let found = fetch::send(&*cluster.node(leader).await?, &request).await?.pop();
     let found = found.ok_or_else(|| ClientError::Protocol("the response is empty".to_owned()))?;
     ClientError::check(found.error_code, None)?;
     Ok(found.records.unwrap_or_default())

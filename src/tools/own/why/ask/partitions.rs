@@ -4,6 +4,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::time::{Duration, Instant};
 
 use super::{history, place};
+use vltava_protocol::wire::messages::list_offsets::ListOffsetsRequest;
 use crate::own::cluster_status::{self, Seen};
 use crate::own::command::Failure;
 use crate::own::why::answer::{Answer, Cause};
@@ -11,18 +12,15 @@ use crate::own::why::isr::{self, Missing};
 use crate::own::why::leader::{self, Replica};
 use crate::own::why::problem;
 use crate::settings;
-use vltava_client::offsets::LATEST;
+use vltava_client::offsets::{self, LATEST};
 use vltava_client::{ClientError, Cluster, problems};
 use vltava_planner::layout::{Layout, Partition};
 use vltava_protocol::clock::Clock;
-use vltava_protocol::types::{Millis, NodeId, Offset, TopicPartition, by_topic, list_items};
+use vltava_protocol::types::{Millis, NodeId, Offset, TopicPartition, list_items};
 use vltava_protocol::wire::api_key::ApiKey;
 use vltava_protocol::wire::messages::describe_log_dirs::DescribableLogDirTopic;
 use vltava_protocol::wire::messages::describe_topic_partitions::{
     Cursor, DescribeTopicPartitionsRequest, DescribeTopicPartitionsResponsePartition, TopicRequest,
-};
-use vltava_protocol::wire::messages::list_offsets::{
-    ListOffsetsPartition, ListOffsetsRequest, ListOffsetsTopic,
 };
 use vltava_protocol::wire::records::BatchHeader;
 
@@ -158,32 +156,13 @@ async fn ends(
     brokers: &BTreeSet<NodeId>,
     places: &BTreeSet<TopicPartition>,
 ) -> BTreeMap<NodeId, Ends> {
-    let partition = |place: &TopicPartition| ListOffsetsPartition {
-        partition_index: place.partition,
-        timestamp: LATEST,
-        ..Default::default()
-    };
-    let topics = by_topic(places.iter().map(|place| (place, partition(place))));
-    let topics = topics.into_iter().map(|(name, partitions)| ListOffsetsTopic {
-        name: name.to_owned(),
-        partitions,
-        ..Default::default()
-    });
-    let request =
-        ListOffsetsRequest { replica_id: DEBUGGER, topics: topics.collect(), ..Default::default() };
+    let request = offsets::request(places.iter().map(|place| (place.into(), LATEST)));
+    let request = ListOffsetsRequest { replica_id: DEBUGGER, ..request };
     let mut ends = BTreeMap::new();
     for id in brokers {
         let asked = async { cluster.node(*id).await?.ask(&request).await };
         let Ok::<_, ClientError>(answer) = asked.await else { continue };
-        let found = answer.topics.into_iter().flat_map(|topic| {
-            let known = topic.partitions.into_iter().filter(|partition| partition.error_code == 0);
-            known.map(move |partition| {
-                (
-                    TopicPartition::new(topic.name.clone(), partition.partition_index),
-                    partition.offset,
-                )
-            })
-        });
+        let found = offsets::listed(answer).filter_map(|(place, end)| Some((place, end.ok()?)));
         ends.insert(*id, found.collect());
     }
     ends

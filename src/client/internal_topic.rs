@@ -1,0 +1,100 @@
+//! The reader of the topics in which brokers keep their own state, such as schemas and remote log metadata. Their
+//! writer is [`crate::produce::send`].
+//!
+//! Each function asks one leader once, for partitions of one topic. A partition that the leader leaves out of its
+//! response has no result.
+
+use std::ops::ControlFlow;
+
+use bytes::Bytes;
+
+use crate::offsets::{self, EARLIEST};
+use crate::partition::{Broker, Target};
+use crate::{ClientError, fetch};
+use vltava_protocol::error::ErrorCode;
+use vltava_protocol::types::{Millis, Offset, PartitionId};
+use vltava_protocol::wire::messages::fetch::FetchRequest;
+use vltava_protocol::wire::records::{Record, RecordsError, split};
+
+/// The result for each partition.
+pub type Results<T> = Vec<(PartitionId, Result<T, ClientError>)>;
+
+/// The result of reading a partition.
+#[derive(Debug, PartialEq, Eq)]
+pub enum Read {
+    /// Batches from the requested offset on; perhaps none.
+    Batches(Bytes),
+    /// The partition does not have the requested offset, and starts here. The reader's state is void.
+    OutOfRange(Offset),
+}
+
+/// Reads partitions from their offsets on: up to `partition_bytes` of each, and `max_bytes` of all. The leader waits
+/// up to `max_wait_ms` for records.
+pub async fn read(
+    leader: &impl Broker,
+    wanted: &[(Target<'_>, Offset)],
+    (partition_bytes, max_bytes): (i32, i32),
+    max_wait_ms: i32,
+) -> Results<Read> {
+    let each = wanted.iter().map(|(at, offset)| at.read_from(*offset, partition_bytes));
+    let request = FetchRequest { max_wait_ms, min_bytes: 1, max_bytes, ..fetch::request(each) };
+    let partitions = match fetch::send(leader, &request).await {
+        Ok(partitions) => partitions,
+        Err(error) => return wanted.iter().map(|(at, _)| (at.partition, Err(error.clone()))).collect(),
+    };
+    let (mut results, mut lost) = (Vec::new(), Vec::new());
+    for data in partitions {
+        let Some((at, _)) = wanted.iter().find(|(at, _)| at.partition == data.partition_index) else { continue };
+        if data.error_code == ErrorCode::OffsetOutOfRange.code() {
+            lost.push(*at);
+        } else {
+            let batches = Read::Batches(data.records.unwrap_or_default());
+            results.push((at.partition, ClientError::check(data.error_code, None).map(|()| batches)));
+        }
+    }
+    let starts = offsets(leader, &lost, EARLIEST).await;
+    results.extend(starts.into_iter().map(|(number, start)| (number, start.map(Read::OutOfRange))));
+    results
+}
+
+/// The starts of partitions, or the ends of their committed records. A fetch reports the high watermark too, but that
+/// of a new leader may be below an earlier one (KIP-207).
+pub async fn offsets(leader: &impl Broker, wanted: &[Target<'_>], time: Millis) -> Results<Offset> {
+    if wanted.is_empty() {
+        return Vec::new();
+    }
+    let request = offsets::request(wanted.iter().map(|at| (*at, time)));
+    let known = |offset: Offset| match offset {
+        0.. => Ok(offset),
+        _ => Err(ClientError::Api(ErrorCode::OffsetNotAvailable.into())),
+    };
+    match leader.ask_up_to(&request, i16::MAX).await {
+        Ok(response) => offsets::listed(response).map(|(at, found)| (at.partition, found.and_then(known))).collect(),
+        Err(error) => wanted.iter().map(|at| (at.partition, Err(error.clone()))).collect(),
+    }
+}
+
+/// Calls `see` with each record from the offset `next` on, until it breaks. Advances `next` past each batch that was
+/// read to its end. A batch that decompresses to more than `unpacked_max` bytes is an error.
+pub fn each_record<B>(
+    batches: &[u8],
+    next: &mut Offset,
+    unpacked_max: usize,
+    mut see: impl FnMut(&Record<'_>) -> ControlFlow<B>,
+) -> Result<Option<B>, RecordsError> {
+    for batch in split(batches) {
+        let batch = batch?;
+        batch.check_crc()?;
+        let mut records = batch.stream(unpacked_max)?;
+        while let Some(record) = records.next_record()? {
+            if record.offset >= *next
+                && !batch.header().is_control()
+                && let ControlFlow::Break(why) = see(&record)
+            {
+                return Ok(Some(why));
+            }
+        }
+        *next = batch.header().next_offset().max(*next);
+    }
+    Ok(None)
+}

@@ -1,0 +1,94 @@
+//! The two ends of a request about a partition: the partition's name, and the broker that is asked.
+
+use std::sync::Arc;
+
+use crate::{ClientError, Cluster, Connection};
+use vltava_protocol::error::{ApiError, ErrorCode};
+use vltava_protocol::types::{LeaderEpoch, NONE, NodeId, PartitionId, TopicId, TopicPartition};
+use vltava_protocol::wire::message::Request;
+
+/// The last version of Produce and of Fetch that names topics. Later versions need their ids.
+pub const NAMED_VERSION_MAX: i16 = 12;
+
+/// A partition as a request names it.
+#[derive(Clone, Copy, Debug)]
+pub struct Target<'a> {
+    pub(crate) topic: &'a str,
+    pub(crate) topic_id: TopicId,
+    pub(crate) partition: PartitionId,
+    pub(crate) leader_epoch: LeaderEpoch,
+}
+
+impl<'a> Target<'a> {
+    /// A partition by its name alone.
+    pub const fn new(topic: &'a str, partition: PartitionId) -> Self {
+        Self { topic, topic_id: TopicId::ZERO, partition, leader_epoch: NONE }
+    }
+
+    /// Adds the topic's id, so that a re-created topic is not mistaken for it.
+    pub const fn with_id(self, topic_id: TopicId) -> Self {
+        Self { topic_id, ..self }
+    }
+
+    /// Adds the leader epoch, so that a former leader rejects a read. Produce has no such field.
+    pub const fn in_epoch(self, leader_epoch: LeaderEpoch) -> Self {
+        Self { leader_epoch, ..self }
+    }
+}
+
+impl<'a> From<&'a TopicPartition> for Target<'a> {
+    fn from(place: &'a TopicPartition) -> Self {
+        Self::new(&place.topic, place.partition)
+    }
+}
+
+/// The way to one broker: a connection, or a node's own means of reaching another.
+pub trait Broker {
+    /// Sends a request once, in the latest version up to `version_max` that both sides support.
+    fn ask_up_to<R: Request>(
+        &self,
+        request: &R,
+        version_max: i16,
+    ) -> impl Future<Output = Result<R::Response, ClientError>>;
+}
+
+impl Broker for Connection {
+    async fn ask_up_to<R: Request>(&self, request: &R, version_max: i16) -> Result<R::Response, ClientError> {
+        self.send(request, self.version_up_to::<R>(version_max)?).await
+    }
+}
+
+impl Cluster {
+    /// A partition with its topic's id, if the latest metadata has one.
+    pub fn target<'a>(&self, place: &'a TopicPartition) -> Target<'a> {
+        Target::from(place).with_id(self.topic_id(&place.topic).unwrap_or_default())
+    }
+
+    /// The leader of a partition. Asks for metadata if none is known.
+    pub async fn find_leader(&mut self, place: &TopicPartition) -> Result<NodeId, ClientError> {
+        if self.leader(&place.topic, place.partition).is_none() {
+            self.metadata(Some(std::slice::from_ref(&place.topic)), false).await?;
+        }
+        self.leader(&place.topic, place.partition).ok_or_else(no_leader)
+    }
+
+    /// A connection to the leader of a partition in the latest metadata.
+    pub async fn connect_to_leader(&mut self, topic: &str, partition: PartitionId) -> Result<Arc<Connection>, ClientError> {
+        self.node(self.leader(topic, partition).ok_or_else(no_leader)?).await
+    }
+}
+
+/// The last version of Produce or Fetch for topics with these ids.
+pub(crate) fn version_max(mut ids: impl Iterator<Item = TopicId>) -> i16 {
+    if ids.any(|id| id.is_zero()) { NAMED_VERSION_MAX } else { i16::MAX }
+}
+
+/// The error for a partition without a leader.
+pub fn no_leader() -> ClientError {
+    ClientError::Api(ErrorCode::LeaderNotAvailable.into())
+}
+
+/// The error for a response without the requested partition. It is not retriable.
+pub fn missing() -> ClientError {
+    ClientError::Api(ApiError::new(ErrorCode::UnknownServerError, "the response lacks the partition"))
+}
