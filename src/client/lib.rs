@@ -1,12 +1,13 @@
 //! Outbound connections: to other nodes, and from the tools to a cluster.
 //!
 //! Connects to nodes, sends requests, and finds leaders and coordinators. Decides nothing about Kafka's state, and
-//! prints nothing. The producer of the tools has rules of its own and is in `cli`.
+//! prints nothing.
 //!
 //! [`Connection`] is one socket: it numbers requests and matches responses to them. [`Pool`] is for nodes: one
 //! connection to each address, opened again when lost, without retries. [`Cluster`] is for tools: it finds nodes,
-//! leaders and coordinators by metadata, and retries transient errors. [`offsets`] has the requests that several tools
-//! share. [`consumer`] reads topics, also as a member of a group.
+//! leaders and coordinators by metadata, and retries transient errors. [`produce`], [`fetch`] and [`offsets`] have the
+//! single requests to a partition's leader, and [`internal_topic`] reads the brokers' own topics with them. [`producer`]
+//! writes a stream of records, and [`consumer`] reads topics, also as a member of a group.
 //!
 //! # What must stay true
 //!
@@ -23,7 +24,7 @@ pub mod fetch;
 pub mod healer;
 pub mod identity;
 pub mod internal_topic;
-pub mod meter;
+mod meter;
 pub mod mirrors;
 pub mod offsets;
 pub mod partition;
@@ -31,6 +32,7 @@ pub mod partitioner;
 pub mod pool;
 pub mod problems;
 pub mod produce;
+pub mod producer;
 mod security;
 pub mod requests;
 pub mod traffic;

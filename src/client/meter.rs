@@ -18,7 +18,7 @@ struct Sample {
 
 /// See the module.
 #[derive(Clone, Copy, Debug, Default)]
-pub struct Meter {
+pub(crate) struct Meter {
     count: u64,
     total: f64,
     /// The present window, and the one before it.
@@ -27,7 +27,7 @@ pub struct Meter {
 
 impl Meter {
     /// Counts a value.
-    pub fn record(&mut self, now: Instant, value: f64) {
+    pub(crate) fn record(&mut self, now: Instant, value: f64) {
         self.count += 1;
         self.total += value;
         let [current, before] = &mut self.samples;
@@ -42,12 +42,12 @@ impl Meter {
     }
 
     /// The sum of all values.
-    pub fn total(&self) -> f64 {
+    pub(crate) fn total(&self) -> f64 {
         self.total
     }
 
     /// The number of values.
-    pub fn count(&self) -> f64 {
+    pub(crate) fn count(&self) -> f64 {
         self.count as f64
     }
 
@@ -76,23 +76,23 @@ impl Meter {
     }
 
     /// The recent sum of values per second.
-    pub fn rate(&self, now: Instant) -> f64 {
+    pub(crate) fn rate(&self, now: Instant) -> f64 {
         self.sum(now) / self.seconds(now)
     }
 
     /// The recent number of values per second.
-    pub fn count_rate(&self, now: Instant) -> f64 {
+    pub(crate) fn count_rate(&self, now: Instant) -> f64 {
         self.occurrences(now) as f64 / self.seconds(now)
     }
 
     /// The recent average; NaN without values.
-    pub fn average(&self, now: Instant) -> f64 {
+    pub(crate) fn average(&self, now: Instant) -> f64 {
         let count = self.occurrences(now);
         if count == 0 { f64::NAN } else { self.sum(now) / count as f64 }
     }
 
     /// The recent maximum; NaN without values.
-    pub fn max(&self, now: Instant) -> f64 {
+    pub(crate) fn max(&self, now: Instant) -> f64 {
         self.fresh(now).map(|sample| sample.max).fold(f64::NAN, f64::max)
     }
 }

@@ -9,15 +9,15 @@ use crate::meter::Meter;
 
 /// The counters of one address.
 #[derive(Clone, Copy, Debug, Default)]
-pub struct Counts {
+pub(crate) struct Counts {
     /// Requests, and their sizes in bytes.
-    pub requests: Meter,
+    pub(crate) requests: Meter,
     /// Responses, and their sizes in bytes.
-    pub responses: Meter,
+    pub(crate) responses: Meter,
     /// Connections that were opened.
-    pub opened: Meter,
+    pub(crate) opened: Meter,
     /// Connections that were closed.
-    pub closed: Meter,
+    pub(crate) closed: Meter,
 }
 
 /// See the module.
@@ -39,27 +39,27 @@ impl Traffic {
     }
 
     /// Counts a request.
-    pub fn request(&self, address: &str, bytes: usize) {
+    pub(crate) fn request(&self, address: &str, bytes: usize) {
         self.count(address, |counts| &mut counts.requests, bytes as f64);
     }
 
     /// Counts a response.
-    pub fn response(&self, address: &str, bytes: usize) {
+    pub(crate) fn response(&self, address: &str, bytes: usize) {
         self.count(address, |counts| &mut counts.responses, bytes as f64);
     }
 
     /// Counts an opened connection.
-    pub fn opened(&self, address: &str) {
+    pub(crate) fn opened(&self, address: &str) {
         self.count(address, |counts| &mut counts.opened, 1.0);
     }
 
     /// Counts a closed connection.
-    pub fn closed(&self, address: &str) {
+    pub(crate) fn closed(&self, address: &str) {
         self.count(address, |counts| &mut counts.closed, 1.0);
     }
 
     /// The total, and the counters of each address.
-    pub fn counts(&self) -> (Counts, BTreeMap<String, Counts>) {
+    pub(crate) fn counts(&self) -> (Counts, BTreeMap<String, Counts>) {
         self.counts.lock().clone()
     }
 }

@@ -12,10 +12,10 @@ use super::acls::describe_all;
 use crate::argparse::{Parsed, Program, Stop};
 use crate::clients::consumer::Consumer;
 use crate::clients::consumer::settings::{Settings as Consuming, Start, Subject};
-use crate::clients::producer::settings::Settings as Producing;
-use crate::clients::producer::{Producer, Record};
+use crate::clients::producer::Settings as Producing;
 use crate::options::Exception;
 use crate::{complain, say, tool};
+use vltava_client::producer::{Producer, Record};
 use vltava_client::offsets::{EARLIEST, LATEST, list_offsets};
 use vltava_client::{ClientError, Cluster};
 use vltava_protocol::clock::Clock;
@@ -225,15 +225,15 @@ async fn produce(expected: &Expected, records: &[Vec<u8>]) -> Result<(), Excepti
     if !expected.idempotence {
         properties.push(("enable.idempotence".to_owned(), "false".to_owned()));
     }
-    let mut producer: Producer<()> = Producer::new(Producing::new(&properties)?, &expected.topic);
+    let mut producer: Producer<()> = Producing::new(&properties)?.producer(&expected.topic);
     for value in records {
         let timestamp = Clock::System.now();
         let record = Record { timestamp, value: Some(value), ..Record::default() };
-        producer.send(record, ()).await.map_err(Exception::in_execution)?;
+        producer.send(record, ()).await.map_err(|error| Exception::from(error).in_execution())?;
     }
     producer.flush().await;
     while let Some(done) = producer.done() {
-        done.outcome.map_err(Exception::in_execution)?;
+        done.outcome.map_err(|error| Exception::from(error).in_execution())?;
     }
     Ok(())
 }

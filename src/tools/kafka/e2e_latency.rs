@@ -6,12 +6,12 @@ use std::time::{Duration, Instant};
 
 use crate::clients::consumer::settings::{Settings as ConsumerSettings, Start, Subject};
 use crate::clients::consumer::{Chunk, Consumer};
-use crate::clients::producer::settings::Settings as ProducerSettings;
-use crate::clients::producer::{Producer, Record};
+use crate::clients::producer::Settings as ProducerSettings;
 use crate::options::{Exception, Given, Stop, Usage};
 use crate::own::progress::Progress;
 use crate::tool::{self, Properties};
 use crate::{complain, say};
+use vltava_client::producer::{Producer, Record};
 use vltava_client::offsets::LATEST;
 use vltava_protocol::clock::Clock;
 
@@ -112,7 +112,7 @@ async fn measure(options: Options) -> Result<(), Exception> {
     let mut settings = ProducerSettings::new(&properties)?;
     settings.send_now = true;
     settings.linger = Duration::ZERO;
-    let mut producer: Producer<()> = Producer::new(settings, &topic);
+    let mut producer: Producer<()> = settings.producer(&topic);
     let mut latencies = Vec::with_capacity(usize::try_from(options.records).unwrap_or(0));
     let mut total = Duration::ZERO;
     let letters = vec![b'x'; options.size.max(options.key_size).max(options.header_key_size)];

@@ -6,12 +6,12 @@ use std::time::Instant;
 use serde_json::{Value, json};
 
 use crate::argparse::{Parsed, Program, Stop};
-use crate::clients::producer::settings::Settings;
-use crate::clients::producer::{Done, Producer, Record};
+use crate::clients::producer::Settings;
 use crate::options::Exception;
 use crate::pace::Pace;
 use crate::say;
 use crate::tool::{self, Properties};
+use vltava_client::producer::{Done, Producer, Record};
 use vltava_protocol::clock::Clock;
 use vltava_protocol::types::Millis;
 
@@ -102,7 +102,7 @@ async fn produce(options: Options) -> Result<i32, Exception> {
     let start = Instant::now();
     event("startup_complete", &json!({}));
     let pace = Pace::new((options.throughput >= 0).then_some(options.throughput as f64));
-    let mut producer: Producer<Sent> = Producer::new(options.producer, &options.topic);
+    let mut producer: Producer<Sent> = options.producer.producer(&options.topic);
     let (mut sent, mut acked, mut code) = (0_u64, 0_u64, 0);
     let mut interrupt = std::pin::pin!(tool::told_to_end());
     'sending: while sent < options.max {
@@ -139,8 +139,8 @@ async fn produce(options: Options) -> Result<i32, Exception> {
                 break;
             }
         };
-        if let Err(thrown) = outcome {
-            failure(&options.topic, key.as_deref(), &value, &thrown);
+        if let Err(error) = outcome {
+            failure(&options.topic, key.as_deref(), &value, &error.into());
         }
         sent += 1;
         acked += report(&mut producer, &options.topic);
@@ -165,6 +165,7 @@ async fn produce(options: Options) -> Result<i32, Exception> {
 fn report(producer: &mut Producer<Sent>, topic: &str) -> u64 {
     let mut acked = 0;
     while let Some(Done { tags, partition, outcome }) = producer.done() {
+        let outcome = outcome.map_err(Exception::from);
         for (tag, place) in tags.into_iter().zip(0..) {
             match &outcome {
                 Ok(base) => {

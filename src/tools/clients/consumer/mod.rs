@@ -79,10 +79,10 @@ impl Consumer {
     }
 }
 
-/// The error of `consumer` for a topic whose name is not allowed. Logs it too.
-pub(crate) fn invalid_topic(consumer: &str, topic: &str) -> Exception {
+/// The error of `client` for a topic whose name is not allowed. Logs it too.
+pub(crate) fn invalid_topic(client: &str, topic: &str) -> Exception {
     tool::log_error(
-        &format!("[{consumer}] Metadata response reported invalid topics [{topic}]"),
+        &format!("[{client}] Metadata response reported invalid topics [{topic}]"),
         "org.apache.kafka.clients.Metadata",
     );
     let class = tool::exception_class(ErrorCode::InvalidTopicException);

@@ -13,14 +13,13 @@ use bytes::Bytes;
 use tokio::sync::mpsc;
 use tokio::time::Instant;
 
-use crate::clients::producer::transactions::ILLEGAL_STATE;
-use crate::clients::producer::{Producer, Record};
 use crate::complain;
 use crate::options::{Exception, Usage};
 use crate::tool;
 use line::LineReader;
 use options::Options;
 use schemas::Encoding;
+use vltava_client::producer::{Producer, ProducerError, Record};
 use vltava_protocol::clock::Clock;
 use vltava_schemas::Format;
 
@@ -80,7 +79,7 @@ async fn produce(options: Options) -> Result<i32, Exception> {
     let mut sending = Sending {
         reader,
         encoding,
-        producer: Producer::new(options.producer, &options.topic),
+        producer: options.producer.producer(&options.topic),
         topic: options.topic,
         sync: options.sync,
         number: 0,
@@ -153,9 +152,9 @@ impl Sending {
                 headers: &line.headers,
             };
             match self.producer.send(record, lengths).await {
-                Err(thrown) if thrown.class == ILLEGAL_STATE => return Err(thrown),
-                Err(thrown) if self.sync => return Err(thrown.in_execution()),
-                Err(thrown) => self.complain(lengths, &thrown),
+                Err(error @ ProducerError::Uninitialised(_)) => return Err(error.into()),
+                Err(error) if self.sync => return Err(Exception::from(error).in_execution()),
+                Err(error) => self.complain(lengths, &error.into()),
                 Ok(()) if self.sync => self.wait().await.map_err(Exception::in_execution)?,
                 Ok(()) => {}
             }
@@ -166,13 +165,13 @@ impl Sending {
     /// Waits for the outcome of the last record.
     async fn wait(&mut self) -> Result<(), Exception> {
         self.producer.flush().await;
-        self.producer.done().map_or(Ok(()), |done| done.outcome.map(|_| ()))
+        self.producer.done().map_or(Ok(()), |done| done.outcome.map(drop).map_err(Exception::from))
     }
 
     /// Prints errors of records that could not be sent.
     fn report(&mut self) {
         while let Some(done) = self.producer.done() {
-            if let Err(thrown) = done.outcome {
+            if let Err(thrown) = done.outcome.map_err(Exception::from) {
                 done.tags.iter().for_each(|lengths| self.complain(*lengths, &thrown));
             }
         }

@@ -1,6 +1,6 @@
 //! The options of `kafka-console-producer`, and the producer's settings that they stand for.
 
-use crate::clients::producer::settings::Settings;
+use crate::clients::producer::Settings;
 use crate::clients::registry::format_of;
 use crate::options::{Exception, Given, Stop, Usage};
 use crate::tool::{self, Properties, property};
@@ -111,7 +111,7 @@ mod tests {
         let producer = options.producer;
         assert_eq!((producer.linger, producer.send_now), (Duration::from_millis(5), true));
         assert_eq!((producer.acks, producer.compression.codec), (1, Codec::Gzip));
-        assert_eq!((producer.client_id.as_str(), producer.retries), ("console-producer", 3));
+        assert_eq!((producer.connection.client_id.as_str(), producer.retries), ("console-producer", 3));
     }
 
     #[test]

@@ -11,9 +11,7 @@ use std::collections::BTreeMap;
 use std::time::{Duration, Instant};
 
 use crate::argparse::{Parsed, Program, Stop};
-use crate::clients::producer::metrics::Value;
-use crate::clients::producer::settings::Settings;
-use crate::clients::producer::{Producer, Record};
+use crate::clients::producer::Settings;
 use crate::options::Exception;
 use crate::own::progress::Progress;
 use crate::pace::Pace;
@@ -22,6 +20,7 @@ use crate::{complain, say};
 use keys::Keys;
 use payload::Payload;
 use stats::Stats;
+use vltava_client::producer::{Producer, Record, Value};
 use vltava_protocol::clock::Clock;
 use vltava_protocol::types::Uuid;
 
@@ -175,7 +174,7 @@ async fn produce(options: Options) -> Result<(), Exception> {
             "Warmup first {warmup} records. Steady state results will print after the complete test summary.\n"
         ));
     }
-    let mut producer: Producer<Tag> = Producer::new(options.producer, &topic);
+    let mut producer: Producer<Tag> = options.producer.producer(&topic);
     if options.transaction.is_some() {
         producer.init_transactions().await?;
     }
@@ -200,8 +199,8 @@ async fn produce(options: Options) -> Result<(), Exception> {
         let record =
             Record { timestamp, key: keys.next(sent), value: Some(value), ..Record::default() };
         let tag = Tag { sent_ms: millis(start), length, steady: steady.is_some() };
-        if let Err(thrown) = producer.send(record, tag).await {
-            complain(&thrown.trace());
+        if let Err(error) = producer.send(record, tag).await {
+            complain(&Exception::from(error).trace());
         }
         count_done(&mut producer, &mut stats, &mut steady, millis(start));
         if let Some(duration) = options.transaction {
@@ -250,8 +249,8 @@ fn count_done(
     now: u32,
 ) {
     while let Some(done) = producer.done() {
-        if let Err(thrown) = &done.outcome {
-            complain(&thrown.trace());
+        if let Err(error) = done.outcome {
+            complain(&Exception::from(error).trace());
             continue;
         }
         // Consecutive records with the same send time and length are counted together.

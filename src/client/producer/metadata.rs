@@ -7,13 +7,11 @@ use std::time::{Duration, Instant};
 use tokio::time::timeout;
 
 use super::batch::Queue;
-use super::{Producer, RETRY};
-use crate::options::Exception;
-use crate::tool;
-use vltava_client::ClientError;
-use vltava_client::cluster::Pause;
+use super::{Producer, ProducerError, RETRY, metrics};
+use crate::{ClientError, produce};
+use crate::cluster::Pause;
 use vltava_protocol::error::ErrorCode;
-use vltava_protocol::wire::messages::init_producer_id::InitProducerIdRequest;
+use vltava_protocol::random;
 
 /// The initial and the maximum timeout for connecting to one leader.
 pub(super) const CONNECT_MAX: (Duration, Duration) =
@@ -21,18 +19,17 @@ pub(super) const CONNECT_MAX: (Duration, Duration) =
 
 impl<T: Send + 'static> Producer<T> {
     /// Finds the topic, and a producer id if one is needed.
-    pub(super) async fn prepare(&mut self) -> Result<(), Exception> {
+    pub(super) async fn prepare(&mut self) -> Result<(), ProducerError> {
         let start = Instant::now();
         let count = self.wait_for_topic().await?;
-        self.metrics.waited_for_metadata(start);
+        metrics::time(&mut self.metrics.meters.metadata_wait_ns, start);
+        self.metrics.metadata_at = Instant::now();
         if self.settings.idempotent && self.settings.transactional_id.is_none() {
-            self.identity = Some(self.new_identity().await?);
+            self.identity = Some(produce::new_producer_id(&mut self.cluster).await?);
         }
         self.connect(count).await;
         self.set_partitions(count);
-        let mut random = [0; 4];
-        let _ = getrandom::fill(&mut random);
-        self.sticky = u32::from_le_bytes(random) as usize % count;
+        self.sticky = u128::from_le_bytes(random::entropy()) as usize % count;
         self.switch_partition();
         Ok(())
     }
@@ -46,7 +43,7 @@ impl<T: Send + 'static> Producer<T> {
     }
 
     fn schedule_refresh(&mut self) {
-        self.next_refresh = Instant::now() + self.settings.config.metadata_max_age().max(RETRY);
+        self.next_refresh = Instant::now() + self.settings.metadata_max_age.max(RETRY);
     }
 
     /// Asks for new metadata after `metadata.max.age.ms`. Partitions may have been added, and keys must then go to
@@ -65,32 +62,15 @@ impl<T: Send + 'static> Producer<T> {
         self.connect(self.queues.len()).await;
         self.stale = false;
         self.leaderless = None;
-        self.metrics.metadata_came();
+        self.metrics.metadata_at = Instant::now();
         if self.sticky >= self.partitions || self.reachable_leader(self.sticky).is_none() {
             self.switch_partition();
         }
         Ok(())
     }
 
-    async fn new_identity(&mut self) -> Result<(i64, i16), Exception> {
-        let request = InitProducerIdRequest {
-            transactional_id: None,
-            transaction_timeout_ms: i32::MAX,
-            ..Default::default()
-        };
-        let mut pause = Pause::until(self.cluster.deadline());
-        loop {
-            let answer = self.cluster.ask(&request).await?;
-            match ClientError::check(answer.error_code, None) {
-                Err(error) if error.is_retriable() && pause.again().await => {}
-                Err(error) => return Err(error.into()),
-                Ok(()) => return Ok((answer.producer_id, answer.producer_epoch)),
-            }
-        }
-    }
-
     /// The number of the topic's partitions, which is not 0.
-    async fn wait_for_topic(&mut self) -> Result<usize, Exception> {
+    async fn wait_for_topic(&mut self) -> Result<usize, ProducerError> {
         let topic = self.topic.clone();
         let mut pause = Pause::until(self.cluster.deadline());
         loop {
@@ -103,7 +83,10 @@ impl<T: Send + 'static> Producer<T> {
             let count = answer.topics.first().map_or(0, |topic| topic.partitions.len());
             match ErrorCode::from_code(code) {
                 Some(ErrorCode::None) if count > 0 => return Ok(count),
-                Some(ErrorCode::InvalidTopicException) => return Err(self.invalid_topic()),
+                Some(ErrorCode::InvalidTopicException) => {
+                    let client_id = self.settings.connection.client_id.clone();
+                    return Err(ProducerError::InvalidTopic { client_id, topic });
+                }
                 Some(code) if code.is_error() && !code.is_retriable() => {
                     return Err(ClientError::Api(code.into()).into());
                 }
@@ -115,20 +98,10 @@ impl<T: Send + 'static> Producer<T> {
         }
     }
 
-    fn missing_topic(&self) -> Exception {
+    fn missing_topic(&self) -> ProducerError {
         let (topic, waited) = (&self.topic, self.settings.max_block.as_millis());
         let why = format!("Topic {topic} not present in metadata after {waited} ms.");
-        Exception::new(&tool::exception_class(ErrorCode::RequestTimedOut), why)
-    }
-
-    fn invalid_topic(&self) -> Exception {
-        let (client, topic) = (&self.settings.client_id, &self.topic);
-        let why = format!(
-            "[Producer clientId={client}] Metadata response reported invalid topics [{topic}]"
-        );
-        tool::log_error(&why, "org.apache.kafka.clients.Metadata");
-        let class = tool::exception_class(ErrorCode::InvalidTopicException);
-        Exception::new(&class, format!("Invalid topics: [{topic}]"))
+        ClientError::Timeout(why).into()
     }
 
     /// Connects to the leaders of all partitions. The partitions of a leader that cannot be reached wait as if they had

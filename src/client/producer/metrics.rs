@@ -9,141 +9,68 @@ use std::time::Instant;
 
 use super::Producer;
 use super::batch::Batch;
-use vltava_client::cluster::Node;
-use vltava_client::meter::Meter;
-use vltava_client::traffic::{Counts, Traffic};
+use crate::cluster::Node;
+use crate::meter::Meter;
+use crate::traffic::{Counts, Traffic};
 use vltava_protocol::clock::Clock;
 use vltava_protocol::types::{Millis, NodeId};
 
 /// A metric's value.
 #[derive(Clone, Debug, PartialEq)]
-pub(crate) enum Value {
+pub enum Value {
+    /// A count, a rate, a size or a time.
     Number(f64),
+    /// A version or an id.
     Text(String),
-}
-
-/// The steps of a transaction that are measured.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
-pub(super) enum Transactional {
-    Abort,
-    Commit,
-    Init,
 }
 
 /// The counters and meters of one producer.
 pub(super) struct Metrics {
     start: Instant,
     started_ms: Millis,
-    traffic: Arc<Traffic>,
-    metadata_at: Instant,
-    metadata_wait_ns: f64,
-    room_wait_ns: Meter,
-    exhausted: Meter,
-    splits: Meter,
-    flush_ns: f64,
-    looks_ns: Meter,
-    waits_ns: Meter,
-    transactions_ns: BTreeMap<Transactional, f64>,
+    pub(super) traffic: Arc<Traffic>,
+    /// The time when the latest metadata came.
+    pub(super) metadata_at: Instant,
+    pub(super) meters: Meters,
+}
+
+#[derive(Default)]
+pub(super) struct Meters {
+    pub(super) metadata_wait_ns: Meter,
+    /// The waits of records for room in the buffer, and the records that found none.
+    pub(super) room_wait_ns: Meter,
+    pub(super) exhausted: Meter,
+    /// The batches that were too large, and are sent in parts.
+    pub(super) splits: Meter,
+    pub(super) flush_ns: Meter,
+    /// The handling of responses, and the waits for them.
+    pub(super) looks_ns: Meter,
+    pub(super) waits_ns: Meter,
+    /// The steps of transactions.
+    pub(super) init_ns: Meter,
+    pub(super) commit_ns: Meter,
+    pub(super) abort_ns: Meter,
+    pub(super) records_of_request: Meter,
+    /// The records that have failed, and those that are retried.
+    pub(super) failures: Meter,
+    pub(super) retries: Meter,
     batch_bytes: Meter,
     packed: Meter,
     queued_ms: Meter,
     record_bytes: Meter,
     records: Meter,
-    records_of_request: Meter,
-    failures: Meter,
-    retries: Meter,
     throttled_ms: Meter,
     latency_ms: Meter,
     latency_ms_of: BTreeMap<NodeId, Meter>,
 }
 
-fn nanos(start: Instant, now: Instant) -> f64 {
-    now.duration_since(start).as_nanos() as f64
+/// Records the nanoseconds since `start`.
+pub(super) fn time(meter: &mut Meter, start: Instant) {
+    let now = Instant::now();
+    meter.record(now, now.duration_since(start).as_nanos() as f64);
 }
 
-impl Metrics {
-    pub(super) fn new() -> Self {
-        Self {
-            start: Instant::now(),
-            started_ms: Clock::System.now(),
-            traffic: Arc::default(),
-            metadata_at: Instant::now(),
-            metadata_wait_ns: 0.0,
-            room_wait_ns: Meter::default(),
-            exhausted: Meter::default(),
-            splits: Meter::default(),
-            flush_ns: 0.0,
-            looks_ns: Meter::default(),
-            waits_ns: Meter::default(),
-            transactions_ns: BTreeMap::new(),
-            batch_bytes: Meter::default(),
-            packed: Meter::default(),
-            queued_ms: Meter::default(),
-            record_bytes: Meter::default(),
-            records: Meter::default(),
-            records_of_request: Meter::default(),
-            failures: Meter::default(),
-            retries: Meter::default(),
-            throttled_ms: Meter::default(),
-            latency_ms: Meter::default(),
-            latency_ms_of: BTreeMap::new(),
-        }
-    }
-
-    /// The counters of the connections.
-    pub(super) fn traffic(&self) -> Arc<Traffic> {
-        Arc::clone(&self.traffic)
-    }
-
-    /// A record waited for room in the buffer since `start`.
-    pub(super) fn waited_for_room(&mut self, start: Instant) {
-        let now = Instant::now();
-        self.room_wait_ns.record(now, nanos(start, now));
-    }
-
-    /// A record found no room in the buffer.
-    pub(super) fn exhausted(&mut self) {
-        self.exhausted.record(Instant::now(), 1.0);
-    }
-
-    /// A batch was too large and is sent in parts.
-    pub(super) fn split(&mut self) {
-        self.splits.record(Instant::now(), 1.0);
-    }
-
-    /// A flush that began at `start` has ended.
-    pub(super) fn flushed(&mut self, start: Instant) {
-        self.flush_ns += nanos(start, Instant::now());
-    }
-
-    /// A wait for responses that began at `start` has ended.
-    pub(super) fn waited(&mut self, start: Instant) {
-        let now = Instant::now();
-        self.waits_ns.record(now, nanos(start, now));
-    }
-
-    /// The handling of responses that began at `start` has ended.
-    pub(super) fn looked(&mut self, start: Instant) {
-        let now = Instant::now();
-        self.looks_ns.record(now, nanos(start, now));
-    }
-
-    /// A wait for metadata that began at `start` has ended.
-    pub(super) fn waited_for_metadata(&mut self, start: Instant) {
-        self.metadata_at = Instant::now();
-        self.metadata_wait_ns += nanos(start, self.metadata_at);
-    }
-
-    /// Metadata has come.
-    pub(super) fn metadata_came(&mut self) {
-        self.metadata_at = Instant::now();
-    }
-
-    /// A step of a transaction that began at `start` has ended.
-    pub(super) fn transactional(&mut self, what: Transactional, start: Instant) {
-        *self.transactions_ns.entry(what).or_default() += nanos(start, Instant::now());
-    }
-
+impl Meters {
     /// Records that a batch of this size was sent.
     pub(super) fn sends<T>(&mut self, batch: &Batch<T>, bytes: usize) {
         let now = Instant::now();
@@ -155,11 +82,6 @@ impl Metrics {
         self.records.record(now, batch.tags.len() as f64);
     }
 
-    /// Records that a request with this many records was sent.
-    pub(super) fn request(&mut self, records: usize) {
-        self.records_of_request.record(Instant::now(), records as f64);
-    }
-
     /// A request that was sent at `sent` was answered.
     pub(super) fn answered(&mut self, node: NodeId, sent: Instant, throttle_time_ms: i32) {
         let now = Instant::now();
@@ -168,15 +90,12 @@ impl Metrics {
         self.latency_ms_of.entry(node).or_default().record(now, latency_ms);
         self.throttled_ms.record(now, f64::from(throttle_time_ms));
     }
+}
 
-    /// Counts records that are retried.
-    pub(super) fn retries(&mut self, records: usize) {
-        self.retries.record(Instant::now(), records as f64);
-    }
-
-    /// Counts records that have failed.
-    pub(super) fn failed(&mut self, records: usize) {
-        self.failures.record(Instant::now(), records as f64);
+impl Metrics {
+    pub(super) fn new() -> Self {
+        let (start, started_ms) = (Instant::now(), Clock::System.now());
+        Self { start, started_ms, traffic: Arc::default(), metadata_at: start, meters: Meters::default() }
     }
 
     /// The fraction of recent time that `nanos` has measured, from 0 to 1.
@@ -185,60 +104,56 @@ impl Metrics {
         if now == self.start { 0.0 } else { nanos.rate(now) / 1e9 }
     }
 
-    fn of_transactions(&self, what: Transactional) -> f64 {
-        self.transactions_ns.get(&what).copied().unwrap_or_default()
-    }
-
     fn of_client(
         &self,
         now: Instant,
         buffer: (f64, f64),
         in_flight: f64,
     ) -> Vec<(&'static str, f64)> {
-        let (available, buffer) = buffer;
+        let ((available, buffer), meters) = (buffer, &self.meters);
         let mut list = vec![
-            ("batch-size-avg", self.batch_bytes.average(now)),
-            ("batch-size-max", self.batch_bytes.max(now)),
-            ("batch-split-rate", self.splits.rate(now)),
-            ("batch-split-total", self.splits.total()),
+            ("batch-size-avg", meters.batch_bytes.average(now)),
+            ("batch-size-max", meters.batch_bytes.max(now)),
+            ("batch-split-rate", meters.splits.rate(now)),
+            ("batch-split-total", meters.splits.total()),
             ("buffer-available-bytes", available),
-            ("buffer-exhausted-rate", self.exhausted.rate(now)),
-            ("buffer-exhausted-total", self.exhausted.total()),
+            ("buffer-exhausted-rate", meters.exhausted.rate(now)),
+            ("buffer-exhausted-total", meters.exhausted.total()),
             ("buffer-total-bytes", buffer),
-            ("bufferpool-wait-ratio", self.share(&self.room_wait_ns, now)),
-            ("bufferpool-wait-time-ns-total", self.room_wait_ns.total()),
-            ("compression-rate-avg", self.packed.average(now)),
-            ("flush-time-ns-total", self.flush_ns),
-            ("io-ratio", self.share(&self.looks_ns, now)),
-            ("io-time-ns-avg", self.looks_ns.average(now)),
-            ("io-time-ns-total", self.looks_ns.total()),
-            ("io-wait-ratio", self.share(&self.waits_ns, now)),
-            ("io-wait-time-ns-avg", self.waits_ns.average(now)),
-            ("io-wait-time-ns-total", self.waits_ns.total()),
+            ("bufferpool-wait-ratio", self.share(&meters.room_wait_ns, now)),
+            ("bufferpool-wait-time-ns-total", meters.room_wait_ns.total()),
+            ("compression-rate-avg", meters.packed.average(now)),
+            ("flush-time-ns-total", meters.flush_ns.total()),
+            ("io-ratio", self.share(&meters.looks_ns, now)),
+            ("io-time-ns-avg", meters.looks_ns.average(now)),
+            ("io-time-ns-total", meters.looks_ns.total()),
+            ("io-wait-ratio", self.share(&meters.waits_ns, now)),
+            ("io-wait-time-ns-avg", meters.waits_ns.average(now)),
+            ("io-wait-time-ns-total", meters.waits_ns.total()),
             ("metadata-age", now.duration_since(self.metadata_at).as_secs_f64()),
-            ("metadata-wait-time-ns-total", self.metadata_wait_ns),
-            ("produce-throttle-time-avg", self.throttled_ms.average(now)),
-            ("produce-throttle-time-max", self.throttled_ms.max(now)),
-            ("record-error-rate", self.failures.rate(now)),
-            ("record-error-total", self.failures.total()),
-            ("record-queue-time-avg", self.queued_ms.average(now)),
-            ("record-queue-time-max", self.queued_ms.max(now)),
-            ("record-retry-rate", self.retries.rate(now)),
-            ("record-retry-total", self.retries.total()),
-            ("record-send-rate", self.records.rate(now)),
-            ("record-send-total", self.records.total()),
-            ("record-size-avg", self.record_bytes.average(now)),
-            ("record-size-max", self.record_bytes.max(now)),
-            ("records-per-request-avg", self.records_of_request.average(now)),
-            ("request-latency-avg", self.latency_ms.average(now)),
-            ("request-latency-max", self.latency_ms.max(now)),
+            ("metadata-wait-time-ns-total", meters.metadata_wait_ns.total()),
+            ("produce-throttle-time-avg", meters.throttled_ms.average(now)),
+            ("produce-throttle-time-max", meters.throttled_ms.max(now)),
+            ("record-error-rate", meters.failures.rate(now)),
+            ("record-error-total", meters.failures.total()),
+            ("record-queue-time-avg", meters.queued_ms.average(now)),
+            ("record-queue-time-max", meters.queued_ms.max(now)),
+            ("record-retry-rate", meters.retries.rate(now)),
+            ("record-retry-total", meters.retries.total()),
+            ("record-send-rate", meters.records.rate(now)),
+            ("record-send-total", meters.records.total()),
+            ("record-size-avg", meters.record_bytes.average(now)),
+            ("record-size-max", meters.record_bytes.max(now)),
+            ("records-per-request-avg", meters.records_of_request.average(now)),
+            ("request-latency-avg", meters.latency_ms.average(now)),
+            ("request-latency-max", meters.latency_ms.max(now)),
             ("requests-in-flight", in_flight),
-            ("select-rate", self.looks_ns.count_rate(now)),
-            ("select-total", self.looks_ns.count()),
-            ("txn-abort-time-ns-total", self.of_transactions(Transactional::Abort)),
+            ("select-rate", meters.looks_ns.count_rate(now)),
+            ("select-total", meters.looks_ns.count()),
+            ("txn-abort-time-ns-total", meters.abort_ns.total()),
             ("txn-begin-time-ns-total", 0.0),
-            ("txn-commit-time-ns-total", self.of_transactions(Transactional::Commit)),
-            ("txn-init-time-ns-total", self.of_transactions(Transactional::Init)),
+            ("txn-commit-time-ns-total", meters.commit_ns.total()),
+            ("txn-init-time-ns-total", meters.init_ns.total()),
             ("txn-prepare-time-ns-total", 0.0),
             ("txn-send-offsets-time-ns-total", 0.0),
             ("waiting-threads", 0.0),
@@ -252,16 +167,17 @@ impl Metrics {
     }
 
     fn of_topic(&self, now: Instant) -> [(&'static str, f64); 9] {
+        let meters = &self.meters;
         [
-            ("byte-rate", self.batch_bytes.rate(now)),
-            ("byte-total", self.batch_bytes.total()),
-            ("compression-rate", self.packed.average(now)),
-            ("record-error-rate", self.failures.rate(now)),
-            ("record-error-total", self.failures.total()),
-            ("record-retry-rate", self.retries.rate(now)),
-            ("record-retry-total", self.retries.total()),
-            ("record-send-rate", self.records.rate(now)),
-            ("record-send-total", self.records.total()),
+            ("byte-rate", meters.batch_bytes.rate(now)),
+            ("byte-total", meters.batch_bytes.total()),
+            ("compression-rate", meters.packed.average(now)),
+            ("record-error-rate", meters.failures.rate(now)),
+            ("record-error-total", meters.failures.total()),
+            ("record-retry-rate", meters.retries.rate(now)),
+            ("record-retry-total", meters.retries.total()),
+            ("record-send-rate", meters.records.rate(now)),
+            ("record-send-total", meters.records.total()),
         ]
     }
 }
@@ -311,9 +227,9 @@ fn of_connections(counts: &Counts, now: Instant) -> [(&'static str, f64); 7] {
 
 impl<T: Send + 'static> Producer<T> {
     /// All metrics, by name.
-    pub(crate) fn metrics(&self) -> BTreeMap<String, Value> {
+    pub fn metrics(&self) -> BTreeMap<String, Value> {
         let now = Instant::now();
-        let client = &self.settings.client_id;
+        let client = &self.settings.connection.client_id;
         let (all, parts) = self.metrics.traffic.counts();
         let total = self.settings.buffer_bytes as f64;
         let buffer = (total - self.buffered_bytes as f64, total);
@@ -332,7 +248,7 @@ impl<T: Send + 'static> Producer<T> {
         }
         for (address, counts) in &parts {
             let tags = format!(", node-id=node-{}", self.node_at(address));
-            let latency = self.metrics.latency_ms_of.get(&self.node_at(address));
+            let latency = self.metrics.meters.latency_ms_of.get(&self.node_at(address));
             let latency = latency.copied().unwrap_or_default();
             let latency = [
                 ("request-latency-avg", latency.average(now)),
@@ -367,20 +283,16 @@ impl<T: Send + 'static> Producer<T> {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::clients::producer::settings::Settings;
+    use crate::producer::Settings;
 
     #[test]
     fn metrics_before_anything_is_sent() {
-        let settings =
-            Settings::new(&vec![("bootstrap.servers".to_owned(), "127.0.0.1:1".to_owned())])
-                .expect("the defaults make sense");
-        let producer: Producer<()> = Producer::new(settings, "t");
-        let metrics = producer.metrics();
+        let metrics = Settings::for_tests().producer("127.0.0.1:1").metrics();
         let of = |name: &str| match metrics.get(name) {
             Some(Value::Number(number)) => *number,
             other => panic!("{name}: {other:?}"),
         };
-        let tags = "{client-id=producer-1}";
+        let tags = "{client-id=vltava}";
         assert!(of(&format!("producer-metrics:batch-size-avg:{tags}")).is_nan());
         assert!(of(&format!("producer-metrics:record-send-total:{tags}")) == 0.0);
         let (available, total) = ("buffer-available-bytes", "buffer-total-bytes");
@@ -392,7 +304,7 @@ mod tests {
         assert!((count - metrics.len() as f64).abs() < 1e-9);
         assert!(
             metrics
-                .contains_key("producer-topic-metrics:byte-rate:{client-id=producer-1, topic=t}")
+                .contains_key("producer-topic-metrics:byte-rate:{client-id=vltava, topic=t}")
         );
     }
 }

@@ -1,51 +1,40 @@
-//! The settings of a producer, checked against each other as Kafka's client does.
+//! The producer of the tools: that of [`vltava_client::producer`], with Kafka's properties and Java's exceptions. The
+//! properties are checked against each other as Kafka's client does.
 
+use std::ops::{Deref, DerefMut};
 use std::time::Duration;
 
 use crate::clients::client_config::{Client, ClientConfig, config_exception, invalid};
 use crate::options::Exception;
+use crate::clients::consumer::invalid_topic;
 use crate::tool::Properties;
+use vltava_client::producer::{self, Partitioning, Producer, ProducerError};
 use vltava_protocol::wire::compression::{Codec, Compression};
 
 /// Brokers detect duplicates only among a producer's last five batches of a partition.
 const IDEMPOTENT_IN_FLIGHT_MAX: usize = 5;
 const ROUND_ROBIN: &str = "org.apache.kafka.clients.producer.RoundRobinPartitioner";
 
-/// How records are spread over the partitions.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) enum Partitioning {
-    /// By the hash of the key; without a key as `Sticky`.
-    ByKey,
-    /// One partition gets all records until it has received `batch.size` bytes.
-    Sticky,
-    /// Each record goes to the next partition.
-    RoundRobin,
-}
-
-/// The checked settings of a producer. Fields are named after Kafka's settings.
+/// The checked settings of a tool's producer.
 #[derive(Clone, Debug)]
 pub(crate) struct Settings {
     /// The settings of connections.
-    pub(super) config: ClientConfig,
-    pub(crate) client_id: String,
-    pub(crate) acks: i16,
-    pub(super) idempotent: bool,
-    pub(crate) compression: Compression,
-    pub(crate) retries: u64,
-    pub(crate) linger: Duration,
-    pub(super) batch_bytes: usize,
-    pub(super) buffer_bytes: usize,
-    pub(super) request_bytes_max: usize,
-    pub(super) in_flight_max: usize,
-    pub(super) max_block: Duration,
-    pub(super) delivery_timeout: Duration,
-    pub(super) timeout_ms: i32,
-    pub(super) partitioning: Partitioning,
-    /// Where it is set, all records are part of transactions.
-    pub(crate) transactional_id: Option<String>,
-    pub(super) transaction_timeout_ms: i32,
-    /// Whether a record is sent at once instead of waiting for others.
-    pub(crate) send_now: bool,
+    config: ClientConfig,
+    writing: producer::Settings,
+}
+
+impl Deref for Settings {
+    type Target = producer::Settings;
+
+    fn deref(&self) -> &Self::Target {
+        &self.writing
+    }
+}
+
+impl DerefMut for Settings {
+    fn deref_mut(&mut self) -> &mut Self::Target {
+        &mut self.writing
+    }
 }
 
 impl Settings {
@@ -66,8 +55,8 @@ impl Settings {
             let why = "Cannot set a transactional.id without also enabling idempotence.";
             return Err(config_exception(why.to_owned()));
         }
-        Ok(Self {
-            client_id: config.client_id("producer-1").to_owned(),
+        let writing = producer::Settings {
+            connection: config.connection("producer-1"),
             acks,
             idempotent,
             compression: compression(&config),
@@ -83,9 +72,31 @@ impl Settings {
             partitioning: partitioning(&config)?,
             transactional_id,
             transaction_timeout_ms: config.transaction_timeout_ms(),
+            metadata_max_age: config.metadata_max_age(),
             send_now: false,
-            config,
-        })
+        };
+        Ok(Self { config, writing })
+    }
+
+    /// A producer to `topic`. Nothing is connected yet.
+    pub(crate) fn producer<T: Send + 'static>(self, topic: &str) -> Producer<T> {
+        Producer::new(self.writing, topic, |connection, deadline| self.config.cluster(connection, deadline))
+    }
+}
+
+/// An invalid topic is logged too, as Kafka's client does.
+impl From<ProducerError> for Exception {
+    fn from(error: ProducerError) -> Self {
+        match error {
+            ProducerError::Client(error) => error.into(),
+            ProducerError::BufferFull(why) => Self::new("org.apache.kafka.clients.producer.BufferExhaustedException", why),
+            ProducerError::InvalidTopic { client_id, topic } => invalid_topic(&format!("Producer clientId={client_id}"), &topic),
+            ProducerError::TransactionTimeout(error) => Self::new(
+                "org.apache.kafka.common.KafkaException",
+                format!("Unexpected error in InitProducerIdResponse; {error}"),
+            ),
+            ProducerError::Uninitialised(why) => Self::new("java.lang.IllegalStateException", why),
+        }
     }
 }
 

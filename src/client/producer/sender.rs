@@ -8,18 +8,13 @@ use std::time::Instant;
 
 use super::batch::Batch;
 use super::settings::Settings;
-use super::{Done, Producer};
-use crate::options::Exception;
-use crate::tool;
-use vltava_client::ClientError;
+use super::{Done, Producer, ProducerError};
+use crate::{ClientError, produce};
 use vltava_protocol::error::ErrorCode;
 use vltava_protocol::types::{NodeId, Offset, PartitionId};
 use vltava_protocol::wire::messages::produce::{
-    PartitionProduceData, ProduceRequest, ProduceResponse, TopicProduceData,
+    ProduceRequest, ProduceResponse
 };
-
-/// The last version of Produce that names topics.
-const NAMED_VERSION_MAX: i16 = 12;
 
 /// A request with its response or error.
 pub(super) struct Completed<T> {
@@ -90,36 +85,20 @@ impl<T: Send + 'static> Producer<T> {
                 .get_mut(index)
                 .and_then(|queue| queue.take(self.identity, transactional_id.is_some()));
             let Some((batch, bytes)) = taken else { continue };
-            self.metrics.sends(&batch, bytes.len());
-            data.push(PartitionProduceData {
-                index: batch.partition,
-                records: Some(bytes),
-                ..Default::default()
-            });
+            self.metrics.meters.sends(&batch, bytes.len());
+            data.push((batch.partition, bytes));
             batches.push(batch);
         }
-        let topic_id = self.cluster.topic_id(&self.topic);
-        let request = ProduceRequest {
-            transactional_id,
-            acks: self.settings.acks,
-            timeout_ms: self.settings.timeout_ms,
-            topic_data: [TopicProduceData {
-                name: self.topic.as_str().into(),
-                topic_id: topic_id.unwrap_or_default(),
-                partition_data: data.into(),
-                ..Default::default()
-            }]
-            .into(),
-            ..Default::default()
-        };
-        let limit = if topic_id.is_some() { i16::MAX } else { NAMED_VERSION_MAX };
-        self.metrics.request(batches.iter().map(|batch| batch.tags.len()).sum());
+        let topic = (&*self.topic, self.cluster.topic_id(&self.topic).unwrap_or_default());
+        let (acks, request) = (self.settings.acks, produce::request(topic, data, self.settings.timeout_ms));
+        let request = ProduceRequest { transactional_id, acks, ..request };
+        let records: usize = batches.iter().map(|batch| batch.tags.len()).sum();
+        self.metrics.meters.records_of_request.record(Instant::now(), records as f64);
         *self.in_flight.entry(leader).or_default() += 1;
         let connection = self.connections.get(&leader).filter(|known| known.is_open()).cloned();
-        let acks = self.settings.acks;
         // The request is sent here, in order. A task waits for the response.
         let started = connection.map(|connection| {
-            let version = connection.version_up_to::<ProduceRequest>(limit)?;
+            let version = connection.version_up_to::<ProduceRequest>(produce::version_max(&request))?;
             match acks {
                 0 => Ok((None, Some(connection.start_without_response(&request, version)?))),
                 _ => Ok((Some(connection.start(&request, version)?), None)),
@@ -146,13 +125,13 @@ impl<T: Send + 'static> Producer<T> {
             *count = count.saturating_sub(1);
         }
         if let Ok(Some(answer)) = &landed.outcome {
-            self.metrics.answered(landed.node, landed.sent, answer.throttle_time_ms);
+            self.metrics.meters.answered(landed.node, landed.sent, answer.throttle_time_ms);
         }
         for batch in landed.batches {
             let outcome = match &landed.outcome {
                 Ok(None) => Ok(-1),
                 Ok(Some(response)) => offset_in(response, batch.partition),
-                Err(error) => Err(again(error)),
+                Err(error) => Err(batch_error(error)),
             };
             self.complete_batch(batch, outcome);
         }
@@ -168,7 +147,7 @@ impl<T: Send + 'static> Producer<T> {
         let outcome = match outcome {
             Err(_) if code == Some(ErrorCode::DuplicateSequenceNumber) => Ok(-1),
             Err(_) if again && code == Some(ErrorCode::MessageTooLarge) && batch.tags.len() > 1 => {
-                self.metrics.split();
+                self.metrics.meters.splits.record(Instant::now(), 1.0);
                 queue.return_batch(batch.split());
                 return;
             }
@@ -178,14 +157,14 @@ impl<T: Send + 'static> Producer<T> {
                 batch.out_of_order = code == Some(ErrorCode::OutOfOrderSequenceNumber);
                 batch.attempts -= u64::from(batch.out_of_order);
                 self.stale |= !batch.out_of_order || self.settings.transactional_id.is_some();
-                self.metrics.retries(batch.tags.len());
+                self.metrics.meters.retries.record(Instant::now(), batch.tags.len() as f64);
                 queue.return_batch([batch]);
                 return;
             }
             other => {
                 // The next batch must not fail with the same error.
                 self.stale |= other.as_ref().is_err_and(|error| error.is_retriable());
-                other.map_err(Exception::from)
+                other.map_err(ProducerError::from)
             }
         };
         queue.completed();
@@ -193,13 +172,13 @@ impl<T: Send + 'static> Producer<T> {
     }
 
     /// Reports the outcome of a batch.
-    fn finish(&mut self, batch: Batch<T>, outcome: Result<Offset, Exception>) {
+    fn finish(&mut self, batch: Batch<T>, outcome: Result<Offset, ProducerError>) {
         let Batch { partition, tags, weight, .. } = batch;
         self.buffered_bytes = self.buffered_bytes.saturating_sub(weight);
-        if let Err(thrown) = &outcome {
-            self.metrics.failed(tags.len());
+        if let Err(error) = &outcome {
+            self.metrics.meters.failures.record(Instant::now(), tags.len() as f64);
             if self.settings.transactional_id.is_some() {
-                self.transaction_error.get_or_insert_with(|| thrown.clone());
+                self.transaction_error.get_or_insert_with(|| error.clone());
             }
         }
         self.done.push_back(Done { tags, partition, outcome });
@@ -221,8 +200,7 @@ impl<T: Send + 'static> Producer<T> {
                 batch.partition,
                 batch.opened.elapsed().as_millis()
             );
-            let class = tool::exception_class(ErrorCode::RequestTimedOut);
-            self.finish(batch, Err(Exception::new(&class, why)));
+            self.finish(batch, Err(ClientError::Timeout(why).into()));
         }
         some
     }
@@ -238,16 +216,12 @@ impl Settings {
     }
 }
 
-/// A copy of a request's error, for each of its batches.
-fn again(error: &ClientError) -> ClientError {
+/// The error of a request, as that of a batch in it. A timeout becomes retriable.
+fn batch_error(error: &ClientError) -> ClientError {
     match error {
-        ClientError::Api(error) => ClientError::Api(error.clone()),
         ClientError::Timeout(_) => ClientError::Api(ErrorCode::RequestTimedOut.into()),
         ClientError::Disconnected(_) => ClientError::Api(ErrorCode::NetworkException.into()),
-        ClientError::Login(why) => ClientError::Login(why.clone()),
-        ClientError::Tls(why) => ClientError::Tls(why.clone()),
-        ClientError::Unsupported(why) => ClientError::Unsupported(why.clone()),
-        ClientError::Protocol(why) => ClientError::Protocol(why.clone()),
+        other => other.clone(),
     }
 }
 
@@ -276,7 +250,7 @@ mod tests {
 
     use super::super::Record;
     use super::*;
-    use vltava_client::testing::{self, Asked};
+    use crate::testing::{self, Asked};
     use vltava_protocol::wire::api_key::ApiKey;
     use vltava_protocol::wire::messages::metadata::{
         MetadataRequest, MetadataResponse, MetadataResponseBroker, MetadataResponsePartition,
@@ -350,18 +324,14 @@ mod tests {
     }
 
     /// A producer to `t` without retries, and its node.
-    async fn start(node: Node, properties: &[(&str, &str)]) -> (Producer<()>, Arc<Mutex<Node>>) {
+    async fn start(node: Node) -> (Producer<()>, Arc<Mutex<Node>>) {
         let node = Arc::new(Mutex::new(node));
         let asked = Arc::clone(&node);
         let versions = [(ApiKey::Metadata, 9), (ApiKey::Produce, 9)];
         let address = testing::serve(&versions, move |it| asked.lock().answer(it)).await;
         node.lock().port = port_of(&address);
         node.lock().refusing = Some(testing::refusing());
-        let always = [("bootstrap.servers", address.as_str()), ("retries", "0")];
-        let properties = always.iter().chain(properties);
-        let properties = properties.map(|&(name, value)| (name.to_owned(), value.to_owned()));
-        let settings = Settings::new(&properties.collect()).expect("they make sense");
-        (Producer::new(settings, "t"), node)
+        (Settings::for_tests().producer(&address), node)
     }
 
     /// Sends a record, and waits for its outcome: the partition, and the text of the error if there is one.
@@ -369,12 +339,17 @@ mod tests {
         producer.send(Record { key, ..Record::default() }, ()).await.expect("it is taken in");
         producer.flush().await;
         let done = producer.done().expect("it is known what became of it");
-        (done.partition, done.outcome.err().map(|thrown| thrown.message).unwrap_or_default())
+        match done.outcome {
+            Ok(_) => (done.partition, String::new()),
+            Err(ProducerError::Client(error)) => (done.partition, error.to_string()),
+            Err(other) => panic!("{other:?}"),
+        }
     }
 
     fn run(test: impl Future<Output = ()>) {
         let limited = async { tokio::time::timeout(Duration::from_secs(20), test).await };
-        tool::run(limited).expect("what was waited for came");
+        let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build();
+        runtime.expect("a runtime").block_on(limited).expect("what was waited for came");
     }
 
     #[test]
@@ -382,7 +357,7 @@ mod tests {
         run(async {
             let fates = [None, Some(ErrorCode::NotLeaderOrFollower)].into();
             let node = Node { leaders: vec![1], fates, ..Node::default() };
-            let (mut producer, node) = start(node, &[]).await;
+            let (mut producer, node) = start(node).await;
             for is_lost in [true, true, false, false] {
                 assert_eq!(!send(&mut producer, None).await.1.is_empty(), is_lost);
             }
@@ -394,7 +369,8 @@ mod tests {
     fn a_connection_that_was_closed_costs_no_record() {
         run(async {
             let node = Node { leaders: vec![1], fates: [None].into(), ..Node::default() };
-            let (mut producer, node) = start(node, &[("acks", "0")]).await;
+            let (mut producer, node) = start(node).await;
+producer.settings.acks = 0;
             assert_eq!(send(&mut producer, None).await, (0, String::new()));
             while producer.connections.values().any(|known| known.is_open()) {
                 tokio::time::sleep(Duration::from_millis(1)).await;
@@ -410,7 +386,7 @@ mod tests {
     fn a_leader_that_cannot_be_reached_keeps_only_its_own_records_waiting() {
         run(async {
             let node = Node { leaders: vec![2, 1], ..Node::default() };
-            let (mut producer, _) = start(node, &[]).await;
+            let (mut producer, _) = start(node).await;
             for _ in 0..10 {
                 assert_eq!(send(&mut producer, None).await, (1, String::new()));
             }
@@ -427,7 +403,8 @@ mod tests {
             for send_now in [false, true] {
                 let node = Node { leaders: vec![1; 3], ..Node::default() };
                 // A batch of one empty record has 68 bytes.
-                let (mut producer, _) = start(node, &[("batch.size", "200")]).await;
+                let (mut producer, _) = start(node).await;
+producer.settings.batch_bytes = 200;
                 producer.settings.send_now = send_now;
                 let mut partitions = Vec::new();
                 for _ in 0..9 {
@@ -443,7 +420,8 @@ mod tests {
     fn keys_go_to_partitions_that_were_added() {
         run(async {
             let node = Node { leaders: vec![1], ..Node::default() };
-            let (mut producer, node) = start(node, &[("metadata.max.age.ms", "0")]).await;
+            let (mut producer, node) = start(node).await;
+producer.settings.metadata_max_age = Duration::ZERO;
             assert_eq!(send(&mut producer, Some(b"abc")).await, (0, String::new()));
             node.lock().leaders = vec![1; 2];
             while send(&mut producer, Some(b"abc")).await.0 != 1 {

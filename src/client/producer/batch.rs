@@ -321,11 +321,6 @@ impl<T> Queue<T> {
 mod tests {
     use super::*;
 
-    fn settings() -> Settings {
-        let bootstrap = ("bootstrap.servers".to_owned(), "127.0.0.1:1".to_owned());
-        Settings::new(&vec![bootstrap]).expect("the defaults make sense")
-    }
-
     /// A queue with one batch for each of `counts`. Each record's value is its number.
     fn queue(counts: &[u8]) -> Queue<u8> {
         let mut queue = Queue::new(0);
@@ -333,7 +328,7 @@ mod tests {
         for count in counts {
             for number in numbers.by_ref().take(usize::from(*count)) {
                 let record = Record { value: Some(&[number]), ..Record::default() };
-                queue.push(&record, record.size(), number, &settings());
+                queue.push(&record, record.size(), number, &Settings::for_tests());
             }
             queue.close();
         }
@@ -363,7 +358,7 @@ mod tests {
         let large = vec![0; 1_040_000];
         for value in [&large[..10_000], &large] {
             let record = Record { value: Some(value), ..Record::default() };
-            queue.push(&record, record.size(), 0, &settings());
+            queue.push(&record, record.size(), 0, &Settings::for_tests());
         }
         assert_eq!(take(&mut queue).0.tags.len(), 1);
         assert_eq!(take(&mut queue).0.tags.len(), 1);

@@ -1,4 +1,4 @@
-//! The tools' producer to one topic: batching, several requests in flight, ordered retries, idempotence.
+//! A producer to one topic: batching, several requests in flight, ordered retries, idempotence.
 //!
 //! One task drives it. [`Producer::send`] buffers a record, and waits only while the buffer is full. [`Producer::done`]
 //! returns the outcome of each batch. `metadata` finds the partitions and their leaders, `partitioning` chooses among
@@ -6,11 +6,11 @@
 
 mod batch;
 mod metadata;
-pub(crate) mod metrics;
+mod metrics;
 mod partitioning;
 mod sender;
-pub(crate) mod settings;
-pub(crate) mod transactions;
+mod settings;
+mod transactions;
 
 use std::collections::{HashMap, VecDeque};
 use std::sync::Arc;
@@ -18,15 +18,14 @@ use std::time::{Duration, Instant};
 
 use tokio::task::JoinSet;
 
-use crate::options::Exception;
-use crate::tool;
 use batch::{Pushed, Queue};
 use metadata::CONNECT_MAX;
 use metrics::Metrics;
+pub use metrics::Value;
 use sender::Completed;
-use settings::Settings;
-use vltava_client::{Cluster, Connection};
-use vltava_protocol::error::ErrorCode;
+pub use settings::{Partitioning, Settings};
+use crate::{ClientError, Cluster, Connection};
+use vltava_protocol::error::{ApiError, ErrorCode};
 use vltava_protocol::types::{Millis, NodeId, Offset, PartitionId};
 
 const RETRY: Duration = Duration::from_millis(100);
@@ -37,11 +36,15 @@ const BYTES_BETWEEN_LOOKS: usize = 64 << 10;
 
 /// A record to send.
 #[derive(Clone, Copy, Debug, Default)]
-pub(crate) struct Record<'a> {
-    pub(crate) timestamp: Millis,
-    pub(crate) key: Option<&'a [u8]>,
-    pub(crate) value: Option<&'a [u8]>,
-    pub(crate) headers: &'a [(&'a [u8], Option<&'a [u8]>)],
+pub struct Record<'a> {
+    /// Its timestamp.
+    pub timestamp: Millis,
+    /// Its key.
+    pub key: Option<&'a [u8]>,
+    /// Its value.
+    pub value: Option<&'a [u8]>,
+    /// The names and values of its headers.
+    pub headers: &'a [(&'a [u8], Option<&'a [u8]>)],
 }
 
 impl Record<'_> {
@@ -53,17 +56,44 @@ impl Record<'_> {
     }
 }
 
+/// The error of a record, a batch or a transaction. The texts are those of Kafka's producer.
+#[derive(Clone, Debug)]
+pub enum ProducerError {
+    /// A request has failed, a time limit has passed, or a record is too large.
+    Client(ClientError),
+    /// The buffer has stayed full for `max.block.ms`.
+    BufferFull(String),
+    /// No topic can have this name.
+    InvalidTopic {
+        /// The producer's client id.
+        client_id: String,
+        /// The name.
+        topic: String,
+    },
+    /// The coordinator rejects `transaction.timeout.ms`.
+    TransactionTimeout(ClientError),
+    /// A record came before [`Producer::init_transactions`]: a mistake of the caller.
+    Uninitialised(String),
+}
+
+impl From<ClientError> for ProducerError {
+    fn from(error: ClientError) -> Self {
+        Self::Client(error)
+    }
+}
+
 /// A batch that was sent or has failed.
-pub(crate) struct Done<T> {
+pub struct Done<T> {
     /// The tags of the records, in order.
-    pub(crate) tags: Vec<T>,
-    pub(crate) partition: PartitionId,
+    pub tags: Vec<T>,
+    /// The partition of the batch.
+    pub partition: PartitionId,
     /// The offset of the first record; −1 if the broker does not send it.
-    pub(crate) outcome: Result<Offset, Exception>,
+    pub outcome: Result<Offset, ProducerError>,
 }
 
 /// A producer to one topic. Each record carries a tag `T`, which comes back with its outcome.
-pub(crate) struct Producer<T> {
+pub struct Producer<T> {
     settings: Settings,
     topic: String,
     cluster: Cluster,
@@ -93,20 +123,21 @@ pub(crate) struct Producer<T> {
     /// Whether a transaction has records and was not ended.
     in_transaction: bool,
     /// The error that keeps the transaction from being committed.
-    transaction_error: Option<Exception>,
+    transaction_error: Option<ProducerError>,
 }
 
 impl<T: Send + 'static> Producer<T> {
-    /// A producer to `topic`. Nothing is connected yet.
-    pub(crate) fn new(settings: Settings, topic: &str) -> Self {
+    /// A producer to `topic`. `cluster` gets the settings of connections and the time limit of retries. Nothing is
+    /// connected yet.
+    pub fn new(settings: Settings, topic: &str, cluster: impl FnOnce(crate::Settings, Duration) -> Cluster) -> Self {
         let metrics = Metrics::new();
-        let client = vltava_client::Settings {
+        let client = crate::Settings {
             request_timeout_ms: u64::try_from(settings.timeout_ms).unwrap_or(0).max(1500) + 1000,
             in_flight_max: settings.in_flight_max,
-            traffic: Some(metrics.traffic()),
-            ..settings.config.connection(&settings.client_id)
+            traffic: Some(Arc::clone(&metrics.traffic)),
+            ..settings.connection.clone()
         };
-        let cluster = settings.config.cluster(client, settings.max_block);
+        let cluster = cluster(client, settings.max_block);
         Self {
             settings,
             topic: topic.to_owned(),
@@ -133,7 +164,7 @@ impl<T: Send + 'static> Producer<T> {
     }
 
     /// Buffers a record. Waits while the buffer is full, for `max.block.ms` at most. The error is for this record.
-    pub(crate) async fn send(&mut self, record: Record<'_>, tag: T) -> Result<(), Exception> {
+    pub async fn send(&mut self, record: Record<'_>, tag: T) -> Result<(), ProducerError> {
         if self.queues.is_empty() {
             self.prepare().await?;
         } else if Instant::now() >= self.next_refresh {
@@ -166,15 +197,14 @@ impl<T: Send + 'static> Producer<T> {
         Ok(())
     }
 
-    async fn wait_for_room(&mut self, size: usize) -> Result<(), Exception> {
+    async fn wait_for_room(&mut self, size: usize) -> Result<(), ProducerError> {
         let start = Instant::now();
         let end = start + self.settings.max_block;
         while self.buffered_bytes > self.settings.buffer_bytes {
             if Instant::now() >= end {
-                self.metrics.exhausted();
+                self.metrics.meters.exhausted.record(Instant::now(), 1.0);
                 let waited = self.settings.max_block.as_millis();
-                return Err(Exception::new(
-                    "org.apache.kafka.clients.producer.BufferExhaustedException",
+                return Err(ProducerError::BufferFull(
                     format!(
                         "Failed to allocate {size} bytes within the configured max block time {waited} ms."
                     ),
@@ -182,45 +212,43 @@ impl<T: Send + 'static> Producer<T> {
             }
             self.poll(Some(end)).await;
         }
-        self.metrics.waited_for_room(start);
+        metrics::time(&mut self.metrics.meters.room_wait_ns, start);
         Ok(())
     }
 
-    fn too_large(&self, size: usize) -> Exception {
+    fn too_large(&self, size: usize) -> ProducerError {
         let max = self.settings.request_bytes_max;
-        Exception::new(
-            &tool::exception_class(ErrorCode::MessageTooLarge),
-            format!(
-                "The message is {size} bytes when serialized which is larger than {max}, which is the value of the \
-                 max.request.size configuration."
-            ),
-        )
+        let why = format!(
+            "The message is {size} bytes when serialized which is larger than {max}, which is the value of the \
+             max.request.size configuration."
+        );
+        ClientError::Api(ApiError::new(ErrorCode::MessageTooLarge, why)).into()
     }
 
     /// The next batch that was sent or has failed, if there is one.
-    pub(crate) fn done(&mut self) -> Option<Done<T>> {
+    pub fn done(&mut self) -> Option<Done<T>> {
         self.done.pop_front()
     }
 
     /// Sends all buffered records, and returns when each has its outcome: after `delivery.timeout.ms` at the latest.
-    pub(crate) async fn flush(&mut self) {
+    pub async fn flush(&mut self) {
         let start = Instant::now();
         self.queues.iter_mut().for_each(Queue::close);
         while !self.queues.iter().all(Queue::is_idle) {
             self.start();
             self.poll(None).await;
         }
-        self.metrics.flushed(start);
+        metrics::time(&mut self.metrics.meters.flush_ns, start);
     }
 
     /// Whether the next [`Producer::poll`] asks for metadata. A caller must not drop that future, or the refresh starts
     /// over.
-    pub(crate) fn is_stale(&self) -> bool {
+    pub fn is_stale(&self) -> bool {
         self.stale || self.leaderless.is_some_and(|since| since.elapsed() >= LEADERLESS)
     }
 
     /// Sends batches and takes responses, until a response comes, a batch has lingered long enough, or `until`.
-    pub(crate) async fn poll(&mut self, until: Option<Instant>) {
+    pub async fn poll(&mut self, until: Option<Instant>) {
         let now = Instant::now();
         let linger = self.settings.linger;
         let dues = self.queues.iter_mut().filter_map(|queue| queue.close_due(now, linger));
@@ -251,7 +279,7 @@ impl<T: Send + 'static> Producer<T> {
             Some(landed) = self.requests.join_next() => landed.ok(),
             () = sleep => None,
         };
-        self.metrics.waited(now);
+        metrics::time(&mut self.metrics.meters.waits_ns, now);
         self.complete_request(landed);
         self.take_responses().await;
     }
@@ -264,7 +292,7 @@ impl<T: Send + 'static> Producer<T> {
             self.complete_request(landed.ok());
         }
         self.start();
-        self.metrics.looked(start);
+        metrics::time(&mut self.metrics.meters.looks_ns, start);
     }
 }
 
@@ -273,16 +301,14 @@ mod tests {
     use tokio::net::TcpSocket;
 
     use super::*;
-    use vltava_client::testing;
+    use crate::testing;
 
     /// A producer to a partition without a known leader, and the socket that refuses its connections.
     fn lonely(change: impl FnOnce(&mut Settings)) -> (Producer<()>, TcpSocket) {
         let (socket, address) = testing::refusing();
-        let properties = vec![("bootstrap.servers".to_owned(), address)];
-        let mut settings = Settings::new(&properties).expect("the defaults make sense");
-        settings.idempotent = false;
+        let mut settings = Settings::for_tests();
         change(&mut settings);
-        let mut producer = Producer::new(settings, "t");
+        let mut producer = settings.producer(&address);
         producer.set_partitions(1);
         (producer, socket)
     }
@@ -290,30 +316,26 @@ mod tests {
     const RECORD: Record<'_> =
         Record { timestamp: 0, key: None, value: Some(b"value"), headers: &[] };
 
-    #[test]
-    fn a_batch_that_cannot_be_sent_expires() {
-        tool::run(async {
+    #[tokio::test]
+    async fn a_batch_that_cannot_be_sent_expires() {
             let timeout = Duration::from_millis(50);
             let (mut producer, _socket) = lonely(|settings| settings.delivery_timeout = timeout);
             producer.send(RECORD, ()).await.expect("room");
             let flushed = tokio::time::timeout(Duration::from_secs(20), producer.flush());
             flushed.await.expect("an end");
-            let thrown = producer.done().expect("one batch").outcome.expect_err("not sent");
-            assert!(thrown.message.starts_with("Expiring 1 record(s) for t-0:"), "{thrown:?}");
-        });
+            let outcome = producer.done().expect("one batch").outcome;
+            let Err(ProducerError::Client(ClientError::Timeout(why))) = outcome else { panic!("{outcome:?}") };
+            assert!(why.starts_with("Expiring 1 record(s) for t-0:"), "{why}");
     }
 
-    #[test]
-    fn a_buffer_that_stays_full_is_an_error() {
-        tool::run(async {
+    #[tokio::test]
+    async fn a_buffer_that_stays_full_is_an_error() {
             let (mut producer, _socket) = lonely(|settings| {
                 settings.buffer_bytes = 10;
                 settings.max_block = Duration::from_millis(50);
             });
             producer.send(RECORD, ()).await.expect("room");
             let sent = tokio::time::timeout(Duration::from_secs(20), producer.send(RECORD, ()));
-            let thrown = sent.await.expect("an end").expect_err("no room");
-            assert!(thrown.class.ends_with("BufferExhaustedException"), "{thrown:?}");
-        });
+            assert!(matches!(sent.await.expect("an end"), Err(ProducerError::BufferFull(_))));
     }
 }

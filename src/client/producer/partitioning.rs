@@ -2,7 +2,7 @@
 
 use super::settings::Partitioning;
 use super::{Producer, Record};
-use vltava_client::partitioner::partition_of;
+use crate::partitioner::partition_of;
 
 impl<T: Send + 'static> Producer<T> {
     /// The index of the partition for `record`.
