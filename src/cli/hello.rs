@@ -3,9 +3,9 @@
 use std::time::Duration;
 
 use super::{say, tool};
-use vltava_protocol::wire::messages::fetch::FetchRequest;
 use vltava_client::partition::Target;
 use vltava_client::{ClientError, Cluster, fetch, produce};
+use vltava_protocol::wire::messages::fetch::FetchRequest;
 use vltava_protocol::wire::records::{self, BatchBuilder};
 
 const TOPIC: &str = "hello";

@@ -3,7 +3,9 @@
 use crate::partition::{self, Broker, Target};
 use crate::{ClientError, Cluster};
 use vltava_protocol::types::{Offset, TopicPartition};
-use vltava_protocol::wire::messages::fetch::{FetchPartition, FetchRequest, FetchResponse, FetchTopic, PartitionData};
+use vltava_protocol::wire::messages::fetch::{
+    FetchPartition, FetchRequest, FetchResponse, FetchTopic, PartitionData,
+};
 
 /// One partition of a fetch.
 pub type Wanted<'a> = (Target<'a>, FetchPartition);
@@ -42,7 +44,10 @@ pub fn request<'a>(wanted: impl IntoIterator<Item = Wanted<'a>>) -> FetchRequest
 }
 
 /// Sends a fetch from one topic, and returns the [`partitions`] of the response.
-pub async fn send(leader: &impl Broker, request: &FetchRequest) -> Result<Vec<PartitionData>, ClientError> {
+pub async fn send(
+    leader: &impl Broker,
+    request: &FetchRequest,
+) -> Result<Vec<PartitionData>, ClientError> {
     let version_max = partition::version_max(request.topics.iter().map(|topic| topic.topic_id));
     partitions(leader.ask_up_to(request, version_max).await?)
 }
@@ -64,10 +69,12 @@ pub fn named_partitions<'a>(
     for topic in response.responses {
         let is_it = |place: &&TopicPartition| {
             place.topic == topic.topic
-                || (topic.topic.is_empty() && cluster.topic_id(&place.topic) == Some(topic.topic_id))
+                || (topic.topic.is_empty()
+                    && cluster.topic_id(&place.topic) == Some(topic.topic_id))
         };
         let Some(place) = asked.clone().find(is_it) else { continue };
-        let named = |data: PartitionData| (TopicPartition::new(&place.topic, data.partition_index), data);
+        let named =
+            |data: PartitionData| (TopicPartition::new(&place.topic, data.partition_index), data);
         found.extend(topic.partitions.into_iter().map(named));
     }
     found

@@ -40,16 +40,22 @@ pub async fn read(
     let request = FetchRequest { max_wait_ms, min_bytes: 1, max_bytes, ..fetch::request(each) };
     let partitions = match fetch::send(leader, &request).await {
         Ok(partitions) => partitions,
-        Err(error) => return wanted.iter().map(|(at, _)| (at.partition, Err(error.clone()))).collect(),
+        Err(error) => {
+            return wanted.iter().map(|(at, _)| (at.partition, Err(error.clone()))).collect();
+        }
     };
     let (mut results, mut lost) = (Vec::new(), Vec::new());
     for data in partitions {
-        let Some((at, _)) = wanted.iter().find(|(at, _)| at.partition == data.partition_index) else { continue };
+        let Some((at, _)) = wanted.iter().find(|(at, _)| at.partition == data.partition_index)
+        else {
+            continue;
+        };
         if data.error_code == ErrorCode::OffsetOutOfRange.code() {
             lost.push(*at);
         } else {
             let batches = Read::Batches(data.records.unwrap_or_default());
-            results.push((at.partition, ClientError::check(data.error_code, None).map(|()| batches)));
+            results
+                .push((at.partition, ClientError::check(data.error_code, None).map(|()| batches)));
         }
     }
     let starts = offsets(leader, &lost, EARLIEST).await;
@@ -69,7 +75,9 @@ pub async fn offsets(leader: &impl Broker, wanted: &[Target<'_>], time: Millis) 
         _ => Err(ClientError::Api(ErrorCode::OffsetNotAvailable.into())),
     };
     match leader.ask_up_to(&request, i16::MAX).await {
-        Ok(response) => offsets::listed(response).map(|(at, found)| (at.partition, found.and_then(known))).collect(),
+        Ok(response) => offsets::listed(response)
+            .map(|(at, found)| (at.partition, found.and_then(known)))
+            .collect(),
         Err(error) => wanted.iter().map(|at| (at.partition, Err(error.clone()))).collect(),
     }
 }
@@ -97,4 +105,38 @@ pub fn each_record<B>(
         *next = batch.header().next_offset().max(*next);
     }
     Ok(None)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::{Connection, Settings, testing};
+    use vltava_protocol::wire::api_key::ApiKey;
+    use vltava_protocol::wire::messages::fetch::{
+        FetchResponse, FetchableTopicResponse, PartitionData,
+    };
+
+    #[tokio::test]
+    async fn each_partition_has_its_own_result() {
+        let address = testing::serve(&[(ApiKey::Fetch, 12), (ApiKey::ListOffsets, 6)], |asked| {
+            if asked.key == ApiKey::ListOffsets {
+                return asked
+                    .answer_offsets(|partition, _| Ok(if partition == 1 { 7 } else { -1 }));
+            }
+            let codes = [ErrorCode::None, ErrorCode::OffsetOutOfRange, ErrorCode::OffsetOutOfRange];
+            let partitions = codes.into_iter().zip(0..).map(|(code, partition_index)| {
+                PartitionData { partition_index, error_code: code.code(), ..Default::default() }
+            });
+            let topic =
+                FetchableTopicResponse { partitions: partitions.collect(), ..Default::default() };
+            let response = FetchResponse { responses: vec![topic], ..Default::default() };
+            asked.answer::<FetchRequest>(&response)
+        });
+        let leader = Connection::open(&address.await, Settings::default()).await.expect("it runs");
+        let wanted = [0, 1, 2].map(|number| (Target::new("t", number), 0));
+        let results = read(&leader, &wanted, (1, 1), 0).await.into_iter();
+        let results: Vec<_> = results.map(|(_, one)| one.map_err(ErrorCode::from)).collect();
+        let (empty, unknown) = (Read::Batches(Bytes::new()), ErrorCode::OffsetNotAvailable);
+        assert_eq!(results, [Ok(empty), Ok(Read::OutOfRange(7)), Err(unknown)]);
+    }
 }

@@ -33,8 +33,8 @@ pub mod pool;
 pub mod problems;
 pub mod produce;
 pub mod producer;
-mod security;
 pub mod requests;
+mod security;
 pub mod traffic;
 
 pub mod testing;

@@ -10,6 +10,7 @@ use vltava_protocol::wire::messages::list_offsets::{
 };
 use vltava_protocol::wire::messages::offset_fetch::{
     OffsetFetchRequest, OffsetFetchRequestGroup, OffsetFetchRequestTopic, OffsetFetchRequestTopics,
+    OffsetFetchResponseGroup,
 };
 
 /// The timestamp that means the end of a partition.
@@ -50,7 +51,9 @@ pub fn request<'a>(times: impl IntoIterator<Item = (Target<'a>, Millis)>) -> Lis
 }
 
 /// The offset or the error of each partition in a response.
-pub fn listed(response: ListOffsetsResponse) -> impl Iterator<Item = (TopicPartition, Result<Offset, ClientError>)> {
+pub fn listed(
+    response: ListOffsetsResponse,
+) -> impl Iterator<Item = (TopicPartition, Result<Offset, ClientError>)> {
     response.topics.into_iter().flat_map(|topic| {
         topic.partitions.into_iter().map(move |found| {
             let offset = ClientError::check(found.error_code, None).map(|()| found.offset);
@@ -124,37 +127,42 @@ async fn fetch_committed(
     let answer = connection.send(&request, version).await?;
     ClientError::check(answer.error_code, None)?;
     let mut found = BTreeMap::new();
-    let mut take = |topic: &str, partition: i32, code: i16, committed: Committed| {
-        ClientError::check(code, None)?;
-        if committed.offset >= 0 {
-            found.insert(TopicPartition::new(topic, partition), committed);
-        }
-        Ok::<(), ClientError>(())
-    };
     for topic in answer.topics {
         for p in topic.partitions {
+            ClientError::check(p.error_code, None)?;
             let metadata = p.metadata.unwrap_or_default();
             let (offset, leader_epoch) = (p.committed_offset, p.committed_leader_epoch);
-            let committed = Committed { offset, metadata, leader_epoch };
-            take(&topic.name, p.partition_index, p.error_code, committed)?;
+            let place = TopicPartition::new(&topic.name, p.partition_index);
+            found.insert(place, Committed { offset, metadata, leader_epoch });
         }
     }
     for group in answer.groups {
         ClientError::check(group.error_code, None)?;
-        for topic in group.topics {
-            for p in topic.partitions {
-                let metadata = p.metadata.unwrap_or_default();
-                let (offset, leader_epoch) = (p.committed_offset, p.committed_leader_epoch);
-                let committed = Committed { offset, metadata, leader_epoch };
-                take(&topic.name, p.partition_index, p.error_code, committed)?;
-            }
+        for (place, committed) in in_group(&group) {
+            found.insert(place, committed?);
         }
     }
+    found.retain(|_, committed| committed.offset >= 0);
     Ok(found)
 }
 
+/// The offset or the error of each partition in the response for a group. The offset is −1 if none was committed.
+pub fn in_group(
+    group: &OffsetFetchResponseGroup,
+) -> impl Iterator<Item = (TopicPartition, Result<Committed, ClientError>)> {
+    group.topics.iter().flat_map(|topic| {
+        topic.partitions.iter().map(|p| {
+            let metadata = p.metadata.clone().unwrap_or_default();
+            let (offset, leader_epoch) = (p.committed_offset, p.committed_leader_epoch);
+            let committed = Committed { offset, metadata, leader_epoch };
+            let place = TopicPartition::new(&topic.name, p.partition_index);
+            (place, ClientError::check(p.error_code, None).map(|()| committed))
+        })
+    })
+}
+
 /// From version 8 on a request has a list of groups, even for a single one.
-fn offset_fetch(
+pub(crate) fn offset_fetch(
     group: &str,
     partitions: Option<&[TopicPartition]>,
     version: i16,

@@ -53,7 +53,11 @@ pub trait Broker {
 }
 
 impl Broker for Connection {
-    async fn ask_up_to<R: Request>(&self, request: &R, version_max: i16) -> Result<R::Response, ClientError> {
+    async fn ask_up_to<R: Request>(
+        &self,
+        request: &R,
+        version_max: i16,
+    ) -> Result<R::Response, ClientError> {
         self.send(request, self.version_up_to::<R>(version_max)?).await
     }
 }
@@ -73,7 +77,11 @@ impl Cluster {
     }
 
     /// A connection to the leader of a partition in the latest metadata.
-    pub async fn connect_to_leader(&mut self, topic: &str, partition: PartitionId) -> Result<Arc<Connection>, ClientError> {
+    pub async fn connect_to_leader(
+        &mut self,
+        topic: &str,
+        partition: PartitionId,
+    ) -> Result<Arc<Connection>, ClientError> {
         self.node(self.leader(topic, partition).ok_or_else(no_leader)?).await
     }
 }
@@ -90,5 +98,8 @@ pub fn no_leader() -> ClientError {
 
 /// The error for a response without the requested partition. It is not retriable.
 pub fn missing() -> ClientError {
-    ClientError::Api(ApiError::new(ErrorCode::UnknownServerError, "the response lacks the partition"))
+    ClientError::Api(ApiError::new(
+        ErrorCode::UnknownServerError,
+        "the response lacks the partition",
+    ))
 }

@@ -7,7 +7,9 @@ use crate::partition::{self, Broker, Target, missing};
 use crate::{ClientError, Cluster};
 use vltava_protocol::types::{Offset, PartitionId, TopicId};
 use vltava_protocol::wire::messages::init_producer_id::InitProducerIdRequest;
-use vltava_protocol::wire::messages::produce::{PartitionProduceData, ProduceRequest, TopicProduceData};
+use vltava_protocol::wire::messages::produce::{
+    PartitionProduceData, ProduceRequest, TopicProduceData,
+};
 
 /// Writes batches to partitions of one topic, with `acks=all`. The leader waits `timeout_ms` for its followers.
 pub fn request(
@@ -15,7 +17,8 @@ pub fn request(
     batches: impl IntoIterator<Item = (PartitionId, Bytes)>,
     timeout_ms: i32,
 ) -> ProduceRequest {
-    let data = |(index, batch)| PartitionProduceData { index, records: Some(batch), ..Default::default() };
+    let data =
+        |(index, batch)| PartitionProduceData { index, records: Some(batch), ..Default::default() };
     let (name, partition_data) = (topic.into(), batches.into_iter().map(data).collect());
     let topic = TopicProduceData { name, topic_id, partition_data, ..Default::default() };
     ProduceRequest { acks: -1, timeout_ms, topic_data: [topic].into(), ..Default::default() }
@@ -27,7 +30,12 @@ pub fn version_max(request: &ProduceRequest) -> i16 {
 }
 
 /// Writes a batch with `acks=all`, and returns its offset. After an error it may or may not be in the log.
-pub async fn send(leader: &impl Broker, at: Target<'_>, batch: Bytes, timeout_ms: i32) -> Result<Offset, ClientError> {
+pub async fn send(
+    leader: &impl Broker,
+    at: Target<'_>,
+    batch: Bytes,
+    timeout_ms: i32,
+) -> Result<Offset, ClientError> {
     let request = request((at.topic, at.topic_id), [(at.partition, batch)], timeout_ms);
     let topics = leader.ask_up_to(&request, version_max(&request)).await?.responses;
     let written = topics.into_iter().flat_map(|topic| topic.partition_responses).next();

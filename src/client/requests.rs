@@ -4,20 +4,16 @@
 use bytes::Bytes;
 
 use crate::partition::Target;
-use vltava_protocol::types::Uuid;
+use vltava_protocol::types::{TopicPartition, Uuid};
 use vltava_protocol::wire::messages::create_topics::{
     CreatableTopic, CreatableTopicConfig, CreateTopicsRequest,
 };
-use vltava_protocol::wire::messages::fetch::{
-    FetchRequest, FetchResponse
-};
+use vltava_protocol::wire::messages::fetch::{FetchRequest, FetchResponse};
 use vltava_protocol::wire::messages::join_group::{JoinGroupRequest, JoinGroupRequestProtocol};
 use vltava_protocol::wire::messages::offset_commit::{
     OffsetCommitRequest, OffsetCommitRequestPartition, OffsetCommitRequestTopic,
 };
-use vltava_protocol::wire::messages::offset_fetch::{
-    OffsetFetchRequest, OffsetFetchRequestGroup, OffsetFetchRequestTopics,
-};
+use vltava_protocol::wire::messages::offset_fetch::OffsetFetchRequest;
 use vltava_protocol::wire::messages::produce::{
     PartitionProduceResponse, ProduceRequest, ProduceResponse,
 };
@@ -115,18 +111,7 @@ pub fn commit(group: &str, topic: &str, offset: i64) -> OffsetCommitRequest {
 
 /// Asks for a group's offset in a topic.
 pub fn committed(group: &str, topic: &str) -> OffsetFetchRequest {
-    let topic = OffsetFetchRequestTopics {
-        name: topic.to_owned(),
-        topic_id: Uuid::ZERO,
-        partition_indexes: vec![0],
-        ..Default::default()
-    };
-    let group = OffsetFetchRequestGroup {
-        group_id: group.to_owned(),
-        topics: Some(vec![topic]),
-        ..Default::default()
-    };
-    OffsetFetchRequest { groups: vec![group], ..Default::default() }
+    crate::offsets::offset_fetch(group, Some(&[TopicPartition::new(topic, 0)]), COMMITTED)
 }
 
 /// Joins a classic group.

@@ -7,6 +7,8 @@ use parking_lot::Mutex;
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::{TcpListener, TcpSocket, TcpStream};
 
+use vltava_protocol::error::ErrorCode;
+use vltava_protocol::types::{Millis, NodeId, Offset, PartitionId};
 use vltava_protocol::wire::api_key::ApiKey;
 use vltava_protocol::wire::codec::{Reader, Writer};
 use vltava_protocol::wire::header::{RequestHeader, ResponseHeader};
@@ -14,11 +16,20 @@ use vltava_protocol::wire::message::{Message, Request};
 use vltava_protocol::wire::messages::api_versions::{
     ApiVersion, ApiVersionsRequest, ApiVersionsResponse,
 };
+use vltava_protocol::wire::messages::list_offsets::{
+    ListOffsetsPartition, ListOffsetsPartitionResponse, ListOffsetsRequest, ListOffsetsResponse,
+    ListOffsetsTopic, ListOffsetsTopicResponse,
+};
+use vltava_protocol::wire::messages::metadata::{
+    MetadataResponse, MetadataResponseBroker, MetadataResponsePartition, MetadataResponseTopic,
+};
 
 /// A received request.
 pub struct Asked {
     /// Its API.
     pub key: ApiKey,
+    /// The port of the node that has received it.
+    pub port: i32,
     version: i16,
     body: Reader,
 }
@@ -37,6 +48,47 @@ impl Asked {
         answer.encode(&mut writer, self.version).expect("it fits");
         Some(writer.freeze())
     }
+
+    /// The response to ListOffsets, with the result of `offset` for each partition and time.
+    pub fn answer_offsets(
+        &self,
+        mut offset: impl FnMut(PartitionId, Millis) -> Result<Offset, ErrorCode>,
+    ) -> Option<Bytes> {
+        let mut partition = |asked: ListOffsetsPartition| {
+            let found = offset(asked.partition_index, asked.timestamp);
+            ListOffsetsPartitionResponse {
+                partition_index: asked.partition_index,
+                error_code: found.err().map_or(0, ErrorCode::code),
+                offset: found.unwrap_or(-1),
+                ..Default::default()
+            }
+        };
+        let topic = |ListOffsetsTopic { name, partitions, .. }| {
+            let partitions = partitions.into_iter().map(&mut partition).collect();
+            ListOffsetsTopicResponse { name, partitions, ..Default::default() }
+        };
+        let topics = self.read::<ListOffsetsRequest>().topics.into_iter().map(topic).collect();
+        self.answer::<ListOffsetsRequest>(&ListOffsetsResponse { topics, ..Default::default() })
+    }
+}
+
+/// The metadata of brokers with these ids and ports, and of one topic whose partitions have these leaders.
+pub fn metadata(brokers: &[(NodeId, i32)], topic: &str, leaders: &[NodeId]) -> MetadataResponse {
+    let brokers = brokers.iter().map(|&(node_id, port)| {
+        let host = "127.0.0.1".to_owned();
+        MetadataResponseBroker { node_id, host, port, ..Default::default() }
+    });
+    let partitions = leaders.iter().zip(0..).map(|(&leader_id, partition_index)| {
+        MetadataResponsePartition { partition_index, leader_id, ..Default::default() }
+    });
+    let (name, partitions) = (Some(topic.to_owned()), partitions.collect());
+    let topics = vec![MetadataResponseTopic { name, partitions, ..Default::default() }];
+    MetadataResponse { brokers: brokers.collect(), topics, ..Default::default() }
+}
+
+/// The port of an address.
+pub fn port(address: &str) -> i32 {
+    address.rsplit(':').next().and_then(|text| text.parse().ok()).expect("a port")
 }
 
 /// The address of a node that supports these versions, and ends with the runtime. `answer` returns the response, none
@@ -76,6 +128,7 @@ pub fn refusing() -> (TcpSocket, String) {
 }
 
 async fn converse(mut stream: TcpStream, mut answer: impl FnMut(&Asked) -> Option<Bytes>) {
+    let port = stream.local_addr().expect("an address").port().into();
     while let Ok(size) = stream.read_i32().await {
         let mut frame = vec![0; usize::try_from(size).expect("a size")];
         if stream.read_exact(&mut frame).await.is_err() {
@@ -86,7 +139,7 @@ async fn converse(mut stream: TcpStream, mut answer: impl FnMut(&Asked) -> Optio
         let mut body = Reader::new(Bytes::from(frame));
         let header = RequestHeader::decode(&mut body, key.request_header_version(version));
         let correlation_id = header.expect("a header").correlation_id;
-        let Some(answer) = answer(&Asked { key, version, body }) else { continue };
+        let Some(answer) = answer(&Asked { key, port, version, body }) else { continue };
         if answer.is_empty() {
             return;
         }

@@ -8,19 +8,15 @@ use crate::checking::OFFSETS;
 use crate::fetching::Job;
 use crate::leading::Halt;
 use crate::retention::Retention;
-use vltava_client::{ClientError, Connection};
+use vltava_client::partition::{NAMED_VERSION_MAX, Target};
+use vltava_client::{ClientError, Connection, fetch, offsets};
 use vltava_protocol::error::ErrorCode;
 use vltava_protocol::types::{Millis, Offset};
-use vltava_protocol::wire::messages::fetch::{FetchPartition, FetchRequest, FetchTopic};
-use vltava_protocol::wire::messages::list_offsets::{
-    ListOffsetsPartition, ListOffsetsRequest, ListOffsetsTopic,
-};
+use vltava_protocol::wire::messages::fetch::FetchRequest;
 use vltava_protocol::wire::records::{Batch, split};
 
 const WAIT_MS: i32 = 100;
 const RESPONSE_BYTES_MAX: i32 = 16 << 20;
-/// The last version of Fetch with the names of topics.
-const VERSION_MAX: i16 = 12;
 /// The most attempts to fetch one batch. A response is empty while the source loads the batch from remote storage.
 const ATTEMPTS: usize = 10;
 
@@ -45,23 +41,17 @@ pub(super) fn no_batch(offset: Offset) -> Halt {
     ))
 }
 
+fn target(job: &Job) -> Target<'_> {
+    Target::from(&job.led.replica.name).in_epoch(job.source_epoch)
+}
+
 /// The offset for a `time` of ListOffsets.
 pub(super) async fn offset(
     connection: &Connection,
     job: &Job,
     time: Millis,
 ) -> Result<Offset, Halt> {
-    let name = &job.led.replica.name;
-    let partition = ListOffsetsPartition {
-        partition_index: name.partition,
-        current_leader_epoch: job.source_epoch,
-        timestamp: time,
-        ..Default::default()
-    };
-    let (name, partitions) = (name.topic.clone(), vec![partition]);
-    let topics = vec![ListOffsetsTopic { name, partitions, ..Default::default() }];
-    let request = ListOffsetsRequest { replica_id: -1, topics, ..Default::default() };
-    let response = connection.ask(&request).await?;
+    let response = connection.ask(&offsets::request([(target(job), time)])).await?;
     let answer = response.topics.first().and_then(|topic| topic.partitions.first());
     let answer = answer.ok_or(ErrorCode::UnknownServerError)?;
     check(answer.error_code)?;
@@ -103,7 +93,7 @@ pub(super) async fn batches(
     // Each answer has at least one batch, however large it is.
     while !open.is_empty() {
         let request = request(open.values().map(|at: &usize| &wanted[*at]));
-        let version = connection.version_up_to::<FetchRequest>(VERSION_MAX)?;
+        let version = connection.version_up_to::<FetchRequest>(NAMED_VERSION_MAX)?;
         let (response, before) = (connection.send(&request, version).await?, open.len());
         ClientError::check(response.error_code, None)?;
         for topic in response.responses {
@@ -129,30 +119,11 @@ pub(super) async fn batches(
 }
 
 fn request<'a>(wanted: impl Iterator<Item = &'a Wanted<'a>>) -> FetchRequest {
-    let mut topics: Vec<FetchTopic> = Vec::new();
-    for Wanted { job, offset, size } in wanted {
-        let name = &job.led.replica.name;
-        if topics.last().is_none_or(|last| last.topic != name.topic) {
-            topics.push(FetchTopic { topic: name.topic.clone(), ..Default::default() });
-        }
-        if let Some(last) = topics.last_mut() {
-            last.partitions.push(FetchPartition {
-                partition: name.partition,
-                current_leader_epoch: job.source_epoch,
-                fetch_offset: *offset,
-                partition_max_bytes: i32::try_from(*size).unwrap_or(i32::MAX),
-                ..Default::default()
-            });
-        }
-    }
-    FetchRequest {
-        max_wait_ms: WAIT_MS,
-        min_bytes: 1,
-        max_bytes: RESPONSE_BYTES_MAX,
-        session_epoch: -1,
-        topics,
-        ..Default::default()
-    }
+    let each = wanted.map(|Wanted { job, offset, size }| {
+        target(job).read_from(*offset, i32::try_from(*size).unwrap_or(i32::MAX))
+    });
+    let max_bytes = RESPONSE_BYTES_MAX;
+    FetchRequest { max_wait_ms: WAIT_MS, min_bytes: 1, max_bytes, ..fetch::request(each) }
 }
 
 /// The first batch that ends at `offset` or later. An empty answer is never taken for a gap.

@@ -81,28 +81,20 @@ async fn raise(leader: &Connection, epochs: &mut Epochs) -> Result<(), ClientErr
 
 #[cfg(test)]
 mod tests {
-    use std::sync::{Arc, OnceLock};
     use std::time::Duration;
 
     use super::*;
     use vltava_client::{Settings, testing};
     use vltava_protocol::wire::api_key::ApiKey;
-    use vltava_protocol::wire::messages::metadata::{
-        MetadataResponseBroker, MetadataResponsePartition, MetadataResponseTopic,
-    };
     use vltava_protocol::wire::messages::offset_for_leader_epoch::{
         EpochEndOffset, OffsetForLeaderEpochResponse, OffsetForLeaderTopicResult,
     };
 
     /// Broker 0 leads `t-0` in epoch 3.
     fn named(port: i32) -> MetadataResponse {
-        let (host, name) = ("127.0.0.1".to_owned(), Some("t".to_owned()));
-        let partitions = vec![MetadataResponsePartition { leader_epoch: 3, ..Default::default() }];
-        MetadataResponse {
-            brokers: vec![MetadataResponseBroker { host, port, ..Default::default() }],
-            topics: vec![MetadataResponseTopic { name, partitions, ..Default::default() }],
-            ..Default::default()
-        }
+        let mut metadata = testing::metadata(&[(0, port)], "t", &[0]);
+        metadata.topics[0].partitions[0].leader_epoch = 3;
+        metadata
     }
 
     /// The answer of a leader in epoch 5.
@@ -119,14 +111,11 @@ mod tests {
     async fn the_leader_corrects_the_epochs_of_old_metadata() {
         for (version, epoch) in [(8, 5), (9, 3)] {
             let versions = [(ApiKey::Metadata, version), (ApiKey::OffsetForLeaderEpoch, 3)];
-            let port = Arc::new(OnceLock::new());
-            let own = Arc::clone(&port);
             let serving = testing::serve(&versions, move |asked| match asked.key {
-                ApiKey::Metadata => asked.answer::<MetadataRequest>(&named(*own.get().unwrap())),
+                ApiKey::Metadata => asked.answer::<MetadataRequest>(&named(asked.port)),
                 _ => asked.answer::<OffsetForLeaderEpochRequest>(&answer(&asked.read())),
             });
             let address = serving.await;
-            port.set(address.rsplit_once(':').unwrap().1.parse().unwrap()).unwrap();
             let mut source = Cluster::new(&address, Settings::default(), Duration::from_secs(20));
             let mut metadata = source.metadata(None, false).await.unwrap();
             correct(&mut source, &mut metadata).await;

@@ -52,7 +52,9 @@ pub(super) async fn ask(
     read_requests: Vec<ReadRequest>,
 ) -> Vec<(PartitionId, News)> {
     let (leader, mut news) = (Peer(peers, leader), Vec::new());
-    let target = |one: &ReadRequest| Target::new(REMOTE_LOG_TOPIC, one.number).with_id(topic_id).in_epoch(one.leader_epoch);
+    let target = |one: &ReadRequest| {
+        Target::new(REMOTE_LOG_TOPIC, one.number).with_id(topic_id).in_epoch(one.leader_epoch)
+    };
     let new: Vec<_> = read_requests.iter().filter(|one| one.needs_end).map(target).collect();
     for (number, end) in internal_topic::offsets(&leader, &new, LATEST).await {
         news.push((number, end.map_or_else(|error| News::Failed(error.into()), News::End)));
@@ -94,7 +96,8 @@ pub(super) fn decode(bytes: &[u8]) -> Decoded {
             Ok(record) => records.push((offset, record)),
             // Do not skip this record: a remote segment would seem lost, and the log start would pass it.
             Err(DecodeError::Version(version)) => {
-                let why = format!("the record at offset {offset} has the unknown version {version}");
+                let why =
+                    format!("the record at offset {offset} has the unknown version {version}");
                 return ControlFlow::Break(why);
             }
             Err(error) => {

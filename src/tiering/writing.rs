@@ -3,19 +3,18 @@
 //! A request without an answer is repeated, so a record may be there twice, or arrive late. Neither changes a catalog,
 //! Kafka's included, except that a deleted segment may come back as a started one, which is deleted again.
 
-
 use bytes::Bytes;
 use tokio::time::{sleep, timeout};
 
+use crate::{Tiering, duration};
 use vltava_client::partition::Target;
 use vltava_client::produce;
 use vltava_protocol::backoff::Backoff;
-use vltava_replicas::coordinator_runtime::peers::Peer;
-use crate::{Tiering, duration};
 use vltava_protocol::error::ErrorCode;
 use vltava_protocol::types::{Offset, PartitionId, TopicIdPartition};
 use vltava_protocol::wire::records::BatchBuilder;
 use vltava_protocol::wire::stored::remote_log::RemoteLogRecord;
+use vltava_replicas::coordinator_runtime::peers::Peer;
 use vltava_replicas::remote_log::{REMOTE_LOG_TOPIC, RemoteSegment, RemoteSegmentState};
 
 /// How long the leader waits for its followers, in ms.

@@ -9,13 +9,11 @@ use tokio::time::Instant;
 
 use super::positions::Position;
 use super::{Chunk, Consumer, ConsumerError};
-use crate::{ClientError, fetch, partition};
 use crate::offsets::Positions;
+use crate::{ClientError, fetch, partition};
 use vltava_protocol::error::ErrorCode;
 use vltava_protocol::types::{LeaderEpoch, NodeId, Offset, TopicPartition};
-use vltava_protocol::wire::messages::fetch::{
-    FetchRequest, FetchResponse, PartitionData
-};
+use vltava_protocol::wire::messages::fetch::{FetchRequest, FetchResponse, PartitionData};
 
 /// The first version of Fetch with the epoch of the last record.
 const LAST_EPOCH_VERSION_MIN: i16 = 12;
@@ -48,7 +46,8 @@ impl Consumer {
     }
 
     async fn start_fetch(&mut self, leader: NodeId, asked: &Positions) -> Result<(), ClientError> {
-        let limit = partition::version_max(asked.keys().map(|place| self.cluster.target(place).topic_id));
+        let limit =
+            partition::version_max(asked.keys().map(|place| self.cluster.target(place).topic_id));
         let connection = self.cluster.node(leader).await?;
         let version = connection.version_up_to::<FetchRequest>(limit)?;
         let answer = connection.start(&self.request(asked, version), version)?;

@@ -4,7 +4,6 @@
 //! gap that no batch spans. Only the broker knows which. A reader asks with an empty tagged field in its request, and
 //! the broker answers with a tagged field in the partition's response. Other clients get the same bytes as from Kafka.
 
-use vltava_protocol::wire::messages::list_offsets::ListOffsetsRequest;
 use crate::partition::missing;
 use crate::{ClientError, Connection, offsets};
 use vltava_protocol::types::{Millis, Offset, TopicPartition};
@@ -12,6 +11,7 @@ use vltava_protocol::wire::messages::describe_configs::{
     DescribeConfigsRequest, DescribeConfigsResource,
 };
 use vltava_protocol::wire::messages::fetch::{FetchRequest, PartitionData};
+use vltava_protocol::wire::messages::list_offsets::ListOffsetsRequest;
 
 /// The number of both tagged fields, and the first version of Fetch that can have them.
 const TAG: u32 = 30_307;
@@ -107,9 +107,6 @@ mod tests {
     use vltava_protocol::wire::messages::describe_configs::{
         DescribeConfigsResourceResult, DescribeConfigsResponse, DescribeConfigsResult,
     };
-    use vltava_protocol::wire::messages::list_offsets::{
-        ListOffsetsPartitionResponse, ListOffsetsResponse, ListOffsetsTopicResponse,
-    };
 
     /// The next offset after an empty answer for 5..9, from a leader with this local start and value of [`DISKLESS`].
     async fn next(
@@ -120,11 +117,7 @@ mod tests {
         let versions = [(ApiKey::ListOffsets, 8), (ApiKey::DescribeConfigs, 4)];
         let address = testing::serve(&versions, move |asked| {
             if asked.key == ApiKey::ListOffsets {
-                let partitions =
-                    vec![ListOffsetsPartitionResponse { offset, ..Default::default() }];
-                let topics = vec![ListOffsetsTopicResponse { partitions, ..Default::default() }];
-                let answer = ListOffsetsResponse { topics, ..Default::default() };
-                return asked.answer::<ListOffsetsRequest>(&answer);
+                return asked.answer_offsets(|_, _| Ok(offset));
             }
             let setting = diskless.ok().flatten().map(|value| DescribeConfigsResourceResult {
                 name: DISKLESS.to_owned(),

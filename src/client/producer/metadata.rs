@@ -8,8 +8,8 @@ use tokio::time::timeout;
 
 use super::batch::Queue;
 use super::{Producer, ProducerError, RETRY, metrics};
-use crate::{ClientError, produce};
 use crate::cluster::Pause;
+use crate::{ClientError, produce};
 use vltava_protocol::error::ErrorCode;
 use vltava_protocol::random;
 

@@ -95,7 +95,13 @@ impl Meters {
 impl Metrics {
     pub(super) fn new() -> Self {
         let (start, started_ms) = (Instant::now(), Clock::System.now());
-        Self { start, started_ms, traffic: Arc::default(), metadata_at: start, meters: Meters::default() }
+        Self {
+            start,
+            started_ms,
+            traffic: Arc::default(),
+            metadata_at: start,
+            meters: Meters::default(),
+        }
     }
 
     /// The fraction of recent time that `nanos` has measured, from 0 to 1.
@@ -303,8 +309,7 @@ mod tests {
         let count = of(&format!("kafka-metrics-count:count:{tags}"));
         assert!((count - metrics.len() as f64).abs() < 1e-9);
         assert!(
-            metrics
-                .contains_key("producer-topic-metrics:byte-rate:{client-id=vltava, topic=t}")
+            metrics.contains_key("producer-topic-metrics:byte-rate:{client-id=vltava, topic=t}")
         );
     }
 }

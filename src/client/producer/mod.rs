@@ -18,13 +18,13 @@ use std::time::{Duration, Instant};
 
 use tokio::task::JoinSet;
 
+use crate::{ClientError, Cluster, Connection};
 use batch::{Pushed, Queue};
 use metadata::CONNECT_MAX;
 use metrics::Metrics;
 pub use metrics::Value;
 use sender::Completed;
 pub use settings::{Partitioning, Settings};
-use crate::{ClientError, Cluster, Connection};
 use vltava_protocol::error::{ApiError, ErrorCode};
 use vltava_protocol::types::{Millis, NodeId, Offset, PartitionId};
 
@@ -129,7 +129,11 @@ pub struct Producer<T> {
 impl<T: Send + 'static> Producer<T> {
     /// A producer to `topic`. `cluster` gets the settings of connections and the time limit of retries. Nothing is
     /// connected yet.
-    pub fn new(settings: Settings, topic: &str, cluster: impl FnOnce(crate::Settings, Duration) -> Cluster) -> Self {
+    pub fn new(
+        settings: Settings,
+        topic: &str,
+        cluster: impl FnOnce(crate::Settings, Duration) -> Cluster,
+    ) -> Self {
         let metrics = Metrics::new();
         let client = crate::Settings {
             request_timeout_ms: u64::try_from(settings.timeout_ms).unwrap_or(0).max(1500) + 1000,
@@ -204,11 +208,9 @@ impl<T: Send + 'static> Producer<T> {
             if Instant::now() >= end {
                 self.metrics.meters.exhausted.record(Instant::now(), 1.0);
                 let waited = self.settings.max_block.as_millis();
-                return Err(ProducerError::BufferFull(
-                    format!(
-                        "Failed to allocate {size} bytes within the configured max block time {waited} ms."
-                    ),
-                ));
+                return Err(ProducerError::BufferFull(format!(
+                    "Failed to allocate {size} bytes within the configured max block time {waited} ms."
+                )));
             }
             self.poll(Some(end)).await;
         }
@@ -318,24 +320,26 @@ mod tests {
 
     #[tokio::test]
     async fn a_batch_that_cannot_be_sent_expires() {
-            let timeout = Duration::from_millis(50);
-            let (mut producer, _socket) = lonely(|settings| settings.delivery_timeout = timeout);
-            producer.send(RECORD, ()).await.expect("room");
-            let flushed = tokio::time::timeout(Duration::from_secs(20), producer.flush());
-            flushed.await.expect("an end");
-            let outcome = producer.done().expect("one batch").outcome;
-            let Err(ProducerError::Client(ClientError::Timeout(why))) = outcome else { panic!("{outcome:?}") };
-            assert!(why.starts_with("Expiring 1 record(s) for t-0:"), "{why}");
+        let timeout = Duration::from_millis(50);
+        let (mut producer, _socket) = lonely(|settings| settings.delivery_timeout = timeout);
+        producer.send(RECORD, ()).await.expect("room");
+        let flushed = tokio::time::timeout(Duration::from_secs(20), producer.flush());
+        flushed.await.expect("an end");
+        let outcome = producer.done().expect("one batch").outcome;
+        let Err(ProducerError::Client(ClientError::Timeout(why))) = outcome else {
+            panic!("{outcome:?}")
+        };
+        assert!(why.starts_with("Expiring 1 record(s) for t-0:"), "{why}");
     }
 
     #[tokio::test]
     async fn a_buffer_that_stays_full_is_an_error() {
-            let (mut producer, _socket) = lonely(|settings| {
-                settings.buffer_bytes = 10;
-                settings.max_block = Duration::from_millis(50);
-            });
-            producer.send(RECORD, ()).await.expect("room");
-            let sent = tokio::time::timeout(Duration::from_secs(20), producer.send(RECORD, ()));
-            assert!(matches!(sent.await.expect("an end"), Err(ProducerError::BufferFull(_))));
+        let (mut producer, _socket) = lonely(|settings| {
+            settings.buffer_bytes = 10;
+            settings.max_block = Duration::from_millis(50);
+        });
+        producer.send(RECORD, ()).await.expect("room");
+        let sent = tokio::time::timeout(Duration::from_secs(20), producer.send(RECORD, ()));
+        assert!(matches!(sent.await.expect("an end"), Err(ProducerError::BufferFull(_))));
     }
 }

@@ -12,9 +12,7 @@ use super::{Done, Producer, ProducerError};
 use crate::{ClientError, produce};
 use vltava_protocol::error::ErrorCode;
 use vltava_protocol::types::{NodeId, Offset, PartitionId};
-use vltava_protocol::wire::messages::produce::{
-    ProduceRequest, ProduceResponse
-};
+use vltava_protocol::wire::messages::produce::{ProduceRequest, ProduceResponse};
 
 /// A request with its response or error.
 pub(super) struct Completed<T> {
@@ -90,7 +88,8 @@ impl<T: Send + 'static> Producer<T> {
             batches.push(batch);
         }
         let topic = (&*self.topic, self.cluster.topic_id(&self.topic).unwrap_or_default());
-        let (acks, request) = (self.settings.acks, produce::request(topic, data, self.settings.timeout_ms));
+        let (acks, request) =
+            (self.settings.acks, produce::request(topic, data, self.settings.timeout_ms));
         let request = ProduceRequest { transactional_id, acks, ..request };
         let records: usize = batches.iter().map(|batch| batch.tags.len()).sum();
         self.metrics.meters.records_of_request.record(Instant::now(), records as f64);
@@ -98,7 +97,8 @@ impl<T: Send + 'static> Producer<T> {
         let connection = self.connections.get(&leader).filter(|known| known.is_open()).cloned();
         // The request is sent here, in order. A task waits for the response.
         let started = connection.map(|connection| {
-            let version = connection.version_up_to::<ProduceRequest>(produce::version_max(&request))?;
+            let version =
+                connection.version_up_to::<ProduceRequest>(produce::version_max(&request))?;
             match acks {
                 0 => Ok((None, Some(connection.start_without_response(&request, version)?))),
                 _ => Ok((Some(connection.start(&request, version)?), None)),
@@ -252,10 +252,7 @@ mod tests {
     use super::*;
     use crate::testing::{self, Asked};
     use vltava_protocol::wire::api_key::ApiKey;
-    use vltava_protocol::wire::messages::metadata::{
-        MetadataRequest, MetadataResponse, MetadataResponseBroker, MetadataResponsePartition,
-        MetadataResponseTopic,
-    };
+    use vltava_protocol::wire::messages::metadata::MetadataRequest;
     use vltava_protocol::wire::messages::produce::{
         PartitionProduceResponse, TopicProduceResponse,
     };
@@ -263,7 +260,6 @@ mod tests {
     /// Node 1, and the metadata of the topic `t`.
     #[derive(Default)]
     struct Node {
-        port: i32,
         /// The leader of each partition. Node 2 refuses connections.
         leaders: Vec<NodeId>,
         refusing: Option<(TcpSocket, String)>,
@@ -277,7 +273,13 @@ mod tests {
         fn answer(&mut self, asked: &Asked) -> Option<Bytes> {
             if asked.key == ApiKey::Metadata {
                 self.asked.0 += 1;
-                return asked.answer::<MetadataRequest>(&self.metadata());
+                let refusing = self.refusing.as_ref().map_or(0, |(_, at)| testing::port(at));
+                let brokers = [(1, asked.port), (2, refusing)];
+                return asked.answer::<MetadataRequest>(&testing::metadata(
+                    &brokers,
+                    "t",
+                    &self.leaders,
+                ));
             }
             self.asked.1 += 1;
             let Some(code) = self.fates.pop_front().unwrap_or(Some(ErrorCode::None)) else {
@@ -296,31 +298,6 @@ mod tests {
             let responses = responses.collect();
             asked.answer::<ProduceRequest>(&ProduceResponse { responses, ..Default::default() })
         }
-
-        fn metadata(&self) -> MetadataResponse {
-            let refusing = self.refusing.as_ref().map_or(0, |(_, address)| port_of(address));
-            let brokers = [(1, self.port), (2, refusing)].map(|(node_id, port)| {
-                let host = "127.0.0.1".to_owned();
-                MetadataResponseBroker { node_id, host, port, ..Default::default() }
-            });
-            let partitions = self.leaders.iter().zip(0..).map(|(&leader_id, partition_index)| {
-                MetadataResponsePartition { partition_index, leader_id, ..Default::default() }
-            });
-            let topic = MetadataResponseTopic {
-                name: Some("t".to_owned()),
-                partitions: partitions.collect(),
-                ..Default::default()
-            };
-            MetadataResponse {
-                brokers: brokers.to_vec(),
-                topics: vec![topic],
-                ..Default::default()
-            }
-        }
-    }
-
-    fn port_of(address: &str) -> i32 {
-        address.rsplit(':').next().expect("a port").parse().expect("a number")
     }
 
     /// A producer to `t` without retries, and its node.
@@ -329,7 +306,6 @@ mod tests {
         let asked = Arc::clone(&node);
         let versions = [(ApiKey::Metadata, 9), (ApiKey::Produce, 9)];
         let address = testing::serve(&versions, move |it| asked.lock().answer(it)).await;
-        node.lock().port = port_of(&address);
         node.lock().refusing = Some(testing::refusing());
         (Settings::for_tests().producer(&address), node)
     }
@@ -370,7 +346,7 @@ mod tests {
         run(async {
             let node = Node { leaders: vec![1], fates: [None].into(), ..Node::default() };
             let (mut producer, node) = start(node).await;
-producer.settings.acks = 0;
+            producer.settings.acks = 0;
             assert_eq!(send(&mut producer, None).await, (0, String::new()));
             while producer.connections.values().any(|known| known.is_open()) {
                 tokio::time::sleep(Duration::from_millis(1)).await;
@@ -404,7 +380,7 @@ producer.settings.acks = 0;
                 let node = Node { leaders: vec![1; 3], ..Node::default() };
                 // A batch of one empty record has 68 bytes.
                 let (mut producer, _) = start(node).await;
-producer.settings.batch_bytes = 200;
+                producer.settings.batch_bytes = 200;
                 producer.settings.send_now = send_now;
                 let mut partitions = Vec::new();
                 for _ in 0..9 {
@@ -421,7 +397,7 @@ producer.settings.batch_bytes = 200;
         run(async {
             let node = Node { leaders: vec![1], ..Node::default() };
             let (mut producer, node) = start(node).await;
-producer.settings.metadata_max_age = Duration::ZERO;
+            producer.settings.metadata_max_age = Duration::ZERO;
             assert_eq!(send(&mut producer, Some(b"abc")).await, (0, String::new()));
             node.lock().leaders = vec![1; 2];
             while send(&mut producer, Some(b"abc")).await.0 != 1 {

@@ -84,6 +84,8 @@ impl Settings {
 
     /// A producer to the topic `t` of the node at `address`.
     pub(super) fn producer(self, address: &str) -> super::Producer<()> {
-        super::Producer::new(self, "t", |settings, deadline| crate::Cluster::new(address, settings, deadline))
+        super::Producer::new(self, "t", |settings, deadline| {
+            crate::Cluster::new(address, settings, deadline)
+        })
     }
 }

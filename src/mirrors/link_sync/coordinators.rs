@@ -160,31 +160,19 @@ async fn read_many(
             OffsetFetchRequest { groups, require_stable: wanted.is_stable, ..Default::default() };
         let Ok(response) = connection.send(&request, version).await else { continue };
         for group in response.groups {
-            found.insert(group.group_id.clone(), offsets_in(group, wanted.topics));
+            found.insert(group.group_id.clone(), offsets_in(&group, wanted.topics));
         }
     }
     Ok(())
 }
 
 fn offsets_in(
-    group: OffsetFetchResponseGroup,
+    group: &OffsetFetchResponseGroup,
     topics: &BTreeSet<String>,
 ) -> Result<Offsets, ClientError> {
     ClientError::check(group.error_code, None)?;
-    let mut offsets = Offsets::new();
-    for topic in group.topics.into_iter().filter(|topic| topics.contains(&topic.name)) {
-        for one in topic.partitions {
-            ClientError::check(one.error_code, None)?;
-            let committed = Committed {
-                offset: one.committed_offset,
-                metadata: one.metadata.unwrap_or_default(),
-                leader_epoch: one.committed_leader_epoch,
-            };
-            offsets
-                .insert(TopicPartition::new(topic.name.as_str(), one.partition_index), committed);
-        }
-    }
-    Ok(offsets)
+    let wanted = offsets::in_group(group).filter(|(place, _)| topics.contains(&place.topic));
+    wanted.map(|(place, committed)| Ok((place, committed?))).collect()
 }
 
 async fn read_share(cluster: &mut Cluster, name: &str) -> Result<Offsets, ClientError> {

@@ -7,12 +7,12 @@ use tokio::time::Instant;
 
 use super::{Ended, Round, at_source, owner};
 use vltava_client::consumer::Chunk;
-use vltava_client::offsets::{EARLIEST, list_offsets};
-use vltava_client::{ClientError, Cluster, requests};
+use vltava_client::offsets::{EARLIEST, list_offset};
+use vltava_client::partition::{Target, no_leader};
+use vltava_client::{ClientError, Cluster, fetch};
 use vltava_protocol::error::ErrorCode;
 use vltava_protocol::mirrors::link::SCHEMAS_TOPIC;
 use vltava_protocol::types::{Offset, TopicId, TopicPartition};
-use vltava_protocol::wire::messages::fetch::FetchRequest;
 use vltava_registry::State;
 use vltava_requests::registry::Registry;
 
@@ -21,8 +21,7 @@ const STATE_BYTES_MAX: usize = 256 << 20;
 const BATCH_BYTES_MAX: usize = 64 << 20;
 /// The backoff before a topic that was too large is read again. Compaction and deletions may have made it smaller.
 const PAUSE: Duration = Duration::from_secs(600);
-/// The last version of Fetch that names topics.
-const FETCH_VERSION_MAX: i16 = 12;
+const FETCH_BYTES: i32 = 1 << 20;
 
 /// The source's registry, as far as its topic has been read. Each round reads only the new records.
 #[derive(Default)]
@@ -57,25 +56,19 @@ impl Reading {
                 *self = Self { topic: topic.topic_id, ..Self::default() };
             }
         }
-        let absent = || ClientError::api(ErrorCode::LeaderNotAvailable.code(), None);
-        let leader = source.leader(name, 0).ok_or_else(absent)?;
-        let leader = source.node(leader).await?;
-        let version = leader.version_up_to::<FetchRequest>(FETCH_VERSION_MAX)?;
+        let (leader, place) =
+            (source.connect_to_leader(name, 0).await?, TopicPartition::new(name, 0));
         loop {
             self.check_size(Instant::now())?;
-            let response = leader.send(&requests::fetch(name, 0, self.next), version).await?;
-            ClientError::check(response.error_code, None)?;
-            let mut partitions = response.responses.into_iter().flat_map(|topic| topic.partitions);
-            let data = partitions.next().ok_or_else(absent)?;
+            let request = fetch::request([Target::from(&place).read_from(self.next, FETCH_BYTES)]);
+            let data = fetch::send(&*leader, &request).await?.pop().ok_or_else(no_leader)?;
             if data.error_code == ErrorCode::OffsetOutOfRange.code() {
-                let times = [(TopicPartition::new(name, 0), EARLIEST)].into();
-                let start = list_offsets(source, &times, 0).await?.into_values().next();
-                let next = start.ok_or_else(absent)??;
+                let next = list_offset(source, &place, EARLIEST, 0).await?;
                 *self = Self { topic: self.topic, next, ..Self::default() };
             }
             ClientError::check(data.error_code, None)?;
-            let (before, place) = (self.next, TopicPartition::new(name, 0));
-            let chunk = Chunk::new(place, before, data.records.unwrap_or_default());
+            let before = self.next;
+            let chunk = Chunk::new(place.clone(), before, data.records.unwrap_or_default());
             chunk.records_within(BATCH_BYTES_MAX, |header, record| {
                 if let Some(key) = record.key.filter(|_| !header.is_control()) {
                     let applied = self.state.apply(key, record.value, record.timestamp);

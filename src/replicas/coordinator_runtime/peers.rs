@@ -42,9 +42,16 @@ impl Peers {
         self.ask_up_to(node, request, i16::MAX).await
     }
 
-    async fn ask_up_to<R: Request>(&self, node: NodeId, request: &R, version_max: i16) -> Result<R::Response, ErrorCode> {
+    async fn ask_up_to<R: Request>(
+        &self,
+        node: NodeId,
+        request: &R,
+        version_max: i16,
+    ) -> Result<R::Response, ErrorCode> {
         let address = self.address(node).ok_or(ErrorCode::BrokerNotAvailable)?;
-        let mut response = pin!(async { self.connections.connection(&address).await?.ask_up_to(request, version_max).await });
+        let mut response = pin!(async {
+            self.connections.connection(&address).await?.ask_up_to(request, version_max).await
+        });
         let response = loop {
             match tokio::time::timeout(ALIVE_CHECK, &mut response).await {
                 Ok(response) => break response,
@@ -89,7 +96,11 @@ impl Peers {
 pub struct Peer<'a>(pub &'a Peers, pub NodeId);
 
 impl Broker for Peer<'_> {
-    async fn ask_up_to<R: Request>(&self, request: &R, version_max: i16) -> Result<R::Response, ClientError> {
+    async fn ask_up_to<R: Request>(
+        &self,
+        request: &R,
+        version_max: i16,
+    ) -> Result<R::Response, ClientError> {
         let response = self.0.ask_up_to(self.1, request, version_max).await;
         response.map_err(|code| ClientError::Api(code.into()))
     }

@@ -12,15 +12,15 @@ use tokio::time::{Instant, sleep, sleep_until, timeout};
 
 use super::Loaded;
 use super::topic::{self, Place};
-use vltava_client::internal_topic::{self, Read, Results};
-use vltava_client::partition::{Broker, Target};
-use vltava_protocol::backoff::Backoff;
-use vltava_protocol::wire::message::Request;
 use crate::api::context::Context;
+use vltava_client::internal_topic::{self, Read, Results};
 use vltava_client::offsets::{EARLIEST, LATEST};
+use vltava_client::partition::{Broker, Target};
 use vltava_client::{ClientError, Connection, Pool};
+use vltava_protocol::backoff::Backoff;
 use vltava_protocol::error::{ApiError, ErrorCode};
 use vltava_protocol::types::{Millis, Offset};
+use vltava_protocol::wire::message::Request;
 use vltava_protocol::wire::records::RecordsError;
 use vltava_runtime::blocking::spawn_blocking;
 use vltava_runtime::logging::LogRateLimit;
@@ -156,7 +156,11 @@ struct Leader<'a> {
 }
 
 impl Broker for Leader<'_> {
-    async fn ask_up_to<R: Request>(&self, request: &R, version_max: i16) -> Result<R::Response, ClientError> {
+    async fn ask_up_to<R: Request>(
+        &self,
+        request: &R,
+        version_max: i16,
+    ) -> Result<R::Response, ClientError> {
         let ask = async |leader: &Connection| leader.ask_up_to(request, version_max).await;
         self.place.ask(self.context, self.pool, ask).await.map_err(ClientError::Api)
     }
@@ -170,7 +174,9 @@ impl Leader<'_> {
     async fn read(&self, from: Offset) -> Result<Read, ApiError> {
         let (config, begun) = (self.context.config.load_full(), Instant::now());
         let wanted = [(self.target(config.schema_registry_topic()), from)];
-        let read = only(internal_topic::read(self, &wanted, (READ_BYTES, i32::MAX), WAIT_MS.into()).await)?;
+        let read = only(
+            internal_topic::read(self, &wanted, (READ_BYTES, i32::MAX), WAIT_MS.into()).await,
+        )?;
         if read == Read::Batches(Bytes::new()) {
             sleep_until(begun + EMPTY_FETCH_MIN).await;
         }

@@ -240,15 +240,28 @@ impl Client {
     }
 
     /// Sends a batch once. Returns its offset or the leader's error; none without a response.
-    async fn produce(&mut self, place: &TopicPartition, batch: Bytes) -> Option<Result<Offset, ErrorCode>> {
+    async fn produce(
+        &mut self,
+        place: &TopicPartition,
+        batch: Bytes,
+    ) -> Option<Result<Offset, ErrorCode>> {
         let request = produce(&place.topic, place.partition, batch);
         let answer = self.ask_leader(place, &request, PRODUCE).await.ok()?;
         let told = produced(&answer);
-        Some(ClientError::check(told.error_code, None).map(|()| told.base_offset).map_err(Into::into))
+        Some(
+            ClientError::check(told.error_code, None)
+                .map(|()| told.base_offset)
+                .map_err(Into::into),
+        )
     }
 
     /// Sends a batch until it is acknowledged, or refused with an error that is not `is_transient`.
-    async fn deliver(&mut self, place: &TopicPartition, batch: Bytes, is_transient: fn(ErrorCode) -> bool) -> Result<Offset, ErrorCode> {
+    async fn deliver(
+        &mut self,
+        place: &TopicPartition,
+        batch: Bytes,
+        is_transient: fn(ErrorCode) -> bool,
+    ) -> Result<Offset, ErrorCode> {
         loop {
             match self.produce(place, batch.clone()).await {
                 Some(Err(code)) if is_transient(code) => {}

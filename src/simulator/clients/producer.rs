@@ -62,6 +62,8 @@ async fn send(
     let records = records::write(&key, values, (producer_id, 0, sequence), false, now);
     let outcome = client.deliver(place, records, ErrorCode::is_retriable).await;
     let (name, log) = (client.name, &client.shared.event_log);
-    let report = |code| log.find(format!("{name} got {code:?} for {place}, {values:?}, sequence {sequence}"));
+    let report = |code| {
+        log.find(format!("{name} got {code:?} for {place}, {values:?}, sequence {sequence}"))
+    };
     outcome.map_err(report).ok()
 }

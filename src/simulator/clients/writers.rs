@@ -100,7 +100,9 @@ async fn send(
     let is_transient = |code: ErrorCode| code.is_retriable() || code == ErrorCode::PolicyViolation;
     let outcome = client.deliver(place, batch.bytes(epoch, sequence, false), is_transient).await;
     let log = &client.shared.event_log;
-    let report = |code| log.find(format!("a producer got {code:?} for {place}, epoch {epoch}, sequence {sequence}"));
+    let report = |code| {
+        log.find(format!("a producer got {code:?} for {place}, epoch {epoch}, sequence {sequence}"))
+    };
     outcome.map_err(report).ok()
 }
 

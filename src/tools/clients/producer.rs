@@ -5,8 +5,8 @@ use std::ops::{Deref, DerefMut};
 use std::time::Duration;
 
 use crate::clients::client_config::{Client, ClientConfig, config_exception, invalid};
-use crate::options::Exception;
 use crate::clients::consumer::invalid_topic;
+use crate::options::Exception;
 use crate::tool::Properties;
 use vltava_client::producer::{self, Partitioning, Producer, ProducerError};
 use vltava_protocol::wire::compression::{Codec, Compression};
@@ -80,7 +80,9 @@ impl Settings {
 
     /// A producer to `topic`. Nothing is connected yet.
     pub(crate) fn producer<T: Send + 'static>(self, topic: &str) -> Producer<T> {
-        Producer::new(self.writing, topic, |connection, deadline| self.config.cluster(connection, deadline))
+        Producer::new(self.writing, topic, |connection, deadline| {
+            self.config.cluster(connection, deadline)
+        })
     }
 }
 
@@ -89,8 +91,12 @@ impl From<ProducerError> for Exception {
     fn from(error: ProducerError) -> Self {
         match error {
             ProducerError::Client(error) => error.into(),
-            ProducerError::BufferFull(why) => Self::new("org.apache.kafka.clients.producer.BufferExhaustedException", why),
-            ProducerError::InvalidTopic { client_id, topic } => invalid_topic(&format!("Producer clientId={client_id}"), &topic),
+            ProducerError::BufferFull(why) => {
+                Self::new("org.apache.kafka.clients.producer.BufferExhaustedException", why)
+            }
+            ProducerError::InvalidTopic { client_id, topic } => {
+                invalid_topic(&format!("Producer clientId={client_id}"), &topic)
+            }
             ProducerError::TransactionTimeout(error) => Self::new(
                 "org.apache.kafka.common.KafkaException",
                 format!("Unexpected error in InitProducerIdResponse; {error}"),

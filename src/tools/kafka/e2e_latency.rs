@@ -11,8 +11,8 @@ use crate::options::{Exception, Given, Stop, Usage};
 use crate::own::progress::Progress;
 use crate::tool::{self, Properties};
 use crate::{complain, say};
-use vltava_client::producer::{Producer, Record};
 use vltava_client::offsets::LATEST;
+use vltava_client::producer::{Producer, Record};
 use vltava_protocol::clock::Clock;
 
 const USAGE: Usage = Usage::new(include_str!("../usage/e2e-latency.txt"));

@@ -9,7 +9,7 @@ use super::groups::named;
 use super::topics::offsets;
 use crate::members::listed;
 use vltava_client::Cluster;
-use vltava_client::offsets::LATEST;
+use vltava_client::offsets::{LATEST, in_group};
 use vltava_protocol::types::{Offset, TopicPartition};
 use vltava_protocol::wire::messages::offset_fetch::{OffsetFetchRequest, OffsetFetchRequestGroup};
 
@@ -39,12 +39,8 @@ async fn committed(cluster: &mut Cluster) -> Result<BTreeMap<String, Committed>,
             let groups = some.iter().map(|group| all_of(group.group_id.clone())).collect();
             let request = OffsetFetchRequest { groups, ..Default::default() };
             for group in node.send(&request, version).await?.groups {
-                let each = group.topics.iter().flat_map(|topic| {
-                    topic.partitions.iter().map(|one| {
-                        let place = TopicPartition::new(&topic.name, one.partition_index);
-                        (place, one.committed_offset)
-                    })
-                });
+                let each =
+                    in_group(&group).filter_map(|(place, one)| Some((place, one.ok()?.offset)));
                 let known = each.filter(|(_, offset)| *offset >= 0).collect();
                 found.insert(group.group_id, known);
             }

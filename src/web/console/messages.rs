@@ -14,11 +14,11 @@ use super::records::{Filter, Within, shown, shown_framed};
 use super::schemas::decode;
 use super::stretch::{Direction, Stretch, read};
 use super::topics::{found, offsets};
-use vltava_client::partition::Target;
 use crate::local_registry::Schemas;
-use vltava_client::{Cluster, produce};
 use vltava_client::offsets::{EARLIEST, LATEST};
+use vltava_client::partition::Target;
 use vltava_client::partitioner::partition_of;
+use vltava_client::{Cluster, produce};
 use vltava_protocol::types::{Millis, Offset, PartitionId, TopicPartition};
 use vltava_protocol::wire::records::{BatchBuilder, Record, RecordHeader};
 

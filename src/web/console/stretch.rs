@@ -8,9 +8,9 @@ use serde_json::{Value, json};
 
 use super::fault::{Fault, check};
 use vltava_client::Cluster;
+use vltava_client::consumer::gap;
 use vltava_client::fetch::{self, Wanted};
 use vltava_client::partition::{NAMED_VERSION_MAX, Target};
-use vltava_client::consumer::gap;
 use vltava_protocol::error::ErrorCode;
 use vltava_protocol::types::{NodeId, Offset, PartitionId, TopicPartition};
 use vltava_protocol::wire::messages::fetch::FetchRequest;

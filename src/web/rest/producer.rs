@@ -8,9 +8,9 @@ use std::collections::{BTreeMap, HashMap, VecDeque};
 use std::time::Duration;
 
 use super::failure::{Failure, check};
-use vltava_client::partition::no_leader;
 use vltava_client::cluster::Pause;
 use vltava_client::consumer::is_transient;
+use vltava_client::partition::no_leader;
 use vltava_client::partitioner::partition_of;
 use vltava_client::{ClientError, Cluster, produce};
 use vltava_protocol::error::ErrorCode;
@@ -18,7 +18,7 @@ use vltava_protocol::random;
 use vltava_protocol::types::{Millis, NodeId, Offset, PartitionId, TopicId, TopicPartition};
 use vltava_protocol::wire::messages::init_producer_id::InitProducerIdRequest;
 use vltava_protocol::wire::messages::produce::{
-    BatchIndexAndErrorMessage, PartitionProduceResponse, ProduceRequest
+    BatchIndexAndErrorMessage, PartitionProduceResponse, ProduceRequest,
 };
 use vltava_protocol::wire::records::{BatchBuilder, RecordHeader};
 

@@ -135,7 +135,9 @@ impl Asker {
                 }
                 Ok(end @ 0..) => {
                     self.note_end(id, end);
-                    let entry = |(offset, due): (&Offset, &Millis)| (*due, Reverse(end - offset), (id, *offset));
+                    let entry = |(offset, due): (&Offset, &Millis)| {
+                        (*due, Reverse(end - offset), (id, *offset))
+                    };
                     unread.extend(wanted.records.range(..end).map(entry));
                 }
                 _ => {}
@@ -155,7 +157,10 @@ impl Asker {
         let response = self.peers.ask(leader, &epoch_ends(topics)).await?;
         for topic in &response.topics {
             for found in &topic.partitions {
-                if let Some((id, _)) = find(topics, &topic.topic, found.partition) && found.error_code == 0 && found.end_offset >= 0 {
+                if let Some((id, _)) = find(topics, &topic.topic, found.partition)
+                    && found.error_code == 0
+                    && found.end_offset >= 0
+                {
                     self.note_end(id, found.end_offset);
                 }
             }

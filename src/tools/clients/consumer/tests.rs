@@ -26,13 +26,7 @@ use vltava_protocol::wire::messages::heartbeat::{HeartbeatRequest, HeartbeatResp
 use vltava_protocol::wire::messages::join_group::{
     JoinGroupRequest, JoinGroupResponse, JoinGroupResponseMember,
 };
-use vltava_protocol::wire::messages::list_offsets::{
-    ListOffsetsPartitionResponse, ListOffsetsRequest, ListOffsetsResponse, ListOffsetsTopicResponse,
-};
-use vltava_protocol::wire::messages::metadata::{
-    MetadataRequest, MetadataResponse, MetadataResponseBroker, MetadataResponsePartition,
-    MetadataResponseTopic,
-};
+use vltava_protocol::wire::messages::metadata::{MetadataRequest, MetadataResponse};
 use vltava_protocol::wire::messages::offset_commit::{OffsetCommitRequest, OffsetCommitResponse};
 use vltava_protocol::wire::messages::offset_fetch::{OffsetFetchRequest, OffsetFetchResponse};
 use vltava_protocol::wire::messages::sync_group::{SyncGroupRequest, SyncGroupResponse};
@@ -57,7 +51,6 @@ const RECORDS: Offset = 3;
 /// The state of the node, and the requests that it has received.
 #[derive(Default)]
 struct State {
-    port: i32,
     /// Whether each partition of the topic `t` has a leader.
     led: Vec<bool>,
     /// Whether the topic is internal.
@@ -95,14 +88,14 @@ impl State {
         match asked.key {
             ApiKey::Metadata => {
                 self.may_create |= asked.read::<MetadataRequest>().allow_auto_topic_creation;
-                asked.answer::<MetadataRequest>(&self.metadata())
+                asked.answer::<MetadataRequest>(&self.metadata(asked.port))
             }
             ApiKey::FindCoordinator => {
                 let missing = ErrorCode::CoordinatorNotAvailable.code();
                 asked.answer::<FindCoordinatorRequest>(&FindCoordinatorResponse {
                     error_code: if self.is_uncoordinated { missing } else { 0 },
                     host: "127.0.0.1".to_owned(),
-                    port: self.port,
+                    port: asked.port,
                     node_id: 1,
                     ..Default::default()
                 })
@@ -152,7 +145,10 @@ impl State {
                 self.commit(&asked.read());
                 asked.answer::<OffsetCommitRequest>(&OffsetCommitResponse::default())
             }
-            ApiKey::ListOffsets => asked.answer::<ListOffsetsRequest>(&begins(&asked.read())),
+            // No record is newer than any requested timestamp.
+            ApiKey::ListOffsets => {
+                asked.answer_offsets(|_, time| Ok(if time >= 0 { -1 } else { 0 }))
+            }
             ApiKey::Fetch => asked.answer::<FetchRequest>(&self.fetch(&asked.read())),
             _ => None,
         }
@@ -184,34 +180,16 @@ impl State {
         answer
     }
 
-    fn metadata(&self) -> MetadataResponse {
-        let broker = MetadataResponseBroker {
-            node_id: 1,
-            host: "127.0.0.1".to_owned(),
-            port: self.port,
-            ..Default::default()
-        };
-        let partitions = self.led.iter().zip(0..).map(|(led, partition_index)| {
-            let leader_id = if *led { 1 } else { -1 };
-            let leader_epoch = self.leader_epoch;
-            MetadataResponsePartition {
-                partition_index,
-                leader_id,
-                leader_epoch,
-                ..Default::default()
-            }
-        });
-        let missing =
-            if self.led.is_empty() { ErrorCode::UnknownTopicOrPartition.code() } else { 0 };
-        let topic = MetadataResponseTopic {
-            error_code: missing,
-            name: Some("t".to_owned()),
-            topic_id: self.topic_id,
-            is_internal: self.is_internal,
-            partitions: partitions.collect(),
-            ..Default::default()
-        };
-        MetadataResponse { brokers: vec![broker], topics: vec![topic], ..Default::default() }
+    fn metadata(&self, port: i32) -> MetadataResponse {
+        let leaders: Vec<_> = self.led.iter().map(|led| if *led { 1 } else { -1 }).collect();
+        let mut metadata = testing::metadata(&[(1, port)], "t", &leaders);
+        let topic = &mut metadata.topics[0];
+        (topic.topic_id, topic.is_internal) = (self.topic_id, self.is_internal);
+        topic.partitions.iter_mut().for_each(|one| one.leader_epoch = self.leader_epoch);
+        if self.led.is_empty() {
+            topic.error_code = ErrorCode::UnknownTopicOrPartition.code();
+        }
+        metadata
     }
 }
 
@@ -225,20 +203,6 @@ fn assigned(asked: &ConsumerGroupHeartbeatRequest) -> ConsumerGroupHeartbeatResp
         assignment: asked.topic_partitions.is_some().then_some(assignment),
         ..Default::default()
     }
-}
-
-fn begins(asked: &ListOffsetsRequest) -> ListOffsetsResponse {
-    let topics = asked.topics.iter().map(|topic| {
-        let partitions = topic.partitions.iter().map(|partition| ListOffsetsPartitionResponse {
-            partition_index: partition.partition_index,
-            // No record is newer than any requested timestamp.
-            offset: if partition.timestamp >= 0 { -1 } else { 0 },
-            ..Default::default()
-        });
-        let partitions = partitions.collect();
-        ListOffsetsTopicResponse { name: topic.name.clone(), partitions, ..Default::default() }
-    });
-    ListOffsetsResponse { topics: topics.collect(), ..Default::default() }
 }
 
 fn fetched(asked: &FetchRequest) -> FetchResponse {
@@ -275,7 +239,6 @@ async fn start_reading(
     let state = Arc::new(Mutex::new(State { led: led.to_vec(), ..State::default() }));
     let asked = Arc::clone(&state);
     let address = testing::serve(&VERSIONS, move |request| asked.lock().answer(request)).await;
-    state.lock().port = address.rsplit(':').next().expect("a port").parse().expect("a number");
     let properties = [
         ("bootstrap.servers", address.as_str()),
         ("group.id", "g"),

@@ -16,10 +16,7 @@ use vltava_protocol::wire::api_key::ApiKey;
 use vltava_protocol::wire::messages::find_coordinator::{
     FindCoordinatorRequest, FindCoordinatorResponse,
 };
-use vltava_protocol::wire::messages::metadata::{
-    MetadataRequest, MetadataResponse, MetadataResponseBroker, MetadataResponsePartition,
-    MetadataResponseTopic,
-};
+use vltava_protocol::wire::messages::metadata::{MetadataRequest, MetadataResponse};
 use vltava_protocol::wire::messages::share_acknowledge::{
     ShareAcknowledgeRequest, ShareAcknowledgeResponse,
 };
@@ -46,7 +43,6 @@ const LOST: NodeId = 0;
 /// The state of the node, and the requests that it has received.
 #[derive(Default)]
 struct State {
-    port: i32,
     /// The id of the node.
     id: NodeId,
     /// The port of another node, which leads a partition of its own and cannot be reached.
@@ -69,11 +65,11 @@ struct State {
 impl State {
     fn answer(&mut self, asked: &Asked) -> Option<Bytes> {
         match asked.key {
-            ApiKey::Metadata => asked.answer::<MetadataRequest>(&self.metadata()),
+            ApiKey::Metadata => asked.answer::<MetadataRequest>(&self.metadata(asked.port)),
             ApiKey::FindCoordinator => {
                 asked.answer::<FindCoordinatorRequest>(&FindCoordinatorResponse {
                     host: "127.0.0.1".to_owned(),
-                    port: self.port,
+                    port: asked.port,
                     node_id: self.id,
                     ..Default::default()
                 })
@@ -124,26 +120,13 @@ impl State {
         }
     }
 
-    fn metadata(&self) -> MetadataResponse {
-        let nodes = [(self.id, Some(self.port)), (LOST, self.lost_port)];
-        let nodes = nodes.into_iter().filter_map(|(id, port)| Some((id, port?)));
-        let (mut brokers, mut partitions) = (Vec::new(), Vec::new());
-        for (partition_index, (node_id, port)) in (0..).zip(nodes) {
-            let host = "127.0.0.1".to_owned();
-            brokers.push(MetadataResponseBroker { node_id, host, port, ..Default::default() });
-            partitions.push(MetadataResponsePartition {
-                leader_id: node_id,
-                partition_index,
-                ..Default::default()
-            });
-        }
-        let topic = MetadataResponseTopic {
-            name: Some("t".to_owned()),
-            topic_id: Uuid::ONE,
-            partitions,
-            ..Default::default()
-        };
-        MetadataResponse { brokers, topics: vec![topic], ..Default::default() }
+    fn metadata(&self, port: i32) -> MetadataResponse {
+        let mut brokers = vec![(self.id, port)];
+        brokers.extend(self.lost_port.map(|port| (LOST, port)));
+        let leaders: Vec<_> = brokers.iter().map(|(id, _)| *id).collect();
+        let mut metadata = testing::metadata(&brokers, "t", &leaders);
+        metadata.topics[0].topic_id = Uuid::ONE;
+        metadata
     }
 
     fn fetched(&mut self) -> ShareFetchResponse {
@@ -179,16 +162,10 @@ fn run(work: impl Future<Output = ()>) {
     runtime.expect("a runtime").block_on(work);
 }
 
-fn port(address: &str) -> i32 {
-    let (_, port) = address.split_once(':').expect("a port");
-    port.parse().expect("a number")
-}
-
 async fn start() -> (ShareConsumer, Arc<Mutex<State>>) {
     let state = Arc::new(Mutex::new(State { id: 1, ..Default::default() }));
     let shared = Arc::clone(&state);
     let address = testing::serve(&VERSIONS, move |asked| shared.lock().answer(asked)).await;
-    state.lock().port = port(&address);
     let properties = [("bootstrap.servers", address.as_str()), ("group.id", "g")];
     let properties = properties.map(|(name, value)| (name.to_owned(), value.to_owned()));
     let settings = Settings::new("t", &properties.to_vec()).expect("they make sense");
@@ -273,7 +250,7 @@ fn a_lost_node_keeps_no_other_waiting() {
     run(async {
         let (mut consumer, state) = start().await;
         let (_socket, address) = testing::refusing();
-        state.lock().lost_port = Some(port(&address));
+        state.lock().lost_port = Some(testing::port(&address));
         assert_eq!(next(&mut consumer).await.1, [0]);
         assert_eq!(next(&mut consumer).await.1, [1]);
     });

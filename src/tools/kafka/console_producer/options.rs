@@ -111,7 +111,10 @@ mod tests {
         let producer = options.producer;
         assert_eq!((producer.linger, producer.send_now), (Duration::from_millis(5), true));
         assert_eq!((producer.acks, producer.compression.codec), (1, Codec::Gzip));
-        assert_eq!((producer.connection.client_id.as_str(), producer.retries), ("console-producer", 3));
+        assert_eq!(
+            (producer.connection.client_id.as_str(), producer.retries),
+            ("console-producer", 3)
+        );
     }
 
     #[test]

@@ -244,14 +244,7 @@ mod tests {
     use super::*;
     use vltava_client::{Settings, testing};
     use vltava_protocol::wire::api_key::ApiKey;
-    use vltava_protocol::wire::messages::list_offsets::{
-        ListOffsetsPartitionResponse, ListOffsetsRequest, ListOffsetsResponse,
-        ListOffsetsTopicResponse,
-    };
-    use vltava_protocol::wire::messages::metadata::{
-        MetadataRequest, MetadataResponse, MetadataResponseBroker, MetadataResponsePartition,
-        MetadataResponseTopic,
-    };
+    use vltava_protocol::wire::messages::metadata::MetadataRequest;
 
     #[test]
     fn topics_with_partitions() {
@@ -261,55 +254,22 @@ mod tests {
         assert!(parse("t:x").is_err() && parse("t:").is_err() && parse("t:0,,1").is_err());
     }
 
-    fn metadata(address: &str) -> MetadataResponse {
-        let (host, port) = address.split_once(':').expect("a port");
-        let (host, port) = (host.to_owned(), port.parse().expect("a number"));
-        let broker = MetadataResponseBroker { node_id: 1, host, port, ..Default::default() };
-        let partition = |partition_index| MetadataResponsePartition {
-            partition_index,
-            leader_id: 1,
-            ..Default::default()
-        };
-        let partitions = (0..2).map(partition).collect();
-        let name = Some("t".to_owned());
-        let topic = MetadataResponseTopic { name, partitions, ..Default::default() };
-        MetadataResponse { brokers: vec![broker], topics: vec![topic], ..Default::default() }
-    }
-
     /// The end offsets of two partitions. The request for the second fails the first `refusals` times.
     fn ends(mut refusals: u32, deadline: Duration) -> Result<Offsets, Exception> {
         let work = async {
-            let address = std::sync::Arc::new(std::sync::OnceLock::new());
-            let told = std::sync::Arc::clone(&address);
             let versions = [(ApiKey::Metadata, 9), (ApiKey::ListOffsets, 5)];
             let node = testing::serve(&versions, move |asked| {
                 if asked.key == ApiKey::Metadata {
-                    let address: &String = told.get().expect("it is set");
-                    return asked.answer::<MetadataRequest>(&metadata(address));
+                    let metadata = testing::metadata(&[(1, asked.port)], "t", &[1, 1]);
+                    return asked.answer::<MetadataRequest>(&metadata);
                 }
-                let request: ListOffsetsRequest = asked.read();
-                let partitions = request.topics[0].partitions.iter().map(|partition| {
-                    let refuses = partition.partition_index == 1 && refusals > 0;
+                asked.answer_offsets(|partition, _| {
+                    let refuses = partition == 1 && refusals > 0;
                     refusals -= u32::from(refuses);
-                    let code =
-                        if refuses { ErrorCode::LeaderNotAvailable } else { ErrorCode::None };
-                    ListOffsetsPartitionResponse {
-                        partition_index: partition.partition_index,
-                        error_code: code.code(),
-                        offset: 7,
-                        ..Default::default()
-                    }
-                });
-                let (name, partitions) = ("t".to_owned(), partitions.collect());
-                let topics =
-                    vec![ListOffsetsTopicResponse { name, partitions, ..Default::default() }];
-                asked.answer::<ListOffsetsRequest>(&ListOffsetsResponse {
-                    topics,
-                    ..Default::default()
+                    if refuses { Err(ErrorCode::LeaderNotAvailable) } else { Ok(7) }
                 })
             });
             let node = node.await;
-            address.set(node.clone()).expect("it is set once");
             let mut cluster = Cluster::new(&node, Settings::default(), deadline);
             let topic_partitions = [TopicPartition::new("t", 0), TopicPartition::new("t", 1)];
             end_offsets(&mut cluster, &topic_partitions).await

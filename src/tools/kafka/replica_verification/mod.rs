@@ -16,9 +16,7 @@ use vltava_client::offsets::list_offsets;
 use vltava_client::{ClientError, Cluster, fetch};
 use vltava_protocol::clock::Clock;
 use vltava_protocol::types::{Millis, NodeId, Offset, TopicPartition};
-use vltava_protocol::wire::messages::fetch::{
-    FetchRequest, FetchResponse, ReplicaState,
-};
+use vltava_protocol::wire::messages::fetch::{FetchRequest, FetchResponse, ReplicaState};
 
 const USAGE: Usage = Usage::new(include_str!("../../usage/replica-verification.txt"));
 const LOGGER: &str = "org.apache.kafka.tools.ReplicaVerificationTool";
@@ -176,7 +174,9 @@ async fn fetch(
             Err(error) => Err(error),
         };
         let mut found = match outcome {
-            Ok(answer) => BTreeMap::from_iter(fetch::named_partitions(cluster, partitions.iter(), answer)),
+            Ok(answer) => {
+                BTreeMap::from_iter(fetch::named_partitions(cluster, partitions.iter(), answer))
+            }
             Err(error) => {
                 tracing::warn!(node, %error, "a broker did not answer");
                 silent = true;
@@ -209,7 +209,8 @@ fn request(
         let position = positions.get(place).copied().unwrap_or(0);
         cluster.target(place).read_from(position, options.fetch_bytes)
     });
-    let mut request = FetchRequest { max_wait_ms: options.max_wait_ms, min_bytes: 1, ..fetch::request(wanted) };
+    let mut request =
+        FetchRequest { max_wait_ms: options.max_wait_ms, min_bytes: 1, ..fetch::request(wanted) };
     if version <= PLAIN_REPLICA_VERSION_MAX {
         request.replica_id = DEBUGGING_REPLICA;
     } else {

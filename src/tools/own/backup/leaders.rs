@@ -43,9 +43,7 @@ mod tests {
     use super::*;
     use vltava_client::{Settings, testing};
     use vltava_protocol::wire::api_key::ApiKey;
-    use vltava_protocol::wire::messages::metadata::{
-        MetadataRequest, MetadataResponse, MetadataResponsePartition, MetadataResponseTopic,
-    };
+    use vltava_protocol::wire::messages::metadata::MetadataRequest;
 
     #[tokio::test]
     async fn one_partition_without_a_leader_is_noticed() {
@@ -53,16 +51,7 @@ mod tests {
         let versions = [(ApiKey::Metadata, 9)];
         let address = testing::serve(&versions, move |asked| {
             let leaders = [1, second.pop().unwrap_or(-1)];
-            let partition =
-                |leader_id| MetadataResponsePartition { leader_id, ..Default::default() };
-            let partitions = leaders.map(partition).into();
-            let topic = MetadataResponseTopic {
-                name: Some("t".to_owned()),
-                partitions,
-                ..Default::default()
-            };
-            let answer = MetadataResponse { topics: vec![topic], ..Default::default() };
-            asked.answer::<MetadataRequest>(&answer)
+            asked.answer::<MetadataRequest>(&testing::metadata(&[], "t", &leaders))
         });
         let time_limit = Duration::from_secs(20);
         let mut cluster = Cluster::new(&address.await, Settings::default(), time_limit);

@@ -4,9 +4,9 @@
 //! from the records already read (KIP-320).
 
 use super::leaders::{at_leader, lost};
-use vltava_client::partition::Target;
 use vltava_client::consumer::{Chunk, gap};
 use vltava_client::offsets::list_offset;
+use vltava_client::partition::Target;
 use vltava_client::{ClientError, Cluster, Connection, fetch};
 use vltava_protocol::error::{ApiError, ErrorCode};
 use vltava_protocol::types::{LeaderEpoch, Millis, NONE, Offset, TopicPartition};
@@ -51,7 +51,10 @@ impl<'a> Reader<'a> {
         from: Offset,
         bytes_max: i32,
     ) -> Result<Fetched, ClientError> {
-        at_leader(cluster, self.at, async |cluster, leader| self.fetch_once(cluster, leader, from, bytes_max).await).await
+        at_leader(cluster, self.at, async |cluster, leader| {
+            self.fetch_once(cluster, leader, from, bytes_max).await
+        })
+        .await
     }
 
     async fn fetch_once(
@@ -104,7 +107,8 @@ impl<'a> Reader<'a> {
     fn request(&self, from: Offset, bytes_max: i32, leader_epoch: LeaderEpoch) -> FetchRequest {
         // The log can only diverge after a change of leader.
         let last = self.last.filter(|(leader, _)| *leader < leader_epoch);
-        let (at, mut partition) = Target::from(self.at).in_epoch(leader_epoch).read_from(from, bytes_max);
+        let (at, mut partition) =
+            Target::from(self.at).in_epoch(leader_epoch).read_from(from, bytes_max);
         partition.last_fetched_epoch = last.map_or(NONE, |(_, batch)| batch);
         FetchRequest {
             max_wait_ms: 500,

@@ -1,7 +1,6 @@
 //! Backups of a partition that changes meanwhile, against a scripted mock broker.
 
 use std::ops::ControlFlow;
-use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
 use super::bucket::Bucket;
@@ -19,13 +18,7 @@ use vltava_protocol::wire::messages::fetch::{
     EpochEndOffset, FetchPartition, FetchRequest, FetchResponse, FetchableTopicResponse,
     PartitionData,
 };
-use vltava_protocol::wire::messages::list_offsets::{
-    ListOffsetsPartitionResponse, ListOffsetsRequest, ListOffsetsResponse, ListOffsetsTopicResponse,
-};
-use vltava_protocol::wire::messages::metadata::{
-    MetadataRequest, MetadataResponse, MetadataResponseBroker, MetadataResponsePartition,
-    MetadataResponseTopic,
-};
+use vltava_protocol::wire::messages::metadata::MetadataRequest;
 use vltava_protocol::wire::records::BatchBuilder;
 
 /// The partition as the node has it.
@@ -50,32 +43,18 @@ fn refusal(code: ErrorCode) -> Option<PartitionData> {
     Some(PartitionData { error_code: code.code(), ..Default::default() })
 }
 
-fn metadata(port: i32, leader_epoch: LeaderEpoch) -> MetadataResponse {
-    let host = "127.0.0.1".to_owned();
-    let brokers = vec![MetadataResponseBroker { host, port, ..Default::default() }];
-    let partitions = vec![MetadataResponsePartition { leader_epoch, ..Default::default() }];
-    let name = Some("t".to_owned());
-    let topics = vec![MetadataResponseTopic { name, partitions, ..Default::default() }];
-    MetadataResponse { brokers, topics, ..Default::default() }
-}
-
 /// The address of a node whose log has the offsets 0 to 2 at first.
 async fn serve(fetch: Fetch) -> String {
-    let (port, mut log) = (Arc::new(OnceLock::new()), Log { start: 0, end: 3, leader_epoch: 0 });
-    let own = Arc::clone(&port);
+    let mut log = Log { start: 0, end: 3, leader_epoch: 0 };
     let versions = [(ApiKey::Metadata, 9), (ApiKey::ListOffsets, 6), (ApiKey::Fetch, 12)];
     let address = testing::serve(&versions, move |asked| match asked.key {
         ApiKey::Metadata => {
-            asked.answer::<MetadataRequest>(&metadata(*own.get()?, log.leader_epoch))
+            let mut metadata = testing::metadata(&[(0, asked.port)], "t", &[0]);
+            metadata.topics[0].partitions[0].leader_epoch = log.leader_epoch;
+            asked.answer::<MetadataRequest>(&metadata)
         }
         ApiKey::ListOffsets => {
-            let time = asked.read::<ListOffsetsRequest>().topics[0].partitions[0].timestamp;
-            let offset = if time == EARLIEST { log.start } else { log.end };
-            let partitions = vec![ListOffsetsPartitionResponse { offset, ..Default::default() }];
-            let name = "t".to_owned();
-            let topics = vec![ListOffsetsTopicResponse { name, partitions, ..Default::default() }];
-            asked
-                .answer::<ListOffsetsRequest>(&ListOffsetsResponse { topics, ..Default::default() })
+            asked.answer_offsets(|_, time| Ok(if time == EARLIEST { log.start } else { log.end }))
         }
         _ => {
             let found = fetch(&mut log, &asked.read::<FetchRequest>().topics[0].partitions[0]);
@@ -87,10 +66,7 @@ async fn serve(fetch: Fetch) -> String {
             })
         }
     });
-    let address = address.await;
-    let number = address.rsplit(':').next().and_then(|text| text.parse().ok());
-    port.set(number.expect("a port")).expect("it is set once");
-    address
+    address.await
 }
 
 /// The offsets in the backup and the lines about it, or its error.

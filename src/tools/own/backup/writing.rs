@@ -64,7 +64,9 @@ impl Writer<'_> {
                 self.apply_limits().await?;
             }
             for (first, batch) in &prepared.batches {
-                let writing = at_leader(self.cluster, at, async |_, leader| produce::send(leader, at.into(), batch.clone(), TIMEOUT_MS).await);
+                let writing = at_leader(self.cluster, at, async |_, leader| {
+                    produce::send(leader, at.into(), batch.clone(), TIMEOUT_MS).await
+                });
                 let written = writing.await?;
                 if written != *first {
                     return Err(terse(format!(

@@ -4,7 +4,6 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::time::{Duration, Instant};
 
 use super::{history, place};
-use vltava_protocol::wire::messages::list_offsets::ListOffsetsRequest;
 use crate::own::cluster_status::{self, Seen};
 use crate::own::command::Failure;
 use crate::own::why::answer::{Answer, Cause};
@@ -22,6 +21,7 @@ use vltava_protocol::wire::messages::describe_log_dirs::DescribableLogDirTopic;
 use vltava_protocol::wire::messages::describe_topic_partitions::{
     Cursor, DescribeTopicPartitionsRequest, DescribeTopicPartitionsResponsePartition, TopicRequest,
 };
+use vltava_protocol::wire::messages::list_offsets::ListOffsetsRequest;
 use vltava_protocol::wire::records::BatchHeader;
 
 /// The time between two readings of the replicas' end offsets.
