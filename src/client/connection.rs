@@ -316,7 +316,7 @@ impl Connection {
 
     /// Queues a request that gets no response: Produce with `acks=0`. The returned future completes when it is written
     /// to the socket.
-    pub fn start_without_response<R: Request>(
+    pub(crate) fn start_without_response<R: Request>(
         &self,
         request: &R,
         version: i16,

@@ -1,7 +1,6 @@
 //! The producer of the tools: that of [`vltava_client::producer`], with Kafka's properties and Java's exceptions. The
 //! properties are checked against each other as Kafka's client does.
 
-use std::ops::{Deref, DerefMut};
 use std::time::Duration;
 
 use crate::clients::client_config::{Client, ClientConfig, config_exception, invalid};
@@ -20,21 +19,7 @@ const ROUND_ROBIN: &str = "org.apache.kafka.clients.producer.RoundRobinPartition
 pub(crate) struct Settings {
     /// The settings of connections.
     config: ClientConfig,
-    writing: producer::Settings,
-}
-
-impl Deref for Settings {
-    type Target = producer::Settings;
-
-    fn deref(&self) -> &Self::Target {
-        &self.writing
-    }
-}
-
-impl DerefMut for Settings {
-    fn deref_mut(&mut self) -> &mut Self::Target {
-        &mut self.writing
-    }
+    pub(crate) writing: producer::Settings,
 }
 
 impl Settings {
@@ -187,7 +172,7 @@ mod tests {
     fn values_and_defaults() {
         let settings =
             settings("acks=1 linger.ms=0 compression.type=zstd compression.zstd.level=7");
-        let settings = settings.expect("it makes sense");
+        let settings = settings.expect("it makes sense").writing;
         assert_eq!((settings.acks, settings.idempotent), (1, false));
         assert_eq!(settings.compression, Compression { codec: Codec::Zstd, level: Some(7) });
         assert_eq!((settings.linger, settings.batch_bytes), (Duration::ZERO, 16_384));
@@ -195,7 +180,7 @@ mod tests {
 
     #[test]
     fn idempotence_is_the_default_and_conflicting_settings_are_refused() {
-        let is_idempotent = |text| settings(text).map(|settings| settings.idempotent);
+        let is_idempotent = |text| settings(text).map(|settings| settings.writing.idempotent);
         for text in ["", "enable.idempotence=TRUE", "transactional.id=t"] {
             assert_eq!(is_idempotent(text), Ok(true), "{text}");
         }
@@ -217,7 +202,8 @@ mod tests {
 
     #[test]
     fn the_delivery_timeout_covers_one_attempt() {
-        let timeout = |text| settings(text).map(|settings| settings.delivery_timeout.as_secs());
+        let timeout =
+            |text| settings(text).map(|settings| settings.writing.delivery_timeout.as_secs());
         assert_eq!(timeout("linger.ms=200000"), Ok(230));
         let thrown = timeout("delivery.timeout.ms=100").expect_err("it is too short");
         assert_eq!(thrown.message, "Failed to construct kafka producer");
@@ -225,7 +211,7 @@ mod tests {
 
     #[test]
     fn partitioners() {
-        let partitioning = |text| settings(text).map(|settings| settings.partitioning);
+        let partitioning = |text| settings(text).map(|settings| settings.writing.partitioning);
         assert_eq!(partitioning("partitioner.ignore.keys=true"), Ok(Partitioning::Sticky));
         let round_robin = format!("partitioner.class={ROUND_ROBIN}");
         assert_eq!(partitioning(&round_robin), Ok(Partitioning::RoundRobin));

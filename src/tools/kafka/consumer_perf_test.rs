@@ -38,26 +38,45 @@ fn options(args: &[String]) -> Result<Options, Stop> {
     given.require(&["bootstrap-server"])?;
     one_of(&given, ["include", "topic"])?;
     one_of(&given, ["messages", "num-records"])?;
-    let records = match given.number::<i64>("num-records")? {
-        Some(records) => records,
-        None => given.number::<i64>("messages")?.unwrap_or_default(),
-    };
-    let interval: i64 = given.number("reporting-interval")?.unwrap_or(5000);
-    if interval <= 0 {
-        return Err(
-            Exception::illegal_argument("Reporting interval must be greater than 0.").into()
-        );
-    }
-    let timeout: i64 = given.number("timeout")?.unwrap_or(10_000);
-    let ms = |number: i64| Duration::from_millis(u64::try_from(number).unwrap_or(0));
+    let records = records(&given)?;
+    let interval = Duration::from_millis(interval_ms(&given)?.unsigned_abs());
+    let timeout = timeout(&given)?;
     Ok(Options {
         consumer: settings(&given)?,
-        records: u64::try_from(records).unwrap_or(0),
+        records,
         detailed: given.has("show-detailed-stats"),
         hide_header: given.has("hide-header"),
-        interval: ms(interval),
-        timeout: ms(timeout),
+        interval,
+        timeout,
     })
+}
+
+/// The number of records to consume.
+pub(super) fn records(given: &Given) -> Result<u64, Exception> {
+    let name = if given.has("num-records") { "num-records" } else { "messages" };
+    Ok(u64::try_from(given.number::<i64>(name)?.unwrap_or_default()).unwrap_or(0))
+}
+
+/// The reporting interval.
+pub(super) fn interval_ms(given: &Given) -> Result<Millis, Exception> {
+    match given.number("reporting-interval")?.unwrap_or(5000) {
+        ..=0 => Err(Exception::illegal_argument("Reporting interval must be greater than 0.")),
+        interval_ms => Ok(interval_ms),
+    }
+}
+
+/// The longest wait for a record.
+pub(super) fn timeout(given: &Given) -> Result<Duration, Exception> {
+    let timeout: i64 = given.number("timeout")?.unwrap_or(10_000);
+    Ok(Duration::from_millis(u64::try_from(timeout).unwrap_or(0)))
+}
+
+/// Warns that the records have not all come.
+pub(super) fn warn_of_timeout(timeout: Duration) {
+    let timeout = timeout.as_millis();
+    say(&format!(
+        "WARNING: Exiting before consuming the expected number of records: timeout ({timeout} ms) exceeded. You can use the --timeout option to increase the timeout.\n"
+    ));
 }
 
 /// Fails unless exactly one of two options is given.
@@ -72,13 +91,8 @@ pub(crate) fn one_of(given: &Given, names: [&str; 2]) -> Result<(), Stop> {
 }
 
 fn settings(given: &Given) -> Result<Settings, Exception> {
-    let mut properties = Vec::new();
-    for file in ["consumer.config", "command-config"] {
-        if let Some(path) = given.value(file)? {
-            properties.extend(tool::properties_of(path)?);
-        }
-    }
-    properties.extend(tool::properties_in(&given.values("command-property")));
+    let files = ["consumer.config", "command-config"];
+    let mut properties = tool::properties_given(given, &files, &["command-property"])?;
     let subject = match given.value("topic")? {
         Some(topic) => Subject::Topic(topic.to_owned()),
         None => Subject::Include(given.value("include")?.unwrap_or_default().to_owned()),
@@ -165,10 +179,7 @@ async fn consume(options: Options) -> Result<(), Exception> {
     progress.end();
     consumer.close().await;
     if all.records < options.records {
-        let timeout = options.timeout.as_millis();
-        say(&format!(
-            "WARNING: Exiting before consuming the expected number of records: timeout ({timeout} ms) exceeded. You can use the --timeout option to increase the timeout.\n"
-        ));
+        warn_of_timeout(options.timeout);
     }
     if !options.detailed {
         let ended = started + i64::try_from(elapsed.as_millis()).unwrap_or(0);

@@ -110,8 +110,8 @@ async fn measure(options: Options) -> Result<(), Exception> {
     // The first poll finds the end offsets of the partitions.
     consumer.poll(Some(Instant::now() + Duration::from_millis(1))).await?;
     let mut settings = ProducerSettings::new(&properties)?;
-    settings.send_now = true;
-    settings.linger = Duration::ZERO;
+    settings.writing.send_now = true;
+    settings.writing.linger = Duration::ZERO;
     let mut producer: Producer<()> = settings.producer(&topic);
     let mut latencies = Vec::with_capacity(usize::try_from(options.records).unwrap_or(0));
     let mut total = Duration::ZERO;

@@ -8,7 +8,9 @@ use std::time::{Duration, Instant};
 
 use tokio::task::LocalSet;
 
-use super::consumer_perf_test::{Consumed, megabytes, one_of, stamp};
+use super::consumer_perf_test::{
+    Consumed, interval_ms, megabytes, one_of, records, stamp, timeout, warn_of_timeout,
+};
 use crate::clients::share_consumer::settings::Settings;
 use crate::clients::share_consumer::{AcknowledgeType, ShareConsumer};
 use crate::options::{Exception, Given, Stop, Usage};
@@ -54,27 +56,15 @@ fn options(args: &[String]) -> Result<(Given, Options), Stop> {
             say(&format!("Warning: --{old} is deprecated. Use --{new} instead.\n"));
         }
     }
-    let records = match given.number::<i64>("num-records")? {
-        Some(records) => records,
-        None => given.number::<i64>("messages")?.unwrap_or_default(),
-    };
-    let timeout: i64 = given.number("timeout")?.unwrap_or(10_000);
     let options = Options {
-        records: u64::try_from(records).unwrap_or(0),
+        records: records(&given)?,
         detailed: given.has("show-detailed-stats"),
         by_consumer: given.has("show-consumer-stats"),
         hide_header: given.has("hide-header"),
-        interval_ms: interval(&given),
-        timeout: Duration::from_millis(u64::try_from(timeout).unwrap_or(0)),
+        interval_ms: interval_ms(&given),
+        timeout: timeout(&given)?,
     };
     Ok((given, options))
-}
-
-fn interval(given: &Given) -> Result<i64, Exception> {
-    match given.number("reporting-interval")?.unwrap_or(5000) {
-        ..=0 => Err(Exception::illegal_argument("Reporting interval must be greater than 0.")),
-        interval_ms => Ok(interval_ms),
-    }
 }
 
 /// The settings of each member.
@@ -136,10 +126,7 @@ async fn consume(settings: Vec<Settings>, options: Rc<Options>) -> Result<(), Ex
         }
     }
     if sum.records < options.records {
-        let timeout = options.timeout.as_millis();
-        say(&format!(
-            "WARNING: Exiting before consuming the expected number of records: timeout ({timeout} ms) exceeded. You can use the --timeout option to increase the timeout.\n"
-        ));
+        warn_of_timeout(options.timeout);
     }
     for part in &mut parts {
         part.consumer.commit().await?;

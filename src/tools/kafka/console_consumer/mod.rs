@@ -67,59 +67,76 @@ fn not_started(stop: Stop, usage: &Usage, logger: &str) -> i32 {
     })
 }
 
-/// Prints records until there are enough, none comes in time, or the user interrupts the tool. Returns their number and
-/// the exit code.
 async fn consume(options: Options, formatter: &Formatter) -> (u64, i32) {
     let max = options.max_messages.unwrap_or(u64::MAX);
     let timeout = options.timeout_ms.map(Duration::from_millis);
     let mut consumer = Consumer::new(options.consumer);
+    let poll = async |consumer: &mut Consumer, end| {
+        let polled = consumer.poll(end).await;
+        // This tool does not show rebalances, but their queue must not grow.
+        while consumer.event().is_some() {}
+        polled
+    };
+    let print = async |consumer: &mut Consumer, chunk: &Chunk, count: &mut u64| {
+        print(consumer, chunk, formatter, (max - *count, options.skips_errors), count).await
+    };
+    let (count, mut code) = print_all(&mut consumer, (max, timeout), LOGGER, poll, print).await;
+    tool::unless_interrupted(consumer.close(), &mut code).await;
+    (count, code)
+}
+
+/// Prints records until there are `max`, none comes in time, or the user interrupts the tool. Returns their number and
+/// the exit code.
+async fn print_all<C, R>(
+    consumer: &mut C,
+    (max, timeout): (u64, Option<Duration>),
+    logger: &str,
+    poll: impl AsyncFn(&mut C, Option<Instant>) -> Result<Option<R>, Exception>,
+    print: impl AsyncFn(&mut C, &R, &mut u64) -> Result<(), End>,
+) -> (u64, i32) {
     let (mut count, mut code) = (0, 0);
     let mut interrupt = std::pin::pin!(tool::told_to_end());
     let mut end = timeout.map(|timeout| Instant::now() + timeout);
     while count < max {
         let polled = tokio::select! {
-            polled = consumer.poll(end) => polled,
+            polled = poll(consumer, end) => polled,
             () = over(end) => Ok(None),
             signal = &mut interrupt => {
                 code = signal;
                 break;
             }
         };
-        // This tool does not show rebalances, but their queue must not grow.
-        while consumer.event().is_some() {}
-        let chunk = match polled {
-            Ok(Some(chunk)) => chunk,
+        let records = match polled {
+            Ok(Some(records)) => records,
             Ok(None) if end.is_some_and(|end| Instant::now() >= end) => {
-                log_end(&timed_out(), LOGGER);
+                log_end(&timed_out(), logger);
                 break;
             }
             Ok(None) => continue,
             Err(thrown) => {
-                log_end(&thrown, LOGGER);
+                log_end(&thrown, logger);
                 break;
             }
         };
-        let limits = (max - count, options.skips_errors);
-        let mut printing = Box::pin(print(&mut consumer, &chunk, formatter, limits, &mut count));
+        let mut printing = Box::pin(print(consumer, &records, &mut count));
         let printed = tokio::select! {
             printed = &mut printing => printed,
             signal = &mut interrupt => {
                 code = signal;
-                // If standard output is read quickly enough, the chunk is printed now and is not consumed again by the
-                // next run.
+                // If standard output is read quickly enough, the records are printed now and are not consumed again by
+                // the next run.
                 let _ = tokio::time::timeout(LAST_WRITE, printing).await;
                 break;
             }
         };
         drop(printing);
         if let Err(end) = printed {
-            code = end.report(LOGGER);
+            code = end.report(logger);
             break;
         }
         // The timeout starts again for each wait.
         end = timeout.map(|timeout| Instant::now() + timeout);
     }
-    tool::unless_interrupted(consumer.close(), &mut code).await;
     (count, code)
 }
 

@@ -1,12 +1,12 @@
 //! `kafka-console-share-consumer`: prints the records that a share group delivers on standard output, with Kafka's
 //! options and messages. A record is acknowledged once it is printed.
 
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
 use super::formatter::Formatter;
 use super::options::{formatter, formatting, group};
 use super::pieces::{self, Piece};
-use super::{End, LAST_WRITE, log_end, not_started, over, timed_out, write};
+use super::{End, not_started, print_all, write};
 use crate::clients::share_consumer::settings::Settings;
 use crate::clients::share_consumer::{AcknowledgeType, Acquired, ShareConsumer};
 use crate::options::{Exception, Stop, Usage};
@@ -104,54 +104,19 @@ fn parse(args: &[String]) -> Result<(Settings, Options), Stop> {
     Ok((Settings::new(topic, &properties)?, options))
 }
 
-/// Prints records until there are enough, none comes in time, or the user interrupts the tool. Returns their number and
-/// the exit code.
 async fn consume(settings: Settings, options: &Options) -> (u64, i32) {
     let mut consumer = ShareConsumer::new(settings);
-    let (mut count, mut code) = (0, 0);
-    let mut interrupt = std::pin::pin!(tool::told_to_end());
-    let mut end = options.timeout.map(|timeout| Instant::now() + timeout);
-    while count < options.max_messages {
-        let polled = tokio::select! {
-            polled = consumer.poll(end) => polled,
-            () = over(end) => Ok(Vec::new()),
-            signal = &mut interrupt => {
-                code = signal;
-                break;
-            }
-        };
+    let poll = async |consumer: &mut ShareConsumer, end| {
+        let polled = consumer.poll(end).await;
         // This tool does not show the outcomes of acknowledgements, but their queue must not grow.
         while consumer.outcome().is_some() {}
-        let all = match polled {
-            Ok(all) if !all.is_empty() => all,
-            Ok(_) if end.is_some_and(|end| Instant::now() >= end) => {
-                log_end(&timed_out(), LOGGER);
-                break;
-            }
-            Ok(_) => continue,
-            Err(thrown) => {
-                log_end(&thrown, LOGGER);
-                break;
-            }
-        };
-        let mut printing = Box::pin(print(&mut consumer, &all, options, &mut count));
-        let printed = tokio::select! {
-            printed = &mut printing => printed,
-            signal = &mut interrupt => {
-                code = signal;
-                // Records that can still be written in time are acknowledged, and are not delivered again.
-                let _ = tokio::time::timeout(LAST_WRITE, printing).await;
-                break;
-            }
-        };
-        drop(printing);
-        if let Err(end) = printed {
-            code = end.report(LOGGER);
-            break;
-        }
-        // The timeout starts again for each wait.
-        end = options.timeout.map(|timeout| Instant::now() + timeout);
-    }
+        polled.map(|all| Some(all).filter(|all| !all.is_empty()))
+    };
+    let print = async |consumer: &mut ShareConsumer, all: &Vec<Acquired>, count: &mut u64| {
+        print(consumer, all, options, count).await
+    };
+    let limits = (options.max_messages, options.timeout);
+    let (count, mut code) = print_all(&mut consumer, limits, LOGGER, poll, print).await;
     tool::unless_interrupted(consumer.close(), &mut code).await;
     (count, code)
 }

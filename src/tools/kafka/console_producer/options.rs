@@ -79,7 +79,7 @@ fn checked(given: &Given) -> Result<Options, Exception> {
     set("bootstrap.servers", given.value("bootstrap-server")?.unwrap_or_default());
     let sync = given.has("sync");
     let mut settings = Settings::new(&producer)?;
-    settings.send_now = sync;
+    settings.writing.send_now = sync;
     Ok(Options {
         topic: given.value("topic")?.unwrap_or_default().to_owned(),
         reader,
@@ -108,7 +108,7 @@ mod tests {
              --command-property linger.ms=5 --compression-codec --sync",
         );
         let Ok(options) = options else { panic!("it makes sense") };
-        let producer = options.producer;
+        let producer = options.producer.writing;
         assert_eq!((producer.linger, producer.send_now), (Duration::from_millis(5), true));
         assert_eq!((producer.acks, producer.compression.codec), (1, Codec::Gzip));
         assert_eq!(

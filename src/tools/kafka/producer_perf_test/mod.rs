@@ -108,7 +108,7 @@ fn options(parsed: &Parsed) -> Result<Result<Options, Exception>, Stop> {
     let unsigned = |number: i64| u64::try_from(number).unwrap_or(0);
     Ok(properties(parsed).and_then(|properties| {
         let producer = Settings::new(&properties)?;
-        let is_transactional = producer.transactional_id.is_some();
+        let is_transactional = producer.writing.transactional_id.is_some();
         let duration = Duration::from_millis(unsigned(duration.unwrap_or(TRANSACTION_MS)));
         Ok(Options {
             transaction: is_transactional.then_some(duration),
