@@ -24,7 +24,7 @@ pub mod fetch;
 pub mod healer;
 pub mod identity;
 pub mod internal_topic;
-mod meter;
+pub mod meter;
 pub mod mirrors;
 pub mod offsets;
 pub mod partition;

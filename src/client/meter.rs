@@ -18,7 +18,7 @@ struct Sample {
 
 /// See the module.
 #[derive(Clone, Copy, Debug, Default)]
-pub(crate) struct Meter {
+pub struct Meter {
     count: u64,
     total: f64,
     /// The present window, and the one before it.
@@ -42,12 +42,12 @@ impl Meter {
     }
 
     /// The sum of all values.
-    pub(crate) fn total(&self) -> f64 {
+    pub fn total(&self) -> f64 {
         self.total
     }
 
     /// The number of values.
-    pub(crate) fn count(&self) -> f64 {
+    pub fn count(&self) -> f64 {
         self.count as f64
     }
 

@@ -9,11 +9,11 @@ use crate::meter::Meter;
 
 /// The counters of one address.
 #[derive(Clone, Copy, Debug, Default)]
-pub(crate) struct Counts {
+pub struct Counts {
     /// Requests, and their sizes in bytes.
-    pub(crate) requests: Meter,
+    pub requests: Meter,
     /// Responses, and their sizes in bytes.
-    pub(crate) responses: Meter,
+    pub responses: Meter,
     /// Connections that were opened.
     pub(crate) opened: Meter,
     /// Connections that were closed.
@@ -59,7 +59,7 @@ impl Traffic {
     }
 
     /// The total, and the counters of each address.
-    pub(crate) fn counts(&self) -> (Counts, BTreeMap<String, Counts>) {
+    pub fn counts(&self) -> (Counts, BTreeMap<String, Counts>) {
         self.counts.lock().clone()
     }
 }

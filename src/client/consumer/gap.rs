@@ -6,6 +6,7 @@
 
 use crate::partition::missing;
 use crate::{ClientError, Connection, offsets};
+use vltava_protocol::extensions::tag::GAP;
 use vltava_protocol::types::{Millis, Offset, TopicPartition};
 use vltava_protocol::wire::messages::describe_configs::{
     DescribeConfigsRequest, DescribeConfigsResource,
@@ -13,8 +14,7 @@ use vltava_protocol::wire::messages::describe_configs::{
 use vltava_protocol::wire::messages::fetch::{FetchRequest, PartitionData};
 use vltava_protocol::wire::messages::list_offsets::ListOffsetsRequest;
 
-/// The number of both tagged fields, and the first version of Fetch that can have them.
-const TAG: u32 = 30_307;
+/// The first version of Fetch that can have the tagged fields.
 const TAGS_VERSION_MIN: i16 = 12;
 /// The timestamp that means the beginning of a local log, and the first version of ListOffsets that has it.
 const EARLIEST_LOCAL: (Millis, i16) = (-4, 8);
@@ -25,24 +25,23 @@ const DISKLESS: &str = "diskless.enable";
 /// Asks the broker to explain each partition without records.
 pub fn ask(request: &mut FetchRequest, version: i16) {
     if version >= TAGS_VERSION_MIN {
-        request.unknown_tags.push(TAG, &[]);
+        request.unknown_tags.push(GAP, &[]);
     }
 }
 
 /// Whether a request asks the broker to explain empty partitions.
 pub fn is_asked(request: &FetchRequest) -> bool {
-    request.unknown_tags.iter().any(|(tag, _)| tag == TAG)
+    request.unknown_tags.get(GAP).is_some()
 }
 
 /// The broker's answer: there is no record from the fetch offset up to `end`. It is the fetch offset itself if records
 /// are only held back.
 pub fn attach(partition: &mut PartitionData, end: Offset) {
-    partition.unknown_tags.push(TAG, &end.to_be_bytes());
+    partition.unknown_tags.push(GAP, &end.to_be_bytes());
 }
 
 fn attached(partition: &PartitionData) -> Option<Offset> {
-    let (_, body) = partition.unknown_tags.iter().find(|(tag, _)| *tag == TAG)?;
-    Some(Offset::from_be_bytes(body.try_into().ok()?))
+    Some(Offset::from_be_bytes(partition.unknown_tags.get(GAP)?.try_into().ok()?))
 }
 
 /// The offset at which to resume after `answer`, an empty response to a fetch of `wanted`. `wanted.start` means to

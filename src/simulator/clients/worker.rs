@@ -120,7 +120,7 @@ impl Worker {
 
     /// Fetches records of one partition, and acknowledges them.
     async fn work(&mut self, place: &TopicPartition) -> Result<(), ClientError> {
-        let node = self.client.leader(place).await?;
+        let node = self.client.cluster.find_leader(place).await?;
         let connection = self.client.cluster.node(node).await?;
         let fetch = self.client.shared.deliveries.borrow_mut().begin(place, node);
         let Some(partition) = self.fetch(&connection, &fetch).await? else { return Ok(()) };

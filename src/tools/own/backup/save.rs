@@ -6,7 +6,7 @@
 use std::collections::BTreeMap;
 
 use super::copying::PartitionBackup;
-use super::leaders::{is_led, no_leader};
+use super::leaders::is_led;
 use super::limits;
 use super::manifest::{Acl, FORMAT, File, Manifest, Position, Quota, Topic};
 use super::place::Place;
@@ -18,6 +18,7 @@ use crate::own::command::counted;
 use crate::time;
 use crate::tool::{IncludeList, exception_class, terse};
 use vltava_client::offsets::committed;
+use vltava_client::partition::no_leader;
 use vltava_client::{ClientError, Cluster};
 use vltava_config::master_key;
 use vltava_log::encryption::MasterKeys;
