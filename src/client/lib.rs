@@ -6,8 +6,8 @@
 //! [`Connection`] is one socket: it numbers requests and matches responses to them. [`Pool`] is for nodes: one
 //! connection to each address, opened again when lost, without retries. [`Cluster`] is for tools: it finds nodes,
 //! leaders and coordinators by metadata, and retries transient errors. [`produce`], [`fetch`] and [`offsets`] have the
-//! single requests to a partition's leader, and [`internal_topic`] reads the brokers' own topics with them. [`producer`]
-//! writes a stream of records, and [`consumer`] reads topics, also as a member of a group.
+//! single requests to a partition's leader, and [`internal_topic`] reads the brokers' own topics with them.
+//! [`producer`] writes a stream of records, and [`consumer`] reads topics, also as a member of a group.
 //!
 //! # What must stay true
 //!
