@@ -89,16 +89,7 @@ fn start_traces() -> Result<(), Error> {
 
 /// Prints why one of the server's own commands does not start, and returns the exit code.
 pub(super) fn unparsed(stop: Stop) -> i32 {
-    match stop {
-        Stop::Help(text) => {
-            say(text);
-            0
-        }
-        Stop::Wrong(wrong) => {
-            complain(&wrong.text());
-            2
-        }
-    }
+    stop.report(2)
 }
 
 fn parse(arguments: &[String]) -> Result<Parsed, Stop> {

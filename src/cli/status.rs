@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 use std::path::PathBuf;
 use std::time::Duration;
 
-use super::{complain, say};
+use super::{complain, say, tool};
 use vltava_config::Sources;
 use vltava_network::http::{Endpoint, Message, Response, Url};
 use vltava_protocol::types::{Address, host_port};
@@ -141,9 +141,7 @@ fn exchange(address: &str, json: bool) -> Result<Response, String> {
         body: None,
         answer_max: ANSWER_BYTES_MAX,
     };
-    let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build();
-    let runtime = runtime.map_err(|error| error.to_string())?;
-    runtime.block_on(endpoint.call(&message, [CONNECT_TIMEOUT, ANSWER_TIMEOUT]))
+    tool::run(endpoint.call(&message, [CONNECT_TIMEOUT, ANSWER_TIMEOUT]))
 }
 
 #[cfg(test)]

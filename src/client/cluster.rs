@@ -14,6 +14,7 @@ use tokio::time::{Instant, timeout};
 use crate::connection::{Connection, Settings};
 use crate::controllers;
 use crate::failure::ClientError;
+use vltava_protocol::backoff::Backoff;
 use vltava_protocol::error::ErrorCode;
 use vltava_protocol::types::{
     Address, LeaderEpoch, NodeId, PartitionId, TopicPartition, Uuid, host_port, list_items,
@@ -27,8 +28,7 @@ use vltava_protocol::wire::messages::metadata::{
     MetadataRequest, MetadataRequestTopic, MetadataResponse,
 };
 
-const BACKOFF_MS: u64 = 100;
-const BACKOFF_MS_MAX: u64 = 1_000;
+const BACKOFF: Backoff = Backoff::new(100, 1_000);
 /// How long a connection attempt runs before another node is tried in parallel. Most logins finish sooner, so a wrong
 /// password is rarely sent twice.
 const LEAD: Duration = Duration::from_secs(1);
@@ -355,8 +355,7 @@ impl Cluster {
             include_fenced_brokers: fenced,
             ..Default::default()
         };
-        let answer = self.ask(&request).await?;
-        ClientError::check(answer.error_code, answer.error_message.clone())?;
+        let answer = self.call(&request).await?;
         self.remember_nodes(&answer);
         Ok(answer)
     }
@@ -515,23 +514,22 @@ const fn is_final(error: &ClientError) -> bool {
 #[derive(Debug)]
 pub struct Pause {
     end: Instant,
-    next_ms: u64,
+    backoff: Backoff,
 }
 
 impl Pause {
     /// A backoff that ends after `deadline`.
     pub fn until(deadline: Duration) -> Self {
-        Self { end: Instant::now() + deadline, next_ms: BACKOFF_MS }
+        Self { end: Instant::now() + deadline, backoff: BACKOFF }
     }
 
     /// Sleeps for the next backoff. Returns false at once if that would exceed the deadline.
     pub async fn again(&mut self) -> bool {
-        let pause = Duration::from_millis(self.next_ms);
+        let pause = self.backoff.next_delay();
         if Instant::now() + pause >= self.end {
             return false;
         }
         tokio::time::sleep(pause).await;
-        self.next_ms = (self.next_ms * 2).min(BACKOFF_MS_MAX);
         true
     }
 }

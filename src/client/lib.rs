@@ -8,6 +8,7 @@
 //! leaders and coordinators by metadata, and retries transient errors. [`produce`], [`fetch`] and [`offsets`] have the
 //! single requests to a partition's leader, and [`internal_topic`] reads the brokers' own topics with them.
 //! [`producer`] writes a stream of records, and [`consumer`] reads topics, also as a member of a group.
+//! [`admin`] has the calls of administration.
 //!
 //! # What must stay true
 //!
@@ -15,6 +16,7 @@
 //! - Every waiting caller gets an error at once when the connection is lost.
 //! - The memory for a response grows with the bytes received, not with the announced length.
 
+pub mod admin;
 pub mod cluster;
 pub mod connection;
 pub mod consumer;

@@ -37,6 +37,21 @@ pub enum ConfigSource {
 }
 
 impl ConfigSource {
+    /// Kafka's name of the source with this number.
+    pub const fn name_of(code: i8) -> &'static str {
+        match code {
+            1 => "DYNAMIC_TOPIC_CONFIG",
+            2 => "DYNAMIC_BROKER_CONFIG",
+            3 => "DYNAMIC_DEFAULT_BROKER_CONFIG",
+            4 => "STATIC_BROKER_CONFIG",
+            5 => "DEFAULT_CONFIG",
+            6 => "DYNAMIC_BROKER_LOGGER_CONFIG",
+            7 => "DYNAMIC_CLIENT_METRICS_CONFIG",
+            8 => "DYNAMIC_GROUP_CONFIG",
+            _ => "UNKNOWN",
+        }
+    }
+
     /// The number on the wire.
     pub const fn code(self) -> i8 {
         match self {

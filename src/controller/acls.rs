@@ -8,8 +8,8 @@ use std::collections::{BTreeSet, HashSet};
 use crate::machine::Machine;
 use crate::requests::{Decision, code_and_message};
 use vltava_metadata::MetadataVersion;
-use vltava_metadata::acls::Acl;
 use vltava_metadata::records::acl_record;
+use vltava_protocol::acl::Acl;
 use vltava_protocol::error::{ApiError, ErrorCode};
 use vltava_protocol::types::Uuid;
 use vltava_protocol::wire::messages::create_acls::{

@@ -5,46 +5,13 @@ use std::sync::Arc;
 
 use imbl::OrdMap;
 
+use vltava_protocol::acl::Acl;
 use vltava_protocol::types::Uuid;
-use vltava_protocol::wire::stored::metadata::AccessControlEntryRecord;
 
 /// The protocol's number for a pattern that is a whole name.
 pub const LITERAL: i8 = 3;
 /// The protocol's number for a pattern that is a prefix.
 pub const PREFIXED: i8 = 4;
-
-/// One ACL. The numbers are the protocol's. The order is the one in which Kafka checks the ACLs of a resource.
-#[derive(Clone, PartialEq, Eq, PartialOrd, Ord, Hash, Debug, Default)]
-pub struct Acl {
-    /// The kind of resource.
-    pub resource_type: i8,
-    /// The resource's name, or the prefix, or `*`.
-    pub resource_name: String,
-    /// Whether the name is a whole name (3) or a prefix (4).
-    pub pattern_type: i8,
-    /// The principal, such as `User:alice` or `User:*`.
-    pub principal: String,
-    /// The client's address, or `*`.
-    pub host: String,
-    /// The operation.
-    pub operation: i8,
-    /// Whether the operation is denied (2) or allowed (3).
-    pub permission_type: i8,
-}
-
-impl From<&AccessControlEntryRecord> for Acl {
-    fn from(record: &AccessControlEntryRecord) -> Self {
-        Self {
-            resource_type: record.resource_type,
-            resource_name: record.resource_name.clone(),
-            pattern_type: record.pattern_type,
-            principal: record.principal.clone(),
-            host: record.host.clone(),
-            operation: record.operation,
-            permission_type: record.permission_type,
-        }
-    }
-}
 
 /// The ACLs of one pattern, by principal, and sorted for each principal. Never empty in an image.
 #[derive(Clone, Debug, Default)]

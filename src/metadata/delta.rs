@@ -10,7 +10,6 @@
 use std::sync::Arc;
 
 use crate::access::{DelegationToken, ScramCredential};
-use crate::acls::Acl;
 use crate::changes::Changes;
 use crate::cluster::{BrokerRegistration, ControllerRegistration, Endpoint, VersionRange};
 use crate::configs::{ConfigResource, ResourceType};
@@ -22,6 +21,7 @@ use crate::topics::{
     DIRECTORY_MIGRATING, DIRECTORY_UNASSIGNED, LeaderRecoveryState, PartitionRegistration,
     TopicImage,
 };
+use vltava_protocol::acl::Acl;
 use vltava_protocol::error::Error;
 use vltava_protocol::types::{NodeId, PartitionId, TopicId, Uuid};
 use vltava_protocol::wire::stored::metadata::{

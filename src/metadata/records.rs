@@ -6,12 +6,12 @@
 
 use bytes::Bytes;
 
-use crate::acls::Acl;
 use crate::cluster::{BrokerRegistration, ControllerRegistration};
 use crate::features::{ELR_VERSION, METADATA_VERSION, MetadataVersion};
 use crate::image::Image;
 use crate::own_settings;
 use crate::topics::{PartitionRegistration, TopicImage};
+use vltava_protocol::acl::Acl;
 use vltava_protocol::error::Error;
 use vltava_protocol::types::{NONE, Offset, PartitionId, TopicId, Uuid};
 use vltava_protocol::wire::records::{Batch, RecordsError};

@@ -25,10 +25,11 @@ use std::time::Duration;
 use bytes::{BufMut, Bytes};
 use parking_lot::Mutex;
 
-use crate::acls::{Acl, AclsImage};
+use crate::acls::AclsImage;
 use crate::image::Image;
 use crate::records::acl_record;
 use crate::snapshot::{self, SnapshotId};
+use vltava_protocol::acl::Acl;
 use vltava_protocol::error::Error;
 use vltava_protocol::types::{Millis, Uuid};
 use vltava_protocol::wire::records::{BatchHeader, checksum};

@@ -7,6 +7,7 @@ use parking_lot::Mutex;
 
 use crate::Mirrors;
 use crate::Progress;
+use vltava_client::admin::settings::alter_request;
 use vltava_log::Log;
 use vltava_metadata::{Image, mirrors};
 use vltava_protocol::error::{Error, ErrorCode};
@@ -17,9 +18,7 @@ use vltava_protocol::mirrors::state::{
     ABORTED_LISTED_MAX, Mirror, Phase, Point, Stop, Stored, plain_reason,
 };
 use vltava_protocol::types::{LeaderEpoch, Millis, Offset};
-use vltava_protocol::wire::messages::incremental_alter_configs::{
-    AlterConfigsResource, IncrementalAlterConfigsRequest,
-};
+use vltava_protocol::wire::messages::incremental_alter_configs::AlterConfigsResource;
 use vltava_replicas::partition::replica::Replica;
 use vltava_requests::api::context::Context;
 
@@ -252,8 +251,7 @@ pub(super) async fn send_for_refusals(
 ) -> Vec<(String, String)> {
     let mut refusals = Vec::new();
     for some in reports.chunks(REPORTS_MAX) {
-        let request =
-            IncrementalAlterConfigsRequest { resources: some.to_vec(), ..Default::default() };
+        let request = alter_request(some.to_vec());
         let sent = tokio::time::timeout(REPORT_MAX, context.controller.send(request)).await;
         let Ok(Ok(response)) = sent else {
             tracing::debug!("cannot send mirror reports to the controller");

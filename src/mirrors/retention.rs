@@ -1,11 +1,11 @@
 //! The settings by which a topic deletes records, here or at the source, and their comparison. Pure.
 
+use vltava_client::admin::settings::{Scope, TOPIC, describe_request};
 use vltava_config::LogConfig;
-use vltava_metadata::configs::ResourceType;
 use vltava_protocol::mirrors::link::Link;
 use vltava_protocol::types::Millis;
 use vltava_protocol::wire::messages::describe_configs::{
-    DescribeConfigsRequest, DescribeConfigsResource, DescribeConfigsResponse,
+    DescribeConfigsRequest, DescribeConfigsResponse,
 };
 
 const POLICY: &str = "cleanup.policy";
@@ -43,13 +43,7 @@ impl Retention {
 
     /// The request for the values of a topic.
     pub(super) fn question(topic: &str) -> DescribeConfigsRequest {
-        let resource = DescribeConfigsResource {
-            resource_type: ResourceType::TOPIC.0,
-            resource_name: topic.to_owned(),
-            configuration_keys: Some([POLICY, MS, BYTES, TOMBSTONES_MS].map(str::to_owned).into()),
-            ..Default::default()
-        };
-        DescribeConfigsRequest { resources: vec![resource], ..Default::default() }
+        describe_request(TOPIC, [topic], Scope::Keys(&[POLICY, MS, BYTES, TOMBSTONES_MS]))
     }
 
     /// None if the answer lacks a value.

@@ -2,16 +2,13 @@
 
 use crate::source::{Opened, Plan, refused, unanswered};
 use crate::topic_settings::{self, Extent, Rules, Theirs};
+use vltava_client::admin::settings::{BROKER, Scope, describe_request};
 use vltava_client::{ClientError, Cluster, identity};
 use vltava_config::master_key;
 use vltava_metadata::Image;
-use vltava_metadata::configs::ResourceType;
 use vltava_metadata::own_settings::ENCRYPTION_KEY;
 use vltava_protocol::error::ApiError;
 use vltava_protocol::mirrors::link::{Link, REMOTE_TOPICS, remote_kind};
-use vltava_protocol::wire::messages::describe_configs::{
-    DescribeConfigsRequest, DescribeConfigsResource,
-};
 use vltava_requests::api::context::Context;
 
 /// The plan of each of `names`, in their order.
@@ -56,13 +53,7 @@ pub(super) async fn plan_all(
 /// topic.
 async fn encryption_key(source: &mut Cluster) -> Option<String> {
     let id = source.nodes().next()?.id;
-    let resource = DescribeConfigsResource {
-        resource_type: ResourceType::BROKER.0,
-        resource_name: id.to_string(),
-        configuration_keys: Some(vec!["log.encryption.key".to_owned()]),
-        ..Default::default()
-    };
-    let request = DescribeConfigsRequest { resources: vec![resource], ..Default::default() };
+    let request = describe_request(BROKER, [id], Scope::Keys(&["log.encryption.key"]));
     let connection = source.node(id).await.ok()?;
     identity::is_vltava(&connection).await.ok().filter(|is_own| *is_own)?;
     let mut answer = connection.ask(&request).await.ok()?;

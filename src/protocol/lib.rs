@@ -44,3 +44,6 @@ pub mod mirrors;
 
 // The state of the healer, as values and text.
 pub mod healer;
+
+// An ACL as a value.
+pub mod acl;

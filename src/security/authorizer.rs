@@ -21,7 +21,8 @@ use crate::vocabulary::{
 };
 use vltava_config::Config;
 use vltava_metadata::Image;
-use vltava_metadata::acls::{Acl, AclsImage, Patterns, Rules};
+use vltava_metadata::acls::{AclsImage, Patterns, Rules};
+use vltava_protocol::acl::Acl;
 
 /// The principal that sends a request, and its host.
 #[derive(Clone, Copy, Debug)]

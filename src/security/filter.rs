@@ -1,7 +1,8 @@
 //! A filter for ACLs: Kafka's AclBindingFilter. Pure.
 
 use crate::vocabulary::{Operation, PatternType, PermissionType, ResourceType, WILDCARD};
-use vltava_metadata::acls::{Acl, LITERAL};
+use vltava_metadata::acls::LITERAL;
+use vltava_protocol::acl::Acl;
 
 /// Conditions on an ACL. A field that is none matches everything.
 #[derive(Clone, Debug, PartialEq, Eq)]

@@ -161,3 +161,23 @@ impl ResourceType {
 pub fn bits(operations: impl IntoIterator<Item = Operation>) -> i32 {
     operations.into_iter().fold(0, |bits, operation| bits | 1 << operation.code())
 }
+
+/// The numbers of a resource type, a pattern type, an operation and a permission. The error is an unknown name.
+pub fn codes([resource, pattern, operation, permission]: [&str; 4]) -> Result<[i8; 4], &str> {
+    Ok([
+        ResourceType::from_name(resource).ok_or(resource)?.code(),
+        PatternType::from_name(pattern).ok_or(pattern)?.code(),
+        Operation::from_name(operation).ok_or(operation)?.code(),
+        PermissionType::from_name(permission).ok_or(permission)?.code(),
+    ])
+}
+
+/// The words for the numbers of [`codes`], such as `Topic`, `Prefixed`, `Read` and `Allow`.
+pub fn spelled([resource, pattern, operation, permission]: [i8; 4]) -> [Option<&'static str>; 4] {
+    [
+        ResourceType::from_code(resource).map(ResourceType::spelled),
+        PatternType::from_code(pattern).map(PatternType::spelled),
+        Operation::from_code(operation).map(Operation::spelled),
+        PermissionType::from_code(permission).map(PermissionType::spelled),
+    ]
+}

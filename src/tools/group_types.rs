@@ -1,32 +1,15 @@
-//! Lists and deletions of the groups of one type, for `kafka-share-groups` and `kafka-streams-groups`.
+//! Lists and deletions of the groups of one type, for the tools for consumer, share and streams groups.
 
+use crate::columns::Table;
 use crate::kafka::consumer_groups::delete::delete_one;
 use crate::kafka::consumer_groups::list::filter;
-use crate::kafka::consumer_groups::{Failure, column, print_error, width};
-use crate::kafka::groups::every_group;
+use crate::kafka::consumer_groups::{Failure, print_error};
 use crate::options::{Exception, Given};
 use crate::{say, tool};
+use vltava_client::admin::groups::every_group;
 use vltava_client::{ClientError, Cluster};
 use vltava_protocol::error::ErrorCode;
-use vltava_protocol::wire::message::Request;
 use vltava_protocol::wire::messages::list_groups::ListedGroup;
-
-/// Sends a request to the coordinator of a group, and retries while the response has a transient error.
-pub(super) async fn ask_group<R: Request>(
-    cluster: &mut Cluster,
-    group: &str,
-    request: &R,
-    error: impl Fn(&R::Response) -> (i16, Option<String>),
-) -> Result<R::Response, ClientError> {
-    cluster
-        .retry(async |cluster| {
-            let answer = cluster.group_coordinator(group).await?.ask(request).await?;
-            let (code, message) = error(&answer);
-            ClientError::check(code, message)?;
-            Ok(answer)
-        })
-        .await
-}
 
 /// A type of groups.
 pub(super) struct GroupType {
@@ -57,11 +40,9 @@ impl GroupType {
         groups.retain(|group| {
             states.as_ref().is_none_or(|states| states.contains(&group.group_state))
         });
-        let names = width(groups.iter().map(|group| group.group_id.as_str()));
-        say(&(column("GROUP", names) + "STATE\n"));
-        for group in groups {
-            say(&(column(&group.group_id, names) + &group.group_state + "\n"));
-        }
+        say(&Table::of(&groups)
+            .fit("GROUP", |it| &it.group_id)
+            .last("STATE", |it| &it.group_state));
         Ok(())
     }
 
@@ -93,31 +74,24 @@ impl GroupType {
     ) -> Result<Deletion, Failure> {
         let title = self.title;
         let listed = self.groups(cluster).await?;
-        let (mut deleted, mut failed) = (Vec::new(), String::new());
+        let mut deletion = Deletion::of(self.name);
         for group in names {
             let state = listed.iter().find(|known| known.group_id == group);
-            let why = match state.map(|known| known.group_state.as_str()) {
-                None => missing(&group),
-                Some("Empty") => match delete_one(cluster, &group).await {
-                    Ok(()) => {
-                        deleted.push(group);
-                        continue;
-                    }
-                    Err(error) => error.into(),
-                },
-                Some("Dead") => Exception::new(
+            let outcome = match state.map(|known| known.group_state.as_str()) {
+                None => Err(missing(&group)),
+                Some("Empty") => delete_one(cluster, &group).await,
+                Some("Dead") => Err(Exception::new(
                     "java.lang.IllegalStateException",
                     format!("{title} group '{group}' group state is DEAD."),
-                ),
-                Some(_) => Exception::new(
+                )),
+                Some(_) => Err(Exception::new(
                     &tool::exception_class(ErrorCode::NonEmptyGroup),
                     format!("{title} group '{group}' is not EMPTY."),
-                ),
+                )),
             };
-            let why = why.line();
-            failed.push_str(&format!("* Group '{group}' could not be deleted due to: {why}\n"));
+            deletion.add(group, outcome);
         }
-        Ok(Deletion { name: self.name, deleted, failed })
+        Ok(deletion)
     }
 }
 
@@ -131,6 +105,20 @@ pub(super) struct Deletion {
 }
 
 impl Deletion {
+    /// A deletion of groups of the type `name`, of which none is deleted yet.
+    pub(super) const fn of(name: &'static str) -> Self {
+        Self { name, deleted: Vec::new(), failed: String::new() }
+    }
+
+    pub(super) fn add(&mut self, group: String, outcome: Result<(), Exception>) {
+        match outcome.map_err(|why| why.line()) {
+            Ok(()) => self.deleted.push(group),
+            Err(why) => {
+                self.failed += &format!("* Group '{group}' could not be deleted due to: {why}\n")
+            }
+        }
+    }
+
     /// Prints the outcome.
     pub(super) fn print(&self) {
         let name = self.name;
@@ -143,7 +131,7 @@ impl Deletion {
         print_error(&format!("Deletion of some {name} groups failed:"));
         say(&self.failed);
         if !self.deleted.is_empty() {
-            // Kafka's two tools differ in the full stop.
+            // Kafka's tools differ in the full stop.
             let end = if name == "streams" { "." } else { "" };
             say(&format!("\nThese {name} groups were deleted successfully: {quoted}{end}\n"));
         }

@@ -5,6 +5,7 @@
 
 pub mod argparse;
 pub mod clients;
+mod columns;
 mod group_types;
 mod hash_order;
 mod help;
@@ -15,7 +16,6 @@ mod own;
 mod pace;
 pub mod releases;
 mod separator;
-mod settings;
 mod time;
 pub mod tool;
 mod user_file;

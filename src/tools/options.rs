@@ -40,6 +40,11 @@ impl Exception {
         Self::new("java.lang.IllegalArgumentException", message)
     }
 
+    /// `NumberFormatException`.
+    pub(crate) fn not_a_number(text: &str) -> Self {
+        Self::new("java.lang.NumberFormatException", format!("For input string: \"{text}\""))
+    }
+
     /// Wraps this exception in an `ExecutionException`.
     pub(crate) fn in_execution(self) -> Self {
         let line = self.line();
@@ -262,6 +267,15 @@ impl Given {
                 ..Exception::default()
             }
         })
+    }
+
+    /// The only one of `actions` that was given. `listed` is how the tool's error lists them.
+    pub(crate) fn action<'a>(&self, actions: &[&'a str], listed: &str) -> Result<&'a str, Stop> {
+        let mut given = actions.iter().filter(|action| self.has(action));
+        match (given.next(), given.next()) {
+            (Some(action), None) => Ok(action),
+            _ => Err(Stop::Usage(format!("Command must include exactly one action: {listed}"))),
+        }
     }
 
     /// Fails for the first of `names` that was not given.

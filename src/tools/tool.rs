@@ -1,17 +1,19 @@
 //! Helpers of Kafka's tools: the runtime, the cluster's client, Java's exceptions, include lists, log lines.
 
+use std::collections::BTreeSet;
 use std::time::Duration;
 
 use crate::argparse::{self, Parsed};
 use crate::clients::client_config::{Client, ClientConfig};
 use crate::options::{Exception, Given, Stop, Usage};
 use crate::{complain, say, time, user_file};
+use vltava_client::admin::topics;
 use vltava_client::{ClientError, Cluster};
 use vltava_config::parse_properties;
 use vltava_protocol::clock::Clock;
 use vltava_protocol::error::ErrorCode;
 use vltava_protocol::java::Pattern;
-use vltava_protocol::wire::messages::create_topics::{CreatableTopic, CreateTopicsRequest};
+use vltava_protocol::wire::messages::create_topics::CreateTopicsRequest;
 
 /// The class of exceptions that are printed without a stack trace.
 const TERSE: &str = "org.apache.kafka.tools.TerseException";
@@ -100,18 +102,17 @@ pub(super) fn stopped(stop: Stop, usage: &Usage, throw: impl FnOnce(Exception) -
 
 /// A request for a topic with one partition and one replica.
 pub fn small_topic(name: &str) -> CreateTopicsRequest {
-    let topic = CreatableTopic {
-        name: name.to_owned(),
-        num_partitions: 1,
-        replication_factor: 1,
-        ..Default::default()
-    };
-    CreateTopicsRequest { topics: vec![topic], timeout_ms: 30_000, ..Default::default() }
+    topics::create_request(vec![topics::new(name, 1, 1, Properties::new())], 30_000)
 }
 
 /// An error that is printed without its class and stack trace.
 pub(super) fn terse(message: impl Into<String>) -> Exception {
     Exception::new(TERSE, message)
+}
+
+/// The error of an administrative command that has failed.
+pub(super) fn command_failed(message: impl Into<String>) -> Exception {
+    Exception::new("org.apache.kafka.tools.AdminCommandFailedException", message)
 }
 
 /// Whether an error is printed without its class and stack trace.
@@ -138,16 +139,7 @@ pub(super) fn thrown_in_main(thrown: &Exception) -> i32 {
 /// Prints the reason why a tool with an argparse4j command line did not start. Returns the exit code, `asked_for_help`
 /// for `--help`.
 pub(super) fn unparsed(stop: argparse::Stop, asked_for_help: i32) -> i32 {
-    match stop {
-        argparse::Stop::Help(text) => {
-            say(text);
-            asked_for_help
-        }
-        argparse::Stop::Wrong(wrong) => {
-            complain(&wrong.text());
-            1
-        }
-    }
+    if stop.report(1) == 0 { asked_for_help } else { 1 }
 }
 
 /// A table as Kafka's tools print it: padded columns, each followed by a tab.
@@ -164,6 +156,17 @@ pub(super) fn table(headers: &[&str], rows: &[Vec<String>]) -> String {
     let mut text = line(&mut headers.iter().copied());
     text.extend(rows.iter().map(|row| line(&mut row.iter().map(String::as_str))));
     text
+}
+
+/// The elements that occur more than once.
+pub(super) fn duplicates<T: Ord + Clone>(all: impl IntoIterator<Item = T>) -> BTreeSet<T> {
+    let mut seen = BTreeSet::new();
+    all.into_iter().filter(|one| !seen.insert(one.clone())).collect()
+}
+
+/// Joins elements with commas and without spaces.
+pub(super) fn joined(parts: impl IntoIterator<Item = impl ToString>) -> String {
+    parts.into_iter().map(|part| part.to_string()).collect::<Vec<_>>().join(",")
 }
 
 /// The properties given by options that name files, and by options that hold pairs.
@@ -307,6 +310,14 @@ pub(super) fn exception_class(code: ErrorCode) -> String {
         other => return format!("org.apache.kafka.common.errors.{other:?}Exception"),
     };
     format!("org.apache.kafka.common.errors.{name}Exception")
+}
+
+/// The exception of a call whose result Kafka's tool waits for: an error in the response is wrapped.
+pub(super) fn refused(error: ClientError) -> Exception {
+    match error {
+        ClientError::Api(_) => Exception::from(error).in_execution(),
+        _ => error.into(),
+    }
 }
 
 impl From<ClientError> for Exception {

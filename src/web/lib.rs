@@ -18,3 +18,9 @@ pub mod rest;
 
 // The listener of the schema registry.
 pub mod gateway;
+
+/// The message of an error, or the standard text of its code if a node has sent an empty one.
+fn message_of(error: &vltava_client::ClientError) -> String {
+    let message = error.to_string();
+    error.code().filter(|_| message.is_empty()).map_or(message, |code| code.message().to_owned())
+}

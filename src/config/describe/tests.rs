@@ -42,16 +42,7 @@ fn node() -> Config {
 }
 
 fn source(source: ConfigSource) -> &'static str {
-    match source {
-        ConfigSource::DynamicTopic => "DYNAMIC_TOPIC_CONFIG",
-        ConfigSource::DynamicBroker => "DYNAMIC_BROKER_CONFIG",
-        ConfigSource::DynamicDefaultBroker => "DYNAMIC_DEFAULT_BROKER_CONFIG",
-        ConfigSource::StaticBroker => "STATIC_BROKER_CONFIG",
-        ConfigSource::Default => "DEFAULT_CONFIG",
-        ConfigSource::DynamicBrokerLogger => "DYNAMIC_BROKER_LOGGER_CONFIG",
-        ConfigSource::ClientMetrics => "DYNAMIC_CLIENT_METRICS_CONFIG",
-        ConfigSource::Group => "DYNAMIC_GROUP_CONFIG",
-    }
+    ConfigSource::name_of(source.code())
 }
 
 fn line(entry: &Entry) -> String {

@@ -2,54 +2,26 @@
 
 use super::{BATCH, Ended, Round, at_source, in_this_cluster, machine};
 use vltava_client::ClientError;
-use vltava_metadata::acls::Acl;
+use vltava_client::admin::acls;
+use vltava_client::admin::quotas::{self, Quota};
 use vltava_metadata::quotas::QuotaEntity;
-use vltava_protocol::wire::messages::alter_client_quotas::{
-    AlterClientQuotasRequest, EntityData, EntryData, OpData,
-};
-use vltava_protocol::wire::messages::create_acls::{AclCreation, CreateAclsRequest};
-use vltava_protocol::wire::messages::describe_acls::DescribeAclsRequest;
-use vltava_protocol::wire::messages::describe_client_quotas::DescribeClientQuotasRequest;
+use vltava_protocol::acl::Acl;
 
-/// The value of a filter's field that matches all ACLs.
-const ANY: i8 = 1;
 const DENY: i8 = 2;
 /// The most comparisons of grants with denials in a round.
 const PAIRS_MAX: usize = 10_000_000;
 
 /// The source's ACLs that this cluster lacks: those to copy, and the denials that the filter excludes.
 async fn missing_acls(round: &mut Round<'_>) -> Result<(Vec<Acl>, Vec<Acl>), ClientError> {
-    let request = DescribeAclsRequest {
-        resource_type_filter: ANY,
-        resource_name_filter: None,
-        pattern_type_filter: ANY,
-        principal_filter: None,
-        host_filter: None,
-        operation: ANY,
-        permission_type: ANY,
-        ..Default::default()
-    };
-    let response = round.source.ask(&request).await?;
-    ClientError::check(response.error_code, response.error_message)?;
+    let theirs = acls::describe(&mut round.source, acls::any()).await?;
     let (image, filter) = (round.context.image(), round.link.filter("acls"));
     let (mut missing, mut left_out) = (Vec::new(), Vec::new());
-    for resource in response.resources {
-        for entry in resource.acls {
-            let acl = Acl {
-                resource_type: resource.resource_type,
-                resource_name: resource.resource_name.clone(),
-                pattern_type: resource.pattern_type,
-                principal: entry.principal,
-                host: entry.host,
-                operation: entry.operation,
-                permission_type: entry.permission_type,
-            };
-            if machine::is_acl_wanted(&acl, &filter) {
-                round.outcome.seen += 1;
-                missing.extend((!image.acls.contains(&acl)).then_some(acl));
-            } else if acl.permission_type == DENY && !image.acls.contains(&acl) {
-                left_out.push(acl);
-            }
+    for acl in theirs {
+        if machine::is_acl_wanted(&acl, &filter) {
+            round.outcome.seen += 1;
+            missing.extend((!image.acls.contains(&acl)).then_some(acl));
+        } else if acl.permission_type == DENY && !image.acls.contains(&acl) {
+            left_out.push(acl);
         }
     }
     Ok((missing, left_out))
@@ -83,17 +55,7 @@ pub(super) async fn copy_acls(round: &mut Round<'_>) -> Ended {
 
 async fn create_acls(round: &mut Round<'_>, acls: &[Acl]) -> Ended {
     for some in acls.chunks(BATCH) {
-        let creations = some.iter().map(|acl| AclCreation {
-            resource_type: acl.resource_type,
-            resource_name: acl.resource_name.clone(),
-            resource_pattern_type: acl.pattern_type,
-            principal: acl.principal.clone(),
-            host: acl.host.clone(),
-            operation: acl.operation,
-            permission_type: acl.permission_type,
-            ..Default::default()
-        });
-        let request = CreateAclsRequest { creations: creations.collect(), ..Default::default() };
+        let request = acls::create_request(some.to_vec());
         let results = round.here.ask(&request).await.map_err(in_this_cluster)?.results;
         for (acl, result) in some.iter().zip(results) {
             round.count(&acl.resource_name, result.error_code, result.error_message);
@@ -103,34 +65,25 @@ async fn create_acls(round: &mut Round<'_>, acls: &[Acl]) -> Ended {
 }
 
 pub(super) async fn copy_quotas(round: &mut Round<'_>) -> Ended {
-    let request = DescribeClientQuotasRequest::default();
-    let response = round.source.ask(&request).await.map_err(at_source)?;
-    ClientError::check(response.error_code, response.error_message).map_err(at_source)?;
-    let (image, mut entries) = (round.context.image(), Vec::new());
-    for entry in response.entries.unwrap_or_default() {
-        let entity: QuotaEntity =
-            entry.entity.into_iter().map(|it| (it.entity_type, it.entity_name)).collect();
+    let found =
+        quotas::describe(&mut round.source, &Default::default()).await.map_err(at_source)?;
+    let (image, mut changes) = (round.context.image(), Vec::new());
+    for quota in found {
+        let entity: QuotaEntity = quota.entity.into_iter().collect();
         // IP quotas are skipped: the addresses belong to the source's network.
         if entity.contains_key("ip") {
             continue;
         }
         round.outcome.seen += 1;
-        let theirs = entry.values.into_iter().map(|it| (it.key, it.value)).collect();
         let ours = image.client_quotas.get(&entity).map(|ours| &**ours);
-        let changes = machine::quota_changes(theirs, ours).into_iter();
-        let ops: Vec<_> =
-            changes.map(|(key, value)| OpData { key, value, ..Default::default() }).collect();
-        if !ops.is_empty() {
-            let parts = entity.into_iter().map(|(entity_type, entity_name)| EntityData {
-                entity_type,
-                entity_name,
-                ..Default::default()
-            });
-            entries.push(EntryData { entity: parts.collect(), ops, ..Default::default() });
+        let values =
+            Vec::from_iter(machine::quota_changes(quota.values.into_iter().collect(), ours));
+        if !values.is_empty() {
+            changes.push(Quota { entity: entity.into_iter().collect(), values });
         }
     }
-    for some in entries.chunks(BATCH) {
-        let request = AlterClientQuotasRequest { entries: some.to_vec(), ..Default::default() };
+    for some in changes.chunks(BATCH) {
+        let request = quotas::alter_request(some.to_vec());
         for one in round.here.ask(&request).await.map_err(in_this_cluster)?.entries {
             let name = one.entity.into_iter().find_map(|part| part.entity_name);
             round.count(name.as_deref().unwrap_or("<default>"), one.error_code, one.error_message);

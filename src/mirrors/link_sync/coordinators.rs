@@ -3,20 +3,13 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use vltava_client::cluster::{CoordinatorKind, Pause};
+use vltava_client::admin::groups;
+use vltava_client::cluster::Pause;
 use vltava_client::offsets::{self, Committed, Committer, Positions};
 use vltava_client::{ClientError, Cluster};
 use vltava_protocol::error::ErrorCode;
 use vltava_protocol::mirrors::link::Filter;
-use vltava_protocol::types::{NONE, OFFSETS_TOPIC, TopicPartition, by_topic, host_port};
-use vltava_protocol::wire::messages::alter_share_group_offsets::{
-    AlterShareGroupOffsetsRequest, AlterShareGroupOffsetsRequestPartition,
-    AlterShareGroupOffsetsRequestTopic,
-};
-use vltava_protocol::wire::messages::describe_share_group_offsets::{
-    DescribeShareGroupOffsetsRequest, DescribeShareGroupOffsetsRequestGroup,
-    DescribeShareGroupOffsetsResponse,
-};
+use vltava_protocol::types::{NONE, OFFSETS_TOPIC, TopicPartition, host_port};
 use vltava_protocol::wire::messages::find_coordinator::FindCoordinatorRequest;
 use vltava_protocol::wire::messages::list_groups::ListGroupsRequest;
 use vltava_protocol::wire::messages::offset_fetch::{
@@ -176,23 +169,11 @@ fn offsets_in(
 }
 
 async fn read_share(cluster: &mut Cluster, name: &str) -> Result<Offsets, ClientError> {
-    let group = DescribeShareGroupOffsetsRequestGroup {
-        group_id: name.to_owned(),
-        topics: None,
-        ..Default::default()
-    };
-    let request = DescribeShareGroupOffsetsRequest { groups: vec![group], ..Default::default() };
-    let code =
-        |it: &DescribeShareGroupOffsetsResponse| it.groups.first().map_or(0, |it| it.error_code);
-    let response = cluster.ask_coordinator(CoordinatorKind::Group, name, &request, code).await?;
     let mut offsets = Offsets::new();
-    for topic in response.groups.into_iter().flat_map(|group| group.topics) {
-        for one in topic.partitions {
-            ClientError::check(one.error_code, one.error_message)?;
-            let place = TopicPartition::new(topic.topic_name.as_str(), one.partition_index);
-            let (offset, metadata) = (one.start_offset, String::new());
-            offsets.insert(place, Committed { offset, metadata, leader_epoch: NONE });
-        }
+    for (place, one) in groups::share_offsets(cluster, name).await? {
+        ClientError::check(one.error_code, one.error_message)?;
+        let (offset, metadata) = (one.start_offset, String::new());
+        offsets.insert(place, Committed { offset, metadata, leader_epoch: NONE });
     }
     Ok(offsets)
 }
@@ -204,7 +185,11 @@ pub(super) async fn write(
     offsets: &Offsets,
 ) -> Result<bool, ClientError> {
     let written = match kind {
-        Kind::Share => write_share(cluster, name, offsets).await,
+        Kind::Share => {
+            let starts = offsets.iter().map(|(place, one)| (place.clone(), one.offset)).collect();
+            let refused = groups::alter_share_offsets(cluster, name, &starts).await;
+            refused.and_then(|all| all.into_iter().try_for_each(|(_, error)| Err(error)))
+        }
         Kind::Consumer => {
             let (mut positions, mut texts) = (Positions::new(), BTreeMap::new());
             for (place, one) in offsets {
@@ -220,29 +205,4 @@ pub(super) async fn write(
         Err(error) if error.code().is_some_and(|code| in_use.contains(&code)) => Ok(false),
         other => other.map(|()| true),
     }
-}
-
-async fn write_share(
-    cluster: &mut Cluster,
-    name: &str,
-    offsets: &Offsets,
-) -> Result<(), ClientError> {
-    let each = offsets.iter().map(|(place, one)| {
-        let partition = AlterShareGroupOffsetsRequestPartition {
-            partition_index: place.partition,
-            start_offset: one.offset,
-            ..Default::default()
-        };
-        (place, partition)
-    });
-    let topics = by_topic(each).into_iter().map(|(topic, partitions)| {
-        let topic_name = topic.to_owned();
-        AlterShareGroupOffsetsRequestTopic { topic_name, partitions, ..Default::default() }
-    });
-    let (group_id, topics) = (name.to_owned(), topics.collect());
-    let request = AlterShareGroupOffsetsRequest { group_id, topics, ..Default::default() };
-    let response =
-        cluster.ask_coordinator(CoordinatorKind::Group, name, &request, |it| it.error_code).await?;
-    let mut partitions = response.responses.into_iter().flat_map(|topic| topic.partitions);
-    partitions.try_for_each(|one| ClientError::check(one.error_code, one.error_message))
 }

@@ -10,11 +10,11 @@ use std::time::Duration;
 use tokio::time::{Instant, timeout};
 
 use super::{BATCH, Ended, Mirrored};
+use vltava_client::admin::settings::alter_request;
 use vltava_metadata::mirrors;
 use vltava_protocol::extensions::mirror_resource::REPORT;
 use vltava_protocol::mirrors::resource_with;
 use vltava_protocol::types::TopicId;
-use vltava_protocol::wire::messages::incremental_alter_configs::IncrementalAlterConfigsRequest;
 use vltava_requests::api::context::Context;
 
 /// How long a confirmation is valid. Far less than the time until another broker becomes the link coordinator.
@@ -49,8 +49,7 @@ impl Fence {
                 let state = [("state", Some(state.clone()))];
                 resource_with((REPORT, &id.to_string()), "confirm", state)
             });
-            let resources = resources.collect();
-            let request = IncrementalAlterConfigsRequest { resources, ..Default::default() };
+            let request = alter_request(resources.collect());
             self.is_closed = true;
             let Ok(Ok(answer)) = timeout(ANSWER_MAX, context.controller.send(request)).await else {
                 return Err("No controller has confirmed the state of the topics.".to_owned());

@@ -4,8 +4,8 @@ use std::collections::BTreeMap;
 use std::hash::{DefaultHasher, Hash, Hasher};
 
 use vltava_client::offsets::Committed;
-use vltava_metadata::acls::Acl;
 use vltava_metadata::quotas::QuotaMap;
+use vltava_protocol::acl::Acl;
 use vltava_protocol::mirrors::link::Filter;
 use vltava_protocol::types::{LeaderEpoch, NONE, Offset, TopicPartition};
 

@@ -2,14 +2,11 @@
 
 use super::fence::is_current;
 use super::{BATCH, Ended, Mirrored, Round, RoundReason, at_source, in_this_cluster};
-use crate::topic_settings::{self, Changes, Extent, Rules};
+use crate::topic_settings::{self, Extent, Rules};
+use vltava_client::admin::settings::{TOPIC, alter_request, change};
 use vltava_client::mirrors::{Start, many};
-use vltava_metadata::configs::ResourceType;
 use vltava_metadata::{Image, mirrors};
 use vltava_protocol::mirrors::state::Phase;
-use vltava_protocol::wire::messages::incremental_alter_configs::{
-    AlterConfigsResource, AlterableConfig, IncrementalAlterConfigsRequest,
-};
 
 /// The most mirrors that one round starts, so that the sync of group offsets is not delayed for long.
 const STARTS_MAX: u64 = 500;
@@ -55,19 +52,6 @@ fn extent(image: &Image, (topic, mirror): &Mirrored, occasion: RoundReason) -> E
     }
 }
 
-fn resource(name: &str, changes: Changes) -> AlterConfigsResource {
-    let config = |(name, value): (String, Option<String>)| {
-        let config_operation = i8::from(value.is_none());
-        AlterableConfig { name, config_operation, value, ..Default::default() }
-    };
-    AlterConfigsResource {
-        resource_type: ResourceType::TOPIC.0,
-        resource_name: name.to_owned(),
-        configs: changes.into_iter().map(config).collect(),
-        ..Default::default()
-    }
-}
-
 pub(super) async fn copy_settings(round: &mut Round<'_>, topics: &[Mirrored]) -> Ended {
     let confirmed = round.confirmed(topics).await?;
     let names: Vec<_> = confirmed.iter().map(|(topic, _)| topic.name.to_string()).collect();
@@ -100,12 +84,12 @@ pub(super) async fn copy_settings(round: &mut Round<'_>, topics: &[Mirrored]) ->
             }
             if !changes.is_empty() {
                 touched.push(one);
-                resources.push(resource(name, changes));
+                resources.push(change(TOPIC, name, changes));
             }
         }
         if !resources.is_empty() {
             round.fence.pass(context, &touched).await?;
-            let request = IncrementalAlterConfigsRequest { resources, ..Default::default() };
+            let request = alter_request(resources);
             for one in round.here.ask(&request).await.map_err(in_this_cluster)?.responses {
                 round.count(&one.resource_name, one.error_code, one.error_message);
             }

@@ -9,13 +9,14 @@ use tokio::time::timeout;
 
 pub(super) use self::machine::{Changes, Extent, Rules, Theirs};
 use self::machine::{RETAINING, Setting, TIMESTAMP_DIFFERENCE, widest};
+use vltava_client::admin::settings::{self, Scope};
 use vltava_client::{ClientError, Cluster};
 use vltava_config::keys::{Mark, TOPIC, marked};
-use vltava_metadata::configs::{ConfigMap, ResourceType};
+use vltava_metadata::configs::ConfigMap;
 use vltava_metadata::own_settings::ENCRYPTION_KEY;
 use vltava_protocol::mirrors::link::REMOTE_SWITCHES;
 use vltava_protocol::wire::messages::describe_configs::{
-    DescribeConfigsRequest, DescribeConfigsResource, DescribeConfigsResult,
+    DescribeConfigsRequest, DescribeConfigsResult,
 };
 
 /// The most topics in one request.
@@ -35,15 +36,8 @@ fn request<'a>(names: impl IntoIterator<Item = &'a String>) -> DescribeConfigsRe
     let switches = REMOTE_SWITCHES.map(|(key, _)| key);
     let others = marked(TOPIC, Mark::Mirrored).filter(|key| !RETAINING.contains(key));
     let keys = RETAINING.into_iter().chain(others).chain(switches);
-    let keys: Vec<_> =
-        keys.chain([TIMESTAMP_DIFFERENCE, ENCRYPTION_KEY]).map(str::to_owned).collect();
-    let resources = names.into_iter().map(|name| DescribeConfigsResource {
-        resource_type: ResourceType::TOPIC.0,
-        resource_name: name.clone(),
-        configuration_keys: Some(keys.clone()),
-        ..Default::default()
-    });
-    DescribeConfigsRequest { resources: resources.collect(), ..Default::default() }
+    let keys: Vec<_> = keys.chain([TIMESTAMP_DIFFERENCE, ENCRYPTION_KEY]).collect();
+    settings::describe_request(settings::TOPIC, names, Scope::Keys(&keys))
 }
 
 fn read(result: DescribeConfigsResult) -> Result<Theirs, ClientError> {

@@ -4,18 +4,11 @@
 use super::{Client, PEARS, Shared};
 use crate::counts::Event;
 use crate::home::Voters;
+use vltava_client::admin::partitions::{self, Election};
+use vltava_client::admin::{quorum, topics};
 use vltava_client::{ClientError, requests};
 use vltava_protocol::error::ErrorCode;
-use vltava_protocol::types::{METADATA_TOPIC, NodeId, Offset, TopicPartition};
-use vltava_protocol::wire::messages::alter_partition_reassignments::{
-    AlterPartitionReassignmentsRequest, ReassignablePartition, ReassignableTopic,
-};
-use vltava_protocol::wire::messages::delete_records::{
-    DeleteRecordsPartition, DeleteRecordsRequest, DeleteRecordsTopic,
-};
-use vltava_protocol::wire::messages::delete_topics::{DeleteTopicState, DeleteTopicsRequest};
-use vltava_protocol::wire::messages::describe_quorum::{self, DescribeQuorumRequest};
-use vltava_protocol::wire::messages::elect_leaders::ElectLeadersRequest;
+use vltava_protocol::types::{NodeId, Offset, TopicPartition};
 use vltava_protocol::wire::messages::remove_raft_voter::RemoveRaftVoterRequest;
 
 /// The topic that is created and deleted repeatedly.
@@ -24,6 +17,8 @@ const SCRATCH: &str = "scratch";
 const KEPT_MAX: usize = 6;
 /// The pause between two changes, in milliseconds.
 const PAUSE_MS: usize = 4_000;
+/// The time that the controller has for a change, in milliseconds.
+const CHANGE_MS: i32 = 5_000;
 /// How long [`insist`] waits for its answer, in milliseconds.
 const INSISTENCE_MS: u64 = 15_000;
 
@@ -34,7 +29,7 @@ pub(super) async fn run(mut client: Client) {
         let changed = match client.random.below(9) {
             0 => create(&mut client, SCRATCH).await,
             1 => keep_one(&mut client).await,
-            2 | 3 => delete_scratch(&mut client).await,
+            2 | 3 => topics::delete(&mut client.cluster, vec![SCRATCH.to_owned()], CHANGE_MS).await,
             4 | 5 => move_pears(&mut client).await,
             6 if client.shared.site.voters == Voters::Removed => remove_voter(&mut client).await,
             7 if client.shared.site.features.tiering => delete_pears(&mut client).await,
@@ -77,16 +72,7 @@ pub(crate) async fn insist(shared: Shared, node: NodeId, topic: String) {
 async fn create(client: &mut Client, topic: &str) -> Result<(), ClientError> {
     let mut request = requests::create(topic, 2, &[]);
     request.topics[0].replication_factor = 2;
-    let answer = client.cluster.ask(&request).await?;
-    ClientError::check(answer.topics[0].error_code, None)
-}
-
-async fn delete_scratch(client: &mut Client) -> Result<(), ClientError> {
-    let topic = DeleteTopicState { name: Some(SCRATCH.to_owned()), ..Default::default() };
-    let request =
-        DeleteTopicsRequest { topics: vec![topic], timeout_ms: 5_000, ..Default::default() };
-    let answer = client.cluster.ask(&request).await?;
-    ClientError::check(answer.responses[0].error_code, None)
+    client.cluster.call(&request).await.map(drop)
 }
 
 /// Moves the replicas of the topic `pears`: the partition keeps one of its two nodes, or none. Sometimes cancels the
@@ -96,20 +82,16 @@ async fn move_pears(client: &mut Client) -> Result<(), ClientError> {
     client.random.shuffle(&mut nodes);
     let replicas = (client.random.below(4) > 0).then(|| nodes[..2].to_vec());
     let text = format!("pears move to {replicas:?}");
-    let partition = ReassignablePartition { replicas, ..Default::default() };
-    let topic = ReassignableTopic {
-        name: PEARS.to_owned(),
-        partitions: vec![partition],
-        ..Default::default()
-    };
-    let request = AlterPartitionReassignmentsRequest {
-        timeout_ms: 5_000,
-        topics: vec![topic],
-        ..Default::default()
-    };
-    let answer = client.cluster.ask(&request).await?;
-    client.shared.event_log.note(format!("{text}: {}", answer.error_code));
-    ClientError::check(answer.error_code, None)
+    let place = TopicPartition::new(PEARS, 0);
+    let moved =
+        partitions::reassign(&mut client.cluster, vec![(&place, replicas)], true, CHANGE_MS)
+            .await
+            .map(drop);
+    client
+        .shared
+        .event_log
+        .note(format!("{text}: {:?}", moved.as_ref().map_err(ClientError::code)));
+    moved
 }
 
 /// Deletes some of the older half of the records, so that remote segments expire.
@@ -121,10 +103,7 @@ async fn delete_pears(client: &mut Client) -> Result<(), ClientError> {
     let offset = offset.min(client.shared.known.borrow().first_excused(&place).unwrap_or(offset));
     client.shared.known.borrow_mut().delete(&place, offset);
     client.shared.event_log.note(format!("pears are deleted up to {offset}"));
-    let partitions = vec![DeleteRecordsPartition { offset, ..Default::default() }];
-    let topics =
-        vec![DeleteRecordsTopic { name: place.topic.clone(), partitions, ..Default::default() }];
-    let request = DeleteRecordsRequest { topics, timeout_ms: 2_000, ..Default::default() };
+    let request = partitions::delete_records_request([(&place, offset)], 2_000);
     let answer = client.ask_leader(&place, &request, 2).await?;
     let code = answer.topics[0].partitions[0].error_code;
     ClientError::check(code, None).inspect_err(|_| client.cluster.forget_leader(&place))?;
@@ -133,25 +112,15 @@ async fn delete_pears(client: &mut Client) -> Result<(), ClientError> {
 }
 
 async fn elect(client: &mut Client) -> Result<(), ClientError> {
-    let request =
-        ElectLeadersRequest { topic_partitions: None, timeout_ms: 5_000, ..Default::default() };
-    let answer = client.cluster.ask(&request).await?;
-    match ErrorCode::from_code(answer.error_code) {
-        Some(ErrorCode::None | ErrorCode::ElectionNotNeeded) => Ok(()),
-        _ => ClientError::check(answer.error_code, None),
+    match partitions::elect(&mut client.cluster, Election::Preferred, None, CHANGE_MS).await {
+        Err(error) if error.code() != Some(ErrorCode::ElectionNotNeeded) => Err(error),
+        _ => Ok(()),
     }
 }
 
 /// Removes one of the voters, the leader too. It joins again by itself.
 async fn remove_voter(client: &mut Client) -> Result<(), ClientError> {
-    let partition = describe_quorum::PartitionData::default();
-    let topic = describe_quorum::TopicData {
-        topic_name: METADATA_TOPIC.to_owned(),
-        partitions: vec![partition],
-        ..Default::default()
-    };
-    let request = DescribeQuorumRequest { topics: vec![topic], ..Default::default() };
-    let answer = client.cluster.ask(&request).await?;
+    let answer = client.cluster.ask(&quorum::request()).await?;
     ClientError::check(answer.error_code, None)?;
     let known = answer.topics.first().and_then(|topic| topic.partitions.first());
     let voters = known.map(|partition| partition.current_voters.clone()).unwrap_or_default();

@@ -2,10 +2,8 @@
 
 use super::{Client, Shared, TIME_LIMIT_MS, topics};
 use crate::home::{DISKS, NODES};
+use vltava_client::admin::log_dirs;
 use vltava_protocol::types::{NodeId, TopicPartition};
-use vltava_protocol::wire::messages::alter_replica_log_dirs::{
-    AlterReplicaLogDir, AlterReplicaLogDirTopic, AlterReplicaLogDirsRequest,
-};
 
 /// The pause between two moves, in milliseconds.
 const PAUSE_MS: usize = 3_000;
@@ -35,14 +33,7 @@ pub(crate) async fn ask(
     disk: &'static str,
     places: Vec<TopicPartition>,
 ) -> bool {
-    let topic = |place: TopicPartition| AlterReplicaLogDirTopic {
-        name: place.topic,
-        partitions: vec![place.partition],
-        ..Default::default()
-    };
-    let topics = places.into_iter().map(topic).collect();
-    let dir = AlterReplicaLogDir { path: disk.to_owned(), topics, ..Default::default() };
-    let request = AlterReplicaLogDirsRequest { dirs: vec![dir], ..Default::default() };
+    let request = log_dirs::move_request(disk, &places);
     let Ok(connection) = shared.connect(node, TIME_LIMIT_MS).await else { return false };
     let Ok(answer) = connection.send(&request, 2).await else { return false };
     answer.results.iter().flat_map(|topic| &topic.partitions).any(|one| one.error_code == 0)

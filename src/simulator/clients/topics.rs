@@ -2,16 +2,13 @@
 
 use super::{Client, Shared, worker};
 use crate::home::Site;
+use vltava_client::admin::settings;
+use vltava_client::admin::topics::assignments;
 use vltava_client::requests::create;
 use vltava_metadata::configs::ResourceType;
 use vltava_protocol::error::ErrorCode;
 use vltava_protocol::types::TopicPartition;
-use vltava_protocol::wire::messages::create_topics::{
-    CreatableReplicaAssignment, CreateTopicsRequest,
-};
-use vltava_protocol::wire::messages::incremental_alter_configs::{
-    AlterConfigsResource, AlterableConfig, IncrementalAlterConfigsRequest,
-};
+use vltava_protocol::wire::messages::create_topics::CreateTopicsRequest;
 
 /// The topic whose records the transactional client copies.
 pub(crate) const INPUT: &str = "input";
@@ -115,8 +112,7 @@ fn creation(
     created.replication_factor = if client.shared.site.features.single_node { 1 } else { replicas };
     if let Some(node) = client.shared.site.sole_keeper.filter(|_| topic == PLUMS) {
         (created.num_partitions, created.replication_factor) = (-1, -1);
-        created.assignments =
-            vec![CreatableReplicaAssignment { broker_ids: vec![node], ..Default::default() }];
+        created.assignments = assignments([(0, vec![node])]);
     }
     request
 }
@@ -128,30 +124,9 @@ pub(crate) async fn set(
     name: &str,
     settings: &[(&str, &str)],
 ) {
-    let request = alteration(kind, name, settings.iter().map(|(key, value)| (*key, Some(*value))));
-    while !client.cluster.ask(&request).await.is_ok_and(|told| told.responses[0].error_code == 0) {
+    let change = settings::change(kind.0, name, settings.iter().map(|(key, it)| (*key, Some(*it))));
+    let request = settings::alter_request(vec![change]);
+    while client.cluster.call(&request).await.is_err() {
         client.pause(200).await;
     }
-}
-
-/// The request that sets these settings, and removes those without a value.
-pub(super) fn alteration<'a>(
-    kind: ResourceType,
-    name: &str,
-    settings: impl IntoIterator<Item = (&'a str, Option<&'a str>)>,
-) -> IncrementalAlterConfigsRequest {
-    let config = |(name, value): (&str, Option<&str>)| AlterableConfig {
-        name: name.to_owned(),
-        // 0 sets a value, and 1 deletes it.
-        config_operation: i8::from(value.is_none()),
-        value: value.map(str::to_owned),
-        ..Default::default()
-    };
-    let resource = AlterConfigsResource {
-        resource_type: kind.0,
-        resource_name: name.to_owned(),
-        configs: settings.into_iter().map(config).collect(),
-        ..Default::default()
-    };
-    IncrementalAlterConfigsRequest { resources: vec![resource], ..Default::default() }
 }

@@ -6,6 +6,7 @@ use std::collections::BTreeMap;
 use super::{Client, INPUT, LEDGER, OUTPUT, PEARS, TIME_LIMIT_MS, topics};
 use crate::counts::Event;
 use crate::home::NODES;
+use vltava_client::admin::settings::{alter_request, change};
 use vltava_metadata::Image;
 use vltava_metadata::configs::ResourceType;
 use vltava_protocol::types::NodeId;
@@ -67,7 +68,7 @@ pub(super) async fn run(mut client: Client) {
         let node = 1 + client.random.below(NODES as usize) as NodeId;
         let (kind, name, (key, values)) = choose(&mut client, node);
         let value = (client.random.below(4) > 0).then(|| *client.random.one(values));
-        let request = topics::alteration(kind, &name, [(key, value)]);
+        let request = alter_request(vec![change(kind.0, &name, [(key, value)])]);
         if let Ok(connection) = client.shared.connect(node, TIME_LIMIT_MS).await {
             let answer = connection.send(&request, 1).await;
             let code = answer.map(|answer| answer.responses[0].error_code).ok();

@@ -5,16 +5,15 @@ use super::{PARTITIONS, Regions, TOPIC};
 use crate::clients::{Client, topics};
 use crate::world::World;
 use vltava_client::ClientError;
+use vltava_client::admin::partitions::{Election, elect};
 use vltava_client::mirrors::{self, Action, Start};
 use vltava_client::requests::create;
 use vltava_metadata::configs::ResourceType;
 use vltava_protocol::mirrors::link::{BOOTSTRAP, FOLLOW_LOSSES, Link};
-use vltava_protocol::wire::messages::elect_leaders::{ElectLeadersRequest, TopicPartitions};
+use vltava_protocol::types::TopicPartition;
 
 /// The name of each cluster's link to the other.
 pub(super) const LINK: &str = "other";
-/// The type of election that may choose a replica that is not in sync.
-const UNCLEAN: i8 = 1;
 
 /// A request of the operator. Each may safely be repeated.
 #[derive(Clone, Copy, Debug)]
@@ -83,15 +82,11 @@ impl Regions {
                 Ok(())
             }
             Order::ElectUncleanly => {
-                let (topic, partitions) = (TOPIC.to_owned(), (0..PARTITIONS).collect());
-                let all = TopicPartitions { topic, partitions, ..Default::default() };
-                let request = ElectLeadersRequest {
-                    election_type: UNCLEAN,
-                    topic_partitions: Some(vec![all]),
-                    timeout_ms: 5_000,
-                    ..Default::default()
-                };
-                there.cluster.ask(&request).await.map(drop)
+                let all = (0..PARTITIONS).map(|at| TopicPartition::new(TOPIC, at)).collect();
+                match elect(&mut there.cluster, Election::Unclean, Some(&all), 5_000).await {
+                    Ok(_) | Err(ClientError::Api(_)) => Ok(()),
+                    Err(error) => Err(error),
+                }
             }
         }
     }

@@ -60,6 +60,22 @@ pub enum Stop {
     Wrong(Complaint),
 }
 
+impl Stop {
+    /// Prints the help or the error. Returns the exit code: 0 after the help, else `misread`.
+    pub fn report(self, misread: i32) -> i32 {
+        match self {
+            Self::Help(text) => {
+                crate::say(text);
+                0
+            }
+            Self::Wrong(wrong) => {
+                crate::complain(&wrong.text());
+                misread
+            }
+        }
+    }
+}
+
 /// An error in a command line.
 #[derive(Debug, PartialEq, Eq)]
 pub struct Complaint {

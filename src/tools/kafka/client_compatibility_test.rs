@@ -8,22 +8,20 @@ use std::future::Future;
 use std::ops::ControlFlow;
 use std::time::{Duration, Instant};
 
-use super::acls::describe_all;
 use crate::argparse::{Parsed, Program, Stop};
 use crate::clients::consumer::Consumer;
 use crate::clients::consumer::settings::{Settings as Consuming, Start, Subject};
 use crate::clients::producer::Settings as Producing;
 use crate::options::Exception;
 use crate::{complain, say, tool};
+use vltava_client::Cluster;
+use vltava_client::admin::acls;
+use vltava_client::admin::settings::{self, BROKER, Scope};
 use vltava_client::offsets::{EARLIEST, LATEST, list_offsets};
 use vltava_client::producer::{Producer, Record};
-use vltava_client::{ClientError, Cluster};
 use vltava_protocol::clock::Clock;
 use vltava_protocol::error::ErrorCode;
 use vltava_protocol::types::{Millis, NodeId, TopicPartition};
-use vltava_protocol::wire::messages::describe_configs::{
-    DescribeConfigsRequest, DescribeConfigsResource,
-};
 use vltava_protocol::wire::messages::metadata::MetadataResponse;
 
 const TOOL: Program = Program {
@@ -39,7 +37,6 @@ const RETRY: Duration = Duration::from_millis(10);
 /// The sizes of the two records in bytes. The second is larger than the fetch limit.
 const SIZES: [usize; 2] = [8, 4096];
 const FETCH_BYTES: i32 = 512;
-const BROKER: i8 = 4;
 
 /// Runs the tool and returns the exit code.
 pub(crate) fn run(args: &[String]) -> i32 {
@@ -147,8 +144,7 @@ async fn feature(
 async fn administer(expected: &Expected) -> Result<(), Exception> {
     let mut cluster = tool::cluster(&expected.bootstrap, &Vec::new(), "adminclient-1")?;
     let node = loop {
-        cluster.metadata(Some(&[]), false).await?;
-        let nodes: Vec<_> = cluster.nodes().map(|node| node.id).collect();
+        let nodes = cluster.node_ids().await?;
         if nodes.len() > expected.nodes {
             let (wanted, seen) = (expected.nodes, nodes.len());
             let why = format!("Expected to see {wanted} nodes, but saw {seen}");
@@ -170,18 +166,7 @@ async fn administer(expected: &Expected) -> Result<(), Exception> {
 }
 
 async fn describe_configs(cluster: &mut Cluster, node: NodeId) -> Result<(), Exception> {
-    let resource = DescribeConfigsResource {
-        resource_type: BROKER,
-        resource_name: node.to_string(),
-        configuration_keys: None,
-        ..Default::default()
-    };
-    let request = DescribeConfigsRequest { resources: vec![resource], ..Default::default() };
-    let answer = cluster.node(node).await?.ask(&request).await?;
-    for result in &answer.results {
-        ClientError::check(result.error_code, result.error_message.clone())?;
-    }
-    if answer.results.iter().all(|result| result.configs.is_empty()) {
+    if settings::describe(cluster, BROKER, &node.to_string(), Scope::All).await?.is_empty() {
         let why = "Expected to see config entries, but got zero entries";
         return Err(Exception::new(KAFKA_EXCEPTION, why));
     }
@@ -189,10 +174,7 @@ async fn describe_configs(cluster: &mut Cluster, node: NodeId) -> Result<(), Exc
 }
 
 async fn create_topic(cluster: &mut Cluster) -> Result<(), Exception> {
-    for topic in cluster.ask(&tool::small_topic(NEW_TOPIC)).await?.topics {
-        ClientError::check(topic.error_code, topic.error_message)?;
-    }
-    Ok(())
+    Ok(cluster.call(&tool::small_topic(NEW_TOPIC)).await.map(drop)?)
 }
 
 /// Waits until the metadata lists the topic.
@@ -212,12 +194,8 @@ async fn see_topic(cluster: &mut Cluster) -> Result<(), Exception> {
 }
 
 async fn describe_acls(cluster: &mut Cluster) -> Result<(), Exception> {
-    let answer = cluster.ask(&describe_all()).await?;
-    match ClientError::check(answer.error_code, answer.error_message) {
-        // The API is supported, but there is no authorizer.
-        Err(error) if error.code() == Some(ErrorCode::SecurityDisabled) => Ok(()),
-        other => Ok(other?),
-    }
+    // A cluster without an authorizer supports the API too.
+    Ok(acls::all(cluster).await.map(drop)?)
 }
 
 async fn produce(expected: &Expected, records: &[Vec<u8>]) -> Result<(), Exception> {

@@ -2,24 +2,15 @@
 //! codes.
 
 use crate::options::{Exception, Given, Stop, Usage};
-use crate::{complain, say, tool};
-use vltava_client::{ClientError, Cluster};
+use crate::{say, tool};
+use vltava_client::Cluster;
+use vltava_client::admin::settings::{self, CLIENT_METRICS, Scope, Setting};
 use vltava_protocol::java;
 use vltava_protocol::types::Uuid;
-use vltava_protocol::wire::messages::describe_configs::{
-    DescribeConfigsRequest, DescribeConfigsResource, DescribeConfigsResourceResult,
-};
-use vltava_protocol::wire::messages::incremental_alter_configs::{
-    AlterConfigsResource, AlterableConfig, IncrementalAlterConfigsRequest,
-};
-use vltava_protocol::wire::messages::list_config_resources::ListConfigResourcesRequest;
+use vltava_protocol::wire::messages::incremental_alter_configs::AlterableConfig;
 
 const USAGE: Usage = Usage::new(include_str!("../usage/client-metrics.txt"));
 const LOGGER: &str = "org.apache.kafka.tools.ClientMetricsCommand";
-/// The resource type in the protocol.
-const CLIENT_METRICS: i8 = 16;
-const SET: i8 = 0;
-const DELETE: i8 = 1;
 /// Options and their settings, in the order of Java's hash map.
 const SETTINGS: [(&str, &str); 3] =
     [("interval", "interval.ms"), ("match", "match"), ("metrics", "metrics")];
@@ -28,12 +19,7 @@ const SETTINGS: [(&str, &str); 3] =
 pub(crate) fn run(args: &[String]) -> i32 {
     let given = match options(args) {
         Ok(given) => given,
-        Err(stop) => {
-            return tool::stopped(stop, &USAGE, |thrown| {
-                complain(&format!("{}\n{}\n", thrown.message, thrown.trace()));
-                1
-            });
-        }
+        Err(stop) => return tool::stopped(stop, &USAGE, |thrown| tool::failed(&thrown)),
     };
     let work = async {
         let mut cluster = tool::admin_cluster(&given, "bootstrap-server")?;
@@ -57,13 +43,10 @@ pub(crate) fn run(args: &[String]) -> i32 {
 
 fn options(args: &[String]) -> Result<Given, Stop> {
     let given = USAGE.parse_some(args)?;
-    let actions = ["alter", "delete", "describe", "list"];
-    if actions.iter().filter(|action| given.has(action)).count() != 1 {
-        return Err(Stop::Usage(
-            "Command must include exactly one action: --alter, --delete, --describe or --list."
-                .to_owned(),
-        ));
-    }
+    given.action(
+        &["alter", "delete", "describe", "list"],
+        "--alter, --delete, --describe or --list.",
+    )?;
     let wrong = |why: &str| Err(Stop::Throw(Exception::illegal_argument(why)));
     if !given.has("bootstrap-server") {
         return wrong("--bootstrap-server must be specified.");
@@ -94,51 +77,27 @@ async fn alter(cluster: &mut Cluster, given: &Given) -> Result<(), Exception> {
             configs.push(change(setting, &values.join(",")));
         }
     }
-    send(cluster, &name, configs).await?;
+    settings::alter(cluster, settings::change_by(CLIENT_METRICS, &name, configs)).await?;
     say(&format!("Altered client metrics config for {name}.\n"));
     Ok(())
 }
 
 /// The operation that sets a value; an empty value deletes the setting.
 fn change(name: &str, value: &str) -> AlterableConfig {
-    AlterableConfig {
-        name: name.to_owned(),
-        config_operation: if value.is_empty() { DELETE } else { SET },
-        value: Some(value.to_owned()),
-        ..Default::default()
-    }
-}
-
-async fn send(
-    cluster: &mut Cluster,
-    name: &str,
-    configs: Vec<AlterableConfig>,
-) -> Result<(), Exception> {
-    let resource = AlterConfigsResource {
-        resource_type: CLIENT_METRICS,
-        resource_name: name.to_owned(),
-        configs,
-        ..Default::default()
-    };
-    let request =
-        IncrementalAlterConfigsRequest { resources: vec![resource], ..Default::default() };
-    for result in cluster.ask(&request).await?.responses {
-        ClientError::check(result.error_code, result.error_message)?;
-    }
-    Ok(())
+    settings::operation(name, Some(value.to_owned()), value.is_empty())
 }
 
 async fn delete(cluster: &mut Cluster, given: &Given) -> Result<(), Exception> {
     let name = given.value("name")?.unwrap_or_default().to_owned();
-    let known = settings(cluster, &name).await?;
-    let configs = known.iter().map(|config| change(&config.name, "")).collect();
-    send(cluster, &name, configs).await?;
+    let known = settings_of(cluster, &name).await?;
+    let configs = known.iter().map(|config| change(&config.name, ""));
+    settings::alter(cluster, settings::change_by(CLIENT_METRICS, &name, configs)).await?;
     say(&format!("Deleted client metrics config for {name}.\n"));
     Ok(())
 }
 
 async fn describe(cluster: &mut Cluster, given: &Given) -> Result<(), Exception> {
-    let known = names(cluster).await?;
+    let known = settings::resources(cluster, CLIENT_METRICS).await?;
     let wanted = match given.value("name")? {
         Some(name) if !known.iter().any(|known| known == name) => {
             say(&format!(
@@ -151,7 +110,7 @@ async fn describe(cluster: &mut Cluster, given: &Given) -> Result<(), Exception>
     };
     for name in wanted {
         let mut text = format!("Client metrics configs for {name} are:\n");
-        for config in settings(cluster, &name).await? {
+        for config in settings_of(cluster, &name).await? {
             let value = config.value.unwrap_or_else(|| "null".to_owned());
             text.push_str(&format!("  {}={value}\n", config.name));
         }
@@ -161,35 +120,13 @@ async fn describe(cluster: &mut Cluster, given: &Given) -> Result<(), Exception>
 }
 
 async fn list(cluster: &mut Cluster) -> Result<(), Exception> {
-    let names = names(cluster).await?;
+    let names = settings::resources(cluster, CLIENT_METRICS).await?;
     say(&format!("{}\n", names.join("\n")));
     Ok(())
 }
 
-async fn names(cluster: &mut Cluster) -> Result<Vec<String>, Exception> {
-    let request =
-        ListConfigResourcesRequest { resource_types: vec![CLIENT_METRICS], ..Default::default() };
-    let answer = cluster.ask(&request).await?;
-    ClientError::check(answer.error_code, None)?;
-    Ok(answer.config_resources.into_iter().map(|resource| resource.resource_name).collect())
-}
-
-async fn settings(
-    cluster: &mut Cluster,
-    name: &str,
-) -> Result<Vec<DescribeConfigsResourceResult>, Exception> {
-    let resource = DescribeConfigsResource {
-        resource_type: CLIENT_METRICS,
-        resource_name: name.to_owned(),
-        configuration_keys: None,
-        ..Default::default()
-    };
-    let request = DescribeConfigsRequest { resources: vec![resource], ..Default::default() };
-    let mut configs = Vec::new();
-    for result in cluster.ask(&request).await?.results {
-        ClientError::check(result.error_code, result.error_message)?;
-        configs.extend(result.configs);
-    }
+async fn settings_of(cluster: &mut Cluster, name: &str) -> Result<Vec<Setting>, Exception> {
+    let mut configs = settings::describe(cluster, CLIENT_METRICS, name, Scope::All).await?;
     configs.sort_by(|one, other| one.name.cmp(&other.name));
     Ok(configs)
 }

@@ -6,6 +6,7 @@ use crate::argparse::{Parsed, Program};
 use crate::options::Exception;
 use crate::own::cluster_status;
 use crate::{say, tool};
+use vltava_client::admin::Checked;
 use vltava_client::{ClientError, Cluster};
 use vltava_protocol::error::ErrorCode;
 use vltava_protocol::types::NodeId;
@@ -76,12 +77,8 @@ async fn cluster_id(cluster: &mut Cluster, parsed: &Parsed) -> Result<(), Except
 
 async fn unregister(cluster: &mut Cluster, broker_id: NodeId) -> Result<(), Exception> {
     let request = UnregisterBrokerRequest { broker_id, ..Default::default() };
-    let answer = cluster.ask(&request).await?;
-    report(
-        ("Broker", "broker"),
-        broker_id,
-        ClientError::check(answer.error_code, answer.error_message),
-    )
+    let outcome = cluster.ask(&request).await?.checked().map(drop);
+    report(("Broker", "broker"), broker_id, outcome)
 }
 
 async fn unregister_controller(
@@ -89,11 +86,7 @@ async fn unregister_controller(
     controller_id: NodeId,
 ) -> Result<(), Exception> {
     let request = UnregisterControllerRequest { controller_id, ..Default::default() };
-    let outcome = match cluster.ask(&request).await {
-        Ok(answer) => ClientError::check(answer.error_code, answer.error_message),
-        Err(error) => Err(error),
-    };
-    report(("Controller", "controller"), controller_id, outcome)
+    report(("Controller", "controller"), controller_id, cluster.call(&request).await.map(drop))
 }
 
 /// Prints whether the node was unregistered. A cluster without the API is not a failure.

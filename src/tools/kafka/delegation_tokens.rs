@@ -29,20 +29,15 @@ pub(crate) fn run(args: &[String]) -> i32 {
 fn execute(args: &[String]) -> Result<(), Stop> {
     let given = USAGE.parse(args)?;
     let actions = ["create", "renew", "expire", "describe"];
-    if actions.iter().filter(|action| given.has(action)).count() != 1 {
-        return Err(Stop::Usage(
-            "Command must include exactly one action: --create, --renew, --expire or --describe"
-                .to_owned(),
-        ));
-    }
+    let action = given.action(&actions, "--create, --renew, --expire or --describe")?;
     check(&given)?;
     let mut cluster = tool::admin_cluster(&given, "bootstrap-server")?;
     tool::run(async {
-        match () {
-            () if given.has("create") => create(&mut cluster, &given).await,
-            () if given.has("renew") => renew(&mut cluster, &given).await,
-            () if given.has("expire") => expire(&mut cluster, &given).await,
-            () => describe(&mut cluster, &given).await,
+        match action {
+            "create" => create(&mut cluster, &given).await,
+            "renew" => renew(&mut cluster, &given).await,
+            "expire" => expire(&mut cluster, &given).await,
+            _ => describe(&mut cluster, &given).await,
         }
     })?;
     Ok(())
@@ -97,10 +92,6 @@ fn shown(principals: &[(String, String)]) -> String {
     format!("[{}]", names.join(", "))
 }
 
-fn refused(error: impl Into<Exception>) -> Exception {
-    error.into().in_execution()
-}
-
 async fn create(cluster: &mut Cluster, given: &Given) -> Result<(), Exception> {
     let renewers = principals(given, "renewer-principal")?;
     let max_lifetime_ms = given.number::<i64>("max-life-time-period")?.unwrap_or(-1);
@@ -124,7 +115,7 @@ async fn create(cluster: &mut Cluster, given: &Given) -> Result<(), Exception> {
         ..Default::default()
     };
     let answer = cluster.ask(&request).await?;
-    ClientError::check(answer.error_code, None).map_err(refused)?;
+    ClientError::check(answer.error_code, None).map_err(tool::refused)?;
     say(&format!("Created delegation token with tokenId : {}\n", answer.token_id));
     let token = DescribedDelegationToken {
         principal_type: answer.principal_type,
@@ -199,7 +190,7 @@ async fn renew(cluster: &mut Cluster, given: &Given) -> Result<(), Exception> {
     ));
     let request = RenewDelegationTokenRequest { hmac, renew_period_ms, ..Default::default() };
     let answer = cluster.ask(&request).await?;
-    ClientError::check(answer.error_code, None).map_err(refused)?;
+    ClientError::check(answer.error_code, None).map_err(tool::refused)?;
     let end = minute(answer.expiry_timestamp_ms);
     say(&format!("Completed renew operation. New expiry date : {end}"));
     Ok(())
@@ -214,7 +205,7 @@ async fn expire(cluster: &mut Cluster, given: &Given) -> Result<(), Exception> {
     let request =
         ExpireDelegationTokenRequest { hmac, expiry_time_period_ms, ..Default::default() };
     let answer = cluster.ask(&request).await?;
-    ClientError::check(answer.error_code, None).map_err(refused)?;
+    ClientError::check(answer.error_code, None).map_err(tool::refused)?;
     let end = minute(answer.expiry_timestamp_ms);
     say(&format!("Completed expire operation. New expiry date : {end}"));
     Ok(())
@@ -234,7 +225,7 @@ async fn describe(cluster: &mut Cluster, given: &Given) -> Result<(), Exception>
     let owners = (!owners.is_empty()).then(|| owners.into_iter().map(owner).collect());
     let request = DescribeDelegationTokenRequest { owners, ..Default::default() };
     let answer = cluster.ask(&request).await?;
-    ClientError::check(answer.error_code, None).map_err(refused)?;
+    ClientError::check(answer.error_code, None).map_err(tool::refused)?;
     let mut text = format!("Total number of tokens : {}{}", answer.tokens.len(), headers());
     for token in answer.tokens {
         let renewers = token.renewers.iter();

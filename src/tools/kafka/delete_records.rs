@@ -1,19 +1,18 @@
 //! `kafka-delete-records`: deletes the records before the offsets of a file, with Kafka's options, messages and exit
 //! codes.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeMap;
 
 use serde_json::Value;
 
 use crate::options::{Exception, Given, Stop, Usage};
+use crate::tool::{command_failed, duplicates, joined};
 use crate::{json, say, tool, user_file};
+use vltava_client::admin::{partitions, topics};
 use vltava_client::cluster::Pause;
 use vltava_client::{ClientError, Cluster};
 use vltava_protocol::error::ErrorCode;
-use vltava_protocol::types::{NodeId, Offset, TopicPartition, by_topic};
-use vltava_protocol::wire::messages::delete_records::{
-    DeleteRecordsPartition, DeleteRecordsRequest, DeleteRecordsTopic,
-};
+use vltava_protocol::types::{NodeId, Offset, TopicPartition};
 
 const USAGE: Usage = Usage::new(include_str!("../usage/delete-records.txt"));
 const LOGGER: &str = "org.apache.kafka.clients.admin.internals.DeleteRecordsHandler";
@@ -45,21 +44,11 @@ fn execute(args: &[String]) -> Result<(), Stop> {
 fn offsets(given: &Given) -> Result<BTreeMap<TopicPartition, Offset>, Exception> {
     let text = user_file::read_text(given.value("offset-json-file")?.unwrap_or_default())?;
     let listed = parse(&text)?;
-    let mut offsets = BTreeMap::new();
-    let mut twice = BTreeSet::new();
-    for (partition, offset) in listed {
-        if offsets.insert(partition.clone(), offset).is_some() {
-            twice.insert(partition.to_string());
-        }
-    }
+    let twice = joined(duplicates(listed.iter().map(|(partition, _)| partition.to_string())));
     if twice.is_empty() {
-        return Ok(offsets);
+        return Ok(listed.into_iter().collect());
     }
-    let twice = twice.into_iter().collect::<Vec<_>>().join(",");
-    Err(Exception::new(
-        "org.apache.kafka.tools.AdminCommandFailedException",
-        format!("Offset json file contains duplicate topic partitions: {twice}"),
-    ))
+    Err(command_failed(format!("Offset json file contains duplicate topic partitions: {twice}")))
 }
 
 fn parse(text: &str) -> Result<Vec<(TopicPartition, Offset)>, Exception> {
@@ -129,10 +118,7 @@ async fn round(
     cluster: &mut Cluster,
     left: &BTreeMap<TopicPartition, Offset>,
 ) -> Vec<(TopicPartition, Result<Offset, ClientError>)> {
-    let names: BTreeSet<_> =
-        left.keys().map(|topic_partition| topic_partition.topic.clone()).collect();
-    let names: Vec<_> = names.into_iter().collect();
-    if let Err(error) = cluster.metadata(Some(&names), false).await {
+    if let Err(error) = topics::refresh(cluster, left.keys()).await {
         let why = error.to_string();
         let failed = |topic_partition: &TopicPartition| {
             (topic_partition.clone(), Err(ClientError::Timeout(why.clone())))
@@ -140,50 +126,27 @@ async fn round(
         return left.keys().map(failed).collect();
     }
     let mut outcomes = Vec::new();
-    let mut leaders: BTreeMap<NodeId, Vec<(&TopicPartition, DeleteRecordsPartition)>> =
-        BTreeMap::new();
+    let mut leaders: BTreeMap<NodeId, Vec<_>> = BTreeMap::new();
     for (topic_partition, &offset) in left {
         let Some(leader) = cluster.leader(&topic_partition.topic, topic_partition.partition) else {
             let error = ClientError::Api(ErrorCode::LeaderNotAvailable.into());
             outcomes.push((topic_partition.clone(), Err(error)));
             continue;
         };
-        let partition_index = topic_partition.partition;
-        let partition = DeleteRecordsPartition { partition_index, offset, ..Default::default() };
-        leaders.entry(leader).or_default().push((topic_partition, partition));
+        leaders.entry(leader).or_default().push((topic_partition, offset));
     }
-    for (leader, each) in leaders {
-        let topics = by_topic(each).into_iter().map(|(name, partitions)| DeleteRecordsTopic {
-            name: name.to_owned(),
-            partitions,
-            ..Default::default()
-        });
-        outcomes.extend(ask(cluster, leader, topics.collect()).await);
+    for (leader, offsets) in leaders {
+        let request = partitions::delete_records_request(offsets, TIMEOUT_MS);
+        let asked = async { cluster.node(leader).await?.ask(&request).await };
+        let Ok(answer) = asked.await else { continue };
+        for topic in answer.topics {
+            outcomes.extend(topic.partitions.iter().map(|one| {
+                let mark = ClientError::check(one.error_code, None).map(|()| one.low_watermark);
+                (TopicPartition::new(&topic.name, one.partition_index), mark)
+            }));
+        }
     }
     outcomes
-}
-
-async fn ask(
-    cluster: &mut Cluster,
-    leader: NodeId,
-    topics: Vec<DeleteRecordsTopic>,
-) -> Vec<(TopicPartition, Result<Offset, ClientError>)> {
-    let request = DeleteRecordsRequest { topics, timeout_ms: TIMEOUT_MS, ..Default::default() };
-    let answer = match cluster.node(leader).await {
-        Ok(connection) => connection.ask(&request).await,
-        Err(error) => Err(error),
-    };
-    let Ok(answer) = answer else { return Vec::new() };
-    let topics = answer.topics.into_iter();
-    let outcomes = topics.flat_map(|topic| {
-        topic.partitions.into_iter().map(move |partition| {
-            let topic_partition =
-                TopicPartition::new(topic.name.clone(), partition.partition_index);
-            let outcome = ClientError::check(partition.error_code, None);
-            (topic_partition, outcome.map(|()| partition.low_watermark))
-        })
-    });
-    outcomes.collect()
 }
 
 #[cfg(test)]

@@ -2,8 +2,9 @@
 
 use crate::options::{Exception, Given, Stop, Usage};
 use crate::{say, tool};
-use vltava_client::{ClientError, Cluster};
-use vltava_protocol::wire::messages::list_groups::{ListGroupsRequest, ListedGroup};
+use vltava_client::Cluster;
+use vltava_client::admin::groups::every_group;
+use vltava_protocol::wire::messages::list_groups::ListedGroup;
 
 const USAGE: Usage = Usage::new(include_str!("../usage/groups.txt"));
 
@@ -21,9 +22,7 @@ fn execute(args: &[String]) -> Result<(), Stop> {
     if !given.has("bootstrap-server") {
         return Err(Stop::Usage("Missing required option(s) [bootstrap-server]".into()));
     }
-    if !given.has("list") {
-        return Err(Stop::Usage("Command must include exactly one action: --list.".into()));
-    }
+    given.action(&["list"], "--list.")?;
     const EXCLUSIVE: [(&str, &[&str]); 3] = [
         ("consumer", &["group-type", "protocol", "share", "streams"]),
         ("share", &["consumer", "group-type", "protocol", "streams"]),
@@ -43,8 +42,7 @@ async fn list(cluster: &mut Cluster, given: &Given) -> Result<(), Exception> {
         Some(text) => match TYPES.iter().find(|(name, _)| name.eq_ignore_ascii_case(text)) {
             Some((name, _)) => Some(*name),
             None => {
-                return Err(Exception::new(
-                    "java.lang.IllegalArgumentException",
+                return Err(Exception::illegal_argument(
                     "--group-type must be a valid group type.",
                 ));
             }
@@ -66,22 +64,6 @@ async fn list(cluster: &mut Cluster, given: &Given) -> Result<(), Exception> {
     groups.retain(is_wanted);
     show(&groups);
     Ok(())
-}
-
-/// All groups of all types, sorted by name.
-pub(crate) async fn every_group(cluster: &mut Cluster) -> Result<Vec<ListedGroup>, ClientError> {
-    cluster.retry(list_groups).await
-}
-
-async fn list_groups(cluster: &mut Cluster) -> Result<Vec<ListedGroup>, ClientError> {
-    let mut groups = Vec::new();
-    for node in cluster.node_ids().await? {
-        let answer = cluster.node(node).await?.ask(&ListGroupsRequest::default()).await?;
-        ClientError::check(answer.error_code, None)?;
-        groups.extend(answer.groups);
-    }
-    groups.sort_by(|a, b| a.group_id.cmp(&b.group_id));
-    Ok(groups)
 }
 
 /// The table of groups. All columns are as wide as the longest text in it.

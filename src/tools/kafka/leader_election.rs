@@ -6,14 +6,16 @@ use serde_json::Value;
 
 use crate::hash_order::sort_as_hash_map;
 use crate::options::{Exception, Given, Stop, Usage};
+use crate::tool::{command_failed, duplicates, joined};
 use crate::{json, say, tool, user_file};
-use vltava_client::{ClientError, Cluster};
+use vltava_client::Cluster;
+use vltava_client::admin::partitions::{self, Election};
 use vltava_protocol::error::ErrorCode;
-use vltava_protocol::types::{PartitionId, TopicPartition, by_topic};
-use vltava_protocol::wire::messages::elect_leaders::{ElectLeadersRequest, TopicPartitions};
+use vltava_protocol::types::TopicPartition;
 
 const USAGE: Usage = Usage::new(include_str!("../usage/leader-election.txt"));
-const TIMEOUT_MS: i32 = 30_000;
+/// The time that the controller has for the elections.
+pub(crate) const TIMEOUT_MS: i32 = 30_000;
 
 /// Runs the tool and returns the exit code.
 pub(crate) fn run(args: &[String]) -> i32 {
@@ -30,12 +32,12 @@ fn execute(args: &[String]) -> Result<(), Stop> {
     Ok(tool::run(elect(&mut cluster, kind, partitions))?)
 }
 
-/// The name of the election type and its number; none if it was not given.
-fn election_type(given: &Given) -> Result<Option<(&'static str, i8)>, Exception> {
+/// The name of the election type, and the type; none if it was not given.
+fn election_type(given: &Given) -> Result<Option<(&'static str, Election)>, Exception> {
     let Some(text) = given.value("election-type")? else { return Ok(None) };
     match text.to_ascii_uppercase().as_str() {
-        "PREFERRED" => Ok(Some(("PREFERRED", 0))),
-        "UNCLEAN" => Ok(Some(("UNCLEAN", 1))),
+        "PREFERRED" => Ok(Some(("PREFERRED", Election::Preferred))),
+        "UNCLEAN" => Ok(Some(("UNCLEAN", Election::Unclean))),
         _ => Err(Exception {
             class: "joptsimple.OptionArgumentConversionException".to_owned(),
             message: format!("Cannot parse argument '{text}' of option election-type"),
@@ -47,28 +49,24 @@ fn election_type(given: &Given) -> Result<Option<(&'static str, i8)>, Exception>
     }
 }
 
-fn failed(message: impl Into<String>) -> Exception {
-    Exception::new("org.apache.kafka.tools.AdminCommandFailedException", message)
-}
-
 fn check(given: &Given) -> Result<(), Exception> {
     let missing: Vec<_> = ["bootstrap-server", "election-type"]
         .into_iter()
         .filter(|option| !given.has(option))
         .collect();
     if !missing.is_empty() {
-        return Err(failed(format!("Missing required option(s): {}", missing.join(", "))));
+        return Err(command_failed(format!("Missing required option(s): {}", missing.join(", "))));
     }
     let ways = ["topic", "all-topic-partitions", "path-to-json-file"];
     if ways.into_iter().filter(|option| given.has(option)).count() != 1 {
-        return Err(failed(format!(
+        return Err(command_failed(format!(
             "One and only one of the following options is required: {}",
             ways.join(", ")
         )));
     }
     match (given.has("topic"), given.has("partition")) {
-        (true, false) => Err(failed("Missing required option(s): partition")),
-        (false, true) => Err(failed("Option partition is only allowed if topic is used")),
+        (true, false) => Err(command_failed("Missing required option(s): partition")),
+        (false, true) => Err(command_failed("Option partition is only allowed if topic is used")),
         _ => Ok(()),
     }
 }
@@ -95,78 +93,41 @@ fn parse(text: &str) -> Result<BTreeSet<TopicPartition>, Exception> {
         let topic = json::text(json::field(entry, "topic")?)?;
         Ok(TopicPartition::new(topic, json::integer(json::field(entry, "partition")?)?))
     };
-    let (mut topic_partitions, mut twice) = (BTreeSet::new(), BTreeSet::new());
-    for entry in json::array(partitions).map_err(Exception::in_runtime)? {
-        let topic_partition = topic_partition(entry).map_err(Exception::in_runtime)?;
-        if !topic_partitions.insert(topic_partition.clone()) {
-            twice.insert(topic_partition.to_string());
+    let entries =
+        json::array(partitions).map_err(Exception::in_runtime)?.iter().map(topic_partition);
+    let all: Vec<_> = entries.collect::<Result<_, _>>().map_err(Exception::in_runtime)?;
+    match joined(duplicates(all.iter().map(ToString::to_string))) {
+        twice if twice.is_empty() => Ok(all.into_iter().collect()),
+        twice => {
+            Err(refuse(format!("Replica election data contains duplicate partitions: {twice}")))
         }
-    }
-    if twice.is_empty() {
-        return Ok(topic_partitions);
-    }
-    let twice = twice.into_iter().collect::<Vec<_>>().join(",");
-    Err(refuse(format!("Replica election data contains duplicate partitions: {twice}")))
-}
-
-/// Asks for elections in these partitions, or in all.
-pub(crate) fn request(
-    election_type: i8,
-    partitions: Option<&BTreeSet<TopicPartition>>,
-) -> ElectLeadersRequest {
-    let topic_partitions = partitions.map(|partitions| {
-        let topics = by_topic(partitions.iter().map(|place| (place, place.partition)));
-        let topic = |(topic, partitions): (&str, Vec<PartitionId>)| TopicPartitions {
-            topic: topic.to_owned(),
-            partitions,
-            ..Default::default()
-        };
-        topics.into_iter().map(topic).collect()
-    });
-    ElectLeadersRequest {
-        election_type,
-        topic_partitions,
-        timeout_ms: TIMEOUT_MS,
-        ..Default::default()
     }
 }
 
 async fn elect(
     cluster: &mut Cluster,
-    kind: Option<(&str, i8)>,
+    kind: Option<(&str, Election)>,
     partitions: Option<BTreeSet<TopicPartition>>,
 ) -> Result<(), Exception> {
     let (name, election_type) = kind.unwrap_or_default();
-    let answer = cluster.ask(&request(election_type, partitions.as_ref())).await?;
-    ClientError::check(answer.error_code, None).map_err(|error| match error.code() {
+    let outcomes = partitions::elect(cluster, election_type, partitions.as_ref(), TIMEOUT_MS).await;
+    let outcomes = outcomes.map_err(|error| match error.code() {
         Some(ErrorCode::ClusterAuthorizationFailed) => {
-            failed("Not authorized to perform leader election")
+            command_failed("Not authorized to perform leader election")
         }
-        _ => failed(error.to_string()),
+        Some(_) => command_failed(error.to_string()),
+        None => error.into(),
     })?;
     let (mut elected, mut valid, mut failures) = (Vec::new(), Vec::new(), Vec::new());
-    for topic in answer.replica_election_results {
-        for result in topic.partition_result {
-            let topic_partition = TopicPartition::new(topic.topic.clone(), result.partition_id);
-            match ErrorCode::from_code(result.error_code) {
-                Some(ErrorCode::None) => elected.push(topic_partition),
-                Some(ErrorCode::ElectionNotNeeded) => valid.push(topic_partition),
-                _ => failures.push((
-                    topic_partition,
-                    ClientError::api(result.error_code, result.error_message),
-                )),
+    for (partition, outcome) in outcomes {
+        match outcome {
+            Ok(()) => elected.push(partition),
+            Err(error) if error.code() == Some(ErrorCode::ElectionNotNeeded) => {
+                valid.push(partition)
             }
+            Err(error) => failures.push((partition, error)),
         }
     }
-    report(name, elected, valid, failures)
-}
-
-fn report(
-    name: &str,
-    mut elected: Vec<TopicPartition>,
-    mut valid: Vec<TopicPartition>,
-    failures: Vec<(TopicPartition, ClientError)>,
-) -> Result<(), Exception> {
     let list = |partitions: &mut Vec<TopicPartition>| {
         sort_as_hash_map(partitions);
         partitions.iter().map(ToString::to_string).collect::<Vec<_>>().join(", ")
@@ -183,7 +144,7 @@ fn report(
     if failures.is_empty() {
         return Ok(());
     }
-    let mut thrown = failed(format!("{} replica(s) could not be elected", failures.len()));
+    let mut thrown = command_failed(format!("{} replica(s) could not be elected", failures.len()));
     for (partition, error) in failures {
         let line = Exception::from(error).line();
         say(&format!(

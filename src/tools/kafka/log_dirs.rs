@@ -8,14 +8,13 @@ use serde_json::{Value, json};
 use crate::hash_order::sort_as_hash_map;
 use crate::options::{Exception, Given, Stop, Usage};
 use crate::say;
-use crate::tool::{self, terse};
+use crate::tool::{self, joined, terse};
 use vltava_client::Cluster;
+use vltava_client::admin::log_dirs;
 use vltava_protocol::error::ErrorCode;
 use vltava_protocol::java;
-use vltava_protocol::types::{NodeId, TopicPartition, list_items};
-use vltava_protocol::wire::messages::describe_log_dirs::{
-    DescribeLogDirsPartition, DescribeLogDirsRequest, DescribeLogDirsResult,
-};
+use vltava_protocol::types::{NodeId, list_items};
+use vltava_protocol::wire::messages::describe_log_dirs::DescribeLogDirsResult;
 
 const USAGE: Usage = Usage::new(include_str!("../usage/log-dirs.txt"));
 
@@ -43,14 +42,12 @@ async fn describe(cluster: &mut Cluster, given: &Given) -> Result<(), Exception>
     say("Querying brokers for log directories information\n");
     let mut described = Vec::new();
     for &broker in &brokers {
-        let request = DescribeLogDirsRequest { topics: None, ..Default::default() };
-        let answer = cluster.node(broker).await?.ask(&request).await?;
+        let answer = log_dirs::describe(cluster, broker, None).await?;
         let dirs: Vec<Value> =
             answer.results.into_iter().map(|result| directory(result, &topics)).collect();
         described.push(json!({"broker": broker, "logDirs": dirs}));
     }
-    let brokers: Vec<_> = brokers.iter().map(ToString::to_string).collect();
-    let brokers = brokers.join(",");
+    let brokers = joined(&brokers);
     say(&format!("Received log directory information from brokers {brokers}\n"));
     say(&format!("{}\n", json!({"brokers": described, "version": 1})));
     Ok(())
@@ -61,33 +58,22 @@ fn brokers(asked: &[&str], existing: &[NodeId]) -> Result<Vec<NodeId>, Exception
     if asked.is_empty() {
         return Ok(existing.to_vec());
     }
-    let number = |text: &&str| {
-        let what = format!("For input string: \"{text}\"");
-        java::parse_integer(text)
-            .ok_or_else(|| Exception::new("java.lang.NumberFormatException", what))
-    };
+    let number =
+        |text: &&str| java::parse_integer(text).ok_or_else(|| Exception::not_a_number(text));
     let asked = asked.iter().map(number).collect::<Result<Vec<NodeId>, _>>()?;
-    let text = |ids: &[NodeId]| ids.iter().map(ToString::to_string).collect::<Vec<_>>().join(",");
     let missing: Vec<_> = asked.iter().copied().filter(|id| !existing.contains(id)).collect();
     if missing.is_empty() {
         return Ok(asked);
     }
     Err(terse(format!(
         "ERROR: The given brokers do not exist from --broker-list: {}. Current existent brokers: {}",
-        text(&missing),
-        text(existing)
+        joined(&missing),
+        joined(existing)
     )))
 }
 
 fn directory(result: DescribeLogDirsResult, topics: &[&str]) -> Value {
-    let mut replicas: BTreeMap<TopicPartition, DescribeLogDirsPartition> = BTreeMap::new();
-    for topic in result.topics {
-        for partition in topic.partitions {
-            let topic_partition =
-                TopicPartition::new(topic.name.clone(), partition.partition_index);
-            replicas.insert(topic_partition, partition);
-        }
-    }
+    let replicas: BTreeMap<_, _> = log_dirs::replicas(&result).collect();
     // Kafka sorts all replicas, and then drops the topics that were not asked for.
     let mut topic_partitions: Vec<_> = replicas.keys().cloned().collect();
     sort_as_hash_map(&mut topic_partitions);

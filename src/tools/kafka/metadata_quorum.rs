@@ -7,18 +7,16 @@ use crate::argparse::{Parsed, Program};
 use crate::options::Exception;
 use crate::say;
 use crate::tool::{self, Properties, property, terse};
-use vltava_client::{ClientError, Cluster};
+use vltava_client::Cluster;
+use vltava_client::admin::quorum;
 use vltava_log::files::disk::Disk;
 use vltava_log::meta_properties::MetaProperties;
 use vltava_protocol::clock::Clock;
 use vltava_protocol::java;
-use vltava_protocol::types::{
-    Address, METADATA_TOPIC, Millis, NodeId, Uuid, host_port, list_items,
-};
+use vltava_protocol::types::{Address, Millis, NodeId, Uuid, host_port, list_items};
 use vltava_protocol::wire::messages::add_raft_voter::{AddRaftVoterRequest, Listener};
 use vltava_protocol::wire::messages::describe_quorum::{
-    DescribeQuorumRequest, DescribeQuorumResponse, PartitionData, PartitionDataResponse,
-    ReplicaState, TopicData,
+    DescribeQuorumResponse, PartitionDataResponse, ReplicaState,
 };
 use vltava_protocol::wire::messages::remove_raft_voter::RemoveRaftVoterRequest;
 use vltava_protocol::wire::messages::unregister_controller::UnregisterControllerRequest;
@@ -70,18 +68,6 @@ fn execute(parsed: &Parsed, id: NodeId) -> Result<(), Exception> {
     }
 }
 
-/// Asks for the voters, the observers and the leader of the metadata log.
-pub(crate) fn request() -> DescribeQuorumRequest {
-    DescribeQuorumRequest {
-        topics: vec![TopicData {
-            topic_name: METADATA_TOPIC.to_owned(),
-            partitions: vec![PartitionData::default()],
-            ..Default::default()
-        }],
-        ..Default::default()
-    }
-}
-
 async fn describe(cluster: &mut Cluster, parsed: &Parsed) -> Result<(), Exception> {
     let human = parsed.has("human-readable");
     match (parsed.has("status"), parsed.has("replication")) {
@@ -102,11 +88,9 @@ async fn describe(cluster: &mut Cluster, parsed: &Parsed) -> Result<(), Exceptio
         }
         _ => {}
     }
-    let mut answer = cluster.ask(&request()).await?;
-    ClientError::check(answer.error_code, answer.error_message.take())?;
+    let mut answer = cluster.call(&quorum::request()).await?;
     let partition = answer.topics.first_mut().and_then(|topic| topic.partitions.pop());
     let partition = partition.unwrap_or_default();
-    ClientError::check(partition.error_code, partition.error_message.clone())?;
     if parsed.has("status") {
         let described = cluster.describe(parsed.has("bootstrap-controller"), false).await?;
         say(&status(&described.cluster_id, &answer, &partition));
@@ -221,20 +205,14 @@ async fn remove(cluster: &mut Cluster, parsed: &Parsed, id: NodeId) -> Result<()
         voter_directory_id: directory,
         ..Default::default()
     };
-    let answer = cluster.ask(&request).await?;
-    let outcome = ClientError::check(answer.error_code, answer.error_message);
-    outcome.map_err(|error| Exception::from(error).in_execution())?;
+    cluster.call(&request).await.map_err(tool::refused)?;
     say(&format!("Removed {name}\n"));
     if parsed.has("unregister") { unregister(cluster, id).await } else { Ok(()) }
 }
 
 async fn unregister(cluster: &mut Cluster, controller_id: NodeId) -> Result<(), Exception> {
     let request = UnregisterControllerRequest { controller_id, ..Default::default() };
-    let outcome = match cluster.ask(&request).await {
-        Ok(answer) => ClientError::check(answer.error_code, answer.error_message),
-        Err(error) => Err(error),
-    };
-    outcome.map_err(|error| {
+    cluster.call(&request).await.map_err(|error| {
         terse(format!(
             "Failed to unregister controller {controller_id}: {}. To unregister the controller from the cluster, run \
              `kafka-cluster.sh unregister-controller --id {controller_id}`.",
@@ -274,9 +252,7 @@ async fn add(
             listeners,
             ..Default::default()
         };
-        let answer = cluster.ask(&request).await?;
-        let outcome = ClientError::check(answer.error_code, answer.error_message);
-        outcome.map_err(|error| Exception::from(error).in_execution())?;
+        cluster.call(&request).await.map_err(tool::refused)?;
     }
     let added = if dry_run { "DRY RUN of adding" } else { "Added" };
     let endpoints = endpoints.join(", ");
@@ -298,9 +274,8 @@ fn controller_id(properties: &Properties) -> Result<NodeId, Exception> {
     let Some(text) = property(properties, "node.id") else {
         return Err(terse(format!("node.id not found in configuration file. {VALID}")));
     };
-    let id = java::parse_integer::<NodeId>(text.trim()).ok_or_else(|| {
-        Exception::new("java.lang.NumberFormatException", format!("For input string: \"{text}\""))
-    })?;
+    let id =
+        java::parse_integer::<NodeId>(text.trim()).ok_or_else(|| Exception::not_a_number(text))?;
     match id {
         0.. => Ok(id),
         _ => Err(terse(format!("node.id was negative in configuration file. {VALID}"))),

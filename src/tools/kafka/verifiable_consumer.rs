@@ -9,6 +9,7 @@ use std::time::Duration;
 use serde_json::{Value, json};
 
 use super::verifiable_producer::event;
+use super::verifiable_share_consumer::end;
 use crate::argparse::{Parsed, Program, Stop};
 use crate::clients::consumer::settings::{Settings, Subject};
 use crate::clients::consumer::{Chunk, Consumer, Event};
@@ -127,20 +128,15 @@ async fn consume(options: Options) -> i32 {
             }
         };
         tell_events(&mut consumer);
-        let chunk = match polled {
-            Ok(Some(chunk)) => chunk,
+        let taken = match polled {
+            Ok(Some(chunk)) => take(&mut consumer, &chunk, options.verbose, &mut left),
             Ok(None) => continue,
-            Err(thrown) => {
-                log_end(&thrown);
-                break;
-            }
+            Err(thrown) => Err(thrown),
         };
-        match take(&mut consumer, &chunk, options.verbose, &mut left) {
-            Ok(()) => {}
-            Err(thrown) => {
-                log_end(&thrown);
-                break;
-            }
+        if let Err(thrown) = taken {
+            tool::log_error("Error during processing, terminating consumer process: ", LOGGER);
+            complain(&thrown.trace());
+            break;
         }
         if !auto_commit {
             commit(&mut consumer).await;
@@ -152,17 +148,7 @@ async fn consume(options: Options) -> i32 {
     };
     tool::unless_interrupted(closing, &mut code).await;
     tell_events(&mut consumer);
-    event("shutdown_complete", &json!({}));
-    if code == 0 {
-        // Kafka's tool prints this event from its shutdown hook, also at a normal exit.
-        event("shutdown_requested", &json!({}));
-    }
-    code
-}
-
-fn log_end(thrown: &Exception) {
-    tool::log_error("Error during processing, terminating consumer process: ", LOGGER);
-    complain(&thrown.trace());
+    end(code)
 }
 
 /// Prints the events for at most `left` records of a chunk.

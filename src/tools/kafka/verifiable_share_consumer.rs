@@ -15,11 +15,8 @@ use crate::hash_order::sort_by_text;
 use crate::options::Exception;
 use crate::tool::{self, Properties};
 use crate::{complain, say};
-use vltava_client::ClientError;
+use vltava_client::admin::settings::{self, GROUP};
 use vltava_protocol::types::{Offset, PartitionId};
-use vltava_protocol::wire::messages::incremental_alter_configs::{
-    AlterConfigsResource, AlterableConfig, IncrementalAlterConfigsRequest,
-};
 
 const TOOL: Program = Program {
     name: "verifiable-share-consumer",
@@ -27,8 +24,6 @@ const TOOL: Program = Program {
     commands: &[],
 };
 const LOGGER: &str = "org.apache.kafka.tools.VerifiableShareConsumer";
-/// The config resource type of groups.
-const GROUP: i8 = 32;
 
 /// Runs the tool and returns the exit code.
 pub(crate) fn run(args: &[String]) -> i32 {
@@ -184,7 +179,7 @@ fn log_end(thrown: &Exception) {
 }
 
 /// Prints the shutdown events, and returns `code`.
-fn end(code: i32) -> i32 {
+pub(super) fn end(code: i32) -> i32 {
     event("shutdown_complete", &json!({}));
     if code == 0 {
         // Kafka's tool prints this event from its shutdown hook, also at a normal exit.
@@ -201,24 +196,8 @@ async fn set_reset(group: &str, reset: &str, options: &Options) -> Result<(), Ex
         )));
     }
     let mut cluster = tool::cluster(&options.bootstrap, &options.properties, "adminclient-1")?;
-    let setting = AlterableConfig {
-        name: "share.auto.offset.reset".to_owned(),
-        value: Some(reset.to_owned()),
-        ..Default::default()
-    };
-    let resource = AlterConfigsResource {
-        resource_type: GROUP,
-        resource_name: group.to_owned(),
-        configs: vec![setting],
-        ..Default::default()
-    };
-    let request =
-        IncrementalAlterConfigsRequest { resources: vec![resource], ..Default::default() };
-    for result in cluster.ask(&request).await?.responses {
-        let done = ClientError::check(result.error_code, result.error_message);
-        done.map_err(|error| Exception::from(error).in_execution())?;
-    }
-    Ok(())
+    let change = settings::change(GROUP, group, [("share.auto.offset.reset", Some(reset))]);
+    settings::alter(&mut cluster, change).await.map_err(tool::refused)
 }
 
 /// Prints the events for records, then acknowledges them. `renewed` holds each renewed record's position in the

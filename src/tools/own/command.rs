@@ -4,9 +4,9 @@
 use std::collections::BTreeSet;
 use std::time::Duration;
 
-use crate::argparse::{Parsed, Program, Stop};
+use crate::argparse::{Parsed, Program};
 use crate::options::Exception;
-use crate::{complain, say, tool};
+use crate::{complain, tool};
 use vltava_client::{ClientError, Cluster};
 use vltava_protocol::types::{NodeId, list_entries};
 
@@ -75,14 +75,7 @@ pub(crate) fn execute(
 ) -> i32 {
     let parsed = match program.parse(args) {
         Ok(parsed) => parsed,
-        Err(Stop::Help(text)) => {
-            say(text);
-            return 0;
-        }
-        Err(Stop::Wrong(wrong)) => {
-            complain(&wrong.text());
-            return MISREAD;
-        }
+        Err(stop) => return stop.report(MISREAD),
     };
     tool::run(work(&parsed)).unwrap_or_else(|failure| {
         complain(&format!("{}: {}\n", program.name, failure.why));

@@ -6,18 +6,13 @@ use serde_json::{Value, json};
 
 use super::fault::{Fault, check};
 use super::service::Node;
+use vltava_client::admin::{log_dirs, quorum};
 use vltava_client::healer;
 use vltava_client::{Cluster, problems};
 use vltava_protocol::healer::Line;
-use vltava_protocol::types::METADATA_TOPIC;
 use vltava_protocol::wire::codec::Wire;
 use vltava_protocol::wire::messages::describe_cluster::DescribeClusterRequest;
-use vltava_protocol::wire::messages::describe_log_dirs::{
-    DescribeLogDirsRequest, DescribeLogDirsResult,
-};
-use vltava_protocol::wire::messages::describe_quorum::{
-    DescribeQuorumRequest, PartitionData, TopicData,
-};
+use vltava_protocol::wire::messages::describe_log_dirs::DescribeLogDirsResult;
 use vltava_security::vocabulary::Operation;
 
 pub(super) async fn describe(cluster: &mut Cluster, node: &Node) -> Result<Value, Fault> {
@@ -36,7 +31,8 @@ pub(super) async fn describe(cluster: &mut Cluster, node: &Node) -> Result<Value
     });
     let brokers: Vec<_> = brokers.collect();
     // Not every user may describe the quorum, and the rest is useful without it.
-    let quorum = quorum(cluster).await.unwrap_or_else(|fault| fault.to_json());
+    let quorum = quorum::describe(cluster).await;
+    let quorum = quorum.map_or_else(|error| Fault::from(error).to_json(), |found| found.json(2));
     Ok(json!({
         "id": described.cluster_id,
         "controller": described.controller_id,
@@ -46,32 +42,15 @@ pub(super) async fn describe(cluster: &mut Cluster, node: &Node) -> Result<Value
     }))
 }
 
-async fn quorum(cluster: &mut Cluster) -> Result<Value, Fault> {
-    let partition = PartitionData { partition_index: 0, ..Default::default() };
-    let topic = TopicData {
-        topic_name: METADATA_TOPIC.to_owned(),
-        partitions: vec![partition],
-        ..Default::default()
-    };
-    let request = DescribeQuorumRequest { topics: vec![topic], ..Default::default() };
-    let answer = cluster.ask(&request).await?;
-    check(answer.error_code, answer.error_message)?;
-    let mut partitions = answer.topics.into_iter().flat_map(|topic| topic.partitions);
-    let partition = partitions.next().ok_or_else(|| Fault::unknown("There is no quorum."))?;
-    check(partition.error_code, partition.error_message.clone())?;
-    Ok(partition.json(2))
-}
-
 pub(super) async fn disks(cluster: &mut Cluster) -> Result<Value, Fault> {
     let mut topics: BTreeMap<String, i64> = BTreeMap::new();
     let (mut brokers, mut refusal) = (Vec::new(), None);
     for id in cluster.node_ids().await? {
-        let request = DescribeLogDirsRequest { topics: None, ..Default::default() };
-        let asked = async { Ok::<_, Fault>(cluster.node(id).await?.ask(&request).await?) };
-        let checked = asked.await.and_then(|answer| {
-            check(answer.error_code, None)?;
-            Ok(answer.results)
-        });
+        let checked =
+            log_dirs::describe(cluster, id, None).await.map_err(Fault::from).and_then(|answer| {
+                check(answer.error_code, None)?;
+                Ok(answer.results)
+            });
         match checked {
             Ok(dirs) => {
                 for topic in dirs.iter().flat_map(|dir| &dir.topics) {

@@ -80,7 +80,7 @@ impl From<Refusal> for Fault {
 
 impl From<ClientError> for Fault {
     fn from(error: ClientError) -> Self {
-        let message = error.to_string();
+        let message = crate::message_of(&error);
         match error {
             ClientError::Api(error) => {
                 Self { status: status(error.code), code: error.code.name(), message }
@@ -104,7 +104,6 @@ fn status(code: ErrorCode) -> u16 {
 
 /// The error of a code in a response, unless it is 0.
 pub(super) fn check(code: i16, message: Option<String>) -> Result<(), Fault> {
-    let message = message.filter(|message| !message.is_empty());
     ClientError::check(code, message).map_err(Fault::from)
 }
 

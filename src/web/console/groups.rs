@@ -5,13 +5,13 @@ use std::collections::BTreeSet;
 use serde::Deserialize;
 use serde_json::{Value, json};
 
-use super::fault::{Fault, check};
+use super::fault::Fault;
 use super::topics::offsets;
-use crate::members::{self, Member, listed};
+use crate::members;
 use vltava_client::Cluster;
+use vltava_client::admin::groups::{self, Group, Member, listed};
+use vltava_client::admin::topics;
 use vltava_client::offsets::{LATEST, committed};
-use vltava_protocol::types::by_topic;
-use vltava_protocol::wire::messages::delete_groups::DeleteGroupsRequest;
 use vltava_protocol::wire::messages::metadata::MetadataResponseTopic;
 
 #[derive(Deserialize)]
@@ -43,16 +43,15 @@ pub(super) async fn list(cluster: &mut Cluster) -> Result<Value, Fault> {
 pub(super) async fn describe(cluster: &mut Cluster, asked: &Named) -> Result<Value, Fault> {
     let group = &*asked.group;
     let (coordinator, found) = members::find(cluster, group).await?;
-    let (state, assignor, members) = members::describe(cluster, &found, true).await?;
+    let Group { state, assignor, members, .. } = members::describe(cluster, &found, true).await?;
     let committed = committed(cluster, group, None).await?;
-    let assigned = members.iter().flat_map(|member| &member.partitions);
-    let places: BTreeSet<_> = committed.keys().chain(assigned).cloned().collect();
-    let topics: BTreeSet<_> = places.iter().map(|place| place.topic.clone()).collect();
-    cluster.metadata(Some(&topics.into_iter().collect::<Vec<_>>()), false).await?;
+    let assigned = members.iter().flat_map(Member::partitions);
+    let places: BTreeSet<_> = committed.keys().cloned().chain(assigned).collect();
+    topics::refresh(cluster, &places).await?;
     let ends = offsets(cluster, places.iter().cloned(), LATEST).await?;
     let rows = places.iter().map(|place| {
         let (offset, end) = (committed.get(place).map(|one| one.offset), ends.get(place).copied());
-        let owner = members.iter().find(|member| member.partitions.contains(place));
+        let owner = members.iter().find(|member| member.owns(place));
         json!({
             "topic": place.topic,
             "partition": place.partition,
@@ -76,19 +75,14 @@ pub(super) async fn describe(cluster: &mut Cluster, asked: &Named) -> Result<Val
 fn shown(member: &Member) -> Value {
     json!({
         "id": member.id,
-        "client": member.client,
+        "client": member.client_id,
         "host": member.host,
-        "instance": member.instance,
-        "partitions": by_topic(member.partitions.iter().map(|place| (place, place.partition))),
+        "instance": member.instance_id,
+        "partitions": member.assignment,
     })
 }
 
 pub(super) async fn delete(cluster: &mut Cluster, asked: &Named) -> Result<Value, Fault> {
-    let request =
-        DeleteGroupsRequest { groups_names: vec![asked.group.clone()], ..Default::default() };
-    let answer = cluster.group_coordinator(&asked.group).await?.ask(&request).await?;
-    for group in answer.results {
-        check(group.error_code, None)?;
-    }
+    groups::delete(cluster, &asked.group).await?;
     Ok(json!({}))
 }

@@ -8,6 +8,7 @@ use serde_json::{Value, json};
 use super::fault::Fault;
 use super::topics::{found, offsets};
 use vltava_client::Cluster;
+use vltava_client::admin::topics;
 use vltava_client::offsets::{Committer, EARLIEST, LATEST, commit, committed};
 use vltava_protocol::types::{Offset, PartitionId, TopicPartition};
 
@@ -64,9 +65,7 @@ pub(super) async fn reset(cluster: &mut Cluster, asked: &Asked) -> Result<Value,
             partitions.iter().map(|one| TopicPartition::new(name, one.partition_index)).collect()
         }
         None => {
-            let mut topics: Vec<_> = old.keys().map(|place| place.topic.clone()).collect();
-            topics.dedup();
-            cluster.metadata(Some(&topics), false).await?;
+            topics::refresh(cluster, old.keys()).await?;
             old.keys().cloned().collect()
         }
     };

@@ -5,17 +5,12 @@ use std::collections::BTreeMap;
 use serde::Deserialize;
 use serde_json::{Value, json};
 
-use super::fault::{Fault, check};
+use super::fault::Fault;
 use vltava_client::Cluster;
-use vltava_client::offsets::{EARLIEST, LATEST, list_offsets};
+use vltava_client::admin::partitions::known_offsets;
+use vltava_client::admin::topics;
+use vltava_client::offsets::{EARLIEST, LATEST};
 use vltava_protocol::types::{Millis, Offset, TopicPartition};
-use vltava_protocol::wire::messages::create_partitions::{
-    CreatePartitionsRequest, CreatePartitionsTopic,
-};
-use vltava_protocol::wire::messages::create_topics::{
-    CreatableTopic, CreatableTopicConfig, CreateTopicsRequest,
-};
-use vltava_protocol::wire::messages::delete_topics::{DeleteTopicState, DeleteTopicsRequest};
 use vltava_protocol::wire::messages::metadata::{MetadataResponsePartition, MetadataResponseTopic};
 
 /// How long a change may take, in ms.
@@ -68,11 +63,7 @@ pub(super) async fn found(
     cluster: &mut Cluster,
     name: &str,
 ) -> Result<MetadataResponseTopic, Fault> {
-    let topics = cluster.metadata(Some(&[name.to_owned()]), false).await?.topics;
-    let topic = topics.into_iter().next();
-    let topic = topic.ok_or_else(|| Fault::unknown("There is no such topic."))?;
-    check(topic.error_code, None)?;
-    Ok(topic)
+    Ok(topics::find(cluster, name).await?)
 }
 
 /// The offsets of partitions at one timestamp. Those that cannot be read are left out.
@@ -81,9 +72,7 @@ pub(super) async fn offsets(
     places: impl Iterator<Item = TopicPartition>,
     time: Millis,
 ) -> Result<BTreeMap<TopicPartition, Offset>, Fault> {
-    let times = places.map(|place| (place, time)).collect();
-    let listed = list_offsets(cluster, &times, UNCOMMITTED).await?;
-    Ok(listed.into_iter().filter_map(|(place, offset)| Some((place, offset.ok()?))).collect())
+    Ok(known_offsets(cluster, places, time, UNCOMMITTED).await?)
 }
 
 pub(super) async fn describe(cluster: &mut Cluster, asked: &Named) -> Result<Value, Fault> {
@@ -114,47 +103,17 @@ pub(super) async fn describe(cluster: &mut Cluster, asked: &Named) -> Result<Val
 }
 
 pub(super) async fn create(cluster: &mut Cluster, asked: Created) -> Result<Value, Fault> {
-    let config =
-        |(name, value)| CreatableTopicConfig { name, value: Some(value), ..Default::default() };
-    let topic = CreatableTopic {
-        name: asked.topic,
-        num_partitions: asked.partitions,
-        replication_factor: asked.replicas,
-        configs: asked.configs.into_iter().map(config).collect(),
-        ..Default::default()
-    };
-    let request =
-        CreateTopicsRequest { topics: vec![topic], timeout_ms: CHANGE_MS, ..Default::default() };
-    for topic in cluster.ask(&request).await?.topics {
-        check(topic.error_code, topic.error_message)?;
-    }
+    let topic = topics::new(asked.topic, asked.partitions, asked.replicas, asked.configs);
+    cluster.call(&topics::create_request(vec![topic], CHANGE_MS)).await?;
     Ok(json!({}))
 }
 
 pub(super) async fn delete(cluster: &mut Cluster, asked: Named) -> Result<Value, Fault> {
-    let topic = DeleteTopicState { name: Some(asked.topic), ..Default::default() };
-    let request =
-        DeleteTopicsRequest { topics: vec![topic], timeout_ms: CHANGE_MS, ..Default::default() };
-    for topic in cluster.ask(&request).await?.responses {
-        check(topic.error_code, topic.error_message)?;
-    }
+    topics::delete(cluster, vec![asked.topic], CHANGE_MS).await?;
     Ok(json!({}))
 }
 
 pub(super) async fn extend(cluster: &mut Cluster, asked: Extended) -> Result<Value, Fault> {
-    let topic = CreatePartitionsTopic {
-        name: asked.topic,
-        count: asked.partitions,
-        assignments: None,
-        ..Default::default()
-    };
-    let request = CreatePartitionsRequest {
-        topics: vec![topic],
-        timeout_ms: CHANGE_MS,
-        ..Default::default()
-    };
-    for topic in cluster.ask(&request).await?.results {
-        check(topic.error_code, topic.error_message)?;
-    }
+    topics::add_partitions(cluster, [(asked.topic, None)], asked.partitions, CHANGE_MS).await?;
     Ok(json!({}))
 }

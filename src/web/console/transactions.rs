@@ -11,15 +11,14 @@ use super::fault::{Fault, check};
 use super::groups::named;
 use super::topics::found;
 use vltava_client::Cluster;
-use vltava_protocol::types::{Millis, NodeId, Offset, PartitionId, TRANSACTION_TIMEOUT_MAX_MS};
-use vltava_protocol::wire::messages::describe_producers::{DescribeProducersRequest, TopicRequest};
+use vltava_client::admin::transactions;
+use vltava_protocol::types::{
+    Millis, NodeId, Offset, PartitionId, TRANSACTION_TIMEOUT_MAX_MS, TopicPartition,
+};
 use vltava_protocol::wire::messages::describe_transactions::{
     DescribeTransactionsRequest, TransactionState,
 };
 use vltava_protocol::wire::messages::list_transactions::ListTransactionsRequest;
-use vltava_protocol::wire::messages::write_txn_markers::{
-    WritableTxnMarker, WritableTxnMarkerTopic, WriteTxnMarkersRequest,
-};
 
 /// An open transaction in one partition.
 #[derive(Clone, Debug, Deserialize, Serialize)]
@@ -72,22 +71,16 @@ pub(super) async fn list(cluster: &mut Cluster, now: Millis) -> Result<Value, Fa
 
 /// The open transactions of all partitions that the user may see.
 async fn open(cluster: &mut Cluster) -> Result<Vec<Open>, Fault> {
-    let mut leaders: BTreeMap<NodeId, BTreeMap<String, Vec<PartitionId>>> = BTreeMap::new();
+    let mut leaders: BTreeMap<NodeId, Vec<TopicPartition>> = BTreeMap::new();
     for topic in cluster.metadata(None, false).await?.topics {
         for partition in topic.partitions.iter().filter(|one| one.leader_id >= 0) {
-            let here = leaders.entry(partition.leader_id).or_default();
-            here.entry(named(&topic).to_owned()).or_default().push(partition.partition_index);
+            let place = TopicPartition::new(named(&topic), partition.partition_index);
+            leaders.entry(partition.leader_id).or_default().push(place);
         }
     }
     let mut open = Vec::new();
-    for (leader, topics) in leaders {
-        let topic = |(name, partition_indexes)| TopicRequest {
-            name,
-            partition_indexes,
-            ..Default::default()
-        };
-        let topics = topics.into_iter().map(topic).collect();
-        let request = DescribeProducersRequest { topics, ..Default::default() };
+    for (leader, partitions) in leaders {
+        let request = transactions::producers_request(&partitions);
         for topic in cluster.node(leader).await?.ask(&request).await?.topics {
             for partition in &topic.partitions {
                 let producers = partition.active_producers.iter();
@@ -150,24 +143,10 @@ pub(super) async fn abort(
     }
     let leader = cluster.leader(&asked.topic, asked.partition);
     let leader = leader.ok_or_else(|| Fault::unknown("The partition has no leader."))?;
-    let topic = WritableTxnMarkerTopic {
-        name: asked.topic.clone(),
-        partition_indexes: vec![asked.partition],
-        ..Default::default()
-    };
-    let marker = WritableTxnMarker {
-        producer_id: asked.producer_id,
-        producer_epoch: i16::try_from(asked.producer_epoch).unwrap_or_default(),
-        coordinator_epoch: asked.coordinator_epoch.max(0),
-        topics: vec![topic],
-        ..Default::default()
-    };
-    let request = WriteTxnMarkersRequest { markers: vec![marker], ..Default::default() };
-    let answer = cluster.node(leader).await?.ask(&request).await?;
-    let topics = answer.markers.iter().flat_map(|marker| &marker.topics);
-    for partition in topics.flat_map(|topic| &topic.partitions) {
-        check(partition.error_code, None)?;
-    }
+    let epoch = i16::try_from(asked.producer_epoch).unwrap_or_default();
+    let marker = transactions::marker(asked.producer_id, epoch, asked.coordinator_epoch);
+    let partition = TopicPartition::new(&asked.topic, asked.partition);
+    transactions::abort(&*cluster.node(leader).await?, &partition, marker).await?;
     Ok(json!({}))
 }
 

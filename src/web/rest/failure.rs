@@ -96,7 +96,7 @@ impl From<ClientError> for Failure {
             Some(code) if !code.is_retriable() => 40002,
             _ => 50003,
         };
-        Self::new(code, error.to_string())
+        Self::new(code, crate::message_of(&error))
     }
 }
 
@@ -124,7 +124,7 @@ impl From<Refusal> for Failure {
 
 /// The failure of a code in a response, unless it is 0.
 pub(super) fn check(code: i16, message: Option<String>) -> Result<(), Failure> {
-    Ok(ClientError::check(code, message.filter(|message| !message.is_empty()))?)
+    Ok(ClientError::check(code, message)?)
 }
 
 #[cfg(test)]

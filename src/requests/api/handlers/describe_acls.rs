@@ -9,7 +9,8 @@ use crate::api::answer::Pending;
 use crate::api::context::Call;
 use crate::api::table::{decode, run};
 use crate::api::{Refusal, permissions};
-use vltava_metadata::acls::{Acl, AclsImage};
+use vltava_metadata::acls::AclsImage;
+use vltava_protocol::acl::Acl;
 use vltava_protocol::error::ErrorCode;
 use vltava_protocol::wire::codec::Reader;
 use vltava_protocol::wire::messages::describe_acls::{

@@ -10,13 +10,12 @@ use crate::options::{Exception, Stop, Usage};
 use crate::{complain, say, tool};
 use options::{Action, Options};
 use plan::{Entry, Resource};
+use vltava_client::admin::acls::{self, Filter};
 use vltava_client::{ClientError, Cluster};
-use vltava_protocol::wire::messages::create_acls::{AclCreation, CreateAclsRequest};
-use vltava_protocol::wire::messages::delete_acls::{DeleteAclsFilter, DeleteAclsRequest};
-use vltava_protocol::wire::messages::describe_acls::DescribeAclsRequest;
-use vltava_security::vocabulary::{Operation, PermissionType};
 
 const USAGE: Usage = Usage::new(include_str!("../../usage/acls.txt"));
+
+type Entries = BTreeMap<Resource, BTreeSet<Entry>>;
 
 /// Runs the tool and returns the exit code.
 pub(crate) fn run(args: &[String]) -> i32 {
@@ -64,9 +63,9 @@ fn shown<'a>(entries: impl IntoIterator<Item = &'a Entry>) -> String {
     lines.join("\n")
 }
 
-async fn add(cluster: &mut Cluster, plan: BTreeMap<Resource, BTreeSet<Entry>>) -> Result<(), Stop> {
+async fn add(cluster: &mut Cluster, plan: Entries) -> Result<(), Stop> {
     for (resource, mut entries) in plan {
-        for known in existing(cluster, &resource).await? {
+        for known in describe(cluster, [resource.filter()]).await?.into_values().flatten() {
             if entries.remove(&known) {
                 say(&format!("Acl (pattern={resource}, entry={known}) already exists.\n"));
             }
@@ -75,39 +74,28 @@ async fn add(cluster: &mut Cluster, plan: BTreeMap<Resource, BTreeSet<Entry>>) -
             continue;
         }
         say(&format!("Adding ACLs for resource `{resource}`: \n {}\n\n", shown(&entries)));
-        let creation = |entry: Entry| AclCreation {
-            resource_type: resource.resource_type.code(),
-            resource_name: resource.name.clone(),
-            resource_pattern_type: resource.pattern_type.code(),
-            principal: entry.principal,
-            host: entry.host,
-            operation: entry.operation.code(),
-            permission_type: entry.permission_type.code(),
-            ..Default::default()
-        };
-        let creations = entries.into_iter().map(creation).collect();
-        let request = CreateAclsRequest { creations, ..Default::default() };
-        let answer = cluster.ask(&request).await.map_err(in_execution)?;
-        for result in answer.results {
-            ClientError::check(result.error_code, result.error_message).map_err(in_execution)?;
-        }
+        let request = acls::create_request(entries.into_iter().map(|entry| resource.acl(entry)));
+        cluster.call(&request).await.map_err(in_execution)?;
     }
     Ok(())
 }
 
-/// The entries that a resource already has.
-async fn existing(cluster: &mut Cluster, resource: &Resource) -> Result<BTreeSet<Entry>, Stop> {
-    let answer = cluster.ask(&describe(Some(resource))).await.map_err(in_execution)?;
-    ClientError::check(answer.error_code, answer.error_message).map_err(in_execution)?;
-    let entries = answer.resources.iter().filter_map(plan::read).flat_map(|(_, entries)| entries);
-    Ok(entries.collect())
+/// The entries that match any of `filters`, by resource.
+async fn describe(
+    cluster: &mut Cluster,
+    filters: impl IntoIterator<Item = Filter>,
+) -> Result<Entries, Stop> {
+    let mut found = Entries::new();
+    for filter in filters {
+        let acls = acls::describe(cluster, filter).await.map_err(in_execution)?;
+        for (resource, entry) in acls.into_iter().filter_map(plan::read) {
+            found.entry(resource).or_default().insert(entry);
+        }
+    }
+    Ok(found)
 }
 
-async fn remove(
-    cluster: &mut Cluster,
-    plan: BTreeMap<Resource, BTreeSet<Entry>>,
-    force: bool,
-) -> Result<(), Stop> {
+async fn remove(cluster: &mut Cluster, plan: Entries, force: bool) -> Result<(), Stop> {
     for (resource, entries) in plan {
         let question = if entries.is_empty() {
             format!(
@@ -123,15 +111,11 @@ async fn remove(
             continue;
         }
         let mut filters: Vec<_> =
-            entries.into_iter().map(|entry| filter(&resource, Some(entry))).collect();
+            entries.into_iter().map(|entry| acls::exactly(resource.acl(entry))).collect();
         if filters.is_empty() {
-            filters.push(filter(&resource, None));
+            filters.push(resource.filter());
         }
-        let request = DeleteAclsRequest { filters, ..Default::default() };
-        let answer = cluster.ask(&request).await.map_err(in_execution)?;
-        for result in answer.filter_results {
-            ClientError::check(result.error_code, result.error_message).map_err(in_execution)?;
-        }
+        acls::delete(cluster, filters).await.map_err(in_execution)?;
     }
     Ok(())
 }
@@ -150,42 +134,11 @@ fn confirm(question: &str) -> Result<bool, Stop> {
     Ok(line.trim_end_matches(['\r', '\n']).eq_ignore_ascii_case("y"))
 }
 
-fn filter(resource: &Resource, entry: Option<Entry>) -> DeleteAclsFilter {
-    let mut filter = DeleteAclsFilter {
-        resource_type_filter: resource.resource_type.code(),
-        resource_name_filter: Some(resource.name.clone()),
-        pattern_type_filter: resource.pattern_type.code(),
-        principal_filter: None,
-        host_filter: None,
-        operation: Operation::Any.code(),
-        permission_type: PermissionType::Any.code(),
-        ..Default::default()
-    };
-    if let Some(entry) = entry {
-        filter.principal_filter = Some(entry.principal);
-        filter.host_filter = Some(entry.host);
-        filter.operation = entry.operation.code();
-        filter.permission_type = entry.permission_type.code();
-    }
-    filter
-}
-
 async fn list(cluster: &mut Cluster, options: &Options) -> Result<(), Stop> {
     let filters = plan::resources(&options.given)?;
     let principals = plan::principals(&options.given, "principal")?;
-    let mut found: BTreeMap<Resource, BTreeSet<Entry>> = BTreeMap::new();
-    let mut requests: Vec<_> = filters.iter().map(|one| describe(Some(one))).collect();
-    if requests.is_empty() {
-        requests.push(describe(None));
-    }
-    for request in requests {
-        let answer = cluster.ask(&request).await.map_err(in_execution)?;
-        ClientError::check(answer.error_code, answer.error_message).map_err(in_execution)?;
-        for resource in &answer.resources {
-            let Some((resource, entries)) = plan::read(resource) else { continue };
-            found.entry(resource).or_default().extend(entries);
-        }
-    }
+    let all = filters.is_empty().then(acls::any);
+    let found = describe(cluster, filters.iter().map(Resource::filter).chain(all)).await?;
     if principals.is_empty() {
         print(&found, |_| true);
     }
@@ -196,29 +149,7 @@ async fn list(cluster: &mut Cluster, options: &Options) -> Result<(), Stop> {
     Ok(())
 }
 
-/// Asks for all ACLs.
-pub(crate) fn describe_all() -> DescribeAclsRequest {
-    describe(None)
-}
-
-fn describe(resource: Option<&Resource>) -> DescribeAclsRequest {
-    let filter = match resource {
-        Some(resource) => filter(resource, None),
-        None => filter(&plan::ANYTHING, None),
-    };
-    DescribeAclsRequest {
-        resource_type_filter: filter.resource_type_filter,
-        resource_name_filter: resource.and(filter.resource_name_filter),
-        pattern_type_filter: filter.pattern_type_filter,
-        principal_filter: None,
-        host_filter: None,
-        operation: filter.operation,
-        permission_type: filter.permission_type,
-        ..Default::default()
-    }
-}
-
-fn print(found: &BTreeMap<Resource, BTreeSet<Entry>>, wanted: impl Fn(&Entry) -> bool) {
+fn print(found: &Entries, wanted: impl Fn(&Entry) -> bool) {
     for (resource, entries) in found {
         let entries: Vec<_> = entries.iter().filter(|entry| wanted(entry)).collect();
         if !entries.is_empty() {

@@ -4,7 +4,8 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::fmt;
 
 use crate::options::{Exception, Given, Stop};
-use vltava_protocol::wire::messages::describe_acls::DescribeAclsResource;
+use vltava_client::admin::acls::{self, Filter};
+use vltava_protocol::acl::Acl;
 use vltava_security::vocabulary::{
     CLUSTER_NAME, Operation, PatternType, PermissionType, ResourceType, WILDCARD,
 };
@@ -16,13 +17,6 @@ pub(super) struct Resource {
     pub(super) name: String,
     pub(super) pattern_type: PatternType,
 }
-
-/// Matches every resource. Requests for it carry no name.
-pub(super) const ANYTHING: Resource = Resource {
-    resource_type: ResourceType::Any,
-    name: String::new(),
-    pattern_type: PatternType::Any,
-};
 
 impl fmt::Display for Resource {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
@@ -53,22 +47,35 @@ impl fmt::Display for Entry {
     }
 }
 
-/// The entries of one resource in a response; none if the type of the resource is unknown.
-pub(super) fn read(described: &DescribeAclsResource) -> Option<(Resource, Vec<Entry>)> {
+/// The resource and the entry of an ACL; none if one of its numbers is unknown.
+pub(super) fn read(acl: Acl) -> Option<(Resource, Entry)> {
     let resource = Resource {
-        resource_type: ResourceType::from_code(described.resource_type)?,
-        name: described.resource_name.clone(),
-        pattern_type: PatternType::from_code(described.pattern_type)?,
+        resource_type: ResourceType::from_code(acl.resource_type)?,
+        name: acl.resource_name,
+        pattern_type: PatternType::from_code(acl.pattern_type)?,
     };
-    let entries = described.acls.iter().filter_map(|acl| {
-        Some(Entry {
-            principal: acl.principal.clone(),
-            host: acl.host.clone(),
-            operation: Operation::from_code(acl.operation)?,
-            permission_type: PermissionType::from_code(acl.permission_type)?,
-        })
-    });
-    Some((resource, entries.collect()))
+    let operation = Operation::from_code(acl.operation)?;
+    let permission_type = PermissionType::from_code(acl.permission_type)?;
+    Some((resource, Entry { principal: acl.principal, host: acl.host, operation, permission_type }))
+}
+
+impl Resource {
+    /// The ACL with this resource and `entry`.
+    pub(super) fn acl(&self, entry: Entry) -> Acl {
+        let (operation, permission) = (entry.operation.code(), entry.permission_type.code());
+        let codes = [self.resource_type.code(), self.pattern_type.code(), operation, permission];
+        Acl::new(codes, [self.name.clone(), entry.principal, entry.host])
+    }
+
+    /// The filter for all entries of this resource.
+    pub(super) fn filter(&self) -> Filter {
+        Filter {
+            resource_type_filter: self.resource_type.code(),
+            resource_name_filter: Some(self.name.clone()),
+            pattern_type_filter: self.pattern_type.code(),
+            ..acls::any()
+        }
+    }
 }
 
 /// The entries to add.

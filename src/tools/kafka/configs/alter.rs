@@ -3,19 +3,14 @@
 use std::collections::BTreeMap;
 
 use super::options::{Kind, Options};
-use super::{ask, describe, users};
+use super::{describe, users};
 use crate::options::Exception;
 use crate::say;
 use crate::tool::{self, Properties};
+use vltava_client::admin::settings;
 use vltava_client::{ClientError, Cluster};
 use vltava_protocol::error::ErrorCode;
 use vltava_protocol::java;
-use vltava_protocol::wire::messages::incremental_alter_configs::{
-    AlterConfigsResource, AlterableConfig, IncrementalAlterConfigsRequest,
-};
-
-const SET: i8 = 0;
-const DELETE: i8 = 1;
 
 /// `--alter`.
 pub(super) async fn alter(cluster: &mut Cluster, options: &Options) -> Result<(), Exception> {
@@ -46,43 +41,18 @@ pub(super) async fn alter(cluster: &mut Cluster, options: &Options) -> Result<()
         let names = added.iter().map(|(name, _)| name).chain(&deleted);
         check_loggers(cluster, options, &entity, names).await?;
     }
-    let resource = AlterConfigsResource {
-        resource_type,
-        resource_name: entity.clone(),
-        configs: operations(added, deleted),
-        ..Default::default()
-    };
-    let request =
-        IncrementalAlterConfigsRequest { resources: vec![resource], ..Default::default() };
-    let answer = ask(cluster, options, &entity, &request).await.map_err(without_node)?;
-    for result in answer.responses {
-        let done = ClientError::check(result.error_code, result.error_message);
-        done.map_err(|error| Exception::from(error).in_execution())?;
-    }
+    let set = added.into_iter().map(|(name, value)| settings::operation(name, Some(value), false));
+    let delete = deleted.iter().map(|name| settings::operation(name, Some(String::new()), true));
+    let change = settings::change_by(resource_type, &entity, set.chain(delete));
+    settings::alter(cluster, change).await.map_err(failed)?;
     completed(kind, &entity);
     Ok(())
 }
 
-fn operations(added: Properties, deleted: Vec<String>) -> Vec<AlterableConfig> {
-    let set = added.into_iter().map(|(name, value)| AlterableConfig {
-        name,
-        config_operation: SET,
-        value: Some(value),
-        ..Default::default()
-    });
-    let delete = deleted.into_iter().map(|name| AlterableConfig {
-        name,
-        config_operation: DELETE,
-        value: Some(String::new()),
-        ..Default::default()
-    });
-    set.chain(delete).collect()
-}
-
-/// The error that Kafka's tool reports for a broker that does not exist: a timeout.
-fn without_node(thrown: Exception) -> Exception {
-    if !thrown.class.ends_with(".BrokerNotAvailableException") {
-        return thrown;
+/// The exception of a failed change. For a broker that does not exist, Kafka's tool reports a timeout.
+fn failed(error: ClientError) -> Exception {
+    if error.code() != Some(ErrorCode::BrokerNotAvailable) {
+        return tool::refused(error);
     }
     Exception::new(
         &tool::exception_class(ErrorCode::RequestTimedOut),
@@ -121,7 +91,7 @@ async fn check_loggers<'a>(
     entity: &str,
     names: impl Iterator<Item = &'a String>,
 ) -> Result<(), Exception> {
-    let known = describe::settings(cluster, options, entity).await?;
+    let known = describe::settings_of(cluster, options, entity).await?;
     let unknown: Vec<_> = names
         .filter(|name| !known.iter().any(|config| config.name == **name))
         .map(String::as_str)

@@ -1,28 +1,14 @@
 //! `--describe`: prints the settings of one entity, or of all entities of a type, with their sources.
 
 use super::options::{Kind, Options};
-use super::{ask, users};
+use super::users;
 use crate::options::Exception;
-use crate::say;
-use vltava_client::{ClientError, Cluster};
-use vltava_protocol::wire::messages::describe_configs::{
-    DescribeConfigsRequest, DescribeConfigsResource, DescribeConfigsResourceResult,
-};
-use vltava_protocol::wire::messages::list_config_resources::ListConfigResourcesRequest;
+use crate::{say, tool};
+use vltava_client::Cluster;
+use vltava_client::admin::settings::{self, Scope, Setting};
+use vltava_config::describe::ConfigSource;
+use vltava_protocol::error::ErrorCode;
 use vltava_protocol::wire::messages::list_groups::ListGroupsRequest;
-
-/// The sources of settings, by their number in DescribeConfigs.
-const SOURCES: [&str; 9] = [
-    "UNKNOWN",
-    "DYNAMIC_TOPIC_CONFIG",
-    "DYNAMIC_BROKER_CONFIG",
-    "DYNAMIC_DEFAULT_BROKER_CONFIG",
-    "STATIC_BROKER_CONFIG",
-    "DEFAULT_CONFIG",
-    "DYNAMIC_BROKER_LOGGER_CONFIG",
-    "DYNAMIC_CLIENT_METRICS_CONFIG",
-    "DYNAMIC_GROUP_CONFIG",
-];
 
 /// `--describe`.
 pub(super) async fn describe(cluster: &mut Cluster, options: &Options) -> Result<(), Exception> {
@@ -57,7 +43,7 @@ pub(super) async fn describe(cluster: &mut Cluster, options: &Options) -> Result
             false => format!("{which} configs for {} {entity} are:\n", kind.one()),
         };
         let source = kind.source(entity.is_empty()).filter(|_| !all);
-        for config in settings(cluster, options, &entity).await? {
+        for config in settings_of(cluster, options, &entity).await? {
             if source.is_none_or(|source| source == config.config_source) {
                 text.push_str(&line(&config));
             }
@@ -68,29 +54,17 @@ pub(super) async fn describe(cluster: &mut Cluster, options: &Options) -> Result
 }
 
 /// The settings of an entity, by name.
-pub(super) async fn settings(
+pub(super) async fn settings_of(
     cluster: &mut Cluster,
     options: &Options,
     entity: &str,
-) -> Result<Vec<DescribeConfigsResourceResult>, Exception> {
-    let resource = DescribeConfigsResource {
-        resource_type: options.kind.resource_type().unwrap_or_default(),
-        resource_name: entity.to_owned(),
-        configuration_keys: None,
-        ..Default::default()
-    };
-    let request = DescribeConfigsRequest {
-        resources: vec![resource],
-        include_synonyms: true,
-        ..Default::default()
-    };
-    let answer = ask(cluster, options, entity, &request).await?;
-    let mut configs = Vec::new();
-    for result in answer.results {
-        let found = ClientError::check(result.error_code, result.error_message);
-        found.map_err(|error| Exception::from(error).in_execution())?;
-        configs.extend(result.configs);
-    }
+) -> Result<Vec<Setting>, Exception> {
+    let kind = options.kind.resource_type().unwrap_or_default();
+    let found = settings::describe(cluster, kind, entity, Scope::Synonyms).await;
+    let mut configs = found.map_err(|error| match error.code() {
+        Some(ErrorCode::BrokerNotAvailable) => error.into(),
+        _ => tool::refused(error),
+    })?;
     configs.sort_by(|one, other| one.name.cmp(&other.name));
     Ok(configs)
 }
@@ -103,18 +77,9 @@ async fn entities(cluster: &mut Cluster, kind: Kind) -> Result<Vec<String>, Exce
             answer.topics.into_iter().filter_map(|topic| topic.name).collect()
         }
         Kind::Brokers | Kind::BrokerLoggers => {
-            cluster.metadata(Some(&[]), false).await?;
-            cluster.nodes().map(|node| node.id.to_string()).collect()
+            cluster.node_ids().await?.iter().map(ToString::to_string).collect()
         }
-        _ => {
-            let request = ListConfigResourcesRequest {
-                resource_types: kind.resource_type().into_iter().collect(),
-                ..Default::default()
-            };
-            let answer = cluster.ask(&request).await?;
-            ClientError::check(answer.error_code, None)?;
-            answer.config_resources.into_iter().map(|resource| resource.resource_name).collect()
-        }
+        _ => settings::resources(cluster, kind.resource_type().unwrap_or_default()).await?,
     };
     if kind == Kind::Groups {
         let answer = cluster.ask(&ListGroupsRequest::default()).await?;
@@ -125,11 +90,10 @@ async fn entities(cluster: &mut Cluster, kind: Kind) -> Result<Vec<String>, Exce
     Ok(names)
 }
 
-fn line(config: &DescribeConfigsResourceResult) -> String {
+fn line(config: &Setting) -> String {
     let value = |value: &Option<String>| value.clone().unwrap_or_else(|| "null".to_owned());
     let synonyms = config.synonyms.iter().map(|synonym| {
-        let source = usize::try_from(synonym.source).ok().and_then(|source| SOURCES.get(source));
-        let source = source.copied().unwrap_or("UNKNOWN");
+        let source = ConfigSource::name_of(synonym.source);
         format!("{source}:{}={}", synonym.name, value(&synonym.value))
     });
     format!(
@@ -154,7 +118,7 @@ mod tests {
             source,
             ..Default::default()
         };
-        let config = DescribeConfigsResourceResult {
+        let config = Setting {
             name: "retention.bytes".to_owned(),
             value: Some("7".to_owned()),
             synonyms: vec![

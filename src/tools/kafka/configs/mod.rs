@@ -7,14 +7,8 @@ mod options;
 mod users;
 
 use crate::complain;
-use crate::options::{Exception, Stop, Usage};
+use crate::options::{Stop, Usage};
 use crate::tool;
-use options::{Kind, Options};
-use vltava_client::Cluster;
-use vltava_protocol::error::ErrorCode;
-use vltava_protocol::types::NodeId;
-use vltava_protocol::wire::api_key::ApiKey;
-use vltava_protocol::wire::message::Request;
 
 const USAGE: Usage = Usage::new(include_str!("../../usage/configs.txt"));
 
@@ -50,33 +44,4 @@ fn stopped(stop: Stop, args: &[String]) -> i32 {
         }
         1
     })
-}
-
-/// Sends a request to the node responsible for an entity: the node itself for its loggers and its own settings, any
-/// broker or the active controller for the rest. With controllers, the active one changes the settings of every node.
-async fn ask<R: Request>(
-    cluster: &mut Cluster,
-    options: &Options,
-    entity: &str,
-    request: &R,
-) -> Result<R::Response, Exception> {
-    let is_own = match options.kind {
-        Kind::BrokerLoggers => true,
-        Kind::Brokers => !options.by_controller() || R::KEY == ApiKey::DescribeConfigs,
-        _ => false,
-    };
-    let Some(id) = entity.parse::<NodeId>().ok().filter(|_| is_own) else {
-        return Ok(cluster.ask(request).await?);
-    };
-    let answer = match cluster.node(id).await {
-        Ok(node) => node.ask(request).await,
-        // Controllers need not be registered. The controller that gets the request checks whether the id is its own.
-        Err(error)
-            if options.by_controller() && error.code() == Some(ErrorCode::BrokerNotAvailable) =>
-        {
-            cluster.ask(request).await
-        }
-        Err(error) => Err(error),
-    };
-    Ok(answer?)
 }

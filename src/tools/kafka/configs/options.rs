@@ -1,9 +1,10 @@
 //! The options of `kafka-configs`, and the combinations that are refused.
 
-use std::collections::BTreeSet;
 use std::net::ToSocketAddrs;
 
 use crate::options::{Exception, Given, Stop, Usage};
+use crate::tool::{duplicates, joined};
+use vltava_client::admin::settings;
 
 /// The type of an entity with settings.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -64,11 +65,11 @@ impl Kind {
     /// Its resource type in the protocol; none for entities with quotas and credentials instead of settings.
     pub(super) const fn resource_type(self) -> Option<i8> {
         match self {
-            Self::Topics => Some(2),
-            Self::Brokers => Some(4),
-            Self::BrokerLoggers => Some(8),
-            Self::ClientMetrics => Some(16),
-            Self::Groups => Some(32),
+            Self::Topics => Some(settings::TOPIC),
+            Self::Brokers => Some(settings::BROKER),
+            Self::BrokerLoggers => Some(settings::LOGGERS),
+            Self::ClientMetrics => Some(settings::CLIENT_METRICS),
+            Self::Groups => Some(settings::GROUP),
             Self::Clients | Self::Users | Self::Ips => None,
         }
     }
@@ -111,11 +112,7 @@ impl Options {
 /// Parses and checks a command line.
 pub(super) fn parse(usage: &Usage, args: &[String]) -> Result<Options, Stop> {
     let given = usage.parse(args)?;
-    if given.has("alter") == given.has("describe") {
-        return Err(Stop::Usage(
-            "Command must include exactly one action: --describe, --alter".to_owned(),
-        ));
-    }
+    given.action(&["describe", "alter"], "--describe, --alter")?;
     given.exclude("describe", &["add-config", "delete-config"])?;
     let wrong = |message: String| Stop::Throw(Exception::illegal_argument(message));
     let kinds = kinds(&given).map_err(wrong)?;
@@ -133,10 +130,9 @@ fn kinds(given: &Given) -> Result<Vec<Kind>, String> {
     let short = SHORT.iter().chain(&SHORT_DEFAULTS).filter(|(option, _)| given.has(option));
     let short: Vec<&str> = short.map(|(_, kind)| kind.name()).collect();
     let all = [given.values("entity-type"), short].concat();
-    let mut seen = BTreeSet::new();
-    let twice: BTreeSet<&str> = all.iter().copied().filter(|name| !seen.insert(*name)).collect();
+    let twice = duplicates(&all);
     if !twice.is_empty() {
-        let twice = twice.into_iter().collect::<Vec<_>>().join(",");
+        let twice = joined(twice);
         return Err(format!("Duplicate entity type(s) specified: {twice}"));
     }
     if !given.has("bootstrap-server") && !given.has("bootstrap-controller") {

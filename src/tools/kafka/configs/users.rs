@@ -4,20 +4,15 @@ use super::options::{Kind, Options};
 use crate::options::Exception;
 use crate::tool::{self, Properties};
 use crate::{hash_order, say};
+use vltava_client::admin::quotas::{self, Quota};
+use vltava_client::admin::users;
 use vltava_client::{ClientError, Cluster};
 use vltava_config::java_double;
 use vltava_network::sasl::scram::Mechanism;
 use vltava_protocol::error::ErrorCode;
 use vltava_protocol::java;
-use vltava_protocol::types::Uuid;
-use vltava_protocol::wire::messages::alter_client_quotas::{
-    self, AlterClientQuotasRequest, EntityData, OpData,
-};
-use vltava_protocol::wire::messages::alter_user_scram_credentials::{
-    AlterUserScramCredentialsRequest, ScramCredentialDeletion, ScramCredentialUpsertion,
-};
 use vltava_protocol::wire::messages::describe_client_quotas::{
-    ComponentData, DescribeClientQuotasRequest, EntryData,
+    ComponentData, DescribeClientQuotasRequest,
 };
 use vltava_protocol::wire::messages::describe_user_scram_credentials::{
     DescribeUserScramCredentialsRequest, UserName,
@@ -111,42 +106,30 @@ async fn alter_quotas(
     added: &Properties,
     deleted: &[String],
 ) -> Result<(), Exception> {
-    let known = quotas(cluster, options).await?;
+    let known = quotas_of(cluster, options).await?;
     let known = known.first().map_or(&[][..], |entry| &entry.values);
     // Deleting a key that is not set is an error, reported before anything changes.
-    let unset = deleted.iter().filter(|key| !known.iter().any(|value| value.key == **key));
+    let unset = deleted.iter().filter(|key| !known.iter().any(|(known, _)| known == *key));
     let unset: Vec<&str> = unset.map(String::as_str).collect();
     if !unset.is_empty() {
         let names = unset.join(",");
         return Err(Exception::illegal_argument(format!("Invalid config(s): {names}")));
     }
-    let mut ops = Vec::new();
+    let mut values = Vec::new();
     for (key, text) in added {
         let value = java::parse_double(text).ok_or_else(|| {
             Exception::illegal_argument(format!(
                 "Cannot parse quota configuration value for {key}: {text}"
             ))
         })?;
-        ops.push(OpData { key: key.clone(), value, remove: false, ..Default::default() });
+        values.push((key.clone(), Some(value)));
     }
-    ops.extend(deleted.iter().map(|key| OpData {
-        key: key.clone(),
-        remove: true,
-        ..Default::default()
-    }));
-    let part = |(kind, name): &(Kind, Option<String>)| EntityData {
-        entity_type: entity_type(*kind).to_owned(),
-        entity_name: name.clone().filter(|name| !name.is_empty()),
-        ..Default::default()
+    values.extend(deleted.iter().map(|key| (key.clone(), None)));
+    let part = |(kind, name): &(Kind, Option<String>)| {
+        (entity_type(*kind).to_owned(), name.clone().filter(|name| !name.is_empty()))
     };
-    let entity = options.entities.iter().map(part).collect();
-    let entry = alter_client_quotas::EntryData { entity, ops, ..Default::default() };
-    let request = AlterClientQuotasRequest { entries: vec![entry], ..Default::default() };
-    for result in cluster.ask(&request).await?.entries {
-        let done = ClientError::check(result.error_code, result.error_message);
-        done.map_err(|error| Exception::from(error).in_execution())?;
-    }
-    Ok(())
+    let quota = Quota { entity: options.entities.iter().map(part).collect(), values };
+    cluster.call(&quotas::alter_request([quota])).await.map(drop).map_err(tool::refused)
 }
 
 async fn alter_credentials(
@@ -155,31 +138,15 @@ async fn alter_credentials(
     added: &Properties,
     deleted: &[String],
 ) -> Result<(), Exception> {
-    let mut request = AlterUserScramCredentialsRequest::default();
-    for mechanism in deleted.iter().filter_map(|name| Mechanism::from_name(name)) {
-        request.deletions.push(ScramCredentialDeletion {
-            name: user.to_owned(),
-            mechanism: mechanism.id(),
-            ..Default::default()
-        });
-    }
-    for (name, text) in added {
-        let Some(mechanism) = Mechanism::from_name(name) else { continue };
-        request.upsertions.push(upsertion(user, mechanism, text)?);
-    }
-    for result in cluster.ask(&request).await?.results {
-        let done = ClientError::check(result.error_code, result.error_message);
-        done.map_err(|error| Exception::from(error).in_execution())?;
-    }
-    Ok(())
+    let deleted: Vec<_> = deleted.iter().filter_map(|name| Mechanism::from_name(name)).collect();
+    let set =
+        added.iter().filter_map(|(name, text)| Some(credential(Mechanism::from_name(name)?, text)));
+    let set: Vec<_> = set.collect::<Result<_, _>>()?;
+    users::alter(cluster, user, &deleted, &set).await.map_err(tool::refused)
 }
 
-/// Parses `[iterations=N,]password=P`. The password is salted and hashed here; it is never sent.
-fn upsertion(
-    user: &str,
-    mechanism: Mechanism,
-    text: &str,
-) -> Result<ScramCredentialUpsertion, Exception> {
+/// Parses `[iterations=N,]password=P`.
+fn credential(mechanism: Mechanism, text: &str) -> Result<(Mechanism, &str, i32), Exception> {
     let wrong = |why: String| Exception::illegal_argument(why);
     let name = mechanism.name();
     let parsed = match text.strip_prefix("iterations=") {
@@ -197,12 +164,7 @@ fn upsertion(
     let iterations = match iterations {
         // Kafka's tool also treats an explicit -1 as the default.
         "-1" => ITERATIONS,
-        text => text.parse().map_err(|_| {
-            Exception::new(
-                "java.lang.NumberFormatException",
-                format!("For input string: \"{text}\""),
-            )
-        })?,
+        text => text.parse().map_err(|_| Exception::not_a_number(text))?,
     };
     let least = mechanism.min_iterations();
     if iterations < least {
@@ -214,20 +176,11 @@ fn upsertion(
         let class = tool::exception_class(ErrorCode::UnacceptableCredential);
         return Err(Exception::new(&class, "Password must not be empty").in_execution());
     }
-    let salt = Uuid::random().as_bytes().to_vec();
-    let salted = mechanism.salted_password(password, &salt, iterations.unsigned_abs());
-    Ok(ScramCredentialUpsertion {
-        name: user.to_owned(),
-        mechanism: mechanism.id(),
-        iterations,
-        salt: salt.into(),
-        salted_password: salted.into(),
-        ..Default::default()
-    })
+    Ok((mechanism, password, iterations))
 }
 
 /// The quotas of exactly the entities of the options.
-async fn quotas(cluster: &mut Cluster, options: &Options) -> Result<Vec<EntryData>, Exception> {
+async fn quotas_of(cluster: &mut Cluster, options: &Options) -> Result<Vec<Quota>, Exception> {
     let component = |(kind, name): &(Kind, Option<String>)| ComponentData {
         entity_type: entity_type(*kind).to_owned(),
         // An empty name is the default entity; no name matches every entity.
@@ -241,15 +194,12 @@ async fn quotas(cluster: &mut Cluster, options: &Options) -> Result<Vec<EntryDat
     };
     let components = options.entities.iter().map(component).collect();
     let request = DescribeClientQuotasRequest { components, strict: true, ..Default::default() };
-    let answer = cluster.ask(&request).await?;
-    ClientError::check(answer.error_code, answer.error_message)
-        .map_err(|error| Exception::from(error).in_execution())?;
-    Ok(answer.entries.unwrap_or_default())
+    quotas::describe(cluster, &request).await.map_err(tool::refused)
 }
 
 /// `--describe`.
 pub(super) async fn describe(cluster: &mut Cluster, options: &Options) -> Result<(), Exception> {
-    for entry in quotas(cluster, options).await? {
+    for entry in quotas_of(cluster, options).await? {
         say(&line(entry));
     }
     let with_users = options.kind == Kind::Users && options.entities.len() == 1;
@@ -259,11 +209,11 @@ pub(super) async fn describe(cluster: &mut Cluster, options: &Options) -> Result
     Ok(())
 }
 
-fn line(entry: EntryData) -> String {
+fn line(entry: Quota) -> String {
     let kinds = [(keys::USER, "user-principal"), (keys::CLIENT_ID, "client-id"), (keys::IP, "ip")];
     let parts = kinds.iter().filter_map(|(kind, called)| {
-        let part = entry.entity.iter().find(|part| part.entity_type == *kind)?;
-        Some(match &part.entity_name {
+        let (_, name) = entry.entity.iter().find(|(found, _)| found == kind)?;
+        Some(match name {
             Some(name) => format!("{called} '{name}'"),
             None => format!("the default {called}"),
         })
@@ -271,8 +221,8 @@ fn line(entry: EntryData) -> String {
     let entity = parts.collect::<Vec<_>>().join(", ");
     let mut values = entry.values;
     let expected = values.len();
-    hash_order::sort_by_text(&mut values, expected, |value| &value.key);
-    let values = values.iter().map(|value| format!("{}={}", value.key, java_double(value.value)));
+    hash_order::sort_by_text(&mut values, expected, |(key, _)| key);
+    let values = values.iter().map(|(key, value)| format!("{key}={}", java_double(*value)));
     format!("Quota configs for {entity} are {}\n", values.collect::<Vec<_>>().join(", "))
 }
 
@@ -280,10 +230,7 @@ async fn describe_credentials(cluster: &mut Cluster, user: Option<&str>) -> Resu
     let named = |name: &str| UserName { name: name.to_owned(), ..Default::default() };
     let users = user.into_iter().map(named).collect();
     let request = DescribeUserScramCredentialsRequest { users: Some(users), ..Default::default() };
-    let answer = cluster.ask(&request).await?;
-    ClientError::check(answer.error_code, answer.error_message)
-        .map_err(|error| Exception::from(error).in_execution())?;
-    for result in answer.results {
+    for result in cluster.call(&request).await.map_err(tool::refused)?.results {
         let user = &result.user;
         match ClientError::check(result.error_code, result.error_message.clone()) {
             Ok(()) => {}
@@ -314,8 +261,8 @@ mod tests {
 
     #[test]
     fn credentials_are_read_as_kafka_reads_them() {
-        let read = |text: &str| match upsertion("u", Mechanism::Sha256, text) {
-            Ok(asked) => asked.iterations.to_string(),
+        let read = |text: &str| match credential(Mechanism::Sha256, text) {
+            Ok((_, _, iterations)) => iterations.to_string(),
             Err(thrown) => thrown.message,
         };
         assert_eq!(read("password=x"), "4096");

@@ -4,14 +4,16 @@ use std::collections::BTreeMap;
 
 use super::groups::selected_groups;
 use super::scope::partitions;
-use super::{Failure, column, print_error};
+use super::{Failure, print_error};
+use crate::columns::Table;
+use crate::group_types::Deletion;
 use crate::options::{Exception, Given};
 use crate::say;
+use vltava_client::admin::groups;
 use vltava_client::cluster::CoordinatorKind;
 use vltava_client::{ClientError, Cluster};
 use vltava_protocol::error::ErrorCode;
 use vltava_protocol::types::PartitionId;
-use vltava_protocol::wire::messages::delete_groups::{DeleteGroupsRequest, DeleteGroupsResponse};
 use vltava_protocol::wire::messages::offset_delete::{
     OffsetDeleteRequest, OffsetDeleteRequestPartition, OffsetDeleteRequestTopic,
     OffsetDeleteResponse,
@@ -19,37 +21,18 @@ use vltava_protocol::wire::messages::offset_delete::{
 
 /// `--delete`.
 pub(super) async fn delete(cluster: &mut Cluster, given: &Given) -> Result<(), Failure> {
-    let (mut deleted, mut failed) = (Vec::new(), String::new());
+    let mut deletion = Deletion::of("consumer");
     for group in selected_groups(cluster, given).await? {
-        match delete_one(cluster, &group).await {
-            Ok(()) => deleted.push(format!("'{group}'")),
-            Err(error) => {
-                let why = Exception::from(error).line();
-                failed.push_str(&format!("* Group '{group}' could not be deleted due to: {why}\n"));
-            }
-        }
+        let outcome = delete_one(cluster, &group).await;
+        deletion.add(group, outcome);
     }
-    let deleted = deleted.join(", ");
-    if failed.is_empty() {
-        say(&format!("Deletion of requested consumer groups ({deleted}) was successful.\n"));
-        return Ok(());
-    }
-    print_error("Deletion of some consumer groups failed:");
-    say(&failed);
-    if !deleted.is_empty() {
-        say(&format!("\nThese consumer groups were deleted successfully: {deleted}\n"));
-    }
+    deletion.print();
     Ok(())
 }
 
-/// Deletes a group of any type.
-pub(crate) async fn delete_one(cluster: &mut Cluster, group: &str) -> Result<(), ClientError> {
-    let request =
-        DeleteGroupsRequest { groups_names: vec![group.to_owned()], ..Default::default() };
-    let code = |answer: &DeleteGroupsResponse| {
-        answer.results.first().map_or(0, |result| result.error_code)
-    };
-    cluster.ask_coordinator(CoordinatorKind::Group, group, &request, code).await.map(|_| ())
+/// Deletes a group of any type. Retries until the deadline.
+pub(crate) async fn delete_one(cluster: &mut Cluster, group: &str) -> Result<(), Exception> {
+    Ok(cluster.retry(async |cluster| groups::delete(cluster, group).await).await?)
 }
 
 /// `--delete-offsets`.
@@ -114,17 +97,14 @@ pub(crate) async fn delete_offsets_of(
         }
         code => print_error(code.unwrap_or(ErrorCode::UnknownServerError).message()),
     }
-    let line = |topic: &str, partition: &str, status: &str| {
-        column(topic, 15) + &column(partition, 10) + &format!("{status:<15}\n")
+    let status = |code| match ClientError::check(code, None) {
+        Ok(()) => "Successful".to_owned(),
+        Err(error) => format!("Error: {}", Exception::from(error).line()),
     };
-    let mut table = "\n".to_owned() + &line("TOPIC", "PARTITION", "STATUS");
-    for (topic, partition, code) in rows {
-        let status = match ClientError::check(code, None) {
-            Ok(()) => "Successful".to_owned(),
-            Err(error) => format!("Error: {}", Exception::from(error).line()),
-        };
-        table.push_str(&line(&topic, &partition, &status));
-    }
-    say(&table);
+    let table = Table::of(&rows)
+        .fixed("TOPIC", 15, |(topic, ..)| topic)
+        .fixed("PARTITION", 10, |(_, partition, _)| partition)
+        .fixed("STATUS", 15, |(.., code)| status(*code));
+    say(&format!("\n{}", table.tight().text()));
     Ok(())
 }

@@ -1,7 +1,8 @@
 //! `--list`: prints the groups, with `--type` and `--state` also their types and states.
 
+use super::Failure;
 use super::groups::list_groups;
-use super::{Failure, column, width};
+use crate::columns::Table;
 use crate::options::Given;
 use crate::say;
 use vltava_client::Cluster;
@@ -34,24 +35,11 @@ pub(super) async fn list(cluster: &mut Cluster, given: &Given) -> Result<(), Fai
         say(&names.concat());
         return Ok(());
     }
-    let names = width(groups.iter().map(|group| group.name.as_str())).max(25);
-    let line = |name: &str, kind: &str, state: &str| {
-        let mut line = column(name, names);
-        if with_type {
-            line.push_str(&column(kind, 20));
-        }
-        if with_state {
-            line.push_str(&column(state, 20));
-        }
-        line.pop();
-        line.push('\n');
-        line
-    };
-    let mut text = line("GROUP", "TYPE", "STATE");
-    for group in &groups {
-        text.push_str(&line(&group.name, &group.kind, &group.state));
-    }
-    say(&text);
+    let table = Table::of(&groups)
+        .at_least("GROUP", 25, |group| &group.name)
+        .when(with_type, |table| table.fixed("TYPE", 20, |group| &group.kind))
+        .when(with_state, |table| table.fixed("STATE", 20, |group| &group.state));
+    say(&table.tight().text());
     Ok(())
 }
 

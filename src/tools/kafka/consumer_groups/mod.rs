@@ -11,10 +11,9 @@ pub(crate) mod scope;
 
 use std::time::Duration;
 
-use crate::options::{Exception, Given, Usage};
+use crate::options::{Exception, Given, Stop, Usage};
 use crate::tool;
 use crate::{complain, say};
-use options::Action;
 use vltava_client::Cluster;
 use vltava_protocol::re2;
 
@@ -26,36 +25,26 @@ const TIMEOUT_MS: i64 = 30_000;
 pub(crate) fn run(args: &[String]) -> i32 {
     let (action, given) = match options::parse(&USAGE, args) {
         Ok(parsed) => parsed,
-        Err(stop) => {
-            return tool::stopped(stop, &USAGE, |thrown| tool::thrown_in_main(&thrown));
-        }
+        Err(stop) => return tool::stopped(stop, &USAGE, |thrown| tool::thrown_in_main(&thrown)),
     };
-    if action == Action::ValidateRegex {
+    if action == "validate-regex" {
         return validate(&given);
     }
-    let work = async {
-        let mut cluster = cluster(&given)?;
-        act(&mut cluster, action, &given).await
-    };
-    match tool::run(work) {
-        Ok(()) => 0,
-        Err(Failure::Usage(message)) => {
-            complain(&format!("{message}\n{}", USAGE.table()));
-            1
-        }
-        Err(Failure::Thrown(thrown)) => {
-            print_error(&format!(
-                "Executing consumer group command failed due to {}",
-                thrown.message
-            ));
-            complain(&thrown.trace());
-            0
-        }
-    }
+    let done = execute(&given, async |cluster| match action {
+        "list" => list::list(cluster, &given).await,
+        "describe" => describe::describe(cluster, &given).await,
+        "delete" => delete::delete(cluster, &given).await,
+        "reset-offsets" => reset::reset(cluster, &given).await,
+        _ => delete::delete_offsets(cluster, &given).await,
+    });
+    done.map_or_else(|failure| failure.report("consumer", &USAGE, 0), |()| 0)
 }
 
-/// The cluster that the command line of a tool for groups names, with its time limit for retries.
-pub(crate) fn cluster(given: &Given) -> Result<Cluster, Exception> {
+/// Runs `work` on the cluster that the command line of a tool for groups names, with its time limit for retries.
+pub(crate) fn execute<T>(
+    given: &Given,
+    work: impl AsyncFnOnce(&mut Cluster) -> Result<T, Failure>,
+) -> Result<T, Failure> {
     let is_file = |thrown: &Exception| {
         ["java.io.", "java.nio."].iter().any(|package| thrown.class.starts_with(package))
     };
@@ -65,7 +54,8 @@ pub(crate) fn cluster(given: &Given) -> Result<Cluster, Exception> {
         false => thrown,
     })?;
     let timeout_ms = given.number::<i64>("timeout")?.unwrap_or(TIMEOUT_MS);
-    Ok(cluster.within(Duration::from_millis(u64::try_from(timeout_ms).unwrap_or(0))))
+    let mut cluster = cluster.within(Duration::from_millis(u64::try_from(timeout_ms).unwrap_or(0)));
+    tool::run(work(&mut cluster))
 }
 
 /// The reason why an action failed.
@@ -74,20 +64,22 @@ pub(crate) enum Failure {
     Usage(String),
 }
 
-impl<E: Into<Exception>> From<E> for Failure {
-    fn from(thrown: E) -> Self {
-        Self::Thrown(thrown.into())
+impl Failure {
+    /// Prints the failure of the tool for one `kind` of groups. Returns the exit code: `code` for an exception.
+    pub(crate) fn report(self, kind: &str, usage: &Usage, code: i32) -> i32 {
+        let thrown = match self {
+            Self::Usage(message) => return tool::outcome(Err(Stop::Usage(message)), usage),
+            Self::Thrown(thrown) => thrown,
+        };
+        print_error(&format!("Executing {kind} group command failed due to {}", thrown.message));
+        complain(&thrown.trace());
+        code
     }
 }
 
-async fn act(cluster: &mut Cluster, action: Action, given: &Given) -> Result<(), Failure> {
-    match action {
-        Action::List => list::list(cluster, given).await,
-        Action::Describe => describe::describe(cluster, given).await,
-        Action::Delete => delete::delete(cluster, given).await,
-        Action::ResetOffsets => reset::reset(cluster, given).await,
-        Action::DeleteOffsets => delete::delete_offsets(cluster, given).await,
-        Action::ValidateRegex => Ok(()),
+impl<E: Into<Exception>> From<E> for Failure {
+    fn from(thrown: E) -> Self {
+        Self::Thrown(thrown.into())
     }
 }
 
@@ -103,14 +95,4 @@ fn validate(given: &Given) -> i32 {
 /// Prints an error as the tools for groups do, on standard output.
 pub(crate) fn print_error(message: &str) {
     say(&format!("\nError: {message}\n"));
-}
-
-/// `text` padded to `width`, and a space.
-pub(crate) fn column(text: &str, width: usize) -> String {
-    format!("{text:<width$} ")
-}
-
-/// The width of a column for `texts`, at least 15.
-pub(crate) fn width<'a>(texts: impl Iterator<Item = &'a str>) -> usize {
-    texts.map(|text| text.chars().count()).max().unwrap_or(0).max(15)
 }

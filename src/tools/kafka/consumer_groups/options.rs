@@ -3,25 +3,8 @@
 use crate::complain;
 use crate::options::{Exception, Given, Stop, Usage};
 
-/// The action that the command line asks for.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) enum Action {
-    List,
-    Describe,
-    Delete,
-    ResetOffsets,
-    DeleteOffsets,
-    ValidateRegex,
-}
-
-const ACTIONS: [(&str, Action); 6] = [
-    ("list", Action::List),
-    ("describe", Action::Describe),
-    ("delete", Action::Delete),
-    ("reset-offsets", Action::ResetOffsets),
-    ("delete-offsets", Action::DeleteOffsets),
-    ("validate-regex", Action::ValidateRegex),
-];
+const ACTIONS: [&str; 6] =
+    ["list", "describe", "delete", "reset-offsets", "delete-offsets", "validate-regex"];
 
 /// The options that choose the new offsets.
 pub(crate) const SCENARIOS: [&str; 8] = [
@@ -39,16 +22,13 @@ const NOTHING_DONE: &str = "WARN: No action will be performed as the --execute o
      require either --dry-run or --execute to be specified. You should add the --dry-run option explicitly if you are \
      scripting this command and want to keep the current default behavior without prompting.\n";
 
-/// Parses and checks a command line.
-pub(super) fn parse(usage: &Usage, args: &[String]) -> Result<(Action, Given), Stop> {
-    if args.is_empty() {
-        return Err(usage.parse(&["--help".to_owned()]).err().unwrap_or(Stop::Version));
-    }
-    let given = usage.parse(args)?;
+/// Parses and checks a command line. Returns its action too.
+pub(super) fn parse(usage: &Usage, args: &[String]) -> Result<(&'static str, Given), Stop> {
+    let given = usage.parse_some(args)?;
     check_available(&given)?;
     let has = |action: &str| given.has(action);
-    if has("validate-regex") && ACTIONS.iter().filter(|(name, _)| has(name)).count() == 1 {
-        return Ok((Action::ValidateRegex, given));
+    if has("validate-regex") && ACTIONS.iter().filter(|name| has(name)).count() == 1 {
+        return Ok(("validate-regex", given));
     }
     given.require(&["bootstrap-server"])?;
     if has("describe") {
@@ -65,17 +45,10 @@ pub(super) fn parse(usage: &Usage, args: &[String]) -> Result<(Action, Given), S
     if has("reset-offsets") {
         check_reset(&given)?;
     }
-    given.exclude("group", &["all-groups"])?;
-    given.exclude("group", &["list"])?;
+    given.exclude("group", &["all-groups", "list"])?;
     given.exclude("all-groups", &["delete-offsets", "list"])?;
     given.exclude("topic", &["describe", "delete", "list"])?;
-    let mut asked = ACTIONS.iter().filter(|(name, _)| given.has(name));
-    let (Some((_, action)), None) = (asked.next(), asked.next()) else {
-        return usage_error(
-            "Command must include exactly one action: --list, --describe, --delete, --reset-offsets, --delete-offsets, --validate-regex",
-        );
-    };
-    Ok((*action, given))
+    Ok((given.action(&ACTIONS, &format!("--{}", ACTIONS.join(", --")))?, given))
 }
 
 /// The error for an invalid command line.
@@ -138,7 +111,7 @@ pub(crate) fn check_execution(given: &Given) -> Result<(), Stop> {
     }
 }
 
-/// Fails unless one of `names`, which are sorted, is given beside `option`.
+/// Fails unless one of `names` is given beside `option`.
 pub(crate) fn require_one(given: &Given, option: &str, names: &[&str]) -> Result<(), Stop> {
     if names.iter().any(|name| given.has(name)) {
         return Ok(());
@@ -152,9 +125,7 @@ fn listed(names: &[&str]) -> String {
 }
 
 fn check_delete(given: &Given) -> Result<(), Stop> {
-    if !given.has("group") && !given.has("all-groups") {
-        return usage_error("Option [delete] takes one of these options: [group], [all-groups]");
-    }
+    require_one(given, "delete", &["group", "all-groups"])?;
     if given.has("topic") {
         return usage_error(
             "The consumer does not support topic-specific offset deletion from a consumer group.",
@@ -164,17 +135,12 @@ fn check_delete(given: &Given) -> Result<(), Stop> {
 }
 
 fn check_reset(given: &Given) -> Result<(), Stop> {
-    if given.has("dry-run") && given.has("execute") {
-        return usage_error("Option [reset-offsets] only accepts one of [execute] and [dry-run]");
-    }
-    if !given.has("dry-run") && !given.has("execute") {
+    if given.has("dry-run") || given.has("execute") {
+        check_execution(given)?;
+    } else {
         complain(NOTHING_DONE);
     }
-    if !given.has("group") && !given.has("all-groups") {
-        return usage_error(
-            "Option [reset-offsets] takes one of these options: [group], [all-groups]",
-        );
-    }
+    require_one(given, "reset-offsets", &["group", "all-groups"])?;
     given.exclude_each_other(&SCENARIOS)?;
     check_scenario(given)
 }
@@ -184,10 +150,9 @@ pub(crate) fn check_scenario(given: &Given) -> Result<(), Stop> {
     if SCENARIOS.iter().any(|scenario| given.has(scenario)) {
         return Ok(());
     }
-    let all: Vec<_> = SCENARIOS.iter().map(|scenario| format!("[{scenario}]")).collect();
+    let all = listed(&SCENARIOS);
     usage_error(&format!(
-        "Option '[reset-offsets]' requires one of the following scenarios: [{}]",
-        all.join(", ")
+        "Option '[reset-offsets]' requires one of the following scenarios: [{all}]"
     ))
 }
 
@@ -195,7 +160,7 @@ pub(crate) fn check_scenario(given: &Given) -> Result<(), Stop> {
 mod tests {
     use super::*;
 
-    fn parse(line: &str) -> Result<Action, Stop> {
+    fn parse(line: &str) -> Result<&'static str, Stop> {
         let line = format!("--bootstrap-server x {line}");
         let args: Vec<_> = line.split_whitespace().map(str::to_owned).collect();
         super::parse(&super::super::USAGE, &args).map(|(action, _)| action)
@@ -203,11 +168,11 @@ mod tests {
 
     #[test]
     fn valid_options_select_their_action() {
-        assert_eq!(parse("--list --state"), Ok(Action::List));
-        assert_eq!(parse("--describe --all-groups --members"), Ok(Action::Describe));
+        assert_eq!(parse("--list --state"), Ok("list"));
+        assert_eq!(parse("--describe --all-groups --members"), Ok("describe"));
         assert_eq!(
             parse("--reset-offsets --group g --topic t --to-earliest --dry-run"),
-            Ok(Action::ResetOffsets)
+            Ok("reset-offsets")
         );
     }
 

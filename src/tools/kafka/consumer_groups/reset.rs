@@ -6,7 +6,8 @@ use super::groups::{describe_group, selected_groups};
 use super::scope::{
     begin_offsets, committed_partitions, end_offsets, existing_partitions, offsets_at,
 };
-use super::{Failure, column, plan_file, print_error, width};
+use super::{Failure, plan_file, print_error};
+use crate::columns::{Table, WIDTH_MIN};
 use crate::hash_order::sort_as_hash_map;
 use crate::options::{Exception, Given};
 use crate::tool::log_warning;
@@ -33,7 +34,7 @@ pub(super) async fn reset(cluster: &mut Cluster, given: &Given) -> Result<(), Fa
     let mut planned: BTreeMap<String, Offsets> = BTreeMap::new();
     for group in &groups {
         match describe_group(cluster, group).await {
-            Ok(found) if !found.is_inactive() => {
+            Ok(found) if !matches!(&*found.state, "Empty" | "Dead") => {
                 print_error(&format!(
                     "Assignments can only be reset if the group '{group}' is inactive, but the current state is {}.",
                     found.state
@@ -140,13 +141,7 @@ fn datetime(text: &str) -> Result<Millis, Exception> {
             "Error parsing timestamp. It does not contain a 'T' according to ISO8601 format"
                 .to_owned()
         };
-        let cause = format!("java.text.ParseException: {message}");
-        Exception {
-            class: "java.lang.RuntimeException".to_owned(),
-            message: cause.clone(),
-            causes: vec![cause],
-            ..Exception::default()
-        }
+        Exception::new("java.text.ParseException", message).in_runtime()
     })
 }
 
@@ -248,20 +243,17 @@ pub(crate) fn exported(planned: &BTreeMap<String, Offsets>, with_groups: bool) -
 
 /// The plan as a table.
 pub(crate) fn table(planned: &BTreeMap<String, Offsets>) -> String {
-    let names = width(planned.keys().map(String::as_str));
-    let topics = planned.values().flat_map(|offsets| offsets.keys());
-    let topics = width(topics.map(|topic_partition| topic_partition.topic.as_str()));
-    let line = |group: &str, topic: &str, partition: &str, offset: &str| {
-        column(group, names) + &column(topic, topics) + &column(partition, 10) + offset + "\n"
-    };
-    let mut text = "\n".to_owned() + &line("GROUP", "TOPIC", "PARTITION", "NEW-OFFSET");
-    for (group, offsets) in planned {
-        for (topic_partition, offset) in in_order(offsets) {
-            let partition = topic_partition.partition.to_string();
-            text.push_str(&line(group, &topic_partition.topic, &partition, &offset.to_string()));
-        }
-    }
-    text
+    let rows: Vec<_> = planned
+        .iter()
+        .flat_map(|(group, all)| in_order(all).map(move |one| (group, one)))
+        .collect();
+    // A group without offsets has no line, but counts for the width.
+    let names = planned.keys().map(|group| group.chars().count()).fold(WIDTH_MIN, usize::max);
+    let table = Table::of(&rows)
+        .fixed("GROUP", names, |(group, _)| group)
+        .fit("TOPIC", |(_, (place, _))| &place.topic)
+        .fixed("PARTITION", 10, |(_, (place, _))| place.partition);
+    format!("\n{}", table.last("NEW-OFFSET", |(_, (_, offset))| offset))
 }
 
 #[cfg(test)]

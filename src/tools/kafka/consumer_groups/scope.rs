@@ -8,6 +8,8 @@ use crate::complain;
 use crate::options::Exception;
 use crate::tool::{call_timed_out, exception_class, log_error};
 use vltava_client::Cluster;
+use vltava_client::admin::partitions::known_offsets;
+use vltava_client::admin::topics;
 use vltava_client::cluster::Pause;
 use vltava_client::offsets::{EARLIEST, LATEST, committed, list_offsets};
 use vltava_protocol::error::ErrorCode;
@@ -79,7 +81,7 @@ pub(crate) async fn check_existing(
     cluster: &mut Cluster,
     partitions: &[TopicPartition],
 ) -> Result<(), Exception> {
-    cluster.metadata(Some(&topics_of(partitions)), false).await?;
+    topics::refresh(cluster, partitions).await?;
     check_known(cluster, partitions)
 }
 
@@ -95,7 +97,7 @@ pub(super) async fn committed_partitions(
     group: &str,
 ) -> Result<Vec<TopicPartition>, Failure> {
     let partitions: Vec<_> = committed(cluster, group, None).await?.into_keys().collect();
-    cluster.metadata(Some(&topics_of(&partitions)), false).await?;
+    topics::refresh(cluster, &partitions).await?;
     check_leaders(cluster, &partitions)?;
     Ok(partitions)
 }
@@ -132,8 +134,7 @@ async fn check_topics(
     partitions: &[TopicPartition],
 ) -> Result<(), Exception> {
     const LOGGER: &str = "org.apache.kafka.clients.admin.internals.PartitionLeaderStrategy";
-    let topics = topics_of(partitions);
-    for topic in cluster.metadata(Some(&topics), false).await?.topics {
+    for topic in topics::refresh(cluster, partitions).await? {
         let Some(code) = ErrorCode::from_code(topic.error_code) else { continue };
         let name = topic.name.unwrap_or_default();
         let Some(partition) = partitions.iter().find(|partition| partition.topic == name) else {
@@ -158,13 +159,6 @@ async fn check_topics(
         return Err(Exception::new(&class, failed).in_execution().in_runtime());
     }
     Ok(())
-}
-
-fn topics_of(partitions: &[TopicPartition]) -> Vec<String> {
-    let mut topics: Vec<_> = partitions.iter().map(|partition| partition.topic.clone()).collect();
-    topics.sort_unstable();
-    topics.dedup();
-    topics
 }
 
 /// The offset of each partition at one time. Retries until the deadline.
@@ -213,12 +207,7 @@ pub(super) async fn known_ends(
         return Ok(Offsets::new());
     }
     check_topics(cluster, partitions).await?;
-    let times = partitions.iter().map(|partition| (partition.clone(), LATEST)).collect();
-    let found = list_offsets(cluster, &times, 0).await?;
-    Ok(found
-        .into_iter()
-        .filter_map(|(partition, offset)| Some((partition, offset.ok()?)))
-        .collect())
+    Ok(known_offsets(cluster, partitions.iter().cloned(), LATEST, 0).await?)
 }
 
 /// The end offsets of partitions.

@@ -6,16 +6,12 @@ use std::time::{Duration, Instant};
 use super::{Assignment, LogDirs, failed, files, joined, plural, state, throttle};
 use crate::options::{Exception, Given};
 use crate::tool::terse;
-use crate::{say, user_file};
+use crate::{say, tool, user_file};
+use vltava_client::admin::partitions::{self, Refused};
+use vltava_client::admin::{TIMEOUT_MS, log_dirs};
 use vltava_client::{ClientError, Cluster};
 use vltava_protocol::error::ErrorCode;
-use vltava_protocol::types::{NodeId, TopicPartition, by_topic};
-use vltava_protocol::wire::messages::alter_partition_reassignments::{
-    AlterPartitionReassignmentsRequest, ReassignablePartition, ReassignableTopic,
-};
-use vltava_protocol::wire::messages::alter_replica_log_dirs::{
-    AlterReplicaLogDir, AlterReplicaLogDirTopic, AlterReplicaLogDirsRequest,
-};
+use vltava_protocol::types::{NodeId, TopicPartition};
 
 const EXISTING: &str = "Cannot execute because there is an existing partition assignment.  Use --additional to override this and create a \
      new partition assignment in addition to the existing one. The --additional flag can also be used to change the \
@@ -26,9 +22,6 @@ const VERIFY: &str = "Warning: You must run --verify periodically, until the rea
 const MOVE_TIMEOUT_MS: i64 = 10_000;
 /// The backoff before brokers are asked again to move replicas that they do not have yet.
 const MOVE_RETRY: Duration = Duration::from_millis(100);
-
-/// The partitions that were refused, and their errors.
-pub(crate) type Refused = Vec<(TopicPartition, ClientError)>;
 
 pub(super) async fn execute(cluster: &mut Cluster, given: &Given) -> Result<(), Exception> {
     let text = user_file::read_text(given.value("reassignment-json-file")?.unwrap_or_default())?;
@@ -107,39 +100,14 @@ async fn set_throttles(
 }
 
 /// Requests new replicas for partitions. None cancels a reassignment.
-pub(crate) async fn reassign<'a>(
+pub(crate) async fn reassign(
     cluster: &mut Cluster,
-    targets: Vec<(&'a TopicPartition, Option<Vec<NodeId>>)>,
-    allow_replication_factor_change: bool,
+    targets: Vec<(&TopicPartition, Option<Vec<NodeId>>)>,
+    may_change_factor: bool,
 ) -> Result<Refused, Exception> {
-    let partition = |(topic_partition, replicas): (&'a TopicPartition, Option<Vec<NodeId>>)| {
-        let partition_index = topic_partition.partition;
-        (topic_partition, ReassignablePartition { partition_index, replicas, ..Default::default() })
-    };
-    let topics = by_topic(targets.into_iter().map(partition)).into_iter();
-    let topics = topics.map(|(name, partitions)| ReassignableTopic {
-        name: name.to_owned(),
-        partitions,
-        ..Default::default()
-    });
-    let request = AlterPartitionReassignmentsRequest {
-        allow_replication_factor_change,
-        topics: topics.collect(),
-        ..Default::default()
-    };
-    let answer = cluster.ask(&request).await?;
-    ClientError::check(answer.error_code, answer.error_message)
-        .map_err(|error| Exception::from(error).in_execution())?;
-    let mut refused = Refused::new();
-    for topic in answer.responses {
-        for partition in topic.partitions {
-            let topic_partition =
-                TopicPartition::new(topic.name.clone(), partition.partition_index);
-            let outcome = ClientError::check(partition.error_code, partition.error_message);
-            refused.extend(outcome.err().map(|error| (topic_partition, error)));
-        }
-    }
-    Ok(refused)
+    partitions::reassign(cluster, targets, may_change_factor, TIMEOUT_MS)
+        .await
+        .map_err(tool::refused)
 }
 
 fn lines(refused: Refused) -> String {
@@ -190,14 +158,7 @@ async fn begin_move(
     node: NodeId,
     path: &str,
 ) -> Result<bool, Exception> {
-    let topic = AlterReplicaLogDirTopic {
-        name: topic_partition.topic.clone(),
-        partitions: vec![topic_partition.partition],
-        ..Default::default()
-    };
-    let dir =
-        AlterReplicaLogDir { path: path.to_owned(), topics: vec![topic], ..Default::default() };
-    let request = AlterReplicaLogDirsRequest { dirs: vec![dir], ..Default::default() };
+    let request = log_dirs::move_request(path, std::slice::from_ref(topic_partition));
     let answer = cluster.node(node).await?.ask(&request).await?;
     for partition in answer.results.iter().flat_map(|topic| &topic.partitions) {
         if partition.error_code == ErrorCode::ReplicaNotAvailable.code() {

@@ -7,6 +7,7 @@ use serde_json::{Value, json};
 use super::{Assignment, LogDirs, failed, joined};
 use crate::json;
 use crate::options::Exception;
+use crate::tool::duplicates;
 use vltava_protocol::types::{NodeId, TopicPartition};
 
 /// The log directory in the file that lets the broker choose.
@@ -57,8 +58,7 @@ pub(super) fn parse(text: &str) -> Result<(Assignment, LogDirs), Exception> {
         )));
     }
     let doubled = assignment.iter().filter_map(|(partition, replicas)| {
-        let mut seen = BTreeSet::new();
-        let again: BTreeSet<_> = replicas.iter().filter(|node| !seen.insert(**node)).collect();
+        let again = duplicates(replicas);
         (!again.is_empty())
             .then(|| format!("{partition} contains multiple entries for {}", joined(again)))
     });
@@ -129,12 +129,6 @@ pub(super) fn topics(text: &str) -> Result<Vec<String>, Exception> {
             Err(failed(format!("List of topics to reassign contains duplicate entries: {twice}")))
         }
     }
-}
-
-/// The elements that occur more than once.
-pub(super) fn duplicates<T: Ord>(all: &[T]) -> BTreeSet<&T> {
-    let mut seen = BTreeSet::new();
-    all.iter().filter(|one| !seen.insert(*one)).collect()
 }
 
 #[cfg(test)]

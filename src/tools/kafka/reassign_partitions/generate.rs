@@ -24,14 +24,11 @@ pub(super) async fn generate(cluster: &mut Cluster, given: &Given) -> Result<(),
 }
 
 fn brokers(list: &str) -> Result<Vec<NodeId>, Exception> {
-    let number = |text: &str| {
-        let wrong = format!("For input string: \"{text}\"");
-        java::parse_integer(text)
-            .ok_or_else(|| Exception::new("java.lang.NumberFormatException", wrong))
-    };
+    let number =
+        |text: &str| java::parse_integer(text).ok_or_else(|| Exception::not_a_number(text));
     let brokers =
         java::split(list, ',').into_iter().map(number).collect::<Result<Vec<NodeId>, _>>()?;
-    match files::duplicates(&brokers) {
+    match tool::duplicates(&brokers) {
         twice if twice.is_empty() => Ok(brokers),
         twice => Err(failed(format!("Broker list contains duplicate entries: {}", joined(twice)))),
     }

@@ -13,7 +13,7 @@ use std::collections::BTreeMap;
 
 use crate::options::{Exception, Stop, Usage};
 use crate::say;
-use crate::tool;
+use crate::tool::{self, command_failed as failed, joined};
 use options::{Action, Options};
 use vltava_client::Cluster;
 use vltava_protocol::types::{NodeId, TopicPartition};
@@ -77,14 +77,6 @@ async fn list(cluster: &mut Cluster) -> Result<(), Exception> {
         say(&format!("{partition}: replicas: {}.{adding}{removing}\n", joined(&moving.replicas)));
     }
     Ok(())
-}
-
-fn failed(message: impl Into<String>) -> Exception {
-    Exception::new("org.apache.kafka.tools.AdminCommandFailedException", message)
-}
-
-fn joined<T: ToString>(parts: impl IntoIterator<Item = T>) -> String {
-    parts.into_iter().map(|part| part.to_string()).collect::<Vec<_>>().join(",")
 }
 
 /// The plural suffix for `count`: `s` unless it is 1.

@@ -4,40 +4,18 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use super::{Assignment, LogDirs};
 use crate::options::Exception;
-use crate::tool::exception_class;
+use crate::tool::{exception_class, refused};
+use vltava_client::admin::partitions::{self, Moving};
+use vltava_client::admin::{TIMEOUT_MS, log_dirs};
 use vltava_client::{ClientError, Cluster};
 use vltava_protocol::error::ErrorCode;
 use vltava_protocol::types::{NodeId, TopicPartition};
-use vltava_protocol::wire::messages::describe_log_dirs::{
-    DescribableLogDirTopic, DescribeLogDirsRequest,
-};
-use vltava_protocol::wire::messages::list_partition_reassignments::ListPartitionReassignmentsRequest;
-
-/// The reassignment of a partition.
-pub(crate) struct Moving {
-    pub(crate) replicas: Vec<NodeId>,
-    pub(crate) adding: Vec<NodeId>,
-    pub(crate) removing: Vec<NodeId>,
-}
 
 /// All reassignments in progress.
 pub(crate) async fn ongoing(
     cluster: &mut Cluster,
 ) -> Result<BTreeMap<TopicPartition, Moving>, Exception> {
-    let request = ListPartitionReassignmentsRequest { topics: None, ..Default::default() };
-    let answer = cluster.ask(&request).await?;
-    ClientError::check(answer.error_code, answer.error_message)?;
-    let mut moving = BTreeMap::new();
-    for topic in answer.topics {
-        for partition in topic.partitions {
-            let topic_partition =
-                TopicPartition::new(topic.name.clone(), partition.partition_index);
-            let (adding, removing) = (partition.adding_replicas, partition.removing_replicas);
-            moving
-                .insert(topic_partition, Moving { replicas: partition.replicas, adding, removing });
-        }
-    }
-    Ok(moving)
+    Ok(partitions::reassignments(cluster, TIMEOUT_MS).await?.into_iter().collect())
 }
 
 /// The replicas of all partitions of `topics`, which must exist.
@@ -69,8 +47,7 @@ async fn replicas_of(
             unknown.push(name);
             continue;
         }
-        let known = ClientError::check(topic.error_code, None);
-        known.map_err(|error| Exception::from(error).in_execution())?;
+        ClientError::check(topic.error_code, None).map_err(refused)?;
         for partition in topic.partitions {
             let topic_partition = TopicPartition::new(name.clone(), partition.partition_index);
             assignment.insert(topic_partition, partition.replica_nodes);
@@ -103,40 +80,24 @@ pub(super) async fn log_dirs(
     cluster: &mut Cluster,
     assignment: &Assignment,
 ) -> Result<ReplicaDirs, Exception> {
-    let mut brokers: BTreeMap<NodeId, BTreeMap<String, Vec<i32>>> = BTreeMap::new();
-    for (topic_partition, replicas) in assignment {
+    let mut brokers: BTreeMap<NodeId, Vec<TopicPartition>> = BTreeMap::new();
+    for (partition, replicas) in assignment {
         for &node in replicas {
-            let topics = brokers.entry(node).or_default();
-            topics
-                .entry(topic_partition.topic.clone())
-                .or_default()
-                .push(topic_partition.partition);
+            brokers.entry(node).or_default().push(partition.clone());
         }
     }
-    let mut replica_dirs = ReplicaDirs::default();
-    for (broker, topics) in brokers {
-        let topics = topics.into_iter().map(|(topic, partitions)| DescribableLogDirTopic {
-            topic,
-            partitions,
-            ..Default::default()
-        });
-        let topics = Some(topics.collect());
-        let request = DescribeLogDirsRequest { topics, ..Default::default() };
-        let asked = async { cluster.node(broker).await?.ask(&request).await };
-        let Ok(answer) = asked.await else { continue };
-        for result in answer.results {
-            for topic in result.topics {
-                for partition in &topic.partitions {
-                    let topic_partition =
-                        TopicPartition::new(topic.name.clone(), partition.partition_index);
-                    let dirs = match partition.is_future_key {
-                        true => &mut replica_dirs.future,
-                        false => &mut replica_dirs.current,
-                    };
-                    dirs.insert((topic_partition, broker), result.log_dir.clone());
-                }
+    let mut found = ReplicaDirs::default();
+    for (broker, partitions) in brokers {
+        let Ok(answer) = log_dirs::describe(cluster, broker, Some(&partitions)).await else {
+            continue;
+        };
+        for dir in &answer.results {
+            for (partition, replica) in log_dirs::replicas(dir) {
+                let dirs =
+                    if replica.is_future_key { &mut found.future } else { &mut found.current };
+                dirs.insert((partition, broker), dir.log_dir.clone());
             }
         }
     }
-    Ok(replica_dirs)
+    Ok(found)
 }

@@ -2,22 +2,17 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use super::state::Moving;
 use super::{Assignment, joined, plural};
 use crate::options::Exception;
 use crate::say;
+use crate::tool::refused;
+use vltava_client::admin::Checked;
+use vltava_client::admin::partitions::Moving;
+use vltava_client::admin::settings::{self, BROKER, TOPIC, alter_request, change};
 use vltava_client::{ClientError, Cluster};
 use vltava_protocol::types::{NodeId, TopicPartition};
-use vltava_protocol::wire::messages::describe_configs::{
-    DescribeConfigsRequest, DescribeConfigsResource, DescribeConfigsResourceResult,
-};
-use vltava_protocol::wire::messages::incremental_alter_configs::{
-    AlterConfigsResource, AlterableConfig, IncrementalAlterConfigsRequest,
-    IncrementalAlterConfigsResponse,
-};
+use vltava_protocol::wire::messages::incremental_alter_configs::AlterConfigsResource;
 
-const TOPIC: i8 = 2;
-pub(crate) const BROKER: i8 = 4;
 const LEADER_RATE: &str = "leader.replication.throttled.rate";
 const FOLLOWER_RATE: &str = "follower.replication.throttled.rate";
 const LOG_DIRS_RATE: &str = "replica.alter.log.dirs.io.max.bytes.per.second";
@@ -66,11 +61,11 @@ pub(crate) async fn between_brokers(
     let mut changes = Vec::new();
     for (topic, (leaders, followers)) in topics {
         let values = [(LEADERS, Some(joined(leaders))), (FOLLOWERS, Some(joined(followers)))];
-        changes.push(change(TOPIC, topic, &values));
+        changes.push(change(TOPIC, topic, values));
     }
     let rate = Some(rate.to_string());
     let values = [(LEADER_RATE, rate.clone()), (FOLLOWER_RATE, rate)];
-    changes.extend(brokers.iter().map(|broker| change(BROKER, &broker.to_string(), &values)));
+    changes.extend(brokers.iter().map(|broker| change(BROKER, broker, values.clone())));
     alter(cluster, changes).await
 }
 
@@ -81,7 +76,7 @@ pub(super) async fn between_log_dirs(
     rate: i64,
 ) -> Result<(), Exception> {
     let values = [(LOG_DIRS_RATE, Some(rate.to_string()))];
-    let changes = brokers.iter().map(|broker| change(BROKER, &broker.to_string(), &values));
+    let changes = brokers.iter().map(|broker| change(BROKER, broker, values.clone()));
     alter(cluster, changes.collect()).await
 }
 
@@ -95,7 +90,7 @@ pub(super) async fn clear(cluster: &mut Cluster, assignment: &Assignment) -> Res
     let topics: BTreeSet<_> = assignment.keys().map(|partition| partition.topic.as_str()).collect();
     let (ending, list) = (plural(topics.len()), joined(&topics));
     say(&format!("Clearing topic-level throttles on topic{ending} {list}\n"));
-    clear_topics(cluster, &topics).await
+    alter(cluster, without_lists(&topics)).await
 }
 
 /// Removes the throttle rates of brokers.
@@ -103,14 +98,9 @@ pub(crate) async fn clear_brokers(
     cluster: &mut Cluster,
     brokers: &BTreeSet<NodeId>,
 ) -> Result<(), Exception> {
-    let values = [(LEADER_RATE, None), (FOLLOWER_RATE, None), (LOG_DIRS_RATE, None)];
-    let changes = brokers.iter().map(|broker| change(BROKER, &broker.to_string(), &values));
+    let values = [LEADER_RATE, FOLLOWER_RATE, LOG_DIRS_RATE].map(|key| (key, None::<&str>));
+    let changes = brokers.iter().map(|broker| change(BROKER, broker, values));
     alter(cluster, changes.collect()).await
-}
-
-/// Removes the lists of throttled replicas from topics.
-async fn clear_topics(cluster: &mut Cluster, topics: &BTreeSet<&str>) -> Result<(), Exception> {
-    alter(cluster, without_lists(topics)).await
 }
 
 /// The topics that have a list of throttled replicas. A `*` does not count: only an operator sets that.
@@ -118,47 +108,15 @@ pub(crate) async fn with_lists(
     cluster: &mut Cluster,
     topics: &[String],
 ) -> Result<Vec<String>, ClientError> {
-    let resource = |topic: &String| DescribeConfigsResource {
-        resource_type: TOPIC,
-        resource_name: topic.clone(),
-        configuration_keys: Some(vec![LEADERS.to_owned(), FOLLOWERS.to_owned()]),
-        ..Default::default()
-    };
-    let resources = topics.iter().map(resource).collect();
-    let request = DescribeConfigsRequest { resources, ..Default::default() };
-    let is_list = |config: &DescribeConfigsResourceResult| {
-        config.value.as_deref().is_some_and(|value| !matches!(value, "" | "*"))
-    };
-    // A topic that was deleted meanwhile has an error, and no settings.
-    let results = cluster.ask(&request).await?.results.into_iter();
-    let limited = results.filter(|result| result.configs.iter().any(is_list));
-    Ok(limited.map(|result| result.resource_name).collect())
+    let mut found = settings::of_topics(cluster, topics, &[LEADERS, FOLLOWERS]).await?;
+    found.retain(|_, lists| lists.values().any(|list| !matches!(list.as_str(), "" | "*")));
+    Ok(found.into_keys().collect())
 }
 
 /// The changes that remove the lists of throttled replicas from topics.
 pub(crate) fn without_lists(topics: &BTreeSet<&str>) -> Vec<AlterConfigsResource> {
-    let values = [(LEADERS, None), (FOLLOWERS, None)];
-    topics.iter().map(|topic| change(TOPIC, topic, &values)).collect()
-}
-
-/// The change of a resource's settings. Settings without a value are deleted.
-pub(crate) fn change(
-    kind: i8,
-    name: &str,
-    values: &[(&str, Option<String>)],
-) -> AlterConfigsResource {
-    let config = |(name, value): &(&str, Option<String>)| AlterableConfig {
-        name: (*name).to_owned(),
-        config_operation: i8::from(value.is_none()),
-        value: value.clone(),
-        ..Default::default()
-    };
-    AlterConfigsResource {
-        resource_type: kind,
-        resource_name: name.to_owned(),
-        configs: values.iter().map(config).collect(),
-        ..Default::default()
-    }
+    let values = [LEADERS, FOLLOWERS].map(|key| (key, None::<&str>));
+    topics.iter().map(|topic| change(TOPIC, topic, values)).collect()
 }
 
 /// Changes settings. Those of a broker are changed through that broker alone, so one that is down keeps them.
@@ -174,7 +132,9 @@ async fn alter(
     for resource in brokers {
         let id: NodeId = resource.resource_name.parse().unwrap_or_default();
         match cluster.node(id).await {
-            Ok(node) => check(node.ask(&request(vec![resource])).await?)?,
+            Ok(node) => {
+                node.ask(&alter_request(vec![resource])).await?.checked().map_err(refused)?;
+            }
             Err(_) => down.push(id),
         }
     }
@@ -186,20 +146,8 @@ async fn alter(
     }
     match others.is_empty() {
         true => Ok(()),
-        false => check(cluster.ask(&request(others)).await?),
+        false => cluster.call(&alter_request(others)).await.map(drop).map_err(refused),
     }
-}
-
-pub(crate) fn request(resources: Vec<AlterConfigsResource>) -> IncrementalAlterConfigsRequest {
-    IncrementalAlterConfigsRequest { resources, ..Default::default() }
-}
-
-pub(crate) fn check(answer: IncrementalAlterConfigsResponse) -> Result<(), Exception> {
-    for result in answer.responses {
-        ClientError::check(result.error_code, result.error_message)
-            .map_err(|error| Exception::from(error).in_execution())?;
-    }
-    Ok(())
 }
 
 #[cfg(test)]

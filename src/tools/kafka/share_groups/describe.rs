@@ -4,13 +4,14 @@ use std::collections::BTreeMap;
 
 use super::SHARE;
 use super::offsets::{Position, positions};
-use crate::group_types::ask_group;
-use crate::kafka::consumer_groups::{Failure, column, print_error, width};
+use crate::columns::{Table, or_dash};
+use crate::kafka::consumer_groups::{Failure, print_error};
 use crate::options::{Exception, Given};
+use crate::tool::joined;
 use crate::{complain, say};
+use vltava_client::admin::groups::{ask_group, only_group};
 use vltava_client::cluster::{CoordinatorKind, Node};
 use vltava_client::{ClientError, Cluster};
-use vltava_protocol::error::ErrorCode;
 use vltava_protocol::types::TopicPartition;
 use vltava_protocol::wire::messages::share_group_describe::{
     Assignment, DescribedGroup, ShareGroupDescribeRequest,
@@ -49,11 +50,7 @@ pub(super) async fn describe_group(
 ) -> Result<(DescribedGroup, Node), ClientError> {
     let request =
         ShareGroupDescribeRequest { group_ids: vec![name.to_owned()], ..Default::default() };
-    let answer = ask_group(cluster, name, &request, |answer| match answer.groups.first() {
-        Some(found) => (found.error_code, found.error_message.clone()),
-        None => (ErrorCode::GroupIdNotFound.code(), None),
-    });
-    let found = answer.await?.groups.into_iter().next().unwrap_or_default();
+    let found = only_group(ask_group(cluster, name, &request).await?.groups)?;
     Ok((found, cluster.coordinator(CoordinatorKind::Group, name).await?))
 }
 
@@ -76,28 +73,16 @@ fn offsets(
     if positions.is_empty() {
         return format!("\nShare group '{group}' has no offset information.\n");
     }
-    let names = width([group].into_iter());
-    let topics = width(positions.keys().map(|place| place.topic.as_str()));
-    let line = |place: [&str; 3], epoch: &str, start: &str, lag: &str| {
-        let [group, topic, partition] = place;
-        let mut line = column(group, names) + &column(topic, topics) + &column(partition, 10);
-        if verbose {
-            line.push_str(&column(epoch, 13));
-        }
-        line + &column(start, 13) + lag + "\n"
-    };
-    let head = ["GROUP", "TOPIC", "PARTITION"];
-    let mut text = "\n".to_owned() + &line(head, "LEADER-EPOCH", "START-OFFSET", "LAG");
-    for (place, position) in positions {
-        let number = |number: Option<i64>| number.map_or("-".to_owned(), |n| n.to_string());
-        let position = position.as_ref();
-        let epoch = number(position.and_then(|position| position.leader_epoch).map(i64::from));
-        let start = number(position.map(|position| position.start));
-        let lag = number(position.and_then(|position| position.lag));
-        let partition = place.partition.to_string();
-        text.push_str(&line([group, &place.topic, &partition], &epoch, &start, &lag));
-    }
-    text
+    let rows = Vec::from_iter(positions);
+    let table = Table::of(&rows)
+        .fit("GROUP", |_| group)
+        .fit("TOPIC", |(place, _)| &place.topic)
+        .fixed("PARTITION", 10, |(place, _)| place.partition)
+        .when(verbose, |table| {
+            table.fixed("LEADER-EPOCH", 13, |(_, at)| or_dash(at.and_then(|at| at.leader_epoch)))
+        })
+        .fixed("START-OFFSET", 13, |(_, at)| or_dash(at.map(|at| at.start)));
+    format!("\n{}", table.last("LAG", |(_, at)| or_dash(at.and_then(|at| at.lag))))
 }
 
 /// An assignment as `a:0,1;b:2`.
@@ -105,8 +90,7 @@ fn assigned(assignment: &Assignment) -> String {
     let topics = assignment.topic_partitions.iter().map(|topic| {
         let mut partitions = topic.partitions.clone();
         partitions.sort_unstable();
-        let partitions: Vec<_> = partitions.iter().map(ToString::to_string).collect();
-        format!("{}:{}", topic.topic_name, partitions.join(","))
+        format!("{}:{}", topic.topic_name, joined(partitions))
     });
     let mut topics: Vec<_> = topics.collect();
     topics.sort();
@@ -116,55 +100,33 @@ fn assigned(assignment: &Assignment) -> String {
 fn members(group: &DescribedGroup, verbose: bool) -> String {
     let mut all: Vec<_> = group.members.iter().collect();
     all.sort_by(|one, other| one.member_id.cmp(&other.member_id));
-    let names = width([group.group_id.as_str()].into_iter());
-    let ids = width(all.iter().map(|member| member.member_id.as_str()));
-    let hosts = width(all.iter().map(|member| member.client_host.as_str()));
-    let clients = width(all.iter().map(|member| member.client_id.as_str()));
-    let line = |who: [&str; 4], count: &str, epoch: &str, assignment: &str| {
-        let [group, id, host, client] = who;
-        let mut line = column(group, names) + &column(id, ids) + &column(host, hosts);
-        line += &(column(client, clients) + &column(count, 12));
-        if verbose {
-            line.push_str(&column(epoch, 13));
-        }
-        line + assignment + "\n"
+    let count = |all: &Assignment| -> usize {
+        all.topic_partitions.iter().map(|it| it.partitions.len()).sum()
     };
-    let head = ["GROUP", "CONSUMER-ID", "HOST", "CLIENT-ID"];
-    let mut text = "\n".to_owned() + &line(head, "#PARTITIONS", "MEMBER-EPOCH", "ASSIGNMENT");
-    for member in all {
-        let topics = &member.assignment.topic_partitions;
-        let count: usize = topics.iter().map(|topic| topic.partitions.len()).sum();
-        let who = [&group.group_id, &member.member_id, &member.client_host, &member.client_id];
-        let (count, epoch) = (count.to_string(), member.member_epoch.to_string());
-        text.push_str(&line(
-            who.map(String::as_str),
-            &count,
-            &epoch,
-            &assigned(&member.assignment),
-        ));
-    }
-    text
+    let table = Table::of(&all)
+        .fit("GROUP", |_| &group.group_id)
+        .fit("CONSUMER-ID", |it| &it.member_id)
+        .fit("HOST", |it| &it.client_host)
+        .fit("CLIENT-ID", |it| &it.client_id)
+        .fixed("#PARTITIONS", 12, |it| count(&it.assignment))
+        .when(verbose, |table| table.fixed("MEMBER-EPOCH", 13, |it| it.member_epoch));
+    format!("\n{}", table.last("ASSIGNMENT", |it| assigned(&it.assignment)))
 }
 
 fn state(group: &DescribedGroup, coordinator: &Node, verbose: bool) -> String {
-    let coordinator = format!("{}:{}  ({})", coordinator.host, coordinator.port, coordinator.id);
-    let names = width([group.group_id.as_str()].into_iter());
-    let wide = width([coordinator.as_str()].into_iter()).max(25);
-    let line = |parts: [&str; 6]| {
-        let [name, coordinator, state, epoch, target, members] = parts;
-        let mut line = column(name, names) + &column(coordinator, wide) + &column(state, 15);
-        if verbose {
-            line += &(column(epoch, 12) + &column(target, 17));
-        }
-        line + members + "\n"
-    };
-    let head =
-        ["GROUP", "COORDINATOR (ID)", "STATE", "GROUP-EPOCH", "ASSIGNMENT-EPOCH", "#MEMBERS"];
-    let (epoch, target) = (group.group_epoch.to_string(), group.assignment_epoch.to_string());
-    let (name, state, members) = (&group.group_id, &group.group_state, group.members.len());
-    "\n".to_owned()
-        + &line(head)
-        + &line([name, &coordinator, state, &epoch, &target, &members.to_string()])
+    let Node { id, host, port } = coordinator;
+    let table = Table::of(std::slice::from_ref(group))
+        .fit("GROUP", |it| &it.group_id)
+        .at_least("COORDINATOR (ID)", 25, |_| format!("{host}:{port}  ({id})"))
+        .fixed("STATE", 15, |it| &it.group_state)
+        .when(verbose, |table| {
+            table.fixed("GROUP-EPOCH", 12, |it| it.group_epoch).fixed(
+                "ASSIGNMENT-EPOCH",
+                17,
+                |it| it.assignment_epoch,
+            )
+        });
+    format!("\n{}", table.last("#MEMBERS", |it| it.members.len()))
 }
 
 #[cfg(test)]

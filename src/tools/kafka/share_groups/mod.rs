@@ -5,10 +5,10 @@ mod describe;
 mod offsets;
 mod options;
 
-use super::consumer_groups::{Failure, cluster, print_error};
+use super::consumer_groups::{Failure, execute};
 use crate::group_types::GroupType;
 use crate::options::{Exception, Given, Usage};
-use crate::{complain, tool};
+use crate::tool;
 use vltava_client::Cluster;
 use vltava_protocol::error::ErrorCode;
 
@@ -22,22 +22,10 @@ pub(crate) fn run(args: &[String]) -> i32 {
         Ok(given) => given,
         Err(stop) => return tool::stopped(stop, &USAGE, |thrown| tool::thrown_in_main(&thrown)),
     };
-    let work = async {
-        let mut cluster = cluster(&given)?;
-        act(&mut cluster, &given).await
-    };
-    match tool::run(work) {
+    match execute(&given, async |cluster| act(cluster, &given).await) {
         Ok(()) => 0,
-        Err(Failure::Usage(message)) => {
-            complain(&format!("{message}\n{}", USAGE.table()));
-            1
-        }
         Err(Failure::Thrown(thrown)) if tool::is_terse(&thrown) => tool::failed(&thrown),
-        Err(Failure::Thrown(thrown)) => {
-            print_error(&format!("Executing share group command failed due to {}", thrown.message));
-            complain(&thrown.trace());
-            0
-        }
+        Err(failure) => failure.report("share", &USAGE, 0),
     }
 }
 

@@ -3,26 +3,20 @@
 use std::collections::BTreeMap;
 
 use super::describe::describe_group;
-use crate::group_types::ask_group;
+use crate::columns::Table;
 use crate::kafka::consumer_groups::reset::{
     Offsets, exported, in_order, plan, table, within_range,
 };
 use crate::kafka::consumer_groups::scope::{check_existing, existing_partitions};
-use crate::kafka::consumer_groups::{Failure, column, plan_file, print_error, width};
+use crate::kafka::consumer_groups::{Failure, plan_file, print_error};
 use crate::options::{Exception, Given};
 use crate::{say, tool};
+use vltava_client::admin::groups::{self, ask_group};
 use vltava_client::{ClientError, Cluster};
 use vltava_protocol::error::ErrorCode;
-use vltava_protocol::types::{Offset, TopicPartition, by_topic};
-use vltava_protocol::wire::messages::alter_share_group_offsets::{
-    AlterShareGroupOffsetsRequest, AlterShareGroupOffsetsRequestPartition,
-    AlterShareGroupOffsetsRequestTopic,
-};
+use vltava_protocol::types::{Offset, TopicPartition};
 use vltava_protocol::wire::messages::delete_share_group_offsets::{
     DeleteShareGroupOffsetsRequest, DeleteShareGroupOffsetsRequestTopic,
-};
-use vltava_protocol::wire::messages::describe_share_group_offsets::{
-    DescribeShareGroupOffsetsRequest, DescribeShareGroupOffsetsRequestGroup,
 };
 
 /// The position of a share group in a partition.
@@ -40,23 +34,14 @@ pub(super) async fn positions(
     cluster: &mut Cluster,
     group: &str,
 ) -> Result<BTreeMap<TopicPartition, Option<Position>>, ClientError> {
-    let group_id = group.to_owned();
-    let asked =
-        DescribeShareGroupOffsetsRequestGroup { group_id, topics: None, ..Default::default() };
-    let request = DescribeShareGroupOffsetsRequest { groups: vec![asked], ..Default::default() };
-    let answer = ask_group(cluster, group, &request, |answer| match answer.groups.first() {
-        Some(found) => (found.error_code, found.error_message.clone()),
-        None => (ErrorCode::GroupIdNotFound.code(), None),
-    });
     let mut positions = BTreeMap::new();
-    for topic in answer.await?.groups.into_iter().flat_map(|found| found.topics) {
-        for partition in topic.partitions.into_iter().filter(|p| p.error_code == 0) {
+    for (place, found) in groups::share_offsets(cluster, group).await? {
+        if found.error_code == 0 {
             let position = Position {
-                start: partition.start_offset,
-                leader_epoch: Some(partition.leader_epoch).filter(|epoch| *epoch >= 0),
-                lag: Some(partition.lag).filter(|lag| *lag >= 0),
+                start: found.start_offset,
+                leader_epoch: Some(found.leader_epoch).filter(|epoch| *epoch >= 0),
+                lag: Some(found.lag).filter(|lag| *lag >= 0),
             };
-            let place = TopicPartition::new(topic.topic_name.clone(), partition.partition_index);
             positions.insert(place, Some(position).filter(|position| position.start >= 0));
         }
     }
@@ -119,35 +104,7 @@ pub(super) async fn reset(cluster: &mut Cluster, given: &Given) -> Result<(), Fa
 }
 
 async fn alter(cluster: &mut Cluster, group: &str, offsets: &Offsets) -> Result<(), Exception> {
-    let partition =
-        |(place, offset): (&TopicPartition, &Offset)| AlterShareGroupOffsetsRequestPartition {
-            partition_index: place.partition,
-            start_offset: *offset,
-            ..Default::default()
-        };
-    let topics = by_topic(offsets.iter().map(|each| (each.0, partition(each))));
-    let topic = |(name, partitions): (&str, _)| AlterShareGroupOffsetsRequestTopic {
-        topic_name: name.to_owned(),
-        partitions,
-        ..Default::default()
-    };
-    let request = AlterShareGroupOffsetsRequest {
-        group_id: group.to_owned(),
-        topics: topics.into_iter().map(topic).collect(),
-        ..Default::default()
-    };
-    let answer = ask_group(cluster, group, &request, |answer| {
-        (answer.error_code, answer.error_message.clone())
-    });
-    let mut failed = BTreeMap::new();
-    for topic in answer.await?.responses {
-        for partition in topic.partitions {
-            let place = TopicPartition::new(topic.topic_name.clone(), partition.partition_index);
-            if let Err(error) = ClientError::check(partition.error_code, partition.error_message) {
-                failed.insert(place, error);
-            }
-        }
-    }
+    let failed = BTreeMap::from_iter(groups::alter_share_offsets(cluster, group, offsets).await?);
     let places: Offsets = failed.keys().map(|place| (place.clone(), 0)).collect();
     let Some(error) = failed.into_values().next() else { return Ok(()) };
     let places: Vec<_> = in_order(&places).map(|(place, _)| place.to_string()).collect();
@@ -174,10 +131,7 @@ pub(super) async fn delete(cluster: &mut Cluster, given: &Given) -> Result<(), F
         topics: topics.keys().map(topic).collect(),
         ..Default::default()
     };
-    let answer = ask_group(cluster, group, &request, |answer| {
-        (answer.error_code, answer.error_message.clone())
-    });
-    match answer.await {
+    match ask_group(cluster, group, &request).await {
         Ok(answer) => {
             for result in answer.responses {
                 let done = ClientError::check(result.error_code, result.error_message);
@@ -195,12 +149,10 @@ pub(super) async fn delete(cluster: &mut Cluster, given: &Given) -> Result<(), F
             }
         }
     }
-    let names = width(topics.keys().copied());
-    let mut text = "\n".to_owned() + &column("TOPIC", names) + "STATUS\n";
-    for (topic, error) in topics {
-        let status = error.map_or("Successful".to_owned(), |error| format!("Error: {error}"));
-        text.push_str(&(column(topic, names) + &status + "\n"));
-    }
-    say(&text);
+    let rows = Vec::from_iter(topics);
+    let status =
+        |error: Option<_>| error.map_or("Successful".to_owned(), |it| format!("Error: {it}"));
+    let table = Table::of(&rows).fit("TOPIC", |(topic, _)| topic);
+    say(&format!("\n{}", table.last("STATUS", |(_, error)| status(error.as_ref()))));
     Ok(())
 }

@@ -57,11 +57,7 @@ pub(super) fn parse(usage: &Usage, args: &[String]) -> Result<Given, Stop> {
     }
     given.exclude("group", &["all-groups", "list"])?;
     given.exclude("topic", &["list", "describe", "delete"])?;
-    if ACTIONS.iter().filter(|action| has(action)).count() != 1 {
-        return usage_error(
-            "Command must include exactly one action: --list, --describe, --delete, --reset-offsets, --delete-offsets.",
-        );
-    }
+    given.action(&ACTIONS, "--list, --describe, --delete, --reset-offsets, --delete-offsets.")?;
     Ok(given)
 }
 

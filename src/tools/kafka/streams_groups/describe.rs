@@ -5,14 +5,15 @@ use std::collections::BTreeMap;
 use super::STREAMS;
 use super::offsets::{Lag, lags};
 use super::topology;
-use crate::group_types::ask_group;
+use crate::columns::{Table, or_dash};
 use crate::hash_order::sort_as_hash_map;
-use crate::kafka::consumer_groups::{Failure, column, print_error, width};
+use crate::kafka::consumer_groups::{Failure, print_error};
 use crate::options::{Exception, Given};
 use crate::say;
+use crate::tool::joined;
+use vltava_client::admin::groups::{ask_group, only_group};
 use vltava_client::cluster::{CoordinatorKind, Node};
 use vltava_client::{ClientError, Cluster};
-use vltava_protocol::error::ErrorCode;
 use vltava_protocol::types::TopicPartition;
 use vltava_protocol::wire::messages::streams_group_describe::{
     Assignment, DescribedGroup, StreamsGroupDescribeRequest, TaskIds,
@@ -62,11 +63,7 @@ pub(super) async fn describe_group(
         include_topology_description: with_topology,
         ..Default::default()
     };
-    let answer = ask_group(cluster, name, &request, |answer| match answer.groups.first() {
-        Some(found) => (found.error_code, found.error_message.clone()),
-        None => (ErrorCode::GroupIdNotFound.code(), None),
-    });
-    let found = answer.await?.groups.into_iter().next().unwrap_or_default();
+    let found = only_group(ask_group(cluster, name, &request).await?.groups)?;
     Ok((found, cluster.coordinator(CoordinatorKind::Group, name).await?))
 }
 
@@ -81,36 +78,22 @@ fn comment(group: &DescribedGroup) {
 }
 
 fn offsets(group: &str, lags: &BTreeMap<TopicPartition, Lag>, verbose: bool) -> String {
-    let names = width([group].into_iter());
-    let topics = width(lags.keys().map(|place| place.topic.as_str()));
-    let line = |place: [&str; 3], parts: [&str; 4]| {
-        let [group, topic, partition] = place;
-        let mut line = column(group, names) + &column(topic, topics) + &column(partition, 10);
-        if !verbose {
-            return line + parts[3] + "\n";
-        }
-        for part in parts {
-            line.push_str(&column(part, 15));
-        }
-        line.pop();
-        line + "\n"
-    };
-    let head = ["CURRENT-OFFSET", "LEADER-EPOCH", "LOG-END-OFFSET", "OFFSET-LAG"];
-    let mut text = line(["GROUP", "TOPIC", "PARTITION"], head);
     let mut places: Vec<_> = lags.keys().cloned().collect();
     sort_as_hash_map(&mut places);
-    for place in places {
-        let Some(lag) = lags.get(&place) else { continue };
-        let number = |number: Option<i64>| number.map_or("-".to_owned(), |n| n.to_string());
-        let parts =
-            [number(lag.current), number(lag.epoch), lag.end.to_string(), lag.lag.to_string()];
-        let partition = place.partition.to_string();
-        text.push_str(&line(
-            [group, &place.topic, &partition],
-            parts.each_ref().map(String::as_str),
-        ));
-    }
-    text
+    let rows: Vec<_> = places.iter().filter_map(|place| lags.get_key_value(place)).collect();
+    Table::of(&rows)
+        .fit("GROUP", |_| group)
+        .fit("TOPIC", |(place, _)| &place.topic)
+        .fixed("PARTITION", 10, |(place, _)| place.partition)
+        .when(verbose, |table| {
+            table
+                .fixed("CURRENT-OFFSET", 15, |(_, it)| or_dash(it.current))
+                .fixed("LEADER-EPOCH", 15, |(_, it)| or_dash(it.epoch))
+                .fixed("LOG-END-OFFSET", 15, |(_, it)| it.end)
+        })
+        .fixed("OFFSET-LAG", if verbose { 15 } else { 0 }, |(_, it)| it.lag)
+        .tight()
+        .text()
 }
 
 /// Tasks as `ACTIVE: 0:[0,1]; `.
@@ -118,10 +101,7 @@ fn tasks(name: &str, tasks: &[TaskIds]) -> String {
     if tasks.is_empty() {
         return String::new();
     }
-    let one = |task: &TaskIds| {
-        let partitions: Vec<_> = task.partitions.iter().map(ToString::to_string).collect();
-        format!("{}:[{}]; ", task.subtopology_id, partitions.join(","))
-    };
+    let one = |task: &TaskIds| format!("{}:[{}]; ", task.subtopology_id, joined(&task.partitions));
     format!("{name}: {}", tasks.iter().map(one).collect::<String>())
 }
 
@@ -135,69 +115,47 @@ fn assigned(prefix: &str, assignment: &Assignment) -> String {
 }
 
 fn members(group: &DescribedGroup, verbose: bool) -> String {
-    let all = &group.members;
-    let names = width([group.group_id.as_str()].into_iter());
-    let ids = width(all.iter().map(|member| member.member_id.as_str()));
-    let processes = width(all.iter().map(|member| member.process_id.as_str()));
-    let clients = width(all.iter().map(|member| member.client_id.as_str()));
-    let line = |name: &str, epochs: [&str; 2], member: [&str; 5], assignments: &str| {
-        let [id, protocol, epoch, process, client] = member;
-        let mut line = column(name, names);
-        if verbose {
+    let topology = group.topology.as_ref().map_or(0, |topology| topology.epoch);
+    Table::of(&group.members)
+        .fit("GROUP", |_| &group.group_id)
+        .when(verbose, |table| {
             // Kafka prints no space after the second epoch column.
-            line += &(column(epochs[0], 25) + &format!("{:<15}", epochs[1]));
-        }
-        line.push_str(&column(id, ids));
-        if verbose {
-            line += &(column(protocol, 15) + &column(epoch, 15));
-        }
-        line + &column(process, processes) + &column(client, clients) + assignments + "\n"
-    };
-    let head = ["MEMBER", "MEMBER-PROTOCOL", "MEMBER-EPOCH", "PROCESS", "CLIENT-ID"];
-    let epochs = ["TARGET-ASSIGNMENT-EPOCH", "TOPOLOGY-EPOCH"];
-    let mut text = line("GROUP", epochs, head, "ASSIGNMENTS");
-    let target = group.assignment_epoch.to_string();
-    let topology = group.topology.as_ref().map_or(0, |topology| topology.epoch).to_string();
-    for member in all {
-        let mut assignments = assigned("", &member.assignment);
-        if verbose {
-            assignments.push_str(&assigned("TARGET-", &member.target_assignment));
-        }
-        let protocol = if member.is_classic { "classic" } else { "streams" };
-        let epoch = member.member_epoch.to_string();
-        let columns: [&str; 5] =
-            [&member.member_id, protocol, &epoch, &member.process_id, &member.client_id];
-        text.push_str(&line(&group.group_id, [&target, &topology], columns, &assignments));
-    }
-    text
+            table
+                .fixed("TARGET-ASSIGNMENT-EPOCH", 25, |_| group.assignment_epoch)
+                .fixed("TOPOLOGY-EPOCH", 15, |_| topology)
+                .tight()
+        })
+        .fit("MEMBER", |it| &it.member_id)
+        .when(verbose, |table| {
+            table
+                .fixed(
+                    "MEMBER-PROTOCOL",
+                    15,
+                    |it| if it.is_classic { "classic" } else { "streams" },
+                )
+                .fixed("MEMBER-EPOCH", 15, |it| it.member_epoch)
+        })
+        .fit("PROCESS", |it| &it.process_id)
+        .fit("CLIENT-ID", |it| &it.client_id)
+        .last("ASSIGNMENTS", |it| match verbose {
+            true => assigned("", &it.assignment) + &assigned("TARGET-", &it.target_assignment),
+            false => assigned("", &it.assignment),
+        })
 }
 
 fn state(group: &DescribedGroup, coordinator: &Node, verbose: bool) -> String {
-    let coordinator = format!("{}:{} ({})", coordinator.host, coordinator.port, coordinator.id);
-    let names = width([group.group_id.as_str()].into_iter());
-    let wide = width([coordinator.as_str()].into_iter()).max(25);
-    let assignor = group.assignor_name.as_deref().unwrap_or_default();
-    let assignors = width([assignor].into_iter());
-    let line = |parts: [&str; 7]| {
-        let [name, coordinator, assignor, state, epoch, target, members] = parts;
-        let mut line = column(name, names) + &column(coordinator, wide);
-        line += &(column(assignor, assignors) + &column(state, 25));
-        if verbose {
-            line += &(column(epoch, 15) + &column(target, 25));
-        }
-        line + members + "\n"
-    };
-    let head = [
-        "GROUP",
-        "COORDINATOR (ID)",
-        "ASSIGNOR",
-        "STATE",
-        "GROUP-EPOCH",
-        "TARGET-ASSIGNMENT-EPOCH",
-        "#MEMBERS",
-    ];
-    let (epoch, target) = (group.group_epoch.to_string(), group.assignment_epoch.to_string());
-    let (name, state) = (&group.group_id, &group.group_state);
-    let members = group.members.len().to_string();
-    line(head) + &line([name, &coordinator, assignor, state, &epoch, &target, &members])
+    let Node { id, host, port } = coordinator;
+    Table::of(std::slice::from_ref(group))
+        .fit("GROUP", |it| &it.group_id)
+        .at_least("COORDINATOR (ID)", 25, |_| format!("{host}:{port} ({id})"))
+        .fit("ASSIGNOR", |it| it.assignor_name.as_deref().unwrap_or_default())
+        .fixed("STATE", 25, |it| &it.group_state)
+        .when(verbose, |table| {
+            table.fixed("GROUP-EPOCH", 15, |it| it.group_epoch).fixed(
+                "TARGET-ASSIGNMENT-EPOCH",
+                25,
+                |it| it.assignment_epoch,
+            )
+        })
+        .last("#MEMBERS", |it| it.members.len())
 }

@@ -9,12 +9,12 @@ mod topology;
 
 use std::collections::BTreeMap;
 
-use super::consumer_groups::{Failure, cluster, print_error};
-use super::topics::delete_topics;
+use super::consumer_groups::{Failure, execute};
 use crate::group_types::GroupType;
 use crate::options::{Exception, Given, Usage};
 use crate::{complain, say, tool};
 use vltava_client::Cluster;
+use vltava_client::admin;
 
 const USAGE: Usage = Usage::new(include_str!("../../usage/streams-groups.txt"));
 const STREAMS: GroupType = GroupType {
@@ -34,25 +34,8 @@ pub(crate) fn run(args: &[String]) -> i32 {
             });
         }
     };
-    let work = async {
-        let mut cluster = cluster(&given)?;
-        act(&mut cluster, &given).await
-    };
-    match tool::run(work) {
-        Ok(code) => code,
-        Err(Failure::Usage(message)) => {
-            complain(&format!("{message}\n{}", USAGE.table()));
-            1
-        }
-        Err(Failure::Thrown(thrown)) => {
-            print_error(&format!(
-                "Executing streams group command failed due to {}",
-                thrown.message
-            ));
-            complain(&thrown.trace());
-            1
-        }
-    }
+    let done = execute(&given, async |cluster| act(cluster, &given).await);
+    done.unwrap_or_else(|failure| failure.report("streams", &USAGE, 1))
 }
 
 /// Runs the action of the command line and returns the exit code.
@@ -91,7 +74,8 @@ async fn delete(cluster: &mut Cluster, given: &Given) -> Result<(), Failure> {
     topics.retain(|(group, topics)| deletion.deleted.contains(group) && !topics.is_empty());
     let mut failed = BTreeMap::new();
     for (group, topics) in &topics {
-        if let Err(error) = delete_topics(cluster, topics.clone()).await {
+        if let Err(error) = admin::topics::delete(cluster, topics.clone(), admin::TIMEOUT_MS).await
+        {
             topics.iter().for_each(|topic| {
                 say(&format!("Failed to delete internal topic: {topic}\n"));
             });

@@ -5,16 +5,17 @@ use std::collections::{BTreeMap, BTreeSet};
 use super::STREAMS;
 use super::describe::describe_group;
 use super::internal_topics;
+use crate::columns::Table;
 use crate::kafka::consumer_groups::delete::delete_offsets_of;
 use crate::kafka::consumer_groups::options::check_scenario;
 use crate::kafka::consumer_groups::reset::{Offsets, exported, in_order, plan, within_range};
 use crate::kafka::consumer_groups::scope::{
     begin_offsets, end_offsets, existing_partitions, partitions,
 };
-use crate::kafka::consumer_groups::{Failure, column, plan_file, print_error};
-use crate::kafka::topics::delete_topics;
+use crate::kafka::consumer_groups::{Failure, plan_file, print_error};
 use crate::options::{Exception, Given, Stop};
 use crate::say;
+use vltava_client::admin;
 use vltava_client::offsets::{Committer, commit, committed};
 use vltava_client::{ClientError, Cluster};
 use vltava_protocol::error::ErrorCode;
@@ -181,7 +182,7 @@ async fn delete_internal_topics(
     if topics.is_empty() {
         return;
     }
-    if let Err(error) = delete_topics(cluster, topics).await {
+    if let Err(error) = admin::topics::delete(cluster, topics, admin::TIMEOUT_MS).await {
         let thrown = Exception::from(error);
         let is_missing = thrown.class.ends_with(".UnknownTopicOrPartitionException");
         print_error(&match is_missing {
@@ -199,20 +200,19 @@ async fn delete_internal_topics(
 }
 
 fn table(planned: &BTreeMap<String, Offsets>) -> String {
-    let line = |group: &str, topic: &str, partition: &str, offset: &str| {
-        format!("\n{}{}{}{offset:<15}", column(group, 30), column(topic, 30), column(partition, 10))
-    };
-    let mut text = String::new();
-    if !planned.is_empty() {
-        text.push_str(&line("GROUP", "TOPIC", "PARTITION", "NEW-OFFSET"));
+    if planned.is_empty() {
+        return "\n".to_owned();
     }
-    for (group, offsets) in planned {
-        for (place, offset) in in_order(offsets) {
-            let partition = place.partition.to_string();
-            text.push_str(&line(group, &place.topic, &partition, &offset.to_string()));
-        }
-    }
-    text + "\n"
+    let rows: Vec<_> = planned
+        .iter()
+        .flat_map(|(group, all)| in_order(all).map(move |one| (group, one)))
+        .collect();
+    let table = Table::of(&rows)
+        .fixed("GROUP", 30, |(group, _)| group)
+        .fixed("TOPIC", 30, |(_, (place, _))| &place.topic)
+        .fixed("PARTITION", 10, |(_, (place, _))| place.partition)
+        .fixed("NEW-OFFSET", 15, |(_, (_, offset))| offset);
+    format!("\n{}", table.tight().text())
 }
 
 /// `--delete-offsets`.

@@ -51,11 +51,8 @@ pub(super) fn parse(usage: &Usage, args: &[String]) -> Result<Given, Stop> {
     given.exclude("list", &["members", "offsets", "topology"])?;
     given.exclude("group", &["all-groups", "list"])?;
     given.exclude("input-topic", &["list", "describe", "delete"])?;
-    if ACTIONS.iter().filter(|action| has(action)).count() != 1 {
-        return usage_error(
-            "Command must include exactly one action: --list, --describe, --delete, --reset-offsets, or --delete-offsets.",
-        );
-    }
+    given
+        .action(&ACTIONS, "--list, --describe, --delete, --reset-offsets, or --delete-offsets.")?;
     Ok(given)
 }
 

@@ -1,27 +1,22 @@
 //! `--create`, `--alter` and `--delete`.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeMap;
 
 use super::options::Options;
 use super::{ensure_exists, topics};
 use crate::options::Exception;
 use crate::say;
+use crate::tool::{command_failed, duplicates, joined};
+use vltava_client::admin::{self, TIMEOUT_MS};
 use vltava_client::{ClientError, Cluster};
 use vltava_config::validate_topic_values;
 use vltava_protocol::error::ErrorCode;
 use vltava_protocol::java;
 use vltava_protocol::types::NodeId;
-use vltava_protocol::wire::messages::create_partitions::{
-    CreatePartitionsAssignment, CreatePartitionsRequest, CreatePartitionsTopic,
-};
-use vltava_protocol::wire::messages::create_topics::{
-    CreatableReplicaAssignment, CreatableTopic, CreatableTopicConfig, CreateTopicsRequest,
-};
-use vltava_protocol::wire::messages::delete_topics::{DeleteTopicState, DeleteTopicsRequest};
+use vltava_protocol::wire::messages::create_topics::CreatableTopic;
 
 const COLLISIONS: &str = "WARNING: Due to limitations in metric names, topics with a period ('.') or underscore ('_') could collide. \
      To avoid issues it is best to use either, but not both.\n";
-const TIMEOUT_MS: i32 = 60_000;
 
 /// The replicas of each partition; the first one is the preferred leader.
 type Assignment = Vec<Vec<NodeId>>;
@@ -37,16 +32,11 @@ pub(super) async fn create(cluster: &mut Cluster, options: &Options) -> Result<(
         )
         .into());
     }
-    let request =
-        CreateTopicsRequest { topics: vec![topic], timeout_ms: TIMEOUT_MS, ..Default::default() };
-    let answer = cluster.ask(&request).await?;
-    for result in answer.topics {
-        let exists = result.error_code == ErrorCode::TopicAlreadyExists.code();
-        if exists && options.given.has("if-not-exists") {
-            return Ok(());
-        }
-        ClientError::check(result.error_code, result.error_message)?;
-    }
+    let exists = Some(ErrorCode::TopicAlreadyExists);
+    match cluster.call(&admin::topics::create_request(vec![topic], TIMEOUT_MS)).await {
+        Err(error) if error.code() == exists && options.given.has("if-not-exists") => return Ok(()),
+        created => created?,
+    };
     say(&format!("Created topic {name}.\n"));
     Ok(())
 }
@@ -56,11 +46,7 @@ fn creatable(options: &Options) -> Result<CreatableTopic, Exception> {
     let name = options.topic()?.unwrap_or_default().to_owned();
     let partitions: Option<i32> = given.number("partitions")?;
     let factor: Option<i32> = given.number("replication-factor")?;
-    let assignment = given
-        .value("replica-assignment")?
-        .filter(|text| !text.is_empty())
-        .map(parse_assignment)
-        .transpose()?;
+    let assignment = assignment(options)?;
     let configs = topic_configs(&given.values("config"))?;
     if name.contains(['.', '_']) {
         say(COLLISIONS);
@@ -73,28 +59,10 @@ fn creatable(options: &Options) -> Result<CreatableTopic, Exception> {
     if partitions.is_some_and(|partitions| partitions < 1) {
         return Err(Exception::illegal_argument("The partitions must be greater than 0"));
     }
-    let assignments = assignment.unwrap_or_default().into_iter().zip(0..);
-    Ok(CreatableTopic {
-        name,
-        num_partitions: partitions.unwrap_or(-1),
-        replication_factor: factor.and_then(|factor| i16::try_from(factor).ok()).unwrap_or(-1),
-        assignments: assignments
-            .map(|(broker_ids, partition_index)| CreatableReplicaAssignment {
-                partition_index,
-                broker_ids,
-                ..Default::default()
-            })
-            .collect(),
-        configs: configs
-            .into_iter()
-            .map(|(name, value)| CreatableTopicConfig {
-                name,
-                value: Some(value),
-                ..Default::default()
-            })
-            .collect(),
-        ..Default::default()
-    })
+    let factor = factor.and_then(|factor| i16::try_from(factor).ok()).unwrap_or(-1);
+    let mut topic = admin::topics::new(name, partitions.unwrap_or(-1), factor, configs);
+    topic.assignments = admin::topics::assignments((0..).zip(assignment.unwrap_or_default()));
+    Ok(topic)
 }
 
 fn topic_configs(given: &[&str]) -> Result<BTreeMap<String, String>, Exception> {
@@ -118,29 +86,25 @@ fn topic_configs(given: &[&str]) -> Result<BTreeMap<String, String>, Exception> 
     Ok(configs)
 }
 
+/// The replicas given by `--replica-assignment`.
+fn assignment(options: &Options) -> Result<Option<Assignment>, Exception> {
+    let text = options.given.value("replica-assignment")?;
+    text.filter(|text| !text.is_empty()).map(parse_assignment).transpose()
+}
+
 /// Parses `1:2,2:3`: commas separate partitions, colons separate replicas.
 fn parse_assignment(text: &str) -> Result<Assignment, Exception> {
     let mut assignment = Assignment::new();
     for (partition, text) in java::split(text, ',').into_iter().enumerate() {
         let mut brokers = Vec::new();
         for broker in java::split(text, ':').into_iter().map(str::trim) {
-            let wrong = || {
-                let what = format!("For input string: \"{broker}\"");
-                Exception::new("java.lang.NumberFormatException", what)
-            };
+            let wrong = || Exception::not_a_number(broker);
             brokers.push(java::parse_integer::<NodeId>(broker).ok_or_else(wrong)?);
         }
-        let mut seen = BTreeSet::new();
-        let twice: BTreeSet<_> = brokers.iter().filter(|broker| !seen.insert(**broker)).collect();
+        let twice = joined(duplicates(&brokers));
         if !twice.is_empty() {
-            let twice: Vec<_> = twice.into_iter().map(ToString::to_string).collect();
-            return Err(Exception::new(
-                "org.apache.kafka.tools.AdminCommandFailedException",
-                format!(
-                    "Partition replica lists may not contain duplicate entries: {}",
-                    twice.join(",")
-                ),
-            ));
+            let why = format!("Partition replica lists may not contain duplicate entries: {twice}");
+            return Err(command_failed(why));
         }
         if assignment.first().is_some_and(|first| first.len() != brokers.len()) {
             return Err(Exception::new(
@@ -157,11 +121,7 @@ fn parse_assignment(text: &str) -> Result<Assignment, Exception> {
 pub(super) async fn alter(cluster: &mut Cluster, options: &Options) -> Result<(), Exception> {
     let given = &options.given;
     let count: i32 = given.number("partitions")?.unwrap_or_default();
-    let assignment = given
-        .value("replica-assignment")?
-        .filter(|text| !text.is_empty())
-        .map(parse_assignment)
-        .transpose()?;
+    let assignment = assignment(options)?;
     let names = topics(cluster, options).await?;
     ensure_exists(&names, options.topic()?, !given.has("if-exists"))?;
     if names.is_empty() {
@@ -170,28 +130,10 @@ pub(super) async fn alter(cluster: &mut Cluster, options: &Options) -> Result<()
     let metadata = cluster.metadata(Some(&names), false).await?;
     let topics = metadata.topics.into_iter().map(|topic| {
         let existing = topic.partitions.len();
-        let added = assignment.as_ref().map(|all| {
-            let added = all.iter().skip(existing).cloned();
-            added
-                .map(|broker_ids| CreatePartitionsAssignment { broker_ids, ..Default::default() })
-                .collect()
-        });
-        CreatePartitionsTopic {
-            name: topic.name.unwrap_or_default(),
-            count,
-            assignments: added,
-            ..Default::default()
-        }
+        let added = assignment.as_ref().map(|all| all.iter().skip(existing).cloned().collect());
+        (topic.name.unwrap_or_default(), added)
     });
-    let request = CreatePartitionsRequest {
-        topics: topics.collect(),
-        timeout_ms: TIMEOUT_MS,
-        ..Default::default()
-    };
-    for result in cluster.ask(&request).await?.results {
-        ClientError::check(result.error_code, result.error_message)?;
-    }
-    Ok(())
+    Ok(admin::topics::add_partitions(cluster, topics, count, TIMEOUT_MS).await?)
 }
 
 /// `--delete`.
@@ -201,28 +143,7 @@ pub(super) async fn delete(cluster: &mut Cluster, options: &Options) -> Result<(
     if names.is_empty() {
         return Ok(());
     }
-    Ok(delete_topics(cluster, names).await?)
-}
-
-/// Deletes topics. The first error is returned.
-pub(crate) async fn delete_topics(
-    cluster: &mut Cluster,
-    names: Vec<String>,
-) -> Result<(), ClientError> {
-    let topics = names
-        .iter()
-        .map(|name| DeleteTopicState { name: Some(name.clone()), ..Default::default() })
-        .collect();
-    let request = DeleteTopicsRequest {
-        topics,
-        topic_names: names,
-        timeout_ms: TIMEOUT_MS,
-        ..Default::default()
-    };
-    for result in cluster.ask(&request).await?.responses {
-        ClientError::check(result.error_code, result.error_message)?;
-    }
-    Ok(())
+    Ok(admin::topics::delete(cluster, names, TIMEOUT_MS).await?)
 }
 
 #[cfg(test)]

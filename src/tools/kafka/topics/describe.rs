@@ -5,18 +5,18 @@ use std::collections::{BTreeMap, BTreeSet};
 use super::options::{Options, REPORTS};
 use super::{ensure_exists, topics};
 use crate::options::Exception;
+use crate::tool::joined;
 use crate::{hash_order, say};
+use vltava_client::admin::settings::{self, Scope, TOPIC};
+use vltava_client::admin::{TIMEOUT_MS, partitions};
 use vltava_client::{ClientError, Cluster};
+use vltava_config::describe::ConfigSource;
 use vltava_protocol::error::ErrorCode;
 use vltava_protocol::types::{NodeId, Uuid};
 use vltava_protocol::wire::api_key::ApiKey;
-use vltava_protocol::wire::messages::describe_configs::{
-    DescribeConfigsRequest, DescribeConfigsResource,
-};
 use vltava_protocol::wire::messages::describe_topic_partitions::{
     Cursor, DescribeTopicPartitionsRequest, TopicRequest,
 };
-use vltava_protocol::wire::messages::list_partition_reassignments::ListPartitionReassignmentsRequest;
 use vltava_protocol::wire::messages::metadata::{
     MetadataRequest, MetadataRequestTopic, MetadataResponseTopic,
 };
@@ -25,8 +25,6 @@ use vltava_protocol::wire::messages::metadata::{
 const NAMES_MAX: usize = 500;
 /// The default number of partitions in one response.
 const PARTITIONS_MAX: i32 = 2_000;
-const TOPIC_RESOURCE: i8 = 2;
-const DEFAULT_CONFIG: i8 = 5;
 
 struct Topic {
     name: String,
@@ -209,20 +207,13 @@ async fn describe_some(
 }
 
 async fn add_configs(cluster: &mut Cluster, topics: &mut [Topic]) -> Result<(), Exception> {
-    let resources = topics.iter().map(|topic| DescribeConfigsResource {
-        resource_type: TOPIC_RESOURCE,
-        resource_name: topic.name.clone(),
-        configuration_keys: None,
-        ..Default::default()
-    });
-    let request = DescribeConfigsRequest { resources: resources.collect(), ..Default::default() };
-    for result in cluster.ask(&request).await?.results {
-        ClientError::check(result.error_code, result.error_message)?;
+    let request = settings::describe_request(TOPIC, topics.iter().map(|it| &it.name), Scope::All);
+    for result in cluster.call(&request).await?.results {
         let Some(topic) = topics.iter_mut().find(|topic| topic.name == result.resource_name) else {
             continue;
         };
         let configs = result.configs.into_iter().map(|config| {
-            let is_default = config.config_source == DEFAULT_CONFIG;
+            let is_default = config.config_source == ConfigSource::Default.code();
             (config.name, config.value.unwrap_or_else(|| "null".to_owned()), is_default)
         });
         topic.configs = configs.collect();
@@ -234,20 +225,12 @@ async fn add_configs(cluster: &mut Cluster, topics: &mut [Topic]) -> Result<(), 
 
 /// Adds the reassignments in progress. A node that refuses the request is taken to have none.
 async fn add_reassignments(cluster: &mut Cluster, topics: &mut [Topic]) {
-    let request = ListPartitionReassignmentsRequest { topics: None, ..Default::default() };
-    let Ok(answer) = cluster.ask(&request).await else { return };
-    for ongoing in answer.topics {
-        let Some(topic) = topics.iter_mut().find(|topic| topic.name == ongoing.name) else {
-            continue;
-        };
-        for moving in ongoing.partitions {
-            let partition = topic
-                .partitions
-                .iter_mut()
-                .find(|partition| partition.index == moving.partition_index);
-            if let Some(partition) = partition {
-                partition.reassignment = Some((moving.adding_replicas, moving.removing_replicas));
-            }
+    for (place, moving) in partitions::reassignments(cluster, TIMEOUT_MS).await.unwrap_or_default()
+    {
+        let topic = topics.iter_mut().find(|topic| topic.name == place.topic);
+        let mut all = topic.into_iter().flat_map(|topic| &mut topic.partitions);
+        if let Some(partition) = all.find(|partition| partition.index == place.partition) {
+            partition.reassignment = Some((moving.adding, moving.removing));
         }
     }
 }
@@ -316,17 +299,17 @@ impl Partition {
         let mut line = format!(
             "\tTopic: {topic}\tPartition: {}\tLeader: {leader}\tReplicas: {}\tIsr: {}",
             self.index,
-            ids(&self.replicas),
-            ids(&self.isr),
+            joined(&self.replicas),
+            joined(&self.isr),
         );
         if let Some((adding, removing)) = &self.reassignment {
             line.push_str(&format!(
                 "\tAdding Replicas: {}\tRemoving Replicas: {}",
-                ids(adding),
-                ids(removing)
+                joined(adding),
+                joined(removing)
             ));
         }
-        let elr = |elr: &Option<Vec<NodeId>>| elr.as_ref().map_or("N/A".to_owned(), |elr| ids(elr));
+        let elr = |elr: &Option<Vec<NodeId>>| elr.as_ref().map_or("N/A".to_owned(), joined);
         line.push_str(&format!(
             "\tElr: {}\tLastKnownElr: {}\n",
             elr(&self.elr),
@@ -334,11 +317,6 @@ impl Partition {
         ));
         line
     }
-}
-
-fn ids(ids: &[NodeId]) -> String {
-    let texts: Vec<_> = ids.iter().map(ToString::to_string).collect();
-    texts.join(",")
 }
 
 #[cfg(test)]

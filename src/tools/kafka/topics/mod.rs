@@ -5,9 +5,8 @@ mod describe;
 mod options;
 
 use crate::options::{Exception, Usage};
+use crate::say;
 use crate::tool::{self, IncludeList};
-use crate::{complain, say};
-pub(crate) use change::delete_topics;
 use options::{Action, Options};
 use vltava_client::{ClientError, Cluster};
 use vltava_protocol::types::is_internal_topic;
@@ -19,11 +18,11 @@ const LOGGER: &str = "org.apache.kafka.tools.TopicCommand";
 pub(crate) fn run(args: &[String]) -> i32 {
     let options = match options::parse(&USAGE, args) {
         Ok(options) => options,
-        Err(stop) => return tool::stopped(stop, &USAGE, |thrown| not_started(&thrown)),
+        Err(stop) => return tool::stopped(stop, &USAGE, |thrown| tool::failed(&thrown)),
     };
     let mut cluster = match tool::admin_cluster(&options.given, "bootstrap-server") {
         Ok(cluster) => cluster,
-        Err(thrown) => return not_started(&thrown),
+        Err(thrown) => return tool::failed(&thrown),
     };
     match tool::run(act(&mut cluster, &options)) {
         Ok(()) => 0,
@@ -33,11 +32,6 @@ pub(crate) fn run(args: &[String]) -> i32 {
             1
         }
     }
-}
-
-fn not_started(thrown: &Exception) -> i32 {
-    complain(&format!("{}\n{}\n", thrown.message, thrown.trace()));
-    1
 }
 
 async fn act(cluster: &mut Cluster, options: &Options) -> Result<(), Exception> {

@@ -7,22 +7,20 @@ use crate::argparse::{Parsed, Program, Stop};
 use crate::options::Exception;
 use crate::say;
 use crate::tool::{self, KAFKA_VERSION, terse};
+use vltava_client::admin::topics;
+use vltava_client::admin::transactions::{self, producers_request};
 use vltava_client::cluster::{CoordinatorKind, Pause};
 use vltava_client::{ClientError, Cluster};
 use vltava_protocol::clock::Clock;
 use vltava_protocol::error::ErrorCode;
 use vltava_protocol::types::{NodeId, PartitionId, TopicPartition};
-use vltava_protocol::wire::messages::describe_producers::{
-    DescribeProducersRequest, ProducerState, TopicRequest,
-};
+use vltava_protocol::wire::messages::describe_producers::ProducerState;
 use vltava_protocol::wire::messages::describe_transactions::{
     DescribeTransactionsRequest, TransactionState,
 };
 use vltava_protocol::wire::messages::init_producer_id::InitProducerIdRequest;
 use vltava_protocol::wire::messages::list_transactions::{self, ListTransactionsRequest};
-use vltava_protocol::wire::messages::write_txn_markers::{
-    WritableTxnMarker, WritableTxnMarkerTopic, WriteTxnMarkersRequest,
-};
+use vltava_protocol::wire::messages::write_txn_markers::WritableTxnMarker;
 
 mod hanging;
 
@@ -249,18 +247,12 @@ pub(crate) async fn producers(
     partition: &TopicPartition,
     broker_id: Option<NodeId>,
 ) -> Result<Vec<ProducerState>, ClientError> {
-    let topics = vec![TopicRequest {
-        name: partition.topic.clone(),
-        partition_indexes: vec![partition.partition],
-        ..Default::default()
-    }];
-    let request = DescribeProducersRequest { topics, ..Default::default() };
-    let topic = std::slice::from_ref(&partition.topic);
+    let request = producers_request(std::slice::from_ref(partition));
     let mut pause = Pause::until(cluster.deadline());
     let mut tries = 0;
     loop {
         tries += 1;
-        cluster.metadata(Some(topic), false).await?;
+        topics::refresh(cluster, [partition]).await?;
         let leader = cluster.leader(&partition.topic, partition.partition);
         // The given broker is asked even if it is a follower: it knows the producers of its own log.
         let node = match broker_id {
@@ -330,12 +322,6 @@ async fn marker(
     partition: &TopicPartition,
     numbers: &Numbers,
 ) -> Result<WritableTxnMarker, Exception> {
-    let told = |producer_id, producer_epoch, coordinator_epoch: i32| WritableTxnMarker {
-        producer_id,
-        producer_epoch,
-        coordinator_epoch: coordinator_epoch.max(0),
-        ..Default::default()
-    };
     if let Some(start) = numbers.start_offset {
         let found = producers(cluster, partition, None).await.map_err(|error| {
             failed(format!("Failed to validate producer state for partition {partition}"), error)
@@ -346,7 +332,7 @@ async fn marker(
             )));
         };
         let epoch = i16::try_from(state.producer_epoch).unwrap_or_default();
-        return Ok(told(state.producer_id, epoch, state.coordinator_epoch));
+        return Ok(transactions::marker(state.producer_id, epoch, state.coordinator_epoch));
     }
     let Some(producer_id) = numbers.producer_id else {
         return Err(terse(
@@ -357,23 +343,17 @@ async fn marker(
     let missing = |name: &str| terse(format!("Missing required argument {name}"));
     let epoch = numbers.producer_epoch.ok_or_else(|| missing("--producer-epoch"))?;
     let coordinator = numbers.coordinator_epoch.ok_or_else(|| missing("--coordinator-epoch"))?;
-    Ok(told(producer_id, epoch, coordinator))
+    Ok(transactions::marker(producer_id, epoch, coordinator))
 }
 
 async fn abort(cluster: &mut Cluster, parsed: &Parsed, numbers: &Numbers) -> Result<(), Exception> {
     let partition = partition_of(parsed, numbers);
-    let mut marker = marker(cluster, &partition, numbers).await?;
+    let marker = marker(cluster, &partition, numbers).await?;
     let spec = format!(
         "AbortTransactionSpec(topicPartition={partition}, producerId={}, producerEpoch={}, coordinatorEpoch={})",
         marker.producer_id, marker.producer_epoch, marker.coordinator_epoch
     );
-    marker.topics.push(WritableTxnMarkerTopic {
-        name: partition.topic.clone(),
-        partition_indexes: vec![partition.partition],
-        ..Default::default()
-    });
-    let request = WriteTxnMarkersRequest { markers: vec![marker], ..Default::default() };
-    write(cluster, &partition, &request)
+    write(cluster, &partition, &marker)
         .await
         .map_err(|error| failed(format!("Failed to abort transaction {spec}"), error))
 }
@@ -382,19 +362,15 @@ async fn abort(cluster: &mut Cluster, parsed: &Parsed, numbers: &Numbers) -> Res
 async fn write(
     cluster: &mut Cluster,
     partition: &TopicPartition,
-    request: &WriteTxnMarkersRequest,
+    marker: &WritableTxnMarker,
 ) -> Result<(), ClientError> {
     let mut pause = Pause::until(cluster.deadline());
     loop {
-        cluster.metadata(Some(std::slice::from_ref(&partition.topic)), false).await?;
+        topics::refresh(cluster, [partition]).await?;
         if let Some(leader) = cluster.leader(&partition.topic, partition.partition) {
-            let answer = cluster.node(leader).await?.ask(request).await?;
-            let topics = answer.markers.into_iter().flat_map(|marker| marker.topics);
-            let Some(found) = topics.flat_map(|topic| topic.partitions).next() else {
-                return Err(ClientError::Protocol("the response lacks the partition".to_owned()));
-            };
-            match ClientError::check(found.error_code, None) {
-                Err(error) if error.is_retriable() => {}
+            let leader = cluster.node(leader).await?;
+            match transactions::abort(&leader, partition, marker.clone()).await {
+                Err(ClientError::Api(error)) if error.code.is_retriable() => {}
                 other => return other,
             }
         }

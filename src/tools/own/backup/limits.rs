@@ -6,16 +6,10 @@ use std::ops::RangeInclusive;
 
 use super::leaders::at_leader;
 use super::manifest::Topic;
+use vltava_client::admin::settings::{self, Scope, TOPIC};
 use vltava_client::{ClientError, Cluster};
 use vltava_protocol::error::{ApiError, ErrorCode};
 use vltava_protocol::types::{Millis, TopicPartition};
-use vltava_protocol::wire::messages::describe_configs::{
-    DescribeConfigsRequest, DescribeConfigsResource, DescribeConfigsResourceResult,
-    DescribeConfigsResponse,
-};
-use vltava_protocol::wire::messages::incremental_alter_configs::{
-    AlterConfigsResource, AlterableConfig, IncrementalAlterConfigsRequest,
-};
 
 const RETENTION_MS: &str = "retention.ms";
 const RETENTION_BYTES: &str = "retention.bytes";
@@ -44,10 +38,6 @@ pub(super) const GUARDS: [&str; 5] = [
 ];
 /// How long restored records are kept if they are older than their topic's retention.
 const GRACE_MS: Millis = 24 * 60 * 60 * 1000;
-/// The config resource type of topics, and the operation codes of IncrementalAlterConfigs.
-const TOPIC: i8 = 2;
-const SET: i8 = 0;
-const DELETE: i8 = 1;
 
 /// New values of settings; none for the cluster's default.
 pub(super) type Changes = BTreeMap<String, Option<String>>;
@@ -161,27 +151,6 @@ fn number(text: &str) -> Option<i64> {
     text.parse().ok().map(|limit: i64| if limit < 0 { i64::MAX } else { limit })
 }
 
-/// The request for all settings of a topic.
-pub(super) fn describe(topic: &str) -> DescribeConfigsRequest {
-    let resource = DescribeConfigsResource {
-        resource_type: TOPIC,
-        resource_name: topic.to_owned(),
-        configuration_keys: None,
-        ..Default::default()
-    };
-    DescribeConfigsRequest { resources: vec![resource], ..Default::default() }
-}
-
-/// The settings in a DescribeConfigs response.
-pub(super) fn described(
-    answer: DescribeConfigsResponse,
-) -> Result<Vec<DescribeConfigsResourceResult>, ClientError> {
-    let result = answer.results.into_iter().next();
-    let result =
-        result.ok_or_else(|| ClientError::Protocol("the response lacks the topic".into()))?;
-    ClientError::check(result.error_code, result.error_message).map(|()| result.configs)
-}
-
 /// The values of a topic's settings on a partition's leader. Waits until the leader has those of `awaited`.
 pub(super) async fn present(
     cluster: &mut Cluster,
@@ -189,8 +158,9 @@ pub(super) async fn present(
     awaited: &Changes,
 ) -> Result<BTreeMap<String, String>, ClientError> {
     let values = at_leader(cluster, at, async |_, leader| {
-        let answer = leader.ask(&describe(&at.topic)).await?;
-        let values = described(answer)?.into_iter().filter_map(|one| Some((one.name, one.value?)));
+        let request = settings::describe_request(TOPIC, [&at.topic], Scope::All);
+        let found = settings::described(leader.ask(&request).await?)?;
+        let values = found.into_iter().filter_map(|one| Some((one.name, one.value?)));
         let values: BTreeMap<_, _> = values.collect();
         match awaited.iter().find(|(name, value)| values.get(*name) != value.as_ref()) {
             None => Ok(values),
@@ -230,25 +200,8 @@ pub(super) async fn alter(
     if changes.is_empty() {
         return Ok(());
     }
-    let config = |(name, value): (&String, &Option<String>)| AlterableConfig {
-        name: name.clone(),
-        config_operation: if value.is_some() { SET } else { DELETE },
-        value: value.clone(),
-        ..Default::default()
-    };
-    let resource = AlterConfigsResource {
-        resource_type: TOPIC,
-        resource_name: topic.to_owned(),
-        configs: changes.iter().map(config).collect(),
-        ..Default::default()
-    };
-    let request =
-        IncrementalAlterConfigsRequest { resources: vec![resource], ..Default::default() };
-    let altered = cluster.retry(async |cluster| {
-        let mut responses = cluster.ask(&request).await?.responses.into_iter();
-        responses.try_for_each(|one| ClientError::check(one.error_code, one.error_message))
-    });
-    altered.await
+    let change = settings::change(TOPIC, topic, changes.clone());
+    cluster.retry(async |cluster| settings::alter(cluster, change.clone()).await).await
 }
 
 /// Changes as a person would type them.

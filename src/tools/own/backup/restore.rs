@@ -7,24 +7,21 @@ use std::collections::BTreeMap;
 
 use super::encrypted;
 use super::limits::{self, Changes, GUARDS, Limits};
-use super::manifest::{Acl, Manifest, Position, Quota, Topic};
+use super::manifest::{self, Manifest, Position, Topic};
 use super::place::Place;
 use super::schemas;
 use super::writing::{Moved, TIMEOUT_MS, Writer};
 use crate::options::Exception;
 use crate::tool::{IncludeList, terse};
+use vltava_client::admin::quotas::{self, Quota};
+use vltava_client::admin::{self, acls};
 use vltava_client::offsets::{self, Committer, Positions};
 use vltava_client::{ClientError, Cluster};
 use vltava_log::encryption::MasterKeys;
+use vltava_protocol::acl::Acl;
 use vltava_protocol::error::ErrorCode;
 use vltava_protocol::types::{Millis, NONE, TopicPartition};
-use vltava_protocol::wire::messages::alter_client_quotas::{
-    AlterClientQuotasRequest, EntityData, EntryData, OpData,
-};
-use vltava_protocol::wire::messages::create_acls::{AclCreation, CreateAclsRequest};
-use vltava_protocol::wire::messages::create_topics::{
-    CreatableTopic, CreatableTopicConfig, CreateTopicsRequest,
-};
+use vltava_protocol::wire::messages::create_topics::CreatableTopic;
 
 /// The most metadata records, ACLs or quotas that one request creates. Kafka's limit is 10,000.
 const RECORDS_MAX: usize = 5_000;
@@ -193,12 +190,8 @@ pub(super) async fn create(
                     .retain(|config| validate_only || !GUARDS.contains(&config.name.as_str()));
                 made
             });
-            let request = CreateTopicsRequest {
-                topics: topics.collect(),
-                timeout_ms: TIMEOUT_MS,
-                validate_only,
-                ..Default::default()
-            };
+            let mut request = admin::topics::create_request(topics.collect(), TIMEOUT_MS);
+            request.validate_only = validate_only;
             for topic in cluster.ask(&request).await?.topics {
                 let made = ClientError::check(topic.error_code, topic.error_message);
                 let made = made
@@ -240,16 +233,16 @@ fn creatable(topic: &Topic, replication_factor: Option<i16>) -> CreatableTopic {
             }
             _ => value.clone(),
         };
-        CreatableTopicConfig { name: name.clone(), value: Some(value), ..Default::default() }
+        (name.clone(), value)
     };
     let is_there = |(name, _): &(&String, &String)| !REMOVED.contains(&name.as_str());
-    CreatableTopic {
-        name: topic.name.clone(),
-        num_partitions: i32::try_from(topic.partitions.len()).unwrap_or(i32::MAX),
-        replication_factor: factor,
-        configs: topic.configs.iter().filter(is_there).map(config).collect(),
-        ..Default::default()
-    }
+    let partitions = i32::try_from(topic.partitions.len()).unwrap_or(i32::MAX);
+    admin::topics::new(
+        &topic.name,
+        partitions,
+        factor,
+        topic.configs.iter().filter(is_there).map(config),
+    )
 }
 
 /// The error of a restore that ends before all records are restored.
@@ -295,57 +288,28 @@ async fn commit(
 }
 
 async fn create_acls(cluster: &mut Cluster, manifest: &Manifest) -> Result<(), Exception> {
-    let creation = |acl: &Acl| AclCreation {
-        resource_type: acl.resource_type,
-        resource_name: acl.resource_name.clone(),
-        resource_pattern_type: acl.pattern_type,
-        principal: acl.principal.clone(),
-        host: acl.host.clone(),
-        operation: acl.operation,
-        permission_type: acl.permission,
-        ..Default::default()
+    let acl = |saved: &manifest::Acl| {
+        let codes = [saved.resource_type, saved.pattern_type, saved.operation, saved.permission];
+        Acl::new(codes, [&saved.resource_name, &saved.principal, &saved.host].map(String::clone))
     };
     for some in manifest.acls.chunks(RIGHTS_MAX) {
-        let creations = some.iter().map(creation).collect();
-        let request = CreateAclsRequest { creations, ..Default::default() };
-        for result in cluster.ask(&request).await?.results {
-            if result.error_code == ErrorCode::SecurityDisabled.code() {
+        match cluster.call(&acls::create_request(some.iter().map(acl))).await {
+            Err(error) if error.code() == Some(ErrorCode::SecurityDisabled) => {
                 return Err(terse("the backup has ACLs, and the cluster has no authorizer"));
             }
-            ClientError::check(result.error_code, result.error_message)?;
-        }
+            created => created?,
+        };
     }
     Ok(())
 }
 
 async fn set_quotas(cluster: &mut Cluster, manifest: &Manifest) -> Result<(), Exception> {
-    let entry = |quota: &Quota| EntryData {
-        entity: quota
-            .entity
-            .iter()
-            .map(|(kind, name)| EntityData {
-                entity_type: kind.clone(),
-                entity_name: name.clone(),
-                ..Default::default()
-            })
-            .collect(),
-        ops: quota
-            .values
-            .iter()
-            .map(|(key, value)| OpData {
-                key: key.clone(),
-                value: value.unwrap_or(UNLIMITED),
-                ..Default::default()
-            })
-            .collect(),
-        ..Default::default()
+    let quota = |saved: &manifest::Quota| {
+        let values = saved.values.iter().map(|(key, it)| (key.clone(), it.unwrap_or(UNLIMITED)));
+        Quota { entity: saved.entity.clone(), values: values.collect() }
     };
     for some in manifest.quotas.chunks(RIGHTS_MAX) {
-        let entries = some.iter().map(entry).collect();
-        let request = AlterClientQuotasRequest { entries, ..Default::default() };
-        for entry in cluster.ask(&request).await?.entries {
-            ClientError::check(entry.error_code, entry.error_message)?;
-        }
+        cluster.call(&quotas::alter_request(some.iter().map(quota))).await?;
     }
     Ok(())
 }

@@ -11,27 +11,26 @@ use super::limits;
 use super::manifest::{Acl, FORMAT, File, Manifest, Position, Quota, Topic};
 use super::place::Place;
 use super::progress::Progress;
-use crate::kafka::acls::describe_all;
-use crate::kafka::groups::every_group;
 use crate::options::Exception;
 use crate::own::command::counted;
 use crate::time;
 use crate::tool::{IncludeList, exception_class, terse};
+use vltava_client::admin;
+use vltava_client::admin::groups::every_group;
+use vltava_client::admin::settings::{self, Scope, TOPIC};
 use vltava_client::offsets::committed;
 use vltava_client::partition::no_leader;
 use vltava_client::{ClientError, Cluster};
+use vltava_config::describe::ConfigSource;
 use vltava_config::master_key;
 use vltava_log::encryption::MasterKeys;
 use vltava_metadata::own_settings::ENCRYPTION_KEY;
 use vltava_protocol::error::ErrorCode;
 use vltava_protocol::types::{Millis, OFFSETS_TOPIC, TopicPartition, is_internal_topic};
-use vltava_protocol::wire::messages::describe_client_quotas::DescribeClientQuotasRequest;
 use vltava_protocol::wire::messages::metadata::MetadataResponseTopic;
 
 /// A topic that is not backed up: its records refer to topic ids that no other cluster has.
 const REMOTE_LOG_TOPIC: &str = "__remote_log_metadata";
-/// The source of a value that was set for a topic, in DescribeConfigs.
-const SET_FOR_TOPIC: i8 = 1;
 
 /// The backup to make.
 pub(super) struct Order {
@@ -325,16 +324,17 @@ async fn described(
         replication_factor: i16::try_from(replicas.unwrap_or(1)).unwrap_or(i16::MAX),
         ..Topic::default()
     };
-    let mut request = limits::describe(name);
-    let mut configs = limits::described(cluster.ask(&request).await?)?;
+    let mut configs = settings::describe(cluster, TOPIC, name, Scope::All).await?;
     // An encryption key that is not the topic's own setting is returned only if the request names it.
-    request.resources[0].configuration_keys = Some(vec![ENCRYPTION_KEY.to_owned()]);
-    configs.extend(limits::described(cluster.ask(&request).await?)?);
+    configs.extend(settings::describe(cluster, TOPIC, name, Scope::Keys(&[ENCRYPTION_KEY])).await?);
     for config in configs {
         let Some(value) = config.value else { continue };
         // Broker defaults can also make a topic compacted or encrypted.
         let is_key = config.name == ENCRYPTION_KEY && master_key(&value).is_some();
-        if config.config_source == SET_FOR_TOPIC || config.name == "cleanup.policy" || is_key {
+        if config.config_source == ConfigSource::DynamicTopic.code()
+            || config.name == "cleanup.policy"
+            || is_key
+        {
             saved.configs.insert(config.name, value);
         } else if limits::INHERITED.contains(&config.name.as_str()) {
             saved.inherited.insert(config.name, value);
@@ -344,41 +344,25 @@ async fn described(
 }
 
 async fn acls(cluster: &mut Cluster) -> Result<Vec<Acl>, ClientError> {
-    let answer = cluster.ask(&describe_all()).await?;
-    // A cluster without an authorizer has no ACLs.
-    if answer.error_code == ErrorCode::SecurityDisabled.code() {
-        return Ok(Vec::new());
-    }
-    ClientError::check(answer.error_code, answer.error_message)?;
-    let mut acls = Vec::new();
-    for resource in answer.resources {
-        acls.extend(resource.acls.into_iter().map(|acl| Acl {
-            resource_type: resource.resource_type,
-            resource_name: resource.resource_name.clone(),
-            pattern_type: resource.pattern_type,
-            principal: acl.principal,
-            host: acl.host,
-            operation: acl.operation,
-            permission: acl.permission_type,
-        }));
-    }
-    Ok(acls)
+    let acls = admin::acls::all(cluster).await?.into_iter().flatten().map(|acl| Acl {
+        resource_type: acl.resource_type,
+        resource_name: acl.resource_name,
+        pattern_type: acl.pattern_type,
+        principal: acl.principal,
+        host: acl.host,
+        operation: acl.operation,
+        permission: acl.permission_type,
+    });
+    Ok(acls.collect())
 }
 
 async fn quotas(cluster: &mut Cluster) -> Result<Vec<Quota>, ClientError> {
-    let answer = cluster.ask(&DescribeClientQuotasRequest::default()).await?;
-    ClientError::check(answer.error_code, answer.error_message)?;
-    let entries = answer.entries.unwrap_or_default().into_iter();
-    Ok(entries
-        .map(|entry| Quota {
-            entity: entry
-                .entity
-                .into_iter()
-                .map(|one| (one.entity_type, one.entity_name))
-                .collect(),
-            values: entry.values.into_iter().map(|value| (value.key, Some(value.value))).collect(),
-        })
-        .collect())
+    let found = admin::quotas::describe(cluster, &Default::default()).await?;
+    let quotas = found.into_iter().map(|quota| Quota {
+        entity: quota.entity,
+        values: quota.values.into_iter().map(|(key, value)| (key, Some(value))).collect(),
+    });
+    Ok(quotas.collect())
 }
 
 #[cfg(test)]

@@ -3,11 +3,11 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use crate::own::cluster_status::{self, Seen};
-use crate::settings;
+use vltava_client::admin::log_dirs;
+use vltava_client::admin::settings::{self, BROKER};
 use vltava_client::{ClientError, Cluster};
 use vltava_planner::layout::{Broker, Layout, Partition};
 use vltava_protocol::types::{NodeId, TopicPartition};
-use vltava_protocol::wire::messages::describe_log_dirs::DescribeLogDirsRequest;
 
 /// The broker's setting that keeps new replicas away (KIP-1066), and its value for all log directories.
 pub(super) const CORDON: &str = "cordoned.log.dirs";
@@ -33,7 +33,8 @@ pub(crate) async fn layout_with_sizes(cluster: &mut Cluster) -> Result<Layout, C
     }
     for id in cluster.node_ids().await? {
         // A broker that does not know the setting cannot be cordoned.
-        let known = settings::of_broker(cluster, id, &[CORDON]).await.unwrap_or_default();
+        let known =
+            settings::values(cluster, BROKER, &id.to_string(), &[CORDON]).await.unwrap_or_default();
         if known.get(CORDON).is_some_and(|dirs| dirs.as_deref() == Some(ALL_DIRS)) {
             layout.cordoned.insert(id);
         }
@@ -48,21 +49,17 @@ pub(crate) async fn sizes(cluster: &mut Cluster) -> Result<Sizes, ClientError> {
 
 /// The sizes of all replicas, and the free bytes of the brokers that tell them.
 async fn disks(cluster: &mut Cluster) -> Result<(Sizes, BTreeMap<NodeId, u64>), ClientError> {
-    let request = DescribeLogDirsRequest { topics: None, ..Default::default() };
     let (mut sizes, mut room) = (Sizes::new(), BTreeMap::new());
     for id in cluster.node_ids().await? {
-        let asked = async { cluster.node(id).await?.ask(&request).await };
         // Skip a broker that does not answer: it may just have stopped.
-        let Ok(answer) = asked.await else { continue };
+        let Ok(answer) = log_dirs::describe(cluster, id, None).await else { continue };
         let working = answer.results.iter().filter(|dir| dir.error_code == 0);
         let free = working.filter_map(|dir| u64::try_from(dir.usable_bytes).ok());
         room.extend(free.reduce(u64::saturating_add).map(|free| (id, free)));
-        for topic in answer.results.into_iter().flat_map(|dir| dir.topics) {
-            for partition in topic.partitions.iter().filter(|partition| !partition.is_future_key) {
-                let place = TopicPartition::new(topic.name.clone(), partition.partition_index);
-                let bytes = u64::try_from(partition.partition_size).unwrap_or(0);
-                sizes.entry(place).or_default().insert(id, bytes);
-            }
+        let replicas = answer.results.iter().flat_map(log_dirs::replicas);
+        for (place, replica) in replicas.filter(|(_, replica)| !replica.is_future_key) {
+            let bytes = u64::try_from(replica.partition_size).unwrap_or(0);
+            sizes.entry(place).or_default().insert(id, bytes);
         }
     }
     Ok((sizes, room))

@@ -6,12 +6,16 @@ use std::time::{Duration, Instant};
 
 use super::leading::Handover;
 use super::look::{self, ALL_DIRS, CORDON, Sizes};
-use crate::kafka::leader_election;
+use crate::complain;
+use crate::kafka::leader_election::TIMEOUT_MS;
 use crate::kafka::reassign_partitions::{execute, state, throttle};
 use crate::own::command::{Failure, counted, list};
 use crate::own::units;
-use crate::{complain, settings};
-use vltava_client::{ClientError, Cluster};
+use crate::tool::refused;
+use vltava_client::Cluster;
+use vltava_client::admin::partitions::{self, Election, Moving};
+use vltava_client::admin::settings::{self, BROKER, alter_request};
+use vltava_client::admin::{self, Checked};
 use vltava_planner::layout::{Assignment, Layout, Partition};
 use vltava_protocol::error::ErrorCode;
 use vltava_protocol::types::{NodeId, TopicPartition};
@@ -29,12 +33,10 @@ const FAILURES_MAX: u32 = 10;
 const METADATA_MAX: Duration = Duration::from_secs(10);
 /// The shortest time between two progress lines.
 const REPORT: Duration = Duration::from_secs(5);
-/// The election type for preferred leaders.
-const PREFERRED: i8 = 0;
 /// The answer for a topic that was deleted in the meantime.
 const DELETED: ErrorCode = ErrorCode::UnknownTopicOrPartition;
 
-type Ongoing = BTreeMap<TopicPartition, state::Moving>;
+type Ongoing = BTreeMap<TopicPartition, Moving>;
 
 /// Fails if partitions are moving already: two plans at once would both be wrong.
 pub(crate) async fn check_idle(cluster: &mut Cluster) -> Result<(), Failure> {
@@ -223,8 +225,7 @@ async fn clear_limits(
 
 /// Removes the throttles of all brokers and topics, whichever moves they were for.
 pub(crate) async fn clear_all_limits(cluster: &mut Cluster) -> Result<(), Failure> {
-    let topics = cluster.metadata(None, false).await?.topics;
-    let topics: Vec<String> = topics.into_iter().filter_map(|topic| topic.name).collect();
+    let topics = admin::topics::names(cluster).await?;
     let mut limited = Vec::new();
     for some in topics.chunks(REQUEST_MAX) {
         limited.extend(throttle::with_lists(cluster, some).await?);
@@ -238,15 +239,15 @@ async fn clear(cluster: &mut Cluster, topics: &BTreeSet<&str>) -> Result<(), Fai
     if topics.is_empty() {
         return Ok(());
     }
-    let mut answer = cluster.ask(&throttle::request(throttle::without_lists(topics))).await?;
+    let mut answer = cluster.ask(&alter_request(throttle::without_lists(topics))).await?;
     // Moves take hours, in which topics are deleted.
     answer.responses.retain(|one| one.error_code != DELETED.code());
-    Ok(throttle::check(answer)?)
+    Ok(answer.checked().map(drop).map_err(refused)?)
 }
 
 /// The bytes that new replicas still lack.
 fn remaining(ongoing: &Ongoing, sizes: &Sizes) -> u64 {
-    let lacks = |(place, moving): (&TopicPartition, &state::Moving)| {
+    let lacks = |(place, moving): (&TopicPartition, &Moving)| {
         let sizes = sizes.get(place)?;
         let whole = sizes.values().max()?;
         let has = |id: &NodeId| sizes.get(id).copied().unwrap_or(0);
@@ -293,19 +294,10 @@ pub(crate) async fn elect(
     if partitions.is_empty() {
         return Ok(());
     }
-    let answer = cluster.ask(&leader_election::request(PREFERRED, Some(partitions))).await?;
-    ClientError::check(answer.error_code, None)?;
-    let results = answer.replica_election_results.into_iter().flat_map(|topic| {
-        let results = topic.partition_result.into_iter();
-        results.map(move |result| {
-            (TopicPartition::new(topic.topic.clone(), result.partition_id), result)
-        })
-    });
-    let moot = [ErrorCode::ElectionNotNeeded, DELETED].map(ErrorCode::code);
-    for (place, result) in results {
-        let is_moot = moot.contains(&result.error_code);
-        if let Err(why) = ClientError::check(result.error_code, result.error_message)
-            && !is_moot
+    let kind = Election::Preferred;
+    for (place, outcome) in partitions::elect(cluster, kind, Some(partitions), TIMEOUT_MS).await? {
+        if let Err(why) = outcome
+            && !matches!(why.code(), Some(ErrorCode::ElectionNotNeeded | DELETED))
         {
             complain(&format!("cannot elect the preferred leader of {place}: {why}\n"));
         }
@@ -328,7 +320,8 @@ pub(crate) async fn hand_over(
 /// Keeps new replicas away from a broker, or lets them come again. Returns false if the broker cannot do that, or its
 /// operator has cordoned some of its directories.
 pub(crate) async fn cordon(cluster: &mut Cluster, id: NodeId, on: bool) -> Result<bool, Failure> {
-    let known = settings::of_broker(cluster, id, &[CORDON]).await.unwrap_or_default();
+    let known =
+        settings::values(cluster, BROKER, &id.to_string(), &[CORDON]).await.unwrap_or_default();
     let Some(now) = known.get(CORDON).map(|value| value.clone().unwrap_or_default()) else {
         return Ok(false);
     };
@@ -337,12 +330,10 @@ pub(crate) async fn cordon(cluster: &mut Cluster, id: NodeId, on: bool) -> Resul
         (true, "") | (false, ALL_DIRS) => {}
         _ => return Ok(false),
     }
-    let value = on.then(|| ALL_DIRS.to_owned());
-    let change = throttle::change(throttle::BROKER, &id.to_string(), &[(CORDON, value)]);
-    let request = throttle::request(vec![change]);
-    let changed = throttle::check(cluster.node(id).await?.ask(&request).await?);
-    if let Err(thrown) = &changed {
-        let why = Failure::from(thrown.clone()).why;
+    let request =
+        alter_request(vec![settings::change(BROKER, id, [(CORDON, on.then_some(ALL_DIRS))])]);
+    let changed = cluster.node(id).await?.ask(&request).await?.checked();
+    if let Err(why) = &changed {
         complain(&format!("cannot change {CORDON} of broker {id}: {why}\n"));
     }
     Ok(changed.is_ok())
@@ -535,8 +526,7 @@ mod tests {
     #[test]
     fn progress_counts_the_bytes_that_new_replicas_lack() {
         let place = TopicPartition::new("t", 0);
-        let moving =
-            state::Moving { replicas: vec![3, 4, 1], adding: vec![3, 4], removing: vec![1] };
+        let moving = Moving { replicas: vec![3, 4, 1], adding: vec![3, 4], removing: vec![1] };
         let ongoing = Ongoing::from([(place.clone(), moving)]);
         let sizes = Sizes::from([(place, BTreeMap::from([(1, 100), (3, 40)]))]);
         assert_eq!(remaining(&ongoing, &sizes), 160);

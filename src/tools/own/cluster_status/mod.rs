@@ -6,18 +6,13 @@ mod health;
 use std::io::IsTerminal as _;
 use std::time::Duration;
 
-use crate::argparse::{Parsed, Program, Stop};
-use crate::kafka::metadata_quorum;
+use crate::argparse::{Parsed, Program};
 use crate::{complain, say, tool};
 use health::lacks_replicas;
 pub(crate) use health::{Level, Seen};
-use vltava_client::problems;
 use vltava_client::{ClientError, Cluster};
-use vltava_protocol::wire::messages::describe_configs::{
-    DescribeConfigsRequest, DescribeConfigsResource,
-};
+use vltava_client::{admin, problems};
 use vltava_protocol::wire::messages::describe_quorum::PartitionDataResponse;
-use vltava_protocol::wire::messages::list_partition_reassignments::ListPartitionReassignmentsRequest;
 use vltava_protocol::wire::messages::metadata::MetadataResponseTopic;
 
 const TOOL: Program = Program {
@@ -38,21 +33,12 @@ const CONTROLLER_TIMEOUT: Duration = Duration::from_secs(5);
 const CATCH_UP_MAX: Duration = Duration::from_secs(3);
 /// The interval between two checks whether they have caught up.
 const CATCH_UP_PAUSE: Duration = Duration::from_millis(100);
-/// The config resource type of topics.
-const TOPIC: i8 = 2;
 
 /// Prints the state of a cluster, and returns the exit code.
 pub(crate) fn run(args: &[String]) -> i32 {
     match TOOL.parse(args) {
         Ok(parsed) => tool::run(watch(&parsed)),
-        Err(Stop::Help(text)) => {
-            say(text);
-            0
-        }
-        Err(Stop::Wrong(wrong)) => {
-            complain(&wrong.text());
-            UNKNOWN
-        }
+        Err(stop) => stop.report(UNKNOWN),
     }
 }
 
@@ -163,37 +149,25 @@ pub(crate) async fn look(cluster: &mut Cluster) -> Result<Seen, ClientError> {
 
 /// The metadata quorum; none if no active controller answers.
 async fn quorum(cluster: &mut Cluster) -> Option<PartitionDataResponse> {
-    let request = metadata_quorum::request();
-    let answer = tokio::time::timeout(CONTROLLER_TIMEOUT, cluster.ask(&request)).await.ok()?;
-    let partition = answer.ok()?.topics.pop()?.partitions.pop()?;
-    (partition.error_code == 0 && partition.leader_id >= 0).then_some(partition)
+    let found = tokio::time::timeout(CONTROLLER_TIMEOUT, admin::quorum::describe(cluster)).await;
+    found.ok()?.ok().filter(|quorum| quorum.leader_id >= 0)
 }
 
 async fn read_min_isr(cluster: &mut Cluster, seen: &mut Seen) -> Result<(), ClientError> {
-    let resource = |topic: &MetadataResponseTopic| DescribeConfigsResource {
-        resource_type: TOPIC,
-        resource_name: topic.name.clone().unwrap_or_default(),
-        configuration_keys: Some(vec!["min.insync.replicas".to_owned()]),
-        ..Default::default()
-    };
-    let resources = seen.topics.iter().map(resource).collect();
-    let request = DescribeConfigsRequest { resources, ..Default::default() };
-    for result in cluster.ask(&request).await?.results {
-        let value = result.configs.first().and_then(|config| config.value.as_ref());
-        if let Some(min_isr) = value.and_then(|value| value.parse().ok()) {
-            seen.min_isr.insert(result.resource_name, min_isr);
-        }
+    const KEY: &str = "min.insync.replicas";
+    let names = seen.topics.iter().map(|topic| topic.name.as_deref().unwrap_or_default());
+    for (topic, values) in admin::settings::of_topics(cluster, names, &[KEY]).await? {
+        seen.min_isr.extend(values.get(KEY).and_then(|value| Some((topic, value.parse().ok()?))));
     }
     Ok(())
 }
 
 async fn read_reassignments(cluster: &mut Cluster, seen: &mut Seen) -> Result<(), ClientError> {
-    let request = ListPartitionReassignmentsRequest { topics: None, ..Default::default() };
-    for topic in cluster.ask(&request).await?.topics {
-        for partition in topic.partitions {
-            let place = (topic.name.clone(), partition.partition_index);
-            seen.adding.insert(place, partition.adding_replicas);
-        }
-    }
+    let ongoing = match admin::partitions::reassignments(cluster, admin::TIMEOUT_MS).await {
+        // The report does without them if the user may not list them.
+        Err(ClientError::Api(_)) => Vec::new(),
+        ongoing => ongoing?,
+    };
+    seen.adding.extend(ongoing.into_iter().map(|(at, it)| ((at.topic, at.partition), it.adding)));
     Ok(())
 }

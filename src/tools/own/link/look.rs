@@ -5,22 +5,14 @@ use std::time::Duration;
 
 use serde_json::Value;
 
-use crate::kafka::acls::describe_all;
-use crate::kafka::groups::every_group;
-use crate::kafka::metadata_quorum;
+use vltava_client::admin;
+use vltava_client::admin::groups::every_group;
 use vltava_client::offsets::committed;
 use vltava_client::{ClientError, Cluster};
-use vltava_network::sasl::scram::Mechanism;
 use vltava_protocol::clock::Clock;
-use vltava_protocol::error::ErrorCode;
 use vltava_protocol::mirrors::link::REMOTE_SWITCHES;
 use vltava_protocol::types::{Millis, Offset, TopicPartition};
-use vltava_protocol::wire::messages::describe_client_quotas::DescribeClientQuotasRequest;
-use vltava_protocol::wire::messages::describe_configs::{
-    DescribeConfigsRequest, DescribeConfigsResource,
-};
-use vltava_protocol::wire::messages::describe_user_scram_credentials::DescribeUserScramCredentialsRequest;
-use vltava_security::vocabulary::{Operation, PatternType, PermissionType, ResourceType};
+use vltava_security::vocabulary::{Operation, ResourceType, spelled};
 
 /// The settings of topics that are compared.
 const SETTINGS: [&str; 12] = [
@@ -44,8 +36,6 @@ pub(super) const VALIDATIONS: [&str; 4] = [
     "redpanda.key.schema.id.validation",
     "redpanda.value.schema.id.validation",
 ];
-/// The config resource type of topics.
-const TOPIC: i8 = 2;
 /// The timeout for reading a cluster's clock. A slower response would be too imprecise.
 const CLOCK_TIMEOUT: Duration = Duration::from_secs(2);
 
@@ -123,18 +113,8 @@ async fn topics(cluster: &mut Cluster) -> Result<BTreeMap<String, Topic>, Client
         topics.insert(topic.name.unwrap_or_default(), seen);
     }
     let keys = [&SETTINGS[..], &VALIDATIONS, &REMOTE_SWITCHES.map(|(key, _)| key)].concat();
-    let resources = topics.keys().map(|name| DescribeConfigsResource {
-        resource_type: TOPIC,
-        resource_name: name.clone(),
-        configuration_keys: Some(keys.iter().copied().map(str::to_owned).collect()),
-        ..Default::default()
-    });
-    let request = DescribeConfigsRequest { resources: resources.collect(), ..Default::default() };
-    for result in cluster.ask(&request).await?.results {
-        if let Some(topic) = topics.get_mut(&result.resource_name) {
-            let configs = result.configs.into_iter();
-            topic.settings = configs.filter_map(|one| Some((one.name, one.value?))).collect();
-        }
+    for (name, settings) in admin::settings::of_topics(cluster, topics.keys(), &keys).await? {
+        topics.entry(name).and_modify(|topic| topic.settings = settings);
     }
     Ok(topics)
 }
@@ -152,68 +132,51 @@ async fn groups(cluster: &mut Cluster) -> Result<Groups, ClientError> {
 }
 
 async fn acls(cluster: &mut Cluster) -> Result<Option<BTreeSet<Acl>>, ClientError> {
-    let answer = cluster.ask(&describe_all()).await?;
-    if answer.error_code == ErrorCode::SecurityDisabled.code() {
-        return Ok(None);
-    }
-    ClientError::check(answer.error_code, answer.error_message)?;
-    let mut acls = BTreeSet::new();
     let portable = [ResourceType::Topic, ResourceType::Group, ResourceType::TransactionalId];
-    for resource in &answer.resources {
-        let is_portable = ResourceType::from_code(resource.resource_type)
-            .is_some_and(|it| portable.contains(&it));
-        let kind = ResourceType::from_code(resource.resource_type).map(ResourceType::spelled);
-        let pattern = PatternType::from_code(resource.pattern_type).map(PatternType::spelled);
-        let (kind, pattern) = (kind.unwrap_or_default(), pattern.unwrap_or_default());
-        for acl in &resource.acls {
-            let allows =
-                PermissionType::from_code(acl.permission_type).map(PermissionType::spelled);
-            let operation = Operation::from_code(acl.operation).map(Operation::spelled);
-            let (allows, operation) = (allows.unwrap_or_default(), operation.unwrap_or_default());
-            let (user, host, name) = (&acl.principal, &acl.host, &resource.resource_name);
-            let text = format!("{allows} {user} at {host} {operation} {kind} {name} ({pattern})");
-            let is_of_nodes = Operation::from_code(acl.operation) == Some(Operation::ClusterAction);
-            acls.insert(Acl { text, principal: user.clone(), is_portable, is_of_nodes });
+    let Some(all) = admin::acls::all(cluster).await? else { return Ok(None) };
+    let acls = all.into_iter().map(|acl| {
+        let [kind, pattern, operation, allows] =
+            spelled(acl.codes()).map(Option::unwrap_or_default);
+        let (user, host, name) = (&acl.principal, &acl.host, &acl.resource_name);
+        Acl {
+            text: format!("{allows} {user} at {host} {operation} {kind} {name} ({pattern})"),
+            is_portable: portable.map(ResourceType::code).contains(&acl.resource_type),
+            is_of_nodes: acl.operation == Operation::ClusterAction.code(),
+            principal: acl.principal,
         }
-    }
-    Ok(Some(acls))
+    });
+    Ok(Some(acls.collect()))
 }
 
 async fn quotas(cluster: &mut Cluster) -> Result<Names, ClientError> {
-    let answer = cluster.ask(&DescribeClientQuotasRequest::default()).await?;
-    ClientError::check(answer.error_code, answer.error_message)?;
     let mut names = Names::new();
-    for entry in answer.entries.unwrap_or_default() {
-        let parts = entry.entity.iter().map(|one| {
-            format!("{} {}", one.entity_type, one.entity_name.as_deref().unwrap_or("(default)"))
-        });
+    for quota in admin::quotas::describe(cluster, &Default::default()).await? {
+        let parts = quota
+            .entity
+            .iter()
+            .map(|(kind, name)| format!("{kind} {}", name.as_deref().unwrap_or("(default)")));
         let mut parts: Vec<_> = parts.collect();
         parts.sort();
         let who = parts.join(" ");
-        names.extend(entry.values.iter().map(|one| format!("{who} {}={}", one.key, one.value)));
+        names.extend(quota.values.iter().map(|(key, value)| format!("{who} {key}={value}")));
     }
     Ok(names)
 }
 
 async fn users(cluster: &mut Cluster) -> Result<Names, ClientError> {
-    let request = DescribeUserScramCredentialsRequest { users: None, ..Default::default() };
-    let answer = cluster.ask(&request).await?;
-    ClientError::check(answer.error_code, answer.error_message)?;
     let mut names = Names::new();
-    for user in &answer.results {
-        let known =
-            user.credential_infos.iter().filter_map(|one| Mechanism::from_id(one.mechanism));
-        names.extend(known.map(|mechanism| format!("{} ({})", user.user, mechanism.name())));
+    for (user, mechanisms) in admin::users::all(cluster).await? {
+        names.extend(mechanisms.iter().map(|mechanism| format!("{user} ({})", mechanism.name())));
     }
     Ok(names)
 }
 
 /// The offset of the active controller's clock. DescribeQuorum reports its current time as its own last fetch.
 async fn clock_ms(cluster: &mut Cluster) -> Option<Millis> {
-    let (request, before) = (metadata_quorum::request(), Clock::System.now());
-    let answer = tokio::time::timeout(CLOCK_TIMEOUT, cluster.ask(&request)).await.ok()?;
+    let before = Clock::System.now();
+    let quorum =
+        tokio::time::timeout(CLOCK_TIMEOUT, admin::quorum::describe(cluster)).await.ok()?.ok()?;
     let now = before + (Clock::System.now() - before) / 2;
-    let quorum = answer.ok()?.topics.pop()?.partitions.pop()?;
     let leader = quorum.current_voters.iter().find(|one| one.replica_id == quorum.leader_id)?;
     (leader.last_fetch_timestamp > 0).then(|| leader.last_fetch_timestamp - now)
 }

@@ -15,8 +15,8 @@ use std::time::Duration;
 
 use super::command::{self, Failure};
 use crate::argparse::Parsed;
-use crate::kafka::metadata_quorum;
 use order::Member;
+use vltava_client::admin::quorum;
 use vltava_client::{ClientError, Cluster};
 use vltava_planner::layout::Layout;
 use vltava_protocol::types::{NodeId, host_port};
@@ -56,7 +56,7 @@ pub(super) async fn members(
 async fn controllers(
     cluster: &mut Cluster,
 ) -> Result<BTreeMap<NodeId, (String, String)>, ClientError> {
-    let nodes = cluster.ask(&metadata_quorum::request()).await?.nodes.into_iter();
+    let nodes = cluster.ask(&quorum::request()).await?.nodes.into_iter();
     let endpoint = |node: Node| {
         let listener = node.listeners.into_iter().next()?;
         let address = host_port(&listener.host, listener.port);

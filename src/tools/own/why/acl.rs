@@ -2,7 +2,7 @@
 
 use super::answer::{Answer, Cause};
 use vltava_metadata::Image;
-use vltava_metadata::acls::Acl;
+use vltava_protocol::acl::Acl;
 use vltava_protocol::types::Uuid;
 use vltava_security::authorizer::{Action, Authorizer, Rule, Subject};
 use vltava_security::vocabulary::{

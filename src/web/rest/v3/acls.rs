@@ -6,12 +6,11 @@ use serde_json::{Value, json};
 use super::links::Links;
 use crate::rest::body_limits::Few;
 use crate::rest::call::{Answer, Call};
-use crate::rest::failure::{Failure, check};
-use vltava_protocol::wire::messages::create_acls::{AclCreation, CreateAclsRequest};
-use vltava_protocol::wire::messages::delete_acls::{DeleteAclsFilter, DeleteAclsRequest};
-use vltava_protocol::wire::messages::describe_acls::DescribeAclsRequest;
+use crate::rest::failure::Failure;
+use vltava_client::admin::acls::{self, Filter};
+use vltava_protocol::acl::Acl;
 use vltava_schemas::catalog::escaped;
-use vltava_security::vocabulary::{Operation, PatternType, PermissionType, ResourceType};
+use vltava_security::vocabulary::{self, Operation, PatternType, PermissionType, ResourceType};
 
 /// The fields of an ACL, which are also the parameters of a filter.
 const FIELDS: [&str; 7] = [
@@ -25,7 +24,7 @@ const FIELDS: [&str; 7] = [
 ];
 
 #[derive(Deserialize)]
-struct Acl {
+struct NewAcl {
     resource_type: String,
     resource_name: String,
     pattern_type: String,
@@ -37,7 +36,7 @@ struct Acl {
 
 #[derive(Deserialize)]
 struct Batch {
-    data: Few<Acl>,
+    data: Few<NewAcl>,
 }
 
 pub(super) async fn route(call: &Call<'_>, name: &str) -> Result<Answer, Failure> {
@@ -51,45 +50,27 @@ pub(super) async fn route(call: &Call<'_>, name: &str) -> Result<Answer, Failure
 }
 
 /// The protocol codes of a resource type, a pattern type, an operation and a permission.
-fn codes([resource, pattern, operation, permission]: [&str; 4]) -> Result<[i8; 4], Failure> {
-    let unknown = |word: &str| Failure::wrong(format!("{word} is not a valid value in an ACL."));
-    Ok([
-        ResourceType::from_name(resource).ok_or_else(|| unknown(resource))?.code(),
-        PatternType::from_name(pattern).ok_or_else(|| unknown(pattern))?.code(),
-        Operation::from_name(operation).ok_or_else(|| unknown(operation))?.code(),
-        PermissionType::from_name(permission).ok_or_else(|| unknown(permission))?.code(),
-    ])
+fn codes(words: [&str; 4]) -> Result<[i8; 4], Failure> {
+    let unknown = |word| Failure::wrong(format!("{word} is not a valid value in an ACL."));
+    vocabulary::codes(words).map_err(unknown)
 }
 
-fn filter(call: &Call<'_>) -> Result<DeleteAclsFilter, Failure> {
+fn filter(call: &Call<'_>) -> Result<Filter, Failure> {
     let [resource, name, pattern, principal, host, operation, permission] =
         FIELDS.map(|name| call.parameter(name));
     let words =
         [&resource, &pattern, &operation, &permission].map(|word| word.as_deref().unwrap_or("ANY"));
-    let [resource_type_filter, pattern_type_filter, operation, permission_type] = codes(words)?;
-    Ok(DeleteAclsFilter {
-        resource_type_filter,
-        resource_name_filter: name,
-        pattern_type_filter,
-        principal_filter: principal,
-        host_filter: host,
-        operation,
-        permission_type,
-        ..Default::default()
-    })
+    Ok(acls::filter(codes(words)?, [name, principal, host]))
 }
 
-fn shown(
-    links: &Links,
-    [resource, pattern, operation, permission]: [i8; 4],
-    [name, principal, host]: [&str; 3],
-) -> Value {
+fn shown(links: &Links, acl: &Acl) -> Value {
+    let [resource, pattern, operation, permission] = acl.codes();
     let values = [
         ResourceType::from_code(resource).map_or("UNKNOWN", ResourceType::name),
-        name,
+        &acl.resource_name,
         PatternType::from_code(pattern).map_or("UNKNOWN", PatternType::name),
-        principal,
-        host,
+        &acl.principal,
+        &acl.host,
         Operation::from_code(operation).map_or("UNKNOWN", Operation::name),
         PermissionType::from_code(permission).map_or("UNKNOWN", PermissionType::name),
     ];
@@ -107,48 +88,20 @@ fn shown(
 
 async fn search(call: &Call<'_>) -> Result<Answer, Failure> {
     let filter = filter(call)?;
-    let request = DescribeAclsRequest {
-        resource_type_filter: filter.resource_type_filter,
-        resource_name_filter: filter.resource_name_filter,
-        pattern_type_filter: filter.pattern_type_filter,
-        principal_filter: filter.principal_filter,
-        host_filter: filter.host_filter,
-        operation: filter.operation,
-        permission_type: filter.permission_type,
-        ..Default::default()
-    };
-    let (links, answer) = (&Links::new(call), call.client().await?.cluster().ask(&request).await?);
-    check(answer.error_code, answer.error_message)?;
-    let acls = answer.resources.iter().flat_map(|resource| {
-        resource.acls.iter().map(|acl| {
-            let codes =
-                [resource.resource_type, resource.pattern_type, acl.operation, acl.permission_type];
-            shown(links, codes, [&resource.resource_name, &acl.principal, &acl.host])
-        })
-    });
+    let (links, found) =
+        (Links::new(call), acls::describe(call.client().await?.cluster(), filter).await?);
+    let acls = found.iter().map(|acl| shown(&links, acl));
     links.list("KafkaAcl", format!("/acls?{}", call.query()).trim_end_matches('?')).with(acls)
 }
 
-async fn create(call: &Call<'_>, acls: Vec<Acl>) -> Result<Answer, Failure> {
-    let creation = |acl: Acl| {
-        let [resource_type, resource_pattern_type, operation, permission_type] =
+async fn create(call: &Call<'_>, acls: Vec<NewAcl>) -> Result<Answer, Failure> {
+    let parse = |acl: NewAcl| {
+        let codes =
             codes([&acl.resource_type, &acl.pattern_type, &acl.operation, &acl.permission])?;
-        Ok(AclCreation {
-            resource_type,
-            resource_name: acl.resource_name,
-            resource_pattern_type,
-            principal: acl.principal,
-            host: acl.host,
-            operation,
-            permission_type,
-            ..Default::default()
-        })
+        Ok(Acl::new(codes, [acl.resource_name, acl.principal, acl.host]))
     };
-    let creations = acls.into_iter().map(creation).collect::<Result<_, Failure>>()?;
-    let request = CreateAclsRequest { creations, ..Default::default() };
-    for result in call.client().await?.cluster().ask(&request).await?.results {
-        check(result.error_code, result.error_message)?;
-    }
+    let acls = acls.into_iter().map(parse).collect::<Result<Vec<_>, Failure>>()?;
+    call.client().await?.cluster().call(&acls::create_request(acls)).await?;
     Ok(Answer::new(201, Vec::new()))
 }
 
@@ -171,15 +124,9 @@ async fn delete(call: &Call<'_>) -> Result<Answer, Failure> {
             "A deletion needs resource_type, pattern_type, operation and permission. Each may be ANY.",
         ));
     }
-    let request = DeleteAclsRequest { filters: vec![filter(call)?], ..Default::default() };
-    let (links, mut deleted) = (Links::new(call), Vec::new());
-    for result in call.client().await?.cluster().ask(&request).await?.filter_results {
-        check(result.error_code, result.error_message)?;
-        for acl in result.matching_acls {
-            check(acl.error_code, acl.error_message)?;
-            let codes = [acl.resource_type, acl.pattern_type, acl.operation, acl.permission_type];
-            deleted.push(shown(&links, codes, [&acl.resource_name, &acl.principal, &acl.host]));
-        }
+    let (filters, links, mut deleted) = (vec![filter(call)?], Links::new(call), Vec::new());
+    for acl in acls::delete(call.client().await?.cluster(), filters).await? {
+        deleted.push(shown(&links, &acl?));
     }
     Ok(json!({"data": deleted}).into())
 }

@@ -1,7 +1,5 @@
 //! The settings of a topic, of a broker, and the defaults of all brokers.
 
-use std::sync::Arc;
-
 use serde::Deserialize;
 use serde_json::{Value, json};
 
@@ -9,26 +7,12 @@ use super::links::{Links, Place};
 use super::topics;
 use crate::rest::body_limits::Few;
 use crate::rest::call::{Answer, Call};
-use crate::rest::failure::{Failure, check};
-use vltava_client::{Cluster, Connection};
+use crate::rest::failure::Failure;
+use vltava_client::Cluster;
+use vltava_client::admin::Checked;
+use vltava_client::admin::settings::{self, Scope, Setting};
+use vltava_config::describe::ConfigSource;
 use vltava_protocol::types::NodeId;
-use vltava_protocol::wire::messages::describe_configs::{
-    DescribeConfigsRequest, DescribeConfigsResource, DescribeConfigsResourceResult as Config,
-};
-use vltava_protocol::wire::messages::incremental_alter_configs::{
-    AlterConfigsResource, AlterableConfig, IncrementalAlterConfigsRequest,
-};
-
-/// The sources of a value, by their numbers in the protocol.
-const SOURCES: [&str; 7] = [
-    "UNKNOWN",
-    "DYNAMIC_TOPIC_CONFIG",
-    "DYNAMIC_BROKER_CONFIG",
-    "DYNAMIC_DEFAULT_BROKER_CONFIG",
-    "STATIC_BROKER_CONFIG",
-    "DEFAULT_CONFIG",
-    "DYNAMIC_BROKER_LOGGER_CONFIG",
-];
 
 /// The owner of settings.
 #[derive(Clone, Copy)]
@@ -42,9 +26,9 @@ impl Owner<'_> {
     /// Its type and its name in the protocol.
     fn resource(self) -> (i8, String) {
         match self {
-            Self::Topic(name) => (2, name.to_owned()),
-            Self::Broker(id) => (4, id.to_string()),
-            Self::Cluster => (4, String::new()),
+            Self::Topic(name) => (settings::TOPIC, name.to_owned()),
+            Self::Broker(id) => (settings::BROKER, id.to_string()),
+            Self::Cluster => (settings::BROKER, String::new()),
         }
     }
 
@@ -55,14 +39,6 @@ impl Owner<'_> {
             Self::Broker(id) => ("KafkaBrokerConfig", Place::broker(id), "config"),
             Self::Cluster => ("KafkaClusterConfig", Place::default(), "broker-config"),
         }
-    }
-
-    /// A connection to the broker to ask. Only a broker itself knows its own settings.
-    async fn node(self, cluster: &mut Cluster) -> Result<Arc<Connection>, Failure> {
-        Ok(match self {
-            Self::Broker(id) => cluster.node(id).await?,
-            _ => cluster.any().await?,
-        })
     }
 }
 
@@ -125,24 +101,11 @@ pub(super) async fn route(
 pub(in crate::rest) async fn describe(
     cluster: &mut Cluster,
     owner: Owner<'_>,
-) -> Result<Vec<Config>, Failure> {
-    let (resource_type, resource_name) = owner.resource();
-    let resource = DescribeConfigsResource {
-        resource_type,
-        resource_name,
-        configuration_keys: None,
-        ..Default::default()
-    };
-    let request = DescribeConfigsRequest {
-        resources: vec![resource],
-        include_synonyms: true,
-        ..Default::default()
-    };
-    let mut result =
-        owner.node(cluster).await?.ask(&request).await?.results.pop().unwrap_or_default();
-    check(result.error_code, result.error_message)?;
-    result.configs.sort_by(|one, other| one.name.cmp(&other.name));
-    Ok(result.configs)
+) -> Result<Vec<Setting>, Failure> {
+    let (kind, name) = owner.resource();
+    let mut configs = settings::describe(cluster, kind, &name, Scope::Synonyms).await?;
+    configs.sort_by(|one, other| one.name.cmp(&other.name));
+    Ok(configs)
 }
 
 async fn alter(
@@ -151,28 +114,18 @@ async fn alter(
     changes: Changes,
 ) -> Result<Answer, Failure> {
     let config = |Change { name, value, operation }| {
-        let config_operation = match operation.as_deref().map(str::to_ascii_uppercase).as_deref() {
-            Some("SET") | None => 0,
-            Some("DELETE") => 1,
+        let deletes = match operation.as_deref().map(str::to_ascii_uppercase).as_deref() {
+            Some("SET") | None => false,
+            Some("DELETE") => true,
             Some(_) => return Err(Failure::wrong("An operation is SET or DELETE.")),
         };
-        Ok(AlterableConfig { name, config_operation, value, ..Default::default() })
+        Ok(settings::operation(name, value, deletes))
     };
-    let configs = changes.data.0.into_iter().map(config).collect::<Result<_, _>>()?;
-    let (resource_type, resource_name) = owner.resource();
-    let request = IncrementalAlterConfigsRequest {
-        resources: vec![AlterConfigsResource {
-            resource_type,
-            resource_name,
-            configs,
-            ..Default::default()
-        }],
-        validate_only: changes.validate_only.unwrap_or(false),
-        ..Default::default()
-    };
-    for response in owner.node(cluster).await?.ask(&request).await?.responses {
-        check(response.error_code, response.error_message)?;
-    }
+    let configs: Vec<_> = changes.data.0.into_iter().map(config).collect::<Result<_, _>>()?;
+    let (kind, name) = owner.resource();
+    let mut request = settings::alter_request(vec![settings::change_by(kind, &name, configs)]);
+    request.validate_only = changes.validate_only.unwrap_or(false);
+    settings::ask(cluster, kind, &name, &request).await?.checked()?;
     Ok(Answer::done())
 }
 
@@ -203,10 +156,8 @@ pub(super) async fn of_all_topics(call: &Call<'_>) -> Result<Answer, Failure> {
     list.with([])
 }
 
-fn shown(links: &Links, owner: Owner<'_>, config: &Config) -> Value {
-    let source = |code: i8| {
-        *usize::try_from(code).ok().and_then(|at| SOURCES.get(at)).unwrap_or(&SOURCES[0])
-    };
+fn shown(links: &Links, owner: Owner<'_>, config: &Setting) -> Value {
+    let source = ConfigSource::name_of;
     let synonyms = config
         .synonyms
         .iter()

@@ -1,14 +1,16 @@
 //! Consumer groups: their members, the members' partitions, and lags.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeMap;
 
 use serde_json::{Value, json};
 
 use super::links::{Links, Place};
-use crate::members::{self, Member};
+use crate::members;
 use crate::rest::call::{Answer, Call, number};
 use crate::rest::failure::Failure;
 use vltava_client::Cluster;
+use vltava_client::admin::groups::{self, Member};
+use vltava_client::admin::topics;
 use vltava_client::offsets::{LATEST, committed, list_offsets};
 use vltava_protocol::types::{NodeId, Offset, TopicPartition};
 use vltava_protocol::wire::messages::list_groups::ListedGroup;
@@ -69,7 +71,7 @@ pub(super) async fn route(call: &Call<'_>, path: &[&str]) -> Result<Answer, Fail
 
 async fn list(links: &Links, cluster: &mut Cluster) -> Result<Answer, Failure> {
     let mut list = links.list("KafkaConsumerGroup", "/consumer-groups");
-    for (coordinator, groups) in members::listed(cluster).await? {
+    for (coordinator, groups) in groups::listed(cluster).await? {
         for listed in groups.into_iter().filter(is_of_consumers) {
             match Group::describe(cluster, coordinator, listed, false).await {
                 // A user who may describe the cluster gets all groups listed, and one may be gone by now.
@@ -99,7 +101,7 @@ impl Group {
         listed: ListedGroup,
         with_partitions: bool,
     ) -> Result<Self, Failure> {
-        let (state, assignor, members) =
+        let groups::Group { state, assignor, members, .. } =
             members::describe(cluster, &listed, with_partitions).await?;
         let place = Place::default().child("consumer-group", &listed.group_id);
         Ok(Self { listed, coordinator, place, state, assignor, members })
@@ -126,8 +128,8 @@ impl Group {
         let fields = json!({
             "consumer_group_id": self.listed.group_id,
             "consumer_id": member.id,
-            "instance_id": member.instance,
-            "client_id": member.client,
+            "instance_id": member.instance_id,
+            "client_id": member.client_id,
             "assignments": links.below(&place, "assignments"),
         });
         links.resource("KafkaConsumer", &place, fields)
@@ -155,9 +157,10 @@ impl Group {
             [] => Ok(self.member(links, member).into()),
             ["assignments"] => links
                 .list("KafkaConsumerAssignment", &own.only("assignments").path)
-                .with(member.partitions.iter().map(assignment)),
+                .with(member.partitions().map(|place| assignment(&place))),
             ["assignments", topic, "partitions", partition] => {
-                let found = member.partitions.get(&TopicPartition::new(*topic, number(partition)?));
+                let found = Some(TopicPartition::new(*topic, number(partition)?));
+                let found = found.as_ref().filter(|place| member.owns(place));
                 Ok(assignment(found.ok_or_else(|| Failure::missing("The assignment"))?).into())
             }
             _ => Err(Failure::no_route()),
@@ -168,8 +171,7 @@ impl Group {
     /// the sum would look better than it is.
     async fn lags(&self, cluster: &mut Cluster) -> Result<Lags, Failure> {
         let committed = committed(cluster, &self.listed.group_id, None).await?;
-        let topics: BTreeSet<_> = committed.keys().map(|place| place.topic.clone()).collect();
-        cluster.metadata(Some(&Vec::from_iter(topics)), false).await?;
+        topics::refresh(cluster, committed.keys()).await?;
         let times = committed
             .keys()
             .filter(|place| cluster.has(place))
@@ -188,7 +190,7 @@ impl Group {
     }
 
     fn owner(&self, place: &TopicPartition) -> Option<&Member> {
-        self.members.iter().find(|member| member.partitions.contains(place))
+        self.members.iter().find(|member| member.owns(place))
     }
 
     fn lag(&self, links: &Links, place: &TopicPartition, (offset, end): (Offset, Offset)) -> Value {
@@ -198,8 +200,8 @@ impl Group {
             "topic_name": place.topic,
             "partition_id": place.partition,
             "consumer_id": owner.map_or("", |member| &member.id),
-            "instance_id": owner.and_then(|member| member.instance.as_ref()),
-            "client_id": owner.map_or("", |member| &member.client),
+            "instance_id": owner.and_then(|member| member.instance_id.as_ref()),
+            "client_id": owner.map_or("", |member| &member.client_id),
             "current_offset": offset,
             "log_end_offset": end,
             "lag": (end - offset).max(0),
@@ -217,8 +219,8 @@ impl Group {
         let fields = json!({
             "consumer_group_id": self.listed.group_id,
             "max_lag_consumer_id": id,
-            "max_lag_instance_id": owner.and_then(|member| member.instance.as_ref()),
-            "max_lag_client_id": owner.map_or("", |member| &member.client),
+            "max_lag_instance_id": owner.and_then(|member| member.instance_id.as_ref()),
+            "max_lag_client_id": owner.map_or("", |member| &member.client_id),
             "max_lag_topic_name": place.topic,
             "max_lag_partition_id": place.partition,
             "max_lag": max,

@@ -11,17 +11,10 @@ use crate::rest::body_limits::Few;
 use crate::rest::call::{Answer, Call, number};
 use crate::rest::failure::{Failure, check};
 use vltava_client::Cluster;
+use vltava_client::admin::{partitions, topics};
 use vltava_client::cluster::Pause;
 use vltava_client::offsets::{EARLIEST, LATEST, list_offsets};
 use vltava_protocol::types::{NodeId, Offset, PartitionId, TopicPartition};
-use vltava_protocol::wire::messages::create_partitions::{
-    CreatePartitionsRequest, CreatePartitionsTopic,
-};
-use vltava_protocol::wire::messages::create_topics::{
-    CreatableReplicaAssignment, CreatableTopic, CreatableTopicConfig, CreateTopicsRequest,
-};
-use vltava_protocol::wire::messages::delete_topics::{DeleteTopicState, DeleteTopicsRequest};
-use vltava_protocol::wire::messages::list_partition_reassignments::ListPartitionReassignmentsRequest;
 use vltava_protocol::wire::messages::metadata::{
     MetadataRequest, MetadataRequestTopic, MetadataResponsePartition, MetadataResponseTopic,
 };
@@ -193,41 +186,17 @@ struct Setting {
 
 async fn create(call: &Call<'_>) -> Result<Answer, Failure> {
     let asked: Creation = call.read()?;
-    let assignments =
-        asked.replicas_assignments.into_iter().flatten().map(|(partition_index, broker_ids)| {
-            CreatableReplicaAssignment { partition_index, broker_ids, ..Default::default() }
-        });
-    let configs = asked.configs.into_iter().flat_map(|all| all.0);
-    let topic = CreatableTopic {
-        name: asked.topic_name.clone(),
-        num_partitions: asked.partitions_count.unwrap_or(-1),
-        replication_factor: asked.replication_factor.unwrap_or(-1),
-        assignments: assignments.collect(),
-        configs: configs
-            .map(|Setting { name, value }| CreatableTopicConfig {
-                name,
-                value,
-                ..Default::default()
-            })
-            .collect(),
-        ..Default::default()
-    };
+    let configs = asked.configs.into_iter().flat_map(|all| all.0).map(|it| (it.name, it.value));
+    let (count, factor) =
+        (asked.partitions_count.unwrap_or(-1), asked.replication_factor.unwrap_or(-1));
+    let mut topic = topics::new(&asked.topic_name, count, factor, configs);
+    topic.assignments = topics::assignments(asked.replicas_assignments.unwrap_or_default());
     let validate_only = asked.validate_only.unwrap_or(false);
-    let request = CreateTopicsRequest {
-        topics: vec![topic],
-        timeout_ms: CHANGE_MS,
-        validate_only,
-        ..Default::default()
-    };
+    let mut request = topics::create_request(vec![topic], CHANGE_MS);
+    request.validate_only = validate_only;
     let mut client = call.client().await?;
-    let made = client
-        .cluster()
-        .ask(&request)
-        .await?
-        .topics
-        .pop()
-        .ok_or_else(|| Failure::missing("The topic"))?;
-    check(made.error_code, made.error_message)?;
+    let made = client.cluster().call(&request).await?.topics.pop();
+    let made = made.ok_or_else(|| Failure::missing("The topic"))?;
     if !validate_only {
         spread(client.cluster(), &asked.topic_name, |count| count > 0).await;
     }
@@ -248,21 +217,8 @@ struct Extension {
 
 async fn extend(call: &Call<'_>, name: &str) -> Result<Answer, Failure> {
     let count = call.read::<Extension>()?.partitions_count;
-    let topic = CreatePartitionsTopic {
-        name: name.to_owned(),
-        count,
-        assignments: None,
-        ..Default::default()
-    };
-    let request = CreatePartitionsRequest {
-        topics: vec![topic],
-        timeout_ms: CHANGE_MS,
-        ..Default::default()
-    };
     let mut client = call.client().await?;
-    for topic in client.cluster().ask(&request).await?.results {
-        check(topic.error_code, topic.error_message)?;
-    }
+    topics::add_partitions(client.cluster(), [(name.to_owned(), None)], count, CHANGE_MS).await?;
     spread(client.cluster(), name, |known| {
         usize::try_from(count).is_ok_and(|count| known >= count)
     })
@@ -271,13 +227,8 @@ async fn extend(call: &Call<'_>, name: &str) -> Result<Answer, Failure> {
 }
 
 async fn delete(call: &Call<'_>, name: &str) -> Result<Answer, Failure> {
-    let topic = DeleteTopicState { name: Some(name.to_owned()), ..Default::default() };
-    let request =
-        DeleteTopicsRequest { topics: vec![topic], timeout_ms: CHANGE_MS, ..Default::default() };
     let mut client = call.client().await?;
-    for topic in client.cluster().ask(&request).await?.responses {
-        check(topic.error_code, topic.error_message)?;
-    }
+    topics::delete(client.cluster(), vec![name.to_owned()], CHANGE_MS).await?;
     spread(client.cluster(), name, |count| count == 0).await;
     Ok(Answer::done())
 }
@@ -369,31 +320,21 @@ async fn reassignments(call: &Call<'_>, topic: &str, partition: &str) -> Result<
     if topic != "-" {
         found(client.cluster(), topic).await?;
     }
-    let request = ListPartitionReassignmentsRequest {
-        timeout_ms: CHANGE_MS,
-        topics: None,
-        ..Default::default()
-    };
-    let answer = client.cluster().ask(&request).await?;
-    check(answer.error_code, answer.error_message)?;
-    let mut all =
-        answer.topics.iter().filter(|one| topic == "-" || one.name == topic).flat_map(|topic| {
-            let wanted = topic
-                .partitions
-                .iter()
-                .filter(|one| only.is_none_or(|only| only == one.partition_index));
-            wanted.map(|one| {
-                let place = Place::partition(&topic.name, one.partition_index);
-                let fields = json!({
-                    "topic_name": topic.name,
-                    "partition_id": one.partition_index,
-                    "adding_replicas": one.adding_replicas,
-                    "removing_replicas": one.removing_replicas,
-                    "replicas": links.below(&place, "replicas"),
-                });
-                links.resource("KafkaReassignment", &place.only("reassignment"), fields)
-            })
+    let mut ongoing = partitions::reassignments(client.cluster(), CHANGE_MS).await?;
+    ongoing.retain(|(at, _)| {
+        (topic == "-" || at.topic == topic) && only.is_none_or(|only| only == at.partition)
+    });
+    let mut all = ongoing.iter().map(|(at, moving)| {
+        let place = Place::partition(&at.topic, at.partition);
+        let fields = json!({
+            "topic_name": at.topic,
+            "partition_id": at.partition,
+            "adding_replicas": moving.adding,
+            "removing_replicas": moving.removing,
+            "replicas": links.below(&place, "replicas"),
         });
+        links.resource("KafkaReassignment", &place.only("reassignment"), fields)
+    });
     match only {
         Some(_) => Ok(all
             .next()

@@ -1,13 +1,11 @@
 //! The ACLs, and the settings of the authorizer.
 
-use crate::kafka::acls::describe_all;
 use crate::own::command::Failure;
 use crate::own::why::acl::{self, Facts};
 use crate::own::why::answer::Answer;
-use crate::settings;
-use vltava_client::{ClientError, Cluster};
-use vltava_metadata::acls::Acl;
-use vltava_protocol::error::ErrorCode;
+use vltava_client::Cluster;
+use vltava_client::admin::acls;
+use vltava_client::admin::settings::{self, BROKER};
 use vltava_security::vocabulary::Operation;
 
 const AUTHORIZER: &str = "authorizer.class.name";
@@ -39,8 +37,13 @@ pub(in crate::own::why) async fn acl(
         )));
     }
     let id = cluster.node_ids().await?.first().copied().unwrap_or_default();
-    let found =
-        settings::of_broker(cluster, id, &[AUTHORIZER, SUPER_USERS, ALLOW_EVERYONE]).await?;
+    let found = settings::values(
+        cluster,
+        BROKER,
+        &id.to_string(),
+        &[AUTHORIZER, SUPER_USERS, ALLOW_EVERYONE],
+    )
+    .await?;
     let value = |key: &str| found.get(key).cloned().flatten().unwrap_or_default();
     let super_users = value(SUPER_USERS);
     let super_users = super_users.split(';').map(str::trim).filter(|user| !user.is_empty());
@@ -57,27 +60,6 @@ pub(in crate::own::why) async fn acl(
             .into_iter()
             .filter(|key| found.get(*key).is_some_and(Option::is_none))
             .collect(),
-        acls: acls(cluster).await?,
+        acls: acls::all(cluster).await?.unwrap_or_default(),
     }))
-}
-
-async fn acls(cluster: &mut Cluster) -> Result<Vec<Acl>, ClientError> {
-    let answer = cluster.ask(&describe_all()).await?;
-    match ClientError::check(answer.error_code, answer.error_message) {
-        Err(error) if error.code() == Some(ErrorCode::SecurityDisabled) => return Ok(Vec::new()),
-        checked => checked?,
-    }
-    let acls = answer.resources.into_iter().flat_map(|resource| {
-        let acls = resource.acls.into_iter();
-        acls.map(move |acl| Acl {
-            resource_type: resource.resource_type,
-            resource_name: resource.resource_name.clone(),
-            pattern_type: resource.pattern_type,
-            principal: acl.principal,
-            host: acl.host,
-            operation: acl.operation,
-            permission_type: acl.permission_type,
-        })
-    });
-    Ok(acls.collect())
 }

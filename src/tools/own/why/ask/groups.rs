@@ -4,15 +4,18 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::time::{Duration, Instant};
 
 use super::history;
-use crate::kafka::consumer_groups::groups::{Group, describe_group};
+use crate::kafka::consumer_groups::groups::describe_group;
 use crate::own::command::Failure;
 use crate::own::why::answer::Answer;
 use crate::own::why::group;
 use crate::own::why::lag::{self, Facts, Reading};
-use vltava_client::offsets::{EARLIEST, LATEST, committed, list_offsets};
-use vltava_client::{ClientError, Cluster};
+use vltava_client::Cluster;
+use vltava_client::admin::groups::Group;
+use vltava_client::admin::partitions::known_offsets;
+use vltava_client::admin::topics;
+use vltava_client::offsets::{EARLIEST, LATEST, committed};
 use vltava_protocol::clock::Clock;
-use vltava_protocol::types::{Millis, Offset, TopicPartition};
+use vltava_protocol::types::{Millis, TopicPartition};
 
 /// Answers `why group` from the group's state and its latest generations.
 pub(in crate::own::why) async fn group(
@@ -43,17 +46,16 @@ pub(in crate::own::why) async fn lag(
     let owners = owners(&found);
     let before = committed(cluster, name, None).await?;
     let places: BTreeSet<_> = owners.keys().chain(before.keys()).cloned().collect();
-    let topics: BTreeSet<_> = places.iter().map(|place| place.topic.clone()).collect();
-    cluster.metadata(Some(&topics.into_iter().collect::<Vec<_>>()), false).await?;
-    let end_before = offsets(cluster, &places, LATEST, 0).await?;
+    topics::refresh(cluster, &places).await?;
+    let end_before = known_offsets(cluster, places.clone(), LATEST, 0).await?;
     let began = Instant::now();
     if !places.is_empty() {
         tokio::time::sleep(pause).await;
     }
     let now = committed(cluster, name, None).await?;
-    let end = offsets(cluster, &places, LATEST, 0).await?;
-    let stable = offsets(cluster, &places, LATEST, 1).await?;
-    let start = offsets(cluster, &places, EARLIEST, 0).await?;
+    let end = known_offsets(cluster, places.clone(), LATEST, 0).await?;
+    let stable = known_offsets(cluster, places.clone(), LATEST, 1).await?;
+    let start = known_offsets(cluster, places.clone(), EARLIEST, 0).await?;
     let reading = |place: &TopicPartition| {
         let reading = Reading {
             owner: owners.get(place).cloned(),
@@ -77,23 +79,7 @@ fn owners(group: &Group) -> BTreeMap<TopicPartition, String> {
     let mut owners = BTreeMap::new();
     for member in &group.members {
         let owner = lag::owner(&member.client_id, &member.host);
-        for (topic, partitions) in &member.assignment {
-            let places =
-                partitions.iter().map(|number| TopicPartition::new(topic.clone(), *number));
-            owners.extend(places.map(|place| (place, owner.clone())));
-        }
+        owners.extend(member.partitions().map(|place| (place, owner.clone())));
     }
     owners
-}
-
-/// The offsets of the partitions that have a leader.
-async fn offsets(
-    cluster: &mut Cluster,
-    places: &BTreeSet<TopicPartition>,
-    time: Millis,
-    isolation_level: i8,
-) -> Result<BTreeMap<TopicPartition, Offset>, ClientError> {
-    let times = places.iter().map(|place| (place.clone(), time)).collect();
-    let found = list_offsets(cluster, &times, isolation_level).await?;
-    Ok(found.into_iter().filter_map(|(place, offset)| Some((place, offset.ok()?))).collect())
 }

@@ -6,9 +6,9 @@ use std::ops::ControlFlow;
 use bytes::Bytes;
 
 use crate::clients::consumer::Chunk;
-use crate::kafka::consumer_groups::groups::{Group, Member};
 use crate::own::why::group::{Client, Generation};
 use crate::own::why::lag::owner;
+use vltava_client::admin::groups::{Group, Member};
 use vltava_client::offsets::{LATEST, list_offset};
 use vltava_client::{ClientError, Cluster, fetch};
 use vltava_protocol::java::partition_for;

@@ -10,7 +10,8 @@ use crate::own::why::answer::{Answer, Cause};
 use crate::own::why::isr::{self, Missing};
 use crate::own::why::leader::{self, Replica};
 use crate::own::why::problem;
-use crate::settings;
+use vltava_client::admin::settings::{self, BROKER, TOPIC};
+use vltava_client::admin::topics;
 use vltava_client::offsets::{self, LATEST};
 use vltava_client::{ClientError, Cluster, problems};
 use vltava_planner::layout::{Layout, Partition};
@@ -133,17 +134,17 @@ fn is_new(seen: &Seen, place: &TopicPartition, id: NodeId) -> bool {
 
 /// The throttle of a replica, in bytes a second, if it has one.
 async fn throttle(cluster: &mut Cluster, place: &TopicPartition, id: NodeId) -> Option<i64> {
-    let of_topic = settings::of_topic(cluster, &place.topic, &[THROTTLED]).await.ok()?;
+    let of_topic = settings::values(cluster, TOPIC, &place.topic, &[THROTTLED]).await.ok()?;
     let listed = of_topic.get(THROTTLED)?.clone()?;
     let own = format!("{}:{id}", place.partition);
     list_items(&listed).find(|one| *one == "*" || *one == own)?;
-    let of_broker = settings::of_broker(cluster, id, &[RATE]).await.ok()?;
+    let of_broker = settings::values(cluster, BROKER, &id.to_string(), &[RATE]).await.ok()?;
     of_broker.get(RATE)?.as_ref()?.parse().ok().filter(|rate| *rate < i64::MAX)
 }
 
 /// The age of a record by its batch; none if there is no such record yet, or it cannot be read.
 async fn age(cluster: &mut Cluster, place: &TopicPartition, offset: Offset) -> Option<Millis> {
-    cluster.metadata(Some(std::slice::from_ref(&place.topic)), false).await.ok()?;
+    topics::refresh(cluster, [place]).await.ok()?;
     let bytes = history::fetch(cluster, place, offset, 1).await.ok()?;
     let header = BatchHeader::parse(&bytes).ok()??;
     let written = Some(header.max_timestamp).filter(|written| *written >= 0)?;

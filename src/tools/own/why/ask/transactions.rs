@@ -7,6 +7,7 @@ use crate::kafka::transactions::{description, list_transactions, producers};
 use crate::own::command::Failure;
 use crate::own::why::answer::Answer;
 use crate::own::why::lso::{self, Known, Open};
+use vltava_client::admin::topics;
 use vltava_client::offsets::{LATEST, list_offsets};
 use vltava_client::{ClientError, Cluster};
 use vltava_protocol::clock::Clock;
@@ -21,7 +22,7 @@ pub(in crate::own::why) async fn lso(
     subject: &str,
 ) -> Result<Answer, Failure> {
     let place = place(subject)?;
-    cluster.metadata(Some(std::slice::from_ref(&place.topic)), false).await?;
+    topics::refresh(cluster, [&place]).await?;
     if !cluster.has(&place) {
         return Err(Failure::new(format!("there is no partition {place}")));
     }

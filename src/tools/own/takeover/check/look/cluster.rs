@@ -8,8 +8,11 @@ use super::super::settings::Settings;
 use super::super::{TIME_LIMIT, Way};
 use super::metadata::Stored;
 use crate::own::cluster_status;
+use vltava_client::admin::settings::{BROKER, Scope, describe_request};
+use vltava_client::admin::{self, log_dirs};
 use vltava_client::{ClientError, Cluster, Connection, Route, Security};
 use vltava_config::Config;
+use vltava_config::describe::ConfigSource as Source;
 use vltava_metadata::Image;
 use vltava_metadata::configs::ResourceType;
 use vltava_metadata::features::METADATA_VERSION;
@@ -18,23 +21,12 @@ use vltava_planner::layout::Layout;
 use vltava_protocol::mirrors::state::Phase;
 use vltava_protocol::types::{NodeId, TopicPartition, Uuid, host_port};
 use vltava_protocol::wire::messages::api_versions::ApiVersionsRequest;
-use vltava_protocol::wire::messages::describe_configs::{
-    DescribeConfigsRequest, DescribeConfigsResource, DescribeConfigsResult,
-};
-use vltava_protocol::wire::messages::describe_log_dirs::DescribeLogDirsRequest;
-use vltava_protocol::wire::messages::list_config_resources::ListConfigResourcesRequest;
+use vltava_protocol::wire::messages::describe_configs::DescribeConfigsResult;
 use vltava_security::outbound::Outbound;
 
 /// The name of a part in [`Facts::unknown`].
 pub(crate) const TOPIC_SETTINGS: &str = "the settings of topics";
 
-/// The sources of a value in DescribeConfigs.
-const OF_TOPIC: i8 = 1;
-const OF_BROKER: i8 = 2;
-const OF_ALL_BROKERS: i8 = 3;
-const OF_FILE: i8 = 4;
-const DEFAULT: i8 = 5;
-const OF_GROUP: i8 = 8;
 /// The most resources in one DescribeConfigs.
 const RESOURCES_MAX: usize = 500;
 /// The most nodes of each kind to which the node's own connection is tried.
@@ -306,33 +298,20 @@ pub(crate) async fn ask(cluster: &mut Cluster, facts: &mut Facts) -> Result<(), 
     let topics: Vec<_> = metadata.topics.into_iter().filter_map(|topic| topic.name).collect();
     let outcome = ask_settings(cluster, ResourceType::TOPIC, &topics, &mut facts.topics).await;
     facts.note(TOPIC_SETTINGS, outcome);
-    let request = ListConfigResourcesRequest {
-        resource_types: vec![ResourceType::GROUP.0],
-        ..Default::default()
-    };
     // Kafka before 4.1 cannot list the settings of groups, and has none that would matter.
-    if let Ok(answer) = cluster.ask(&request).await {
-        let groups: Vec<_> =
-            answer.config_resources.into_iter().map(|group| group.resource_name).collect();
+    if let Ok(groups) = admin::settings::resources(cluster, ResourceType::GROUP.0).await {
         let outcome = ask_settings(cluster, ResourceType::GROUP, &groups, &mut facts.groups).await;
         facts.note("the settings of groups", outcome);
     }
     Ok(())
 }
 
-fn describing(kind: ResourceType, names: &[String]) -> DescribeConfigsRequest {
-    let resource = |name: &String| DescribeConfigsResource {
-        resource_type: kind.0,
-        resource_name: name.clone(),
-        configuration_keys: None,
-        ..Default::default()
-    };
-    DescribeConfigsRequest { resources: names.iter().map(resource).collect(), ..Default::default() }
-}
-
 /// The values from one source. Secret ones are missing.
-fn values(result: &DescribeConfigsResult, source: i8) -> impl Iterator<Item = (String, String)> {
-    let configs = result.configs.iter().filter(move |config| config.config_source == source);
+fn values(
+    result: &DescribeConfigsResult,
+    source: Source,
+) -> impl Iterator<Item = (String, String)> {
+    let configs = result.configs.iter().filter(move |config| config.config_source == source.code());
     configs.filter_map(|config| Some((config.name.clone(), config.value.clone()?)))
 }
 
@@ -343,10 +322,10 @@ async fn ask_settings(
     names: &[String],
     all: &mut BTreeMap<String, Settings>,
 ) -> Result<(), ClientError> {
-    let source = if kind == ResourceType::TOPIC { OF_TOPIC } else { OF_GROUP };
+    let source = if kind == ResourceType::TOPIC { Source::DynamicTopic } else { Source::Group };
     let mut outcome = Ok(());
     for names in names.chunks(RESOURCES_MAX) {
-        for result in cluster.ask(&describing(kind, names)).await?.results {
+        for result in cluster.ask(&describe_request(kind.0, names, Scope::All)).await?.results {
             all.entry(result.resource_name.clone()).or_default().extend(values(&result, source));
             outcome = outcome.and(ClientError::check(result.error_code, result.error_message));
         }
@@ -362,28 +341,23 @@ async fn ask_broker(
     let connection = cluster.node(id).await?;
     let release = ask_versions(&connection, format!("broker {id}"), facts).await?;
     facts.releases.extend(release.map(|release| (id, release)));
-    let dirs =
-        connection.ask(&DescribeLogDirsRequest { topics: None, ..Default::default() }).await?;
+    let dirs = log_dirs::describe(cluster, id, None).await?;
     for dir in dirs.results {
-        facts.offline_dirs.extend((dir.error_code != 0).then_some((id, dir.log_dir)));
-        for topic in &dir.topics {
-            for copy in topic.partitions.iter().filter(|partition| partition.is_future_key) {
-                facts
-                    .moves
-                    .entry(id)
-                    .or_default()
-                    .insert(TopicPartition::new(&*topic.name, copy.partition_index));
-            }
+        for (partition, _) in log_dirs::replicas(&dir).filter(|(_, copy)| copy.is_future_key) {
+            facts.moves.entry(id).or_default().insert(partition);
         }
+        facts.offline_dirs.extend((dir.error_code != 0).then_some((id, dir.log_dir)));
     }
-    for result in
-        connection.ask(&describing(ResourceType::BROKER, &[id.to_string()])).await?.results
-    {
+    for result in connection.ask(&describe_request(BROKER, [id], Scope::All)).await?.results {
         ClientError::check(result.error_code, result.error_message.clone())?;
-        facts.dynamic.entry(Some(id)).or_default().extend(values(&result, OF_BROKER));
-        facts.dynamic.entry(None).or_default().extend(values(&result, OF_ALL_BROKERS));
-        facts.files.insert(id, values(&result, OF_FILE).collect());
-        facts.defaults.insert(id, values(&result, DEFAULT).collect());
+        facts.dynamic.entry(Some(id)).or_default().extend(values(&result, Source::DynamicBroker));
+        facts
+            .dynamic
+            .entry(None)
+            .or_default()
+            .extend(values(&result, Source::DynamicDefaultBroker));
+        facts.files.insert(id, values(&result, Source::StaticBroker).collect());
+        facts.defaults.insert(id, values(&result, Source::Default).collect());
     }
     ClientError::check(dirs.error_code, None)
 }

@@ -1,0 +1,100 @@
+//! Describes, creates and deletes ACLs.
+
+use crate::{ClientError, Cluster};
+use vltava_protocol::acl::Acl;
+use vltava_protocol::error::ErrorCode;
+use vltava_protocol::wire::messages::create_acls::{AclCreation, CreateAclsRequest};
+use vltava_protocol::wire::messages::delete_acls::{DeleteAclsFilter, DeleteAclsRequest};
+use vltava_protocol::wire::messages::describe_acls::DescribeAclsRequest;
+
+/// The number that matches every resource type, pattern type, operation or permission.
+const ANY: i8 = 1;
+
+/// Conditions on ACLs, for descriptions too. A text that is none matches everything.
+pub type Filter = DeleteAclsFilter;
+
+/// The filter that matches all ACLs.
+pub fn any() -> Filter {
+    filter([ANY; 4], [None, None, None])
+}
+
+/// The filter that matches only `acl`.
+pub fn exactly(acl: Acl) -> Filter {
+    filter(acl.codes(), [acl.resource_name, acl.principal, acl.host].map(Some))
+}
+
+/// A filter of numbers and texts, in the order of [`Acl::new`].
+pub fn filter(codes: [i8; 4], texts: [Option<String>; 3]) -> Filter {
+    let [resource_type_filter, pattern_type_filter, operation, permission_type] = codes;
+    let [resource_name_filter, principal_filter, host_filter] = texts;
+    Filter {
+        resource_type_filter,
+        resource_name_filter,
+        pattern_type_filter,
+        principal_filter,
+        host_filter,
+        operation,
+        permission_type,
+        ..Default::default()
+    }
+}
+
+/// The ACLs that match `filter`.
+pub async fn describe(cluster: &mut Cluster, filter: Filter) -> Result<Vec<Acl>, ClientError> {
+    let request = DescribeAclsRequest {
+        resource_type_filter: filter.resource_type_filter,
+        resource_name_filter: filter.resource_name_filter,
+        pattern_type_filter: filter.pattern_type_filter,
+        principal_filter: filter.principal_filter,
+        host_filter: filter.host_filter,
+        operation: filter.operation,
+        permission_type: filter.permission_type,
+        ..Default::default()
+    };
+    let mut acls = Vec::new();
+    for on in cluster.call(&request).await?.resources {
+        acls.extend(on.acls.into_iter().map(|acl| {
+            let codes = [on.resource_type, on.pattern_type, acl.operation, acl.permission_type];
+            Acl::new(codes, [on.resource_name.clone(), acl.principal, acl.host])
+        }));
+    }
+    Ok(acls)
+}
+
+/// All ACLs; none if the cluster has no authorizer.
+pub async fn all(cluster: &mut Cluster) -> Result<Option<Vec<Acl>>, ClientError> {
+    match describe(cluster, any()).await {
+        Err(error) if error.code() == Some(ErrorCode::SecurityDisabled) => Ok(None),
+        found => found.map(Some),
+    }
+}
+
+/// The request that creates ACLs. The results are in their order.
+pub fn create_request(acls: impl IntoIterator<Item = Acl>) -> CreateAclsRequest {
+    let creations = acls.into_iter().map(|acl| AclCreation {
+        resource_type: acl.resource_type,
+        resource_name: acl.resource_name,
+        resource_pattern_type: acl.pattern_type,
+        principal: acl.principal,
+        host: acl.host,
+        operation: acl.operation,
+        permission_type: acl.permission_type,
+        ..Default::default()
+    });
+    CreateAclsRequest { creations: creations.collect(), ..Default::default() }
+}
+
+/// Deletes the ACLs that match any of `filters`. Returns each of them, or the error that has kept it.
+pub async fn delete(
+    cluster: &mut Cluster,
+    filters: Vec<Filter>,
+) -> Result<Vec<Result<Acl, ClientError>>, ClientError> {
+    let response = cluster.call(&DeleteAclsRequest { filters, ..Default::default() }).await?;
+    let matching = response.filter_results.into_iter().flat_map(|result| result.matching_acls);
+    let deleted = matching.map(|acl| {
+        ClientError::check(acl.error_code, acl.error_message)?;
+        let codes = [acl.resource_type, acl.pattern_type, acl.operation, acl.permission_type];
+        Ok(Acl::new(codes, [acl.resource_name, acl.principal, acl.host]))
+    });
+    Ok(deleted.collect())
+}

@@ -1,0 +1,50 @@
+//! Describes the log directories of a broker, and moves replicas between them.
+
+use crate::{ClientError, Cluster};
+use vltava_protocol::types::{NodeId, TopicPartition, by_topic};
+use vltava_protocol::wire::messages::alter_replica_log_dirs::{
+    AlterReplicaLogDir, AlterReplicaLogDirTopic, AlterReplicaLogDirsRequest,
+};
+use vltava_protocol::wire::messages::describe_log_dirs::{
+    DescribableLogDirTopic, DescribeLogDirsPartition, DescribeLogDirsRequest,
+    DescribeLogDirsResponse, DescribeLogDirsResult,
+};
+
+/// The log directories of a broker, with its replicas of `partitions`, or of all. The response is not checked.
+pub async fn describe(
+    cluster: &mut Cluster,
+    broker: NodeId,
+    partitions: Option<&[TopicPartition]>,
+) -> Result<DescribeLogDirsResponse, ClientError> {
+    let topics = partitions.map(|all| {
+        let topics = by_topic(all.iter().map(|place| (place, place.partition))).into_iter();
+        let topics = topics.map(|(topic, partitions)| DescribableLogDirTopic {
+            topic: topic.to_owned(),
+            partitions,
+            ..Default::default()
+        });
+        topics.collect()
+    });
+    cluster.node(broker).await?.ask(&DescribeLogDirsRequest { topics, ..Default::default() }).await
+}
+
+/// The replicas in a directory.
+pub fn replicas(
+    dir: &DescribeLogDirsResult,
+) -> impl Iterator<Item = (TopicPartition, &DescribeLogDirsPartition)> {
+    dir.topics.iter().flat_map(|topic| {
+        topic.partitions.iter().map(|it| (TopicPartition::new(&topic.name, it.partition_index), it))
+    })
+}
+
+/// The request that moves a broker's replicas of `partitions` to the directory `path`.
+pub fn move_request(path: &str, partitions: &[TopicPartition]) -> AlterReplicaLogDirsRequest {
+    let topics = partitions.iter().map(|place| AlterReplicaLogDirTopic {
+        name: place.topic.clone(),
+        partitions: vec![place.partition],
+        ..Default::default()
+    });
+    let (path, topics) = (path.to_owned(), topics.collect());
+    let dir = AlterReplicaLogDir { path, topics, ..Default::default() };
+    AlterReplicaLogDirsRequest { dirs: vec![dir], ..Default::default() }
+}

@@ -1,0 +1,148 @@
+//! Reassigns partitions, elects their leaders, and reads and advances their offsets.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use crate::offsets::list_offsets;
+use crate::{ClientError, Cluster};
+use vltava_protocol::types::{Millis, NodeId, Offset, TopicPartition, by_topic};
+use vltava_protocol::wire::messages::alter_partition_reassignments::{
+    AlterPartitionReassignmentsRequest, ReassignablePartition, ReassignableTopic,
+};
+use vltava_protocol::wire::messages::delete_records::{
+    DeleteRecordsPartition, DeleteRecordsRequest, DeleteRecordsTopic,
+};
+use vltava_protocol::wire::messages::elect_leaders::{ElectLeadersRequest, TopicPartitions};
+use vltava_protocol::wire::messages::list_partition_reassignments::ListPartitionReassignmentsRequest;
+
+/// The partitions that were refused, and their errors.
+pub type Refused = Vec<(TopicPartition, ClientError)>;
+
+/// The reassignment of a partition.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct Moving {
+    /// The old and the new replicas.
+    pub replicas: Vec<NodeId>,
+    /// The replicas that the reassignment adds.
+    pub adding: Vec<NodeId>,
+    /// The replicas that it removes at its end.
+    pub removing: Vec<NodeId>,
+}
+
+/// The kinds of elections, with their numbers in the protocol.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub enum Election {
+    /// Elects the first replica, if it is in sync.
+    #[default]
+    Preferred = 0,
+    /// Elects any live replica of a partition without a leader.
+    Unclean = 1,
+}
+
+/// The reassignments in progress.
+pub async fn reassignments(
+    cluster: &mut Cluster,
+    timeout_ms: i32,
+) -> Result<Vec<(TopicPartition, Moving)>, ClientError> {
+    let request = ListPartitionReassignmentsRequest { timeout_ms, ..Default::default() };
+    let mut ongoing = Vec::new();
+    for topic in cluster.call(&request).await?.topics {
+        ongoing.extend(topic.partitions.into_iter().map(|one| {
+            let (adding, removing) = (one.adding_replicas, one.removing_replicas);
+            let place = TopicPartition::new(&topic.name, one.partition_index);
+            (place, Moving { replicas: one.replicas, adding, removing })
+        }));
+    }
+    Ok(ongoing)
+}
+
+/// Requests new replicas for partitions. None cancels a reassignment.
+pub async fn reassign(
+    cluster: &mut Cluster,
+    targets: Vec<(&TopicPartition, Option<Vec<NodeId>>)>,
+    allow_replication_factor_change: bool,
+    timeout_ms: i32,
+) -> Result<Refused, ClientError> {
+    let each = targets.into_iter().map(|(place, replicas)| {
+        let partition_index = place.partition;
+        (place, ReassignablePartition { partition_index, replicas, ..Default::default() })
+    });
+    let topics = by_topic(each).into_iter().map(|(name, partitions)| ReassignableTopic {
+        name: name.to_owned(),
+        partitions,
+        ..Default::default()
+    });
+    let request = AlterPartitionReassignmentsRequest {
+        timeout_ms,
+        allow_replication_factor_change,
+        topics: topics.collect(),
+        ..Default::default()
+    };
+    let mut refused = Refused::new();
+    for topic in cluster.call(&request).await?.responses {
+        refused.extend(topic.partitions.into_iter().filter_map(|one| {
+            let error = ClientError::check(one.error_code, one.error_message).err()?;
+            Some((TopicPartition::new(&topic.name, one.partition_index), error))
+        }));
+    }
+    Ok(refused)
+}
+
+/// Holds elections in these partitions, or in all. Returns the outcome of each.
+pub async fn elect(
+    cluster: &mut Cluster,
+    kind: Election,
+    partitions: Option<&BTreeSet<TopicPartition>>,
+    timeout_ms: i32,
+) -> Result<Vec<(TopicPartition, Result<(), ClientError>)>, ClientError> {
+    let topic_partitions = partitions.map(|all| {
+        let topics = by_topic(all.iter().map(|place| (place, place.partition))).into_iter();
+        let topics = topics.map(|(topic, partitions)| TopicPartitions {
+            topic: topic.to_owned(),
+            partitions,
+            ..Default::default()
+        });
+        topics.collect()
+    });
+    let election_type = kind as i8;
+    let request =
+        ElectLeadersRequest { election_type, topic_partitions, timeout_ms, ..Default::default() };
+    let response = cluster.ask(&request).await?;
+    ClientError::check(response.error_code, None)?;
+    let mut outcomes = Vec::new();
+    for topic in response.replica_election_results {
+        outcomes.extend(topic.partition_result.into_iter().map(|one| {
+            let outcome = ClientError::check(one.error_code, one.error_message);
+            (TopicPartition::new(&topic.topic, one.partition_id), outcome)
+        }));
+    }
+    Ok(outcomes)
+}
+
+/// The offsets of partitions at one time, as [`list_offsets`] finds them. Those that cannot be read are left out.
+pub async fn known_offsets(
+    cluster: &mut Cluster,
+    partitions: impl IntoIterator<Item = TopicPartition>,
+    time: Millis,
+    isolation_level: i8,
+) -> Result<BTreeMap<TopicPartition, Offset>, ClientError> {
+    let times = partitions.into_iter().map(|place| (place, time)).collect();
+    let found = list_offsets(cluster, &times, isolation_level).await?;
+    Ok(found.into_iter().filter_map(|(place, offset)| Some((place, offset.ok()?))).collect())
+}
+
+/// The request to a leader that deletes the records before `offsets`.
+pub fn delete_records_request<'a>(
+    offsets: impl IntoIterator<Item = (&'a TopicPartition, Offset)>,
+    timeout_ms: i32,
+) -> DeleteRecordsRequest {
+    let each = offsets.into_iter().map(|(place, offset)| {
+        let partition_index = place.partition;
+        (place, DeleteRecordsPartition { partition_index, offset, ..Default::default() })
+    });
+    let topics = by_topic(each).into_iter().map(|(name, partitions)| DeleteRecordsTopic {
+        name: name.to_owned(),
+        partitions,
+        ..Default::default()
+    });
+    DeleteRecordsRequest { topics: topics.collect(), timeout_ms, ..Default::default() }
+}

@@ -1,0 +1,58 @@
+//! An ACL as a value, for clients and for the metadata.
+
+use crate::wire::stored::metadata::AccessControlEntryRecord;
+
+/// One ACL. The numbers are the protocol's. The order is the one in which Kafka checks the ACLs of a resource.
+#[derive(Clone, PartialEq, Eq, PartialOrd, Ord, Hash, Debug, Default)]
+pub struct Acl {
+    /// The kind of resource.
+    pub resource_type: i8,
+    /// The resource's name, or the prefix, or `*`.
+    pub resource_name: String,
+    /// Whether the name is a whole name (3) or a prefix (4).
+    pub pattern_type: i8,
+    /// The principal, such as `User:alice` or `User:*`.
+    pub principal: String,
+    /// The client's address, or `*`.
+    pub host: String,
+    /// The operation.
+    pub operation: i8,
+    /// Whether the operation is denied (2) or allowed (3).
+    pub permission_type: i8,
+}
+
+impl Acl {
+    /// The ACL of a resource type, a pattern type, an operation and a permission, and of a resource's name, a principal
+    /// and a host.
+    pub fn new(codes: [i8; 4], [resource_name, principal, host]: [String; 3]) -> Self {
+        let [resource_type, pattern_type, operation, permission_type] = codes;
+        Self {
+            resource_type,
+            resource_name,
+            pattern_type,
+            principal,
+            host,
+            operation,
+            permission_type,
+        }
+    }
+
+    /// Its numbers, in the order of [`Acl::new`].
+    pub const fn codes(&self) -> [i8; 4] {
+        [self.resource_type, self.pattern_type, self.operation, self.permission_type]
+    }
+}
+
+impl From<&AccessControlEntryRecord> for Acl {
+    fn from(record: &AccessControlEntryRecord) -> Self {
+        Self {
+            resource_type: record.resource_type,
+            resource_name: record.resource_name.clone(),
+            pattern_type: record.pattern_type,
+            principal: record.principal.clone(),
+            host: record.host.clone(),
+            operation: record.operation,
+            permission_type: record.permission_type,
+        }
+    }
+}
