@@ -27,20 +27,17 @@ pub(super) const INHERITED: [&str; 6] = [
     RETENTION_BYTES,
     RETENTION_MS,
 ];
-/// Settings by which a topic could refuse its own old records: these may predate the setting, or their schemas may not
-/// be restored yet. They are set after the records are written.
-pub(super) const GUARDS: [&str; 5] = [
-    "confluent.key.schema.validation",
-    "confluent.value.schema.validation",
-    BEFORE_MAX,
-    "redpanda.key.schema.id.validation",
-    "redpanda.value.schema.id.validation",
-];
 /// How long restored records are kept if they are older than their topic's retention.
 const GRACE_MS: Millis = 24 * 60 * 60 * 1000;
 
 /// New values of settings; none for the cluster's default.
 pub(super) type Changes = BTreeMap<String, Option<String>>;
+
+/// Whether a topic could refuse its own old records by this setting. It is set after the records are written.
+pub(super) fn is_guard(name: &str) -> bool {
+    use vltava_config::keys;
+    keys::is_marked(keys::TOPIC, name, keys::Mark::Guard)
+}
 
 /// Decides which settings of one topic must change during its restore, and when.
 pub(super) struct Limits<'a> {
@@ -58,13 +55,13 @@ pub(super) struct Limits<'a> {
 }
 
 impl<'a> Limits<'a> {
-    /// The limits of `topic`, which was created without its [`GUARDS`], and now has the values `present`.
+    /// The limits of `topic`, which was created without its [guards](is_guard), and now has the values `present`.
     pub(super) fn new(
         topic: &'a Topic,
         present: BTreeMap<String, String>,
         keeps_retention: bool,
     ) -> Self {
-        let guards = topic.configs.iter().filter(|(name, _)| GUARDS.contains(&name.as_str()));
+        let guards = topic.configs.iter().filter(|(name, _)| is_guard(name));
         let afterwards = guards.map(|(name, value)| (name.clone(), Some(value.clone()))).collect();
         let (due, raised) = Default::default();
         let mut limits = Self { topic, keeps_retention, present, due, afterwards, raised };
@@ -232,7 +229,7 @@ mod tests {
             ..Topic::default()
         };
         let mut present = settings(defaults);
-        present.extend(settings(own).into_iter().filter(|(name, _)| !GUARDS.contains(&&**name)));
+        present.extend(settings(own).into_iter().filter(|(name, _)| !is_guard(name)));
         let mut limits = Limits::new(&topic, present, keeps);
         limits.admit(&(0..=2000), 1000);
         (text(&limits.take_due()), text(&limits.afterwards))

@@ -6,7 +6,7 @@
 use std::collections::BTreeMap;
 
 use super::encrypted;
-use super::limits::{self, Changes, GUARDS, Limits};
+use super::limits::{self, Changes, Limits, is_guard};
 use super::manifest::{self, Manifest, Position, Topic};
 use super::place::Place;
 use super::schemas;
@@ -175,7 +175,7 @@ async fn create_missing(
     create(cluster, &missing, replication_factor).await
 }
 
-/// Creates all topics without their [`GUARDS`], or none if one of them exists.
+/// Creates all topics without their [guards](is_guard), or none if one of them exists.
 pub(super) async fn create(
     cluster: &mut Cluster,
     topics: &[&Topic],
@@ -186,8 +186,7 @@ pub(super) async fn create(
         for topics in requests(topics) {
             let topics = topics.into_iter().map(|topic| {
                 let mut made = creatable(topic, replication_factor);
-                made.configs
-                    .retain(|config| validate_only || !GUARDS.contains(&config.name.as_str()));
+                made.configs.retain(|config| validate_only || !is_guard(&config.name));
                 made
             });
             let mut request = admin::topics::create_request(topics.collect(), TIMEOUT_MS);
