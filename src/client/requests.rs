@@ -3,11 +3,10 @@
 
 use bytes::Bytes;
 
+use crate::admin::topics;
 use crate::partition::Target;
 use vltava_protocol::types::{TopicPartition, Uuid};
-use vltava_protocol::wire::messages::create_topics::{
-    CreatableTopic, CreatableTopicConfig, CreateTopicsRequest,
-};
+use vltava_protocol::wire::messages::create_topics::CreateTopicsRequest;
 use vltava_protocol::wire::messages::fetch::{FetchRequest, FetchResponse};
 use vltava_protocol::wire::messages::join_group::{JoinGroupRequest, JoinGroupRequestProtocol};
 use vltava_protocol::wire::messages::offset_commit::{
@@ -36,19 +35,8 @@ pub const JOIN: i16 = 3;
 
 /// Creates a topic.
 pub fn create(topic: &str, partitions: i32, configs: &[(&str, &str)]) -> CreateTopicsRequest {
-    let config = |(name, value): &(&str, &str)| CreatableTopicConfig {
-        name: (*name).to_owned(),
-        value: Some((*value).to_owned()),
-        ..Default::default()
-    };
-    let topic = CreatableTopic {
-        name: topic.to_owned(),
-        num_partitions: partitions,
-        replication_factor: 1,
-        configs: configs.iter().map(config).collect(),
-        ..Default::default()
-    };
-    CreateTopicsRequest { topics: vec![topic], timeout_ms: 20_000, ..Default::default() }
+    let configs = configs.iter().map(|(name, value)| (*name, (*value).to_owned()));
+    topics::create_request(vec![topics::new(topic, partitions, 1, configs)], 20_000)
 }
 
 /// One batch of `values`, optionally with a producer id, epoch and base sequence.

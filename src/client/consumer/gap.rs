@@ -4,13 +4,12 @@
 //! gap that no batch spans. Only the broker knows which. A reader asks with an empty tagged field in its request, and
 //! the broker answers with a tagged field in the partition's response. Other clients get the same bytes as from Kafka.
 
+use crate::admin::settings::{self, Scope, TOPIC};
 use crate::partition::missing;
 use crate::{ClientError, Connection, offsets};
 use vltava_protocol::extensions::tag::GAP;
 use vltava_protocol::types::{Millis, Offset, TopicPartition};
-use vltava_protocol::wire::messages::describe_configs::{
-    DescribeConfigsRequest, DescribeConfigsResource,
-};
+use vltava_protocol::wire::messages::describe_configs::DescribeConfigsRequest;
 use vltava_protocol::wire::messages::fetch::{FetchRequest, PartitionData};
 use vltava_protocol::wire::messages::list_offsets::ListOffsetsRequest;
 
@@ -18,8 +17,6 @@ use vltava_protocol::wire::messages::list_offsets::ListOffsetsRequest;
 const TAGS_VERSION_MIN: i16 = 12;
 /// The timestamp that means the beginning of a local log, and the first version of ListOffsets that has it.
 const EARLIEST_LOCAL: (Millis, i16) = (-4, 8);
-/// The resource type of topics in DescribeConfigs.
-const TOPIC: i8 = 2;
 const DISKLESS: &str = "diskless.enable";
 
 /// Asks the broker to explain each partition without records.
@@ -83,18 +80,9 @@ async fn is_remote(
 
 /// False only if the leader shows the topic's settings, and these do not make it diskless.
 async fn may_be_diskless(leader: &Connection, at: &TopicPartition) -> Result<bool, ClientError> {
-    let resource = DescribeConfigsResource {
-        resource_type: TOPIC,
-        resource_name: at.topic.clone(),
-        configuration_keys: Some(vec![DISKLESS.to_owned()]),
-        ..Default::default()
-    };
-    let request = DescribeConfigsRequest { resources: vec![resource], ..Default::default() };
-    let results = leader.ask(&request).await?.results;
-    let Some(result) = results.first().filter(|result| result.error_code == 0) else {
-        return Ok(true);
-    };
-    let setting = result.configs.iter().find(|config| config.name == DISKLESS);
+    let request = settings::describe_request(TOPIC, [&at.topic], Scope::Keys(&[DISKLESS]));
+    let Ok(configs) = settings::described(leader.ask(&request).await?) else { return Ok(true) };
+    let setting = configs.iter().find(|config| config.name == DISKLESS);
     Ok(setting.is_some_and(|setting| setting.value.as_deref() != Some("false")))
 }
 

@@ -3,15 +3,14 @@
 use std::collections::{BTreeMap, VecDeque};
 
 use super::{Action, Start, change_of, question, start_of};
+use crate::admin::settings::{Scope, alter_request, describe_request};
 use crate::{ClientError, Cluster, Connection};
 use vltava_protocol::error::ErrorCode;
 use vltava_protocol::extensions::mirror_resource::PREVIEW;
 use vltava_protocol::mirrors::state::Loss;
 use vltava_protocol::mirrors::{ASK_ALONE, SEND_ALONE, TOPICS_MAX};
 use vltava_protocol::types::PartitionId;
-use vltava_protocol::wire::messages::describe_configs::{
-    DescribeConfigsRequest, DescribeConfigsResult,
-};
+use vltava_protocol::wire::messages::describe_configs::DescribeConfigsResult;
 use vltava_protocol::wire::messages::incremental_alter_configs::{
     AlterConfigsResource, IncrementalAlterConfigsRequest,
 };
@@ -80,14 +79,13 @@ async fn previews_of(
     link: &str,
     topics: &[String],
 ) -> Result<Vec<DescribeConfigsResult>, ClientError> {
-    let alone = |topic: &String| question(PREVIEW, &format!("{link}:{topic}"));
-    let resources = topics.iter().flat_map(|topic| alone(topic).resources).collect();
-    let request = DescribeConfigsRequest { resources, ..Default::default() };
+    let name = |topic: &String| format!("{link}:{topic}");
+    let request = describe_request(PREVIEW, topics.iter().map(name), Scope::All);
     let mut results = connection.ask(&request).await?.results;
     if results.iter().any(|result| result.error_message.as_deref() == Some(ASK_ALONE)) {
         results.clear();
         for topic in topics {
-            results.extend(connection.ask(&alone(topic)).await?.results);
+            results.extend(connection.ask(&question(PREVIEW, &name(topic))).await?.results);
         }
     }
     if results.len() == topics.len() { Ok(results) } else { Err(super::empty()) }
@@ -118,7 +116,7 @@ async fn send(
     while !waiting.is_empty() {
         let resources: Vec<_> = waiting.drain(..size.min(waiting.len())).collect();
         let (count, left) = (resources.len(), waiting.len());
-        let request = IncrementalAlterConfigsRequest { resources, ..Default::default() };
+        let request = alter_request(resources);
         let (responses, failure) = match cluster.ask(&request).await {
             Ok(answer) => (answer.responses, super::empty()),
             Err(error) => (Vec::new(), error),

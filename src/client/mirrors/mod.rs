@@ -4,6 +4,7 @@ pub mod many;
 
 use std::collections::BTreeMap;
 
+use crate::admin::settings::{Scope, alter_request, describe_request};
 use crate::{ClientError, Cluster};
 use vltava_protocol::error::ErrorCode;
 use vltava_protocol::extensions::mirror_resource::{LINK, REPORT, TOPIC};
@@ -13,11 +14,9 @@ use vltava_protocol::mirrors::state::{Described, Loss, Mirror, Status};
 use vltava_protocol::mirrors::{SOURCE_USER, TRUNCATE, resource_with};
 use vltava_protocol::types::PartitionId;
 use vltava_protocol::wire::messages::describe_configs::{
-    DescribeConfigsRequest, DescribeConfigsResource, DescribeConfigsResponse,
+    DescribeConfigsRequest, DescribeConfigsResponse,
 };
-use vltava_protocol::wire::messages::incremental_alter_configs::{
-    AlterConfigsResource, IncrementalAlterConfigsRequest,
-};
+use vltava_protocol::wire::messages::incremental_alter_configs::AlterConfigsResource;
 
 /// A change of a mirrored topic.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -47,8 +46,7 @@ pub struct Start {
 
 async fn send(cluster: &mut Cluster, resource: AlterConfigsResource) -> Result<(), ClientError> {
     require_vltava(cluster).await?;
-    let request =
-        IncrementalAlterConfigsRequest { resources: vec![resource], ..Default::default() };
+    let request = alter_request(vec![resource]);
     let response = cluster.ask(&request).await?.responses.into_iter().next();
     let response = response.ok_or_else(empty)?;
     ClientError::check(response.error_code, response.error_message)
@@ -137,13 +135,7 @@ fn change_of(topic: &str, action: Action) -> AlterConfigsResource {
 }
 
 fn question(resource_type: i8, name: &str) -> DescribeConfigsRequest {
-    let resource = DescribeConfigsResource {
-        resource_type,
-        resource_name: name.to_owned(),
-        configuration_keys: None,
-        ..Default::default()
-    };
-    DescribeConfigsRequest { resources: vec![resource], ..Default::default() }
+    describe_request(resource_type, [name], Scope::All)
 }
 
 fn entries(response: DescribeConfigsResponse) -> Result<Vec<(String, String)>, ClientError> {
