@@ -16,6 +16,8 @@ mod own;
 mod pace;
 pub mod releases;
 mod separator;
+#[cfg(test)]
+mod testing;
 mod time;
 pub mod tool;
 mod user_file;

@@ -286,6 +286,15 @@ impl Given {
         }
     }
 
+    /// Fails unless exactly one of two options was given.
+    pub(crate) fn one_of(&self, [one, other]: [&str; 2]) -> Result<(), Stop> {
+        if self.has(one) != self.has(other) {
+            return Ok(());
+        }
+        let why = format!("Exactly one of the following arguments is required: [{one}], [{other}]");
+        Err(Stop::Usage(why))
+    }
+
     /// Fails if a deprecated option was given together with its replacement. The pairs are the old option and the new.
     pub(crate) fn replaced(&self, pairs: &[(&str, &str)]) -> Result<(), Stop> {
         match pairs.iter().find(|(old, new)| self.has(old) && self.has(new)) {

@@ -36,8 +36,8 @@ struct Options {
 fn options(args: &[String]) -> Result<Options, Stop> {
     let given = USAGE.parse_some(args)?;
     given.require(&["bootstrap-server"])?;
-    one_of(&given, ["include", "topic"])?;
-    one_of(&given, ["messages", "num-records"])?;
+    given.one_of(["include", "topic"])?;
+    given.one_of(["messages", "num-records"])?;
     let records = records(&given)?;
     let interval = Duration::from_millis(interval_ms(&given)?.unsigned_abs());
     let timeout = timeout(&given)?;
@@ -77,17 +77,6 @@ pub(super) fn warn_of_timeout(timeout: Duration) {
     say(&format!(
         "WARNING: Exiting before consuming the expected number of records: timeout ({timeout} ms) exceeded. You can use the --timeout option to increase the timeout.\n"
     ));
-}
-
-/// Fails unless exactly one of two options is given.
-pub(crate) fn one_of(given: &Given, names: [&str; 2]) -> Result<(), Stop> {
-    if names.iter().filter(|name| given.has(name)).count() == 1 {
-        return Ok(());
-    }
-    let [one, other] = names;
-    Err(Stop::Usage(format!(
-        "Exactly one of the following arguments is required: [{one}], [{other}]"
-    )))
 }
 
 fn settings(given: &Given) -> Result<Settings, Exception> {
@@ -234,16 +223,11 @@ pub(crate) fn stamp(time: Millis) -> String {
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::testing::{refusal, words};
 
     #[test]
     fn invalid_command_lines_are_reported() {
-        let says = |line: &str| {
-            let args: Vec<_> = line.split_whitespace().map(str::to_owned).collect();
-            match options(&args) {
-                Err(Stop::Usage(text)) => text,
-                other => panic!("{:?}", other.map(|_| ())),
-            }
-        };
+        let says = |line| refusal(options(&words(line)));
         assert_eq!(
             says("--bootstrap-server x --num-records 1"),
             "Exactly one of the following arguments is required: [include], [topic]"

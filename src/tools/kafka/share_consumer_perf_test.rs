@@ -9,7 +9,7 @@ use std::time::{Duration, Instant};
 use tokio::task::LocalSet;
 
 use super::consumer_perf_test::{
-    Consumed, interval_ms, megabytes, one_of, records, stamp, timeout, warn_of_timeout,
+    Consumed, interval_ms, megabytes, records, stamp, timeout, warn_of_timeout,
 };
 use crate::clients::share_consumer::settings::Settings;
 use crate::clients::share_consumer::{AcknowledgeType, ShareConsumer};
@@ -49,7 +49,7 @@ struct Options {
 fn options(args: &[String]) -> Result<(Given, Options), Stop> {
     let given = USAGE.parse_some(args)?;
     given.require(&["topic", "bootstrap-server"])?;
-    one_of(&given, ["messages", "num-records"])?;
+    given.one_of(["messages", "num-records"])?;
     given.exclude("consumer.config", &["command-config"])?;
     for (old, new) in [("messages", "num-records"), ("consumer.config", "command-config")] {
         if given.has(old) {

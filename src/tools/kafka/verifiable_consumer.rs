@@ -9,7 +9,7 @@ use std::time::Duration;
 use serde_json::{Value, json};
 
 use super::verifiable_producer::event;
-use super::verifiable_share_consumer::end;
+use super::verifiable_share_consumer::{end, record_data};
 use crate::argparse::{Parsed, Program, Stop};
 use crate::clients::consumer::settings::{Settings, Subject};
 use crate::clients::consumer::{Chunk, Consumer, Event};
@@ -86,20 +86,16 @@ fn settings(parsed: &Parsed, session: Option<i32>) -> Result<Settings, Exception
         );
     }
     let value = |name: &str| parsed.value(name).map(str::to_owned);
-    if protocol == "CONSUMER" {
-        let assignor = value("group-remote-assignor");
-        properties.extend(assignor.map(|assignor| ("group.remote.assignor".to_owned(), assignor)));
-    } else {
-        let strategy = value("assignment-strategy");
-        let strategy = strategy.map(|class| ("partition.assignment.strategy".to_owned(), class));
-        properties.extend(strategy);
-    }
-    properties.push(("group.protocol".to_owned(), protocol));
-    let session = session.map(|ms| ("session.timeout.ms".to_owned(), ms.to_string()));
-    properties.extend(session);
+    let assignor = match protocol.as_str() {
+        "CONSUMER" => ("group.remote.assignor", value("group-remote-assignor")),
+        _ => ("partition.assignment.strategy", value("assignment-strategy")),
+    };
     let commits = parsed.has("enable-autocommit").to_string();
     let reset = value("reset-policy").unwrap_or_else(|| "earliest".to_owned());
     let options = [
+        assignor,
+        ("group.protocol", Some(protocol)),
+        ("session.timeout.ms", session.map(|ms| ms.to_string())),
         ("bootstrap.servers", value("bootstrap-server")),
         ("group.id", value("group-id")),
         ("group.instance.id", value("group-instance-id")),
@@ -159,18 +155,10 @@ fn take(
     left: &mut u64,
 ) -> Result<(), Exception> {
     let (topic, partition) = (chunk.place.topic.as_str(), chunk.place.partition);
-    let text = |bytes: Option<&[u8]>| bytes.map(|b| String::from_utf8_lossy(b).into_owned());
     let (mut count, mut first, mut last) = (0_u64, None::<Offset>, 0);
     let next = chunk.records(|_, record| {
         if verbose {
-            let told = json!({
-                "key": text(record.key),
-                "value": text(record.value),
-                "topic": topic,
-                "partition": partition,
-                "offset": record.offset,
-            });
-            event("record_data", &told);
+            say(&record_data(&chunk.place, record));
         }
         count += 1;
         first.get_or_insert(record.offset);

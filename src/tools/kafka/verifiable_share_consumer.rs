@@ -16,7 +16,8 @@ use crate::options::Exception;
 use crate::tool::{self, Properties};
 use crate::{complain, say};
 use vltava_client::admin::settings::{self, GROUP};
-use vltava_protocol::types::{Offset, PartitionId};
+use vltava_protocol::types::{Offset, PartitionId, TopicPartition};
+use vltava_protocol::wire::records::Record;
 
 const TOOL: Program = Program {
     name: "verifiable-share-consumer",
@@ -208,7 +209,6 @@ fn take(
     options: &Options,
     renewed: &mut BTreeMap<(PartitionId, Offset), usize>,
 ) -> Result<(), Exception> {
-    let text = |bytes: Option<&[u8]>| bytes.map(|b| String::from_utf8_lossy(b).into_owned());
     let (mut count, mut partitions) = (0, Vec::new());
     let (mut told, mut answers) = (String::new(), Vec::new());
     for acquired in all {
@@ -217,14 +217,7 @@ fn take(
         acquired.records(|_, record, _| {
             offsets.push(record.offset);
             if options.verbose {
-                let record = json!({
-                    "key": text(record.key),
-                    "value": text(record.value),
-                    "topic": topic,
-                    "partition": partition,
-                    "offset": record.offset,
-                });
-                told.push_str(&event_line("record_data", &record));
+                told += &record_data(&acquired.place, record);
             }
             ControlFlow::Continue(())
         })?;
@@ -255,6 +248,18 @@ fn take(
         consumer.acknowledge(acquired, offset, kind);
     }
     Ok(())
+}
+
+/// The line of the event with a record's content.
+pub(super) fn record_data(at: &TopicPartition, record: &Record<'_>) -> String {
+    let data = json!({
+        "key": record.key.map(String::from_utf8_lossy),
+        "value": record.value.map(String::from_utf8_lossy),
+        "topic": at.topic,
+        "partition": at.partition,
+        "offset": record.offset,
+    });
+    event_line("record_data", &data)
 }
 
 fn of_partition(topic: &str, partition: PartitionId, offsets: &[Offset]) -> Value {
@@ -300,7 +305,6 @@ fn told(outcome: &Outcome, with_types: bool) -> (u64, Value) {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use vltava_protocol::types::TopicPartition;
 
     fn parse(line: &str) -> Result<(Mode, Vec<AcknowledgeType>), String> {
         let line = format!("--bootstrap-server 127.0.0.1:1 --topic t --group-id g {line}");

@@ -61,9 +61,7 @@ fn not_started(stop: Stop, usage: &Usage, logger: &str) -> i32 {
         if thrown.class.starts_with("joptsimple.") {
             return tool::thrown_in_main(&thrown);
         }
-        tool::log_error("Unknown error when running consumer: ", logger);
-        complain(&thrown.trace());
-        1
+        End::Record(thrown).report(logger)
     })
 }
 
@@ -175,8 +173,10 @@ impl From<Failure> for End {
     }
 }
 
-fn report_skipped(thrown: &Exception) -> bool {
-    tool::log_error("Error processing message, skipping this message: ", LOGGER);
+/// Logs what is being done with a record that cannot be deserialised. Returns true.
+fn go_on_after(thrown: &Exception, doing: &str, logger: &str) -> bool {
+    let message = format!("Error processing message, {doing} this message: ");
+    tool::log_error(&message, logger);
     complain(&thrown.trace());
     true
 }
@@ -191,7 +191,7 @@ async fn print(
 ) -> Result<(), End> {
     let prepared = consumer.run_while_heartbeating(formatter.prepare(chunk, max, skips));
     prepared.await.map_err(End::Record)?;
-    let skip = |thrown: &Exception| skips && report_skipped(thrown);
+    let skip = |thrown: &Exception| skips && go_on_after(thrown, "skipping", LOGGER);
     let (pieces, outcome) = pieces::cut(chunk, formatter, max, skip);
     for Piece { text, records, next, .. } in pieces {
         *count += records.len() as u64;

@@ -85,11 +85,7 @@ fn generated_group() -> String {
 }
 
 fn check(given: &Given) -> Result<(), Stop> {
-    if given.has("topic") == given.has("include") {
-        return Err(Stop::Usage(
-            "Exactly one of the following arguments is required: [include], [topic]".to_owned(),
-        ));
-    }
+    given.one_of(["include", "topic"])?;
     if given.has("partition") && !given.has("topic") {
         return Err(Stop::Usage("The topic is required when partition is specified.".to_owned()));
     }

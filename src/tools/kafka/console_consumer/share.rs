@@ -6,7 +6,7 @@ use std::time::Duration;
 use super::formatter::Formatter;
 use super::options::{formatter, formatting, group};
 use super::pieces::{self, Piece};
-use super::{End, not_started, print_all, write};
+use super::{End, go_on_after, not_started, print_all, write};
 use crate::clients::share_consumer::settings::Settings;
 use crate::clients::share_consumer::{AcknowledgeType, Acquired, ShareConsumer};
 use crate::options::{Exception, Stop, Usage};
@@ -128,7 +128,8 @@ async fn print(
     options: &Options,
     count: &mut u64,
 ) -> Result<(), End> {
-    let skip = |thrown: &Exception| options.rejects_errors && report_rejected(thrown);
+    let skip =
+        |thrown: &Exception| options.rejects_errors && go_on_after(thrown, "rejecting", LOGGER);
     for acquired in all {
         if *count >= options.max_messages {
             break;
@@ -157,27 +158,14 @@ async fn print(
     Ok(())
 }
 
-fn report_rejected(thrown: &Exception) -> bool {
-    tool::log_error("Error processing message, rejecting this message: ", LOGGER);
-    complain(&thrown.trace());
-    true
-}
-
 #[cfg(test)]
 mod tests {
     use super::*;
-
-    fn says(line: &str) -> String {
-        let args: Vec<_> = line.split_whitespace().map(str::to_owned).collect();
-        match parse(&args) {
-            Err(Stop::Usage(why)) => why,
-            Err(other) => panic!("{other:?}"),
-            Ok(_) => panic!("it makes no sense"),
-        }
-    }
+    use crate::testing::{refusal, words};
 
     #[test]
     fn invalid_command_lines_are_reported() {
+        let says = |line| refusal(parse(&words(line)));
         assert_eq!(says("--bootstrap-server x"), "--topic is a required argument");
         assert!(says("--topic t").contains("bootstrap-server"));
         let both = "--bootstrap-server x --topic t --reject --release";

@@ -94,11 +94,11 @@ mod tests {
     use std::time::Duration;
 
     use super::*;
+    use crate::testing::{refusal, words};
     use vltava_protocol::wire::compression::Codec;
 
     fn parse(line: &str) -> Result<Options, Stop> {
-        let args: Vec<_> = line.split_whitespace().map(str::to_owned).collect();
-        super::parse(&super::super::USAGE, &args)
+        super::parse(&super::super::USAGE, &words(line))
     }
 
     #[test]
@@ -119,11 +119,7 @@ mod tests {
 
     #[test]
     fn invalid_command_lines_are_reported() {
-        let says = |line: &str| match parse(line) {
-            Err(Stop::Usage(text)) => text,
-            Err(Stop::Throw(thrown)) => thrown.line(),
-            _ => panic!("it makes no sense"),
-        };
+        let says = |line: &str| refusal(parse(line));
         assert_eq!(says("--bootstrap-server x"), "Missing required argument \"[topic]\"");
         assert_eq!(
             says("--bootstrap-server 127.0.0.1:1 --topic t --request-required-acks 5"),

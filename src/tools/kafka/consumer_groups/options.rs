@@ -159,11 +159,11 @@ pub(crate) fn check_scenario(given: &Given) -> Result<(), Stop> {
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::testing::{refusal, words};
 
     fn parse(line: &str) -> Result<&'static str, Stop> {
         let line = format!("--bootstrap-server x {line}");
-        let args: Vec<_> = line.split_whitespace().map(str::to_owned).collect();
-        super::parse(&super::super::USAGE, &args).map(|(action, _)| action)
+        super::parse(&super::super::USAGE, &words(&line)).map(|(action, _)| action)
     }
 
     #[test]
@@ -178,11 +178,7 @@ mod tests {
 
     #[test]
     fn conflicting_or_missing_options_are_refused() {
-        let says = |line: &str| match parse(line) {
-            Err(Stop::Usage(text)) => text,
-            Err(Stop::Throw(thrown)) => thrown.line(),
-            other => panic!("{other:?}"),
-        };
+        let says = |line: &str| refusal(parse(line));
         assert_eq!(
             says("--describe"),
             "Option [describe] takes one of these options: [all-groups], [group]"

@@ -64,17 +64,12 @@ pub(super) fn parse(usage: &Usage, args: &[String]) -> Result<Given, Stop> {
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::testing::{refusal, words};
 
     #[test]
     fn options_must_fit_their_action() {
         let says = |line: &str| {
-            let line = format!("--bootstrap-server x {line}");
-            let args: Vec<_> = line.split_whitespace().map(str::to_owned).collect();
-            match parse(&super::super::USAGE, &args) {
-                Ok(_) => String::new(),
-                Err(Stop::Usage(text)) => text,
-                Err(other) => panic!("{other:?}"),
-            }
+            refusal(parse(&super::super::USAGE, &words(&format!("--bootstrap-server x {line}"))))
         };
         assert_eq!(says("--list --state"), "");
         assert_eq!(says("--describe --all-groups --members --verbose"), "");

@@ -121,10 +121,10 @@ fn check_combinations(given: &Given) -> Result<(), Stop> {
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::testing::{refusal, words};
 
     fn parse(line: &str) -> Result<Action, Stop> {
-        let args: Vec<_> = line.split_whitespace().map(str::to_owned).collect();
-        super::parse(&super::super::USAGE, &args).map(|options| options.action)
+        super::parse(&super::super::USAGE, &words(line)).map(|options| options.action)
     }
 
     #[test]
@@ -138,10 +138,7 @@ mod tests {
 
     #[test]
     fn conflicting_or_missing_options_are_refused() {
-        let says = |line: &str| match parse(&format!("--bootstrap-server x {line}")) {
-            Err(Stop::Usage(text)) => text,
-            other => panic!("{other:?}"),
-        };
+        let says = |line: &str| refusal(parse(&format!("--bootstrap-server x {line}")));
         assert_eq!(says("--create"), "Missing required argument \"[topic]\"");
         assert_eq!(
             says("--create --topic t --replica-assignment 1 --partitions 1"),

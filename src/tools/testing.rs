@@ -1,0 +1,18 @@
+//! Helpers for the tests of command lines.
+
+use crate::options::Stop;
+
+/// The arguments of a command line.
+pub(crate) fn words(line: &str) -> Vec<String> {
+    line.split_whitespace().map(str::to_owned).collect()
+}
+
+/// The message with which a command line is refused, after its class for an exception. Empty if it is accepted.
+pub(crate) fn refusal<T>(outcome: Result<T, Stop>) -> String {
+    match outcome {
+        Ok(_) => String::new(),
+        Err(Stop::Usage(text)) => text,
+        Err(Stop::Throw(thrown)) => thrown.line(),
+        Err(Stop::Version) => panic!("the version was not asked for"),
+    }
+}
