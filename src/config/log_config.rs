@@ -129,7 +129,7 @@ pub struct LogConfig {
 
 impl LogConfig {
     /// The settings of a topic with these overrides on this broker. The error is Kafka's text.
-    pub fn new(broker: &Config, overrides: &BTreeMap<String, String>) -> Result<Self, String> {
+    pub(crate) fn new(broker: &Config, overrides: &BTreeMap<String, String>) -> Result<Self, String> {
         validate_topic_values(overrides)?;
         let config = Self::from_values(&resolve(broker, overrides))?;
         let (min, max) = (config.min_compaction_lag_ms, config.max_compaction_lag_ms);
@@ -223,7 +223,7 @@ impl LogConfig {
     }
 
     /// The greatest age of the active segment: compaction wants old records in closed segments.
-    pub fn max_segment_ms(&self) -> i64 {
+    pub(crate) fn max_segment_ms(&self) -> i64 {
         if self.compact {
             self.segment_ms.min(self.max_compaction_lag_ms.max(1))
         } else {

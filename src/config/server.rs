@@ -304,7 +304,7 @@ impl Config {
     }
 
     /// The roles of this node.
-    pub fn roles(&self) -> Roles {
+    pub(crate) fn roles(&self) -> Roles {
         self.roles
     }
 

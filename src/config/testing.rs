@@ -16,7 +16,7 @@ impl Config {
     }
 
     /// The configuration of the node on which Kafka's answers were recorded.
-    pub fn recorded<'a>(settings: impl IntoIterator<Item = (&'a str, &'a str)>) -> Self {
+    pub(crate) fn recorded<'a>(settings: impl IntoIterator<Item = (&'a str, &'a str)>) -> Self {
         let node = [
             ("process.roles", "broker,controller"),
             ("node.id", "1"),

@@ -51,7 +51,7 @@ const TICK_MAX: Duration = Duration::from_millis(200);
 /// The shortest time between two checks of the timers.
 const TICK_MIN: Duration = Duration::from_millis(5);
 /// The capacity of the mailbox.
-pub const MAILBOX: usize = 4_096;
+pub(crate) const MAILBOX: usize = 4_096;
 
 /// The actor's configuration and its links to other parts. Cheap to clone.
 #[derive(Clone)]
@@ -131,7 +131,7 @@ impl Controller {
     }
 
     /// A standby controller that has loaded no metadata yet.
-    pub fn new(spec: ControllerSpec, watch: DeathWatch) -> Self {
+    pub(crate) fn new(spec: ControllerSpec, watch: DeathWatch) -> Self {
         Self {
             spec,
             role: Role::Standby,

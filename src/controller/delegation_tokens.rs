@@ -54,7 +54,7 @@ impl fmt::Debug for TokenSettings {
 
 impl TokenSettings {
     /// The settings of this configuration.
-    pub fn new(config: &Config) -> Self {
+    pub(crate) fn new(config: &Config) -> Self {
         let key = config.delegation_token_secret_key().map(Arc::from);
         let interval = config.delegation_token_expiry_check_interval_ms();
         Self {

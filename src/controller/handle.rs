@@ -68,7 +68,7 @@ impl ControllerHandle {
     ///
     /// Errors: `NOT_CONTROLLER` if the active controller is not in this process, `REQUEST_TIMED_OUT` at the deadline
     /// (the change may still be made).
-    pub async fn ask(
+    pub(crate) async fn ask(
         &self,
         request: ControllerRequest,
         context: RequestContext,

@@ -66,8 +66,8 @@ pub mod handle;
 pub mod internal_topics;
 pub mod machine;
 pub mod names;
-pub mod placement;
-pub mod proposer;
+mod placement;
+mod proposer;
 pub mod requests;
 
 mod acls;

@@ -125,7 +125,7 @@ pub struct Machine {
 
 impl Machine {
     /// A machine for the state `image`. The next record has the offset `next_offset`.
-    pub fn new(settings: Settings, image: Image, next_offset: Offset, seed: u64) -> Self {
+    pub(crate) fn new(settings: Settings, image: Image, next_offset: Offset, seed: u64) -> Self {
         let mut machine = Self {
             heartbeats: Heartbeats::new(settings.session_timeout_ms),
             config: Config::clone(&settings.config),
@@ -146,7 +146,7 @@ impl Machine {
     }
 
     /// The latest applied state, committed or not.
-    pub fn image(&self) -> &Image {
+    pub(crate) fn image(&self) -> &Image {
         self.delta.image()
     }
 
@@ -211,7 +211,7 @@ impl Machine {
     }
 
     /// Decides on one request.
-    pub fn decide(
+    pub(crate) fn decide(
         &mut self,
         request: &ControllerRequest,
         context: &RequestContext,
@@ -294,7 +294,7 @@ impl Machine {
     }
 
     /// The records of one periodic task that is due by `now`. Call it until it returns none.
-    pub fn due(&mut self, now: Millis) -> Option<Vec<VersionedRecord>> {
+    pub(crate) fn due(&mut self, now: Millis) -> Option<Vec<VersionedRecord>> {
         // This comes first, because partitions of a dead broker have no leader until then.
         if let Some(records) = self.fence_stale_broker(now) {
             return Some(records);
@@ -328,13 +328,13 @@ impl Machine {
     }
 
     /// The time of the next periodic task.
-    pub fn next_due(&self) -> Option<Millis> {
+    pub(crate) fn next_due(&self) -> Option<Millis> {
         self.heartbeats.next_expiry().into_iter().chain(self.timers.next()).min()
     }
 
     /// Applies the record at `offset`, new or replayed. An error means that the record contradicts the state, and the
     /// machine must be dropped.
-    pub fn apply(
+    pub(crate) fn apply(
         &mut self,
         offset: Offset,
         record: &MetadataRecord,

@@ -27,7 +27,7 @@ pub struct UsableBroker {
 ///
 /// Errors with `INVALID_REPLICATION_FACTOR` when `replication_factor` is below 1 or above the number of brokers, or
 /// when all brokers are fenced.
-pub fn place(
+pub(crate) fn place(
     brokers: &[UsableBroker],
     partitions: usize,
     replication_factor: i16,

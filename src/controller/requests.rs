@@ -101,22 +101,22 @@ pub struct Decision<R> {
 
 impl<R> Decision<R> {
     /// A decision without records.
-    pub fn reply(reply: R) -> Self {
+    pub(crate) fn reply(reply: R) -> Self {
         Self { records: Vec::new(), atomic: true, upgrades_quorum: false, reply }
     }
 
     /// A decision that writes all of `records` or none.
-    pub fn atomic(records: Vec<VersionedRecord>, reply: R) -> Self {
+    pub(crate) fn atomic(records: Vec<VersionedRecord>, reply: R) -> Self {
         Self { records, atomic: true, upgrades_quorum: false, reply }
     }
 
     /// A decision that writes `records` in order, in as many batches as they need.
-    pub fn of(records: Vec<VersionedRecord>, reply: R) -> Self {
+    pub(crate) fn of(records: Vec<VersionedRecord>, reply: R) -> Self {
         Self { records, atomic: false, upgrades_quorum: false, reply }
     }
 
     /// The same decision with another response.
-    pub fn map<S>(self, answer: impl FnOnce(R) -> S) -> Decision<S> {
+    pub(crate) fn map<S>(self, answer: impl FnOnce(R) -> S) -> Decision<S> {
         let Self { records, atomic, upgrades_quorum, reply } = self;
         Decision { records, atomic, upgrades_quorum, reply: answer(reply) }
     }

@@ -195,7 +195,7 @@ impl GroupRequest {
     }
 
     /// The reply to this request if it fails.
-    pub fn refused(&self, code: ErrorCode) -> GroupReply {
+    pub(crate) fn refused(&self, code: ErrorCode) -> GroupReply {
         let code = match self {
             Self::FetchOffsets { .. } => fetch_code(code),
             Self::Heartbeat(_) => heartbeat_code(code),

@@ -29,11 +29,11 @@
 pub mod actor;
 pub mod example;
 mod journal;
-pub mod load;
+mod load;
 pub mod load_actor;
 pub mod machine;
-pub mod settings;
-pub mod view;
+mod settings;
+mod view;
 
 #[cfg(test)]
 mod tests;

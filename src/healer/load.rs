@@ -37,7 +37,7 @@ pub struct Load {
 
 impl Load {
     /// The report as a line for the disk, and one for each replica.
-    pub fn encode(&self) -> String {
+    pub(crate) fn encode(&self) -> String {
         let mut replicas: Vec<_> = self.replicas.iter().collect();
         if replicas.len() > REPLICAS_MAX {
             // An hour of traffic weighs as much as the same bytes on the disk.
@@ -90,7 +90,7 @@ pub struct Smoothed {
 
 impl Smoothed {
     /// Takes a reading, and returns the rate in bytes a second.
-    pub fn read(&mut self, count: u64, now: Millis, window_ms: Millis) -> u64 {
+    pub(crate) fn read(&mut self, count: u64, now: Millis, window_ms: Millis) -> u64 {
         if let Some((then, before)) = self.last.replace((now, count)) {
             let passed_ms = (now - then).max(1) as f64;
             let rate = count.saturating_sub(before) as f64 * 1000.0 / passed_ms;

@@ -36,7 +36,7 @@ pub struct Settings {
 
 impl Settings {
     /// The settings of a configuration.
-    pub fn of(config: &Config) -> Self {
+    pub(crate) fn of(config: &Config) -> Self {
         let delay = config.get("log.segment.delete.delay.ms");
         let delay_ms = delay.and_then(|text| text.trim().parse::<i32>().ok()).unwrap_or(60_000);
         Self {

@@ -32,7 +32,7 @@ pub struct View {
 
 impl View {
     /// The view of an image, with the latest reports.
-    pub fn of(image: &Image, reports: &[(NodeId, Arc<str>)]) -> Self {
+    pub(crate) fn of(image: &Image, reports: &[(NodeId, Arc<str>)]) -> Self {
         let mut view = Self { journal: Journal::parse(journal_of(image)), ..Self::default() };
         for broker in image.cluster.brokers.values() {
             let (rack, serves) = (broker.rack.clone(), broker.is_active());

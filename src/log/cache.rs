@@ -154,7 +154,7 @@ impl Cache {
     }
 
     /// Upper bounds of the number of open files and of the bytes of loaded indexes.
-    pub fn used(&self) -> (usize, usize) {
+    pub(crate) fn used(&self) -> (usize, usize) {
         (self.files.lock().total, self.indexes.lock().total)
     }
 }

@@ -88,14 +88,14 @@ pub fn read(files: &dyn Files, path: &Path) -> Result<Offsets, Error> {
 }
 
 /// The text of a checkpoint of offsets.
-pub fn text<'a>(offsets: impl IntoIterator<Item = (&'a TopicPartition, Offset)>) -> String {
+pub(crate) fn text<'a>(offsets: impl IntoIterator<Item = (&'a TopicPartition, Offset)>) -> String {
     let lines = offsets.into_iter();
     let lines = lines.map(|(at, offset)| format!("{} {} {offset}", at.topic, at.partition));
     encode(lines.collect::<Vec<_>>().iter())
 }
 
 /// Replaces the text in `path`, durably.
-pub fn write(files: &dyn Files, path: &Path, text: &str) -> Result<(), Error> {
+pub(crate) fn write(files: &dyn Files, path: &Path, text: &str) -> Result<(), Error> {
     replace(files, path, text.as_bytes(), Durability::All).map_err(Error::io(path.display()))
 }
 

@@ -45,7 +45,7 @@ impl Epochs {
     }
 
     /// The newest entry.
-    pub fn latest(&self) -> Option<EpochEntry> {
+    pub(crate) fn latest(&self) -> Option<EpochEntry> {
         self.entries.last().copied()
     }
 
@@ -55,7 +55,7 @@ impl Epochs {
     }
 
     /// The newest entry below `epoch`.
-    pub fn before(&self, epoch: LeaderEpoch) -> Option<EpochEntry> {
+    pub(crate) fn before(&self, epoch: LeaderEpoch) -> Option<EpochEntry> {
         self.entries.iter().rev().find(|entry| entry.epoch < epoch).copied()
     }
 
@@ -123,7 +123,7 @@ impl Epochs {
         );
     }
     /// Removes all epochs.
-    pub fn clear(&mut self) {
+    pub(crate) fn clear(&mut self) {
         self.entries.clear();
     }
 
@@ -154,7 +154,7 @@ impl Epochs {
 }
 
 /// Reads the epochs of the directory `dir`. A missing file has none.
-pub fn read(files: &dyn Files, dir: &Path) -> Result<Epochs, Error> {
+pub(crate) fn read(files: &dyn Files, dir: &Path) -> Result<Epochs, Error> {
     let path = dir.join(LEADER_EPOCHS);
     let bytes = match files.read(&path) {
         Ok(bytes) => bytes,
@@ -187,7 +187,7 @@ pub fn decode(bytes: &[u8]) -> Result<Epochs, String> {
 
 /// Writes the epochs into the directory `dir`, without a sync: a damaged file is rebuilt from the batches, and from a
 /// remote segment if the log has any.
-pub fn write(files: &dyn Files, dir: &Path, epochs: &Epochs) -> Result<(), Error> {
+pub(crate) fn write(files: &dyn Files, dir: &Path, epochs: &Epochs) -> Result<(), Error> {
     let path = dir.join(LEADER_EPOCHS);
     replace(files, &path, encode(epochs).as_bytes(), Durability::None)
         .map_err(Error::io(path.display()))

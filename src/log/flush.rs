@@ -161,7 +161,7 @@ pub struct FlushTask {
 
 impl FlushTask {
     /// All records below this offset are synced once the task has run.
-    pub const fn up_to(&self) -> Offset {
+    pub(crate) const fn up_to(&self) -> Offset {
         self.up_to
     }
 

@@ -125,7 +125,7 @@ pub struct Index<E>(RwLock<State<E>>);
 
 impl<E: IndexEntry> Index<E> {
     /// The index of a new segment: no entries, and no file yet.
-    pub fn empty() -> Self {
+    pub(crate) fn empty() -> Self {
         Self(RwLock::new(State {
             stored: Some(0),
             loaded: true,
@@ -150,7 +150,7 @@ impl<E: IndexEntry> Index<E> {
 
     /// Calls the closure `question` with all entries, after reading the file at `path` if they are not in memory. The
     /// second result is the number of bytes that were loaded.
-    pub fn ask<R>(
+    pub(crate) fn ask<R>(
         &self,
         files: &dyn Files,
         path: impl FnOnce() -> PathBuf,
@@ -184,7 +184,7 @@ impl<E: IndexEntry> Index<E> {
 
     /// The newest entry. The other entries are not kept in memory afterwards, because the cache would not account for
     /// them.
-    pub fn last(&self, files: &dyn Files, path: &Path) -> io::Result<Option<E>> {
+    pub(crate) fn last(&self, files: &dyn Files, path: &Path) -> io::Result<Option<E>> {
         let state = self.0.read();
         if state.stored.is_some() {
             return Ok(state.last);
@@ -200,7 +200,7 @@ impl<E: IndexEntry> Index<E> {
 
     /// Appends an entry. It is written to the file later, and kept in memory while the disk is full. An entry that does
     /// not grow is ignored: the newest timestamp is added with each batch's entry, and has often not changed.
-    pub fn push(&self, files: &dyn Files, path: impl Fn() -> PathBuf, entry: E) -> io::Result<()> {
+    pub(crate) fn push(&self, files: &dyn Files, path: impl Fn() -> PathBuf, entry: E) -> io::Result<()> {
         let mut state = self.0.write();
         if state.stored.is_none() {
             state.load(files, &path())?;
@@ -221,12 +221,12 @@ impl<E: IndexEntry> Index<E> {
 
     /// Writes the entries that are not in the file yet, and cuts off invalid bytes. Creates the file if it does not
     /// exist.
-    pub fn store(&self, files: &dyn Files, path: &Path) -> io::Result<()> {
+    pub(crate) fn store(&self, files: &dyn Files, path: &Path) -> io::Result<()> {
         self.0.write().store(files, path)
     }
 
     /// Whether the file has all entries.
-    pub fn is_stored(&self) -> bool {
+    pub(crate) fn is_stored(&self) -> bool {
         let state = self.0.read();
         state.stored.is_none() || (state.pending().is_empty() && !state.cut)
     }
@@ -238,7 +238,7 @@ impl<E: IndexEntry> Index<E> {
 
     /// Frees the memory of the entries that are in the file, and gives the number of bytes. Entries that are not
     /// written yet stay in memory. So does an index that is in use: its user may be waiting for another disk.
-    pub fn rest(&self) -> usize {
+    pub(crate) fn rest(&self) -> usize {
         let Some(mut state) = self.0.try_write_for(LOCK_WAIT_MAX) else { return 0 };
         if !state.loaded {
             return 0;
@@ -252,14 +252,14 @@ impl<E: IndexEntry> Index<E> {
     }
 
     /// The number of entries; none before the file was read.
-    pub fn len(&self) -> Option<usize> {
+    pub(crate) fn len(&self) -> Option<usize> {
         let state = self.0.read();
         let stored = state.stored?;
         Some(if state.loaded { state.entries.len() } else { stored + state.entries.len() })
     }
 
     /// Whether there are no known entries.
-    pub fn is_empty(&self) -> bool {
+    pub(crate) fn is_empty(&self) -> bool {
         self.len().is_none_or(|len| len == 0)
     }
 
@@ -283,7 +283,7 @@ impl<E: IndexEntry> Index<E> {
     }
 
     /// Removes all entries.
-    pub fn clear(&self) {
+    pub(crate) fn clear(&self) {
         let mut state = self.0.write();
         (state.stored, state.loaded, state.last, state.cut) = (Some(0), true, None, true);
         state.entries = Vec::new();

@@ -105,7 +105,7 @@ mod directory_ids;
 pub mod epochs;
 
 // The indexes of a segment: offsets to positions, and timestamps to offsets.
-pub mod index;
+mod index;
 
 // The index of a segment's aborted transactions.
 pub mod txn_index;
@@ -156,7 +156,7 @@ pub mod append;
 mod follow;
 
 // Takes the older records of a follower out of the page cache.
-pub mod eviction;
+mod eviction;
 
 // The batches that one call writes.
 mod write_buffer;
@@ -232,7 +232,7 @@ pub mod cleaner;
 mod replace;
 
 // Rewrites damaged segments with batches from the leader or from remote segments.
-pub mod repair;
+mod repair;
 
 // All log directories of a node.
 pub mod manager;

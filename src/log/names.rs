@@ -18,7 +18,7 @@ pub(crate) const TXN_INDEX: &str = ".txnindex";
 /// The producers' state at an offset.
 pub const SNAPSHOT: &str = ".snapshot";
 /// A file that is removed after a while.
-pub const DELETED: &str = ".deleted";
+pub(crate) const DELETED: &str = ".deleted";
 /// Unfinished output of the cleaner.
 pub(crate) const CLEANED: &str = ".cleaned";
 /// Finished output of the cleaner, which is about to replace the old segments.

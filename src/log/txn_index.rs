@@ -48,7 +48,7 @@ pub struct AbortedTxn {
 
 impl AbortedTxn {
     /// The entry of a transaction that has ended, if it was aborted.
-    pub fn of(txn: &CompletedTxn, last_stable_offset: Offset) -> Option<Self> {
+    pub(crate) fn of(txn: &CompletedTxn, last_stable_offset: Offset) -> Option<Self> {
         let CompletedTxn { producer_id, first_offset, last_offset, aborted } = *txn;
         aborted.then_some(Self { producer_id, first_offset, last_offset, last_stable_offset })
     }

@@ -258,7 +258,7 @@ impl Log {
     }
 
     /// The id of the topic that the directory belongs to; none if the directory has no id.
-    pub fn topic_id(&mut self) -> Result<Option<TopicId>, Error> {
+    pub(crate) fn topic_id(&mut self) -> Result<Option<TopicId>, Error> {
         if self.topic_id.is_none() {
             self.topic_id = partition_metadata::read(&*self.place.files, &self.dir())?;
         }

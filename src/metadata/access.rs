@@ -35,12 +35,12 @@ impl ScramImage {
     }
 
     /// Sets the credential of a user for a mechanism.
-    pub fn insert(&mut self, mechanism: i8, user: &str, credential: ScramCredential) {
+    pub(crate) fn insert(&mut self, mechanism: i8, user: &str, credential: ScramCredential) {
         self.mechanisms.entry(mechanism).or_default().insert(user.into(), Arc::new(credential));
     }
 
     /// Removes the credential of a user. Returns whether there was one.
-    pub fn remove(&mut self, mechanism: i8, user: &str) -> bool {
+    pub(crate) fn remove(&mut self, mechanism: i8, user: &str) -> bool {
         let Some(users) = self.mechanisms.get_mut(&mechanism) else { return false };
         let removed = users.remove(user).is_some();
         if users.is_empty() {

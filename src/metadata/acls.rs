@@ -79,7 +79,7 @@ impl Patterns {
     }
 
     /// The ACLs of exactly this prefix.
-    pub fn prefixed(&self, prefix: &str) -> Option<&Rules> {
+    pub(crate) fn prefixed(&self, prefix: &str) -> Option<&Rules> {
         self.prefixed.get(prefix)
     }
 
@@ -156,7 +156,7 @@ impl AclsImage {
     }
 
     /// Removes a rule. Returns whether there was one.
-    pub fn remove(&mut self, id: &Uuid) -> bool {
+    pub(crate) fn remove(&mut self, id: &Uuid) -> bool {
         let Some(acl) = self.by_id.remove(id) else { return false };
         self.forget(&acl);
         true

@@ -47,7 +47,7 @@ pub struct ConfigResource {
 
 impl ConfigResource {
     /// The resource `name` of the kind `kind`.
-    pub fn new(kind: ResourceType, name: impl Into<String>) -> Self {
+    pub(crate) fn new(kind: ResourceType, name: impl Into<String>) -> Self {
         Self { kind, name: name.into() }
     }
 }
@@ -141,7 +141,7 @@ impl ConfigsImage {
     }
 
     /// Removes all settings of a resource. Returns whether it had any.
-    pub fn remove(&mut self, kind: ResourceType, name: &str) -> bool {
+    pub(crate) fn remove(&mut self, kind: ResourceType, name: &str) -> bool {
         let Some(names) = self.kinds.get_mut(&kind) else { return false };
         let removed = names.remove(name).is_some();
         if names.is_empty() {

@@ -55,7 +55,7 @@ impl Delta {
     }
 
     /// The changes so far.
-    pub const fn changes(&self) -> &Changes {
+    pub(crate) const fn changes(&self) -> &Changes {
         &self.changes
     }
 

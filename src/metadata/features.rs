@@ -84,7 +84,7 @@ impl Feature {
     }
 
     /// The highest level in Kafka.
-    pub fn latest(&self) -> i16 {
+    pub(crate) fn latest(&self) -> i16 {
         i16::try_from(self.levels.len()).unwrap_or(i16::MAX) - 1
     }
 

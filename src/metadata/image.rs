@@ -131,7 +131,7 @@ impl Removals {
 
 impl Image {
     /// Whether the image is empty.
-    pub fn is_empty(&self) -> bool {
+    pub(crate) fn is_empty(&self) -> bool {
         *self == Self { provenance: self.provenance, ..Self::default() }
     }
 }

@@ -47,12 +47,12 @@ impl Meter {
     }
 
     /// The number of events so far.
-    pub fn count(&self) -> u64 {
+    pub(crate) fn count(&self) -> u64 {
         self.count.load(Ordering::Relaxed)
     }
 
     /// Events per second since the older of two scrapes; 0 at the first.
-    pub fn rate(&self, now: Millis) -> f64 {
+    pub(crate) fn rate(&self, now: Millis) -> f64 {
         self.rate.of(self.count(), now)
     }
 

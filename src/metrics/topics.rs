@@ -50,7 +50,7 @@ impl TopicCounts {
     }
 
     /// A fetch request has been answered with `bytes` of records.
-    pub fn fetched(&self, bytes: usize) {
+    pub(crate) fn fetched(&self, bytes: usize) {
         add(&self.fetch_requests, 1);
         add(&self.bytes_out, bytes);
     }

@@ -65,7 +65,7 @@ impl Drop for Attempt {
 pub type Exchange<'a, T> = Pin<Box<dyn Future<Output = io::Result<T>> + Send + 'a>>;
 
 /// The addresses of a host. IPv4 and IPv6 alternate, because a network often blocks one of them entirely.
-pub async fn addresses(host: impl ToSocketAddrs) -> io::Result<Vec<SocketAddr>> {
+pub(crate) async fn addresses(host: impl ToSocketAddrs) -> io::Result<Vec<SocketAddr>> {
     let found = in_turns(lookup_host(host).await?.collect());
     match found.is_empty() {
         true => Err(io::Error::new(io::ErrorKind::NotFound, "the name has no address")),
@@ -80,7 +80,7 @@ fn in_turns(found: Vec<SocketAddr>) -> Vec<SocketAddr> {
 }
 
 /// Connects to the first of the addresses that accepts. The caller limits the time.
-pub async fn connect(
+pub(crate) async fn connect(
     addresses: Vec<SocketAddr>,
     buffers: Buffers,
 ) -> io::Result<(TcpStream, Attempt)> {
@@ -114,7 +114,7 @@ fn is_refusal(error: &io::Error) -> bool {
 
 /// The result of the first exchange that succeeds, or all errors. The next exchange begins when one fails, or when the
 /// latest has run for `lead`.
-pub async fn first<'a, A: Display + Copy, T>(
+pub(crate) async fn first<'a, A: Display + Copy, T>(
     mut addresses: Vec<A>,
     lead: Duration,
     exchange: &(dyn Fn(A) -> Exchange<'a, T> + Sync),

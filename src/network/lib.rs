@@ -7,7 +7,7 @@ mod fields;
 pub mod tls;
 
 // Connections to hosts with several addresses.
-pub mod dial;
+mod dial;
 
 // HTTP: the client, and the connections of our own servers.
 pub mod http;

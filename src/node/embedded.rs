@@ -44,7 +44,7 @@ impl Node {
     }
 
     /// Waits until it serves clients.
-    pub async fn serving(&self) {
+    pub(crate) async fn serving(&self) {
         self.parts.serving().await;
     }
 
@@ -79,7 +79,7 @@ impl Node {
     }
 
     /// The states of its actors.
-    pub const fn status(&self) -> &StatusTree {
+    pub(crate) const fn status(&self) -> &StatusTree {
         &self.status
     }
 

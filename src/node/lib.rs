@@ -89,7 +89,7 @@ impl Running {
     }
 
     /// The bound address of each listener, by name.
-    pub fn addresses(&self) -> &[(String, std::net::SocketAddr)] {
+    pub(crate) fn addresses(&self) -> &[(String, std::net::SocketAddr)] {
         &self.addresses
     }
 

@@ -21,7 +21,7 @@ pub(crate) fn encode_records(records: &[VersionedRecord]) -> Result<Vec<Bytes>, 
 }
 
 /// Records as one batch, the first at `first`.
-pub fn encode(first: Offset, epoch: LeaderEpoch, now: Millis, records: &[Bytes]) -> Bytes {
+pub(crate) fn encode(first: Offset, epoch: LeaderEpoch, now: Millis, records: &[Bytes]) -> Bytes {
     let mut batch = BatchBuilder::new().base_offset(first).partition_leader_epoch(epoch);
     for record in records {
         batch.append(now, None, Some(record));
@@ -73,7 +73,7 @@ fn decode_one(batch: &Batch<'_>) -> Result<Decoded, Error> {
 /// The whole batches in `bytes`, decoded one by one; an incomplete one at the end is left out.
 ///
 /// Errors: bytes that are no batch, a wrong checksum, a record of an unknown type or version.
-pub fn decode(bytes: &[u8]) -> impl Iterator<Item = Result<Decoded, Error>> {
+pub(crate) fn decode(bytes: &[u8]) -> impl Iterator<Item = Result<Decoded, Error>> {
     split(bytes).map(|batch| {
         let batch = batch.map_err(|error| corrupt(-1, &error))?;
         batch.check_crc().map_err(|error| corrupt(batch.header().base_offset, &error))?;
@@ -84,7 +84,7 @@ pub fn decode(bytes: &[u8]) -> impl Iterator<Item = Result<Decoded, Error>> {
 /// The control records among the whole batches in `bytes`, by offset. Other batches are not decoded.
 ///
 /// Errors: bytes that are no batch, and as for [`decode`].
-pub fn control(bytes: &[u8]) -> Result<Vec<(Offset, Control)>, Error> {
+pub(crate) fn control(bytes: &[u8]) -> Result<Vec<(Offset, Control)>, Error> {
     let mut found = Vec::new();
     for batch in split(bytes) {
         let batch = batch.map_err(|error| corrupt(-1, &error))?;

@@ -37,7 +37,7 @@ impl Control {
     /// Reads one control record.
     ///
     /// Errors: a key or value that is not of its type.
-    pub fn decode(key: Option<&[u8]>, value: Option<&[u8]>) -> Result<Self, Error> {
+    pub(crate) fn decode(key: Option<&[u8]>, value: Option<&[u8]>) -> Result<Self, Error> {
         let corrupt =
             |error: &dyn std::fmt::Display| Error::Corrupt(format!("control record: {error}"));
         let kind = ControlType::parse(key).map_err(|error| corrupt(&error))?;

@@ -34,7 +34,7 @@ use vltava_protocol::types::{LeaderEpoch, Millis, NONE, NodeId, Offset};
 use vltava_runtime::supervision::{Handle, Port, Refused};
 
 /// How many messages may wait for the quorum's actor.
-pub const MAILBOX: usize = 4_096;
+pub(crate) const MAILBOX: usize = 4_096;
 
 /// The receiver of a proposal's answer: the offset of its last record once that is committed.
 pub type ProposalAnswer = oneshot::Receiver<Result<Offset, ErrorCode>>;

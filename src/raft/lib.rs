@@ -87,7 +87,7 @@ pub mod events;
 pub mod control;
 
 // Batches of the metadata log.
-pub mod batch;
+mod batch;
 
 // Repairs damaged files before they are opened.
 mod log_repair;

@@ -60,14 +60,14 @@ impl Presence {
     }
 
     /// Nothing listens at the node's address.
-    pub fn refused(&self, id: NodeId) {
+    pub(crate) fn refused(&self, id: NodeId) {
         let mut nodes = self.0.lock();
         let node = nodes.entry(id).or_default();
         node.refuses = !node.is_connected();
     }
 
     /// Forgets all links, because another node leads and connections to this one mean nothing now.
-    pub fn forget(&self) {
+    pub(crate) fn forget(&self) {
         self.0.lock().clear();
     }
 

@@ -17,7 +17,7 @@ use vltava_protocol::error::Error;
 use vltava_protocol::types::{LeaderEpoch, NONE, NodeId, Uuid};
 
 /// The file's name within the directory of the metadata log.
-pub const FILE: &str = "quorum-state";
+pub(crate) const FILE: &str = "quorum-state";
 
 /// The election state, which a node must not forget.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
@@ -113,7 +113,7 @@ impl ElectionState {
     }
 
     /// The file's text, in the version that goes with `kraft_version`; version 0 names the voters too.
-    pub fn to_text(self, kraft_version: i16, voters: &VoterSet) -> String {
+    pub(crate) fn to_text(self, kraft_version: i16, voters: &VoterSet) -> String {
         let (leader_id, leader_epoch) = (self.leader_id.unwrap_or(NONE), self.epoch);
         let voted_id = self.voted.map_or(NONE, |voted| voted.id);
         let text = if kraft_version == 0 {

@@ -64,12 +64,12 @@ pub struct Voter {
 
 impl Voter {
     /// The address of its listener with this name; of the first if it has none, or the name is empty.
-    pub fn at(&self, listener: &str) -> Option<&Endpoint> {
+    pub(crate) fn at(&self, listener: &str) -> Option<&Endpoint> {
         self.endpoints.iter().find(|at| at.name == listener).or(self.endpoints.first())
     }
 
     /// Whether it supports this level of `kraft.version`.
-    pub const fn supports(&self, level: i16) -> bool {
+    pub(crate) const fn supports(&self, level: i16) -> bool {
         self.kraft_versions.0 <= level && level <= self.kraft_versions.1
     }
 }
@@ -88,7 +88,7 @@ impl fmt::Display for VoterSet {
 
 impl VoterSet {
     /// A set of these voters; of two with the same id the later one counts.
-    pub fn new(voters: impl IntoIterator<Item = Voter>) -> Self {
+    pub(crate) fn new(voters: impl IntoIterator<Item = Voter>) -> Self {
         Self(voters.into_iter().map(|voter| (voter.key.id, voter)).collect())
     }
 
@@ -120,12 +120,12 @@ impl VoterSet {
     }
 
     /// Whether there are none: the node has not found its cluster yet.
-    pub fn is_empty(&self) -> bool {
+    pub(crate) fn is_empty(&self) -> bool {
         self.0.is_empty()
     }
 
     /// Whether `replica` is a voter. The directory counts only if both sides know it.
-    pub fn contains(&self, replica: ReplicaKey) -> bool {
+    pub(crate) fn contains(&self, replica: ReplicaKey) -> bool {
         self.0.get(&replica.id).is_some_and(|voter| {
             let directory_id = voter.key.directory_id;
             directory_id.is_zero()
@@ -153,13 +153,13 @@ impl VoterSet {
     }
 
     /// The set with a further voter; none if the node is in it already.
-    pub fn with(&self, voter: Voter) -> Option<Self> {
+    pub(crate) fn with(&self, voter: Voter) -> Option<Self> {
         let mut voters = self.0.clone();
         voters.insert(voter.key.id, voter).is_none().then_some(Self(voters))
     }
 
     /// The set without this voter; none if it is not in it, or is the only one.
-    pub fn without(&self, key: ReplicaKey) -> Option<Self> {
+    pub(crate) fn without(&self, key: ReplicaKey) -> Option<Self> {
         let mut voters = self.0.clone();
         voters.remove(&key.id).filter(|voter| voter.key == key && !voters.is_empty())?;
         Some(Self(voters))
@@ -167,7 +167,7 @@ impl VoterSet {
 
     /// The set with one voter updated; none if it is not in the set. Voters that are `fixed` by the configuration keep
     /// their addresses, by which the others reach them, but may have another directory after a disk was lost.
-    pub fn updated(&self, voter: Voter, fixed: bool) -> Option<Self> {
+    pub(crate) fn updated(&self, voter: Voter, fixed: bool) -> Option<Self> {
         let mut voters = self.0.clone();
         let is_voter = fixed || self.contains(voter.key);
         let known = voters.get_mut(&voter.key.id).filter(|_| is_voter)?;

@@ -8,7 +8,7 @@ use std::time::{Duration, Instant};
 use parking_lot::Mutex;
 
 /// The logger whose level holds where no other is set.
-pub const ROOT: &str = "root";
+pub(crate) const ROOT: &str = "root";
 
 /// The Kafka loggers that are supported, each with its modules, or with targets that have Kafka's name.
 const LOGGERS: [(&str, &[&str]); 21] = [

@@ -275,7 +275,7 @@ impl Schema {
     }
 
     /// The name for the strategies that name a subject after its record. No indexes mean Protobuf's first message.
-    pub fn record_name(&self, indexes: &[i32]) -> Option<String> {
+    pub(crate) fn record_name(&self, indexes: &[i32]) -> Option<String> {
         match &self.0 {
             Parsed::Avro(schema) => schema.record_name(),
             Parsed::Protobuf(schema) => schema.record_name(indexes),
@@ -357,7 +357,7 @@ impl Schema {
     }
 
     /// A payload without its prefix as JSON, in the form of Confluent's REST proxy and console consumers.
-    pub fn decode(&self, indexes: &[i32], payload: &[u8]) -> Result<Value, SchemaError> {
+    pub(crate) fn decode(&self, indexes: &[i32], payload: &[u8]) -> Result<Value, SchemaError> {
         match &self.0 {
             Parsed::Avro(schema) => schema.decode(payload),
             Parsed::Protobuf(schema) => schema.decode(indexes, payload),
@@ -378,7 +378,7 @@ impl Schema {
     }
 
     /// Appends the payload of a value, without a prefix. After an error `out` is as it was.
-    pub fn encode(
+    pub(crate) fn encode(
         &self,
         indexes: &[i32],
         value: &Value,

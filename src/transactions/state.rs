@@ -42,12 +42,12 @@ impl Status {
     ];
 
     /// The state with this number in Kafka.
-    pub fn from_id(id: i8) -> Option<Self> {
+    pub(crate) fn from_id(id: i8) -> Option<Self> {
         Self::ALL.into_iter().find(|status| status.id() == id)
     }
 
     /// Kafka's number.
-    pub const fn id(self) -> i8 {
+    pub(crate) const fn id(self) -> i8 {
         self as i8
     }
 
@@ -64,7 +64,7 @@ impl Status {
     }
 
     /// Whether Kafka has a state of this name.
-    pub fn is_name(name: &str) -> bool {
+    pub(crate) fn is_name(name: &str) -> bool {
         PASSING_NAMES.contains(&name) || Self::ALL.iter().any(|status| status.name() == name)
     }
 
@@ -111,7 +111,7 @@ pub struct Transaction {
 
 impl Transaction {
     /// The state of a new producer id.
-    pub fn new(producer_id: i64, timeout_ms: i32, now: Millis) -> Self {
+    pub(crate) fn new(producer_id: i64, timeout_ms: i32, now: Millis) -> Self {
         Self {
             producer_id,
             previous_producer_id: NO_PRODUCER_ID,

@@ -14,7 +14,7 @@ mod members;
 pub mod console;
 
 // Records and administration over HTTP.
-pub mod rest;
+mod rest;
 
 // The listener of the schema registry.
 pub mod gateway;

@@ -239,7 +239,7 @@ pub fn is_marked(table: &'static [Key], name: &str, mark: Mark) -> bool {
 }
 
 /// The position of the key called `name` in a table sorted by name.
-pub fn position(table: &[Key], name: &str) -> Option<usize> {
+pub(crate) fn position(table: &[Key], name: &str) -> Option<usize> {
     table.binary_search_by(|key| key.name.cmp(name)).ok()
 }
 

@@ -13,7 +13,7 @@ pub enum Assignor {
 
 impl Assignor {
     /// Its name in requests.
-    pub const fn name(self) -> &'static str {
+    pub(crate) const fn name(self) -> &'static str {
         match self {
             Self::Uniform => "uniform",
             Self::Range => "range",
@@ -21,7 +21,7 @@ impl Assignor {
     }
 
     /// Finds an assignor by its name or by Kafka's class name.
-    pub fn find(name: &str) -> Option<Self> {
+    pub(crate) fn find(name: &str) -> Option<Self> {
         let short = name.strip_prefix("org.apache.kafka.coordinator.group.assignor.");
         match (name, short) {
             ("uniform", _) | (_, Some("UniformAssignor")) => Some(Self::Uniform),

@@ -57,7 +57,7 @@
 //! that brings them, not on another thread.
 
 // The assignors by name.
-pub mod assign;
+pub(crate) mod assign;
 // The checks of a heartbeat.
 mod checks;
 // Classic members of a consumer group.

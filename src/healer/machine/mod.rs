@@ -103,7 +103,7 @@ impl Healer {
     }
 
     /// The controller has refused to change a partition.
-    pub fn refused(&mut self, place: &TopicPartition, why: &str) {
+    pub(crate) fn refused(&mut self, place: &TopicPartition, why: &str) {
         self.skipped(place);
         if !self.memory.is_resting(place) {
             self.memory.rest(place, self.now);
@@ -112,12 +112,12 @@ impl Healer {
     }
 
     /// The change of a partition was not sent, since the partition had changed meanwhile. It may be chosen again.
-    pub fn skipped(&mut self, place: &TopicPartition) {
+    pub(crate) fn skipped(&mut self, place: &TopicPartition) {
         self.progress.retain(|known, progress| known != place || progress.is_cancelled);
     }
 
     /// The moves of a step may not have begun, since the controller did not answer.
-    pub fn interrupted(&mut self, step: &Step) {
+    pub(crate) fn interrupted(&mut self, step: &Step) {
         for (place, _) in step.reassign.iter().filter(|(_, replicas)| replicas.is_some()) {
             self.skipped(place);
         }

@@ -249,7 +249,7 @@ impl Replacement {
     }
 
     /// The segments that it replaces.
-    pub fn segments(&self) -> &[Arc<Segment>] {
+    pub(crate) fn segments(&self) -> &[Arc<Segment>] {
         &self.segments
     }
 
@@ -259,7 +259,7 @@ impl Replacement {
     }
 
     /// The length of its records in bytes.
-    pub const fn size(&self) -> u64 {
+    pub(crate) const fn size(&self) -> u64 {
         self.size
     }
 

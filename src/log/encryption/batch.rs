@@ -31,7 +31,7 @@ const RECORDS_AT: usize = NONCE_AT + NONCE_LEN;
 const OWN_BYTES: usize = 6;
 
 /// The bytes that the stored form has more than the plain batch.
-pub const OVERHEAD: usize = RECORDS_AT - BatchHeader::SIZE + OWN_BYTES + TAG_BYTES;
+pub(crate) const OVERHEAD: usize = RECORDS_AT - BatchHeader::SIZE + OWN_BYTES + TAG_BYTES;
 
 /// Whether the batch with this header is encrypted.
 pub const fn is_encrypted(header: &BatchHeader) -> bool {
@@ -150,7 +150,7 @@ impl DataKey {
 }
 
 /// The plain form of an encrypted control batch, apart from its crc. This needs no key, and authenticates nothing.
-pub fn control_batch(stored: &Batch<'_>) -> Option<Vec<u8>> {
+pub(crate) fn control_batch(stored: &Batch<'_>) -> Option<Vec<u8>> {
     let (header, bytes) = (stored.header(), stored.bytes());
     let end = bytes.len().checked_sub(TAG_BYTES + OWN_BYTES)?;
     let records = bytes.get(RECORDS_AT..end).filter(|_| header.is_control())?;

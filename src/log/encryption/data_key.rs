@@ -59,17 +59,17 @@ impl DataKey {
     }
 
     /// The key's id, which is stored in each batch that it encrypts.
-    pub const fn id(&self) -> u32 {
+    pub(crate) const fn id(&self) -> u32 {
         self.id
     }
 
     /// The name of the master key that wraps it.
-    pub const fn master(&self) -> &Arc<str> {
+    pub(crate) const fn master(&self) -> &Arc<str> {
         &self.master
     }
 
     /// Whether the master keys are unchanged since this key was unwrapped. Otherwise it must be unwrapped again.
-    pub fn is_current(&self, keys: &MasterKeys) -> bool {
+    pub(crate) fn is_current(&self, keys: &MasterKeys) -> bool {
         self.changes == keys.changes()
     }
 }

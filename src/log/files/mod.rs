@@ -29,7 +29,7 @@ pub mod memory;
 pub mod page_cache;
 
 // Reports broken devices and hanging calls.
-pub mod watched;
+pub(crate) mod watched;
 
 /// An entry of a directory.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]

@@ -84,7 +84,7 @@ fn is_miss(error: &io::Error) -> bool {
 
 impl Failures {
     /// The directories `dirs`, none of which has failed.
-    pub fn new(dirs: &[PathBuf], files: &Arc<dyn Files>) -> Arc<Self> {
+    pub(crate) fn new(dirs: &[PathBuf], files: &Arc<dyn Files>) -> Arc<Self> {
         let rooms = dirs.iter().map(|dir| Room::new(dir.clone(), files.clone())).collect();
         let devices = dirs.iter().map(|_| Arc::default()).collect();
         let dirs = dirs.iter().map(|dir| (dir.clone(), AtomicBool::new(false))).collect();
@@ -108,12 +108,12 @@ impl Failures {
     }
 
     /// Whether the directory with the index `at` has failed.
-    pub fn has_failed(&self, at: usize) -> bool {
+    pub(crate) fn has_failed(&self, at: usize) -> bool {
         self.dirs.get(at).is_none_or(|(_, failed)| failed.load(Ordering::SeqCst))
     }
 
     /// Takes a directory offline, and calls the callback of [`Failures::on_failure`] the first time.
-    pub fn fail(&self, at: usize, why: &dyn fmt::Display) {
+    pub(crate) fn fail(&self, at: usize, why: &dyn fmt::Display) {
         let Some((path, failed)) = self.dirs.get(at) else { return };
         if failed.swap(true, Ordering::SeqCst) {
             return;
@@ -126,7 +126,7 @@ impl Failures {
 
     /// Registers `told` as the callback for a failed directory; it runs on the thread that notices. Only the first
     /// registration counts.
-    pub fn on_failure(&self, told: impl Fn() + Send + Sync + 'static) {
+    pub(crate) fn on_failure(&self, told: impl Fn() + Send + Sync + 'static) {
         // Only the first function is kept.
         let _ = self.told.set(Box::new(told));
     }
@@ -162,7 +162,7 @@ pub struct WatchedFiles {
 
 impl WatchedFiles {
     /// Passes all calls on to `files`, and reports broken devices to `failures`.
-    pub fn new(files: Arc<dyn Files>, failures: Arc<Failures>) -> Self {
+    pub(crate) fn new(files: Arc<dyn Files>, failures: Arc<Failures>) -> Self {
         Self { files, failures }
     }
 

@@ -28,12 +28,12 @@ pub struct AppendedBatch {
 
 impl AppendedBatch {
     /// The sequence number of its first record.
-    pub const fn first_sequence(&self) -> i32 {
+    pub(crate) const fn first_sequence(&self) -> i32 {
         decrement_sequence(self.last_sequence, self.offset_delta)
     }
 
     /// The offset of its first record.
-    pub const fn first_offset(&self) -> Offset {
+    pub(crate) const fn first_offset(&self) -> Offset {
         self.last_offset - self.offset_delta as Offset
     }
 }
@@ -80,7 +80,7 @@ impl ProducerEntry {
     }
 
     /// The offset of the last record; none if no batch is known.
-    pub fn last_offset(&self) -> Option<Offset> {
+    pub(crate) fn last_offset(&self) -> Option<Offset> {
         self.last_batch().map(|batch| batch.last_offset)
     }
 
@@ -94,7 +94,7 @@ impl ProducerEntry {
     /// For a transactional batch, only batches of the same transaction count. Early idempotent clients reuse the
     /// sequence number of an unacknowledged batch for other records after an abort. Those would be acknowledged but
     /// never written.
-    pub fn duplicate(&self, header: &BatchHeader) -> Option<AppendedBatch> {
+    pub(crate) fn duplicate(&self, header: &BatchHeader) -> Option<AppendedBatch> {
         if header.producer_epoch != self.epoch {
             return None;
         }
@@ -124,7 +124,7 @@ impl ProducerEntry {
     }
 
     /// Adds a batch of the present epoch.
-    pub fn remember(&mut self, batch: AppendedBatch) {
+    pub(crate) fn remember(&mut self, batch: AppendedBatch) {
         if usize::from(self.count) == BATCHES_MAX {
             self.batches.rotate_left(1);
             self.count -= 1;
@@ -174,7 +174,7 @@ impl ProducerEntry {
     /// Adds the marker that ends the open transaction, and gives the transaction's first offset, if there was one.
     /// `transaction_version` is that of the coordinator's request: from version 2 on a marker has a higher epoch than
     /// its transaction (KIP-890). Errors: `INVALID_PRODUCER_EPOCH`, `TRANSACTION_COORDINATOR_FENCED`.
-    pub fn end_transaction(
+    pub(crate) fn end_transaction(
         &mut self,
         header: &BatchHeader,
         coordinator_epoch: i32,

@@ -144,13 +144,13 @@ pub struct Producers {
 
 impl Producers {
     /// Begins an append. Either all its batches are staged, or none.
-    pub fn begin(&mut self) {
+    pub(crate) fn begin(&mut self) {
         self.undo.clear();
         self.completed_before = self.completed.len();
     }
 
     /// Removes the batches since [`Producers::begin`].
-    pub fn undo(&mut self) {
+    pub(crate) fn undo(&mut self) {
         while let Some((id, before)) = self.undo.pop() {
             match before {
                 Some(entry) => self.staged.insert(id, entry),
@@ -225,18 +225,18 @@ impl Producers {
     }
 
     /// Takes the pending transaction verifications, to hand them to the log that replaces this one.
-    pub fn take_verifications(&mut self) -> Verifications {
+    pub(crate) fn take_verifications(&mut self) -> Verifications {
         std::mem::take(&mut self.verifications)
     }
 
     /// Takes over the pending transaction verifications of the log that this one replaces.
-    pub fn resume_verifications(&mut self, verifications: Verifications) {
+    pub(crate) fn resume_verifications(&mut self, verifications: Verifications) {
         self.verifications = verifications;
     }
 
     /// Begins to verify a transaction that may begin here. Gives the guard that the batch needs once the coordinator
     /// has agreed; none if the transaction is open already. Nothing may be staged. Error: `INVALID_PRODUCER_EPOCH`.
-    pub fn verify(
+    pub(crate) fn verify(
         &mut self,
         beginning: &Beginning,
         now: Millis,
@@ -254,7 +254,7 @@ impl Producers {
 
     /// Keeps the staged state, after the write has succeeded. Gives the completed transactions, each with the last
     /// stable offset after its end.
-    pub fn keep(&mut self) -> Vec<(CompletedTxn, Offset)> {
+    pub(crate) fn keep(&mut self) -> Vec<(CompletedTxn, Offset)> {
         for (id, entry) in self.staged.drain() {
             if let Some(first) = entry.txn_first_offset {
                 self.ongoing.insert(first, id);
@@ -305,7 +305,7 @@ impl Producers {
     }
 
     /// Adds a producer from a snapshot.
-    pub fn load(&mut self, id: i64, entry: ProducerEntry) {
+    pub(crate) fn load(&mut self, id: i64, entry: ProducerEntry) {
         if let Some(first) = entry.txn_first_offset {
             self.ongoing.insert(first, id);
         }
@@ -313,7 +313,7 @@ impl Producers {
     }
 
     /// Removes everything.
-    pub fn clear(&mut self) {
+    pub(crate) fn clear(&mut self) {
         *self = Self::default();
     }
 
@@ -340,7 +340,7 @@ impl Producers {
     /// Removes producers that have not written for `expiration_ms` and have no open transaction. This goes by record
     /// timestamps, which may already be old when they are written. So producers that have written since the last call
     /// stay.
-    pub fn expire(&mut self, now: Millis, expiration_ms: Millis) {
+    pub(crate) fn expire(&mut self, now: Millis, expiration_ms: Millis) {
         let latest = self.entries.values().filter_map(ProducerEntry::last_offset).max();
         let before = std::mem::replace(&mut self.latest, latest);
         self.entries.retain(|_, entry| {
@@ -360,7 +360,7 @@ impl Producers {
     }
 
     /// The producers by id, in no particular order.
-    pub fn active(&self) -> impl ExactSizeIterator<Item = (i64, &ProducerEntry)> {
+    pub(crate) fn active(&self) -> impl ExactSizeIterator<Item = (i64, &ProducerEntry)> {
         self.entries.iter().map(|(id, entry)| (*id, entry))
     }
 
@@ -381,23 +381,23 @@ impl Producers {
     }
 
     /// The number of producers.
-    pub fn len(&self) -> usize {
+    pub(crate) fn len(&self) -> usize {
         self.entries.len()
     }
 
     /// Whether there are no producers.
-    pub fn is_empty(&self) -> bool {
+    pub(crate) fn is_empty(&self) -> bool {
         self.entries.is_empty()
     }
 
     /// Whether there are no producers, and no verification was ever started.
-    pub fn is_blank(&self) -> bool {
+    pub(crate) fn is_blank(&self) -> bool {
         self.is_empty() && self.verifications.is_unused()
     }
 }
 
 /// Whether a producer has not written for `expiration_ms`, and has no open transaction.
-pub fn is_expired(entry: &ProducerEntry, now: Millis, expiration_ms: Millis) -> bool {
+pub(crate) fn is_expired(entry: &ProducerEntry, now: Millis, expiration_ms: Millis) -> bool {
     entry.txn_first_offset.is_none() && now.saturating_sub(entry.last_timestamp) >= expiration_ms
 }
 

@@ -21,7 +21,7 @@ impl Segment {
 
     /// The transactions that were aborted in this segment, by the offsets of their markers. The first call may read the
     /// whole segment; the writer goes on meanwhile.
-    pub fn aborted(self: &Arc<Self>) -> Result<Arc<Vec<AbortedTxn>>, Error> {
+    pub(crate) fn aborted(self: &Arc<Self>) -> Result<Arc<Vec<AbortedTxn>>, Error> {
         if let Some(known) = self.known_aborted() {
             return Ok(known);
         }

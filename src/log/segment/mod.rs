@@ -64,7 +64,7 @@ impl Place {
     }
 
     /// The directory's path.
-    pub fn dir(&self) -> Arc<PathBuf> {
+    pub(crate) fn dir(&self) -> Arc<PathBuf> {
         self.dir.load_full()
     }
 
@@ -123,7 +123,7 @@ pub struct Segment {
 
 impl Segment {
     /// Creates a segment without records.
-    pub fn create(place: &Arc<Place>, base_offset: Offset) -> Result<Arc<Self>, Error> {
+    pub(crate) fn create(place: &Arc<Place>, base_offset: Offset) -> Result<Arc<Self>, Error> {
         let segment = Arc::new(Self {
             offsets: Index::empty(),
             times: Index::empty(),
@@ -141,7 +141,7 @@ impl Segment {
     }
 
     /// An existing segment whose file has `size` bytes. No file is opened.
-    pub fn existing(place: &Arc<Place>, base_offset: Offset, size: u64) -> Arc<Self> {
+    pub(crate) fn existing(place: &Arc<Place>, base_offset: Offset, size: u64) -> Arc<Self> {
         let verified = Verified::cold(size);
         Arc::new(Self { verified, ..Self::resting(place, base_offset, size) })
     }
@@ -209,7 +209,7 @@ impl Segment {
     }
 
     /// The present path of its file with `suffix`.
-    pub fn path(&self, suffix: &str) -> PathBuf {
+    pub(crate) fn path(&self, suffix: &str) -> PathBuf {
         let mut name = names::file(self.base_offset, suffix);
         if self.deleted.load(Ordering::Acquire) {
             name.push_str(names::DELETED);
@@ -262,7 +262,7 @@ impl Segment {
     }
 
     /// Whether the file is open.
-    pub fn is_open(&self) -> bool {
+    pub(crate) fn is_open(&self) -> bool {
         self.file.load().is_some()
     }
 
@@ -277,7 +277,7 @@ impl Segment {
     }
 
     /// Frees the memory of index entries that are in the files.
-    pub fn rest(&self) {
+    pub(crate) fn rest(&self) {
         self.offsets.rest();
         self.times.rest();
     }

@@ -15,7 +15,7 @@ use vltava_protocol::wire::records::NO_TIMESTAMP;
 impl Segment {
     /// The newest timestamp. If it is not in memory, it is the last entry of the time index, unless the last batches
     /// contradict that.
-    pub fn newest(&self) -> Result<Newest, Error> {
+    pub(crate) fn newest(&self) -> Result<Newest, Error> {
         if let Some(newest) = *self.newest.lock() {
             return Ok(newest);
         }

@@ -331,7 +331,7 @@ impl PartitionView {
 
     /// Moves the high watermark, and wakes its waiters. Only the log calls this (`Log::set_high_watermark`), because
     /// the last stable offset depends on its transactions.
-    pub fn set_high_watermark(&self, offset: Offset) {
+    pub(crate) fn set_high_watermark(&self, offset: Offset) {
         let stable = self.last_stable_offset();
         self.high_watermark.store(offset, Ordering::SeqCst);
         self.waiters.moved(Watch::HighWatermark, offset);

@@ -41,7 +41,7 @@ impl InitiatorExchange {
     }
 
     /// The first message to the server.
-    pub fn first(&mut self) -> Result<Vec<u8>, String> {
+    pub(crate) fn first(&mut self) -> Result<Vec<u8>, String> {
         /// The checksum type that holds GSS-API flags instead of a checksum.
         const FLAGS: i64 = 0x8003;
         /// The GSS-API flags for mutual authentication and integrity.
@@ -69,7 +69,7 @@ impl InitiatorExchange {
     }
 
     /// The answer to the server's message. None: the exchange is complete.
-    pub fn step(&mut self, challenge: &[u8]) -> Result<Option<Vec<u8>>, String> {
+    pub(crate) fn step(&mut self, challenge: &[u8]) -> Result<Option<Vec<u8>>, String> {
         match std::mem::replace(&mut self.state, State::Over) {
             State::Asked { microseconds, subkey, sequence } => {
                 let proof = self.proof(challenge, microseconds)?;

@@ -81,7 +81,7 @@ struct Tickets {
 
 impl Login {
     /// Reads the configuration of a client. `options` are those of `Krb5LoginModule`.
-    pub fn load(options: &Options, settings: Lookup<'_>) -> Result<Self, String> {
+    pub(crate) fn load(options: &Options, settings: Lookup<'_>) -> Result<Self, String> {
         let conf = Krb5Conf::load(settings)?;
         let service = service_name(options, settings)?;
         let source = Source::load(options, &conf)?;
@@ -103,7 +103,7 @@ impl Login {
 
     /// Begins an exchange with the service on `host`. Without a valid ticket it asks a KDC first. A valid one is
     /// renewed in the background.
-    pub async fn begin(
+    pub(crate) async fn begin(
         self: &Arc<Self>,
         host: &str,
         now_ms: Millis,

@@ -42,7 +42,7 @@ pub enum Cause {
 
 impl Cause {
     /// Every cause, so that a metric can begin at 0 for each.
-    pub const ALL: [Self; 14] = [
+    pub(crate) const ALL: [Self; 14] = [
         Self::Expired,
         Self::NotYetValid,
         Self::UnknownAuthority,

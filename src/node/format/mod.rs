@@ -40,7 +40,7 @@ pub enum Failure {
 
 impl Failure {
     /// An `IllegalArgumentException`.
-    pub fn illegal_argument(message: impl AsRef<str>) -> Self {
+    pub(crate) fn illegal_argument(message: impl AsRef<str>) -> Self {
         Self::Exception("java.lang.IllegalArgumentException", message.as_ref().to_owned())
     }
 

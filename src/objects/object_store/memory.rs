@@ -114,7 +114,7 @@ impl Memory {
     }
 
     /// The number of attempts at requests so far.
-    pub fn requests(&self) -> u64 {
+    pub(crate) fn requests(&self) -> u64 {
         self.content.lock().requests
     }
 

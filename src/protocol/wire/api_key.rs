@@ -195,7 +195,7 @@ impl ApiKey {
     }
 
     /// Whether requests of `version` are flexible.
-    pub fn is_flexible(self, version: i16) -> bool {
+    pub(crate) fn is_flexible(self, version: i16) -> bool {
         self.row().flexible.is_some_and(|first| version >= first)
     }
 

@@ -135,7 +135,7 @@ impl Message for Flush {
 
 impl QuorumActor {
     /// The actor behind `quorum`.
-    pub fn new(spec: QuorumSpec, quorum: Quorum, watch: DeathWatch) -> Self {
+    pub(crate) fn new(spec: QuorumSpec, quorum: Quorum, watch: DeathWatch) -> Self {
         Self {
             spec,
             quorum,

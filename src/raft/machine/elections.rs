@@ -37,7 +37,7 @@ const EPOCHS: RangeInclusive<LeaderEpoch> = 0..=1 << 30;
 /// Requests of other nodes.
 impl Machine {
     /// Answers a request of the election protocol. The answer may be sent only after the effects are carried out.
-    pub fn elect(
+    pub(crate) fn elect(
         &mut self,
         request: &ElectionRequest,
         now: Millis,

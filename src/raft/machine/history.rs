@@ -43,12 +43,12 @@ impl History {
     }
 
     /// The level of `kraft.version`: 0 if the voters are configuration, 1 if they are in the log.
-    pub fn kraft_version(&self) -> i16 {
+    pub(crate) fn kraft_version(&self) -> i16 {
         self.versions.last().map_or(0, |(_, version)| *version)
     }
 
     /// The voters in effect.
-    pub fn voters(&self) -> &Arc<VoterSet> {
+    pub(crate) fn voters(&self) -> &Arc<VoterSet> {
         let in_log = self.sets.last().filter(|_| self.kraft_version() > 0);
         in_log.map_or(&self.fixed, |(_, voters)| voters)
     }
@@ -65,14 +65,14 @@ impl History {
     }
 
     /// The level and the voters that the log named before `end`.
-    pub fn at(&self, end: Offset) -> (i16, Option<&VoterSet>) {
+    pub(crate) fn at(&self, end: Offset) -> (i16, Option<&VoterSet>) {
         let version = before(&self.versions, end).copied().unwrap_or(0);
         let voters = before(&self.sets, end).filter(|_| version > 0);
         (version, voters.map(|voters| &**voters))
     }
 
     /// Takes in the control record at `offset`.
-    pub fn add(&mut self, offset: Offset, control: &Control) {
+    pub(crate) fn add(&mut self, offset: Offset, control: &Control) {
         match control {
             Control::KraftVersion(version) => self.versions.push((offset, *version)),
             Control::Voters(voters) => self.sets.push((offset, Arc::new(voters.clone()))),
@@ -81,7 +81,7 @@ impl History {
     }
 
     /// The log is cut at `end`.
-    pub fn truncate(&mut self, end: Offset) {
+    pub(crate) fn truncate(&mut self, end: Offset) {
         self.versions.retain(|(offset, _)| *offset < end);
         self.sets.retain(|(offset, _)| *offset < end);
     }

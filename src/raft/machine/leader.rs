@@ -114,7 +114,7 @@ pub struct Leader {
 
 impl Leader {
     /// A leader that will write its first record at `epoch_start`.
-    pub const fn new(epoch: LeaderEpoch, epoch_start: Offset) -> Self {
+    pub(crate) const fn new(epoch: LeaderEpoch, epoch_start: Offset) -> Self {
         Self {
             epoch,
             epoch_start,
@@ -265,7 +265,7 @@ impl Leader {
     }
 
     /// `replica` holds everything before `end`, while the leader's log ends at `leader_end`.
-    pub fn fetched(&mut self, replica: ReplicaKey, end: Offset, leader_end: Offset, now: Millis) {
+    pub(crate) fn fetched(&mut self, replica: ReplicaKey, end: Offset, leader_end: Offset, now: Millis) {
         self.replicas.entry(replica).or_insert(Progress::UNKNOWN).fetched(end, leader_end, now);
     }
 
@@ -282,7 +282,7 @@ impl Leader {
 
     /// Moves the high watermark to what a majority of `voters` holds; the new one if it moved. `me` has synced up to
     /// `synced`.
-    pub fn advance(&mut self, voters: &VoterSet, me: ReplicaKey, synced: Offset) -> Option<Offset> {
+    pub(crate) fn advance(&mut self, voters: &VoterSet, me: ReplicaKey, synced: Offset) -> Option<Offset> {
         let mut ends: Vec<Offset> = voters
             .iter()
             .map(
@@ -299,7 +299,7 @@ impl Leader {
     }
 
     /// The voters and the observers with their progress, for DescribeQuorum. The leader itself is always up to date.
-    pub fn describe(
+    pub(crate) fn describe(
         &self,
         voters: &VoterSet,
         me: ReplicaKey,

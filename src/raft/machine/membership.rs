@@ -14,12 +14,12 @@ use vltava_protocol::types::{Millis, Offset};
 
 impl Settings {
     /// Whether this node is a controller, and so may vote some day.
-    pub const fn is_controller(&self) -> bool {
+    pub(crate) const fn is_controller(&self) -> bool {
         !self.endpoints.is_empty()
     }
 
     /// This node as a voter.
-    pub fn voter(&self) -> Voter {
+    pub(crate) fn voter(&self) -> Voter {
         let endpoints = self.endpoints.clone();
         Voter { key: self.me, endpoints, kraft_versions: KRAFT_VERSIONS }
     }

@@ -12,10 +12,10 @@
 pub(super) mod changes;
 pub(super) mod elections;
 pub(super) mod following;
-pub mod history;
+pub(crate) mod history;
 pub mod leader;
 pub(super) mod membership;
-pub mod role;
+pub(crate) mod role;
 pub mod shape;
 pub mod step;
 pub(super) mod transitions;
@@ -86,7 +86,7 @@ pub struct Machine {
 
 impl Machine {
     /// A node that remembers `state` and has a log of this `shape`, which names the voters of `history`.
-    pub fn new(
+    pub(crate) fn new(
         settings: Settings,
         history: History,
         state: ElectionState,
@@ -132,22 +132,22 @@ impl Machine {
     }
 
     /// The node's role.
-    pub const fn role(&self) -> &Role {
+    pub(crate) const fn role(&self) -> &Role {
         &self.role
     }
 
     /// The outline of the log.
-    pub const fn shape(&self) -> &Shape {
+    pub(crate) const fn shape(&self) -> &Shape {
         &self.shape
     }
 
     /// The current voters.
-    pub fn voters(&self) -> &Arc<VoterSet> {
+    pub(crate) fn voters(&self) -> &Arc<VoterSet> {
         self.history.voters()
     }
 
     /// The voters and the level of `kraft.version` by offset.
-    pub const fn history(&self) -> &History {
+    pub(crate) const fn history(&self) -> &History {
         &self.history
     }
 
@@ -160,17 +160,17 @@ impl Machine {
     }
 
     /// This replica.
-    pub const fn me(&self) -> ReplicaKey {
+    pub(crate) const fn me(&self) -> ReplicaKey {
         self.settings.me
     }
 
     /// The current epoch.
-    pub const fn epoch(&self) -> LeaderEpoch {
+    pub(crate) const fn epoch(&self) -> LeaderEpoch {
         self.role.epoch()
     }
 
     /// The leader and the current epoch.
-    pub fn leader(&self) -> LeaderAndEpoch {
+    pub(crate) fn leader(&self) -> LeaderAndEpoch {
         let leader_id = match &self.role {
             Role::Unattached(_) | Role::Candidate(_) | Role::Resigned(_) => None,
             Role::Prospective(Prospective { leader_id, .. }) => *leader_id,
@@ -197,12 +197,12 @@ impl Machine {
     }
 
     /// Everything before this is committed, as far as the node knows.
-    pub const fn high_watermark(&self) -> Option<Offset> {
+    pub(crate) const fn high_watermark(&self) -> Option<Offset> {
         self.committed
     }
 
     /// Whether this node has all records that were committed when the leader first answered.
-    pub fn has_caught_up(&self) -> bool {
+    pub(crate) fn has_caught_up(&self) -> bool {
         let leader = self.role.known_leader();
         leader.is_none_or(|leader| leader.goal.is_some() && self.committed >= leader.goal)
     }
@@ -226,7 +226,7 @@ impl Machine {
     ///
     /// # Panics
     /// When an invariant of the quorum is broken: then this node must not go on.
-    pub fn step(&mut self, event: Event, now: Millis) -> Vec<Effect> {
+    pub(crate) fn step(&mut self, event: Event, now: Millis) -> Vec<Effect> {
         self.with_invariant_checks(|machine| machine.take_in(event, now))
     }
 
@@ -443,7 +443,7 @@ impl Machine {
     }
 
     /// Compares the log of a replica that fetches with this one, and counts what the replica holds.
-    pub fn fetch(
+    pub(crate) fn fetch(
         &mut self,
         replica: Option<ReplicaKey>,
         epoch: LeaderEpoch,
@@ -470,7 +470,7 @@ impl Machine {
     }
 
     /// Checks a request for a part of a snapshot. A voter that fetches one follows the leader.
-    pub fn fetch_snapshot(
+    pub(crate) fn fetch_snapshot(
         &mut self,
         replica: Option<ReplicaKey>,
         epoch: LeaderEpoch,

@@ -28,7 +28,7 @@ pub struct Ballot(BTreeMap<NodeId, Option<bool>>);
 
 impl Ballot {
     /// An election among `voters`, in which `own` votes for itself.
-    pub fn new(voters: &VoterSet, own: NodeId) -> Self {
+    pub(crate) fn new(voters: &VoterSet, own: NodeId) -> Self {
         Self(
             voters
                 .iter()
@@ -38,7 +38,7 @@ impl Ballot {
     }
 
     /// Counts the vote of `voter`. A granted vote stays granted, and votes of non-voters do not count.
-    pub fn record(&mut self, voter: NodeId, granted: bool) {
+    pub(crate) fn record(&mut self, voter: NodeId, granted: bool) {
         if let Some(vote) = self.0.get_mut(&voter) {
             *vote = Some(granted || *vote == Some(true));
         }
@@ -55,7 +55,7 @@ impl Ballot {
     }
 
     /// Whether a majority is out of reach, whatever the open votes are.
-    pub fn is_lost(&self) -> bool {
+    pub(crate) fn is_lost(&self) -> bool {
         let refused = self.0.values().filter(|vote| **vote == Some(false)).count();
         self.0.len() - refused <= self.0.len() / 2
     }
@@ -84,7 +84,7 @@ pub struct KnownLeader {
 
 impl KnownLeader {
     /// A leader that this node has not fetched from yet.
-    pub const fn new(id: NodeId, deadline: Millis) -> Self {
+    pub(crate) const fn new(id: NodeId, deadline: Millis) -> Self {
         Self {
             id,
             high_watermark: None,
@@ -269,7 +269,7 @@ impl Resigned {
 
 impl Role {
     /// The current epoch.
-    pub const fn epoch(&self) -> LeaderEpoch {
+    pub(crate) const fn epoch(&self) -> LeaderEpoch {
         match self {
             Self::Unattached(role) => role.epoch,
             Self::Prospective(role) => role.epoch,
@@ -300,7 +300,7 @@ impl Role {
     }
 
     /// The role in the words of Kafka's metric `current-state`.
-    pub const fn name(&self) -> &'static str {
+    pub(crate) const fn name(&self) -> &'static str {
         match self {
             Self::Unattached(Unattached { voted: Some(_), .. }) => "unattached-voted",
             Self::Unattached(_) => "unattached",

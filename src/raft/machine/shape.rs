@@ -88,12 +88,12 @@ impl Shape {
     }
 
     /// The end of the log with its epoch.
-    pub fn end(&self) -> OffsetAndEpoch {
+    pub(crate) fn end(&self) -> OffsetAndEpoch {
         OffsetAndEpoch::new(self.end, self.last_epoch())
     }
 
     /// `count` records of `epoch` are appended; the offset of the first.
-    pub fn append(&mut self, epoch: LeaderEpoch, count: Offset) -> Offset {
+    pub(crate) fn append(&mut self, epoch: LeaderEpoch, count: Offset) -> Offset {
         debug_assert!(count > 0, "an append must have at least one record");
         debug_assert!(
             epoch >= self.last_epoch(),
@@ -109,7 +109,7 @@ impl Shape {
     }
 
     /// Everything from `offset` on is gone.
-    pub fn truncate(&mut self, offset: Offset) {
+    pub(crate) fn truncate(&mut self, offset: Offset) {
         self.epochs.retain(|&(_, start)| start < offset);
         self.end = self.end.min(offset);
         self.synced = self.synced.min(offset);
@@ -152,7 +152,7 @@ impl Shape {
     }
 
     /// Compares this log with that of a fetcher at `position` (KIP-595, KIP-630).
-    pub fn compare(&self, position: OffsetAndEpoch) -> Compared {
+    pub(crate) fn compare(&self, position: OffsetAndEpoch) -> Compared {
         let OffsetAndEpoch { offset, epoch } = position;
         // Below the log's start there are only snapshots. At the start a fetcher can go on only if it has the records
         // of the oldest snapshot's last epoch. An empty log gets the latest snapshot even if all records are here: that

@@ -79,7 +79,7 @@ const fn position(id: SnapshotId) -> OffsetAndEpoch {
 }
 
 /// The snapshot that a position names.
-pub const fn snapshot_id(at: OffsetAndEpoch) -> SnapshotId {
+pub(crate) const fn snapshot_id(at: OffsetAndEpoch) -> SnapshotId {
     SnapshotId { offset: at.offset, epoch: at.epoch }
 }
 
@@ -164,17 +164,17 @@ impl Store {
     }
 
     /// The log's writer.
-    pub const fn log(&self) -> &Log {
+    pub(crate) const fn log(&self) -> &Log {
         &self.log
     }
 
     /// The directory.
-    pub fn dir(&self) -> &Path {
+    pub(crate) fn dir(&self) -> &Path {
         &self.dir
     }
 
     /// The file system.
-    pub const fn files(&self) -> &Arc<dyn Files> {
+    pub(crate) const fn files(&self) -> &Arc<dyn Files> {
         &self.files
     }
 
@@ -276,7 +276,7 @@ impl Store {
     }
 
     /// Appends whole batches that have their offsets and epochs.
-    pub fn append(&mut self, batches: &Bytes, now: Millis) -> Result<(), Error> {
+    pub(crate) fn append(&mut self, batches: &Bytes, now: Millis) -> Result<(), Error> {
         self.log.append_as_follower(batches, NONE, now).map(drop)
     }
 
@@ -288,19 +288,19 @@ impl Store {
     }
 
     /// Records that a flush task has completed.
-    pub fn flushed(&mut self, task: &FlushTask, now: Millis) {
+    pub(crate) fn flushed(&mut self, task: &FlushTask, now: Millis) {
         self.log.flushed(task, now);
     }
 
     /// Syncs the whole log on the calling thread.
-    pub fn flush(&mut self, now: Millis) -> Result<Offset, Error> {
+    pub(crate) fn flush(&mut self, now: Millis) -> Result<Offset, Error> {
         self.log.flush(self.log.log_end_offset(), now)?;
         Ok(self.log.log_end_offset())
     }
 
     /// Truncates the log. Snapshots that reach further contain records that were lost for good. They are deleted first,
     /// or the next start would continue from them. True if there were any.
-    pub fn truncate(&mut self, to: Offset, now: Millis) -> Result<bool, Error> {
+    pub(crate) fn truncate(&mut self, to: Offset, now: Millis) -> Result<bool, Error> {
         let kept = self.snapshots.partition_point(|id| id.offset <= to);
         let covered = self.snapshots[..kept].last().map_or(0, |latest| latest.offset);
         if self.log.log_start_offset() > covered {
@@ -329,14 +329,14 @@ impl Store {
     }
 
     /// Moves the high watermark that readers see.
-    pub fn set_high_watermark(&mut self, offset: Offset) {
+    pub(crate) fn set_high_watermark(&mut self, offset: Offset) {
         self.log.set_high_watermark(offset);
     }
 
     /// Some of the batches from `from` on, up to `up_to`; none at the end.
     ///
     /// Errors: `Io`, `Corrupt`.
-    pub fn read(&self, from: Offset, up_to: Offset) -> Result<Vec<Decoded>, Error> {
+    pub(crate) fn read(&self, from: Offset, up_to: Offset) -> Result<Vec<Decoded>, Error> {
         let data = self.log.view().read(from, READ_BYTES, true, up_to)?;
         let bytes = data.to_vec()?;
         let mut batches = Vec::new();
@@ -353,7 +353,7 @@ impl Store {
     /// transaction is open there, the state before that transaction.
     ///
     /// Errors: `Io`, `Corrupt`.
-    pub fn load(&self, high_watermark: Offset) -> Result<Image, Error> {
+    pub(crate) fn load(&self, high_watermark: Offset) -> Result<Image, Error> {
         let usable = self.snapshots.iter().rfind(|id| id.offset <= high_watermark);
         let mut loader = Loader::default();
         let mut from = 0;
@@ -385,7 +385,7 @@ impl Store {
     }
 
     /// The snapshots, oldest first.
-    pub fn snapshots(&self) -> &[SnapshotId] {
+    pub(crate) fn snapshots(&self) -> &[SnapshotId] {
         &self.snapshots
     }
 
@@ -394,7 +394,7 @@ impl Store {
     /// snapshot stays. Returns the log's new start and the oldest snapshot left, if anything was deleted.
     ///
     /// Errors: `Io`.
-    pub fn clean(&mut self, now: Millis) -> Result<Option<(Offset, OffsetAndEpoch)>, Error> {
+    pub(crate) fn clean(&mut self, now: Millis) -> Result<Option<(Offset, OffsetAndEpoch)>, Error> {
         let mut changed = None;
         while let [oldest, next, ..] = self.snapshots[..] {
             if oldest.offset >= self.log.log_start_offset() && !self.is_excess(oldest, now)? {
@@ -491,14 +491,14 @@ fn name_topic(files: &dyn Files, dir: &Path) -> Result<(), Error> {
 }
 
 /// The log position of an image whose last batch is `batch`.
-pub const fn provenance(batch: &CommittedBatch) -> Provenance {
+pub(crate) const fn provenance(batch: &CommittedBatch) -> Provenance {
     Provenance { offset: batch.last, epoch: batch.epoch, timestamp: batch.timestamp }
 }
 
 /// Replays a batch's records.
 ///
 /// Errors: `Corrupt` for a record that contradicts the image.
-pub fn replay(loader: &mut Loader, batch: &CommittedBatch) -> Result<(), Error> {
+pub(crate) fn replay(loader: &mut Loader, batch: &CommittedBatch) -> Result<(), Error> {
     batch.records.iter().try_for_each(|record| loader.replay(record))
 }
 

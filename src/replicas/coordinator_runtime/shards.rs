@@ -193,7 +193,7 @@ impl<M: Machine> Shards<M> {
     }
 
     /// Passes new metadata to every shard.
-    pub fn image_changed(&self, image: &Arc<Image>) {
+    pub(crate) fn image_changed(&self, image: &Arc<Image>) {
         for shard in self.state.load().led.values() {
             if shard.handle.try_send(ImageChanged(image.clone())).is_err() {
                 tracing::debug!(

@@ -86,7 +86,7 @@ fn count(counter: &AtomicU64, more: usize) {
 
 impl Diskless {
     /// Creates the state for one run of the broker. It sends no request.
-    pub fn new(storage: Archive, cluster_id: &str, config: &Config) -> Arc<Self> {
+    pub(crate) fn new(storage: Archive, cluster_id: &str, config: &Config) -> Arc<Self> {
         let bytes = |number: i32| number.unsigned_abs() as usize;
         let time = |ms: i32| Duration::from_millis(ms.unsigned_abs().into());
         let cache_bytes = usize::try_from(config.diskless_cache_bytes()).unwrap_or(usize::MAX);

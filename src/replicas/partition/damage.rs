@@ -126,7 +126,7 @@ impl Replica {
     }
 
     /// Records that a repair has ended. If it failed, it is not tried again with the same leader.
-    pub fn repaired(&self, is_whole: bool) {
+    pub(crate) fn repaired(&self, is_whole: bool) {
         let mut damage = self.damage.lock();
         if is_whole {
             *damage = None;

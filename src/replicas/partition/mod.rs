@@ -48,7 +48,7 @@
 
 // A replica, as the rest of the node sees it.
 pub mod replica;
-pub mod settings;
+pub(crate) mod settings;
 pub mod table;
 
 // The actor that owns and writes the log.
@@ -61,7 +61,7 @@ pub mod writers;
 pub mod disk_health;
 
 // A replica's dealings with the other replicas of its partition.
-pub mod damage;
+pub(crate) mod damage;
 mod deletion;
 mod leadership_check;
 mod leading;
@@ -86,7 +86,7 @@ mod compaction;
 // Moves to other log directories, and the throttle for all replica copying.
 pub mod future_log;
 pub mod mover_actor;
-pub mod throttle;
+pub(crate) mod throttle;
 
 // Retention, syncs and checkpoints.
 mod upkeep;

@@ -85,7 +85,7 @@ pub struct Replica {
 
 impl Replica {
     /// A replica that does not lead, and whose log is not open.
-    pub fn new(
+    pub(crate) fn new(
         name: TopicPartition,
         id: TopicIdPartition,
         devices: Arc<[Arc<Device>]>,
@@ -122,7 +122,7 @@ impl Replica {
     }
 
     /// The index of the partition's thread, out of `threads`.
-    pub fn thread(&self, threads: usize) -> usize {
+    pub(crate) fn thread(&self, threads: usize) -> usize {
         // Neighbouring partitions of a topic get different threads. The result for a partition never changes.
         let hash = self
             .name
@@ -269,12 +269,12 @@ impl Replica {
     }
 
     /// Whether this node follows the leader of `epoch`. Only then its log may take that leader's records.
-    pub fn follows(&self, epoch: LeaderEpoch) -> bool {
+    pub(crate) fn follows(&self, epoch: LeaderEpoch) -> bool {
         self.view.leadership() == (false, epoch)
     }
 
     /// The log's topic id, leader epoch and replication according to the metadata.
-    pub fn owner(&self) -> Owner {
+    pub(crate) fn owner(&self) -> Owner {
         let (leads, epoch) = self.view.leadership();
         // The log records this epoch. A mirror's source may use the same number, which would hide where two replicas
         // diverge.

@@ -32,7 +32,7 @@ pub struct ReplicaSettings {
 
 impl ReplicaSettings {
     /// The settings of a topic on this node.
-    pub fn new(config: Arc<LogConfig>, broker: &Config) -> Self {
+    pub(crate) fn new(config: Arc<LogConfig>, broker: &Config) -> Self {
         let log = Arc::new(log_settings(&config, broker));
         let replication = Limits {
             isr_min: usize::try_from(config.min_insync_replicas).unwrap_or(1),
@@ -114,7 +114,7 @@ impl TopicSettings {
     }
 
     /// The settings of a topic that sets `overrides`, on a node with the configuration `broker`.
-    pub fn of(
+    pub(crate) fn of(
         &mut self,
         broker: &Arc<Config>,
         overrides: Option<&BTreeMap<String, String>>,

@@ -123,7 +123,7 @@ impl PartitionTable {
     }
 
     /// The replicas that pass `filter`, in no particular order. Cheaper than [`PartitionTable::all`] if few do.
-    pub fn filtered(&self, filter: impl Fn(&Replica) -> bool) -> Vec<Arc<Replica>> {
+    pub(crate) fn filtered(&self, filter: impl Fn(&Replica) -> bool) -> Vec<Arc<Replica>> {
         self.replicas.load().by_id.values().filter(|replica| filter(replica)).cloned().collect()
     }
 

@@ -15,7 +15,7 @@ pub struct Throttle {
 
 impl Throttle {
     /// Adds `bytes` that were copied at `now`. `rate` is in bytes per second.
-    pub fn spend(&mut self, bytes: usize, rate: i64, now: Millis) {
+    pub(crate) fn spend(&mut self, bytes: usize, rate: i64, now: Millis) {
         if rate == i64::MAX {
             *self = Self::default();
             return;
@@ -26,7 +26,7 @@ impl Throttle {
     }
 
     /// The time in ms before more bytes may be copied.
-    pub fn wait_ms(&self, rate: i64, now: Millis) -> Millis {
+    pub(crate) fn wait_ms(&self, rate: i64, now: Millis) -> Millis {
         if rate == i64::MAX { 0 } else { self.owed(rate, now) / rate.max(1) }
     }
 

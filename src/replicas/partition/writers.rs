@@ -19,7 +19,7 @@ impl Writers {
     }
 
     /// One thread for all log directories.
-    pub fn sharing(thread: ArbiterHandle) -> Self {
+    pub(crate) fn sharing(thread: ArbiterHandle) -> Self {
         Self::new(vec![vec![thread]])
     }
 

@@ -108,7 +108,7 @@ impl RemoteSegments {
 
     /// The finished remote segment that has `offset` in this leader epoch; of several, the one that has most of the
     /// epoch.
-    pub fn find(&self, offset: Offset, epoch: LeaderEpoch) -> Option<&RemoteSegment> {
+    pub(crate) fn find(&self, offset: Offset, epoch: LeaderEpoch) -> Option<&RemoteSegment> {
         let reach = |copy: &RemoteSegment| {
             let run = copy.runs().find(|(own, offsets)| *own == epoch && offsets.contains(&offset));
             run.map(|(_, offsets)| (offsets.end, copy.last_epoch()))
@@ -158,7 +158,7 @@ impl RemoteSegments {
 
     /// The finished remote segment with the record at `offset` of a log with these epochs. Of several, one without
     /// diverging records after that offset is preferred, and then the one that reaches furthest.
-    pub fn at(&self, offset: Offset, epochs: &Epochs) -> Option<&RemoteSegment> {
+    pub(crate) fn at(&self, offset: Offset, epochs: &Epochs) -> Option<&RemoteSegment> {
         let found = self.around(offset).map(|copy| (copy.agrees_until(offset, epochs), copy));
         let agreeing = found.filter(|(until, _)| *until > offset);
         agreeing

@@ -87,7 +87,7 @@ pub struct Fetcher {
 
 impl Fetcher {
     /// A fetcher that has not begun.
-    pub fn new(spec: FetcherSpec, watch: DeathWatch) -> Self {
+    pub(crate) fn new(spec: FetcherSpec, watch: DeathWatch) -> Self {
         let counts = spec.metrics.replication.of(spec.id.0, spec.id.1);
         Self { spec, counts, _watch: watch }
     }

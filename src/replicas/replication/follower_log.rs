@@ -15,7 +15,7 @@ use vltava_runtime::faults;
 
 /// The position of a log. The leader learns from it that this replica has all records before its end. After a crash
 /// some may be missing, so the end is before them. During a repair it is before the next damaged record.
-pub fn position(log: &Log) -> Position {
+pub(crate) fn position(log: &Log) -> Position {
     let start = log.log_start_offset();
     let end = match log.repair_offset() {
         Some(damaged) => damaged,
@@ -55,7 +55,7 @@ fn last_epoch(log: &Log, end: Offset) -> LeaderEpoch {
 ///
 /// # Errors
 /// Those of the log, and `UNKNOWN_SERVER_ERROR` for a task without effect.
-pub fn carry_out(
+pub(crate) fn carry_out(
     log: &mut Log,
     task: Task,
     leader_epoch: LeaderEpoch,

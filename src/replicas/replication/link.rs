@@ -59,7 +59,7 @@ pub struct Link {
 
 impl Link {
     /// A link without an address.
-    pub fn new(
+    pub(crate) fn new(
         id: FetcherId,
         config: Arc<ArcSwap<Config>>,
         broker_epoch: Arc<dyn Fn() -> i64 + Send + Sync>,
@@ -97,12 +97,12 @@ impl Link {
     }
 
     /// The connection, while there is one.
-    pub const fn connection(&self) -> Option<&Arc<Connection>> {
+    pub(crate) const fn connection(&self) -> Option<&Arc<Connection>> {
         self.connection.as_ref()
     }
 
     /// The time of the next call to [`Link::proceed`]; none if only the end of the step under way can lead to another.
-    pub fn deadline(&self, machine: &Machine) -> Option<Millis> {
+    pub(crate) fn deadline(&self, machine: &Machine) -> Option<Millis> {
         match self.stepping {
             Some(_) => self.overtaken_at(machine),
             None => machine.grace_end(),
@@ -190,7 +190,7 @@ impl Link {
     }
 
     /// Waits for the end of the step under way; for ever without one. Cancellation safe.
-    pub async fn step(&mut self) -> Step {
+    pub(crate) async fn step(&mut self) -> Step {
         match &mut self.stepping {
             Some(step) => step.await,
             None => std::future::pending().await,

@@ -122,7 +122,7 @@ pub struct Machine {
 
 impl Machine {
     /// A machine without partitions.
-    pub fn new(backoff_ms: Millis) -> Self {
+    pub(crate) fn new(backoff_ms: Millis) -> Self {
         Self {
             partitions: BTreeMap::new(),
             session: Session::default(),
@@ -144,7 +144,7 @@ impl Machine {
     }
 
     /// Follows exactly these partitions from now on. A partition with another leader epoch starts over.
-    pub fn assign(&mut self, assignment: &Assignment, now: Millis) {
+    pub(crate) fn assign(&mut self, assignment: &Assignment, now: Millis) {
         let known = self.partitions.keys().copied();
         let gone: Vec<_> = known.filter(|id| !assignment.contains_key(id)).collect();
         for id in gone {
@@ -266,7 +266,7 @@ impl Machine {
     }
 
     /// The time of the next call to [`Machine::wake`]; none without a reason for one.
-    pub fn deadline(&self) -> Option<Millis> {
+    pub(crate) fn deadline(&self) -> Option<Millis> {
         self.delayed.first().map(|(until, _)| *until)
     }
 
@@ -294,7 +294,7 @@ impl Machine {
     }
 
     /// Retries the partitions whose backoff has ended.
-    pub fn wake(&mut self, now: Millis) {
+    pub(crate) fn wake(&mut self, now: Millis) {
         while let Some((_, id)) = self.delayed.first().copied().filter(|(until, _)| *until <= now) {
             self.hand_out(id, Task::Locate, now);
         }
@@ -302,7 +302,7 @@ impl Machine {
 
     /// How long the next request may wait for records. It is shortened for partitions that are not in the request: one
     /// that is retried soon, or a busy one. The longer a partition has been busy, the less likely that ends soon.
-    pub fn time_limit_ms(&self, mut wait_max_ms: Millis, now: Millis) -> Millis {
+    pub(crate) fn time_limit_ms(&self, mut wait_max_ms: Millis, now: Millis) -> Millis {
         if self.busy > 0 {
             let since = if self.awaited > 0 { self.busy_since } else { self.late_since };
             wait_max_ms = wait_max_ms.min((now - since).max(GRACE_MS));
@@ -328,7 +328,7 @@ impl Machine {
     }
 
     /// The next request.
-    pub fn request(&mut self) -> Outline {
+    pub(crate) fn request(&mut self) -> Outline {
         if std::mem::take(&mut self.awaited) > 0 {
             self.late_since = self.busy_since;
         }
@@ -352,7 +352,7 @@ impl Machine {
     }
 
     /// The leader did not answer the last request.
-    pub fn unanswered(&mut self) {
+    pub(crate) fn unanswered(&mut self) {
         self.session.failed(None);
     }
 
@@ -360,7 +360,7 @@ impl Machine {
     ///
     /// # Errors
     /// The error of the whole request.
-    pub fn answered(&mut self, response: FetchResponse, now: Millis) -> Result<(), ErrorCode> {
+    pub(crate) fn answered(&mut self, response: FetchResponse, now: Millis) -> Result<(), ErrorCode> {
         if let Some(code) = error_of(response.error_code) {
             self.session.failed(Some(code));
             return Err(code);
@@ -434,7 +434,7 @@ impl Machine {
     }
 
     /// A job is done. A partition that still lags then pauses for `pause_ms`, to keep to a quota.
-    pub fn done(
+    pub(crate) fn done(
         &mut self,
         id: TopicIdPartition,
         leader_epoch: LeaderEpoch,
@@ -503,17 +503,17 @@ impl Machine {
     }
 
     /// The committed records that each partition lacks, once the leader has answered.
-    pub fn lags(&self) -> impl Iterator<Item = (&TopicIdPartition, &Followed, Offset)> {
+    pub(crate) fn lags(&self) -> impl Iterator<Item = (&TopicIdPartition, &Followed, Offset)> {
         self.partitions.iter().filter_map(|(id, one)| Some((id, &one.followed, one.lag?)))
     }
 
     /// The number of partitions that it follows.
-    pub fn partition_count(&self) -> usize {
+    pub(crate) fn partition_count(&self) -> usize {
         self.partitions.len()
     }
 
     /// The number of partitions that get no records because of errors.
-    pub fn failed(&self) -> usize {
+    pub(crate) fn failed(&self) -> usize {
         let is_failed = |one: &&Partition| one.errors > 0 || one.phase == Phase::Outdated;
         self.partitions.values().filter(is_failed).count()
     }

@@ -19,9 +19,9 @@ use vltava_protocol::wire::messages::list_offsets::{
 pub(crate) const FETCH_VERSION_MAX: i16 = 17;
 
 /// The timestamp that stands for the end of a log.
-pub const LATEST: i64 = -1;
+pub(crate) const LATEST: i64 = -1;
 /// The timestamp that stands for the start of a log.
-pub const EARLIEST: i64 = -2;
+pub(crate) const EARLIEST: i64 = -2;
 
 /// The identity and the limits of a follower.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -40,7 +40,7 @@ pub struct Follower {
 
 impl Follower {
     /// The follower of this configuration.
-    pub fn of(config: &Config) -> Self {
+    pub(crate) fn of(config: &Config) -> Self {
         Self {
             node_id: config.node_id(),
             max_wait_ms: config.replica_fetch_wait_max_ms(),
@@ -52,7 +52,7 @@ impl Follower {
 
     /// The Fetch request in `version`. `broker_epoch` tells the incarnations of this broker apart (KIP-903). The leader
     /// may wait for records as long as `max_wait_ms`.
-    pub fn fetch(
+    pub(crate) fn fetch(
         &self,
         outline: Outline,
         max_wait_ms: Millis,
@@ -115,7 +115,7 @@ impl Follower {
     }
 
     /// Asks the leader for one end of the logs of `partitions`: [`EARLIEST`] or [`LATEST`].
-    pub fn list_offsets(
+    pub(crate) fn list_offsets(
         &self,
         partitions: &[(TopicIdPartition, Followed)],
         timestamp: i64,
@@ -162,7 +162,7 @@ pub(super) fn found_in(
 }
 
 /// The offset range of one partition, from the responses for its earliest and latest offsets.
-pub fn range_of(
+pub(crate) fn range_of(
     (earliest, latest): (&ListOffsetsResponse, &ListOffsetsResponse),
     id: &TopicIdPartition,
     followed: &Followed,

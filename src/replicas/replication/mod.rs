@@ -31,19 +31,19 @@
 
 mod damage;
 mod evicting;
-pub mod follower_log;
-pub mod link;
-pub mod messages;
-pub mod position;
+mod follower_log;
+mod link;
+mod messages;
+mod position;
 pub mod quota;
 pub mod session;
-pub mod targets;
+mod targets;
 mod tiered;
 
-pub mod machine;
+mod machine;
 
 // Fetches partitions from one leader.
-pub mod fetcher_actor;
+mod fetcher_actor;
 
 // Gives the fetchers their work.
 pub mod manager_actor;

@@ -47,19 +47,19 @@ pub struct Plan {
 
 impl Plan {
     /// The plan of the broker `node_id` before the first image.
-    pub fn new(node_id: NodeId) -> Self {
+    pub(crate) fn new(node_id: NodeId) -> Self {
         let (image, addresses, targets) = (Arc::default(), BTreeMap::new(), BTreeMap::new());
         Self { node_id, image, addresses, fetchers: 0, targets }
     }
 
     /// The work of each fetcher that has some.
-    pub const fn targets(&self) -> &BTreeMap<FetcherId, Target> {
+    pub(crate) const fn targets(&self) -> &BTreeMap<FetcherId, Target> {
         &self.targets
     }
 
     /// Takes over a new image: the broker follows the partitions that another broker leads which is alive and has the
     /// listener `listener`.
-    pub fn update(&mut self, image: &Arc<Image>, listener: &str, fetchers: usize) {
+    pub(crate) fn update(&mut self, image: &Arc<Image>, listener: &str, fetchers: usize) {
         let before = std::mem::replace(&mut self.image, image.clone());
         let addresses = self.addresses_in(image, listener);
         if (&addresses, fetchers) != (&self.addresses, self.fetchers) {

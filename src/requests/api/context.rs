@@ -129,12 +129,12 @@ impl Mute {
     }
 
     /// The end of the mute; none if the connection is not muted.
-    pub fn until(&self) -> Option<Instant> {
+    pub(crate) fn until(&self) -> Option<Instant> {
         if self.is_on() { *self.until.lock() } else { None }
     }
 
     /// Mutes the connection for `time` from now, or extends the mute.
-    pub fn hold(&self, time: Duration) {
+    pub(crate) fn hold(&self, time: Duration) {
         let end = Instant::now() + time;
         let mut until = self.until.lock();
         *until = Some(until.map_or(end, |known| known.max(end)));
@@ -162,7 +162,7 @@ impl Session {
     }
 
     /// The peer's address as Kafka prints it: `/127.0.0.1`.
-    pub fn client_host(&self) -> String {
+    pub(crate) fn client_host(&self) -> String {
         format!("/{}", self.host)
     }
 

@@ -21,7 +21,7 @@ pub struct Moment(Option<Instant>);
 
 impl Moment {
     /// The time.
-    pub fn now(&mut self) -> Instant {
+    pub(crate) fn now(&mut self) -> Instant {
         *self.0.get_or_insert_with(Instant::now)
     }
 }
@@ -82,13 +82,13 @@ impl Measured {
     }
 
     /// The API for the metrics.
-    pub const fn slot(&self) -> ApiSlot {
+    pub(crate) const fn slot(&self) -> ApiSlot {
         self.slot
     }
 
     /// Polls the handler, and records the time once the answer is ready. `moment` is read only after the handler has
     /// run.
-    pub fn poll(
+    pub(crate) fn poll(
         &mut self,
         cx: &mut Context<'_>,
         metrics: &Metrics,

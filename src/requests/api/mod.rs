@@ -46,12 +46,12 @@
 
 pub mod answer;
 pub mod authentication;
-pub mod authorize;
+pub(crate) mod authorize;
 pub mod context;
 mod handlers;
-pub mod measured;
+pub(crate) mod measured;
 pub mod problems;
-pub mod table;
+mod table;
 
 pub mod auto_create;
 mod config_changes;

@@ -58,7 +58,7 @@ pub struct Event {
 
 impl Event {
     /// The result of a decision.
-    pub const fn result(is_allowed: bool) -> &'static str {
+    pub(crate) const fn result(is_allowed: bool) -> &'static str {
         if is_allowed { "allowed" } else { "denied" }
     }
 
@@ -92,12 +92,12 @@ impl Audit {
 
     /// Whether an event with this result is recorded. Events about the audit topic itself are not, or each record would
     /// cause another.
-    pub fn wants(&self, is_allowed: bool, resource: &str) -> bool {
+    pub(crate) fn wants(&self, is_allowed: bool, resource: &str) -> bool {
         !is_allowed || self.has_allowed && resource != self.topic
     }
 
     /// Queues an event, unless the queue is full.
-    pub fn record(&self, mut event: Event) {
+    pub(crate) fn record(&self, mut event: Event) {
         let texts =
             [&mut event.principal, &mut event.client_id, &mut event.resource, &mut event.reason];
         for text in texts {

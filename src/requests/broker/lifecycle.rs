@@ -181,7 +181,7 @@ pub struct Lifecycle {
 
 impl Lifecycle {
     /// A broker that has not started. `previous_epoch` is the epoch of its last registration, if it shut down cleanly.
-    pub const fn new(settings: Settings, previous_epoch: Option<i64>) -> Self {
+    pub(crate) const fn new(settings: Settings, previous_epoch: Option<i64>) -> Self {
         let epoch = match previous_epoch {
             Some(epoch) => epoch,
             None => -1,
@@ -208,17 +208,17 @@ impl Lifecycle {
     }
 
     /// The broker's state.
-    pub const fn state(&self) -> State {
+    pub(crate) const fn state(&self) -> State {
         self.state
     }
 
     /// The epoch of this registration; −1 before the first.
-    pub const fn epoch(&self) -> i64 {
+    pub(crate) const fn epoch(&self) -> i64 {
         if self.registered { self.epoch } else { -1 }
     }
 
     /// Handles one event.
-    pub fn step(&mut self, event: Event, now: Millis) -> Vec<Effect> {
+    pub(crate) fn step(&mut self, event: Event, now: Millis) -> Vec<Effect> {
         let mut effects = Vec::new();
         match event {
             Event::Start => {

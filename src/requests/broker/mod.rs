@@ -43,7 +43,7 @@
 pub mod assignments_actor;
 
 // The reports of brokers for the healer, and its status.
-pub mod healer_reports;
+pub(crate) mod healer_reports;
 
 // Proposes in-sync sets to the controller.
 pub mod in_sync_actor;
@@ -58,13 +58,13 @@ pub mod lifecycle_actor;
 pub mod publisher_actor;
 
 // Decides when a controller registers.
-pub mod registrar;
+mod registrar;
 
 // Runs the registrar.
 pub mod registrar_actor;
 
 // Decides when a snapshot of the metadata is due.
-pub mod snapshots;
+mod snapshots;
 
 // Counts in-sync sets that shrink and grow.
 mod in_sync_changes;

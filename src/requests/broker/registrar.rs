@@ -53,7 +53,7 @@ pub struct Registrar {
 
 impl Event {
     /// Whether `image` has the registration of the controller `id` with this incarnation id.
-    pub fn published(image: &Image, id: NodeId, incarnation_id: Uuid) -> Self {
+    pub(crate) fn published(image: &Image, id: NodeId, incarnation_id: Uuid) -> Self {
         let registration = image.cluster.controllers.get(&id);
         let version = image.features.metadata_version;
         Self::Published {
@@ -66,7 +66,7 @@ impl Event {
 
 impl Registrar {
     /// Handles one event.
-    pub fn step(&mut self, event: Event, now: Millis) -> Option<Effect> {
+    pub(crate) fn step(&mut self, event: Event, now: Millis) -> Option<Effect> {
         match event {
             Event::Published { supported, registered } => {
                 self.wanted = supported && !registered;

@@ -16,7 +16,7 @@ pub struct SnapshotSchedule {
 
 impl SnapshotSchedule {
     /// A schedule that begins at `now`, with the values of the two settings. An interval of 0 turns it off.
-    pub fn new(bytes_max: i64, interval_ms: Millis, now: Millis) -> Self {
+    pub(crate) fn new(bytes_max: i64, interval_ms: Millis, now: Millis) -> Self {
         let bytes_max = u64::try_from(bytes_max).unwrap_or(0).max(1);
         Self {
             bytes_max,
@@ -27,17 +27,17 @@ impl SnapshotSchedule {
     }
 
     /// Counts the `bytes` of log that a loaded state has beyond its snapshot.
-    pub const fn loaded(&mut self, bytes: u64) {
+    pub(crate) const fn loaded(&mut self, bytes: u64) {
         self.bytes = bytes;
     }
 
     /// Counts newly committed bytes.
-    pub const fn committed(&mut self, bytes: u64) {
+    pub(crate) const fn committed(&mut self, bytes: u64) {
         self.bytes = self.bytes.saturating_add(bytes);
     }
 
     /// Whether a snapshot is due. If so, counting starts again.
-    pub fn take(&mut self, now: Millis) -> bool {
+    pub(crate) fn take(&mut self, now: Millis) -> bool {
         let waited = self.interval_ms.is_some_and(|interval| now - self.last >= interval);
         let due = self.bytes >= self.bytes_max || waited && self.bytes > 0;
         if due {

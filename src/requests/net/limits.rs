@@ -55,7 +55,7 @@ pub struct ListenerBounds {
 
 impl ListenerBounds {
     /// No limits.
-    pub const NONE: Self = Self { max: usize::MAX, creation_rate: usize::MAX, is_for_nodes: false };
+    pub(crate) const NONE: Self = Self { max: usize::MAX, creation_rate: usize::MAX, is_for_nodes: false };
 }
 
 /// The counters that all listeners of a node share.
@@ -168,7 +168,7 @@ impl ConnectionLimits {
     }
 
     /// The current number of connections.
-    pub fn count(&self) -> usize {
+    pub(crate) fn count(&self) -> usize {
         self.count.load(Ordering::Relaxed)
     }
 
@@ -193,7 +193,7 @@ impl ConnectionLimits {
     }
 
     /// Counts a connection from `ip`; none if that address has too many.
-    pub fn admit(self: &Arc<Self>, listener: &Arc<str>, ip: IpAddr) -> Option<Counted> {
+    pub(crate) fn admit(self: &Arc<Self>, listener: &Arc<str>, ip: IpAddr) -> Option<Counted> {
         // A socket for IPv6 shows clients of IPv4 with a mapped address.
         let ip = ip.to_canonical();
         let bounds = self.bounds.load();

@@ -52,7 +52,7 @@ pub const PLANTED: [&str; 34] = [
 
 /// No mistake can be planted in a released binary.
 #[cfg(not(any(debug_assertions, feature = "faults")))]
-pub const PLANTED: [&str; 0] = [];
+pub(crate) const PLANTED: [&str; 0] = [];
 
 #[cfg(any(debug_assertions, feature = "faults"))]
 thread_local! {
@@ -74,11 +74,11 @@ pub fn is_planted(name: &str) -> bool {
 
 /// Nothing can be planted in a released binary.
 #[cfg(not(any(debug_assertions, feature = "faults")))]
-pub fn plant_here(_: Option<&'static str>) {}
+pub(crate) fn plant_here(_: Option<&'static str>) {}
 
 /// Nothing is planted in a released binary.
 #[cfg(not(any(debug_assertions, feature = "faults")))]
 #[inline(always)]
-pub const fn is_planted(_: &str) -> bool {
+pub(crate) const fn is_planted(_: &str) -> bool {
     false
 }

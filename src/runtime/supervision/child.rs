@@ -159,7 +159,7 @@ impl Child {
     }
 
     /// Sets when it is started again.
-    pub fn restart(mut self, restart: Restart) -> Self {
+    pub(crate) fn restart(mut self, restart: Restart) -> Self {
         self.restart = restart;
         self
     }

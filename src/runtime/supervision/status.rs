@@ -28,7 +28,7 @@ pub enum State {
 
 impl State {
     /// The word for it in every output.
-    pub const fn name(self) -> &'static str {
+    pub(crate) const fn name(self) -> &'static str {
         match self {
             Self::Running => "running",
             Self::Stopping => "stopping",
@@ -156,7 +156,7 @@ impl StatusTree {
     }
 
     /// The name of the actor at the top.
-    pub fn name(&self) -> &str {
+    pub(crate) fn name(&self) -> &str {
         &self.0.name
     }
 

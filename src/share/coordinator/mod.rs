@@ -23,7 +23,7 @@
 //! * The start offset of a partition goes back only when its state is initialized again.
 
 // Ranges of records, and how they are combined.
-pub mod batches;
+mod batches;
 // The common shape of the requests.
 pub mod by_partition;
 // One shard of the share coordinator.
@@ -40,7 +40,7 @@ pub mod persister;
 // The keys and values of `__share_group_state`.
 mod records;
 // The requests and replies of a shard.
-pub mod request;
+mod request;
 // Requests to the shards of this node.
 pub mod service;
 // The settings of the share coordinator.

@@ -56,12 +56,12 @@ impl Persister {
     }
 
     /// Reads the state of share partitions, and fences their earlier leaders.
-    pub async fn read(&self, request: ReadShareGroupStateRequest) -> ReadShareGroupStateResponse {
+    pub(crate) async fn read(&self, request: ReadShareGroupStateRequest) -> ReadShareGroupStateResponse {
         self.ask(request).await
     }
 
     /// Writes changes of the state of share partitions.
-    pub async fn write(
+    pub(crate) async fn write(
         &self,
         request: WriteShareGroupStateRequest,
     ) -> WriteShareGroupStateResponse {

@@ -96,7 +96,7 @@ pub struct ShareState {
 
 impl ShareState {
     /// The state after the first record about a partition.
-    pub fn new(now: Snapshot, at: Offset) -> Self {
+    pub(crate) fn new(now: Snapshot, at: Offset) -> Self {
         Self {
             leader_epoch_max: now.leader_epoch,
             state_epoch_max: now.state_epoch,
@@ -107,7 +107,7 @@ impl ShareState {
     }
 
     /// Applies a later snapshot. `updates_max` is the number of updates after which a snapshot is due.
-    pub fn replace(&mut self, now: Snapshot, at: Offset, updates_max: i32) {
+    pub(crate) fn replace(&mut self, now: Snapshot, at: Offset, updates_max: i32) {
         self.leader_epoch_max = self.leader_epoch_max.max(now.leader_epoch);
         self.state_epoch_max = self.state_epoch_max.max(now.state_epoch);
         if self.updates >= updates_max {
@@ -118,7 +118,7 @@ impl ShareState {
     }
 
     /// Applies an update.
-    pub fn update(&mut self, update: &Update) {
+    pub(crate) fn update(&mut self, update: &Update) {
         let now = &mut self.now;
         if update.start_offset != Offset::from(NONE) {
             now.start_offset = update.start_offset;

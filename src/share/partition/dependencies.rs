@@ -65,7 +65,7 @@ impl DeadLetters {
     }
 
     /// The first range of dead letters at or after `from`.
-    pub fn next(&self, from: Offset) -> Option<GivenUp> {
+    pub(crate) fn next(&self, from: Offset) -> Option<GivenUp> {
         let at = self.given_up.partition_point(|some| some.last < from);
         self.given_up.get(at).map(|some| GivenUp { first: some.first.max(from), ..*some })
     }

@@ -42,7 +42,7 @@ impl DeadLetters {
     /// A batch with the dead letters of the records from `from` to `last`, of at most `bytes_max` if it has more than
     /// one. Also returns the offset at which the next batch starts. A dead letter has its record's key and value if
     /// `originals` has them.
-    pub fn batch(
+    pub(crate) fn batch(
         &self,
         (from, last): (Offset, Offset),
         originals: &BTreeMap<Offset, Original>,

@@ -280,7 +280,7 @@ impl SharePartition {
     }
 
     /// Whether it delivers no records: another leader, or another state, may have replaced it.
-    pub fn is_over(&self) -> bool {
+    pub(crate) fn is_over(&self) -> bool {
         let valid_in = self.valid_in.load(Ordering::Acquire);
         self.has_ended() || self.replica.check_reader(NONE, false) != Ok(valid_in)
     }

@@ -15,7 +15,7 @@ use vltava_protocol::backoff::Backoff;
 use vltava_protocol::types::Millis;
 
 /// The setting of a group that names the topic of its dead letters.
-pub const DEAD_LETTER_TOPIC: &str = "errors.deadletterqueue.topic.name";
+pub(crate) const DEAD_LETTER_TOPIC: &str = "errors.deadletterqueue.topic.name";
 /// The level of `share.version` that has dead-letter queues.
 const WITH_DEAD_LETTERS: i16 = 2;
 

@@ -103,12 +103,12 @@ impl Mechanism {
     }
 
     /// `HMAC` of RFC 5802.
-    pub fn hmac(self, key: &[u8], text: &[u8]) -> Vec<u8> {
+    pub(crate) fn hmac(self, key: &[u8], text: &[u8]) -> Vec<u8> {
         hmac::sign(&hmac::Key::new(self.algorithm(), key), text).as_ref().to_vec()
     }
 
     /// `H` of RFC 5802.
-    pub fn hash(self, bytes: &[u8]) -> Vec<u8> {
+    pub(crate) fn hash(self, bytes: &[u8]) -> Vec<u8> {
         digest::digest(self.algorithm().digest_algorithm(), bytes).as_ref().to_vec()
     }
 

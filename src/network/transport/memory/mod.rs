@@ -5,7 +5,7 @@
 //! delays are derived from the seed.
 
 // The two ends of a connection.
-pub mod ends;
+mod ends;
 
 // One direction of a connection.
 mod pipe;
@@ -209,7 +209,7 @@ fn refused() -> io::Error {
 
 impl Host {
     /// Its address.
-    pub const fn ip(&self) -> IpAddr {
+    pub(crate) const fn ip(&self) -> IpAddr {
         self.ip
     }
 
@@ -232,7 +232,7 @@ impl Host {
     }
 
     /// Connects to `ip:port`. Never completes if the host does not answer.
-    pub async fn connect(&self, address: &str) -> io::Result<Stream> {
+    pub(crate) async fn connect(&self, address: &str) -> io::Result<Stream> {
         let to: SocketAddr = address.parse().map_err(io::Error::other)?;
         loop {
             let arrival = {
@@ -291,12 +291,12 @@ pub struct Listener {
 
 impl Listener {
     /// The bound address.
-    pub const fn address(&self) -> SocketAddr {
+    pub(crate) const fn address(&self) -> SocketAddr {
         self.address
     }
 
     /// The next connection and its peer. Never completes once the host's incarnation has ended.
-    pub async fn accept(&self) -> (Stream, SocketAddr) {
+    pub(crate) async fn accept(&self) -> (Stream, SocketAddr) {
         poll_fn(|cx| {
             let mut state = self.host.network.0.lock();
             if !state.is_up(self.host.ip, self.host.incarnation) {

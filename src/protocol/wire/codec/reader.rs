@@ -48,17 +48,17 @@ impl Reader {
     }
 
     /// All remaining bytes. The position stays.
-    pub fn rest(&self) -> Bytes {
+    pub(crate) fn rest(&self) -> Bytes {
         self.bytes.slice(self.position..)
     }
 
     /// Whether the message being read is flexible: compact lengths, tagged fields.
-    pub fn is_flexible(&self) -> bool {
+    pub(crate) fn is_flexible(&self) -> bool {
         self.flexible
     }
 
     /// Sets whether the following bytes are flexible.
-    pub fn set_flexible(&mut self, flexible: bool) {
+    pub(crate) fn set_flexible(&mut self, flexible: bool) {
         self.flexible = flexible;
     }
 
@@ -68,7 +68,7 @@ impl Reader {
 
     /// The next `N` bytes.
     #[inline]
-    pub fn array<const N: usize>(&mut self) -> Result<[u8; N], DecodeError> {
+    pub(crate) fn array<const N: usize>(&mut self) -> Result<[u8; N], DecodeError> {
         let array = *self.left().first_chunk::<N>().ok_or(DecodeError::Truncated)?;
         self.position += N;
         Ok(array)
@@ -96,7 +96,7 @@ impl Reader {
 
     /// A signed byte.
     #[inline]
-    pub fn i8(&mut self) -> Result<i8, DecodeError> {
+    pub(crate) fn i8(&mut self) -> Result<i8, DecodeError> {
         self.array().map(i8::from_be_bytes)
     }
 
@@ -114,7 +114,7 @@ impl Reader {
 
     /// Eight bytes, signed.
     #[inline]
-    pub fn i64(&mut self) -> Result<i64, DecodeError> {
+    pub(crate) fn i64(&mut self) -> Result<i64, DecodeError> {
         self.array().map(i64::from_be_bytes)
     }
 
@@ -150,12 +150,12 @@ impl Reader {
 
     /// The number of tagged fields that follow. A number beyond 2^31 counts as 0, as in Kafka.
     #[inline]
-    pub fn tag_count(&mut self) -> Result<i32, DecodeError> {
+    pub(crate) fn tag_count(&mut self) -> Result<i32, DecodeError> {
         self.uvarint().map(|count| count as i32)
     }
 
     /// The number and the stated size of a tagged field.
-    pub fn tag(&mut self) -> Result<(u32, usize), DecodeError> {
+    pub(crate) fn tag(&mut self) -> Result<(u32, usize), DecodeError> {
         let tag = self.uvarint()?;
         let size = self.uvarint()? as i32;
         Ok((tag, usize::try_from(size).map_err(|_| DecodeError::Truncated)?))

@@ -19,7 +19,7 @@ struct RawTags {
 
 impl UnknownTags {
     /// The number of fields.
-    pub fn len(&self) -> usize {
+    pub(crate) fn len(&self) -> usize {
         self.0.as_ref().map_or(0, |raw| raw.count)
     }
 
@@ -43,7 +43,7 @@ impl UnknownTags {
     }
 
     /// Number and body of each, in order.
-    pub fn iter(&self) -> impl Iterator<Item = (u32, &[u8])> {
+    pub(crate) fn iter(&self) -> impl Iterator<Item = (u32, &[u8])> {
         let mut rest = self.0.as_ref().map_or(&[][..], |raw| &raw.bytes[..]);
         std::iter::from_fn(move || {
             let (tag, size) = (take_unsigned(&mut rest)?, take_unsigned(&mut rest)?);
@@ -53,7 +53,7 @@ impl UnknownTags {
 
     /// Writes the fields with numbers from `from` up to, but not including `to`: a known tagged field of the struct
     /// comes next.
-    pub fn write(&self, writer: &mut Writer, from: u32, to: u32) -> Result<(), EncodeError> {
+    pub(crate) fn write(&self, writer: &mut Writer, from: u32, to: u32) -> Result<(), EncodeError> {
         if self.is_empty() {
             return Ok(());
         }

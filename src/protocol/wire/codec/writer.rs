@@ -33,7 +33,7 @@ impl Writer {
     }
 
     /// Whether nothing is written yet.
-    pub fn is_empty(&self) -> bool {
+    pub(crate) fn is_empty(&self) -> bool {
         self.buffer.is_empty()
     }
 
@@ -92,7 +92,7 @@ impl Writer {
 
     /// A signed byte.
     #[inline]
-    pub fn i8(&mut self, value: i8) {
+    pub(crate) fn i8(&mut self, value: i8) {
         self.buffer.put_i8(value);
     }
 
@@ -110,7 +110,7 @@ impl Writer {
 
     /// Eight bytes, signed.
     #[inline]
-    pub fn i64(&mut self, value: i64) {
+    pub(crate) fn i64(&mut self, value: i64) {
         self.buffer.put_i64(value);
     }
 

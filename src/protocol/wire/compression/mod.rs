@@ -106,7 +106,7 @@ enum Sink {
 
 impl Compressor {
     /// A compressor that appends to `out`.
-    pub fn new(compression: Compression, out: Vec<u8>) -> io::Result<Self> {
+    pub(crate) fn new(compression: Compression, out: Vec<u8>) -> io::Result<Self> {
         Ok(Self(match compression.codec {
             Codec::None => Sink::None(out),
             Codec::Gzip => {
@@ -133,7 +133,7 @@ impl Compressor {
     }
 
     /// The length of the output so far, which is a lower bound of the final one.
-    pub fn written(&self) -> usize {
+    pub(crate) fn written(&self) -> usize {
         match &self.0 {
             Sink::None(out) => out.len(),
             Sink::Gzip(encoder) => encoder.get_ref().len(),
@@ -144,7 +144,7 @@ impl Compressor {
     }
 
     /// Ends the stream, and returns the buffer with the compressed bytes appended.
-    pub fn finish(self) -> io::Result<Vec<u8>> {
+    pub(crate) fn finish(self) -> io::Result<Vec<u8>> {
         match self.0 {
             Sink::None(out) => Ok(out),
             Sink::Gzip(encoder) => encoder.finish(),
@@ -192,7 +192,7 @@ enum Source<'a> {
 
 impl<'a> Decompressor<'a> {
     /// A reader of `data` that ends after `limit` bytes. Fails at once if `data` does not begin like this codec.
-    pub fn new(codec: Codec, data: &'a [u8], limit: u64) -> io::Result<Self> {
+    pub(crate) fn new(codec: Codec, data: &'a [u8], limit: u64) -> io::Result<Self> {
         let source = match codec {
             Codec::None => Source::None(data),
             Codec::Gzip => {

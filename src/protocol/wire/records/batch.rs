@@ -82,7 +82,7 @@ impl Payload<'_> {
     }
 
     /// The decompressed bytes.
-    pub fn bytes(&self) -> &[u8] {
+    pub(crate) fn bytes(&self) -> &[u8] {
         &self.data
     }
 }

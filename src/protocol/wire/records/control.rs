@@ -46,7 +46,7 @@ impl ControlType {
     }
 
     /// The type with this number.
-    pub const fn from_id(id: i16) -> Self {
+    pub(crate) const fn from_id(id: i16) -> Self {
         match id {
             0 => Self::Abort,
             1 => Self::Commit,

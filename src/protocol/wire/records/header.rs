@@ -7,7 +7,7 @@ use crate::types::{LeaderEpoch, Millis, Offset};
 use crate::wire::compression::Codec;
 
 /// No producer: the batch is not idempotent.
-pub const NO_PRODUCER_ID: i64 = -1;
+pub(crate) const NO_PRODUCER_ID: i64 = -1;
 /// The epoch if there is no producer.
 pub const NO_PRODUCER_EPOCH: i16 = -1;
 /// The sequence if there is no producer.

@@ -21,7 +21,7 @@ impl<'a> BatchMut<'a> {
     }
 
     /// The current header.
-    pub const fn header(&self) -> &BatchHeader {
+    pub(crate) const fn header(&self) -> &BatchHeader {
         &self.header
     }
 

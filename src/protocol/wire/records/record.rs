@@ -147,7 +147,7 @@ impl<'a> Records<'a> {
 
     /// Calls `see` for the remaining records, without their keys, values and headers. Takes a third of the iterator's
     /// time.
-    pub fn walk(mut self, mut see: impl FnMut(PartialRecord)) -> Result<(), RecordsError> {
+    pub(crate) fn walk(mut self, mut see: impl FnMut(PartialRecord)) -> Result<(), RecordsError> {
         let mut cursor = Cursor { data: self.data, at: self.at };
         while self.left > 0 && !self.ended {
             self.left -= 1;

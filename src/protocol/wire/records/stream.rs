@@ -53,7 +53,7 @@ impl<'a> RecordStream<'a> {
     }
 
     /// Limits the size of a record. One that states a larger size is refused before it is decompressed.
-    pub fn max_record_bytes(mut self, max_bytes: usize) -> Self {
+    pub(crate) fn max_record_bytes(mut self, max_bytes: usize) -> Self {
         self.max_record_bytes = max_bytes;
         self
     }
@@ -122,7 +122,7 @@ impl<'a> RecordStream<'a> {
     }
 
     /// Calls `see` for all remaining records, without their keys, values and headers.
-    pub fn walk(&mut self, mut see: impl FnMut(PartialRecord)) -> Result<(), RecordsError> {
+    pub(crate) fn walk(&mut self, mut see: impl FnMut(PartialRecord)) -> Result<(), RecordsError> {
         loop {
             // Records that are completely in the buffer need no call of the reader.
             let buffer = self.reader.fill_buf()?;

@@ -108,7 +108,7 @@ impl Authentication {
     }
 
     /// The peer's principal; `User:ANONYMOUS` until it is authenticated.
-    pub fn principal(&self) -> &Principal {
+    pub(crate) fn principal(&self) -> &Principal {
         static ANONYMOUS: std::sync::LazyLock<Principal> =
             std::sync::LazyLock::new(Principal::anonymous);
         self.principal.get().unwrap_or(&ANONYMOUS)
